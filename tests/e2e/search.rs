@@ -1,4 +1,4 @@
-//! The search pane and the picker "search everything" under the hands.
+//! The search pane and the "search everything" picker.
 
 use crate::{
     harness::{House, until},
@@ -6,7 +6,7 @@ use crate::{
     term::Term,
 };
 
-/// A terminal with a search pane over `tree` in the house.
+/// Opens a terminal with a search pane over a new directory `tree`.
 fn open(house: &House, cols: u16, rows: u16) -> Term {
     let root = house.path().join("tree");
     for d in ["src/deep", "doc"] {
@@ -30,31 +30,31 @@ fn open(house: &House, cols: u16, rows: u16) -> Term {
         ),
     );
     let t = house.term(&["--layout", "s"], cols, rows);
-    t.wait_text("what to search for");
+    t.wait_text("type a pattern");
     t.wait_prompt();
     t
 }
 
-/// Waits for the list of all that was typed, with these numbers, under the keys of the list.
+/// Waits until the results of the whole query have the focus and this summary.
 fn wait_list(t: &Term, numbers: &str) {
     t.wait_mode("NAV");
     t.wait(&format!("the list: {numbers}"), |s| {
         let text = s.contents();
-        text.contains(numbers) && !text.contains("the query before")
+        text.contains(numbers) && !text.contains("previous query")
     });
 }
 
 fn tree(house: &House, name: &str) -> String {
-    std::fs::read_to_string(house.path().join("tree").join(name)).expect("it is there")
+    std::fs::read_to_string(house.path().join("tree").join(name)).expect("the file exists")
 }
 
 #[test]
-fn it_finds_as_one_types() {
+fn results_update_while_typing() {
     let house = House::new();
     let t = open(&house, 100, 40);
     t.wait_mode("INPUT");
     t.send("need");
-    t.wait_text("5 in 3 of 3 files");
+    t.wait_text("5 matches in 3 of 3 files");
     t.send("le");
     t.wait_text("src/main.rs  3");
     t.wait_text("let needle = 42; // needle");
@@ -70,17 +70,17 @@ fn it_finds_as_one_types() {
     t.wait_gone("NEEDLE: u8");
     t.send("\x1bc\x1bh\x1bw");
     t.wait_text("needles and pins");
-    // Only some files: by globs, then by types; what is none of them is told.
+    // Choose files by glob, then by type. An unknown type is reported.
     t.send("\x1bg*.txt");
     t.wait_gone("main.rs");
     t.send("\x15\x1btrust");
     t.wait_gone("needles and pins");
     t.wait_text("let needle");
     t.send("x");
-    t.wait_text("there is no file type");
+    t.wait_text("unknown file type");
     t.send("\x15\x1b");
     t.wait_text("needles and pins");
-    // A half-typed expression keeps what was found, and says where it is wrong.
+    // An unfinished regex keeps the results and shows its error.
     t.send("\x1br(s");
     t.wait_text("unclosed group");
     t.wait_text("let needle");
@@ -89,15 +89,15 @@ fn it_finds_as_one_types() {
     t.wait_gone("let needle");
     t.wait_text("[regex]");
     t.send("\x15zzz");
-    t.wait_text("nothing found in 3 files");
+    t.wait_text("no matches in 3 files");
 }
 
 #[test]
-fn the_list_is_walked_folded_marked_and_copied_from() {
+fn results_can_be_folded_marked_copied_and_saved() {
     let house = House::new();
     let t = open(&house, 80, 40);
     t.send("needle\r");
-    wait_list(&t, "5 in 3 of 3 files");
+    wait_list(&t, "5 matches in 3 of 3 files");
     t.send("C");
     t.wait_text("2 lines of context");
     t.wait_text("2 hay");
@@ -116,9 +116,9 @@ fn the_list_is_walked_folded_marked_and_copied_from() {
     t.send("ggj");
     let n = t.bytes();
     t.send("yn");
-    // OSC 52 with the place in base 64.
-    let place = format!("{}:4:1", house.path().join("tree/doc/notes.txt").display());
-    t.wait_wire(n, base64(&place).as_bytes());
+    // OSC 52 with the location in base64.
+    let location = format!("{}:4:1", house.path().join("tree/doc/notes.txt").display());
+    t.wait_wire(n, base64(&location).as_bytes());
     let n = t.bytes();
     t.send("yr");
     let rg = format!("rg -F -S -e needle -- {}", house.path().join("tree").display());
@@ -132,35 +132,41 @@ fn the_list_is_walked_folded_marked_and_copied_from() {
     t.wait_wire(n, base64(lines).as_bytes());
     t.send("\x1b");
     t.wait_gone("marked");
-    // The file around the line, with its line in the middle.
+    // The preview.
     t.send("p");
     t.wait_text("fn main() {");
     t.send("p");
     t.wait_gone("fn main() {");
     t.send("?");
-    t.wait_text("the searches of before");
+    t.wait_text("recall the previous search");
+    t.wait_text("undo the last replacement");
     t.send("G");
-    t.wait_text("take the last replacement back");
+    t.wait_text("go back one level");
     t.send("\x1b");
-    t.wait_gone("take the last");
+    t.wait_gone("go back one level");
     t.send("a");
     t.wait_text("copy the rg command");
     t.send("\x1b");
     t.wait_gone("copy the rg command");
-    // A search gets a name and is found by it; the one before comes back by itself.
+    // Save a search, load it again, and recall the previous one.
     t.send("mmine\r");
-    t.wait_text("kept as mine");
+    t.wait_text("saved as mine");
     t.send("\\hay\r");
-    wait_list(&t, "5 in 1 of 3 files");
+    wait_list(&t, "5 matches in 1 of 3 files");
     t.send("'");
     t.wait_text("rg -F -S -e needle");
     t.send("\r");
     t.wait_text("src/main.rs  3");
     t.send("[");
     t.wait_text("notes.txt  5");
+    // Deleting a saved search needs a confirmation.
+    t.send("'D");
+    t.wait_text("Delete the saved search mine?");
+    t.send("y");
+    t.wait_text("no saved searches");
 }
 
-/// Base 64, as OSC 52 has it.
+/// Encodes text as OSC 52 does.
 fn base64(text: &str) -> String {
     const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     text.as_bytes()
@@ -179,13 +185,13 @@ fn base64(text: &str) -> String {
 }
 
 #[test]
-fn a_find_is_opened_in_the_editor_and_sent_to_a_shell() {
+fn a_match_is_opened_in_the_editor_and_sent_to_a_shell() {
     let house = House::new();
     let editor = house.script("edit", "printf 'edits %s;' \"$@\"; exec cat");
     let house = house.env("EDITOR", &editor.display().to_string());
     let t = open(&house, 120, 40);
     t.send("needle\r");
-    wait_list(&t, "5 in 3 of 3 files");
+    wait_list(&t, "5 matches in 3 of 3 files");
     t.send("Go");
     t.wait_text("edits +3;");
     house.wait_panes("an editor", |l| l.len() == 3);
@@ -194,7 +200,7 @@ fn a_find_is_opened_in_the_editor_and_sent_to_a_shell() {
     t.wait_mode("NAV");
     t.send("sp");
     t.wait_mode("RAW");
-    // No Enter: the person can go on before the path.
+    // Enter is not sent, so the user can type in front of the path.
     t.wait_text("src/main.rs");
     t.send("\x01echo got \r");
     t.wait("the shell has it", |s| {
@@ -204,21 +210,21 @@ fn a_find_is_opened_in_the_editor_and_sent_to_a_shell() {
 }
 
 #[test]
-fn replacing_shows_what_would_change_and_is_taken_back() {
+fn a_replacement_is_previewed_applied_and_undone() {
     let house = House::new();
     let t = open(&house, 100, 40);
     t.send("needle\r");
-    wait_list(&t, "5 in 3 of 3 files");
+    wait_list(&t, "5 matches in 3 of 3 files");
     t.send("Rpin\r");
     t.wait_text("-needles and pins");
     t.wait_text("+pins and pins");
     t.wait_text("4 lines in 3 files would change");
     golden("search-replace", &t);
-    // The first file is left out.
+    // Exclude the first file.
     t.send(" ");
     t.wait_text("3 lines in 2 files would change");
     t.send("\r");
-    t.wait_text("replace 3 lines in 2 files? y n");
+    t.wait_text("Replace 3 lines in 2 files?");
     t.send("y");
     t.wait_text("replaced in 2 files");
     assert_eq!(
@@ -232,9 +238,9 @@ fn replacing_shows_what_would_change_and_is_taken_back() {
     assert!(tree(&house, "doc/notes.txt").contains("needles"));
     t.wait_gone("let needle");
     t.send("u");
-    t.wait_text("taken back in 2 files");
+    t.wait_text("undone in 2 files");
     assert!(tree(&house, "src/main.rs").contains("let needle = 42; // needle"));
-    // Leaving changes nothing.
+    // Cancelling changes nothing.
     t.wait_text("let needle");
     t.send("Rx\r");
     t.wait_text("4 lines in 3 files");
@@ -262,7 +268,7 @@ fn everything_is_searched_from_the_menu() {
     );
     let t = house.term(&["--layout", "all"], 100, 30);
     t.wait_prompt();
-    // A shell that marks what is typed at its prompt: commands are found that no file has.
+    // With prompt marks, commands are found that no history file contains.
     t.shell(r"PS1='\[\e]133;A\a\]$ \[\e]133;B\a\]' PS0='\e]133;C\a'");
     t.shell("true it-was-run");
     t.leader("/");
@@ -301,27 +307,27 @@ fn everything_is_searched_from_the_menu() {
     t.leader("/");
     t.wait_text("search everything");
     t.send("haystack burns");
-    t.wait_text("1 in 1 of");
+    t.wait_text("1 match in 1 of");
     t.send("\r");
     t.wait_gone("search everything");
     t.wait_text("  line 2");
-    // The history: before the prompt, and not run.
+    // A history entry is typed at the prompt but not run.
     t.leader("/");
     t.wait_text("search everything");
     t.send("make the-hay");
-    t.wait_text("1 in 1 of");
+    t.wait_text("1 match in 1 of");
     t.send("\r");
     t.wait_mode("RAW");
     t.wait_text("$ make the-haystack");
     t.send("\x15");
-    // The leader leads out of it.
+    // The leader closes the picker.
     t.leader("/");
     t.wait_text("search everything");
     t.leader("[");
     t.wait_mode("COPY");
     t.send("q");
     t.wait_mode("RAW");
-    // It leaves by Esc, and nothing is left of it.
+    // So does Esc.
     t.leader("/");
     t.wait_text("search everything");
     t.send("\x1b");
@@ -332,12 +338,12 @@ fn everything_is_searched_from_the_menu() {
 #[test]
 fn a_new_session_has_a_search_of_its_directory_and_it_is_usable_at_any_size() {
     let house = House::new();
-    std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).expect("it is there");
+    std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).expect("the file exists");
     house.file("here.txt", "the one needle\n");
     let t = house.term(&[], 80, 24);
     t.wait_prompt();
     house.act("focus-previous-pane");
-    t.wait_text("what to search for");
+    t.wait_text("type a pattern");
     t.send("one needle");
     t.wait_text("here.txt  1");
     for (cols, rows) in [(40, 10), (20, 5), (3, 3), (1, 1), (200, 60), (80, 24)] {

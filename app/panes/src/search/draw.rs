@@ -1,489 +1,299 @@
-//! Drawing a search pane: the query and its switches, the list, what stands beside it, the numbers.
+//! Draws the results and their summary.
 
-use qd_frame::{Frame, Style};
-use qd_search_live::{
-    Case, Field as Wrong, Kind, Silence,
-    engine::{State, View},
-    look::Row,
+use std::{ops::Range, os::unix::ffi::OsStrExt, path::Path, time::Duration};
+
+use qd_core::Bytes;
+use qd_kit::{
+    Canvas, Line,
+    format::{duration, grouped, plural},
+    indent, line, row_at,
 };
-use qd_tty::{CursorShape, LinkId, Rect};
-use qd_ui::{Look, Role};
-use unicode_width::UnicodeWidthStr;
+use qd_search_live::{
+    IndexUnavailable, Kind,
+    engine::{Command, State},
+    paging::Row,
+};
+use qd_tty::{LinkId, Rect};
+use qd_ui::Role;
 
-use super::{Ask, Region, SearchPane, WIDE, query::Field};
-use crate::{Cursor, Focus, Pane};
+use super::{SearchView, Snapshot, source};
+use crate::Focus;
 
-/// Below this the pane says what it is and no more.
-const SMALL: (u16, u16) = (20, 4);
-/// Links to files that a pane makes: the terminal's table of them has an end.
-const LINKS: usize = 2000;
-/// Searches that take so long would be faster with an index.
-const WORTH_AN_INDEX: std::time::Duration = std::time::Duration::from_millis(300);
-/// Columns of a tab stop.
-const TAB: usize = 4;
+/// The rows of the pattern and its switches.
+const QUERY_ROWS: u16 = 2;
+/// From this width, the preview is beside the results instead of below them.
+const SIDE_BY_SIDE_WIDTH: u16 = 100;
+/// The most hyperlinks that a pane creates, since the table of links is bounded.
+const MAX_LINKS: usize = 2000;
+/// From this duration, the summary explains why no index was used.
+const SLOW_SEARCH: Duration = Duration::from_millis(300);
+const TAB_WIDTH: usize = 4;
 
-/// A number with its thousands apart.
-pub(super) fn grouped(n: u64) -> String {
-    let digits = n.to_string();
-    let mut out = String::new();
-    for (i, c) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(c);
-    }
-    out
-}
-
-/// Bytes in a few characters.
-fn bytes(n: u64) -> String {
-    let n = n as f64;
-    match n {
-        n if n < 1e3 => format!("{n:.0} B"),
-        n if n < 1e6 => format!("{:.0} kB", n / 1e3),
-        n if n < 1e9 => format!("{:.0} MB", n / 1e6),
-        n => format!("{:.1} GB", n / 1e9),
-    }
-}
-
-/// Text as it stands on a screen: tabs are blanks, other control characters are seen.
-pub(super) fn visible(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut col = 0;
+pub(super) fn expand_tabs(text: &str) -> String {
+    let (mut expanded, mut column) = (String::with_capacity(text.len()), 0);
     for c in text.chars() {
-        match c {
-            '\t' => {
-                let n = TAB - col % TAB;
-                out.extend(std::iter::repeat_n(' ', n));
-                col += n;
-            }
-            c if c.is_control() => {
-                out.push('\u{b7}');
-                col += 1;
-            }
-            c => {
-                out.push(c);
-                col += 1;
-            }
-        }
-    }
-    out
-}
-
-/// The part of a path as a URI has it.
-fn file_uri(path: &std::path::Path) -> Option<String> {
-    use std::os::unix::ffi::OsStrExt;
-    if !path.is_absolute() {
-        return None;
-    }
-    let mut out = String::from("file://");
-    for b in path.as_os_str().as_bytes() {
-        match b {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => out.push(char::from(*b)),
-            _ => out.push_str(&format!("%{b:02X}")),
-        }
-    }
-    Some(out)
-}
-
-/// One row of the screen, written from left to right.
-pub(super) struct Line<'f> {
-    frame: &'f mut Frame,
-    x: u16,
-    y: u16,
-    end: u16,
-}
-
-impl<'f> Line<'f> {
-    pub(super) fn new(frame: &'f mut Frame, area: Rect, y: u16) -> Self {
-        Self {
-            frame,
-            x: area.x,
-            y,
-            end: area.right(),
-        }
-    }
-
-    pub(super) fn put(&mut self, text: &str, style: Style) {
-        let room = self.end.saturating_sub(self.x);
-        self.x += self.frame.put_str(self.x, self.y, room, text, style);
-    }
-}
-
-impl SearchPane {
-    /// Draws everything; says where the caret stands.
-    pub(super) fn paint(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus, v: &View) -> Cursor {
-        frame.fill(area, look.blank(Role::Background));
-        self.shown.clear();
-        let cursor = self.paint_parts(frame, area, look, focus, v);
-        self.text = (area.y..area.bottom())
-            .map(|y| {
-                let row: String = frame
-                    .text(y)
-                    .chars()
-                    .skip(usize::from(area.x))
-                    .take(usize::from(area.w))
-                    .collect();
-                row.trim_end().to_owned()
-            })
-            .collect();
-        cursor
-    }
-
-    fn paint_parts(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus, v: &View) -> Cursor {
-        if area.is_empty() {
-            return None;
-        }
-        self.size = area.size();
-        if area.w < SMALL.0 || area.h < SMALL.1 {
-            frame.put_str(area.x, area.y, area.w, &self.title, look.style(Role::Text));
-            return None;
-        }
-        let state = self.handle.states().load();
-        if let Some(f) = state.failure() {
-            let text = format!("The search failed: {}\nr starts it again.", f.message);
-            crate::put_wrapped(frame, area, &text, look.style(Role::TextError));
-            return None;
-        }
-        self.offer_preview();
-        let caret = self.paint_query(frame, area, look, v);
-        let body = Rect::new(area.x, area.y + 2, area.w, area.h - 3);
-        let bottom = Rect::new(area.x, area.bottom() - 1, area.w, 1);
-        let (list, beside) = self.split(body);
-        self.height = list.h;
-        if self.replacing.is_some() {
-            self.height = body.h;
-            self.paint_plan(frame, body, look);
-        } else if self.panel.is_some() {
-            self.height = body.h;
-            self.paint_panel(frame, body, look);
+        let (c, count) = if c == '\t' {
+            (' ', TAB_WIDTH - column % TAB_WIDTH)
         } else {
-            self.ask_page();
-            self.paint_list(frame, list, look, v, area.y);
-            if let Some(r) = beside {
-                self.ask_preview();
-                self.paint_preview(frame, r, look, v, r.x > list.x);
-            }
-        }
-        let asked = self.paint_bottom(frame, bottom, look, v);
-        if focus == Focus::Unfocused {
-            return None;
-        }
-        asked.or(caret.filter(|_| self.prompts()))
-    }
-
-    /// The room of the list, and that of the preview.
-    fn split(&self, body: Rect) -> (Rect, Option<Rect>) {
-        if self.preview.is_none() || body.h < 4 {
-            return (body, None);
-        }
-        if body.w >= WIDE {
-            let w = body.w / 2;
-            let left = Rect::new(body.x, body.y, body.w - w, body.h);
-            (left, Some(Rect::new(left.right(), body.y, w, body.h)))
-        } else if body.h >= 10 {
-            let h = body.h / 2;
-            let above = Rect::new(body.x, body.y, body.w, body.h - h);
-            (above, Some(Rect::new(body.x, above.bottom(), body.w, h)))
-        } else {
-            (body, None)
-        }
-    }
-
-    /// The query in the first row; its switches, or what is wrong with it, in the second.
-    fn paint_query(&mut self, frame: &mut Frame, area: Rect, look: &Look, v: &View) -> Cursor {
-        let label = "search: ";
-        let mut caret = None;
-        let mut line = Line::new(frame, area, area.y);
-        line.put(label, look.on(Role::InputPrompt, Role::Background));
-        let room = usize::from(line.end.saturating_sub(line.x));
-        let [text, globs, types] = &self.fields;
-        let (seen, start, col) = text.view(room);
-        let from = line.x;
-        if self.region == Region::Query && self.field == Field::Text {
-            caret = Some((from + u16::try_from(col).unwrap_or(0), area.y, CursorShape::SteadyBar));
-        }
-        line.put(&seen, look.style(Role::Text));
-        if text.text().is_empty() {
-            line.put("what to search for", look.style(Role::TextDim));
-        }
-        let y = area.y + 1;
-        if let Some(e) = v.error.as_ref().filter(|e| e.field == Wrong::Text) {
-            let before = text.text().get(start..e.span.start.max(start)).unwrap_or_default();
-            let x = from
-                + u16::try_from(before.width())
-                    .unwrap_or(0)
-                    .min(area.w.saturating_sub(10));
-            let wide = text.text().get(e.span.clone()).map_or(1, str::width).max(1);
-            let marks = "^".repeat(wide.min(usize::from(area.w) / 2));
-            let style = look.on(Role::InputError, Role::Background);
-            let words = format!(" {}", e.message);
-            let needs = u16::try_from(marks.width() + words.width()).unwrap_or(u16::MAX);
-            if x.saturating_add(needs) <= area.right() {
-                frame.put_str(x, y, area.right() - x, &format!("{marks}{words}"), style);
-            } else {
-                // There is no room at the right: the words stand before the place.
-                frame.put_str(area.x, y, area.w, &e.message, style);
-                frame.put_str(x, y, area.right().saturating_sub(x), &marks, style);
-            }
-            return caret;
-        }
-        let mut line = Line::new(frame, area, y);
-        let chip = |line: &mut Line<'_>, on: bool, text: &str| {
-            let style = if on {
-                look.on(Role::PopupButton, Role::PopupButton)
-            } else {
-                look.style(Role::TextDim)
-            };
-            // What is on differs without colour, too.
-            let text = if on { format!("[{text}]") } else { format!(" {text} ") };
-            line.put(&text, style);
-            line.put(" ", look.style(Role::Text));
+            (c, 1)
         };
-        let q = &self.query;
-        chip(&mut line, q.regex, "regex");
-        chip(&mut line, q.word, "word");
-        chip(&mut line, q.case != Case::Smart, &format!("case:{}", q.case.word()));
-        chip(&mut line, q.hidden, "hidden");
-        for (field, name, edit, wrong) in [
-            (Field::Globs, "globs: ", globs, Wrong::Globs),
-            (Field::Types, "types: ", types, Wrong::Types),
-        ] {
-            let bad = v.error.as_ref().filter(|e| e.field == wrong);
-            let here = self.region == Region::Query && self.field == field;
-            let label = if here { Role::InputPrompt } else { Role::TextDim };
-            line.put(name, look.on(label, Role::Background));
-            let room = usize::from(line.end.saturating_sub(line.x)).min(if here { 40 } else { 20 });
-            let (seen, _, col) = edit.view(room);
-            if here {
-                caret = Some((line.x + u16::try_from(col).unwrap_or(0), y, CursorShape::SteadyBar));
-            }
-            let role = if bad.is_some() { Role::InputError } else { Role::Text };
-            let seen = if edit.text().is_empty() && !here {
-                "any".into()
-            } else {
-                seen
-            };
-            line.put(&seen, look.on(role, Role::Background));
-            if let Some(e) = bad {
-                line.put(&format!(" {}", e.message), look.style(Role::TextError));
-            }
-            line.put("  ", look.style(Role::Text));
-        }
-        caret
+        expanded.extend(std::iter::repeat_n(c, count));
+        column += count;
     }
+    expanded
+}
 
-    fn paint_list(&mut self, frame: &mut Frame, area: Rect, look: &Look, v: &View, origin: u16) {
-        let empty = |frame: &mut Frame, text: &str| {
-            frame.put_str(area.x, area.y, area.w, text, look.style(Role::TextDim));
-        };
-        if v.query.text.is_empty() {
-            let words = match self.role {
-                super::Role::Pane => "Type to search the files of this directory. ? in the list shows the keys.",
-                super::Role::Picker => "Type to search files, scrollback, open logs and shell history.",
-            };
-            empty(frame, words);
-            return;
+/// Splits a span that starts at byte `offset` of its line. The parts within `marks` get the role of a match.
+fn split_at_marks<'t>(text: &'t str, role: Role, offset: usize, marks: &[Range<usize>]) -> Vec<(&'t str, Role)> {
+    let (mut parts, mut done) = (Vec::new(), 0);
+    for mark in marks {
+        let start = mark.start.saturating_sub(offset).clamp(done, text.len());
+        let end = mark.end.saturating_sub(offset).clamp(start, text.len());
+        if let (Some(before), Some(found)) = (text.get(done..start), text.get(start..end)) {
+            parts.extend([(before, role), (found, Role::SearchMatch)]);
+            done = end;
         }
-        if v.totals.lines == 0 {
-            match v.state {
-                State::Running => empty(frame, &format!("searching, {:.1} s", v.elapsed.as_secs_f64())),
-                State::Cancelled => empty(frame, "stopped before anything was found \u{b7} r searches again"),
-                State::Idle | State::Done => empty(
-                    frame,
-                    &format!(
-                        "nothing found in {} files \u{b7} Alt-h searches hidden ones too",
-                        grouped(v.files)
-                    ),
-                ),
-            }
-            return;
-        }
-        let Some(page) = &v.page else { return };
-        // What is asked for may be on its way; then what is wanted is often among the rows of before.
-        let height = usize::from(area.h);
-        let top = page.rows.iter().position(|r| r.place() == self.top).unwrap_or(0);
-        // The selected row is in view: with context it may be further down than there are rows.
-        let at = self.row_of(page).map_or(top, |(i, _)| i);
-        let first = if at >= top + height { at + 1 - height } else { top };
-        let rows = page.rows.get(first..).unwrap_or_default();
-        self.paint_rows(frame, area, look, v, rows, origin);
     }
+    parts.push((&text[done..], role));
+    parts.retain(|(part, _)| !part.is_empty());
+    parts
+}
 
-    fn paint_rows(&mut self, frame: &mut Frame, area: Rect, look: &Look, v: &View, rows: &[Row], origin: u16) {
-        let widest = rows
-            .iter()
-            .map(|r| match r {
-                Row::Line { entry, .. } | Row::Gone { entry, .. } => entry.line,
-                Row::Context { line, .. } => *line,
-                Row::Heading { .. } | Row::Gap => 0,
-            })
-            .max()
-            .unwrap_or(0);
-        let digits = widest.to_string().len().max(3);
-        for (i, row) in rows.iter().take(usize::from(area.h)).enumerate() {
-            let y = area.y + u16::try_from(i).unwrap_or(0);
-            let place = row.place();
-            let here = place.is_some() && place == self.at;
-            if let Some(p) = place {
-                self.shown.push((y - origin, p));
-            }
-            let under = if here { Role::ListSelected } else { Role::Background };
-            if here {
-                let r = Rect::new(area.x, y, area.w, 1);
-                frame.fill(r, look.blank(Role::ListSelected));
-            }
-            let mut line = Line::new(frame, area, y);
-            let marked = place.is_some_and(|p| self.marked.contains_key(&p));
-            let sign = match (here, marked) {
-                (_, true) => look.marks().marked,
-                (true, false) => look.marks().pointer,
-                (false, false) => " ",
-            };
-            line.put(sign, look.on(if marked { Role::ListMarked } else { Role::Text }, under));
-            let number = |n: u64| format!("{n:>digits$}");
-            match row {
-                Row::Heading { group, title, folded } => {
-                    let source = v.sources.get(usize::from(group.source));
-                    let mut style = look.on(Role::TextInfo, under);
-                    if let Some(uri) = source.and_then(|s| s.path(&group.name)).and_then(|p| file_uri(&p))
-                        && (self.links.len() < LINKS || self.links.contains(&(v.number, group.id)))
-                    {
-                        style.link = LinkId::from_uri(&uri);
-                        self.links.insert((v.number, group.id));
-                    }
-                    if let Some(kind) = source.map(|s| s.kind()).filter(|k| *k != Kind::Files) {
-                        line.put(&format!("{}: ", kind.word()), look.on(Role::TextDim, under));
-                    }
-                    line.put(&visible(title), style);
-                    let hidden = if *folded { " +" } else { "" };
-                    line.put(
-                        &format!("  {}{hidden}", grouped(group.matches)),
-                        look.on(Role::TextDim, under),
-                    );
+/// Draws a line and highlights the bytes in `marks`. Returns the rest of the area.
+pub(super) fn draw_marked(
+    canvas: &mut Canvas<'_>,
+    mut area: Rect,
+    spans: &[(String, Role)],
+    marks: &[Range<usize>],
+) -> Rect {
+    let mut offset = 0;
+    for (text, role) in spans {
+        for (part, role) in split_at_marks(text, *role, offset, marks) {
+            area = canvas.text(area, &expand_tabs(part), role);
+        }
+        offset += text.len();
+    }
+    area
+}
+
+fn file_uri(path: &Path) -> Option<String> {
+    let encode = |byte: &u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => char::from(*byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    path.is_absolute().then(|| {
+        format!(
+            "file://{}",
+            String::from_iter(path.as_os_str().as_bytes().iter().map(encode))
+        )
+    })
+}
+
+/// Returns an area without its first rows.
+fn below(area: Rect, rows: u16) -> Rect {
+    let rows = rows.min(area.h);
+    Rect::new(area.x, area.y + rows, area.w, area.h - rows)
+}
+
+impl SearchView {
+    /// Draws the review of a replacement, or else the results and the preview.
+    pub(super) fn draw_below_query(
+        &mut self,
+        canvas: &mut Canvas<'_>,
+        pane: Rect,
+        focus: Focus,
+        snapshot: &Snapshot,
+    ) -> Result<(), String> {
+        let mut area = below(pane, QUERY_ROWS);
+        self.list.drawn.clear();
+        if let Some(review) = &mut self.replacement.review {
+            review.draw(canvas, area, focus);
+            return Ok(());
+        }
+        if self.opens_preview && area.w >= SIDE_BY_SIDE_WIDTH {
+            self.toggle_preview()?;
+        }
+        if let Some(preview) = &mut self.preview {
+            let (marks, whole) = (canvas.theme.marks(), area);
+            let mut preview_area = Rect::default();
+            if area.w >= SIDE_BY_SIDE_WIDTH && area.h >= 4 {
+                area.w -= area.w / 2;
+                for row in 0..area.h.into() {
+                    canvas.text(row_at(indent(whole, area.w), row), marks.vertical, Role::PaneFrame);
                 }
-                Row::Line {
-                    entry,
-                    text,
-                    cut,
-                    marks,
-                    ..
-                } => {
-                    line.put(&format!("{} ", number(entry.line)), look.on(Role::TextOk, under));
-                    if *cut {
-                        line.put(look.marks().more_left, look.on(Role::TextDim, under));
-                    }
-                    let mut at = 0;
-                    for m in marks {
-                        line.put(
-                            &visible(text.get(at..m.start).unwrap_or_default()),
-                            look.on(Role::Text, under),
-                        );
-                        line.put(
-                            &visible(text.get(m.clone()).unwrap_or_default()),
-                            look.style(Role::SearchMatch),
-                        );
-                        at = m.end;
-                    }
-                    line.put(&visible(text.get(at..).unwrap_or_default()), look.on(Role::Text, under));
+                preview_area = indent(whole, area.w + 2);
+            } else if area.h >= 10 {
+                area.h -= area.h / 2;
+                canvas.text(
+                    below(whole, area.h),
+                    &marks.horizontal.repeat(area.w.into()),
+                    Role::PaneFrame,
+                );
+                preview_area = below(whole, area.h + 1);
+            }
+            if let Some(selected) = self.list.selected.filter(|_| !preview_area.is_empty()) {
+                preview.draw(canvas, preview_area, snapshot, selected);
+            }
+        }
+        self.list.height = area.h;
+        match self.placeholder(snapshot) {
+            Some(text) => _ = canvas.paragraph(area, &text, Role::TextDim),
+            None => self.draw_results(canvas, area, focus, snapshot),
+        }
+        self.list
+            .page_request()
+            .map_or(Ok(()), |request| self.send(Command::Look(request)))
+    }
+
+    /// Returns the text that replaces an empty list.
+    fn placeholder(&self, snapshot: &Snapshot) -> Option<String> {
+        Some(match (snapshot.query.text.is_empty(), snapshot.state) {
+            (true, _) if self.is_picker => "Type to search files, scrollback, open logs and shell history.".to_owned(),
+            (true, _) => "Type to search the files of this directory. Esc, then ? lists the keys.".to_owned(),
+            _ if snapshot.totals.lines > 0 => return None,
+            (_, State::Running) => format!("searching, {:.1} s", snapshot.elapsed.as_secs_f64()),
+            (_, State::Cancelled) => "stopped before the first match \u{b7} r searches again".to_owned(),
+            _ => format!(
+                "no matches in {} \u{b7} Alt-h toggles hidden files",
+                plural(snapshot.files, "file")
+            ),
+        })
+    }
+
+    fn draw_results(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, snapshot: &Snapshot) {
+        let Some(page) = &snapshot.page else { return };
+        // The page may be for an earlier request, but it usually has the wanted rows.
+        let index_of = |position| page.rows.iter().position(|row| row.place() == position);
+        let (top, height) = (index_of(self.list.top).unwrap_or(0), usize::from(area.h));
+        // Context lines can push the selection below the last row.
+        let top = top.max(index_of(self.list.selected).map_or(0, |index| (index + 1).saturating_sub(height)));
+        let rows = page.rows.get(top..).unwrap_or_default();
+        let line_number = |row: &Row| match row {
+            Row::Line { entry, .. } | Row::Gone { entry, .. } => entry.line,
+            Row::Context { line, .. } => *line,
+            Row::Heading { .. } | Row::Gap => 0,
+        };
+        let digits = rows.iter().map(line_number).max().unwrap_or(0).to_string().len().max(3);
+        for (offset, row) in (0..area.h).zip(rows) {
+            let area = row_at(area, offset.into());
+            self.draw_row(
+                canvas,
+                indent(area, 2),
+                row,
+                &format!("{:>digits$} ", line_number(row)),
+                snapshot,
+            );
+            let Some(position) = row.place() else { continue };
+            self.list.drawn.push((QUERY_ROWS + offset, position));
+            if self.list.marked.contains_key(&position) {
+                canvas.text(indent(area, 1), canvas.theme.marks().marked, Role::ListMarked);
+            }
+            if self.list.selected == Some(position) {
+                canvas.select(area, focus);
+            }
+        }
+    }
+
+    fn draw_row(&mut self, canvas: &mut Canvas<'_>, mut area: Rect, row: &Row, number: &str, snapshot: &Snapshot) {
+        match row {
+            Row::Heading { group, title, folded } => {
+                let (source, key) = (source(snapshot, group.source), (snapshot.number, group.id));
+                let mut style = canvas.theme.on(Role::TextInfo, Role::Background);
+                if let Some(uri) = source.and_then(|source| file_uri(&source.path(&group.name)?))
+                    && (self.links.len() < MAX_LINKS || self.links.contains(&key))
+                {
+                    style.link = LinkId::from_uri(&uri);
+                    self.links.insert(key);
+                }
+                if let Some(kind) = source.map(|source| source.kind()).filter(|kind| *kind != Kind::Files) {
+                    area = canvas.text(area, &format!("{}: ", kind.as_str()), Role::TextDim);
+                }
+                area = canvas.styled(area, title, style);
+                canvas.text(
+                    area,
+                    &format!("  {}{}", grouped(group.matches), if *folded { " +" } else { "" }),
+                    Role::TextDim,
+                )
+            }
+            Row::Line { text, cut, marks, .. } => {
+                area = canvas.text(area, number, Role::TextOk);
+                area = canvas.text(
+                    area,
+                    if *cut { canvas.theme.marks().more_left } else { "" },
+                    Role::TextDim,
+                );
+                area = draw_marked(canvas, area, &line(text, Role::Text), marks);
+                canvas.text(
+                    area,
                     if marks.is_empty() {
-                        line.put("  (changed since)", look.on(Role::TextWarn, under));
-                    }
-                }
-                Row::Context { line: n, text, .. } => {
-                    let dim = look.on(Role::TextDim, under);
-                    line.put(&format!("{} {}", number(*n), visible(text)), dim);
-                }
-                Row::Gap => line.put(
-                    &format!("{} \u{22ef}", " ".repeat(digits)),
-                    look.on(Role::TextDim, under),
-                ),
-                Row::Gone { entry, why, .. } => {
-                    line.put(&format!("{} ", number(entry.line)), look.on(Role::TextDim, under));
-                    line.put(why, look.on(Role::TextError, under));
-                }
+                        "  (changed since the search)"
+                    } else {
+                        ""
+                    },
+                    Role::TextWarn,
+                )
             }
-        }
+            Row::Context { text, .. } => canvas.text(area, &format!("{number}{}", expand_tabs(text)), Role::TextDim),
+            Row::Gap => canvas.text(area, &format!("{}\u{22ef}", " ".repeat(number.len())), Role::TextDim),
+            Row::Gone { why, .. } => canvas.line(
+                area,
+                &[(number.to_owned(), Role::TextDim), (why.clone(), Role::TextError)],
+            ),
+        };
     }
 
-    /// The last row: a question, what happened last, or the numbers.
-    fn paint_bottom(&mut self, frame: &mut Frame, area: Rect, look: &Look, v: &View) -> Cursor {
-        let mut line = Line::new(frame, area, area.y);
-        if let Some((ask, edit)) = &self.typing {
-            let label = match ask {
-                Ask::Template if self.query.regex => "replace by ($1, $name are groups): ".to_owned(),
-                Ask::Template => "replace by: ".to_owned(),
-                Ask::Name => "name of this search: ".to_owned(),
-                Ask::Sure => self.sure(),
-            };
-            line.put(&label, look.on(Role::InputPrompt, Role::Background));
-            let room = usize::from(line.end.saturating_sub(line.x));
-            let (seen, _, col) = edit.view(room);
-            let caret = (line.x + u16::try_from(col).unwrap_or(0), area.y, CursorShape::SteadyBar);
-            line.put(&seen, look.style(Role::Text));
-            return Some(caret);
+    pub(super) fn search_summary(&self, snapshot: &Snapshot) -> Line {
+        if snapshot.query.text.is_empty() {
+            return Line::new();
         }
-        if let Some((text, bad)) = &self.note {
-            let role = if *bad { Role::TextError } else { Role::TextOk };
-            line.put(text, look.style(role));
-            return None;
-        }
-        if let Some(r) = &self.replacing {
-            let (n, files) = r.wanted();
-            let skipped = match r.plan.skipped.len() {
-                0 => String::new(),
-                n => format!(", {n} files cannot be changed"),
-            };
-            let text =
-                format!("{n} lines in {files} files would change{skipped} \u{b7} Enter replaces, Space leaves one out");
-            line.put(&text, look.style(Role::TextWarn));
-            return None;
-        }
-        if v.query.text.is_empty() {
-            return None;
-        }
-        let t = v.totals;
-        let seconds = v.elapsed.as_secs_f64();
-        let rate = if seconds > 0.05 { v.bytes as f64 / seconds } else { 0.0 };
-        let mut text = format!(
-            "{} in {} of {} files, {}, {seconds:.2} s",
-            grouped(t.matches),
-            grouped(t.groups),
-            grouped(v.files),
-            bytes(v.bytes),
+        let (totals, seconds) = (snapshot.totals, snapshot.elapsed.as_secs_f64());
+        let mut figures = format!(
+            "{} {} in {} of {}, {}, {}",
+            grouped(totals.matches),
+            if totals.matches == 1 { "match" } else { "matches" },
+            grouped(totals.groups),
+            plural(snapshot.files, "file"),
+            Bytes(snapshot.bytes),
+            duration(snapshot.elapsed),
         );
-        if rate > 0.0 {
-            text.push_str(&format!(", {}/s", bytes(rate as u64)));
+        if seconds > 0.05 && snapshot.bytes > 0 {
+            figures += &format!(", {}/s", Bytes((snapshot.bytes as f64 / seconds) as u64));
         }
-        if v.query != self.query {
-            // What was typed last has no list yet, or cannot have one.
-            line.put("the query before: ", look.style(Role::TextWarn));
-        }
-        line.put(&text, look.style(Role::TextDim));
-        if t.unlisted > 0 {
-            let text = format!("  {} lines are not listed", grouped(t.unlisted));
-            line.put(&text, look.style(Role::TextWarn));
-        }
-        if v.fault_count > 0 {
-            let text = format!("  {} not searched (l)", grouped(v.fault_count));
-            line.put(&text, look.style(Role::TextWarn));
-        }
-        if v.state == State::Running {
-            line.put("  Esc stops", look.style(Role::TextInfo));
-        }
-        match &v.index {
-            Some(Ok(_)) => line.put("  by the index", look.style(Role::TextDim)),
-            // Of what takes no time nobody wants to know why it was not faster.
-            Some(Err(why)) if v.elapsed >= WORTH_AN_INDEX => {
-                let why = match why {
-                    Silence::Missing => "  no index (l)".to_owned(),
-                    Silence::Because(why) => format!("  without the index (l): {why}"),
-                };
-                line.put(&why, look.style(Role::TextDim));
-            }
-            Some(Err(_)) | None => {}
-        }
-        None
+        let index = match &snapshot.index {
+            Some(Ok(_)) => "  indexed".to_owned(),
+            Some(Err(IndexUnavailable::Missing)) if snapshot.elapsed >= SLOW_SEARCH => "  no index (l)".to_owned(),
+            Some(Err(reason)) if snapshot.elapsed >= SLOW_SEARCH => format!("  index not used (l): {reason}"),
+            _ => String::new(),
+        };
+        let parts = [
+            // The typed query is invalid, or has no results yet.
+            (
+                snapshot.query != self.query,
+                "previous query: ".to_owned(),
+                Role::TextWarn,
+            ),
+            (true, figures, Role::TextDim),
+            (
+                totals.unlisted > 0,
+                format!("  {} not listed", plural(totals.unlisted, "line")),
+                Role::TextWarn,
+            ),
+            (
+                snapshot.fault_count > 0,
+                format!("  {} skipped (l)", grouped(snapshot.fault_count)),
+                Role::TextWarn,
+            ),
+            (
+                snapshot.state == State::Running,
+                "  Esc stops".to_owned(),
+                Role::TextInfo,
+            ),
+            (true, index, Role::TextDim),
+        ];
+        parts
+            .into_iter()
+            .filter_map(|(is_shown, text, role)| is_shown.then_some((text, role)))
+            .collect()
     }
 }
 
@@ -493,15 +303,26 @@ mod tests {
 
     #[test]
     fn paths_are_written_as_uris() {
-        assert_eq!(
-            file_uri(std::path::Path::new("/a b/\u{e4}")).unwrap(),
-            "file:///a%20b/%C3%A4"
-        );
-        assert_eq!(file_uri(std::path::Path::new("a")), None);
+        assert_eq!(file_uri(Path::new("/a b/\u{e4}")).unwrap(), "file:///a%20b/%C3%A4");
+        assert_eq!(file_uri(Path::new("a")), None);
     }
 
     #[test]
-    fn control_characters_are_seen_and_not_obeyed() {
-        assert_eq!(visible("a\tb\u{1b}[31m"), "a   b\u{b7}[31m");
+    fn tabs_expand_to_the_next_stop() {
+        assert_eq!(expand_tabs("a\tb\t\tc"), "a   b       c");
+    }
+
+    #[test]
+    fn a_span_is_split_at_matches() {
+        let (plain, found) = (Role::Text, Role::SearchMatch);
+        assert_eq!(
+            split_at_marks("abcdef", plain, 0, &[1..2, 4..6]),
+            [("a", plain), ("b", found), ("cd", plain), ("ef", found)]
+        );
+        assert_eq!(
+            split_at_marks("def", plain, 3, std::slice::from_ref(&(1..4))),
+            [("d", found), ("ef", plain)]
+        );
+        assert_eq!(split_at_marks("abc", plain, 0, &[]), [("abc", plain)]);
     }
 }

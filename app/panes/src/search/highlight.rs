@@ -1,18 +1,18 @@
-//! The words of a programming language told apart, line by line, as roles of the theme. The grammars are bat's, by way of
-//! two-face; a grammar is chosen by the file's name or its first line.
+//! Syntax highlighting with the theme's roles. The grammars are bat's, from two-face.
 
 use std::{path::Path, sync::LazyLock};
 
+use qd_kit::Line;
 use qd_ui::Role;
 use syntect::parsing::{ParseState, Scope, ScopeStack, SyntaxSet};
 
-/// Longer lines are shown plain: grammars take their time on them.
-const LONGEST: usize = 2000;
+/// Longer lines stay plain, since grammars are slow on them.
+const MAX_LINE_BYTES: usize = 2000;
 
 static GRAMMARS: LazyLock<SyntaxSet> = LazyLock::new(two_face::syntax::extra_newlines);
 
-/// What a scope means, by how it begins; the first that fits counts.
-static MEANINGS: LazyLock<Vec<(Scope, Role)>> = LazyLock::new(|| {
+/// The role of each scope prefix. The first match wins.
+static SCOPE_ROLES: LazyLock<Vec<(Scope, Role)>> = LazyLock::new(|| {
     [
         ("comment", Role::SyntaxComment),
         ("string", Role::SyntaxString),
@@ -37,7 +37,7 @@ static MEANINGS: LazyLock<Vec<(Scope, Role)>> = LazyLock::new(|| {
     .collect()
 });
 
-/// Reads a text from its beginning, line by line.
+/// A highlighter for the consecutive lines of one file.
 pub(super) struct Highlighter {
     state: ParseState,
     stack: ScopeStack,
@@ -45,7 +45,7 @@ pub(super) struct Highlighter {
 }
 
 impl Highlighter {
-    /// For a file of this name that begins with this line; `None` when nothing is known of such files.
+    /// Chooses a grammar by the file's name or first line.
     pub(super) fn new(path: &Path, first_line: &str) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         let extension = path.extension().and_then(|e| e.to_str()).unwrap_or(name);
@@ -63,17 +63,17 @@ impl Highlighter {
         })
     }
 
-    /// The next line, with its end, in pieces.
-    pub(super) fn line(&mut self, line: &str) -> Vec<(Role, String)> {
-        let plain = |l: &str| vec![(Role::Text, l.trim_end_matches(['\n', '\r']).to_owned())];
-        if self.failed || line.len() > LONGEST {
+    /// Highlights the next line, which must include its line ending.
+    pub(super) fn line(&mut self, line: &str) -> Line {
+        let plain = |l: &str| qd_kit::line(l.trim_end_matches(['\n', '\r']), Role::Text);
+        if self.failed || line.len() > MAX_LINE_BYTES {
             return plain(line);
         }
         let Ok(ops) = self.state.parse_line(line, &GRAMMARS) else {
             self.failed = true;
             return plain(line);
         };
-        let mut out: Vec<(Role, String)> = Vec::new();
+        let mut out: Line = Vec::new();
         let mut at = 0;
         let mut push = |role: Role, text: &str| {
             let text = text.trim_end_matches(['\n', '\r']);
@@ -81,8 +81,8 @@ impl Highlighter {
                 return;
             }
             match out.last_mut() {
-                Some((r, t)) if *r == role => t.push_str(text),
-                _ => out.push((role, text.to_owned())),
+                Some((t, r)) if *r == role => t.push_str(text),
+                _ => out.push((text.to_owned(), role)),
             }
         };
         for (to, op) in ops {
@@ -99,10 +99,9 @@ impl Highlighter {
 }
 
 fn role_of(stack: &ScopeStack) -> Role {
-    let of = |s: &Scope| MEANINGS.iter().find(|(m, _)| m.is_prefix_of(*s)).map(|(_, r)| *r);
-    // What is in a comment or a string is that, whatever else it is.
-    let inside = |s: &&Scope| matches!(of(s), Some(Role::SyntaxComment));
-    if stack.as_slice().iter().any(|s| inside(&s)) {
+    let of = |s: &Scope| SCOPE_ROLES.iter().find(|(m, _)| m.is_prefix_of(*s)).map(|(_, r)| *r);
+    // A comment overrides the scopes inside it.
+    if stack.as_slice().iter().any(|s| of(s) == Some(Role::SyntaxComment)) {
         return Role::SyntaxComment;
     }
     stack.as_slice().iter().rev().find_map(of).unwrap_or(Role::Text)
@@ -113,18 +112,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_of_a_language_have_their_roles() {
+    fn tokens_get_their_roles() {
         let mut h = Highlighter::new(Path::new("/x/a.rs"), "").unwrap();
         let line = h.line("pub fn one() -> u32 { 42 } // why\n");
-        let role = |w: &str| line.iter().find(|(_, t)| t.contains(w)).map(|(r, _)| *r);
+        let role = |w: &str| line.iter().find(|(t, _)| t.contains(w)).map(|(_, r)| *r);
         assert_eq!(role("fn"), Some(Role::SyntaxKeyword), "{line:?}");
         assert_eq!(role("one"), Some(Role::SyntaxFunction), "{line:?}");
         assert_eq!(role("42"), Some(Role::SyntaxNumber), "{line:?}");
         assert_eq!(role("why"), Some(Role::SyntaxComment), "{line:?}");
-        let whole: String = line.iter().map(|(_, t)| t.as_str()).collect();
+        let whole: String = line.iter().map(|(t, _)| t.as_str()).collect();
         assert_eq!(whole, "pub fn one() -> u32 { 42 } // why");
         assert!(Highlighter::new(Path::new("/x/unknown.zzz"), "words").is_none());
         let mut h = Highlighter::new(Path::new("/x/run"), "#!/bin/sh\n").unwrap();
-        assert_eq!(h.line("# why\n")[0].0, Role::SyntaxComment);
+        assert_eq!(h.line("# why\n")[0].1, Role::SyntaxComment);
     }
 }

@@ -1,490 +1,451 @@
-//! The search pane: a query line, what it has found, and a look at the file around it. The engine (`qd-search-live`) does the
-//! searching and reads whatever is shown; this pane owns the query as it is typed, the selection, and what is open beside
-//! the list. The same view over everything the session has is the picker "search everything".
+//! The search pane: a query, its results and a preview of the selected file. The engine (`qd-search-live`) searches and
+//! loads the visible rows. The same view over all of a session's sources is the "search everything" picker.
 
-mod beside;
+mod actions;
 mod draw;
 mod highlight;
-pub(crate) mod keys;
-mod list;
-mod outside;
-mod panel;
+mod matches;
+mod picker;
 mod preview;
 mod query;
 mod replace;
+mod results;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Instant,
+    time::Duration,
 };
 
 use qd_core::{
-    EngineHandle, SourceId, Supervisor, Wake, WakeGuard,
-    supervise::{Backoff, Handle, Pending, Policy, Restart},
+    EngineHandle, Handle, SourceId, Supervisor, Wake, WakeGuard,
+    filter::FieldType::Text,
+    supervise::{PendingReply, Policy, Restart},
 };
-use qd_frame::Frame;
-use qd_mux::{Action, Mode, PaneSpec};
+use qd_kit::{
+    ActionSpec, Canvas, Column, Field as FormField, FieldKind, InputError, Line, ResourcePane, Row, Scroll, Tab, View,
+    format,
+};
+use qd_mux::{Mode, PaneSpec};
 use qd_search_live::{
-    Files, Place, Query, QueryError, Source,
-    engine::{Command, Config, LiveEngine, State, View},
-    keep::Keep,
-    look::Look as Glance,
-    replace::Plan,
+    Field, Files, IndexUnavailable, Query, QueryError, Source,
+    engine::{Command, Config, LiveEngine, State, View as Snapshot},
+    saved::{SavedSearch, SearchStore},
 };
-use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
-use qd_ui::{Look, edit::LineEdit};
+use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect};
+use qd_ui::edit::LineEdit;
 
-use crate::{Cursor, Focus, Pane, PaneEvent, Refused};
-use panel::Panel;
+use crate::{
+    Cursor, Focus, Pane, PaneEvent, PaneKind, PaneTemplate, Refused,
+    kind::{OpenContext, base_dir, state_dir},
+    resource::SessionHooks,
+};
+use actions::SearchAction;
+pub use picker::SearchPane;
 use preview::Preview;
-use query::Field;
-use replace::Replacing;
+use replace::Replacement;
+use results::ResultList;
 
-/// How long an engine may take to end.
-const DEADLINE: std::time::Duration = std::time::Duration::from_secs(1);
-/// Columns from which the preview stands at the right.
-const WIDE: u16 = 100;
+type Context = qd_kit::Context<SearchView>;
 
-/// The part that has the keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Region {
-    /// What is typed goes to the query.
-    Query,
-    /// What was found.
-    List,
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+const RESULTS_TAB: usize = 0;
+const SAVED_TAB: usize = 1;
+const LOG_TAB: usize = 2;
+const TABS: &[Tab] = &[
+    Tab::custom("results"),
+    Tab::table(
+        "saved searches",
+        &[
+            Column::new("name", 12, Text, "the name"),
+            Column::new("command", 60, Text, "the equivalent rg command"),
+        ],
+    )
+    .panel(),
+    Tab::table(
+        "search log",
+        &[
+            Column::new("file", 24, Text, "the skipped file"),
+            Column::new("message", 70, Text, "the reason"),
+        ],
+    )
+    .panel(),
+];
+
+pub(crate) const KIND: PaneKind = PaneKind {
+    templates: &[PaneTemplate {
+        name: "search",
+        description: "search the files of a directory as you type",
+        fields: &[
+            FormField::new(
+                "path",
+                FieldKind::Path,
+                "the directory, such as /etc (default: the working directory)",
+            ),
+            FormField::new(
+                "query",
+                FieldKind::Text,
+                "the text to find, such as listen (default: type it in the pane)",
+            ),
+        ],
+    }],
+    ..PaneKind::new("search", "search and replace in files, as you type", open)
+};
+
+/// Opens a search of `path`. The options `query`, `globs`, `types`, `regex` and `hidden` give the first query.
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let root = root_dir(spec)?;
+    let config = Config {
+        sources: vec![Arc::new(Files::indexed(&root))],
+        state: state_dir(spec, "search"),
+    };
+    let mut view = SearchView::start(context.supervisor, Arc::clone(&context.wake), config, root)?;
+    context.publish(&view.handle);
+    let option = |name: &str| spec.args.get(name).cloned().unwrap_or_default();
+    let query = Query {
+        text: option("query"),
+        globs: option("globs"),
+        types: option("types"),
+        regex: option("regex") == "true",
+        hidden: option("hidden") == "true",
+        ..Query::default()
+    };
+    view.editing = query.text.is_empty().then_some(Field::Text);
+    view.set_query(query);
+    Ok(Box::new(ResourcePane::new(
+        view,
+        context.time.clone(),
+        Arc::clone(&context.wake),
+    )))
 }
 
-/// What the pane is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    /// A pane over a directory.
-    Pane,
-    /// The picker over everything: Enter goes there and closes it.
-    Picker,
+fn root_dir(spec: &PaneSpec) -> Result<PathBuf, Refused> {
+    let base = match spec.cwd {
+        Some(_) => base_dir(spec),
+        None => std::env::current_dir().unwrap_or_else(|_| "/".into()),
+    };
+    let Some(path) = spec.args.get("path") else {
+        return Ok(base);
+    };
+    let root = Some(base.join(path))
+        .filter(|literal| Path::exists(literal))
+        .unwrap_or_else(|| base.join(qd_os::path::expand(path)));
+    root.metadata()
+        .map_err(|error| Refused(format!("cannot search {}: {error}", root.display())))?;
+    Ok(root)
 }
 
-/// A find, and what it stands for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Find {
-    source: u16,
-    name: Vec<u8>,
-    title: String,
-    path: Option<PathBuf>,
-    line: u64,
-    column: u64,
-    text: String,
-}
-
-/// A question at the bottom.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Ask {
-    /// What to replace by.
-    Template,
-    /// The name of a search that is kept.
-    Name,
-    /// Whether to replace.
-    Sure,
-}
-
-/// A pane onto a search.
-pub struct SearchPane {
+struct SearchView {
     handle: EngineHandle<LiveEngine>,
     wake: Wake,
     _guard: WakeGuard,
-    role: Role,
+    /// Whether this is the picker, which closes after a match is opened.
+    is_picker: bool,
+    /// Only the picker acts on it.
+    wants_to_close: bool,
     root: PathBuf,
-    keep: Keep,
+    store: SearchStore,
+    /// The rows of the saved searches panel.
+    saved: Vec<SavedSearch>,
     query: Query,
-    fields: [LineEdit; 3],
-    field: Field,
-    region: Region,
-    /// The answer to the query that was sent last.
-    asked: Option<Pending<Result<(), QueryError>>>,
-    /// The list that the selection belongs to.
-    number: u64,
-    at: Option<Place>,
-    top: Option<Place>,
-    /// Whether the selection was moved: until then it stays at the beginning, whatever comes before it.
-    moved: bool,
-    /// Whether the preview was offered.
-    offered: bool,
-    /// Whether what became of the last replacement was told.
-    told: bool,
-    folded: Arc<BTreeSet<u32>>,
-    context: u8,
-    /// What was asked to be shown last.
-    glance: Option<Glance>,
-    /// Marked finds, and where a range begins.
-    marked: BTreeMap<Place, Find>,
-    pending: Option<char>,
-    panel: Option<Panel>,
+    /// Whether the engine has yet to receive `query`.
+    is_query_unsent: bool,
+    reply: Option<PendingReply<Result<(), QueryError>>>,
+    /// The inputs for the pattern, the globs and the types.
+    inputs: [LineEdit; 3],
+    /// The input that takes the keys. With `None` the results do.
+    editing: Option<Field>,
+    history_index: Option<usize>,
+    list: ResultList,
     preview: Option<Preview>,
-    replacing: Option<Replacing>,
-    /// The plan that was shown last.
-    planned: Option<Arc<Plan>>,
-    typing: Option<(Ask, LineEdit)>,
-    /// The place in the searches of before.
-    past: Option<usize>,
-    note: Option<(String, bool)>,
-    events: Vec<PaneEvent>,
-    leave: bool,
-    title: String,
-    /// The hints as they were last told.
-    hinted: keys::Hints,
-    size: Size,
-    /// Rows there are for the list.
-    height: u16,
-    /// The rows of the screen and the places in them, for the mouse.
-    shown: Vec<(u16, Place)>,
-    text: Vec<String>,
-    /// Headings that were given a link: the query's number and the file's.
+    /// Whether the preview opens once the pane is wide enough.
+    opens_preview: bool,
+    replacement: Replacement,
+    /// The search number and group of each heading that was given a hyperlink.
     links: BTreeSet<(u64, u32)>,
 }
 
-/// The directory that a pane searches.
-fn root_of(spec: &PaneSpec) -> PathBuf {
-    let base = spec
-        .cwd
-        .as_deref()
-        .map(PathBuf::from)
-        .or_else(|| std::env::current_dir().ok())
-        .unwrap_or_else(|| PathBuf::from("/"));
-    match spec.args.get("path") {
-        Some(p) => base.join(p),
-        None => base,
-    }
-}
-
-impl SearchPane {
-    /// A pane over the files of a directory: the argument `path`, else the working directory. `query`, `globs`, `types` and
-    /// `regex` are what is searched for at first.
-    ///
-    /// # Errors
-    /// When the session is ending.
-    pub(crate) fn open(supervisor: &Supervisor, wake: Wake, spec: &PaneSpec, size: Size) -> Result<Self, Refused> {
-        let root = root_of(spec);
-        let sources: Vec<Arc<dyn Source>> = vec![Arc::new(Files::indexed(&root))];
-        let mut pane = Self::over(
-            supervisor,
-            wake,
-            sources,
-            root,
-            &crate::state::state_dir(spec, "search"),
-            size,
-            Role::Pane,
-        )?;
-        let arg = |name: &str| spec.args.get(name).cloned().unwrap_or_default();
-        pane.take_query(Query {
-            text: arg("query"),
-            globs: arg("globs"),
-            types: arg("types"),
-            regex: arg("regex") == "true",
-            hidden: arg("hidden") == "true",
-            ..Query::default()
-        });
-        if !pane.query.text.is_empty() {
-            pane.region = Region::List;
-        }
-        Ok(pane)
-    }
-
-    /// The picker over everything.
-    ///
-    /// # Errors
-    /// When the session is ending.
-    pub(crate) fn everything(
-        supervisor: &Supervisor,
-        wake: Wake,
-        sources: Vec<Arc<dyn Source>>,
-        root: PathBuf,
-    ) -> Result<Self, Refused> {
-        let state = crate::state::state_dir(&PaneSpec::default(), "search");
-        Self::over(supervisor, wake, sources, root, &state, Size::new(80, 24), Role::Picker)
-    }
-
-    /// A view over any sources.
-    ///
-    /// # Errors
-    /// When the session is ending.
-    pub(crate) fn over(
-        supervisor: &Supervisor,
-        wake: Wake,
-        sources: Vec<Arc<dyn Source>>,
-        root: PathBuf,
-        state: &Path,
-        size: Size,
-        role: Role,
-    ) -> Result<Self, Refused> {
-        let config = Config {
-            sources,
-            state: state.to_owned(),
-        };
+impl SearchView {
+    fn start(supervisor: &Supervisor, wake: Wake, config: Config, root: PathBuf) -> Result<Self, Refused> {
+        let store = SearchStore::new(&config.state);
         let policy = Policy {
             restart: Restart::OnFailure,
-            backoff: Backoff::default(),
-            stop_deadline: DEADLINE,
+            stop_deadline: STOP_TIMEOUT,
             ..Policy::default()
         };
         let handle = supervisor
             .start::<LiveEngine>(SourceId::new("search"), config, policy)
-            .map_err(|e| Refused(e.to_string()))?;
-        let guard = handle.on_change(Arc::clone(&wake));
+            .map_err(|error| Refused(error.to_string()))?;
         Ok(Self {
+            _guard: handle.on_change(Arc::clone(&wake)),
             handle,
             wake,
-            _guard: guard,
-            role,
+            is_picker: false,
+            wants_to_close: false,
             root,
-            keep: Keep::new(state),
+            store,
+            saved: Vec::new(),
             query: Query::default(),
-            fields: Default::default(),
-            field: Field::Text,
-            region: Region::Query,
-            asked: None,
-            number: 0,
-            at: None,
-            top: None,
-            moved: false,
-            offered: false,
-            told: false,
-            folded: Arc::default(),
-            context: 0,
-            glance: None,
-            marked: BTreeMap::new(),
-            pending: None,
-            panel: None,
+            is_query_unsent: false,
+            reply: None,
+            inputs: Default::default(),
+            editing: Some(Field::Text),
+            history_index: None,
+            list: ResultList::default(),
             preview: None,
-            replacing: None,
-            planned: None,
-            typing: None,
-            past: None,
-            note: None,
-            events: Vec::new(),
-            leave: false,
-            title: "search".to_owned(),
-            hinted: &[],
-            size,
-            height: 1,
-            shown: Vec::new(),
-            text: Vec::new(),
+            opens_preview: false,
+            replacement: Replacement::default(),
             links: BTreeSet::new(),
         })
     }
 
-    /// The handle, for whoever publishes its records.
-    pub(crate) fn handle(&self) -> &dyn Handle {
-        &self.handle
-    }
-
-    /// Whether the person is done with the picker.
-    #[must_use]
-    pub const fn wants_to_leave(&self) -> bool {
-        self.leave
-    }
-
-    fn view(&self) -> Arc<View> {
+    fn snapshot(&self) -> Arc<Snapshot> {
         self.handle.snapshot()
     }
 
-    fn say(&mut self, words: impl Into<String>, bad: bool) {
-        self.note = Some((words.into(), bad));
+    /// Sends a command whose result appears in a later snapshot.
+    fn send(&self, command: Command) -> Result<(), String> {
+        self.handle.call(command).map(drop).map_err(|error| error.to_string())
     }
 
-    /// Asks the engine for something whose answer is in the next picture.
-    fn tell(&mut self, command: Command) {
-        if let Err(e) = self.handle.call(command) {
-            self.say(e.to_string(), true);
-        }
+    fn has_failed(&self) -> bool {
+        self.handle.state().failure().is_some()
     }
 
-    /// Takes what has come since the last drawing.
-    fn poll(&mut self, v: &View) {
-        if let Some(answer) = self.asked.as_mut().and_then(Pending::try_take) {
-            self.asked = None;
-            if let Err(e) = answer {
-                self.say(e.to_string(), true);
-            }
-        }
-        if v.number != self.number {
-            // Another list: the selection begins at its first find.
-            self.number = v.number;
-            self.folded = Arc::default();
-            self.marked.clear();
-            self.at = None;
-            self.top = None;
-            self.moved = false;
-            self.glance = None;
-        }
-        if !self.moved {
-            self.at = v.results.first().map(|p| v.results.step(p, 1, &self.folded));
-            self.top = v.results.first();
-        }
-        self.poll_replace(v);
-        let title = match v.query.text.as_str() {
-            "" => format!("search \u{25b8} {}", self.place_name()),
-            t => format!(
-                "search \u{25b8} {}  [{}]",
-                self.place_name(),
-                t.chars().take(40).collect::<String>()
-            ),
-        };
-        let title: String = title.chars().filter(|c| !c.is_control()).collect();
-        if title != self.title {
-            self.title.clone_from(&title);
-            self.events.push(PaneEvent::Title(title));
-        }
+    fn is_typing(&self) -> bool {
+        self.editing.is_some() && self.replacement.review.is_none() && !self.has_failed()
     }
 
-    /// What is searched, for the title.
-    fn place_name(&self) -> String {
-        match self.role {
-            Role::Pane => self.root.display().to_string(),
-            Role::Picker => "everything".to_owned(),
-        }
+    /// Returns how the index was used, and the files that were skipped.
+    fn log_entries(&self) -> Vec<(String, String)> {
+        let snapshot = self.snapshot();
+        let index = snapshot.index.iter().map(|index| match index {
+            Ok(files) => format!("narrowed the search to {}", format::plural(*files as u64, "file")),
+            Err(missing @ IndexUnavailable::Missing) => missing.to_string(),
+            Err(reason) => format!("all files were searched: {reason}"),
+        });
+        let faults = snapshot
+            .faults
+            .iter()
+            .map(|fault| (fault.what.clone(), fault.why.clone()));
+        let more = snapshot.fault_count.saturating_sub(snapshot.faults.len() as u64);
+        let more = (more > 0).then(|| (String::new(), format!("and {more} more")));
+        index
+            .map(|message| ("index".to_owned(), message))
+            .chain(faults)
+            .chain(more)
+            .collect()
     }
 }
 
-impl Pane for SearchPane {
-    fn kind(&self) -> &str {
-        "search"
-    }
+fn source(snapshot: &Snapshot, index: u16) -> Option<&Arc<dyn Source>> {
+    snapshot.sources.get(usize::from(index))
+}
 
-    fn draw(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus) -> Cursor {
-        let v = self.view();
-        self.poll(&v);
-        self.paint(frame, area, look, focus, &v)
-    }
+impl View for SearchView {
+    type Item = Option<SavedSearch>;
+    type Action = SearchAction;
+    const KIND: &'static str = "search";
 
-    fn resize(&mut self, size: Size) {
-        self.size = size;
-    }
-
-    fn input(&mut self, event: &InputEvent) -> bool {
-        match event {
-            InputEvent::Key(k) if k.kind != KeyKind::Release => self.key(k),
-            InputEvent::Paste(bytes) => {
-                let text = String::from_utf8_lossy(bytes);
-                let line = text.lines().next().unwrap_or_default();
-                if let Some((_, edit)) = &mut self.typing {
-                    edit.insert(line);
-                } else if self.region == Region::Query && self.panel.is_none() && self.replacing.is_none() {
-                    self.edit().insert(line);
-                    self.typed();
-                } else {
-                    return false;
-                }
-                true
-            }
-            InputEvent::Mouse(m) => match m.kind {
-                MouseKind::WheelUp => {
-                    self.scroll(-3);
-                    true
-                }
-                MouseKind::WheelDown => {
-                    self.scroll(3);
-                    true
-                }
-                MouseKind::Press(MouseButton::Left) => {
-                    self.click(m.col, m.row);
-                    true
-                }
-                _ => false,
-            },
-            _ => false,
+    fn title(&self, _: &Context) -> String {
+        let scope = if self.is_picker {
+            "everything".into()
+        } else {
+            self.root.to_string_lossy()
+        };
+        match self.snapshot().query.text.as_str() {
+            "" => format!("search \u{25b8} {scope}"),
+            text => format!("search \u{25b8} {scope}  [{text:.40}]"),
         }
     }
 
-    fn act(&mut self, action: &Action) -> Result<(), Refused> {
-        let page = i64::from(self.height.max(2)) - 1;
-        match action {
-            Action::ScrollUp => self.scroll(-1),
-            Action::ScrollDown => self.scroll(1),
-            Action::PageScrollUp => self.scroll(-page),
-            Action::PageScrollDown => self.scroll(page),
-            Action::HalfPageScrollUp => self.scroll(-(page / 2).max(1)),
-            Action::HalfPageScrollDown => self.scroll((page / 2).max(1)),
-            Action::ScrollToTop => self.scroll(i64::from(i32::MIN)),
-            Action::ScrollToBottom => self.scroll(i64::from(i32::MAX)),
-            _ => return Err(Refused("a search pane cannot do that".to_owned())),
-        }
+    fn tabs(&self) -> &[Tab] {
+        TABS
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<SearchAction>> {
+        self.action_list(cx)
+    }
+
+    fn perform(&mut self, action: SearchAction, cx: &mut Context) -> Result<(), String> {
+        self.run(action, cx)
+    }
+
+    // The kit ignores keys until an engine runs, which would lose the start of a query.
+    fn engine(&self) -> Option<&dyn Handle> {
+        self.has_failed().then_some(&self.handle)
+    }
+
+    fn restart(&mut self, _: &mut Context) -> Result<(), String> {
+        self.handle.restart();
+        self.list.search_number = 0;
+        self.set_query(self.query.clone());
         Ok(())
     }
 
-    fn status(&self) -> String {
-        let v = self.view();
-        if v.query.text.is_empty() {
+    fn update(&mut self, cx: &mut Context) {
+        if self.has_failed() {
+            self.is_query_unsent = true;
+        } else if self.is_query_unsent {
+            self.send_query();
+        }
+        if let Some(reply) = self.reply.as_mut().and_then(PendingReply::try_take) {
+            self.reply = None;
+            if let Err(error) = reply {
+                cx.error(error.to_string());
+            }
+        }
+        let snapshot = self.snapshot();
+        self.list.sync(&snapshot);
+        if let Err(error) = self.update_replacement(&snapshot.replace, cx) {
+            cx.error(error);
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context) -> bool {
+        let result = if self.replacement.review.take().is_some() {
+            cx.info("nothing was replaced");
+            self.send(Command::Leave)
+        } else if !self.list.marked.is_empty() {
+            self.list.marked.clear();
+            Ok(())
+        } else if self.snapshot().state == State::Running {
+            self.send(Command::Cancel)
+        } else {
+            return false;
+        };
+        result.unwrap_or_else(|error| cx.error(error));
+        true
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<Self::Item>> {
+        if tab == SAVED_TAB {
+            let row = |saved: &SavedSearch| {
+                Row::new(&saved.name, Some(saved.clone()))
+                    .text(&saved.name)
+                    .text(saved.query.rg_command(None))
+            };
+            return self.saved.iter().map(row).collect();
+        }
+        let row =
+            |(file, message): (String, String)| Row::new(format!("{file}\n{message}"), None).text(file).text(message);
+        self.log_entries().into_iter().map(row).collect()
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        if tab == SAVED_TAB {
+            "no saved searches; m in the results saves one"
+        } else {
+            "no files were skipped"
+        }
+        .to_owned()
+    }
+
+    fn status(&self, _: &Context) -> String {
+        let snapshot = self.snapshot();
+        if snapshot.query.text.is_empty() {
             return String::new();
         }
-        let n = draw::grouped(v.totals.matches);
-        let marked = match self.marked.len() {
+        let marked = match self.list.marked.len() {
             0 => String::new(),
-            n => format!(" ({n} marked)"),
+            count => format!(" ({count} marked)"),
         };
-        let state = match v.state {
+        let state = match snapshot.state {
             State::Running => " searching",
             State::Cancelled => " stopped",
             State::Idle | State::Done => "",
         };
-        format!("{n}{marked}{state}")
+        format!("{}{marked}{state}", format::grouped(snapshot.totals.matches))
     }
 
-    fn events(&mut self) -> Vec<PaneEvent> {
-        // What has come since the last drawing may change what the keys do.
-        let v = self.view();
-        self.poll(&v);
-        // The session looks at the hints again when it hears of a title.
-        let hints = keys::hints(self);
-        if hints != self.hinted {
-            self.hinted = hints;
-            self.events.push(PaneEvent::Title(self.title.clone()));
+    fn summary(&self, _: &Context) -> Option<Line> {
+        let snapshot = self.snapshot();
+        Some(
+            self.replacement
+                .summary(&snapshot.replace)
+                .unwrap_or_else(|| self.search_summary(&snapshot)),
+        )
+    }
+
+    fn submit(&mut self, action: &SearchAction, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        match (action, text.trim()) {
+            (SearchAction::Save, "") => return Err("a name is required".into()),
+            (SearchAction::Save, name) => {
+                self.store
+                    .save(name, &self.query)
+                    .map_err(|error| format!("cannot save the search: {error}"))?;
+                cx.info(format!("saved as {name}; ' lists the saved searches"));
+            }
+            _ => self.send(Command::Plan(text.to_owned()))?,
         }
-        std::mem::take(&mut self.events)
-    }
-
-    fn restart(&mut self) -> Result<(), Refused> {
-        self.handle.restart();
-        self.number = 0;
-        let query = std::mem::take(&mut self.query);
-        self.take_query(query);
         Ok(())
     }
 
-    fn is_dead(&self) -> bool {
-        false
+    fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
+        let snapshot = self.snapshot();
+        if let Err(error) = self.draw_below_query(canvas, area, focus, &snapshot) {
+            cx.error(error);
+        }
+        self.draw_query(canvas, area, snapshot.error.as_ref())
+            .filter(|_| self.is_typing())
     }
 
-    fn home(&self) -> Mode {
-        Mode::Nav
+    fn scroll_body(&mut self, scroll: Scroll, _: &mut Context) {
+        match &mut self.replacement.review {
+            Some(review) => review.scroll(scroll),
+            None => self.list.scroll(&self.handle.snapshot(), scroll),
+        }
     }
 
-    fn prompts(&self) -> bool {
-        let query = self.region == Region::Query && self.panel.is_none() && self.replacing.is_none();
-        self.typing.is_some() || query
+    fn body_input(&mut self, event: &InputEvent, cx: &mut Context) -> bool {
+        match event {
+            InputEvent::Key(key) if key.kind != KeyKind::Release && self.is_typing() => return self.query_key(key),
+            InputEvent::Paste(bytes) if self.is_typing() => {
+                self.input_mut()
+                    .insert(String::from_utf8_lossy(bytes).lines().next().unwrap_or_default());
+                self.inputs_changed();
+            }
+            InputEvent::Mouse(mouse) if mouse.kind == MouseKind::Press(MouseButton::Left) => {
+                self.click(mouse.row, cx).unwrap_or_else(|error| cx.error(error));
+            }
+            _ => return false,
+        }
+        true
     }
 
-    fn hints(&self) -> Vec<(String, String)> {
-        keys::hints(self)
-            .iter()
-            .map(|(k, l)| ((*k).to_owned(), (*l).to_owned()))
-            .collect()
+    fn body_mode(&self) -> Mode {
+        if self.is_typing() { Mode::Input } else { Mode::Nav }
     }
 
-    fn due(&self) -> Option<Instant> {
-        None
-    }
-
-    fn screen_text(&self) -> String {
-        let mut out = self.text.join("\n");
-        out.push('\n');
-        out
+    fn body_hints(&self) -> Option<&'static [(&'static str, &'static str)]> {
+        if self.replacement.review.is_some() {
+            return Some(replace::HINTS);
+        }
+        self.is_typing().then_some(if self.is_picker {
+            query::PICKER_HINTS
+        } else {
+            query::HINTS
+        })
     }
 }
 
-impl Drop for SearchPane {
+impl SessionHooks for SearchView {
+    fn poll_events(&mut self, cx: &mut Context) {
+        // New results change the hints, which the session reads again after a title.
+        let state = |view: &Self| (view.list.search_number, view.list.selected.is_some(), view.body_hints());
+        let before = state(self);
+        self.update(cx);
+        if state(self) != before {
+            cx.emit(PaneEvent::Title(qd_os::text::escape_line(&self.title(cx))));
+        }
+    }
+}
+
+impl Drop for SearchView {
     fn drop(&mut self) {
-        // The future only waits; the request to end holds without it.
-        drop(self.handle.shutdown(DEADLINE));
+        // Dropping the future does not cancel the shutdown.
+        drop(self.handle.shutdown(STOP_TIMEOUT));
     }
 }

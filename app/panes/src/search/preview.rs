@@ -1,218 +1,189 @@
-//! The file around the line under the cursor. A thread of its own reads and tells words apart; the pane draws what is there.
+//! The preview of the file around the selected line. A thread reads and highlights it.
 
 use std::{
-    ops::Range,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError, mpsc},
+    sync::{Arc, mpsc},
 };
 
-use qd_core::Wake;
-use qd_search_live::{Haystack, look::whole};
+use qd_core::{Wake, WatchCell};
+use qd_kit::{Canvas, Line, indent, line, row_at};
+use qd_search_live::{Haystack, Position, paging::whole};
+use qd_tty::Rect;
 use qd_ui::Role;
 
-use super::{SearchPane, WIDE, highlight::Highlighter};
+use super::{SearchView, Snapshot, draw::draw_marked, highlight::Highlighter, source};
 
-/// The largest text that is shown.
-const LARGEST: u64 = 10 << 20;
-/// Lines that are kept ready before and after the line.
-const AROUND: usize = 200;
-/// Lines before a line from which a grammar begins when the line is far down.
-const RUN_UP: usize = 2000;
-/// Bytes of a line that are shown.
-const LINE: usize = 2000;
+const MAX_FILE_BYTES: u64 = 10 << 20;
+const MAX_LINE_CHARS: usize = 2000;
+/// The most matches that are highlighted in the selected line.
+const MAX_MARKS: usize = 100;
+/// The number of lines that are loaded before and after the selected one.
+const MARGIN_LINES: usize = 200;
+/// Far into a file, highlighting starts this many lines before the loaded ones.
+const WARM_UP_LINES: usize = 2000;
 
-/// What a preview is of.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Key {
-    pub(super) number: u64,
-    pub(super) group: u32,
-    pub(super) line: u64,
-}
-
-/// What can be shown.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Shown {
-    /// Lines from a number on.
-    Lines {
-        first: u64,
-        lines: Vec<Vec<(Role, String)>>,
-    },
-    /// In words, why there is nothing to see.
-    Nothing(String),
-}
+/// The search number and the group of a file.
+type FileKey = (u64, u32);
 
 struct Request {
-    key: Key,
-    hay: Arc<dyn Haystack>,
+    file: FileKey,
+    line: u64,
+    haystack: Arc<dyn Haystack>,
     path: Option<PathBuf>,
 }
 
-type Cell = Arc<Mutex<Option<(Key, Shown)>>>;
+struct Excerpt {
+    file: FileKey,
+    first_line: u64,
+    lines: Result<Vec<Line>, String>,
+}
 
-/// A preview that is open.
 pub(super) struct Preview {
     requests: mpsc::Sender<Request>,
-    cell: Cell,
-    wanted: Option<Key>,
+    excerpt: WatchCell<Option<Excerpt>>,
+    /// The search number and position of the latest request, and its line number.
+    requested: Option<((u64, Position), u64)>,
 }
 
 impl Preview {
     fn open(wake: Wake) -> std::io::Result<Self> {
-        let (requests, asked) = mpsc::channel();
-        let cell = Cell::default();
-        let out = Arc::clone(&cell);
+        let ((requests, receiver), excerpt) = (mpsc::channel(), WatchCell::new(None));
+        let output = excerpt.clone();
         std::thread::Builder::new()
             .name("qd-preview".into())
-            .spawn(move || work(&asked, &out, &wake))?;
+            .spawn(move || serve(&receiver, &output, &wake))?;
         Ok(Self {
             requests,
-            cell,
-            wanted: None,
+            excerpt,
+            requested: None,
         })
     }
 
-    /// What is ready, if it is of the file that is wanted.
-    pub(super) fn shown(&self) -> Option<Shown> {
-        let cell = self.cell.lock().unwrap_or_else(PoisonError::into_inner);
-        let (key, shown) = cell.as_ref()?;
-        let wanted = self.wanted.as_ref()?;
-        ((key.number, key.group) == (wanted.number, wanted.group)).then(|| shown.clone())
-    }
-}
-
-/// A text that was read, to be looked at again.
-struct Read {
-    key: Key,
-    text: Result<(String, Vec<Range<usize>>), String>,
-}
-
-fn read(r: &Request) -> Read {
-    let text = match whole(&*r.hay, LARGEST) {
-        Err(e) => Err(e.to_string()),
-        Ok((_, true)) => Err(format!("too large: more than {} MiB", LARGEST >> 20)),
-        Ok((bytes, false)) if bytes.contains(&0) => Err("binary".to_owned()),
-        Ok((bytes, false)) => {
-            let text = String::from_utf8_lossy(&bytes).into_owned();
-            let mut at = 0;
-            let lines = text
-                .split_inclusive('\n')
-                .map(|l| {
-                    at += l.len();
-                    at - l.len()..at
-                })
-                .collect();
-            Ok((text, lines))
+    /// Requests the lines around a position, unless it was the previous one. Returns its line number.
+    fn request(&mut self, snapshot: &Snapshot, position: Position) -> Option<u64> {
+        let key = (snapshot.number, position);
+        if let Some((_, line)) = self.requested.filter(|(requested, _)| *requested == key) {
+            return Some(line);
         }
-    };
-    Read {
-        key: r.key.clone(),
-        text,
+        let group = snapshot.results.group(position.group)?;
+        let source = source(snapshot, group.source)?;
+        let line = snapshot
+            .results
+            .entries(group.id, position.line.unwrap_or(0), 1)
+            .first()?
+            .line;
+        let request = Request {
+            file: (snapshot.number, group.id),
+            line,
+            haystack: source.again(&group.name)?,
+            path: source.path(&group.name),
+        };
+        self.requests.send(request).ok()?;
+        self.requested = Some((key, line));
+        Some(line)
     }
-}
 
-fn work(asked: &mpsc::Receiver<Request>, out: &Cell, wake: &Wake) {
-    let mut last: Option<Read> = None;
-    while let Ok(mut r) = asked.recv() {
-        // Only the newest counts.
-        while let Ok(newer) = asked.try_recv() {
-            r = newer;
-        }
-        let same = |l: &Read| (l.key.number, l.key.group) == (r.key.number, r.key.group);
-        let known = match last.take().filter(same) {
-            Some(l) => l,
-            None => read(&r),
+    /// Draws the lines around a position, once they are loaded.
+    pub(super) fn draw(&mut self, canvas: &mut Canvas<'_>, area: Rect, snapshot: &Snapshot, position: Position) {
+        let (selected, excerpt) = (self.request(snapshot, position), self.excerpt.load());
+        let excerpt = Option::as_ref(&excerpt).filter(|excerpt| excerpt.file == (snapshot.number, position.group));
+        let Some((selected, excerpt)) = selected.zip(excerpt) else {
+            return;
         };
-        let put = |shown: Shown| {
-            *out.lock().unwrap_or_else(PoisonError::into_inner) = Some((r.key.clone(), shown));
-            wake();
+        let lines = match &excerpt.lines {
+            Ok(lines) => lines,
+            Err(reason) => {
+                canvas.paragraph(indent(area, 1), &format!("no preview: {reason}"), Role::TextDim);
+                return;
+            }
         };
-        match &known.text {
-            Err(why) => put(Shown::Nothing(why.clone())),
-            Ok((text, lines)) => {
-                let middle = usize::try_from(r.key.line.saturating_sub(1))
-                    .unwrap_or(0)
-                    .min(lines.len());
-                let from = middle.saturating_sub(AROUND);
-                let to = (middle + AROUND).min(lines.len());
-                let line = |i: usize| lines.get(i).and_then(|s| text.get(s.clone())).unwrap_or_default();
-                let cut = |l: &str| l.char_indices().nth(LINE).map_or(l.len(), |(i, _)| i);
-                let plain = |i: usize| {
-                    let l = line(i).trim_end_matches(['\n', '\r']);
-                    vec![(Role::Text, l.get(..cut(l)).unwrap_or_default().to_owned())]
-                };
-                let first = from as u64 + 1;
-                // What is plain is there at once.
-                put(Shown::Lines {
-                    first,
-                    lines: (from..to).map(plain).collect(),
-                });
-                let path = r.path.as_deref();
-                if let Some(mut h) = path.and_then(|p| Highlighter::new(p, line(0))) {
-                    let begin = if from > 2 * RUN_UP { from - RUN_UP } else { 0 };
-                    let mut told = Vec::new();
-                    for i in begin..to {
-                        let pieces = h.line(line(i));
-                        if i >= from {
-                            told.push(pieces);
-                        }
-                    }
-                    put(Shown::Lines { first, lines: told });
-                }
+        let top = selected.saturating_sub(u64::from(area.h / 2)).max(1);
+        for (index, number) in (top..).take(area.h.into()).enumerate() {
+            let Some(spans) = number
+                .checked_sub(excerpt.first_line)
+                .and_then(|offset| lines.get(offset as usize))
+            else {
+                continue;
+            };
+            let row = row_at(area, index);
+            let rest = canvas.text(row, &format!("{number:>4} "), Role::TextDim);
+            let text = || String::from_iter(spans.iter().map(|(text, _)| text.as_str()));
+            let query = snapshot.compiled.as_ref().filter(|_| number == selected);
+            let marks = query
+                .map(|query| query.marks(text().as_bytes(), MAX_MARKS))
+                .unwrap_or_default();
+            draw_marked(canvas, rest, spans, &marks);
+            if number == selected {
+                canvas.theme.highlight(canvas.frame, row);
             }
         }
-        last = Some(known);
     }
 }
 
-impl SearchPane {
-    /// Opens the preview, or closes it.
-    pub(super) fn toggle_preview(&mut self) {
-        if self.preview.take().is_some() {
-            return;
-        }
-        match Preview::open(Arc::clone(&self.wake)) {
-            Ok(p) => self.preview = Some(p),
-            Err(e) => self.say(format!("no preview: {e}"), true),
+fn read(haystack: &dyn Haystack) -> Result<String, String> {
+    match whole(haystack, MAX_FILE_BYTES).map_err(|error| error.to_string())? {
+        (_, true) => Err(format!("larger than {} MiB", MAX_FILE_BYTES >> 20)),
+        (bytes, false) if bytes.contains(&0) => Err("binary file".to_owned()),
+        (bytes, false) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+    }
+}
+
+/// Serves the newest request until the sender is dropped. The latest file stays in memory.
+fn serve(requests: &mpsc::Receiver<Request>, output: &WatchCell<Option<Excerpt>>, wake: &Wake) {
+    let mut cached = None;
+    while let Ok(request) = requests.recv() {
+        let Request {
+            file,
+            line: number,
+            haystack,
+            path,
+        } = requests.try_iter().last().unwrap_or(request);
+        cached.take_if(|(cached, _)| *cached != file);
+        let (_, text) = cached.get_or_insert_with(|| (file, read(&*haystack)));
+        let middle = number.saturating_sub(1) as usize;
+        let first = middle.saturating_sub(MARGIN_LINES);
+        let publish = |lines| {
+            output.publish(Some(Excerpt {
+                file,
+                first_line: first as u64 + 1,
+                lines,
+            }));
+            wake();
+        };
+        let lines = match text {
+            Ok(text) => text.split_inclusive('\n').take(middle + MARGIN_LINES),
+            Err(reason) => {
+                publish(Err(reason.clone()));
+                continue;
+            }
+        };
+        // Highlighting is slow, so the plain text comes first.
+        let plain = |text: &str| {
+            line(
+                format!("{:.MAX_LINE_CHARS$}", text.trim_end_matches(['\n', '\r'])),
+                Role::Text,
+            )
+        };
+        publish(Ok(lines.clone().skip(first).map(plain).collect()));
+        if let Some(mut highlighter) = path.and_then(|path| Highlighter::new(&path, lines.clone().next()?)) {
+            let start = if first > 2 * WARM_UP_LINES {
+                first - WARM_UP_LINES
+            } else {
+                0
+            };
+            let mut highlighted = Vec::from_iter(lines.skip(start).map(|text| highlighter.line(text)));
+            publish(Ok(highlighted.split_off((first - start).min(highlighted.len()))));
         }
     }
+}
 
-    /// Opens it where there is room at the right and something to see.
-    pub(super) fn offer_preview(&mut self) {
-        if self.role == super::Role::Picker && !self.offered && self.size.cols >= WIDE {
-            self.offered = true;
-            self.toggle_preview();
+impl SearchView {
+    pub(super) fn toggle_preview(&mut self) -> Result<(), String> {
+        self.opens_preview = false;
+        if self.preview.take().is_none() {
+            let preview = Preview::open(Arc::clone(&self.wake));
+            self.preview = Some(preview.map_err(|error| format!("cannot open the preview: {error}"))?);
         }
-    }
-
-    /// Asks for what the cursor is at, if it is another place.
-    pub(super) fn ask_preview(&mut self) {
-        let Some(at) = self.at.filter(|_| self.preview.is_some()) else {
-            return;
-        };
-        let v = self.view();
-        let Some(find) = self.find_at(&v, at) else { return };
-        let key = Key {
-            number: v.number,
-            group: at.group,
-            line: find.line,
-        };
-        let Some(hay) = v
-            .sources
-            .get(usize::from(find.source))
-            .and_then(|s| s.again(&find.name))
-        else {
-            return;
-        };
-        if let Some(p) = self.preview.as_mut().filter(|p| p.wanted.as_ref() != Some(&key)) {
-            p.wanted = Some(key.clone());
-            let path = find.path;
-            // The thread is gone only when it has panicked; then nothing is shown.
-            let _ = p.requests.send(Request { key, hay, path });
-        }
-    }
-
-    /// The line that the preview is about.
-    pub(super) fn preview_line(&self) -> Option<u64> {
-        Some(self.preview.as_ref()?.wanted.as_ref()?.line)
+        Ok(())
     }
 }

@@ -1,212 +1,232 @@
-//! Replacing: what would change, line by line, each of which can be left out; then doing it, and taking it back.
+//! Replacing: a review in which each change can be excluded, and the result of applying or undoing it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use qd_kit::{Canvas, Confirm, Line, Scroll, format::plural, indent, line, row_at};
 use qd_search_live::{
-    engine::{Command, Replace, View},
+    engine::{Command, Replace},
     replace::{Plan, Report},
 };
-use qd_tty::{Key, KeyEvent, Mods};
-use qd_ui::edit::LineEdit;
+use qd_tty::Rect;
+use qd_ui::Role;
 
-use super::{Ask, SearchPane};
+use super::{Context, SearchAction, SearchView, draw::expand_tabs};
+use crate::Focus;
 
-/// A plan that is looked at.
-pub(super) struct Replacing {
-    pub(super) plan: Arc<Plan>,
-    /// The hunks that are left out.
-    pub(super) off: BTreeSet<(u32, u32)>,
-    /// The rows: a file's heading, or a hunk.
-    pub(super) rows: Vec<(u32, Option<u32>)>,
-    pub(super) at: usize,
-    pub(super) top: usize,
+pub(super) const HINTS: &[(&str, &str)] = &[
+    ("Enter", "replace"),
+    ("Space", "exclude"),
+    ("j k", "move"),
+    ("Esc", "cancel"),
+];
+
+#[derive(Default)]
+pub(super) struct Replacement {
+    pub(super) review: Option<Review>,
+    /// The latest plan. Snapshots still hold it for a moment after its review has closed.
+    seen_plan: Option<Arc<Plan>>,
+    /// Whether the latest result has been shown.
+    is_reported: bool,
 }
 
-impl Replacing {
+impl Replacement {
+    /// Returns the status line while a replacement is reviewed or runs.
+    pub(super) fn summary(&self, state: &Replace) -> Option<Line> {
+        if let Replace::Working(step) = state {
+            return Some(line(format!("{step}\u{2026}"), Role::TextInfo));
+        }
+        let review = self.review.as_ref()?;
+        let skipped = match review.plan.skipped.len() {
+            0 => String::new(),
+            count => format!(", {} cannot be changed", plural(count as u64, "file")),
+        };
+        Some(line(
+            format!("{} would change{skipped}", review.extent()),
+            Role::TextWarn,
+        ))
+    }
+}
+
+pub(super) struct Review {
+    plan: Arc<Plan>,
+    /// The file and hunk index of each excluded change.
+    excluded: BTreeSet<(u32, u32)>,
+    /// The file index of each row, and its hunk index unless it is a heading.
+    rows: Vec<(u32, Option<u32>)>,
+    selected: usize,
+    top: usize,
+    height: u16,
+}
+
+impl Review {
     fn new(plan: Arc<Plan>) -> Self {
-        let mut rows = Vec::with_capacity(plan.files.len() + plan.hunk_count());
-        for (f, file) in (0u32..).zip(&plan.files) {
-            rows.push((f, None));
-            rows.extend((0u32..).zip(&file.hunks).map(|(h, _)| (f, Some(h))));
+        let mut rows = Vec::new();
+        for (index, file) in (0..).zip(&plan.files) {
+            rows.push((index, None));
+            rows.extend((0..).zip(&file.hunks).map(|(hunk, _)| (index, Some(hunk))));
         }
         Self {
             plan,
-            off: BTreeSet::new(),
+            excluded: BTreeSet::new(),
             rows,
-            at: 0,
+            selected: 0,
             top: 0,
+            height: 0,
         }
     }
 
-    /// How many hunks are wanted, in how many files.
-    pub(super) fn wanted(&self) -> (usize, usize) {
-        let on = |f: u32, h: u32| !self.off.contains(&(f, h));
-        let per_file = (0u32..)
+    fn hunk_count(&self, file: u32) -> usize {
+        self.plan.files[file as usize].hunks.len()
+    }
+
+    fn included_count(&self, file: u32) -> usize {
+        self.hunk_count(file) - self.excluded.range((file, 0)..=(file, u32::MAX)).count()
+    }
+
+    /// Describes the included changes: `3 lines in 2 files`.
+    fn extent(&self) -> String {
+        let files = (0..)
             .zip(&self.plan.files)
-            .map(|(f, file)| (0u32..).zip(&file.hunks).filter(|(h, _)| on(f, *h)).count());
-        per_file.fold((0, 0), |(n, files), m| (n + m, files + usize::from(m > 0)))
+            .filter(|(file, _)| self.included_count(*file) > 0)
+            .count();
+        let lines = self.plan.hunk_count() - self.excluded.len();
+        format!("{} in {}", plural(lines as u64, "line"), plural(files as u64, "file"))
     }
 
-    /// Leaves out what the cursor is at, or takes it in again.
-    fn toggle(&mut self) {
-        let Some((f, hunk)) = self.rows.get(self.at).copied() else {
+    pub(super) fn scroll(&mut self, scroll: Scroll) {
+        self.selected = scroll.apply(self.selected, self.rows.len().saturating_sub(1), self.height);
+    }
+
+    /// Excludes or includes the selected change or file, and moves down.
+    pub(super) fn toggle(&mut self) {
+        let Some(&(file, hunk)) = self.rows.get(self.selected) else {
             return;
         };
-        match hunk {
-            Some(h) => {
-                if !self.off.remove(&(f, h)) {
-                    self.off.insert((f, h));
-                }
-            }
-            None => {
-                let n = self.plan.files.get(f as usize).map_or(0, |x| x.hunks.len());
-                let all: Vec<(u32, u32)> = (0..u32::try_from(n).unwrap_or(0)).map(|h| (f, h)).collect();
-                let any_on = all.iter().any(|k| !self.off.contains(k));
-                for k in all {
-                    if any_on {
-                        self.off.insert(k);
-                    } else {
-                        self.off.remove(&k);
-                    }
-                }
-            }
-        }
-    }
-}
-
-fn files(n: usize) -> String {
-    format!("{n} file{}", if n == 1 { "" } else { "s" })
-}
-
-/// What has become of it, in a line.
-fn told(word: &str, r: &Report) -> String {
-    let mut text = format!("{word} in {}", files(r.done.len()));
-    if let Some((path, why)) = r.refused.first() {
-        let more = match r.refused.len() {
-            1 => String::new(),
-            n => format!(" and {} more", n - 1),
+        let keys: Vec<_> = match hunk {
+            Some(hunk) => vec![(file, hunk)],
+            None => (0..).take(self.hunk_count(file)).map(|hunk| (file, hunk)).collect(),
         };
-        text.push_str(&format!("; left as it is: {}{more}: {why}", path.display()));
-    }
-    text
-}
-
-impl SearchPane {
-    pub(super) fn ask_template(&mut self) {
-        if self.view().results.totals().lines == 0 {
-            self.say("nothing was found that could be replaced", true);
-            return;
+        if keys.iter().all(|key| self.excluded.contains(key)) {
+            for key in &keys {
+                self.excluded.remove(key);
+            }
+        } else {
+            self.excluded.extend(keys);
         }
-        self.typing = Some((Ask::Template, LineEdit::new("")));
+        self.scroll(Scroll::Rows(1));
     }
 
-    /// Takes what the engine says of a replacement.
-    pub(super) fn poll_replace(&mut self, v: &View) {
-        match &v.replace {
-            Replace::Off | Replace::Working(_) | Replace::Planned(_) => self.told = false,
-            _ if std::mem::replace(&mut self.told, true) => return,
-            _ => {}
+    pub(super) fn confirm(&self, cx: &mut Context) -> Result<(), &'static str> {
+        if self.excluded.len() == self.plan.hunk_count() {
+            return Err("all changes are excluded");
         }
-        match &v.replace {
-            Replace::Off => return,
-            Replace::Working(word) => {
-                self.say(format!("{word} \u{2026}"), false);
-                return;
-            }
-            Replace::Planned(plan) => {
-                // The engine may still show a plan that was left.
-                if self.planned.as_ref().is_none_or(|p| !Arc::ptr_eq(p, plan)) {
-                    self.planned = Some(Arc::clone(plan));
-                    if plan.hunk_count() == 0 {
-                        self.say("nothing would change", false);
-                        self.tell(Command::Leave);
-                        return;
-                    }
-                    self.note = None;
-                    self.replacing = Some(Replacing::new(Arc::clone(plan)));
-                }
-                return;
-            }
-            Replace::Refused(why) => {
-                self.replacing = None;
-                self.say(why.clone(), true);
-            }
-            Replace::Applied(r) => {
-                self.replacing = None;
-                self.say(
-                    format!("{} \u{b7} u takes it back", told("replaced", r)),
-                    !r.refused.is_empty(),
+        cx.confirm(
+            Confirm::new(format!("Replace {}?", self.extent())),
+            SearchAction::Apply(self.excluded.clone()),
+        );
+        Ok(())
+    }
+
+    pub(super) fn draw(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus) {
+        let height = |(_, hunk): &(u32, Option<u32>)| 1 + usize::from(hunk.is_some());
+        let mut used = 0;
+        let fitting = self.rows.iter().take(self.selected + 1).rev().take_while(|row| {
+            used += height(row);
+            used <= area.h.into()
+        });
+        let lowest_top = self.selected + 1 - fitting.count().max(1);
+        (self.top, self.height) = (self.top.clamp(lowest_top, self.selected), area.h);
+
+        let checkbox = |is_included| (if is_included { "[x] " } else { "[ ] " }.to_owned(), Role::ListMarked);
+        let text = |bytes: &[u8]| expand_tabs(String::from_utf8_lossy(bytes).trim_end_matches('\r'));
+        let mut y = 0;
+        for (index, &(file, hunk)) in self.rows.iter().enumerate().skip(self.top).take(area.h.into()) {
+            let (row, plan) = (row_at(area, y), &self.plan.files[file as usize]);
+            if let Some(hunk) = hunk {
+                let (is_included, hunk) = (!self.excluded.contains(&(file, hunk)), &plan.hunks[hunk as usize]);
+                let number = format!("{:>4} ", hunk.line);
+                let added = format!("{}+{}", " ".repeat(number.len()), text(&hunk.new));
+                canvas.line(
+                    indent(row, 3),
+                    &[
+                        checkbox(is_included),
+                        (format!("{number}-{}", text(&hunk.old)), Role::DiffRemoved),
+                    ],
+                );
+                canvas.text(
+                    indent(row_at(area, y + 1), 7),
+                    &added,
+                    if is_included { Role::DiffAdded } else { Role::TextDim },
+                );
+            } else {
+                let included = self.included_count(file);
+                let count = format!("  {included} of {}", plan.hunks.len());
+                canvas.line(
+                    indent(row, 1),
+                    &[
+                        checkbox(included > 0),
+                        (plan.title.clone(), Role::TextInfo),
+                        (count, Role::TextDim),
+                    ],
                 );
             }
-            Replace::Undone(r) => {
-                self.replacing = None;
-                self.say(told("taken back", r), !r.refused.is_empty());
+            if index == self.selected {
+                canvas.select(row, focus);
             }
-        }
-        self.tell(Command::Leave);
-        if !matches!(v.replace, Replace::Refused(_)) && !self.query.text.is_empty() {
-            // The files are others now.
-            self.tell(Command::Again);
+            y += height(&(file, hunk));
         }
     }
+}
 
-    pub(super) fn scroll_plan(&mut self, by: i64) {
-        if let Some(r) = &mut self.replacing {
-            let to = i64::try_from(r.at).unwrap_or(0).saturating_add(by).max(0);
-            r.at = usize::try_from(to).unwrap_or(0).min(r.rows.len().saturating_sub(1));
+fn show_report(action: &str, report: &Report, hint: &str, cx: &mut Context) {
+    let done = format!("{action} in {}", plural(report.done.len() as u64, "file"));
+    match report.refused.as_slice() {
+        [] => cx.info(format!("{done}{hint}")),
+        [(path, reason), others @ ..] => {
+            let more = if others.is_empty() {
+                String::new()
+            } else {
+                format!(" and {} more", others.len())
+            };
+            cx.error(format!("{done}; skipped {}{more}: {reason}{hint}", path.display()));
         }
     }
+}
 
-    pub(super) fn plan_key(&mut self, k: &KeyEvent) -> bool {
-        let page = i64::from(self.height.max(2)) - 1;
-        let ctrl = k.mods.contains(Mods::CTRL);
-        match k.key {
-            Key::Char('d') if ctrl => self.scroll_plan(page / 2),
-            Key::Char('u') if ctrl => self.scroll_plan(-(page / 2)),
-            _ if k.mods.intersects(Mods::CTRL | Mods::ALT) => return false,
-            Key::Down | Key::Char('j') => self.scroll_plan(1),
-            Key::Up | Key::Char('k') => self.scroll_plan(-1),
-            Key::PageDown => self.scroll_plan(page),
-            Key::PageUp => self.scroll_plan(-page),
-            Key::Char('G') | Key::End => self.scroll_plan(i64::from(i32::MAX)),
-            Key::Home => self.scroll_plan(i64::from(i32::MIN)),
-            Key::Char(' ') => {
-                if let Some(r) = &mut self.replacing {
-                    r.toggle();
+impl SearchView {
+    /// Opens the review of a new plan, or shows a result once.
+    pub(super) fn update_replacement(&mut self, state: &Replace, cx: &mut Context) -> Result<(), String> {
+        let replacement = &mut self.replacement;
+        let is_finished = matches!(state, Replace::Refused(_) | Replace::Applied(_) | Replace::Undone(_));
+        if std::mem::replace(&mut replacement.is_reported, is_finished) && is_finished {
+            return Ok(());
+        }
+        match state {
+            Replace::Off | Replace::Working(_) => return Ok(()),
+            Replace::Planned(plan) => {
+                if replacement
+                    .seen_plan
+                    .replace(Arc::clone(plan))
+                    .is_some_and(|seen| Arc::ptr_eq(&seen, plan))
+                {
+                    return Ok(());
                 }
-                self.scroll_plan(1);
-            }
-            Key::Enter => {
-                let wanted = self.replacing.as_ref().map(Replacing::wanted);
-                if wanted.is_some_and(|(n, _)| n > 0) {
-                    self.typing = Some((Ask::Sure, LineEdit::new("")));
-                } else {
-                    self.say("everything is left out", true);
+                if plan.hunk_count() > 0 {
+                    replacement.review = Some(Review::new(Arc::clone(plan)));
+                    cx.show_tab(super::RESULTS_TAB);
+                    return Ok(());
                 }
+                cx.info("nothing would change");
             }
-            Key::Esc => {
-                self.replacing = None;
-                self.tell(Command::Leave);
-                self.say("nothing was replaced", false);
-            }
-            _ => return false,
+            Replace::Refused(reason) => cx.error(reason),
+            Replace::Applied(report) => show_report("replaced", report, " \u{b7} u undoes it", cx),
+            Replace::Undone(report) => show_report("undone", report, "", cx),
         }
-        true
-    }
-
-    /// The question before it is done.
-    pub(super) fn sure(&self) -> String {
-        let (n, in_files) = self.replacing.as_ref().map_or((0, 0), Replacing::wanted);
-        format!(
-            "replace {n} line{} in {}? y n",
-            if n == 1 { "" } else { "s" },
-            files(in_files)
-        )
-    }
-
-    pub(super) fn apply_plan(&mut self) {
-        if let Some(r) = self.replacing.take() {
-            self.tell(Command::Apply(r.off));
+        replacement.review = None;
+        self.send(Command::Leave)?;
+        if matches!(state, Replace::Applied(_) | Replace::Undone(_)) && !self.query.text.is_empty() {
+            self.send(Command::Again)?;
         }
+        Ok(())
     }
 }

@@ -1,22 +1,23 @@
-//! Draws the timeline: the histogram with its marks and its axis, and the records.
+//! Draws the timeline: the histogram with its marks and axis, and the records.
 
-use qd_core::{HumanDuration, Now, Record, Severity, Timestamp, Value};
-use qd_frame::Frame;
+use qd_core::{HumanDuration, Record, Timestamp, Value, filter::FieldType};
+use qd_kit::{
+    Canvas, Column, Detail, Focus, Row, Table,
+    format::{clock, count, severity_role},
+    indent, line, row_at,
+};
 use qd_os::text::escape_line;
 use qd_tty::Rect;
 use qd_ui::{
-    Look, Role,
+    Role,
     pane_frame::{FrameState, PaneFrame},
+    width,
 };
 
-use super::{Lower, Timeline};
-use crate::{
-    moment, put_wrapped,
-    sheet::{count, put_line, wash},
-};
+use super::{Content, Timeline};
 
-/// Rows of the histogram, its marks and its axis.
-const STRIP: u16 = 4;
+/// The rows of the histogram, its marks and its axis.
+const STRIP_ROWS: u16 = 4;
 const EIGHTHS: [&str; 9] = [
     " ", "\u{2581}", "\u{2582}", "\u{2583}", "\u{2584}", "\u{2585}", "\u{2586}", "\u{2587}", "\u{2588}",
 ];
@@ -24,13 +25,13 @@ const EIGHTHS: [&str; 9] = [
 const HELP: &str = "\
 Left Right  move all panes by one bar       < >    longer, shorter bars
 j k         move them to another record     n N    next warning, mark, pane
-Enter 1-9   go to the record in its pane    l      each pane around it
-/ * ! \\     filter, by pane, invert, clear  m @    save the filter, take one
-d y         describe, copy as JSON          p      preview: only the strip
+Enter 1-9   go to the record in its pane    l      each pane around that time
+/ * ! \\     filter, by pane, invert, clear  m @    save, load a filter
+d y         describe, copy as JSON          p      show only the histogram
 V E         mark a range, export a bundle   t G    time menu, live
 Below the bars: ! alert  N note  x errors  w warnings  ^ the time cursor";
 
-/// The mark of a record on the strip.
+/// Returns the mark below the histogram for an alert or a note.
 pub(super) fn mark(record: &Record) -> Option<(&'static str, Role)> {
     match record.get("event") {
         Some(Value::Str(event)) if &**event == "alert-fired" => Some(("!", Role::TextError)),
@@ -39,16 +40,7 @@ pub(super) fn mark(record: &Record) -> Option<(&'static str, Role)> {
     }
 }
 
-const fn role(severity: Severity) -> Role {
-    match severity {
-        Severity::Trace | Severity::Debug => Role::LogDebug,
-        Severity::Info => Role::LogInfo,
-        Severity::Warn => Role::LogWarn,
-        Severity::Error | Severity::Fatal => Role::LogError,
-    }
-}
-
-/// What a row shows: of a structured log line its message, since the line begins with what has columns here.
+/// Returns a row's text. A structured log line gives only its message, since its time and level have columns.
 fn message(record: &Record) -> &str {
     match record.get("message").or(record.get("msg")) {
         Some(Value::Str(text)) => text,
@@ -57,42 +49,39 @@ fn message(record: &Record) -> &str {
 }
 
 fn fields(record: &Record) -> String {
-    let given = record.fields().iter().filter(|(_, value)| *value != Value::Null);
-    escape_line(
-        &given
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect::<Vec<_>>()
-            .join("  "),
-    )
+    let present = record.fields().iter().filter(|(_, value)| *value != Value::Null);
+    Vec::from_iter(present.map(|(name, value)| format!("{name}={value}"))).join("  ")
 }
 
 impl Timeline {
-    pub(super) fn paint(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
-        let (room, now) = (area.h.saturating_sub(2), moment::now());
-        let height = match self.lower {
-            Lower::Nothing => STRIP + 2,
-            _ if self.asked.around => (room / 2).max(22),
-            _ => (room / 2).max(STRIP + 9),
+    /// Draws the timeline at the bottom of the screen, between the bars.
+    pub(super) fn draw_box(&mut self, canvas: &mut Canvas<'_>, screen: Rect) {
+        let available = screen.h.saturating_sub(2);
+        let height = match self.content {
+            Content::Nothing if self.prompt.is_none() => STRIP_ROWS + 2,
+            _ if self.query.around => (available / 2).max(22),
+            Content::Record | Content::Help => (available / 2).max(STRIP_ROWS + 10),
+            _ => (available / 2).max(STRIP_ROWS + 9),
         }
-        .min(room);
-        let outer = Rect::new(area.x, area.y + 1 + room - height, area.w, height);
-        if outer.w < 20 || outer.h < STRIP + 2 {
-            put_wrapped(frame, area, "no room for the timeline", look.style(Role::TextWarn));
+        .min(available);
+        let outer = Rect::new(screen.x, screen.y + 1 + available - height, screen.w, height);
+        if outer.w < 20 || outer.h < STRIP_ROWS + 2 {
+            canvas.paragraph(screen, "the screen is too small for the timeline", Role::TextWarn);
             return;
         }
-        self.strip = Rect::new(outer.x + 1, outer.y + 1, outer.w - 2, STRIP);
-        if std::mem::replace(&mut self.asked.bars, self.strip.w) != self.strip.w {
-            self.ask();
+        self.strip = Rect::new(outer.x + 1, outer.y + 1, outer.w - 2, STRIP_ROWS);
+        if std::mem::replace(&mut self.query.bars, self.strip.w) != self.strip.w {
+            self.reload();
         }
-        let title = match (self.asked.at.filter(|_| self.asked.around), self.text.as_str()) {
-            (Some(at), _) => format!("timeline \u{25b8} around {}", at.time_of_day(&now.zone)),
+        let title = match (self.query.at.filter(|_| self.query.around), self.filter.as_str()) {
+            (Some(at), _) => format!("timeline \u{25b8} around {}", clock(at)),
             (None, "") => "timeline".to_owned(),
-            (None, text) => format!("timeline  [{}]", escape_line(text)),
+            (None, filter) => format!("timeline  [{}]", escape_line(filter)),
         };
-        frame.fill(outer, look.blank(Role::Background));
-        let peak = self.paint_strip(frame, look, &now);
-        let searching = if self.found.searching { "searching \u{b7} " } else { "" };
-        let right = format!("{searching}peak {} in {}", count(peak), HumanDuration(self.asked.step));
+        canvas.clear(outer);
+        let peak = self.draw_strip(canvas);
+        let searching = if self.data.searching { "searching \u{b7} " } else { "" };
+        let right = format!("{searching}peak {} in {}", count(peak), HumanDuration(self.query.step));
         PaneFrame {
             title: &title,
             right: &right,
@@ -100,134 +89,146 @@ impl Timeline {
             scroll: None,
             ticks: &[],
         }
-        .draw(frame, outer, look);
+        .draw(canvas.frame, outer, canvas.theme);
 
-        let lower = Rect::new(self.strip.x, self.strip.bottom(), self.strip.w, height - STRIP - 2);
-        let words = match (self.lower, self.selected(), &self.found.trouble) {
-            (Lower::Help, ..) => HELP.to_owned(),
-            (_, _, Some(why)) => escape_line(why),
-            (_, None, _) if self.found.number != self.asked.number || self.found.searching => {
-                "reading the recording".to_owned()
-            }
-            (_, None, _) if self.text.is_empty() => "nothing is recorded yet".to_owned(),
-            (_, None, _) => "no record matches; \\ clears the filter".to_owned(),
-            (Lower::Record, Some(r), _) => format!(
-                "{} {} {}\n{}\n{}",
-                r.wall(),
-                r.severity(),
-                escape_line(r.source().as_str()),
-                escape_line(r.body()),
-                fields(r)
+        let (x, w) = (self.strip.x, self.strip.w);
+        let prompt_height = self
+            .prompt
+            .as_ref()
+            .map_or(0, |(filter, _)| filter.prompt.height(w))
+            .min(height - 2);
+        self.draw_content(
+            canvas,
+            Rect::new(
+                x,
+                self.strip.bottom(),
+                w,
+                (height - 2).saturating_sub(STRIP_ROWS + prompt_height),
             ),
-            _ => return self.paint_rows(lower, frame, look, &now),
-        };
-        put_wrapped(frame, lower, &words, look.style(Role::Text));
+        );
+        if let Some((filter, _)) = &self.prompt {
+            let area = Rect::new(x, outer.bottom() - 1 - prompt_height, w, prompt_height);
+            canvas.clear(area);
+            let cursor = filter.prompt.draw(canvas, area);
+            canvas.frame.set_cursor(cursor);
+        }
     }
 
-    /// Gives the height of the highest bar, in records.
-    fn paint_strip(&self, frame: &mut Frame, look: &Look, now: &Now) -> u64 {
-        let total = |counts: &[u64]| counts.iter().fold(0_u64, |sum, n| sum.saturating_add(*n));
-        let peak = self.found.bars.iter().map(|bar| total(&bar.counts)).max().unwrap_or(0);
-        let (strip, cursor) = (self.strip, moment::shared().1);
-        let mut put = |x: u16, row: u16, text: &str, role| {
-            frame.put_str(x, strip.y + row, strip.right() - x, &look.text(text), look.style(role))
+    fn draw_content(&mut self, canvas: &mut Canvas<'_>, area: Rect) {
+        self.list = Rect::default();
+        let detail = match (self.content, self.selected(), &self.data.error) {
+            (Content::Help, ..) => Detail::new(
+                "keys \u{b7} Esc closes",
+                HELP.lines().map(|text| line(text, Role::Text)).collect(),
+            ),
+            (_, None, error) | (_, _, error @ Some(_)) => {
+                let text = match error {
+                    Some(error) => error,
+                    None if self.data.number != self.query.number || self.data.searching => "reading the recording",
+                    None if self.filter.is_empty() => "nothing is recorded yet",
+                    None => "no record matches; \\ clears the filter",
+                };
+                canvas.paragraph(area, text, Role::Text);
+                return;
+            }
+            (Content::Record, Some(record), None) => Detail::new(
+                format!("{} {} {}", record.wall(), record.severity(), record.source().as_str()),
+                vec![line(record.body(), Role::Text), line(fields(record), Role::TextDim)],
+            ),
+            _ => return self.draw_records(canvas, area),
         };
-        let mut under = None;
-        for (x, bar) in (strip.x..strip.right()).zip(&self.found.bars) {
-            let within = |at: Timestamp| (bar.at..bar.at.after(self.asked.step)).contains(&at);
+        self.detail.is_wrapped = true;
+        self.detail.set(detail);
+        if !area.is_empty() {
+            self.detail.draw(canvas, area, Focus::Focused);
+        }
+    }
+
+    /// Returns the number of records in the highest bar.
+    fn draw_strip(&self, canvas: &mut Canvas<'_>) -> u64 {
+        let total = |counts: &[u64]| counts.iter().fold(0_u64, |sum, n| sum.saturating_add(*n));
+        let peak = self.data.bars.iter().map(|bar| total(&bar.counts)).max().unwrap_or(0);
+        let (strip, step, cursor) = (self.strip, self.query.step, self.time.get());
+        let mut put =
+            |column: u16, row: usize, text: &str, role| canvas.text(indent(row_at(strip, row), column), text, role);
+        let mut cursor_column = None;
+        for (column, bar) in (0..strip.w).zip(&self.data.bars) {
+            let contains = |at: Timestamp| (bar.at..bar.at.after(step)).contains(&at);
             let (letter, worst) = match (total(&bar.counts[4..]), bar.counts[3]) {
                 (1.., _) => ("x", Role::LogError),
                 (0, 1..) => ("w", Role::LogWarn),
                 (0, 0) => (" ", Role::LogInfo),
             };
             let eighths = total(&bar.counts).saturating_mul(16).div_ceil(peak.max(1)) as usize;
-            put(x, 0, EIGHTHS[eighths.saturating_sub(8)], worst);
-            put(x, 1, EIGHTHS[eighths.min(8)], worst);
-            let marked = self
-                .found
-                .marks
-                .iter()
-                .filter(|r| within(r.wall()))
-                .filter_map(mark)
-                .min();
-            let (letter, role) = marked.unwrap_or((letter, worst));
-            put(x, 2, letter, role);
-            if (bar.at.0 / 1_000_000_000)
-                .unsigned_abs()
-                .is_multiple_of(15 * self.asked.step.as_secs())
-                && strip.right() - x >= 9
-            {
-                put(
-                    x,
-                    3,
-                    &format!("\u{2502}{}", bar.at.time_of_day(&now.zone)),
-                    Role::TextDim,
-                );
+            put(column, 0, EIGHTHS[eighths.saturating_sub(8)], worst);
+            put(column, 1, EIGHTHS[eighths.min(8)], worst);
+            let marks = self.data.marks.iter().filter(|record| contains(record.wall()));
+            let (letter, role) = marks.filter_map(mark).min().unwrap_or((letter, worst));
+            put(column, 2, letter, role);
+            let second = (bar.at.0 / 1_000_000_000).unsigned_abs();
+            if second.is_multiple_of(15 * step.as_secs()) && strip.w - column >= 9 {
+                put(column, 3, &format!("\u{2502}{}", clock(bar.at)), Role::TextDim);
             }
-            under = under.or(cursor.is_some_and(within).then_some(x));
+            cursor_column = cursor_column.or(cursor.is_some_and(contains).then_some(column));
         }
-        if let Some(x) = under {
-            put(x, 3, "^", Role::SearchCurrent);
+        if let Some(column) = cursor_column {
+            put(column, 3, "^", Role::SearchCurrent);
         }
         peak
     }
 
-    fn paint_rows(&mut self, area: Rect, frame: &mut Frame, look: &Look, now: &Now) {
-        // The last line has the fields of the selected one.
+    /// Draws the records, and the fields of the selected one on the last row.
+    fn draw_records(&mut self, canvas: &mut Canvas<'_>, area: Rect) {
         self.list = Rect {
             h: area.h.saturating_sub(1),
             ..area
         };
-        let (rows, height, heads) = (&self.found.rows, usize::from(self.list.h), self.heads());
+        let (records, height) = (&self.data.rows, usize::from(self.list.h));
         self.top = self
             .top
             .min(self.row)
             .max((self.row + 1).saturating_sub(height))
-            .min(rows.len().saturating_sub(height));
-        let width = rows
-            .iter()
-            .map(|r| r.source().as_str().chars().count())
-            .max()
-            .unwrap_or(0)
-            .min(12);
-        for (y, (n, record)) in (area.y..self.list.bottom()).zip(rows.iter().enumerate().skip(self.top)) {
-            let key = heads
-                .iter()
-                .take(9)
-                .position(|head| *head == n)
-                .map_or(" ".to_owned(), |key| (key + 1).to_string());
-            let millis = record.wall().0.rem_euclid(1_000_000_000) / 1_000_000;
-            let line = [
-                (
-                    format!("{}{key} ", if n == self.row { look.marks().pointer } else { " " }),
-                    Role::TextInfo,
-                ),
-                (
-                    format!("{}.{millis:03} ", record.wall().time_of_day(&now.zone)),
-                    Role::TextDim,
-                ),
-                (format!("{:<5} ", record.severity()), role(record.severity())),
-                (
-                    format!("{:<width$.width$} ", escape_line(record.source().as_str())),
-                    Role::TextInfo,
-                ),
-                (
-                    escape_line(&message(record).chars().take(area.w.into()).collect::<String>()),
-                    Role::Text,
-                ),
-            ];
-            put_line(frame, area.x, y, area.right(), &line, look);
-            if n == self.row {
-                wash(frame, area, y, look);
-                put_line(
-                    frame,
-                    area.x + 3,
-                    self.list.bottom(),
-                    area.right(),
-                    &[(fields(record), Role::TextDim)],
-                    look,
-                );
+            .min(records.len().saturating_sub(height));
+        for (digit, row) in (1..=9).zip(self.source_rows()) {
+            if let Some(offset) = row.checked_sub(self.top) {
+                canvas.text(indent(row_at(self.list, offset), 1), &digit.to_string(), Role::TextInfo);
             }
         }
+        let row = |(index, record): (usize, &Record)| {
+            let millis = record.wall().0.rem_euclid(1_000_000_000) / 1_000_000;
+            Row::new(index.to_string(), ())
+                .text(format!(" {}.{millis:03}", clock(record.wall())))
+                .accent(Role::TextDim)
+                .text(record.severity().to_string())
+                .accent(severity_role(Some(record.severity())))
+                .text(record.source().as_str())
+                .accent(Role::TextInfo)
+                .text(String::from_iter(message(record).chars().take(area.w.into())))
+        };
+        // The table gets only the visible rows, so that the selection keeps its screen row when the records reload.
+        let rows = Vec::from_iter(records.iter().enumerate().skip(self.top).take(height).map(row));
+        let source_width = records
+            .iter()
+            .map(|record| width(record.source().as_str()))
+            .max()
+            .unwrap_or(0)
+            .min(12) as u16
+            + 1;
+        let widths = [14, 6, source_width, area.w.saturating_sub(22 + source_width)];
+        let mut table = Table::default();
+        table.select(self.row.to_string());
+        table.sync(&rows);
+        table.draw(
+            canvas,
+            self.list,
+            &widths.map(|width| Column::new("", width, FieldType::Text, "")),
+            &rows,
+            Focus::Focused,
+        );
+        canvas.text(
+            indent(row_at(area, height), 3),
+            &self.selected().map(fields).unwrap_or_default(),
+            Role::TextDim,
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the recording for a timeline, on a thread of its own. A newer question ends the work on the one before.
+//! Reads the recording for a timeline on its own thread. A newer query cancels the previous one.
 
 use std::{
     path::PathBuf,
@@ -9,132 +9,129 @@ use std::{
     time::Duration,
 };
 
-use qd_core::{Filter, Published, Record, Timestamp, Wake};
-use qd_recorder::{Query, Reader, Recorder, RecorderError, Tally};
+use qd_core::{Filter, Record, Timestamp, Wake, WatchCell};
+use qd_kit::now;
+use qd_recorder::{HistogramBucket, Query, Reader, Recorder, RecorderError};
 
-use crate::moment::now;
+/// The most records that are listed on each side of the cursor.
+const MAX_ROWS: usize = 200;
+/// The number of records per source that are listed around a timestamp.
+const ROWS_PER_SOURCE: usize = 2;
+/// How often a live timeline is refreshed.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Records that are listed before the cursor, and after it.
-const ROWS: usize = 200;
-/// Records of each source that explain a moment.
-const EACH: usize = 2;
-/// How often a timeline that is live looks again.
-const PACE: Duration = Duration::from_millis(500);
-
-/// The way to a recording.
+/// The location and state of a recording.
 #[derive(Debug, Clone)]
 pub struct Recording {
     /// The file.
     pub path: PathBuf,
-    /// Who writes it, where that is this session.
+    /// The recorder, if this session writes the file.
     pub writer: Option<Arc<Recorder>>,
-    /// Its last moment, where nobody writes it.
+    /// The last timestamp, if the recording has ended.
     pub end: Option<Timestamp>,
 }
 
 impl Recording {
-    /// Opens it with all that has happened until now. It waits for the disk.
+    /// Flushes pending records and opens the file. Blocks on the disk.
     ///
     /// # Errors
-    /// Why it cannot be read, in a sentence.
+    /// When it cannot be read.
     pub fn open(&self) -> Result<Reader, String> {
         let written = self.writer.as_ref().map_or(Ok(()), |w| w.flush());
         Reader::open(&self.path).map_err(|e| written.err().unwrap_or_else(|| e.to_string()))
     }
 }
 
-/// What is wanted.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Question {
+pub(super) struct TimelineQuery {
     pub(super) number: u64,
     pub(super) filter: Filter,
-    /// The moment that rows are listed around; `None` follows the present.
+    /// The timestamp that rows are listed around; `None` is live.
     pub(super) at: Option<Timestamp>,
-    /// A few of each source, and not those of the filter.
+    /// Whether to list a few records of each source, ignoring the filter.
     pub(super) around: bool,
-    /// The length of a bar, and how many there is room for.
+    /// The duration of one bar.
     pub(super) step: Duration,
     pub(super) bars: u16,
 }
 
-/// What was found.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Answer {
+pub(super) struct TimelineData {
     pub(super) number: u64,
     pub(super) rows: Vec<Record>,
-    pub(super) bars: Vec<Tally>,
+    pub(super) bars: Vec<HistogramBucket>,
     /// Notes and alerts.
     pub(super) marks: Vec<Record>,
-    /// Older records are still looked through.
+    /// Whether older records are still being scanned.
     pub(super) searching: bool,
-    pub(super) trouble: Option<String>,
+    pub(super) error: Option<String>,
 }
 
-/// Answers questions until their sender is dropped.
+/// Serves queries until their sender is dropped.
 pub(super) fn serve(
     recording: &Recording,
-    questions: &mpsc::Receiver<Question>,
-    answers: &Published<Answer>,
+    requests: &mpsc::Receiver<TimelineQuery>,
+    output: &WatchCell<TimelineData>,
     wake: &Wake,
 ) {
-    let mut next = questions.recv().ok();
-    while let Some(asked) = next.take() {
-        let question = questions.try_iter().last().unwrap_or(asked);
-        let again = answers.load().number == question.number;
-        let mut gone = false;
-        let mut tell = |answer: &Answer| {
-            // What is shown of the same question stays until the new answer is whole.
-            if !(again && answer.searching) {
-                answers.publish(answer.clone());
+    let mut next = requests.recv().ok();
+    while let Some(first) = next.take() {
+        let request = requests.try_iter().last().unwrap_or(first);
+        let is_refresh = output.load().number == request.number;
+        let mut is_closed = false;
+        let mut publish = |data: &TimelineData| {
+            // During a refresh, the old rows stay until the new ones are complete.
+            if !(is_refresh && data.searching) {
+                output.publish(data.clone());
                 wake();
             }
-            match questions.try_recv() {
+            match requests.try_recv() {
                 Ok(newer) => next = Some(newer),
-                Err(e) => gone = e == TryRecvError::Disconnected,
+                Err(e) => is_closed = e == TryRecvError::Disconnected,
             }
-            next.is_none() && !gone
+            next.is_none() && !is_closed
         };
-        let began = std::time::Instant::now();
+        let started = std::time::Instant::now();
         let end = recording.end.unwrap_or_else(|| now().at);
         let found = recording
             .open()
-            .and_then(|reader| answer(&reader, &question, end, &mut tell).map_err(|e| e.to_string()));
-        if let Err(why) = found {
-            tell(&Answer {
-                number: question.number,
-                trouble: Some(why),
-                ..Answer::default()
+            .and_then(|reader| load(&reader, &request, end, &mut publish).map_err(|e| e.to_string()));
+        if let Err(error) = found {
+            publish(&TimelineData {
+                number: request.number,
+                error: Some(error),
+                ..TimelineData::default()
             });
         }
-        // Lines about a moment may arrive a little after it.
-        let grows = recording.end.is_none() && question.at.is_none_or(|at| end < at.after(4 * PACE));
+        // Records can arrive shortly after their timestamp.
+        let grows = recording.end.is_none() && request.at.is_none_or(|at| end < at.after(4 * REFRESH_INTERVAL));
         next = next.or_else(|| {
-            match questions.recv_timeout(if grows {
-                PACE.max(10 * began.elapsed())
+            match requests.recv_timeout(if grows {
+                REFRESH_INTERVAL.max(10 * started.elapsed())
             } else {
                 Duration::MAX
             }) {
-                Err(RecvTimeoutError::Timeout) => Some(question),
+                Err(RecvTimeoutError::Timeout) => Some(request),
                 other => other.ok(),
             }
         });
     }
 }
 
-fn answer(
+fn load(
     reader: &Reader,
-    question: &Question,
+    request: &TimelineQuery,
     end: Timestamp,
-    tell: &mut dyn FnMut(&Answer) -> bool,
+    publish: &mut dyn FnMut(&TimelineData) -> bool,
 ) -> Result<(), RecorderError> {
-    let (at, bars) = (question.at.unwrap_or(end), u32::from(question.bars.max(1)));
-    let last = if end < at.after(question.step * (bars - 1)) {
+    let (at, bars) = (request.at.unwrap_or(end), u32::from(request.bars.max(1)));
+    let last = if end < at.after(request.step * (bars - 1)) {
         end
     } else {
-        at.after(question.step * (bars / 2))
+        at.after(request.step * (bars / 2))
     };
-    let step = i64::try_from(question.step.as_nanos()).unwrap_or(1).max(1);
-    let from = Timestamp(last.0 / step * step).before(question.step * (bars - 1));
+    let step = i64::try_from(request.step.as_nanos()).unwrap_or(1).max(1);
+    let from = Timestamp(last.0 / step * step).before(request.step * (bars - 1));
     let mut marks = reader
         .records(&Query {
             from,
@@ -143,29 +140,29 @@ fn answer(
         })?
         .records;
     marks.retain(|r| super::draw::mark(r).is_some());
-    let mut found = Answer {
-        number: question.number,
-        bars: reader.tally(from, question.step, bars)?,
+    let mut found = TimelineData {
+        number: request.number,
+        bars: reader.tally(from, request.step, bars)?,
         marks,
-        ..Answer::default()
+        ..TimelineData::default()
     };
-    if question.around {
-        let mut groups = reader.around(at, EACH)?;
-        // The nearest first; what the session says is the alert itself more often than a cause.
+    if request.around {
+        let mut groups = reader.around(at, ROWS_PER_SOURCE)?;
+        // Nearest first, and the session last: its records are usually the alert rather than the cause.
         let distance = |r: &Record| (r.source().as_str() == qd_bus::SESSION, r.wall().0.abs_diff(at.0));
         groups.sort_by_key(|group| group.iter().map(distance).min());
         found.rows = groups.concat();
-        tell(&found);
+        publish(&found);
         return Ok(());
     }
     let mut query = Query {
-        filter: question.filter.at(end),
+        filter: request.filter.at(end),
         schema: qd_bus::schema(),
-        limit: ROWS,
+        limit: MAX_ROWS,
         ..Query::default()
     };
     let mut later = Vec::new();
-    if let Some(at) = question.at {
+    if let Some(at) = request.at {
         reader.scan(
             &Query {
                 from: Timestamp(at.0.saturating_add(1)),
@@ -173,7 +170,7 @@ fn answer(
             },
             |record| {
                 later.push(record);
-                later.len() < ROWS
+                later.len() < MAX_ROWS
             },
         )?;
         later.sort_by_key(Record::wall);
@@ -184,11 +181,11 @@ fn answer(
         let page = reader.records(&query)?;
         earlier.splice(0..0, page.records);
         earlier.sort_by_key(Record::wall);
-        earlier.drain(..earlier.len().saturating_sub(ROWS));
+        earlier.drain(..earlier.len().saturating_sub(MAX_ROWS));
         query.before = page.next;
-        found.searching = page.next.is_some() && earlier.len() < ROWS;
+        found.searching = page.next.is_some() && earlier.len() < MAX_ROWS;
         found.rows = [earlier.as_slice(), &later].concat();
-        if !tell(&found) || !found.searching {
+        if !publish(&found) || !found.searching {
             return Ok(());
         }
     }

@@ -1,47 +1,47 @@
-//! The timeline: the records of all panes in one list below a histogram by severity, over the lower part of the screen. Moving
-//! in it moves the time cursor, which the panes above follow. Around a moment it lists a few records of each pane instead,
-//! which is the way from an effect to its cause. It reads the recording, and asks the session for everything else.
+//! The timeline: an overlay with the recorded records of all panes below a histogram by severity. Moving in it moves the
+//! time cursor, which the panes follow. It can also list a few records of each pane around one timestamp, to find the
+//! cause of an error.
 
 mod draw;
 mod fetch;
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, mpsc},
     time::Duration,
 };
 
-use qd_core::{Fields as _, Filter, Published, Record, Timestamp, Wake};
+use qd_core::{Filter, Record, Timestamp, Wake, WatchCell, filter::FieldType};
 use qd_frame::Frame;
+use qd_kit::{Canvas, Choice, DetailView, FilterPrompt, Outcome as PromptOutcome, Scroll, TimeCursor, now};
 use qd_mux::ConsoleOp;
 use qd_tty::{Key, KeyEvent, Mods, MouseButton, MouseEvent, MouseKind, Rect};
-use qd_ui::{Completion, Look, Outcome, Overlay, Prompt, Submit};
+use qd_ui::{Outcome, Overlay, ResolvedTheme, Submit};
 
-use crate::{Refused, moment};
+use crate::{Refused, compat::DEFAULT_TIME_CURSOR};
 pub use fetch::Recording;
-use fetch::{Answer, Question};
+use fetch::{TimelineData, TimelineQuery};
 
-/// The lengths of a bar, in seconds.
-const STEPS: [u64; 6] = [1, 5, 15, 60, 300, 1200];
+/// The durations of a bar, in seconds.
+const BAR_SECONDS: [u64; 6] = [1, 5, 15, 60, 300, 1200];
 
-/// What a timeline asks of the session.
+/// A request from a timeline to the session.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request {
-    /// Go to this record in its pane.
+    /// Shows this record in its pane.
     Reveal(Record),
-    /// Let a range begin at the time cursor, or end the one there is.
+    /// Starts a range at the time cursor, or clears the current one.
     Range,
-    /// Ask where to write a bundle.
+    /// Prompts for the path of a bundle.
     Export,
-    /// Ask for a name to save the filter under.
+    /// Prompts for a name to save the filter under.
     SaveView,
-    /// Do this.
+    /// Runs a console operation.
     Do(ConsoleOp),
 }
 
-/// What stands below the histogram.
+/// The content below the histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lower {
+enum Content {
     List,
     Nothing,
     Record,
@@ -50,16 +50,19 @@ enum Lower {
 
 /// The timeline of a recording.
 pub struct Timeline {
-    questions: mpsc::Sender<Question>,
-    answers: Published<Answer>,
-    asked: Question,
-    found: Arc<Answer>,
+    queries: mpsc::Sender<TimelineQuery>,
+    published: WatchCell<TimelineData>,
+    query: TimelineQuery,
+    data: Arc<TimelineData>,
     end: Option<Timestamp>,
-    /// How often the time cursor had been set when it was last followed.
-    moment: u64,
-    text: String,
-    prompt: Option<Prompt>,
-    lower: Lower,
+    time: TimeCursor,
+    /// The version of the time cursor that was last followed.
+    time_version: u64,
+    filter: String,
+    /// The filter prompt, and the data from before it opened.
+    prompt: Option<(FilterPrompt, Arc<TimelineData>)>,
+    detail: DetailView,
+    content: Content,
     row: usize,
     top: usize,
     /// Where the histogram and the rows were drawn.
@@ -72,57 +75,69 @@ impl Timeline {
     /// Opens at the time cursor. `wake` is called when there is something new to draw.
     ///
     /// # Errors
-    /// When there is no thread for it.
+    /// When its thread cannot be started.
     pub fn open(recording: Recording, wake: Wake) -> Result<Self, Refused> {
-        let (questions, heard) = mpsc::channel();
-        let (answers, end) = (Published::new(Answer::default()), recording.end);
-        let given = answers.clone();
+        let (queries, receiver) = mpsc::channel();
+        let (published, end) = (WatchCell::new(TimelineData::default()), recording.end);
+        let output = published.clone();
         let thread = std::thread::Builder::new().name("qd-timeline".into());
         thread
-            .spawn(move || fetch::serve(&recording, &heard, &given, &wake))
-            .map_err(|e| Refused(format!("the timeline has no thread: {e}")))?;
-        let (moment, at) = moment::shared();
-        let asked = Question {
-            at,
-            step: Duration::from_secs(STEPS[0]),
-            ..Question::default()
-        };
-        Ok(Self {
-            questions,
-            found: answers.load(),
-            answers,
-            asked,
+            .spawn(move || fetch::serve(&recording, &receiver, &output, &wake))
+            .map_err(|e| Refused(format!("cannot start the timeline's thread: {e}")))?;
+        let timeline = Self {
+            queries,
+            data: published.load(),
+            published,
+            query: TimelineQuery {
+                step: Duration::from_secs(BAR_SECONDS[0]),
+                ..TimelineQuery::default()
+            },
             end,
-            moment,
-            text: String::new(),
+            time: TimeCursor::default(),
+            time_version: 0,
+            filter: String::new(),
             prompt: None,
-            lower: Lower::List,
+            detail: DetailView::default(),
+            content: Content::List,
             row: 0,
             top: 0,
             strip: Rect::default(),
             list: Rect::default(),
             requests: Vec::new(),
-        })
+        };
+        Ok(timeline.with_time_cursor(DEFAULT_TIME_CURSOR.clone()))
     }
 
-    /// What it has asked for since the last call.
+    /// Makes the timeline start at, follow and move this time cursor.
+    #[must_use]
+    pub fn with_time_cursor(mut self, time: TimeCursor) -> Self {
+        (self.time_version, self.query.at) = time.versioned();
+        self.time = time;
+        // Otherwise the first draw sends the first query.
+        if self.query.number > 0 {
+            self.reload();
+        }
+        self
+    }
+
+    /// Takes the requests since the last call.
     pub fn requests(&mut self) -> Vec<Request> {
         std::mem::take(&mut self.requests)
     }
 
-    /// Its filter as it was typed.
+    /// Returns the filter as it was typed.
     #[must_use]
     pub fn filter(&self) -> &str {
-        &self.text
+        &self.filter
     }
 
-    /// Lists only what matches.
+    /// Replaces the filter.
     ///
     /// # Errors
-    /// What is wrong with the filter, with its place.
+    /// When the filter is invalid. The previous one stays active.
     pub fn set_filter(&mut self, text: &str) -> Result<(), qd_core::filter::Diagnostic> {
-        match Filter::new(text, &qd_bus::schema(), &moment::now()) {
-            Ok(filter) => (self.asked.filter, self.asked.around, self.text) = (filter, false, text.trim().to_owned()),
+        match Filter::new(text, &qd_bus::schema(), &now()) {
+            Ok(filter) => (self.query.filter, self.query.around, self.filter) = (filter, false, text.trim().to_owned()),
             Err(all) => {
                 return all
                     .into_iter()
@@ -130,87 +145,70 @@ impl Timeline {
                     .map_or(Ok(()), Err);
             }
         }
-        self.ask();
+        self.reload();
         Ok(())
     }
 
     /// Lists a few records of each pane around the time cursor.
     pub fn show_around(&mut self) {
-        self.asked.around = true;
+        self.query.around = true;
         self.move_to(Some(self.cursor()));
     }
 
-    /// Opens the prompt of the filter, which completes the fields of all engines and the values that are listed.
+    /// Opens the filter prompt, which completes the fields of all engines and the listed values.
     pub fn type_filter(&mut self) {
-        let (answers, before) = (self.answers.clone(), Arc::clone(&self.found));
-        let complete = move |text: &str| {
-            // Half a value leaves no rows, so those from before the typing count too.
-            let found = answers.load();
-            let rows = || before.rows.iter().chain(&found.rows);
-            let mut schema = qd_bus::schema();
-            for (name, _) in rows().flat_map(Record::fields) {
-                if schema.get(name).is_none() {
-                    schema = schema.with(name.clone(), qd_core::filter::FieldType::Any, "");
-                }
-            }
-            let values = |field: &str, _: &str| {
-                let all: BTreeSet<String> = rows().filter_map(|r| Some(r.field(field)?.to_string())).collect();
-                all.into_iter().collect()
-            };
-            let offers = qd_core::filter::complete(text, text.len(), &schema, &values).into_iter();
-            offers
-                .map(|c| Completion {
-                    replace: c.span.range(),
-                    text: c.text,
-                    doc: c.detail,
-                })
-                .collect()
-        };
-        let begun = if self.text.is_empty() {
-            String::new()
-        } else {
-            format!("{} ", self.text)
-        };
-        self.prompt = Some(
-            Prompt::new("/ ", &begun)
-                .with_completer(Box::new(complete))
-                .with_enter("done"),
-        );
+        let mut filter = FilterPrompt::new(self.filter.clone(), FilterPrompt::HELP);
+        if !self.filter.is_empty() {
+            filter.prompt.input.insert(" ");
+        }
+        self.prompt = Some((filter, Arc::clone(&self.data)));
     }
 
-    fn ask(&mut self) {
-        self.asked.number += 1;
-        let _ = self.questions.send(self.asked.clone());
+    /// An unfinished value matches no rows, so the rows from `before` the prompt count too.
+    fn complete_filter(&self, text: &str, before: &TimelineData) -> Vec<Choice> {
+        let (latest, mut schema) = (self.published.load(), qd_bus::schema());
+        let rows = before.rows.iter().chain(&latest.rows);
+        for (name, _) in rows.clone().flat_map(Record::fields) {
+            if schema.get(name).is_none() {
+                schema = schema.with(name.clone(), FieldType::Any, "");
+            }
+        }
+        FilterPrompt::complete(text, &schema, rows.cloned())
+    }
+
+    fn reload(&mut self) {
+        self.query.number += 1;
+        let _ = self.queries.send(self.query.clone());
     }
 
     fn latest(&self) -> Timestamp {
-        self.end.unwrap_or_else(|| moment::now().at)
+        self.end.unwrap_or_else(|| now().at)
     }
 
     fn cursor(&self) -> Timestamp {
-        moment::shared().1.unwrap_or_else(|| self.latest())
+        self.time.get().unwrap_or_else(|| self.latest())
     }
 
     fn selected(&self) -> Option<&Record> {
-        self.found.rows.get(self.row)
+        self.data.rows.get(self.row)
     }
 
-    /// Moves the time cursor and lists what is there; the future is live.
+    /// Moves the time cursor and reloads. A time in the future means live.
     fn move_to(&mut self, at: Option<Timestamp>) {
-        self.asked.at = at.filter(|at| *at <= self.latest()).or(self.end);
-        self.moment = moment::set(self.asked.at);
-        self.ask();
+        self.query.at = at.filter(|at| *at <= self.latest()).or(self.end);
+        self.time_version = self.time.set(self.query.at);
+        self.reload();
     }
 
-    /// Takes a new answer, and follows a time that was set elsewhere.
+    /// Takes new data, and follows the time cursor if something else moved it.
     fn poll(&mut self) {
-        let (count, at) = moment::shared();
-        if std::mem::replace(&mut self.moment, count) != count {
-            self.asked.at = at;
-            self.ask();
+        let (version, at) = self.time.versioned();
+        if std::mem::replace(&mut self.time_version, version) != version {
+            self.query.at = at;
+            self.reload();
         }
-        let new = self.answers.load();
-        if Arc::ptr_eq(&new, &self.found) || new.number != self.asked.number {
+        let new = self.published.load();
+        if Arc::ptr_eq(&new, &self.data) || new.number != self.query.number {
             return;
         }
         let same = self
@@ -225,95 +223,124 @@ impl Timeline {
         let row = same
             .or(before.max_by_key(|(_, r)| r.wall()).map(|(row, _)| row))
             .unwrap_or(0);
-        self.top = if self.asked.around {
+        self.top = if self.query.around {
             0
         } else {
             row.saturating_sub(self.row.saturating_sub(self.top))
         };
-        (self.row, self.found) = (row, new);
+        (self.row, self.data) = (row, new);
     }
 
     fn select(&mut self, row: usize) {
-        let last = self.found.rows.len().saturating_sub(1);
+        let last = self.data.rows.len().saturating_sub(1);
         self.row = row.min(last);
         let Some(at) = self.selected().map(Record::wall) else {
             return;
         };
-        self.moment = moment::set(Some(at));
-        if !self.asked.around && (self.asked.at.is_none() || self.row == 0 || self.row == last) {
+        self.time_version = self.time.set(Some(at));
+        if !self.query.around && (self.query.at.is_none() || self.row == 0 || self.row == last) {
             self.move_to(Some(at));
         }
     }
 
-    /// Around a moment, the row of each source that is its last word before it.
-    fn heads(&self) -> Vec<usize> {
+    /// Returns each source's last row before the timestamp that is listed around.
+    fn source_rows(&self) -> Vec<usize> {
         let mut first = 0;
         let head = |group: &[Record]| {
             first += group.len();
-            first - group.len() + group.iter().rposition(|r| Some(r.wall()) <= self.asked.at).unwrap_or(0)
+            first - group.len() + group.iter().rposition(|r| Some(r.wall()) <= self.query.at).unwrap_or(0)
         };
-        let rows = if self.asked.around {
-            self.found.rows.as_slice()
+        let rows = if self.query.around {
+            self.data.rows.as_slice()
         } else {
             &[]
         };
         rows.chunk_by(|a, b| a.source() == b.source()).map(head).collect()
     }
 
-    /// The rows that `n` and `N` stop at: each source around a moment, else warnings and marks.
+    /// Returns the rows that `n` and `N` stop at: one per source around a timestamp, or else warnings and marks.
     fn stops(&self) -> Vec<usize> {
-        let rows = &self.found.rows;
+        let rows = &self.data.rows;
         let notable = |n: &usize| rows[*n].severity() >= qd_core::Severity::Warn || draw::mark(&rows[*n]).is_some();
-        if self.asked.around {
-            self.heads()
+        if self.query.around {
+            self.source_rows()
         } else {
             (0..rows.len()).filter(notable).collect()
         }
     }
 
     fn zoom(&mut self, by: isize) {
-        let at = STEPS.iter().position(|s| *s == self.asked.step.as_secs()).unwrap_or(0);
-        self.asked.step = Duration::from_secs(STEPS[at.saturating_add_signed(by).min(STEPS.len() - 1)]);
-        self.ask();
+        let at = BAR_SECONDS
+            .iter()
+            .position(|s| *s == self.query.step.as_secs())
+            .unwrap_or(0);
+        self.query.step = Duration::from_secs(BAR_SECONDS[at.saturating_add_signed(by).min(BAR_SECONDS.len() - 1)]);
+        self.reload();
     }
 
-    fn toggle(&mut self, lower: Lower) {
-        self.lower = if self.lower == lower { Lower::List } else { lower };
+    fn toggle(&mut self, content: Content) {
+        self.content = if self.content == content {
+            Content::List
+        } else {
+            content
+        };
+        self.detail = DetailView::default();
     }
 
-    /// What the prompt made of some input: the filter is taken while it is typed.
-    fn typed(&mut self, mut prompt: Prompt, outcome: &Outcome) -> Outcome {
-        let taken = self.set_filter(prompt.text());
-        let done = *outcome == Outcome::Close || matches!(outcome, Outcome::Submit(_)) && taken.is_ok();
-        if let (Err(wrong), Outcome::Submit(_)) = (taken, outcome) {
-            prompt.set_error(wrong.span.range(), wrong.message);
+    /// Scrolls the help or the details. Steps of one row select another record unless the help is open.
+    fn scroll(&mut self, scroll: Scroll) {
+        match (self.content, scroll) {
+            (Content::Help, _) | (Content::Record, Scroll::HalfPages(_) | Scroll::Wheel(_)) => {
+                self.detail.scroll(scroll)
+            }
+            _ => {
+                self.detail.scroll_to_line(0);
+                self.select(scroll.apply(self.row, usize::MAX, self.list.h));
+            }
         }
-        self.prompt = (!done).then_some(prompt);
+    }
+
+    /// Passes input to the filter prompt and applies the filter as it is typed.
+    fn edit_filter(&mut self, edit: impl FnOnce(&mut qd_kit::Prompt) -> PromptOutcome) -> Outcome {
+        let Some((mut filter, before)) = self.prompt.take() else {
+            return Outcome::Ignored;
+        };
+        let prompt = &mut filter.prompt;
+        let outcome = match edit(prompt) {
+            PromptOutcome::Complete => prompt.offer(self.complete_filter(prompt.input.before(), &before)),
+            outcome => outcome,
+        };
+        if matches!(outcome, PromptOutcome::Changed | PromptOutcome::Submitted) {
+            prompt.error = self.set_filter(prompt.text()).err().map(|error| vec![error].into());
+        }
+        match outcome {
+            PromptOutcome::Cancelled => drop(self.set_filter(&filter.previous)),
+            PromptOutcome::Submitted if prompt.error.is_none() => {}
+            _ => self.prompt = Some((filter, before)),
+        }
         Outcome::Changed
     }
 }
 
 impl Overlay for Timeline {
     fn key(&mut self, e: &KeyEvent) -> Outcome {
-        if let Some(mut prompt) = self.prompt.take() {
-            let outcome = prompt.key(e);
-            return self.typed(prompt, &outcome);
+        if self.prompt.is_some() {
+            return self.edit_filter(|prompt| prompt.key(e));
         }
-        let (page, ctrl) = (usize::from(self.list.h.max(2)), e.mods.contains(Mods::CTRL));
-        let selected = self.selected().cloned();
+        let (selected, ctrl) = (self.selected().cloned(), e.mods.contains(Mods::CTRL));
         match e.key {
-            Key::Char('d') if ctrl => self.select(self.row + page / 2),
-            Key::Char('u') if ctrl => self.select(self.row.saturating_sub(page / 2)),
+            Key::Char('d') if ctrl => self.scroll(Scroll::HalfPages(1)),
+            Key::Char('u') if ctrl => self.scroll(Scroll::HalfPages(-1)),
             Key::Char('c') if ctrl => return Outcome::Close,
             _ if ctrl => return Outcome::Ignored,
-            Key::PageDown => self.select(self.row + page),
-            Key::PageUp => self.select(self.row.saturating_sub(page)),
-            Key::Down | Key::Char('j') => self.select(self.row + 1),
-            Key::Up | Key::Char('k') => self.select(self.row.saturating_sub(1)),
-            Key::Left => self.move_to(Some(self.cursor().before(self.asked.step))),
-            Key::Right => self.move_to(Some(self.cursor().after(self.asked.step))),
+            Key::PageDown => self.scroll(Scroll::HalfPages(2)),
+            Key::PageUp => self.scroll(Scroll::HalfPages(-2)),
+            Key::Down | Key::Char('j') => self.scroll(Scroll::Rows(1)),
+            Key::Up | Key::Char('k') => self.scroll(Scroll::Rows(-1)),
+            Key::Left => self.move_to(Some(self.cursor().before(self.query.step))),
+            Key::Right => self.move_to(Some(self.cursor().after(self.query.step))),
             Key::End | Key::Char('G' | 'f') => {
-                self.asked.around = false;
+                self.query.around = false;
                 self.move_to(None);
             }
             Key::Char('n') => self.select(self.stops().into_iter().find(|n| *n > self.row).unwrap_or(self.row)),
@@ -323,12 +350,12 @@ impl Overlay for Timeline {
             Key::Enter => self.requests.extend(selected.map(Request::Reveal)),
             Key::Char(digit @ '1'..='9') => {
                 let head = self
-                    .heads()
+                    .source_rows()
                     .get(digit as usize - '1' as usize)
-                    .map(|row| self.found.rows[*row].clone());
+                    .map(|row| self.data.rows[*row].clone());
                 self.requests.extend(head.map(Request::Reveal));
             }
-            Key::Char('l') if !self.asked.around => {
+            Key::Char('l') if !self.query.around => {
                 self.select(self.row);
                 self.show_around();
             }
@@ -338,23 +365,23 @@ impl Overlay for Timeline {
                 drop(selected.map(|r| self.set_filter(&qd_recorder::Query::source_term(r.source().as_str()))))
             }
             Key::Char('!') => {
-                let inner = self.text.strip_prefix("-(").and_then(|t| t.strip_suffix(')'));
-                let _ = self.set_filter(&inner.map_or_else(|| format!("-({})", self.text), str::to_owned));
+                let inner = self.filter.strip_prefix("-(").and_then(|t| t.strip_suffix(')'));
+                let _ = self.set_filter(&inner.map_or_else(|| format!("-({})", self.filter), str::to_owned));
             }
             Key::Char('y') => {
                 return selected.map_or(Outcome::Ignored, |r| {
                     Outcome::Submit(Submit::Copy(qd_recorder::export::json(&r).to_string()))
                 });
             }
-            Key::Char('d') => self.toggle(Lower::Record),
-            Key::Char('p') => self.toggle(Lower::Nothing),
-            Key::Char('?') => self.toggle(Lower::Help),
+            Key::Char('d') => self.toggle(Content::Record),
+            Key::Char('p') => self.toggle(Content::Nothing),
+            Key::Char('?') => self.toggle(Content::Help),
             Key::Char('V') => self.requests.push(Request::Range),
             Key::Char('E') => self.requests.push(Request::Export),
             Key::Char('m') => self.requests.push(Request::SaveView),
             Key::Char('@' | '\'') => self.requests.push(Request::Do(ConsoleOp::ViewPicker)),
             Key::Char('t') => self.requests.push(Request::Do(ConsoleOp::TimeMenu)),
-            Key::Esc if matches!(self.lower, Lower::Record | Lower::Help) => self.lower = Lower::List,
+            Key::Esc if matches!(self.content, Content::Record | Content::Help) => self.content = Content::List,
             Key::Esc | Key::Char('q') => return Outcome::Close,
             _ => return Outcome::Ignored,
         }
@@ -363,12 +390,12 @@ impl Overlay for Timeline {
 
     fn mouse(&mut self, e: &MouseEvent) -> Outcome {
         match e.kind {
-            MouseKind::WheelUp => self.select(self.row.saturating_sub(3)),
-            MouseKind::WheelDown => self.select(self.row + 3),
+            MouseKind::WheelUp => self.scroll(Scroll::Wheel(-3)),
+            MouseKind::WheelDown => self.scroll(Scroll::Wheel(3)),
             MouseKind::Press(MouseButton::Left) | MouseKind::Drag(MouseButton::Left)
                 if self.strip.contains(e.col, e.row) =>
             {
-                self.move_to(self.found.bars.get(usize::from(e.col - self.strip.x)).map(|bar| bar.at));
+                self.move_to(self.data.bars.get(usize::from(e.col - self.strip.x)).map(|bar| bar.at));
             }
             MouseKind::Press(MouseButton::Left) if self.list.contains(e.col, e.row) => {
                 self.select(self.top + usize::from(e.row - self.list.y))
@@ -379,19 +406,12 @@ impl Overlay for Timeline {
     }
 
     fn paste(&mut self, text: &str) -> Outcome {
-        let Some(mut prompt) = self.prompt.take() else {
-            return Outcome::Ignored;
-        };
-        let outcome = prompt.paste(text);
-        self.typed(prompt, &outcome)
+        self.edit_filter(|prompt| prompt.paste(text))
     }
 
-    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
+    fn draw(&mut self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
         self.poll();
-        self.paint(area, frame, look);
-        if let Some(prompt) = &mut self.prompt {
-            prompt.draw(area, frame, look);
-        }
+        self.draw_box(&mut Canvas { frame, theme }, area);
     }
 
     fn mode(&self) -> &'static str {
@@ -399,9 +419,9 @@ impl Overlay for Timeline {
     }
 
     fn hints(&self) -> Vec<(String, String)> {
-        let hints = match (&self.prompt, self.asked.around) {
-            (Some(prompt), _) => return prompt.hints(),
-            (None, true) => [
+        let hints: &[(&str, &str)] = match (&self.prompt, self.query.around) {
+            (Some(_), _) => &[("Enter", "done"), ("Tab", "complete"), ("Esc", "cancel")],
+            (None, true) => &[
                 ("1-9 Enter", "go there"),
                 ("n", "next pane"),
                 ("l", "all"),
@@ -409,7 +429,7 @@ impl Overlay for Timeline {
                 ("Esc", "close"),
                 ("?", "keys"),
             ],
-            (None, false) => [
+            (None, false) => &[
                 ("\u{2190} \u{2192}", "scrub"),
                 ("Enter", "go there"),
                 ("/", "filter"),
@@ -418,6 +438,9 @@ impl Overlay for Timeline {
                 ("?", "keys"),
             ],
         };
-        hints.map(|(key, label)| (key.to_owned(), label.to_owned())).into()
+        hints
+            .iter()
+            .map(|&(key, label)| (key.to_owned(), label.to_owned()))
+            .collect()
     }
 }
