@@ -1,4 +1,4 @@
-//! The log pane under the hands: what it shows of files that grow, turn over and lie, and how one moves in them.
+//! The log pane: navigation, filters and panels, on files that grow, rotate or contain escape sequences.
 
 use std::io::Write;
 
@@ -8,7 +8,7 @@ use crate::{
     term::Term,
 };
 
-/// The entries of a log: every fiftieth is an error, every tenth a warning; two speak of a needle.
+/// Returns log entries. Every fiftieth is an error, every tenth a warning, and two contain `needle`.
 fn entries(from: usize, to: usize) -> String {
     (from..to)
         .map(|i| {
@@ -28,7 +28,7 @@ fn entries(from: usize, to: usize) -> String {
         .collect()
 }
 
-/// A terminal with a log pane in it; its log is `app.log` in the house.
+/// Opens a terminal with a log pane on `app.log`.
 fn open(house: &House, text: &str, args: &[&str], cols: u16, rows: u16) -> Term {
     house.file("app.log", text);
     let at = house.path().display();
@@ -53,7 +53,7 @@ fn shown(t: &Term) -> usize {
 }
 
 #[test]
-fn lines_are_filtered_found_and_seen_closer() {
+fn lines_are_filtered_searched_and_described() {
     let house = House::new().env("TZ", "UTC");
     let t = open(&house, &entries(0, 300), &[], 120, 30);
     t.wait_text("entry 299");
@@ -62,7 +62,7 @@ fn lines_are_filtered_found_and_seen_closer() {
     // The screen stays full near the end, whatever is filtered.
     t.send("kkk/level:>=warn\r");
     t.wait_text("30/300");
-    t.wait("only what is grave", |s| {
+    t.wait("only warnings and errors", |s| {
         let text = s.contents();
         text.contains("entry 290") && !text.contains("level=info")
     });
@@ -72,27 +72,27 @@ fn lines_are_filtered_found_and_seen_closer() {
     assert_eq!(shown(&t), 6);
     t.send("\\/svc:nobody\r");
     t.wait_text("0 of 300 lines pass");
-    // A second filter narrows the first: nothing is left of the nothing; undoing it is one key.
+    // A second filter narrows the first, and one key undoes it.
     t.send("/level:error\r");
     t.wait_text("0/300");
     t.send("u");
     t.wait_text("undone");
     t.send("\\");
     until("a full screen", || (shown(&t) == full).then_some(()));
-    // Hiding, and what was wrong is said where it is typed.
+    // Hide mode, with an error in the prompt.
     t.send("/\x14level:zz\r");
-    t.wait_text("is no severity");
+    t.wait_text("invalid severity");
     t.wait_text("hide: level:zz");
     t.send("\x15level:info\r");
     t.wait_text("30/300");
     t.send("\\G");
     t.wait_text("entry 299");
-    // Finding: backwards from the end first, then on from the other end.
+    // A search starts backward from the end, and wraps around.
     t.send("/\x14\x14needle\r");
     t.wait_text("2 hits");
     t.wait_text("  line 251");
     t.send("n");
-    t.wait_text("on from the beginning");
+    t.wait_text("wrapped around to the start");
     t.wait_text("entry 7 needle");
     t.send("n");
     t.wait_text("  line 251");
@@ -106,12 +106,12 @@ fn lines_are_filtered_found_and_seen_closer() {
     t.send("[");
     t.wait_text("  line 51");
     t.send("d");
-    t.wait_text("entry \u{b7} j k another");
+    t.wait_text("[Fields]");
     t.wait_text("svc");
     t.send("j");
     t.wait_text("  line 52");
     t.send("\x1b");
-    t.wait_gone("j k another");
+    t.wait_gone("[Fields]");
     t.send("\\");
     t.wait_gone("2 hits");
     t.send(">>>");
@@ -134,11 +134,11 @@ fn a_filter_is_counted_while_it_is_typed_and_each_narrows() {
     t.wait_text("30/300");
     t.wait_text("NAV");
     t.send("/svc:api");
-    t.wait_text("150 of 300 lines match, 30 of 30 stay");
+    t.wait_text("150 of 300 lines match, 30 of 30 remain");
     t.send("\r");
     t.wait_text("30/300");
     t.send("/\x14\"entry 5\"");
-    t.wait_text("11 of 300 lines are hidden by it, 29 of 30 stay");
+    t.wait_text("11 of 300 lines will be hidden, 29 of 30 remain");
     t.send("\r");
     t.wait_text("29/300");
     // Each is listed with its own count, and can be switched.
@@ -153,11 +153,11 @@ fn a_filter_is_counted_while_it_is_typed_and_each_narrows() {
     t.wait_text("300");
     t.send("\x1b");
     t.wait_gone("filters \u{b7}");
-    // Every change can be taken back, and the view before come back to.
+    // Every change can be undone, and `-` switches to the previous view.
     t.send("u");
     t.wait_text("30/300");
     t.send("-");
-    t.wait_text("the view before");
+    t.wait_text("previous view");
     until("the filter is gone again", || {
         (!t.text().contains("30/300")).then_some(())
     });
@@ -184,7 +184,7 @@ fn conditions_in_vrl_are_filters() {
         let text = s.contents();
         text.contains("entry 100") && text.contains("entry 150") && !text.contains("entry 50")
     });
-    // What cannot be compared is not met; what gives no yes or no is refused.
+    // A failed comparison does not match, and a condition that is not boolean is rejected.
     t.send("\\\\/vrl: .nothing > 5\r");
     t.wait_text("0/300");
     t.send("\\/vrl: .svc\r");
@@ -308,31 +308,31 @@ fn logs_of_containers_the_journal_and_other_hosts_are_opened() {
         })
     };
     assert!(pid("journal.args").contains("--unit=nginx"));
-    // It is an error, as its priority says.
+    // Its priority makes it an error.
     t.send("/level:error unit:-\x15level:error\r");
     t.wait_text("1/1");
     t.send("\\");
     t.send("odocker://web_1\r");
     t.wait_text("from web_1");
     t.wait_text("its complaint");
-    // One that fails says so, and why.
+    // A failure is shown with its cause.
     t.send("ossh://ops@web-9:2222/var/log/a b.log\r");
     t.wait_text("ssh failed: exit status 255: Permission denied (publickey).");
     t.wait_text("-p_2222_ops@web-9_exec_tail_-c_+1_-F_--_'/var/log/a_b.log'");
     t.send("x");
     t.wait_text("ssh failed: exit status 255");
-    // A source that is taken away ends its program, with what that had started.
+    // Removing a source stops its program and that program's children.
     let (docker, child, journal) = (pid("docker.pid"), pid("child.pid"), pid("journal.pid"));
     assert!(lives(&docker) && lives(&child) && lives(&journal));
     t.send("jjD");
     until("docker's end", || (!lives(&docker) && !lives(&child)).then_some(()));
     assert!(lives(&journal));
     t.send("\x1b");
-    // What cannot be opened says why.
+    // Invalid locations are rejected with the reason.
     t.send("odocker://--help\r");
-    t.wait_text("cannot begin with -");
+    t.wait_text("must not start with -");
     t.send("\x15gopher://x\r");
-    t.wait_text("there is no `gopher://`");
+    t.wait_text("unsupported scheme `gopher://`");
     t.send("\x15-\r");
     t.wait_text("qd logs view -");
     std::fs::remove_file(bin.join("ssh")).expect("it was there");
@@ -363,7 +363,7 @@ fn views_are_saved_and_opened_by_name() {
     t.send("\\\\");
     until("no filter", || (!t.text().contains("/100")).then_some(()));
     t.send(menu(16));
-    t.wait_text("Enter takes");
+    t.wait_text("saved views \u{b7} Esc closes");
     t.wait_text("(svc:api)  -(vrl: .level == \"info\")");
     t.send("\r");
     t.wait_text("10/100");
@@ -380,7 +380,7 @@ fn views_are_saved_and_opened_by_name() {
     t.wait_text("10/100");
     let path = house.path().join("app.log").display().to_string();
     house.wait_panes("two panes", |l| l.len() == 2);
-    // One that is not there is told with those that are.
+    // An unknown view is an error.
     house.ok(&[
         "action",
         "new-pane",
@@ -388,7 +388,7 @@ fn views_are_saved_and_opened_by_name() {
         &format!("--arg=path={path}"),
         "--arg=view=other",
     ]);
-    t.wait_text("there is no view other");
+    t.wait_text("view other not found");
 }
 
 #[test]
@@ -418,7 +418,7 @@ fn an_editor_and_a_shell_open_beside_a_log_and_panes_share_a_time() {
     t.send("gl10\r");
     t.wait_text("  line 10 ");
     t.send("tc");
-    t.wait_text("all logs stand at");
+    t.wait_text("all panes are at");
     until("both panes at the tenth line", || {
         (t.text().matches("line 10 ").count() >= 1 && !t.text().contains("\u{25cf}follow")).then_some(())
     });
@@ -453,13 +453,13 @@ fn nothing_in_a_line_acts_on_the_terminal() {
     t.wait_text("end of it");
     // Nor from the panels, the copy of the prompt, or the title.
     t.send("d");
-    t.wait_text("j k another");
+    t.wait_text("[Fields]");
     t.send("\x1b");
-    t.wait_gone("j k another");
+    t.wait_gone("[Fields]");
     t.send("p");
-    t.wait_text("laid out");
+    t.wait_text("[Pretty]");
     t.send("\x1b");
-    t.wait_gone("laid out");
+    t.wait_gone("[Pretty]");
     t.wait_text("entry 29");
     let wire = t.wire(0);
     for bad in [
@@ -483,27 +483,29 @@ fn every_size_shows_something() {
     let t = open(&house, &entries(0, 100), &[], 100, 30);
     t.wait_text("entry 99");
     t.send("th");
-    t.wait_text("a bar is");
+    t.wait_text("per bar");
     t.send("a");
-    t.wait_text("what can be done");
+    t.wait_text("Enter runs");
     for (w, h) in [(20, 5), (1, 1), (2, 30), (200, 2), (37, 9)] {
         t.resize(w, h);
         house.wait_panes("it lives", |l| l.len() == 1);
     }
-    t.resize(20, 5);
-    t.wait("the state", |s| s.contents().contains("100"));
     t.resize(100, 30);
-    t.wait_text("what can be done");
+    t.wait_text("Enter runs");
     t.send("\x1b");
-    t.wait_gone("what can be done");
+    t.wait_gone("Enter runs");
+    t.resize(20, 5);
+    t.wait("the status", |s| s.contents().contains("100"));
+    t.resize(100, 30);
+    t.wait_text("per bar");
     t.wait_text("entry 99");
     t.send("\x1b");
-    t.wait_gone("a bar is");
+    t.wait_gone("per bar");
     assert!(house.log("main").matches("panic").count() == 0, "{}", house.log("main"));
 }
 
 #[test]
-fn marks_are_kept_and_lines_are_asked_and_written() {
+fn marks_persist_and_lines_are_queried_and_exported() {
     let house = House::new().env("TZ", "UTC");
     let t = open(&house, &entries(0, 100), &[], 110, 30);
     t.wait_text("entry 99");
@@ -512,7 +514,7 @@ fn marks_are_kept_and_lines_are_asked_and_written() {
     t.send("m");
     t.wait_text("bookmarked");
     t.send("G'");
-    t.wait_text("on from the beginning");
+    t.wait_text("wrapped around to the start");
     t.wait_text("entry 49");
     until("the marks on disk", || {
         std::fs::read_to_string(house.path().join("state/quarterdeck/logs/log-marks.json"))
@@ -523,16 +525,20 @@ fn marks_are_kept_and_lines_are_asked_and_written() {
     let again = house.term(&["-s", "again", "--layout", "logs"], 110, 30);
     again.wait_text("entry 99");
     again.send("'");
-    again.wait_text("on from the beginning");
+    again.wait_text("wrapped around to the start");
     again.wait_text("entry 49");
-    // The menu: SQL, and what cannot be done with its reason.
+    // SQL from the menu.
     t.send("ajj\r");
     t.wait_text("SQL: select");
     t.send("\x15select svc, count(*) as n from log group by svc order by svc\r");
     t.wait_text("2 rows");
     t.wait("the counts", |s| {
         let text = s.contents();
-        text.contains("api  50") && text.contains("web  50")
+        let has_row = |name| {
+            text.lines()
+                .any(|line| line.contains(name) && line.contains(" 50 ") && !line.contains("entry"))
+        };
+        has_row("api ") && has_row("web ")
     });
     t.send("\x1b");
     t.wait_gone("2 rows");
@@ -544,41 +550,41 @@ fn marks_are_kept_and_lines_are_asked_and_written() {
     let written = std::fs::read_to_string(&out).expect("it was written");
     assert_eq!(written.lines().count(), 50);
     assert!(written.lines().all(|l| l.starts_with('{') && l.contains("api")));
-    // What is there is not written over unasked.
+    // An existing file is only replaced after a confirmation.
     t.send(format!("ajjj\r{}\r", out.display()));
-    t.wait_text("replace it? y or n");
-    t.send("n\r");
+    t.wait_text("Replace the existing file");
+    t.send("n");
     t.wait_text("nothing was written");
     assert_eq!(std::fs::read_to_string(&out).expect("it is still there"), written);
 }
 
 #[test]
-fn without_colour_and_in_ascii_it_is_still_to_be_read() {
+fn it_is_readable_in_ascii_without_colour() {
     let house = House::new().env("TZ", "UTC").env("NO_COLOR", "1");
     let t = open(&house, &entries(0, 100), &["--ascii"], 80, 24);
     t.wait_text("entry 99");
     t.send("ge");
-    t.wait_text("on from the beginning");
+    t.wait_text("wrapped around to the start");
     golden("logs-ascii", &t);
     t.send("th");
-    t.wait_text("a bar is");
+    t.wait_text("per bar");
     golden("logs-ascii-strip", &t);
     t.send("\x1b");
-    t.wait_gone("a bar is");
+    t.wait_gone("per bar");
     t.send("a");
-    t.wait_text("what can be done");
+    t.wait_text("Enter runs");
     golden("logs-ascii-menu", &t);
     t.send("\x1b");
-    t.wait_gone("what can be done");
+    t.wait_gone("Enter runs");
     for (keys, sign) in [
-        ("?", "one level out"),
-        ("d", "j k another"),
-        ("p", "laid out"),
-        ("c", "Space chooses"),
+        ("?", "go back one level"),
+        ("d", "[Fields]"),
+        ("p", "[Pretty]"),
+        ("c", "nearby lines"),
     ] {
         t.send(keys);
         if keys == "?" {
-            t.send("\x1b[6~\x1b[6~\x1b[6~\x1b[6~");
+            t.send("G");
         }
         t.wait_text(sign);
         assert!(t.text().is_ascii(), "{}", t.text());
@@ -591,7 +597,7 @@ fn without_colour_and_in_ascii_it_is_still_to_be_read() {
 }
 
 #[test]
-fn a_directory_is_opened_with_what_comes_into_it() {
+fn new_files_of_a_directory_are_opened() {
     let house = House::new().env("TZ", "UTC");
     house.file("var/app.log", &entries(0, 3));
     let at = house.path().join("var");
@@ -606,7 +612,7 @@ fn a_directory_is_opened_with_what_comes_into_it() {
     t.wait_text("entry 4");
     t.wait_text("2 logs");
     t.wait_text("5 \u{25cf}follow");
-    // A file that is turned over is one log still.
+    // A rotated file is still one log.
     std::fs::rename(at.join("app.log"), at.join("app.log.1")).expect("it can be renamed");
     house.file("var/app.log", &entries(5, 6));
     t.wait_text("entry 5");

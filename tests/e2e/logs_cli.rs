@@ -151,7 +151,7 @@ fn a_pipeline_is_loaded_again_and_the_old_one_stays_where_the_new_one_is_wrong()
         });
         // A mistake is said with its place, and nothing changes.
         load(&run, &to_files(&house, &["one", "two"]).replace("include:", "inclued:"));
-        run.wait_said("the old one goes on");
+        run.wait_said("the current one stays active");
         run.wait_said("v.yaml:3:");
         run.wait_said("did you mean `include`?");
         append(&house, "in.log", &numbered(200, 300));
@@ -263,7 +263,10 @@ fn mistakes_in_a_configuration_have_a_place_and_a_proposal() {
         + "transforms: {t: {type: filter, inputs: [in], condition: 'true'}}\n";
     let out = check("unused.yaml", &unused, &[]);
     assert!(
-        out.status.success() && text(&out.stderr).contains("warning: nothing reads"),
+        out.status.success()
+            && text(&out.stderr)
+                .lines()
+                .any(|line| line.contains("warning: ") && line.contains("has no consumers")),
         "{}",
         text(&out.stderr)
     );
@@ -379,7 +382,7 @@ fn unit_tests_of_a_configuration() {
 fn a_running_pipeline_is_looked_into() {
     let house = House::new();
     let said = house.fails(&["logs", "top", "--once"], 1);
-    assert!(said.contains("no pipeline runs"), "{said}");
+    assert!(said.contains("no pipeline is running"), "{said}");
     let file = house.file(
         "v.yaml",
         &format!(
@@ -430,7 +433,7 @@ fn a_running_pipeline_is_looked_into() {
     // A name is one pipeline's.
     let out = house.run(&["logs", "run", "--name", "one", "-c", file]);
     assert!(
-        !out.status.success() && text(&out.stderr).contains("runs already"),
+        !out.status.success() && text(&out.stderr).contains("is already running"),
         "{}",
         text(&out.stderr)
     );
@@ -523,7 +526,7 @@ fn files_are_queried() {
         (&["logs", "query", "a.log", "-f", "level:("][..], ""),
         (
             &["logs", "query", "a.log", "--sql", "selct 1"][..],
-            "only statements that read are run",
+            "only read-only statements are allowed",
         ),
         (&["logs", "query", "a.log", "--sql", "delete from log"][..], ""),
     ] {

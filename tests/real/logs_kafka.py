@@ -110,7 +110,7 @@ with Bench() as bench:
 
     blocked = {"type": "http", "uri": "http://127.0.0.1:1", "encoding": {"codec": "json"}}
     stuck = bench.pipeline("stuck", source("theirs", "careful"), blocked)
-    assert until(lambda: "sent again" in Path("stuck.err").read_text())
+    assert until(lambda: "request failed, retrying" in Path("stuck.err").read_text())
     stuck.kill()
     members = [bench.pipeline(name, source("theirs", "careful"), file_sink(f"{name}.out")) for name in "ab"]
     expect("two members get all that a killed one had not delivered", lambda: sorted(set(messages("a.out", "b.out"))), sorted(lines))

@@ -117,7 +117,7 @@ def postgres(bench):
     server = start_server()
     write_lines("in.log", ROWS)
     bench.pipeline("logs", file_source("in.log"), {"type": "postgres", "endpoint": url, "table": '"my logs"'}, PARSE)
-    assert until(lambda: "sent again" in Path("logs.err").read_text()), "a missing table must block"
+    assert until(lambda: "request failed, retrying" in Path("logs.err").read_text()), "a missing table must block"
     sql('CREATE TABLE "my logs" (n bigint, text text)')
     expect("all rows but the invalid one arrive once", lambda: sql('SELECT count(*), sum(n) FROM "my logs"'),
            f"{COUNT - 1}|{sum(range(COUNT)) - 77}")
@@ -144,7 +144,7 @@ def clickhouse(bench):
     assert until(lambda: fetch(url))
     write_lines("in.log", ROWS)
     bench.pipeline("logs", file_source("in.log"), {"type": "clickhouse", "endpoint": url, "table": "odd `name\\"}, PARSE)
-    assert until(lambda: "sent again" in Path("logs.err").read_text()), "a missing table must block"
+    assert until(lambda: "request failed, retrying" in Path("logs.err").read_text()), "a missing table must block"
     table = r"`odd \`name\\`"
     fetch(url, f"CREATE TABLE {table} (n Int64) ENGINE = MergeTree ORDER BY n")
     expected = f"{COUNT - 1}\t{sum(range(COUNT)) - 77}\n"
@@ -172,7 +172,7 @@ def opensearch(bench):
 
     write_lines("in.log", ROWS)
     bench.pipeline("logs", file_source("in.log"), {"type": "elasticsearch", "endpoints": [url], "bulk": {"index": "logs"}}, PARSE)
-    assert until(lambda: "sent again" in Path("logs.err").read_text()), "a read-only index must block"
+    assert until(lambda: "request failed, retrying" in Path("logs.err").read_text()), "a read-only index must block"
     fetch(f"{url}/logs/_settings", '{"index.blocks.write": false}', "PUT")
     expect("all documents but the invalid one arrive once", count, COUNT - 1)
     expect("that one is a dead letter", lambda: dead_letters("logs"), [1])

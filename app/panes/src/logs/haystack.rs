@@ -1,5 +1,5 @@
-//! Open logs as something to search: every source of a view by itself. A plain file is read where it lies; what the view has
-//! unpacked or taken from a program is read through the view, up to a bound.
+//! The open logs as a search source. Plain files are read directly; decompressed and streamed logs are read through
+//! the view, up to a limit.
 
 use std::{
     collections::BTreeMap,
@@ -13,17 +13,17 @@ use qd_logs_view::{Anchor, LineNumber, View};
 use qd_mux::PaneId;
 use qd_search_live::{Go, Haystack, Kind, Scope, Source, Text, Work};
 
-/// Rows that are taken from a view at once.
-const ROWS: usize = 1000;
-/// The most that is read through a view.
-const MOST: usize = 32 << 20;
+/// The number of rows that are read at once.
+const BATCH_ROWS: usize = 1000;
+/// The most bytes of one source that are read through the view.
+const MAX_BUFFERED_BYTES: usize = 32 << 20;
 
 /// The logs of a pane.
 pub(super) struct OpenLogs {
     pane: PaneId,
     title: String,
     view: View,
-    /// What was read through the view, once.
+    /// The cached text of the sources that were read through the view.
     read: parking_lot::Mutex<BTreeMap<u32, Text>>,
 }
 
@@ -45,14 +45,14 @@ impl Haystack for LogFile {
     }
 }
 
-/// Whether a file's text is what its bytes say.
+/// Returns whether a path is an uncompressed file.
 fn is_plain(path: &Path) -> bool {
-    let packed = |m: &[u8]| m.starts_with(&[0x1f, 0x8b]) || m.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]);
+    let is_compressed = |m: &[u8]| m.starts_with(&[0x1f, 0x8b]) || m.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]);
     let mut head = [0; 4];
     path.is_file()
         && File::open(path)
             .and_then(|mut f| f.read(&mut head))
-            .is_ok_and(|n| !packed(head.get(..n).unwrap_or_default()))
+            .is_ok_and(|n| !is_compressed(head.get(..n).unwrap_or_default()))
 }
 
 impl OpenLogs {
@@ -65,7 +65,7 @@ impl OpenLogs {
         }
     }
 
-    fn hay(&self, source: u32) -> Option<Arc<dyn Haystack>> {
+    fn haystack(&self, source: u32) -> Option<Arc<dyn Haystack>> {
         let s = self.view.snapshot();
         let state = s.sources.iter().find(|s| s.id == source)?;
         let id = crate::part_id(self.pane, source);
@@ -78,12 +78,14 @@ impl OpenLogs {
         Some(Arc::new(text.clone()))
     }
 
-    /// The rows of a source, read through the view.
+    /// Reads the rows of a source through the view.
     fn text(&self, source: u32, id: Vec<u8>) -> Text {
         let (mut bytes, mut numbers, mut at) = (Vec::new(), Vec::new(), Anchor::Start);
         let mut last = None;
-        while bytes.len() < MOST {
-            let Ok(screen) = self.view.rows(at, 0, ROWS) else { break };
+        while bytes.len() < MAX_BUFFERED_BYTES {
+            let Ok(screen) = self.view.rows(at, 0, BATCH_ROWS) else {
+                break;
+            };
             let fresh: Vec<_> = screen.rows.iter().filter(|r| Some(r.pos) != last).collect();
             let Some(end) = fresh.last().map(|r| r.pos) else { break };
             for row in fresh.iter().filter(|r| r.pos.source == source) {
@@ -117,8 +119,8 @@ impl Source for OpenLogs {
             if scope.only.is_some_and(|o| !o.contains(&id)) {
                 continue;
             }
-            if let Some(hay) = self.hay(s.id)
-                && visitor.visit(&*hay) == Go::Stop
+            if let Some(haystack) = self.haystack(s.id)
+                && visitor.visit(&*haystack) == Go::Stop
             {
                 return;
             }
@@ -126,7 +128,7 @@ impl Source for OpenLogs {
     }
 
     fn again(&self, id: &[u8]) -> Option<Arc<dyn Haystack>> {
-        self.hay(Self::part(id)?)
+        self.haystack(Self::part(id)?)
     }
 
     fn number(&self, id: &[u8], line: u64) -> u64 {

@@ -1,445 +1,405 @@
-//! Work that takes longer than a frame: jumps, exports and SQL. One at a time, on threads of their own; `Esc` gives it up.
+//! Jobs that take longer than a frame: jumps, exports and SQL. One runs at a time, on its own thread, and Esc stops it.
 
 use std::{
     fs::{self, File},
-    io::Write,
+    io::{self, Write},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use qd_core::Severity;
-use qd_logs_view::{Anchor, Error, ExportFormat, Job, Pattern, Pos, SqlLimits, Table, Target};
+use qd_kit::{
+    Confirm, PaneEvent,
+    format::{grouped, plural},
+};
+use qd_logs_view::{Anchor, Error, ExportFormat, Job, Pos, SqlLimits, Table, Target, plain};
 
-use super::{LogPane, panel::Panel};
+use super::{
+    Context, Fallible, LogView, NO_LINE,
+    actions::{Action, Direction},
+    view_state::Search,
+};
 
-/// How much is copied to the clipboard at most, in bytes.
-const CLIPBOARD: usize = 256 << 10;
+const MAX_CLIPBOARD_BYTES: usize = 256 << 10;
 
-/// What to jump to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Aim {
+/// The kind of line that a jump looks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum JumpTarget {
     /// An entry of at least this level.
     Level(Severity),
-    /// A line that the search finds.
-    Hit,
-    /// A bookmark, or another mark.
+    Match,
+    /// A line with a bookmark, tag or comment.
     Mark,
 }
 
-/// A jump, so that it can be repeated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A repeatable jump.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Jump {
-    pub(super) aim: Aim,
-    pub(super) forward: bool,
+    pub(super) target: JumpTarget,
+    pub(super) direction: Direction,
 }
 
 impl Jump {
-    /// What is looked for.
-    fn what(self) -> &'static str {
-        match self.aim {
-            Aim::Level(Severity::Error | Severity::Fatal) => "error",
-            Aim::Level(_) => "warning or worse",
-            Aim::Hit => "hit of the search",
-            Aim::Mark => "mark",
+    fn noun(self) -> &'static str {
+        match self.target {
+            JumpTarget::Level(Severity::Error | Severity::Fatal) => "error",
+            JumpTarget::Level(_) => "warning or error",
+            JumpTarget::Match => "match",
+            JumpTarget::Mark => "mark",
+        }
+    }
+
+    /// Returns the message for a jump that wrapped around, possibly to the same line.
+    pub(super) fn wrap_message(self, is_same_line: bool) -> String {
+        match self.direction {
+            _ if is_same_line => format!("this is the only {}", self.noun()),
+            Direction::Forward => "wrapped around to the start".to_owned(),
+            Direction::Backward => "wrapped around to the end".to_owned(),
         }
     }
 }
 
-/// Where the result of a statement comes to.
-#[derive(Debug, Default)]
-pub(super) struct Slot {
+/// The state that an SQL query shares with its thread.
+#[derive(Default)]
+pub(super) struct SqlQuery {
     result: Mutex<Option<Result<Table, Error>>>,
-    cancelled: AtomicBool,
+    is_cancelled: AtomicBool,
 }
 
-/// Work that goes on. Dropping it gives it up.
-#[derive(Debug)]
-pub(super) enum Work {
+/// A job in progress. Dropping it cancels it.
+pub(super) enum RunningJob {
     Find {
         job: Job<Option<Pos>>,
         jump: Jump,
-        /// Whether it goes on from the other end.
-        wrapped: bool,
-        /// How often it was asked for again meanwhile.
-        more: u32,
+        has_wrapped: bool,
+        /// The number of times that the jump was requested again meanwhile.
+        repeats: u32,
     },
     Export {
         job: Job<u64>,
         path: PathBuf,
+        /// The file being written. It differs from `path` while that is being replaced.
+        output: PathBuf,
         /// The number of secrets redacted so far.
         redacted: Arc<AtomicU64>,
-        /// The file it is written to until it is whole, when it replaces another.
-        part: Option<PathBuf>,
     },
-    Copy {
-        job: Job<u64>,
-        clip: Clip,
-    },
-    Sql(Arc<Slot>),
-    /// A line is gone to by its number, which is known when everything before it is indexed.
-    Line {
+    Copy(Job<u64>, ClipboardBuffer),
+    Sql(Arc<SqlQuery>),
+    /// Waits for a source's index, which line numbers need.
+    GoToLine {
         source: u32,
         number: u64,
     },
 }
 
-/// What is gathered for the clipboard.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Clip(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Clip {
-    fn write(&mut self, buf: &[u8]) -> std::io::Result<usize> {
-        let mut bytes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if bytes.len() + buf.len() > CLIPBOARD {
-            return Err(std::io::Error::other(
-                "it is more than terminals take to their clipboards (256 KiB); write it to a file",
-            ));
-        }
-        bytes.extend_from_slice(buf);
-        Ok(buf.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Drop for Work {
+impl Drop for RunningJob {
     fn drop(&mut self) {
         match self {
-            Work::Sql(slot) => slot.cancelled.store(true, Ordering::Relaxed),
-            Work::Find { job, .. } => job.cancel(),
-            Work::Export { job, .. } | Work::Copy { job, .. } => job.cancel(),
-            Work::Line { .. } => {}
+            Self::Sql(query) => query.is_cancelled.store(true, Ordering::Relaxed),
+            Self::Find { job, .. } => job.cancel(),
+            Self::Export { job, .. } | Self::Copy(job, _) => job.cancel(),
+            Self::GoToLine { .. } => {}
         }
     }
 }
 
-impl Work {
-    /// What is going on, in words.
-    pub(super) fn words(&self) -> String {
+impl RunningJob {
+    pub(super) fn description(&self) -> String {
         match self {
-            Work::Find { jump, wrapped, .. } => format!(
-                "looking for {} {}{}",
-                if jump.forward { "the next" } else { "the previous" },
-                jump.what(),
-                if *wrapped { " from the other end" } else { "" }
-            ),
-            Work::Export { path, .. } => format!("writing {}", path.display()),
-            Work::Copy { .. } => "copying".to_owned(),
-            Work::Sql(_) => "the statement runs".to_owned(),
-            Work::Line { number, .. } => format!("indexing up to line {}", super::grouped(*number)),
-        }
-    }
-}
-
-/// How a file of this name is written.
-pub(super) fn format_of(path: &Path) -> (ExportFormat, &'static str) {
-    let ext = path.extension().and_then(|e| e.to_str()).unwrap_or_default();
-    match ext.to_ascii_lowercase().as_str() {
-        "jsonl" | "json" | "ndjson" => (ExportFormat::JsonLines, "JSON lines"),
-        "csv" => (ExportFormat::Csv, "CSV"),
-        _ => (ExportFormat::Raw, "raw lines"),
-    }
-}
-
-/// A pattern as it is typed: `/…/` is a regular expression, everything else itself.
-pub(super) fn pattern(text: &str) -> Result<Pattern, Error> {
-    match text.strip_prefix('/').and_then(|t| t.strip_suffix('/')) {
-        Some(regex) if !regex.is_empty() => Pattern::regex(regex),
-        _ => Pattern::literal(text),
-    }
-}
-
-impl LogPane {
-    /// Begins a jump; the place is gone to when it is found.
-    pub(super) fn jump(&mut self, jump: Jump) {
-        self.last_jump = Some(jump);
-        if jump.aim == Aim::Hit && self.search.is_none() {
-            self.fail("nothing is searched for: / and then Ctrl-t");
-            return;
-        }
-        let Some(from) = self.cursor else {
-            self.fail("there are no lines");
-            return;
-        };
-        if jump.aim == Aim::Mark {
-            self.jump_to_mark(from, jump.forward);
-            return;
-        }
-        if let Some(Work::Find { jump: same, more, .. }) = &mut self.work
-            && *same == jump
-        {
-            *more = more.saturating_add(1);
-            return;
-        }
-        self.find(jump, Anchor::At(from), false, 0);
-    }
-
-    fn find(&mut self, jump: Jump, from: Anchor, wrapped: bool, more: u32) {
-        let target = match jump.aim {
-            Aim::Level(level) => Target::Level(level),
-            Aim::Hit | Aim::Mark => Target::Hit,
-        };
-        match self.view.find(target, from, jump.forward) {
-            Ok(job) => {
-                self.work = Some(Work::Find {
-                    job,
-                    jump,
-                    wrapped,
-                    more,
-                })
+            Self::Find { jump, .. } if jump.direction == Direction::Forward => {
+                format!("searching for the next {}", jump.noun())
             }
-            Err(e) => self.fail(&e.to_string()),
+            Self::Find { jump, .. } => format!("searching for the previous {}", jump.noun()),
+            Self::Export { path, .. } => format!("writing {}", path.display()),
+            Self::Copy(..) => "copying".to_owned(),
+            Self::Sql(_) => "running the query".to_owned(),
+            Self::GoToLine { number, .. } => format!("indexing up to line {}", grouped(*number)),
         }
     }
 
-    /// Searches, and goes to the nearest hit: backwards from the end, else forwards, the selected line first.
-    pub(super) fn start_search(&mut self, text: &str) -> Result<(), String> {
-        let pattern = pattern(text).map_err(|e| e.to_string())?;
-        let here = self
-            .selected()
-            .is_some_and(|row| !pattern.spans(&row.text()).is_empty());
-        self.change(|pane| {
-            pane.view.search(Some(pattern.clone()));
-            pane.search = Some(pattern);
-            text.clone_into(&mut pane.searched);
+    pub(super) fn is_search(&self) -> bool {
+        matches!(self, Self::Find { jump, .. } if jump.target == JumpTarget::Match)
+    }
+}
+
+/// Collects text for the clipboard, up to its limit.
+#[derive(Clone, Default)]
+pub(super) struct ClipboardBuffer(Arc<Mutex<Vec<u8>>>);
+
+impl Write for ClipboardBuffer {
+    fn write(&mut self, chunk: &[u8]) -> io::Result<usize> {
+        let mut bytes = self.0.lock();
+        if bytes.len() + chunk.len() > MAX_CLIPBOARD_BYTES {
+            return Err(io::Error::other(
+                "the text exceeds the clipboard limit of 256 KiB; export it to a file",
+            ));
+        }
+        bytes.write(chunk)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn export_format(path: &Path) -> ExportFormat {
+    match path.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
+        Some("jsonl" | "json" | "ndjson") => ExportFormat::JsonLines,
+        Some("csv") => ExportFormat::Csv,
+        _ => ExportFormat::Raw,
+    }
+}
+
+fn create_private(path: &Path) -> io::Result<File> {
+    qd_os::private::options().write(true).create_new(true).open(path)
+}
+
+impl LogView {
+    /// Starts a jump. The cursor moves when the line is found.
+    pub(super) fn jump(&mut self, jump: Jump, cx: &mut Context) -> Fallible {
+        self.nav.last_jump = Some(jump);
+        let from = self.nav.cursor.ok_or(NO_LINE)?;
+        match (jump.target, &mut self.job) {
+            (JumpTarget::Match, _) if self.search.is_none() => Err("there is no search".into()),
+            (JumpTarget::Mark, _) => self.jump_to_mark(from, jump, cx),
+            (
+                _,
+                Some(RunningJob::Find {
+                    jump: running, repeats, ..
+                }),
+            ) if *running == jump => {
+                *repeats = repeats.saturating_add(1);
+                Ok(())
+            }
+            _ => self.find(jump, Anchor::At(from), 0),
+        }
+    }
+
+    fn find(&mut self, jump: Jump, from: Anchor, repeats: u32) -> Fallible {
+        let target = if let JumpTarget::Level(level) = jump.target {
+            Target::Level(level)
+        } else {
+            Target::Hit
+        };
+        let has_wrapped = !matches!(from, Anchor::At(_));
+        let job = self.logs.find(target, from, jump.direction == Direction::Forward)?;
+        self.job = Some(RunningJob::Find {
+            job,
+            jump,
+            has_wrapped,
+            repeats,
         });
+        Ok(())
+    }
+
+    /// Starts a search and goes to the nearest match: backward in follow mode, otherwise forward from the selected line.
+    pub(super) fn start_search(&mut self, text: &str, cx: &mut Context) -> Fallible {
+        let search = Search::parse(text)?;
+        let is_elsewhere = self
+            .selected()
+            .is_some_and(|row| search.pattern.spans(&row.text()).is_empty());
+        self.change(|view| view.set_search(Some(search)));
+        let direction = if self.nav.is_following {
+            Direction::Backward
+        } else {
+            Direction::Forward
+        };
         let jump = Jump {
-            aim: Aim::Hit,
-            forward: !self.follow,
+            target: JumpTarget::Match,
+            direction,
         };
-        self.last_jump = Some(jump);
-        if !here {
-            self.jump(jump);
-        }
-        Ok(())
+        self.nav.last_jump = Some(jump);
+        if is_elsewhere { self.jump(jump, cx) } else { Ok(()) }
     }
 
-    /// Ends the search; answers whether there was one.
-    pub(super) fn end_search(&mut self) -> bool {
-        self.view.search(None);
-        self.ticks.forget();
-        if matches!(
-            &self.work,
-            Some(Work::Find {
-                jump: Jump { aim: Aim::Hit, .. },
-                ..
-            })
-        ) {
-            self.work = None;
-        }
-        self.searched.clear();
-        self.search.take().is_some()
-    }
-
-    /// Gives up what is going on; answers whether there was something.
-    pub(super) fn stop_work(&mut self) -> bool {
-        let Some(work) = self.work.take() else { return false };
-        if let Work::Export { path, part, .. } = &work {
-            let _ = fs::remove_file(part.as_ref().unwrap_or(path));
-        }
-        self.tell("stopped");
-        true
-    }
-
-    /// Takes what has come of the work that goes on.
-    pub(super) fn poll(&mut self) {
-        if let Some(e) = marks_error(&self.unsaved) {
-            self.fail(&format!("the marks could not be written: {e}"));
-        }
-        let Some(work) = self.work.take() else { return };
-        match &work {
-            Work::Find {
-                job,
-                jump,
-                wrapped,
-                more,
-            } => match job.poll() {
-                None => self.work = Some(work),
-                Some(found) => self.found(*jump, *wrapped, *more, found),
-            },
-            Work::Export {
-                job,
-                path,
-                part,
-                redacted,
-            } => match job.poll() {
-                None => self.work = Some(work),
-                Some(result) => {
-                    let moved = result.map_err(|e| e.to_string()).and_then(|n| {
-                        part.as_ref()
-                            .map_or(Ok(()), |p| fs::rename(p, path).map_err(|e| e.to_string()))
-                            .map(|()| n)
-                    });
-                    match moved {
-                        Ok(n) => {
-                            // First, because a long path is cut at the edge of the pane.
-                            let redacted = qd_redact::summary(redacted.load(Ordering::Relaxed));
-                            self.tell(format!(
-                                "{redacted}; {} lines written to {}",
-                                super::grouped(n),
-                                path.display()
-                            ));
-                        }
-                        Err(e) => {
-                            let _ = fs::remove_file(part.as_ref().unwrap_or(path));
-                            self.fail(&format!("nothing was written: {e}"));
-                        }
-                    }
-                }
-            },
-            Work::Copy { job, clip } => match job.poll() {
-                None => self.work = Some(work),
-                Some(Ok(n)) => {
-                    let bytes = std::mem::take(&mut *clip.0.lock().unwrap_or_else(PoisonError::into_inner));
-                    // Newlines stay; nothing else of a log acts on what it is pasted into.
-                    let text = String::from_utf8_lossy(&bytes);
-                    let lines: Vec<String> = text.lines().map(qd_logs_view::plain).collect();
-                    self.events.push(crate::PaneEvent::Copied(lines.join("\n")));
-                    self.tell(format!("{} lines copied", super::grouped(n)));
-                }
-                Some(Err(e)) => self.fail(&format!("nothing was copied: {e}")),
-            },
-            Work::Sql(slot) => {
-                let result = slot.result.lock().unwrap_or_else(PoisonError::into_inner).take();
-                match result {
-                    None => self.work = Some(work),
-                    Some(Ok(table)) => self.panel = Some(Panel::table(table)),
-                    Some(Err(e)) => self.fail(&e.to_string()),
-                }
-            }
-            Work::Line { source, number } => self.go_to_line(*source, *number),
-        }
-    }
-
-    /// Goes to a line by its number, when everything before it is indexed.
-    pub(super) fn go_to_line(&mut self, source: u32, number: u64) {
-        let known = self.snapshot();
-        if known.sources.iter().any(|s| s.id == source && !s.complete) {
-            self.work = Some(Work::Line { source, number });
-            return;
-        }
-        let to = self.view.at_line(source, number);
-        self.go(to, "such line");
-    }
-
-    fn found(&mut self, jump: Jump, wrapped: bool, more: u32, found: Result<Option<Pos>, Error>) {
-        match found {
-            Ok(Some(pos)) => {
-                let same = self.cursor == Some(pos);
-                self.visit(pos);
-                if let Some(left) = more.checked_sub(1).filter(|_| !same) {
-                    self.find(jump, Anchor::At(pos), false, left);
-                }
-                match (wrapped, same, jump.forward) {
-                    (false, ..) => {}
-                    (true, true, _) => self.tell(format!("this is the only {}", jump.what())),
-                    (true, false, true) => self.tell("past the end: on from the beginning"),
-                    (true, false, false) => self.tell("past the beginning: on from the end"),
-                }
-            }
-            Ok(None) if !wrapped => {
-                let from = if jump.forward { Anchor::Start } else { Anchor::End };
-                self.find(jump, from, true, more);
-            }
-            Ok(None) => self.fail(&format!("there is no {} among what is shown", jump.what())),
-            Err(Error::Cancelled) => {}
-            Err(e) => self.fail(&e.to_string()),
-        }
-    }
-
-    /// Runs a statement over what passes the filters.
-    pub(super) fn start_sql(&mut self, statement: &str) -> Result<(), String> {
-        let slot = Arc::new(Slot::default());
-        let (theirs, view, wake) = (Arc::clone(&slot), self.view.clone(), Arc::clone(&self.wake));
-        let statement = statement.to_owned();
-        let work = move || {
-            let result = view.sql(&statement, SqlLimits::default(), &|| {
-                theirs.cancelled.load(Ordering::Relaxed)
-            });
-            *theirs.result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
-            wake();
-        };
-        std::thread::Builder::new()
-            .name("logs-sql".to_owned())
-            .spawn(work)
-            .map_err(|e| e.to_string())?;
-        self.work = Some(Work::Sql(slot));
-        Ok(())
-    }
-
-    /// Whether a path is one of the logs themselves.
-    fn is_source(&self, path: &Path) -> bool {
-        let Ok(real) = path.canonicalize() else { return false };
-        self.snapshot()
+    /// Goes to a line number once its source is indexed.
+    pub(super) fn go_to_line(&mut self, source: u32, number: u64) -> Fallible {
+        if self
+            .snapshot()
             .sources
             .iter()
-            .any(|s| Path::new(&s.name).canonicalize().is_ok_and(|p| p == real))
-    }
-
-    /// Writes the marked lines, or all that pass where none is marked.
-    fn export(&self, writer: Box<dyn Write + Send>, format: ExportFormat) -> Result<Job<u64>, String> {
-        let job = if self.picked.lines.is_empty() {
-            self.view.export(writer, format)
+            .any(|state| state.id == source && !state.complete)
+        {
+            self.job = Some(RunningJob::GoToLine { source, number });
         } else {
-            let lines = self.picked_rows().iter().map(|row| row.pos).collect();
-            self.view.export_lines(lines, writer, format)
-        };
-        job.map_err(|e| e.to_string())
+            self.visit(
+                self.logs
+                    .at_line(source, number)?
+                    .ok_or_else(|| format!("line {number} not found"))?,
+            );
+        }
+        Ok(())
     }
 
-    /// Begins to copy what passes, or the marked lines.
-    pub(super) fn start_copy(&mut self, format: ExportFormat) {
-        let clip = Clip::default();
-        match self.export(Box::new(clip.clone()), format) {
-            Ok(job) => self.work = Some(Work::Copy { job, clip }),
-            Err(e) => self.fail(&e),
+    pub(super) fn stop_job(&mut self, cx: &mut Context) {
+        if let Some(RunningJob::Export { output, .. }) = &self.job.take() {
+            let _ = fs::remove_file(output);
         }
+        cx.info("stopped");
     }
 
-    /// Begins to write what passes the filters to a file. Answers `false` when there is such a file and it was not said
-    /// that it may be replaced.
-    pub(super) fn start_export(&mut self, path: &Path, replace: bool) -> Result<bool, String> {
-        if self.is_source(path) {
-            return Err("that is one of the logs that are shown".to_owned());
-        }
-        let create = |p: &Path| qd_os::private::options().write(true).create_new(true).open(p);
-        let (file, part): (File, Option<PathBuf>) = if replace {
-            let mut name = path.as_os_str().to_owned();
-            name.push(format!(".{}.part", std::process::id()));
-            let part = PathBuf::from(name);
-            (create(&part).map_err(|e| e.to_string())?, Some(part))
-        } else {
-            match create(path) {
-                Ok(f) => (f, None),
-                Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => {
-                    if path.is_dir() {
-                        return Err("that is a directory".to_owned());
+    /// Applies the job's result if it has finished.
+    pub(super) fn poll_job(&mut self, cx: &mut Context) -> Fallible {
+        let Some(running) = self.job.take() else { return Ok(()) };
+        match &running {
+            RunningJob::Find {
+                job,
+                jump,
+                has_wrapped,
+                repeats,
+            } if let Some(result) = job.poll() => match result {
+                Ok(Some(pos)) => {
+                    let is_same_line = self.nav.cursor == Some(pos);
+                    self.visit(pos);
+                    if *has_wrapped {
+                        cx.info(jump.wrap_message(is_same_line));
                     }
-                    return Ok(false);
+                    if *repeats > 0 && !is_same_line {
+                        self.find(*jump, Anchor::At(pos), repeats - 1)?;
+                    }
                 }
-                Err(e) => return Err(e.to_string()),
+                Ok(None) if *has_wrapped => return Err(format!("no {} in the shown lines", jump.noun()).into()),
+                Ok(None) if jump.direction == Direction::Forward => self.find(*jump, Anchor::Start, *repeats)?,
+                Ok(None) => self.find(*jump, Anchor::End, *repeats)?,
+                Err(Error::Cancelled) => {}
+                Err(error) => return Err(error.into()),
+            },
+            RunningJob::Export {
+                job,
+                path,
+                output,
+                redacted,
+            } if let Some(result) = job.poll() => {
+                let finish = |lines| {
+                    if output == path {
+                        Ok(lines)
+                    } else {
+                        fs::rename(output, path).map(|()| lines)
+                    }
+                };
+                let lines = result.map_err(io::Error::other).and_then(finish).map_err(|error| {
+                    let _ = fs::remove_file(output);
+                    format!("nothing was written: {error}")
+                })?;
+                // The path comes last, since a long one may be cut.
+                let redacted = qd_redact::summary(redacted.load(Ordering::Relaxed));
+                cx.info(format!(
+                    "{redacted}; {} lines written to {}",
+                    grouped(lines),
+                    path.display()
+                ));
             }
-        };
+            RunningJob::Copy(job, buffer) if let Some(result) = job.poll() => {
+                let lines = result.map_err(|error| format!("nothing was copied: {error}"))?;
+                // Only newlines are kept, so that no control character acts on the program that receives the paste.
+                let text = Vec::from_iter(String::from_utf8_lossy(&buffer.0.lock()).lines().map(plain)).join("\n");
+                cx.emit(PaneEvent::Copied(text));
+                cx.info(format!("{} copied", plural(lines, "line")));
+            }
+            RunningJob::Sql(query) if let Some(result) = query.take_result() => self.panels.show_results(result?, cx),
+            RunningJob::GoToLine { source, number } => self.go_to_line(*source, *number)?,
+            _ => self.job = Some(running),
+        }
+        Ok(())
+    }
+
+    /// Runs a statement over the lines that pass the filters.
+    pub(super) fn start_sql(&mut self, statement: &str) -> Fallible {
+        let query = Arc::new(SqlQuery::default());
+        let (shared, logs, wake, statement) = (
+            Arc::clone(&query),
+            self.logs.clone(),
+            Arc::clone(&self.wake),
+            statement.to_owned(),
+        );
+        std::thread::Builder::new().name("logs-sql".to_owned()).spawn(move || {
+            let result = logs.sql(&statement, SqlLimits::default(), &|| {
+                shared.is_cancelled.load(Ordering::Relaxed)
+            });
+            *shared.result.lock() = Some(result);
+            wake();
+        })?;
+        self.job = Some(RunningJob::Sql(query));
+        Ok(())
+    }
+
+    /// Writes the marked lines, or else all that pass the filters.
+    fn export(&self, writer: Box<dyn Write + Send>, format: ExportFormat) -> qd_logs_view::Result<Job<u64>> {
+        if self.marked.lines.is_empty() {
+            return self.logs.export(writer, format);
+        }
+        self.logs
+            .export_lines(self.target_rows().iter().map(|row| row.pos).collect(), writer, format)
+    }
+
+    pub(super) fn start_copy(&mut self, format: ExportFormat) -> Fallible {
+        let buffer = ClipboardBuffer::default();
+        self.job = Some(RunningJob::Copy(self.export(Box::new(buffer.clone()), format)?, buffer));
+        Ok(())
+    }
+
+    /// Starts an export to a new file, or asks whether to replace an existing one.
+    pub(super) fn start_export(&mut self, path: PathBuf, cx: &mut Context) -> Fallible {
+        self.check_not_source(&path)?;
+        match create_private(&path) {
+            Ok(file) => self.export_to(file, path.clone(), path),
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+                Err(format!("cannot create {}: {error}", path.display()).into())
+            }
+            Err(_) if path.is_dir() => Err(format!("{} is a directory", path.display()).into()),
+            Err(_) => {
+                cx.confirm(
+                    Confirm::new(format!("Replace the existing file {}?", path.display())),
+                    Action::Overwrite(path),
+                );
+                Ok(())
+            }
+        }
+    }
+
+    /// Starts an export to a temporary file, which replaces `path` once it is complete.
+    pub(super) fn start_overwrite(&mut self, path: &Path) -> Fallible {
+        self.check_not_source(path)?;
+        let output = path.with_added_extension(format!("{}.part", std::process::id()));
+        let file = create_private(&output).map_err(|error| format!("cannot create {}: {error}", output.display()))?;
+        self.export_to(file, path.to_owned(), output)
+    }
+
+    fn check_not_source(&self, path: &Path) -> Fallible {
+        let Ok(real) = path.canonicalize() else { return Ok(()) };
+        if self
+            .snapshot()
+            .sources
+            .iter()
+            .any(|source| Path::new(&source.name).canonicalize().is_ok_and(|other| other == real))
+        {
+            return Err("cannot export to one of the open logs".into());
+        }
+        Ok(())
+    }
+
+    fn export_to(&mut self, file: File, path: PathBuf, output: PathBuf) -> Fallible {
         let writer = qd_redact::RedactingWriter::new(file, qd_redact::Redactor::configured());
         let redacted = writer.counter();
-        let job = self.export(Box::new(writer), format_of(path).0)?;
-        self.work = Some(Work::Export {
+        let job = self.export(Box::new(writer), export_format(&path))?;
+        self.job = Some(RunningJob::Export {
             job,
+            path,
+            output,
             redacted,
-            path: path.to_owned(),
-            part,
         });
-        Ok(true)
+        Ok(())
     }
 }
 
-fn marks_error(unsaved: &super::marks::Unsaved) -> Option<String> {
-    unsaved.lock().unwrap_or_else(PoisonError::into_inner).take()
+impl SqlQuery {
+    fn take_result(&self) -> Option<Result<Table, Error>> {
+        self.result.lock().take()
+    }
 }
 
 #[cfg(test)]
@@ -447,23 +407,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_extension_says_how_a_file_is_written() {
-        assert_eq!(format_of(Path::new("/x/a.JSONL")).0, ExportFormat::JsonLines);
-        assert_eq!(format_of(Path::new("a.csv")).0, ExportFormat::Csv);
-        assert_eq!(format_of(Path::new("a.log")).0, ExportFormat::Raw);
-        assert_eq!(format_of(Path::new("csv")).0, ExportFormat::Raw);
-    }
-
-    #[test]
-    fn slashes_make_a_regular_expression() {
-        let spans = |p: &str, t: &str| {
-            pattern(p)
-                .map(|p| p.spans(t).iter().map(|s| (s.start, s.end)).collect::<Vec<_>>())
-                .unwrap_or_default()
-        };
-        assert_eq!(spans("a.c", "abc a.c"), [(4, 7)]);
-        assert_eq!(spans("/a.c/", "abc a.c"), [(0, 3), (4, 7)]);
-        assert_eq!(spans("//", "a//b"), [(1, 3)]);
-        assert!(pattern("/(/").is_err());
+    fn the_extension_selects_the_export_format() {
+        let formats = ["/x/a.JSONL", "a.csv", "a.log", "csv"].map(|name| export_format(Path::new(name)));
+        assert_eq!(
+            formats,
+            [
+                ExportFormat::JsonLines,
+                ExportFormat::Csv,
+                ExportFormat::Raw,
+                ExportFormat::Raw
+            ]
+        );
     }
 }

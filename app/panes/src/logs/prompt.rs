@@ -1,477 +1,317 @@
-//! The prompt at the bottom: what it asks for, what it says while one types, completion, and what an answer does.
+//! The pane's prompts: their texts, the live preview of a filter, completion, and what submitting does.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{cmp::Reverse, sync::Arc};
 
 use qd_core::{
-    When,
-    filter::{Diagnostic, Level},
+    TimeSpec,
+    filter::{self, FieldType},
 };
-use qd_logs_view::{FilterKind, PreviewState, SharedPredicate, Snapshot, is_location, plain};
+use qd_kit::{Choice, InputError, Prompt, format::grouped, now};
+use qd_logs_view::{FilterKind, Row, SharedPredicate, Snapshot, columns, plain, schema};
 use qd_tty::{Key, KeyEvent, Mods};
-use qd_ui::edit::{Edit, LineEdit};
 
-use super::{LogPane, complete::Choices, grouped, now, text::signed_nanos};
+use super::{
+    Context, Fallible, LogView,
+    actions::Action,
+    text::{signed_nanos, value_text},
+    view_state::Search,
+};
 
-/// How many answers are remembered for each question.
-const REMEMBERED: usize = 100;
+const MAX_HISTORY: usize = 100;
 
-/// What a typed filter does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    /// Keeps the lines that match.
-    In,
-    /// Hides them.
-    Out,
-    /// Shows where they are, and changes nothing.
+/// The effect of the text in the filter prompt. Ctrl-t cycles through them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FilterMode {
+    Show,
+    Hide,
+    /// Highlights the matches and hides nothing.
     Find,
 }
 
-/// What the prompt asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Ask {
-    /// A filter, or a text to find.
-    Filter(Mode),
-    /// A moment to go to.
+impl FilterMode {
+    pub(super) fn kind(self) -> Option<FilterKind> {
+        match self {
+            Self::Show => Some(FilterKind::In),
+            Self::Hide => Some(FilterKind::Out),
+            Self::Find => None,
+        }
+    }
+}
+
+/// The subject of a prompt.
+#[derive(Clone)]
+pub(super) enum Input {
+    Filter(FilterMode),
     Time,
-    /// A moment for all log panes to go to.
-    Moment,
-    /// A line number of the selected line's source.
     Line,
-    /// A share of everything to go to.
     Percent,
-    /// What to add to the clock of a source.
+    /// An offset for the clock of this source.
     Clock(u32),
-    /// An SQL statement.
     Sql,
-    /// A file to write what is shown to.
     Export,
-    /// Whether that file may be replaced.
-    Replace(PathBuf),
-    /// Another log to open.
     Open,
-    /// A name for how the log is looked at.
     SaveView,
-    /// A comment on the selected line.
-    Comment,
-    /// Its tags.
-    Tags,
+    Comment(Vec<Row>),
+    Tags(Vec<Row>),
 }
 
-impl Ask {
-    pub(super) fn label(&self) -> &'static str {
+impl Input {
+    fn label_and_help(&self) -> (&'static str, &'static str) {
         match self {
-            Ask::Filter(Mode::In) => "show only",
-            Ask::Filter(Mode::Out) => "hide",
-            Ask::Filter(Mode::Find) => "find",
-            Ask::Time => "go to time",
-            Ask::Moment => "all logs to",
-            Ask::Line => "go to line",
-            Ask::Percent => "go to %",
-            Ask::Clock(_) => "add to its clock",
-            Ask::Sql => "SQL",
-            Ask::Export => "write to",
-            Ask::Replace(_) => "replace it? y or n",
-            Ask::Open => "open",
-            Ask::SaveView => "save this view as",
-            Ask::Comment => "comment",
-            Ask::Tags => "tags",
-        }
-    }
-
-    /// What helps to answer.
-    pub(super) fn hint(&self) -> &'static str {
-        match self {
-            Ask::Filter(Mode::In) => {
-                "word \"a phrase\" field:>=500 /regex/ -not a OR b vrl:.a>1 \u{b7} Tab completes \u{b7} Ctrl-t: hide, find"
-            }
-            Ask::Filter(Mode::Out) => "what matches is hidden \u{b7} Tab completes \u{b7} Ctrl-t: find, show only",
-            Ask::Filter(Mode::Find) => "a text, or /regex/ \u{b7} n N go on, \\ ends it \u{b7} Ctrl-t: show only, hide",
-            Ask::Time | Ask::Moment => "12:30  2026-05-01 08:00  -15m",
-            Ask::Line => "the number of a line of this source",
-            Ask::Percent => "0 to 100",
-            Ask::Clock(_) => "1h  -30s  +250ms",
-            Ask::Sql => "select \u{2026} from log: line, time, level, source, body, fields, and the fields by name",
-            Ask::Export => ".jsonl: JSON lines  .csv: CSV  else as they stand \u{b7} Tab completes",
-            Ask::Replace(_) => "there is such a file already",
-            Ask::Open => "a file, a directory, docker://name, journal://unit, ssh://host/path \u{b7} Tab completes",
-            Ask::SaveView => "filters, level, search, columns and times are kept under this name",
-            Ask::Comment => "an empty one takes it away",
-            Ask::Tags => "blanks between them; none takes them away",
-        }
-    }
-
-    /// Questions of the same number remember the same answers.
-    fn group(&self) -> u8 {
-        match self {
-            Ask::Filter(_) => 0,
-            Ask::Time | Ask::Moment => 1,
-            Ask::Line | Ask::Percent => 2,
-            Ask::Clock(_) => 3,
-            Ask::Sql => 4,
-            Ask::Export | Ask::Replace(_) => 5,
-            Ask::Open => 6,
-            Ask::Comment => 7,
-            Ask::Tags => 8,
-            Ask::SaveView => 9,
+            Self::Filter(FilterMode::Show) => (
+                "show only: ",
+                "word \"a phrase\" field:>=500 /regex/ -not a OR b vrl:.a>1 \u{b7} Tab completes \u{b7} Ctrl-t: hide, find",
+            ),
+            Self::Filter(FilterMode::Hide) => (
+                "hide: ",
+                "hides the matching lines \u{b7} Tab completes \u{b7} Ctrl-t: find, show only",
+            ),
+            Self::Filter(FilterMode::Find) => (
+                "find: ",
+                "text or /regex/ \u{b7} n N next, previous \u{b7} \\ clears \u{b7} Ctrl-t: show only, hide",
+            ),
+            Self::Time => ("go to time: ", "12:30, 2026-05-01 08:00 or -15m"),
+            Self::Line => ("go to line: ", "a line number in the selected line's source"),
+            Self::Percent => ("go to %: ", "0 to 100"),
+            Self::Clock(_) => ("clock offset: ", "added to the source's timestamps: 1h, -30s or +250ms"),
+            Self::Sql => (
+                "SQL: ",
+                "the table log has line, time, level, source, body, fields, and each field by name",
+            ),
+            Self::Export => (
+                "write to: ",
+                ".jsonl: JSON lines, .csv: CSV, otherwise raw lines \u{b7} Tab completes",
+            ),
+            Self::Open => (
+                "open: ",
+                "a file, a directory, docker://name, journal://unit or ssh://host/path \u{b7} Tab completes",
+            ),
+            Self::SaveView => (
+                "save this view as: ",
+                "saves the filters, level, search, columns and times under this name",
+            ),
+            Self::Comment(_) => ("comment: ", "leave it empty to remove the comment"),
+            Self::Tags(_) => ("tags: ", "separated by spaces; leave it empty to remove the tags"),
         }
     }
 }
 
-/// The line that is typed at the bottom.
-#[derive(Debug)]
-pub(super) struct Typing {
-    pub(super) ask: Ask,
-    pub(super) edit: LineEdit,
-    /// Why the last answer was refused.
-    pub(super) error: Option<String>,
-    /// What is wrong with the filter, and where.
-    pub(super) faults: Vec<Diagnostic>,
-    pub(super) choices: Option<Choices>,
-    /// The preview of what is typed.
+/// The state of the filter prompt.
+#[derive(Default)]
+pub(super) struct FilterInput {
+    /// The ID of the engine's background count for the current text.
     preview: Option<u32>,
-    past: Option<usize>,
+    warning: Option<String>,
+    pub(super) error: Option<InputError>,
+    /// Submitted texts of all modes, oldest first. The kit would keep a history for each mode's label.
+    history: Vec<String>,
 }
 
-impl Typing {
-    /// What is to be said above the prompt, and whether it is bad.
-    pub(super) fn words(&self, known: &Snapshot) -> (String, bool) {
-        if let Some(e) = &self.error {
-            return (plain(e.lines().next().unwrap_or_default()), true);
+impl FilterInput {
+    /// Switches the mode on Ctrl-t. Returns whether it did.
+    pub(super) fn key(&self, key: &KeyEvent, mode: &mut FilterMode, prompt: &mut Prompt) -> bool {
+        let chord = key.chord();
+        if chord.key == Key::Up {
+            prompt.history.clone_from(&self.history);
         }
-        let counted = known
-            .preview
-            .as_ref()
-            .filter(|p| Some(p.id) == self.preview)
-            .map(|p| counted(p, known, matches!(self.ask, Ask::Filter(Mode::Find))));
-        match (self.faults.first(), counted) {
-            (Some(f), None) => (plain(&f.to_string()), f.level == Level::Error),
-            (Some(f), Some(n)) => (format!("{n} \u{b7} {}", plain(&f.to_string())), false),
-            (None, Some(n)) => (n, false),
-            (None, None) => (self.ask.hint().to_owned(), false),
+        if (chord.key, chord.mods) != (Key::Char('t'), Mods::CTRL) {
+            return false;
         }
-    }
-}
-
-/// What a filter would do that is being typed, in words.
-fn counted(p: &PreviewState, known: &Snapshot, finds: bool) -> String {
-    let so_far = if p.done {
-        String::new()
-    } else {
-        let share = p.evaluated as f64 * 100.0 / known.lines.max(1) as f64;
-        format!(" so far \u{b7} {share:.0} % looked at")
-    };
-    if finds {
-        return format!("{} lines have it{so_far}", grouped(p.rows));
-    }
-    let verb = match p.kind {
-        FilterKind::In => "match",
-        FilterKind::Out => "are hidden by it",
-    };
-    let mut out = format!("{} of {} lines {verb}", grouped(p.matched), grouped(known.lines));
-    if known.level.is_some() || known.filters.iter().any(|f| f.enabled) || p.kind == FilterKind::Out {
-        out.push_str(&format!(", {} of {} stay", grouped(p.rows), grouped(known.rows)));
-    }
-    out + &so_far
-}
-
-/// What was answered before, by group.
-#[derive(Debug, Default)]
-pub(super) struct History(Vec<(u8, String)>);
-
-impl History {
-    fn push(&mut self, group: u8, text: &str) {
-        self.0.retain(|(g, t)| *g != group || t != text);
-        self.0.push((group, text.to_owned()));
-        if self.0.iter().filter(|(g, _)| *g == group).count() > REMEMBERED
-            && let Some(first) = self.0.iter().position(|(g, _)| *g == group)
-        {
-            self.0.remove(first);
-        }
-    }
-
-    /// The answers of a group, the newest first.
-    fn of(&self, group: u8) -> impl Iterator<Item = &str> {
-        self.0
-            .iter()
-            .rev()
-            .filter(move |(g, _)| *g == group)
-            .map(|(_, t)| t.as_str())
-    }
-}
-
-impl LogPane {
-    pub(super) fn ask(&mut self, ask: Ask, text: &str) {
-        self.typing = Some(Typing {
-            ask,
-            edit: LineEdit::new(text),
-            error: None,
-            faults: Vec::new(),
-            choices: None,
-            preview: None,
-            past: None,
-        });
-        self.typed();
-    }
-
-    /// Ends the prompt without an answer.
-    fn leave_prompt(&mut self) {
-        self.typing = None;
-        self.view.end_preview();
-    }
-
-    /// A path as it is typed: from the home directory, from the pane's own, or absolute.
-    pub(super) fn path_of(&self, text: &str) -> PathBuf {
-        let path = qd_os::path::expand(text);
-        match &self.base {
-            Some(base) => base.join(path),
-            None => path,
-        }
-    }
-
-    pub(super) fn type_text(&mut self, text: &str) {
-        if let Some(t) = &mut self.typing {
-            t.edit.insert(text);
-        }
-        self.typed();
-    }
-
-    /// The text changed: what was said about it counts no more.
-    pub(super) fn typed(&mut self) {
-        let Some(t) = &mut self.typing else { return };
-        t.error = None;
-        t.choices = None;
-        t.faults.clear();
-        t.preview = None;
-        let text = t.edit.text().trim();
-        let (kind, found) = match t.ask {
-            Ask::Filter(_) if text.is_empty() => (FilterKind::In, None),
-            Ask::Filter(Mode::Find) => {
-                let found = super::jobs::pattern(text).ok();
-                (FilterKind::In, found.map(|p| Arc::new(p) as SharedPredicate))
-            }
-            Ask::Filter(mode) => {
-                let found = match qd_logs_condition::compile(t.edit.text(), &now()) {
-                    Ok((found, warnings)) => {
-                        t.faults = warnings;
-                        Some(found)
-                    }
-                    Err(faults) => {
-                        t.faults = faults;
-                        None
-                    }
-                };
-                // The worst is told first.
-                t.faults.sort_by_key(|f| std::cmp::Reverse(f.level));
-                (
-                    if mode == Mode::In {
-                        FilterKind::In
-                    } else {
-                        FilterKind::Out
-                    },
-                    found,
-                )
-            }
-            _ => return,
+        *mode = match mode {
+            FilterMode::Show => FilterMode::Hide,
+            FilterMode::Hide => FilterMode::Find,
+            FilterMode::Find => FilterMode::Show,
         };
-        // It is counted in the background, until the next key.
-        match found {
-            Some(found) => t.preview = Some(self.view.preview(kind, text, found)),
-            None => self.view.end_preview(),
-        }
-    }
-
-    pub(super) fn type_key(&mut self, k: &KeyEvent) -> bool {
-        let Some(t) = &mut self.typing else { return false };
-        let chord = k.chord();
-        match (chord.key, chord.mods) {
-            (Key::Esc, _) => {
-                // One level out: what is offered first.
-                if t.choices.take().is_none() {
-                    self.leave_prompt();
-                }
-            }
-            (Key::Char('c' | 'g'), Mods::CTRL) => self.leave_prompt(),
-            (Key::Enter, _) => self.answer(),
-            (Key::Tab, Mods::SHIFT) => self.complete(false),
-            (Key::Tab, m) if m.is_empty() => self.complete(true),
-            (Key::Char('t'), Mods::CTRL) => {
-                if let Ask::Filter(mode) = &mut t.ask {
-                    *mode = match mode {
-                        Mode::In => Mode::Out,
-                        Mode::Out => Mode::Find,
-                        Mode::Find => Mode::In,
-                    };
-                    self.typed();
-                }
-            }
-            (Key::Up | Key::Down, m) if m.is_empty() => {
-                let next = match (t.past, chord.key == Key::Up) {
-                    (None, true) => Some(0),
-                    (Some(i), true) => Some(i + 1),
-                    (Some(i), false) => i.checked_sub(1),
-                    (None, false) => None,
-                };
-                match next.map(|i| self.history.of(t.ask.group()).nth(i)) {
-                    Some(Some(text)) => {
-                        t.edit.set(text);
-                        t.past = next;
-                    }
-                    Some(None) => return true,
-                    None if t.past.is_some() => {
-                        t.edit.set("");
-                        t.past = None;
-                    }
-                    None => return true,
-                }
-                self.typed();
-            }
-            _ => match t.edit.key(k) {
-                Edit::Changed => self.typed(),
-                Edit::Moved => t.choices = None,
-                Edit::Ignored => {}
-            },
-        }
+        Input::Filter(*mode).label_and_help().0.clone_into(&mut prompt.label);
         true
     }
 
-    /// Enter in the prompt.
-    fn answer(&mut self) {
-        let Some(mut t) = self.typing.take() else { return };
-        let text = t.edit.text().trim().to_owned();
-        let may_be_empty = matches!(t.ask, Ask::Comment | Ask::Tags);
-        if text.is_empty() && !may_be_empty {
-            self.view.end_preview();
-            return;
-        }
-        let known = t
+    /// Returns the preview's counts and any warning, or else the syntax help.
+    pub(super) fn help(&self, mode: FilterMode, snapshot: &Snapshot) -> String {
+        let Some(preview) = snapshot
             .preview
-            .take()
-            .filter(|_| matches!(t.ask, Ask::Filter(Mode::In | Mode::Out)));
-        let done = match known {
-            Some(id) => self.take_preview(id, &t.ask, &text),
-            None => self.take_answer(&t.ask, &text),
+            .as_ref()
+            .filter(|preview| Some(preview.id) == self.preview)
+        else {
+            return self
+                .warning
+                .clone()
+                .unwrap_or_else(|| Input::Filter(mode).label_and_help().1.to_owned());
         };
-        if matches!(t.ask, Ask::Filter(_)) {
-            self.view.end_preview();
+        let (matched, lines) = (grouped(preview.matched), grouped(snapshot.lines));
+        let remaining = format!("{} of {} remain", grouped(preview.rows), grouped(snapshot.rows));
+        let is_filtered = snapshot.level.is_some() || snapshot.filters.iter().any(|filter| filter.enabled);
+        let mut text = match mode {
+            FilterMode::Show if is_filtered => format!("{matched} of {lines} lines match, {remaining}"),
+            FilterMode::Show => format!("{matched} of {lines} lines match"),
+            FilterMode::Hide => format!("{matched} of {lines} lines will be hidden, {remaining}"),
+            FilterMode::Find => format!("{} lines match", grouped(preview.rows)),
+        };
+        if !preview.done {
+            text += &format!(
+                " so far \u{b7} {:.0}% scanned",
+                preview.evaluated as f64 * 100.0 / snapshot.lines.max(1) as f64
+            );
         }
-        match done {
-            Ok(()) => {
-                if !matches!(t.ask, Ask::Replace(_)) && !text.is_empty() {
-                    self.history.push(t.ask.group(), &text);
+        self.warning
+            .iter()
+            .fold(text, |text, warning| format!("{text} \u{b7} {warning}"))
+    }
+
+    fn remember(&mut self, text: &str) {
+        self.history.retain(|earlier| earlier != text);
+        self.history.push(text.to_owned());
+        self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
+    }
+}
+
+impl LogView {
+    pub(super) fn open_prompt(&mut self, input: Input, cx: &mut Context) {
+        let mark = |rows: &[Row]| {
+            rows.first()
+                .and_then(|row| self.mark_of(row))
+                .cloned()
+                .unwrap_or_default()
+        };
+        let text = match &input {
+            Input::Sql => "select level, count(*) from log group by level".to_owned(),
+            Input::Comment(rows) => mark(rows).comment.unwrap_or_default(),
+            Input::Tags(rows) => mark(rows).tags.join(" "),
+            _ => String::new(),
+        };
+        self.preview_filter(FilterMode::Show, "");
+        let (label, help) = input.label_and_help();
+        cx.prompt(Prompt::new(label, &text, help), Action::Prompt(input));
+    }
+
+    /// Checks the text and starts counting its matches in the background.
+    pub(super) fn preview_filter(&mut self, mode: FilterMode, text: &str) {
+        let input = &mut self.filter_input;
+        (input.warning, input.error) = (None, None);
+        let predicate = match mode {
+            _ if text.trim().is_empty() => None,
+            FilterMode::Find => Search::parse(text.trim())
+                .ok()
+                .map(|search| Arc::new(search.pattern) as SharedPredicate),
+            _ => match qd_logs_condition::compile(text, &now()) {
+                Ok((predicate, warnings)) => {
+                    input.warning = warnings.first().map(|warning| plain(&warning.to_string()));
+                    Some(predicate)
                 }
-            }
-            Err(e) => {
-                t.error = Some(e);
-                t.choices = None;
-                self.typing = Some(t);
-            }
+                Err(mut diagnostics) => {
+                    diagnostics.sort_by_key(|diagnostic| Reverse(diagnostic.level));
+                    input.error = Some(diagnostics.into());
+                    None
+                }
+            },
+        };
+        let kind = mode.kind().unwrap_or(FilterKind::In);
+        input.preview = predicate.map(|predicate| self.logs.preview(kind, text.trim(), predicate));
+        if input.preview.is_none() {
+            self.logs.end_preview();
         }
     }
 
-    fn take_answer(&mut self, ask: &Ask, text: &str) -> Result<(), String> {
-        match ask {
-            Ask::Filter(Mode::In) => self.add_filter(FilterKind::In, text),
-            Ask::Filter(Mode::Out) => self.add_filter(FilterKind::Out, text),
-            Ask::Filter(Mode::Find) => self.start_search(text),
-            Ask::Time => {
-                let when = When::parse(text, &now()).map_err(|e| e.to_string())?;
-                let to = self.view.at_time(when.start(now().at));
-                self.go(to, "line at or after that time");
-                Ok(())
+    pub(super) fn submit_input(&mut self, input: &Input, text: &str, cx: &mut Context) -> Fallible {
+        match input {
+            Input::Comment(rows) => self.set_comment(rows, text, cx)?,
+            Input::Tags(rows) => self.set_tags(rows, text, cx)?,
+            _ if text.is_empty() => {}
+            Input::Filter(mode) => {
+                let result = match mode.kind() {
+                    Some(kind) => self.commit_filter(kind, text),
+                    None => self.start_search(text, cx),
+                };
+                self.logs.end_preview();
+                result?;
+                self.filter_input.remember(text);
             }
-            Ask::Moment => {
-                let when = When::parse(text, &now()).map_err(|e| e.to_string())?;
-                let at = when.start(now().at);
-                let to = self.view.at_time(at);
-                self.set_moment(Some(at));
-                self.go(to, "line at or after that time");
-                Ok(())
-            }
-            Ask::Line => {
-                let n = text
+            Input::Time => self.go_to_time(TimeSpec::parse(text, &now())?.start(now().at))?,
+            Input::Line => {
+                let number = text
                     .replace(',', "")
-                    .parse::<u64>()
-                    .map_err(|_| "a line's number is wanted".to_owned())?;
-                let source = self.cursor.map_or(0, |c| c.source);
-                self.go_to_line(source, n);
-                Ok(())
+                    .parse()
+                    .map_err(|_| format!("invalid line number `{text}`"))?;
+                self.go_to_line(self.nav.cursor.map_or(0, |pos| pos.source), number)?;
             }
-            Ask::Percent => {
-                let p = text
+            Input::Percent => {
+                let percent = text
                     .trim_end_matches('%')
                     .trim()
                     .parse::<f64>()
                     .ok()
-                    .filter(|p| (0.0..=100.0).contains(p))
-                    .ok_or("a number from 0 to 100 is wanted")?;
-                let to = self.view.at_share(p / 100.0);
-                self.go(to, "line");
-                Ok(())
+                    .filter(|n| (0.0..=100.0).contains(n));
+                let percent = percent.ok_or_else(|| format!("invalid percentage `{text}`: expected 0-100"))?;
+                self.visit(self.logs.at_share(percent / 100.0)?.ok_or("no lines are shown")?);
             }
-            Ask::Clock(source) => {
-                let n = signed_nanos(text)?;
-                self.view.adjust_clock(*source, n).map_err(|e| e.to_string())?;
-                self.tell("the clock is adjusted");
-                Ok(())
+            Input::Clock(source) => {
+                self.logs.adjust_clock(*source, signed_nanos(text)?)?;
+                self.invalidate();
+                cx.info("clock adjusted");
             }
-            Ask::Sql => self.start_sql(text),
-            Ask::Export => {
-                let path = self.path_of(text);
-                if !self.start_export(&path, false)? {
-                    self.ask(Ask::Replace(path), "");
-                }
-                Ok(())
-            }
-            Ask::Replace(path) => match text.to_ascii_lowercase().as_str() {
-                "y" | "yes" => self.start_export(path, true).map(drop),
-                "n" | "no" => {
-                    self.tell("nothing was written");
-                    Ok(())
-                }
-                _ => Err("y or n is wanted".to_owned()),
-            },
-            Ask::Open => {
-                let place = if is_location(text) || text == "-" {
-                    text.to_owned()
-                } else {
-                    self.path_of(text).display().to_string()
-                };
-                let count = super::open::open_one(&self.view, &place, &mut self.feeds)?;
-                self.indexed = false;
-                if !self.places.contains(&place) {
-                    self.places.push(place);
-                }
-                self.tell(match count {
-                    1 => "opened".to_owned(),
-                    n => format!("{n} files opened"),
-                });
-                Ok(())
-            }
-            Ask::SaveView => self.save_view(text),
-            Ask::Comment => self.set_comment(text),
-            Ask::Tags => self.set_tags(text),
+            Input::Sql => self.start_sql(text)?,
+            Input::Export => self.start_export(self.resolve(text), cx)?,
+            Input::Open => self.add_source(text, cx)?,
+            Input::SaveView => self.save_view(text, cx)?,
         }
+        Ok(())
     }
 
-    /// Makes a filter of what was counted while it was typed.
-    fn take_preview(&mut self, id: u32, ask: &Ask, text: &str) -> Result<(), String> {
-        let before = self.guise();
-        if self.view.take_preview(id).map_err(|e| e.to_string())? {
-            self.changed_from(before);
+    /// Adds a filter, reusing what the preview has already evaluated.
+    fn commit_filter(&mut self, kind: FilterKind, text: &str) -> Fallible {
+        let before = self.view_state();
+        if let Some(id) = self.filter_input.preview.take()
+            && self.logs.take_preview(id)?
+        {
+            self.record_change(before);
             return Ok(());
         }
-        self.take_answer(ask, text)
+        self.add_filter(kind, text)
     }
 
-    /// Adds a filter; the selection stays where it is, or at the nearest line that is left.
-    pub(super) fn add_filter(&mut self, kind: FilterKind, text: &str) -> Result<(), String> {
-        let found = qd_logs_condition::predicate(text, &now())?;
-        let before = self.guise();
-        self.view
-            .add_filter(kind, text, found, true)
-            .map_err(|e| e.to_string())?;
-        self.changed_from(before);
-        Ok(())
+    /// Completes a filter with the fields of the nearby lines, or with their values, the most frequent first.
+    pub(super) fn complete_fields(&self, text: &str) -> Vec<Choice> {
+        if qd_logs_condition::program(text).is_some() {
+            return Vec::new();
+        }
+        let (rows, mut fields) = (self.sample(), schema());
+        for column in columns(&rows) {
+            let kind = match column.kind {
+                "number" => FieldType::Number,
+                "yes/no" => FieldType::Bool,
+                "duration" => FieldType::Duration,
+                "text" => FieldType::Keyword,
+                _ => FieldType::Any,
+            };
+            if fields.get(&column.name).is_none() {
+                fields = fields.with(plain(&column.name), kind, "");
+            }
+        }
+        let values = |field: &str, _: &str| {
+            if field == "source" {
+                return self
+                    .snapshot()
+                    .sources
+                    .iter()
+                    .map(|source| plain(&source.name))
+                    .collect();
+            }
+            let mut counts = std::collections::BTreeMap::<String, usize>::new();
+            for row in &rows {
+                let value = row.parse(&row.text()).get(field).map(|value| plain(&value_text(value)));
+                let value = value.or_else(|| row.format().filter(|_| field == "format").map(str::to_owned));
+                if let Some(value) = value.filter(|value| !value.is_empty()) {
+                    *counts.entry(value).or_default() += 1;
+                }
+            }
+            let mut counts = Vec::from_iter(counts);
+            counts.sort_by_key(|(_, count)| Reverse(*count));
+            counts.into_iter().map(|(value, _)| value).collect()
+        };
+        filter::complete(text, text.len(), &fields, &values)
+            .into_iter()
+            .map(Choice::from)
+            .collect()
     }
 }
 
@@ -480,18 +320,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_remembered_once_and_by_question() {
-        let mut h = History::default();
-        h.push(0, "a");
-        h.push(1, "x");
-        h.push(0, "b");
-        h.push(0, "a");
-        assert_eq!(h.of(0).collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!(h.of(1).collect::<Vec<_>>(), ["x"]);
-        for i in 0..2 * REMEMBERED {
-            h.push(0, &i.to_string());
-        }
-        assert_eq!(h.of(0).count(), REMEMBERED);
-        assert_eq!(h.of(1).count(), 1);
+    fn the_history_is_bounded_and_has_no_duplicates() {
+        let mut input = FilterInput::default();
+        ["a", "b", "a"].into_iter().for_each(|text| input.remember(text));
+        assert_eq!(input.history, ["b", "a"]);
+        (0..2 * MAX_HISTORY).for_each(|n| input.remember(&n.to_string()));
+        assert_eq!(input.history.len(), MAX_HISTORY);
+    }
+
+    #[test]
+    fn paths_are_completed() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("logs")).unwrap();
+        std::fs::write(dir.path().join("log.txt"), "").unwrap();
+        std::fs::write(dir.path().join(".lo"), "").unwrap();
+        let complete = |text| Vec::from_iter(Choice::paths(text, dir.path()).into_iter().map(|choice| choice.text));
+        assert_eq!(complete("lo"), ["log.txt", "logs/"]);
+        assert_eq!(complete(".l"), [".lo"]);
+        assert!(complete("logs/").is_empty() && complete("nowhere/x").is_empty());
     }
 }

@@ -1,14 +1,14 @@
-//! Texts as they are shown: values, distances in time, and a line's pieces with what a search found in them.
+//! Formatting of values and times, and highlighting of search matches.
 
-use qd_logs_view::{Field, FieldValue, Piece, Span, TAB, field_json};
+use qd_kit::format::grouped;
+use qd_logs_view::{Field, FieldValue, LineNumber, Span, StyledText, TAB, field_json};
 use unicode_width::UnicodeWidthChar;
 
-/// A field's value as text.
-pub(super) fn shown(v: &FieldValue<'_>) -> String {
+pub(super) fn value_text(v: &FieldValue<'_>) -> String {
     v.as_ref().to_string()
 }
 
-/// A duration with a sign, in nanoseconds.
+/// Parses a signed duration into nanoseconds.
 pub(super) fn signed_nanos(text: &str) -> Result<i64, String> {
     let (sign, rest) = match text.strip_prefix('-') {
         Some(rest) => (-1, rest),
@@ -17,11 +17,11 @@ pub(super) fn signed_nanos(text: &str) -> Result<i64, String> {
     let d = qd_core::parse_duration(rest.trim()).map_err(|e| e.to_string())?;
     i64::try_from(d.as_nanos())
         .map(|n| sign * n)
-        .map_err(|_| "that is too long".to_owned())
+        .map_err(|_| format!("offset `{text}` is too large"))
 }
 
-/// A length of time, four digits at most.
-pub(super) fn length(nanos: u64) -> String {
+/// Formats nanoseconds as a short duration.
+pub(super) fn duration_text(nanos: u64) -> String {
     let s = nanos as f64 / 1e9;
     if s < 1.0 {
         format!("{:.3}ms", s * 1e3)
@@ -36,16 +36,16 @@ pub(super) fn length(nanos: u64) -> String {
     }
 }
 
-/// A distance in time with a sign.
+/// Formats signed nanoseconds.
 pub(super) fn relative(nanos: i64) -> String {
     if nanos == 0 {
         return "0".to_owned();
     }
     let sign = if nanos < 0 { '\u{2212}' } else { '+' };
-    format!("{sign}{}", length(nanos.unsigned_abs()))
+    format!("{sign}{}", duration_text(nanos.unsigned_abs()))
 }
 
-/// The part of a text from column `from` on, and the column that it begins at.
+/// Returns the text from column `from` on, and the column at which it starts.
 pub(super) fn from_column(text: &str, from: usize) -> (&str, usize) {
     let mut at = 0;
     for (i, c) in text.char_indices() {
@@ -57,8 +57,8 @@ pub(super) fn from_column(text: &str, from: usize) -> (&str, usize) {
     ("", at)
 }
 
-/// A value as the filter language writes it.
-pub(super) fn quoted(v: &str) -> String {
+/// Quotes a value for the filter language, unless it is a plain word.
+fn quoted(v: &str) -> String {
     let bare = !v.is_empty()
         && v.chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'));
@@ -69,8 +69,22 @@ pub(super) fn quoted(v: &str) -> String {
     }
 }
 
-/// Fields as one JSON object; lengths of time in seconds, what JSON has no form for as text.
-pub(super) fn json(fields: &[Field<'_>]) -> String {
+/// Returns a filter term that matches a field's value.
+pub(super) fn field_filter(name: &str, value: &str) -> String {
+    format!("{name}:{}", quoted(value))
+}
+
+/// Formats a line number. A negative one counts from the end.
+pub(super) fn line_label(number: LineNumber) -> String {
+    match number {
+        LineNumber::At(n) => format!("line {}", grouped(n)),
+        LineNumber::FromEnd(n) => format!("line \u{2212}{}", grouped(n)),
+        LineNumber::Unknown => "line ?".to_owned(),
+    }
+}
+
+/// Returns the fields as a JSON object, with durations in seconds. Without fields it is empty.
+pub(super) fn fields_json(fields: &[Field<'_>]) -> String {
     let object: serde_json::Map<String, serde_json::Value> = fields
         .iter()
         .map(|f| (f.name.to_string(), field_json(&f.value)))
@@ -81,41 +95,41 @@ pub(super) fn json(fields: &[Field<'_>]) -> String {
     serde_json::Value::Object(object).to_string()
 }
 
-/// Cuts the pieces of a line where finds begin and end; says of each whether it is a find.
-pub(super) fn marked(text: &str, pieces: Vec<Piece>, finds: &[Span]) -> Vec<(Piece, bool)> {
-    if finds.is_empty() {
-        return pieces.into_iter().map(|p| (p, false)).collect();
+/// Splits a line's chunks at the bounds of matches, and flags those inside a match.
+pub(super) fn split_at_matches(text: &str, chunks: Vec<StyledText>, matches: &[Span]) -> Vec<(StyledText, bool)> {
+    if matches.is_empty() {
+        return chunks.into_iter().map(|p| (p, false)).collect();
     }
-    let inside = |at: usize| finds.iter().any(|f| f.contains(&at));
-    let mut out: Vec<(Piece, bool)> = Vec::new();
+    let inside = |at: usize| matches.iter().any(|f| f.contains(&at));
+    let mut out: Vec<(StyledText, bool)> = Vec::new();
     let mut column = 0;
-    for piece in pieces {
-        let chars = piece.text.chars().count();
-        if piece.escaped {
-            let found = piece.from.clone().any(inside);
-            out.push((piece, found));
+    for chunk in chunks {
+        let chars = chunk.text.chars().count();
+        if chunk.escaped {
+            let found = chunk.from.clone().any(inside);
+            out.push((chunk, found));
             column += chars;
             continue;
         }
-        let mut left = piece.text.chars();
-        let original = text.get(piece.from.clone()).unwrap_or_default();
+        let mut left = chunk.text.chars();
+        let original = text.get(chunk.from.clone()).unwrap_or_default();
         for (i, c) in original.char_indices() {
-            // A tab stands for as many blanks as there are to the next stop.
+            // A tab is expanded to the next tab stop.
             let wide = if c == '\t' { TAB - column % TAB } else { 1 };
-            let found = inside(piece.from.start + i);
+            let found = inside(chunk.from.start + i);
             let part: String = left.by_ref().take(wide).collect();
             column += wide;
-            let from = piece.from.start + i..piece.from.start + i + c.len_utf8();
+            let from = chunk.from.start + i..chunk.from.start + i + c.len_utf8();
             match out.last_mut() {
-                Some((p, f)) if *f == found && !p.escaped && p.style == piece.style && p.from.end == from.start => {
+                Some((p, f)) if *f == found && !p.escaped && p.style == chunk.style && p.from.end == from.start => {
                     p.text.push_str(&part);
                     p.from.end = from.end;
                 }
                 _ => out.push((
-                    Piece {
+                    StyledText {
                         text: part,
                         from,
-                        ..piece.clone()
+                        ..chunk.clone()
                     },
                     found,
                 )),
@@ -165,14 +179,14 @@ mod tests {
     }
 
     fn split(text: &str, find: Span) -> Vec<(String, bool)> {
-        marked(text, sanitize(text), std::slice::from_ref(&find))
+        split_at_matches(text, sanitize(text), std::slice::from_ref(&find))
             .into_iter()
             .map(|(p, f)| (p.text, f))
             .collect()
     }
 
     #[test]
-    fn finds_are_cut_out_behind_tabs_and_colours() {
+    fn matches_are_split_out_after_tabs_and_colours() {
         let own = |v: &[(&str, bool)]| v.iter().map(|(t, f)| ((*t).to_owned(), *f)).collect::<Vec<_>>();
         assert_eq!(
             split("a timeout b", 2..9),

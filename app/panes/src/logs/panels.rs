@@ -1,0 +1,368 @@
+//! The panels below the lines, and the details of an entry.
+
+use qd_core::{
+    Severity,
+    filter::FieldType::{Number, Text},
+};
+use qd_kit::{
+    Column, Detail, PaneEvent, Row, Tab, field,
+    format::{grouped, plural},
+    line, now,
+};
+use qd_logs_view::{FilterKind, FilterState, SourceState, Table, columns, plain, pretty};
+use qd_ui::{Role, width};
+
+use super::{
+    Context, Fallible, LogView, NO_LINE,
+    saved_views::SavedView,
+    text::{field_filter, line_label, value_text},
+};
+
+pub(super) const LINES: usize = 0;
+pub(super) const FILTERS: usize = 1;
+pub(super) const SOURCES: usize = 2;
+const FIELDS: usize = 3;
+pub(super) const COLUMNS: usize = 4;
+pub(super) const LEVELS: usize = 5;
+pub(super) const SAVED_VIEWS: usize = 6;
+pub(super) const RESULTS: usize = 7;
+
+const TABS: [Tab; 8] = [
+    Tab::custom("lines"),
+    Tab::table(
+        "filters",
+        &[
+            Column::new("filter", 20, Text, ""),
+            Column::new("matches", 30, Text, ""),
+            Column::new("state", 6, Text, ""),
+        ],
+    )
+    .panel(),
+    Tab::table(
+        "sources",
+        &[
+            Column::new("source", 20, Text, ""),
+            Column::new("lines", 10, Number, ""),
+            Column::new("format", 12, Text, ""),
+            Column::new("status", 34, Text, ""),
+        ],
+    )
+    .panel(),
+    Tab::table(
+        "filter by a field",
+        &[Column::new("field", 16, Text, ""), Column::new("value", 60, Text, "")],
+    )
+    .panel(),
+    Tab::table(
+        "columns",
+        &[
+            Column::new("field", 20, Text, ""),
+            Column::new("type", 10, Text, ""),
+            Column::new("nearby lines", 14, Number, ""),
+        ],
+    )
+    .panel(),
+    Tab::table(
+        "minimum level",
+        &[Column::new("level", 10, Text, ""), Column::new("shows", 24, Text, "")],
+    )
+    .panel(),
+    Tab::table(
+        "saved views",
+        &[Column::new("name", 16, Text, ""), Column::new("settings", 60, Text, "")],
+    )
+    .panel(),
+    Tab::table("SQL results", &[Column::new("result", 10, Text, "")]).panel(),
+];
+
+const MAX_RESULT_COLUMN_WIDTH: usize = 40;
+/// The number of result rows that determine the column widths.
+const MEASURED_ROWS: usize = 200;
+
+/// What a row of a panel stands for.
+#[derive(Clone)]
+pub(super) enum Item {
+    Filter {
+        id: u32,
+        is_enabled: bool,
+    },
+    Source(u32),
+    /// A filter term that matches the field's value.
+    Field(String),
+    Column(String),
+    Level(Severity),
+    SavedView(String),
+    /// The index of an SQL result row.
+    Result(usize),
+}
+
+/// The tabs, and the contents of the panels that are filled when they open.
+pub(super) struct Panels {
+    pub(super) tabs: [Tab; 8],
+    fields: Vec<(String, String)>,
+    columns: Vec<qd_logs_view::Column>,
+    pub(super) saved_views: Vec<SavedView>,
+    results: Option<Table>,
+    pub(super) results_version: u64,
+}
+
+impl Default for Panels {
+    fn default() -> Self {
+        Self {
+            tabs: TABS,
+            fields: Vec::new(),
+            columns: Vec::new(),
+            saved_views: Vec::new(),
+            results: None,
+            results_version: 0,
+        }
+    }
+}
+
+impl Panels {
+    pub(super) fn show_results(&mut self, table: Table, cx: &mut Context) {
+        let column = |(index, name): (usize, &String)| {
+            let cells = table.rows.iter().take(MEASURED_ROWS).filter_map(|row| row.get(index));
+            let widest = cells
+                .map(|value| width(&plain(&value.to_string())))
+                .fold(width(name), usize::max);
+            Column::named(plain(name), widest.min(MAX_RESULT_COLUMN_WIDTH) as u16 + 2)
+        };
+        self.tabs[RESULTS].set_columns(table.columns.iter().enumerate().map(column).collect());
+        (self.results, self.results_version) = (Some(table), self.results_version + 1);
+        cx.show_tab(RESULTS);
+        cx.set_filter("");
+        cx.select("0");
+    }
+
+    pub(super) fn result_detail(&self, index: usize) -> Option<Detail> {
+        let table = self.results.as_ref()?;
+        let cells = table.columns.iter().zip(table.rows.get(index)?);
+        let lines = cells.map(|(name, value)| field(&plain(name), plain(&value.to_string())));
+        Some(Detail::new(format!("row {}", index + 1), lines.collect()))
+    }
+
+    /// Copies the selected result row, with tabs between its cells.
+    pub(super) fn copy_result(&self, cx: &mut Context) {
+        let Some(Item::Result(index)) = cx.selected() else {
+            return;
+        };
+        let Some(row) = self.results.as_ref().and_then(|table| table.rows.get(*index)) else {
+            return;
+        };
+        cx.emit(PaneEvent::Copied(
+            Vec::from_iter(row.iter().map(|value| plain(&value.to_string()))).join("\t"),
+        ));
+    }
+}
+
+pub(super) fn empty_text(tab: usize) -> &'static str {
+    match tab {
+        FILTERS => "No filters. / adds one.",
+        SOURCES => "No sources. o opens one.",
+        SAVED_VIEWS => "No saved views. Choose \"save this view\" in the action menu.",
+        _ => "No rows.",
+    }
+}
+
+fn filter_row(filter: &FilterState) -> Row<Item> {
+    let (verb, effect) = match filter.kind {
+        FilterKind::In => ("show", "pass"),
+        FilterKind::Out => ("hide", "are hidden"),
+    };
+    Row::new(
+        filter.id.to_string(),
+        Item::Filter {
+            id: filter.id,
+            is_enabled: filter.enabled,
+        },
+    )
+    .text(format!("{verb}  {}", plain(&filter.text)))
+    .text(format!(
+        "{} of {} {effect}",
+        grouped(filter.matched),
+        grouped(filter.evaluated)
+    ))
+    .text(if filter.enabled { "on" } else { "off" })
+    .role(if filter.enabled { Role::Text } else { Role::TextDim })
+}
+
+fn source_status(source: &SourceState) -> String {
+    let parts = [
+        source.ended.clone(),
+        (!source.complete).then(|| "indexing".to_owned()),
+        (source.clock != 0).then(|| format!("clock {:+.3} s", source.clock as f64 / 1e9)),
+        (source.dropped > 0).then(|| format!("{} dropped", grouped(source.dropped))),
+        source.rotated.then(|| "rotated".to_owned()),
+        source.notes.last().cloned(),
+    ];
+    plain(&Vec::from_iter(parts.into_iter().flatten()).join(", "))
+}
+
+fn fields(row: &qd_logs_view::Row) -> Vec<(String, String)> {
+    let text = row.text();
+    row.parse(&text)
+        .fields
+        .iter()
+        .map(|field| (plain(&field.name), plain(&value_text(&field.value))))
+        .collect()
+}
+
+impl LogView {
+    pub(super) fn panel_rows(&self, tab: usize) -> Vec<Row<Item>> {
+        let source = |source: &SourceState| {
+            let row = Row::new(source.id.to_string(), Item::Source(source.id)).text(plain(&source.name));
+            row.count(source.lines)
+                .text(source.formats.join(", "))
+                .text(source_status(source))
+        };
+        let field = |(index, (name, value)): (usize, &(String, String))| {
+            Row::new(index.to_string(), Item::Field(field_filter(name, value)))
+                .text(name)
+                .text(value)
+        };
+        let column = |column: &qd_logs_view::Column| {
+            let is_shown = self.layout.columns.iter().any(|shown| shown.name == column.name);
+            let label = format!("[{}] {}", if is_shown { 'x' } else { ' ' }, plain(&column.name));
+            Row::new(&*column.name, Item::Column(column.name.clone()))
+                .text(label)
+                .text(column.kind)
+                .count(column.lines as u64)
+        };
+        let level = |level: &Severity| {
+            let shows = if *level == Severity::Trace {
+                "all lines"
+            } else {
+                "this level and above"
+            };
+            Row::new(level.name(), Item::Level(*level))
+                .text(level.name())
+                .text(shows)
+        };
+        let saved = |view: &SavedView| {
+            Row::new(&*view.name, Item::SavedView(view.name.clone()))
+                .text(plain(&view.name))
+                .text(plain(&view.summary()))
+        };
+        let result = |(index, cells): (usize, &Vec<qd_core::Value>)| {
+            let row = Row::new(index.to_string(), Item::Result(index));
+            cells
+                .iter()
+                .fold(row, |row, value| row.cell(plain(&value.to_string()), value.clone()))
+        };
+        match tab {
+            FILTERS => self.snapshot().filters.iter().map(filter_row).collect(),
+            SOURCES => self.snapshot().sources.iter().map(source).collect(),
+            FIELDS => self.panels.fields.iter().enumerate().map(field).collect(),
+            COLUMNS => self.panels.columns.iter().map(column).collect(),
+            LEVELS => Severity::ALL.iter().map(level).collect(),
+            SAVED_VIEWS => self.panels.saved_views.iter().map(saved).collect(),
+            _ => self
+                .panels
+                .results
+                .iter()
+                .flat_map(|table| &table.rows)
+                .enumerate()
+                .map(result)
+                .collect(),
+        }
+    }
+
+    /// Returns the status line of a panel whose table cannot show everything.
+    pub(super) fn panel_summary(&self, cx: &Context) -> Option<String> {
+        if cx.tab() == RESULTS {
+            let table = self.panels.results.as_ref()?;
+            let notes = table.note.iter().chain(&table.warning);
+            return Some(notes.fold(plural(table.rows.len() as u64, "row"), |text, note| {
+                format!("{text} \u{b7} {note}")
+            }));
+        }
+        let status = cx.selected_row().filter(|_| cx.tab() == SOURCES)?.cell_text(3);
+        (!status.is_empty()).then(|| status.to_owned())
+    }
+
+    /// Returns the selected entry's fields in section 0, and its pretty-printed text in section 1.
+    pub(super) fn entry_detail(&self, section: usize) -> Option<Detail> {
+        let row = self.selected()?;
+        let lines = if section == 0 {
+            let mark = self.mark_of(&row);
+            let known = [
+                ("source", Some(self.source_name(row.pos.source))),
+                (
+                    "position",
+                    Some(format!("{}, byte {}", line_label(row.number), grouped(row.offset))),
+                ),
+                ("time", row.time.map(|time| time.date_time(&now().zone))),
+                ("level", row.level.map(|level| level.to_string())),
+                ("format", row.format().map(str::to_owned)),
+                (
+                    "tags",
+                    mark.filter(|mark| !mark.tags.is_empty())
+                        .map(|mark| mark.tags.join(" ")),
+                ),
+                ("comment", mark.and_then(|mark| mark.comment.clone())),
+            ];
+            let known = known
+                .into_iter()
+                .filter_map(|(name, value)| Some(field(name, plain(&value?))));
+            known
+                .chain(fields(&row).into_iter().map(|(name, value)| field(&name, value)))
+                .collect()
+        } else {
+            pretty(&row.text())
+                .iter()
+                .map(|text| line(plain(text), Role::Text))
+                .collect()
+        };
+        Some(Detail {
+            sections: &["Fields", "Pretty"],
+            ..Detail::new("entry \u{b7} Esc closes", lines)
+        })
+    }
+
+    /// Filters by the selected column's value. Without columns it lists the entry's fields to choose from.
+    pub(super) fn filter_by_field(&mut self, cx: &mut Context) -> Fallible {
+        let row = self.selected().ok_or(NO_LINE)?;
+        if let Some(column) = self.layout.columns.get(self.layout.selected_column) {
+            let value = row
+                .parse(&row.text())
+                .get(&column.name)
+                .map(value_text)
+                .ok_or("this line does not have that field")?;
+            return self.add_filter(FilterKind::In, &field_filter(&column.name, &value));
+        }
+        self.panels.fields = Some(fields(&row))
+            .filter(|fields| !fields.is_empty())
+            .ok_or("this line has no fields")?;
+        cx.show_tab(FIELDS);
+        cx.select("0");
+        Ok(())
+    }
+
+    pub(super) fn open_columns(&mut self, cx: &mut Context) -> Fallible {
+        self.panels.columns = Some(columns(&self.sample()))
+            .filter(|found| !found.is_empty())
+            .ok_or("the nearby lines have no fields")?;
+        cx.show_tab(COLUMNS);
+        Ok(())
+    }
+
+    /// Toggles or applies the selected row. A field becomes a filter of this kind.
+    pub(super) fn choose(&mut self, kind: FilterKind, cx: &mut Context) -> Fallible {
+        match cx.selected().cloned() {
+            Some(Item::Filter { id, is_enabled }) => {
+                return Ok(self.change(|view| view.logs.enable_filter(id, !is_enabled))?);
+            }
+            Some(Item::Column(name)) => {
+                self.change(|view| view.layout.toggle_column(name));
+                return Ok(());
+            }
+            Some(Item::Field(term)) => self.add_filter(kind, &term)?,
+            Some(Item::Level(level)) => self.set_level(level, cx),
+            Some(Item::SavedView(name)) => self.apply_saved_view(&name, cx)?,
+            _ => {}
+        }
+        cx.close_panel();
+        Ok(())
+    }
+}

@@ -1,0 +1,89 @@
+//! Publishes new log lines as records on the bus.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_bus::Outlet;
+use qd_core::Record;
+use qd_kit::now;
+use qd_logs_view::{LineNumber, Row, Tail, View};
+use tokio::{runtime::Handle, task::AbortHandle};
+
+/// With `BATCH_PAUSE`, this allows 20,000 records a second, so that a flooding log cannot starve the session.
+const BATCH_LINES: usize = 200;
+const BATCH_PAUSE: Duration = Duration::from_millis(10);
+/// A line with an older timestamp gets its arrival time instead.
+const MAX_TIMESTAMP_AGE: Duration = Duration::from_secs(60);
+/// A longer line is truncated in its record.
+const MAX_BODY_BYTES: usize = 16 << 10;
+
+/// Publishes the new lines of a view until it is dropped.
+pub(super) struct Publisher {
+    pub(super) outlet: Arc<Outlet>,
+    task: AbortHandle,
+}
+
+fn record(outlet: &Outlet, file: &str, row: &Row) -> Record {
+    let mut at = outlet.bus().clock().now();
+    // A timestamp in whole seconds, or in another zone, orders a line worse than its arrival time does.
+    if let Some(time) = row
+        .time
+        .filter(|t| t.0 % 1_000_000_000 != 0 && (at.wall.before(MAX_TIMESTAMP_AGE)..at.wall).contains(t))
+    {
+        at.wall = time;
+    }
+    let text = row.text();
+    let text = &text[..text.floor_char_boundary(MAX_BODY_BYTES)];
+    let mut record = Record::build(outlet.source(), at, row.level.unwrap_or_default()).field("log.file", file);
+    if let LineNumber::At(number) = row.number {
+        record = record.field("log.line", number);
+    }
+    for field in row.parse(text).fields {
+        // These would hide the record's own.
+        let prefix = if matches!(&*field.name, "source" | "time" | "level" | "body") {
+            "log."
+        } else {
+            ""
+        };
+        record = record.field(format!("{prefix}{}", field.name), field.value.as_ref().to_value());
+    }
+    record.body(text).finish()
+}
+
+impl Publisher {
+    pub(super) fn start(view: &View, outlet: &Arc<Outlet>, runtime: &Handle) -> Self {
+        let (mut changes, mut tail, out) = (
+            view.published().watch(),
+            Tail::new(view.clone(), now().at),
+            Arc::clone(outlet),
+        );
+        let task = runtime.spawn(async move {
+            loop {
+                let outlet = Arc::clone(&out);
+                let read = tokio::task::spawn_blocking(move || {
+                    let (skipped, more) =
+                        tail.read(BATCH_LINES, |file, row| outlet.publish([record(&outlet, file, &row)]));
+                    if skipped > 0 {
+                        outlet.publish_gap(skipped);
+                    }
+                    (tail, more)
+                });
+                let Ok((back, more)) = read.await else { return };
+                tail = back;
+                tokio::time::sleep(BATCH_PAUSE).await;
+                if !more && changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+        Self {
+            outlet: Arc::clone(outlet),
+            task: task.abort_handle(),
+        }
+    }
+}
+
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

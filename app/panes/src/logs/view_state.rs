@@ -1,0 +1,286 @@
+//! The filters, level, search and layout, and the undo history of their changes.
+
+use qd_core::Severity;
+use qd_kit::now;
+use qd_logs_view::{FilterKind, Pattern, SavedFilters, Snapshot};
+
+use super::{Context, Fallible, LogView, Logs};
+
+const MAX_UNDO_STEPS: usize = 50;
+
+/// The timestamp before each line.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum TimeDisplay {
+    #[default]
+    Hidden,
+    Clock,
+    /// The distance from the selected line.
+    Relative,
+}
+
+impl TimeDisplay {
+    pub(super) fn next(self) -> Self {
+        match self {
+            Self::Hidden => Self::Clock,
+            Self::Clock => Self::Relative,
+            Self::Relative => Self::Hidden,
+        }
+    }
+}
+
+/// A field that is shown as a column.
+#[derive(Clone)]
+pub(super) struct FieldColumn {
+    pub(super) name: String,
+    /// The widest value so far. It never shrinks, so that columns do not jump.
+    pub(super) width: usize,
+}
+
+/// How lines are drawn.
+#[derive(Clone, Default)]
+pub(super) struct LineLayout {
+    pub(super) columns: Vec<FieldColumn>,
+    pub(super) selected_column: usize,
+    pub(super) times: TimeDisplay,
+    pub(super) is_wrapped: bool,
+}
+
+impl LineLayout {
+    pub(super) fn toggle_column(&mut self, name: String) {
+        match self.columns.iter().position(|column| column.name == name) {
+            Some(index) => drop(self.columns.remove(index)),
+            None => self.columns.push(FieldColumn { name, width: 0 }),
+        }
+        self.selected_column = self.selected_column.min(self.columns.len().saturating_sub(1));
+    }
+}
+
+/// A search pattern with the text that was typed.
+#[derive(Clone)]
+pub(super) struct Search {
+    pub(super) text: String,
+    pub(super) pattern: Pattern,
+}
+
+impl Search {
+    /// Parses `/…/` as a regular expression and anything else as a literal.
+    pub(super) fn parse(text: &str) -> qd_logs_view::Result<Self> {
+        let pattern = match text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')) {
+            Some(regex) if !regex.is_empty() => Pattern::regex(regex),
+            _ => Pattern::literal(text),
+        };
+        Ok(Self {
+            text: text.to_owned(),
+            pattern: pattern?,
+        })
+    }
+}
+
+/// Everything that undo restores.
+#[derive(Clone)]
+pub(super) struct ViewState {
+    filters: SavedFilters,
+    layout: LineLayout,
+    search: Option<Search>,
+}
+
+/// Earlier view states.
+#[derive(Default)]
+pub(super) struct UndoHistory {
+    states: Vec<ViewState>,
+    /// The state that `-` switches to.
+    previous: Option<ViewState>,
+}
+
+/// Compiles and adds a filter, without an undo step.
+pub(super) fn add_filter(logs: &Logs, kind: FilterKind, text: &str, is_enabled: bool) -> Fallible {
+    logs.add_filter(kind, text, qd_logs_condition::predicate(text, &now())?, is_enabled)?;
+    Ok(())
+}
+
+impl LogView {
+    pub(super) fn view_state(&self) -> ViewState {
+        ViewState {
+            filters: self.logs.save_filters(),
+            layout: self.layout.clone(),
+            search: self.search.clone(),
+        }
+    }
+
+    /// Adds an undo step that returns to `before`.
+    pub(super) fn record_change(&mut self, before: ViewState) {
+        self.undo.states.push(before.clone());
+        self.undo
+            .states
+            .drain(..self.undo.states.len().saturating_sub(MAX_UNDO_STEPS));
+        self.undo.previous = Some(before);
+        self.invalidate();
+    }
+
+    /// Runs a change of the view state as one undo step.
+    pub(super) fn change<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.view_state();
+        let result = change(self);
+        self.record_change(before);
+        result
+    }
+
+    fn restore(&mut self, state: ViewState) {
+        self.logs.restore_filters(&state.filters);
+        self.layout = state.layout;
+        self.set_search(state.search);
+        self.invalidate();
+    }
+
+    pub(super) fn undo(&mut self, cx: &mut Context) -> Fallible {
+        let state = self
+            .undo
+            .states
+            .pop()
+            .ok_or("nothing to undo: u reverts filters, levels, searches and columns")?;
+        self.undo.previous = Some(self.view_state());
+        self.restore(state);
+        cx.info(format!(
+            "undone; {} left",
+            qd_kit::format::plural(self.undo.states.len() as u64, "step")
+        ));
+        Ok(())
+    }
+
+    pub(super) fn previous_view(&mut self, cx: &mut Context) -> Fallible {
+        let state = self
+            .undo
+            .previous
+            .clone()
+            .ok_or("no previous view: change a filter, level, search or column first")?;
+        self.change(|view| view.restore(state));
+        cx.info("previous view; - switches back");
+        Ok(())
+    }
+
+    pub(super) fn set_search(&mut self, search: Option<Search>) {
+        self.logs.search(search.as_ref().map(|search| search.pattern.clone()));
+        self.search = search;
+    }
+
+    pub(super) fn set_level(&mut self, level: Severity, cx: &mut Context) {
+        // The lowest level hides nothing.
+        let level = Some(level).filter(|level| *level > Severity::Trace);
+        if level != self.snapshot().level {
+            self.change(|view| view.logs.set_level(level));
+        }
+        cx.info(level.map_or_else(
+            || "showing every level".to_owned(),
+            |level| format!("showing {level} and above"),
+        ));
+    }
+
+    pub(super) fn add_filter(&mut self, kind: FilterKind, text: &str) -> Fallible {
+        let before = self.view_state();
+        add_filter(&self.logs, kind, text, true)?;
+        self.record_change(before);
+        Ok(())
+    }
+
+    pub(super) fn invert_filter(&mut self, cx: &mut Context) -> Fallible {
+        let snapshot = self.snapshot();
+        let last = snapshot
+            .filters
+            .last()
+            .ok_or("there is no filter to invert; / adds one")?;
+        let (kind, effect) = match last.kind {
+            FilterKind::In => (FilterKind::Out, "hiding"),
+            FilterKind::Out => (FilterKind::In, "showing only"),
+        };
+        self.add_filter(kind, &last.text)?;
+        self.logs.remove_filter(last.id)?;
+        cx.info(format!("{effect} {}", last.text));
+        Ok(())
+    }
+
+    /// Returns whether there is a search, a filter or a minimum level.
+    pub(super) fn is_narrowed(&self, snapshot: &Snapshot) -> bool {
+        self.search.is_some() || !snapshot.filters.is_empty() || snapshot.level.is_some()
+    }
+
+    /// Clears the search, or else the last filter, or else the minimum level.
+    pub(super) fn clear_last(&mut self, cx: &mut Context) -> Fallible {
+        let snapshot = self.snapshot();
+        if self.search.is_some() {
+            self.job.take_if(|job| job.is_search());
+            self.change(|view| view.set_search(None));
+            cx.info("search cleared");
+        } else if let Some(last) = snapshot.filters.last() {
+            self.change(|view| view.logs.remove_filter(last.id))?;
+            cx.info(format!("filter removed: {}", last.text));
+        } else if snapshot.level.is_some() {
+            self.set_level(Severity::Trace, cx);
+        } else {
+            return Err("there is no filter".into());
+        }
+        Ok(())
+    }
+
+    /// Returns the enabled filters and the level as one filter.
+    pub(super) fn filter_text(&self) -> String {
+        let snapshot = self.snapshot();
+        let texts = |kind| {
+            snapshot
+                .filters
+                .iter()
+                .filter(move |filter| filter.enabled && filter.kind == kind)
+                .map(|filter| &*filter.text)
+        };
+        let needs_group = |text: &str| text.contains(" OR ") || qd_logs_condition::program(text).is_some();
+        let shown = texts(FilterKind::In).map(|text| {
+            if needs_group(text) {
+                format!("({text})")
+            } else {
+                text.to_owned()
+            }
+        });
+        let hidden = texts(FilterKind::Out).map(|text| format!("-({text})"));
+        Vec::from_iter(
+            shown
+                .chain(hidden)
+                .chain(snapshot.level.map(|level| format!("level:>={level}"))),
+        )
+        .join(" ")
+    }
+
+    /// Replaces all filters and the level with one filter, which may be empty.
+    pub(super) fn replace_filters(&mut self, text: &str) -> Fallible {
+        let before = self.snapshot();
+        if !text.is_empty() {
+            self.add_filter(FilterKind::In, text)?;
+        }
+        self.logs.set_level(None);
+        Ok(before
+            .filters
+            .iter()
+            .try_for_each(|filter| self.logs.remove_filter(filter.id))?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slashes_make_a_regular_expression() {
+        let spans = |pattern, text| {
+            Vec::from_iter(
+                Search::parse(pattern)
+                    .unwrap()
+                    .pattern
+                    .spans(text)
+                    .iter()
+                    .map(|span| (span.start, span.end)),
+            )
+        };
+        assert_eq!(spans("a.c", "abc a.c"), [(4, 7)]);
+        assert_eq!(spans("/a.c/", "abc a.c"), [(0, 3), (4, 7)]);
+        assert_eq!(spans("//", "a//b"), [(1, 3)]);
+        assert!(Search::parse("/(/").is_err());
+    }
+}
