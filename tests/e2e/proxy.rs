@@ -1,5 +1,4 @@
-//! The proxy pane and `qd proxy`: real requests over real sockets through the release binary, and what the screen makes of
-//! them.
+//! The proxy pane and `qd proxy`, driven with real requests through the release binary.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -18,11 +17,11 @@ use crate::{
     term::Term,
 };
 
-/// A server that answers what it is told to, and counts.
+/// An upstream server with an adjustable status and delay, which counts its requests.
 pub(crate) struct Origin {
     pub(crate) at: SocketAddr,
     status: Arc<AtomicU16>,
-    /// Milliseconds before an answer.
+    /// The response delay in milliseconds.
     wait: Arc<AtomicU64>,
     served: Arc<AtomicU64>,
 }
@@ -47,7 +46,7 @@ impl Origin {
                 std::thread::spawn(move || {
                     let mut stream = BufReader::new(stream);
                     while let Some((head, body)) = request(&mut stream) {
-                        // Whoever sets it to less lets those go that wait.
+                        // Lowering the delay releases the waiting requests.
                         let begun = Instant::now();
                         while begun.elapsed() < Duration::from_millis(wait.load(Ordering::SeqCst)) {
                             std::thread::sleep(Duration::from_millis(1));
@@ -57,7 +56,7 @@ impl Origin {
                         let text = format!("{{\"line\":\"{line}\",\"body\":\"{body}\",\"odd\":\"\\u001b]0;x\"}}");
                         let status = status.load(Ordering::SeqCst);
                         let answer = format!(
-                            "HTTP/1.1 {status} Said\r\nContent-Type: application/json\r\nX-Odd: a\tb\r\nSet-Cookie: \
+                            "HTTP/1.1 {status} Test\r\nContent-Type: application/json\r\nX-Odd: a\tb\r\nSet-Cookie: \
                              hidden=1\r\nContent-Length: {}\r\n\r\n{text}",
                             text.len()
                         );
@@ -76,7 +75,7 @@ impl Origin {
     }
 }
 
-/// A request's head and its body, of a connection that goes on.
+/// Reads the head and body of the next request on a connection.
 fn request(stream: &mut BufReader<TcpStream>) -> Option<(String, String)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -96,7 +95,7 @@ fn request(stream: &mut BufReader<TcpStream>) -> Option<(String, String)> {
     Some((head, String::from_utf8_lossy(&body).into_owned()))
 }
 
-/// Sends a request on a connection of its own; gives the status and the rest of the answer.
+/// Sends a request on a new connection. Returns the status and the whole response.
 pub(crate) fn ask(at: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(at).expect("the proxy takes connections");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
@@ -116,7 +115,7 @@ pub(crate) fn get(at: SocketAddr, path: &str) -> u16 {
     ask(at, "GET", path, "").0
 }
 
-/// A terminal with a proxy pane, and where it listens.
+/// Opens a terminal with a proxy pane, and returns it with the proxy's address.
 pub(crate) fn open(house: &House, arguments: &str, cols: u16, rows: u16) -> (Term, SocketAddr) {
     let at = house.path().display();
     house.file(
@@ -131,7 +130,7 @@ pub(crate) fn open(house: &House, arguments: &str, cols: u16, rows: u16) -> (Ter
     (t, at)
 }
 
-/// Where the only proxy listens.
+/// Returns the address of the only proxy.
 pub(crate) fn address(house: &House) -> SocketAddr {
     let stat = json(&house.ok(&["proxy", "stat", "--json"]));
     let at = stat["listeners"][0]["address"].as_str().and_then(|a| a.parse().ok());
@@ -147,7 +146,7 @@ pub(crate) fn json(text: &str) -> serde_json::Value {
     serde_json::from_str(text).unwrap_or_else(|e| panic!("{e}: {text}"))
 }
 
-/// What OSC 52 put on the clipboard since a place of the wire.
+/// Returns the text that OSC 52 copied after this offset in the terminal's output.
 pub(crate) fn copied(t: &Term, from: usize) -> String {
     let code = until("something is copied", || {
         let wire = String::from_utf8_lossy(&t.wire(from)).into_owned();
@@ -193,7 +192,7 @@ fn flows_are_seen_filtered_and_opened() {
     t.wait_text("/hello?a=1");
     t.send("/header.x-who:me body:hello\r");
     t.wait_gone("POST");
-    // Everything about it: the answer as JSON, what a terminal would obey escaped, secrets covered.
+    // The details show the response as JSON, with control characters escaped and secrets redacted.
     t.send("\r");
     t.wait_text("\"line\": \"GET /hello?a=1 HTTP/1.1\"");
     t.wait_text("as JSON");
@@ -202,7 +201,7 @@ fn flows_are_seen_filtered_and_opened() {
     t.send("v");
     t.wait_text("as form");
     t.send("\x1b[C");
-    t.wait_text("one, on a new connection");
+    t.wait_text("1, on a new connection");
     t.wait_text("waiting");
     t.send("\x1b[C");
     t.wait_text("HTTP/1.1 200");
@@ -214,9 +213,12 @@ fn flows_are_seen_filtered_and_opened() {
     t.wait_text("/form");
     assert!(
         !t.wire(0).windows(5).any(|w| w == b"\x1b]0;x"),
-        "what came over the wire stays text"
+        "control sequences in a body are escaped"
     );
-    // Paused, the rows stand; traffic goes on.
+    // Opening the details paused the view. Traffic continues while it is paused.
+    t.wait_text("paused");
+    t.send("f");
+    t.wait_text("\u{25cf}follow");
     t.send("f");
     t.wait_text("paused");
     assert_eq!(get(at, "/later"), 200);
@@ -224,7 +226,7 @@ fn flows_are_seen_filtered_and_opened() {
     t.send("f");
     t.wait_text("/later");
     t.wait_text("\u{25cf}follow");
-    // What goes on is seen before it has ended, and stands among the others when it has.
+    // A running flow is listed, and joins the others when it finishes.
     origin.wait.store(60_000, Ordering::SeqCst);
     let long = std::thread::spawn(move || get(at, "/long"));
     let shows = |word: &str| {
@@ -232,17 +234,25 @@ fn flows_are_seen_filtered_and_opened() {
             s.contents().lines().any(|l| l.contains("/long") && l.contains(word))
         });
     };
-    shows("waits");
+    shows("waiting");
     t.send("G\x1b[B\r");
-    t.wait_text("there is no answer yet");
+    t.wait_text("no response yet");
     t.send("\x1b");
     origin.wait.store(0, Ordering::SeqCst);
     assert_eq!(long.join().expect("it ends"), 200);
     shows("200");
     t.send("G");
+    for chart in ["requests/s", "5xx/s", "p99 latency"] {
+        t.wait_text(chart);
+    }
     // Routes, connections, errors.
     t.send("2");
     t.wait_text("100.0%");
+    // The session's filter command selects flows on any tab.
+    house.ok(&["action", "filter", "method:POST"]);
+    t.wait_text("[method:POST] 1/4");
+    t.send("1\\");
+    t.wait_gone("[method:POST]");
     t.send("4");
     let mut kept = TcpStream::connect(at).expect("it takes connections");
     kept.write_all(b"GET /kept HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -250,29 +260,30 @@ fn flows_are_seen_filtered_and_opened() {
     let own = kept.local_addr().expect("it is bound").to_string();
     t.wait_text(&own);
     t.send("D");
-    t.wait_text(&format!("close the connection of {own} now?"));
+    t.wait_text(&format!("close the connection from {own}?"));
     t.send("y");
     let mut rest = Vec::new();
     kept.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let _closed = kept.read_to_end(&mut rest);
-    t.wait_text("is closed");
+    t.wait_text("closed connection");
     origin.status.store(503, Ordering::SeqCst);
     assert_eq!(get(at, "/broken"), 503);
     t.send("5");
     t.wait_text("/broken");
     assert!(!t.text().contains("/later"), "{}", t.text());
-    // At the size of a small terminal nothing overlaps, and what matters is there.
+    // A small terminal still shows the tabs, rows, help and menu.
     t.resize(80, 24);
     t.send("1");
     t.wait_text("[1 Live]");
     t.wait_text("/broken");
     t.send("?");
-    t.wait_text("live flows, routes, endpoints");
+    t.wait_text("edit and replay the request");
     t.send("\x1b");
-    t.wait_gone("live flows, routes, endpoints");
+    t.wait_gone("edit and replay the request");
     t.send("a");
     t.wait_text("inject a fault");
-    t.wait_text("not now:");
+    t.send("G");
+    t.wait_text("unavailable:");
 }
 
 #[test]
@@ -287,25 +298,25 @@ fn requests_are_sent_again_as_they_were_and_edited() {
     t.send(".");
     t.wait_text("(replayed)");
     assert_eq!(origin.served(), 2);
-    // What may have effects is asked for first.
+    // A request with side effects needs confirmation.
     assert_eq!(ask(at, "POST", "/buy", "tea").0, 200);
     t.wait_text("/buy");
     t.send(".");
-    t.wait_text("send POST /buy again?");
+    t.wait_text("replay POST /buy?");
     t.send("n");
-    t.wait_text("nothing was done");
+    t.wait_text("cancelled");
     assert_eq!(origin.served(), 3);
     t.send(".y");
     until("it is sent", || (origin.served() == 4).then_some(()));
     t.wait_text("/buy (replayed)");
     // Edited: the first flow again.
     t.send("gge");
-    t.wait_text("send, changed: GET /two HTTP/1.1?");
+    t.wait_text("replay GET /two HTTP/1.1 with changes?");
     t.send("y");
     t.wait_text("/two (replayed)");
     // Two marked flows are compared.
     t.send("gg j=");
-    t.wait_text("1 flows are marked, not two");
+    t.wait_text("mark two flows with Space (1 marked)");
     t.send("G =");
     t.wait_text("- GET http://localhost/one");
     t.wait_text("+ GET http://localhost/two");
@@ -325,30 +336,30 @@ fn faults_end_by_themselves_and_flows_are_held() {
     t.send("i");
     t.wait_text("fault: abort 503");
     t.send("\x15explode\r");
-    t.wait_text("`explode` is no fault");
+    t.wait_text("invalid fault `explode`");
     t.send("\x15abort 418 100% for 8s path:/tea\r");
-    t.wait_text("fault 1: abort 418 to 100%");
+    t.wait_text("fault 1: abort 418 for 100%");
     assert_eq!((get(at, "/tea"), get(at, "/other")), (418, 200));
-    t.wait_text("1 of 1 met it");
+    t.wait_text("injected into 1 of 1 requests");
     t.wait_gone("fault 1:");
     assert_eq!(get(at, "/tea"), 200);
-    // One that would last is taken away.
+    // A long-lived fault is removed.
     t.send("i\x15reset for 1h\r");
     t.wait_text("fault 2: reset");
     t.send("I");
     t.wait_gone("fault 2:");
-    // Held: it goes on when it is let go, or does not.
+    // A held flow is resumed, and another is killed.
     t.send("h\x15request for 60s path:/held*\r");
-    t.wait_text("one rule holds flows");
+    t.wait_text("1 hold rule:");
     let asked = std::thread::spawn(move || get(at, "/held/a"));
-    t.wait_text("1 held now");
+    t.wait_text("1 flow held");
     let before = origin.served();
     t.send("H");
     t.wait_text("GET /held/a");
     t.send("\r");
     assert_eq!(asked.join().expect("it ends"), 200);
     assert_eq!(origin.served(), before + 1);
-    t.wait_text("nothing is held now");
+    t.wait_text("no flows are held");
     let asked = std::thread::spawn(move || {
         let mut stream = TcpStream::connect(at).expect("it takes connections");
         stream
@@ -360,7 +371,7 @@ fn faults_end_by_themselves_and_flows_are_held() {
     });
     t.wait_text("GET /held/b");
     t.send("D");
-    t.wait_text("kill it?");
+    t.wait_text("kill GET /held/b?");
     t.send("y");
     assert!(asked.join().expect("it ends").is_empty());
     assert_eq!(origin.served(), before + 1);
@@ -378,10 +389,10 @@ fn a_flow_leaves_as_curl_and_har() {
     let line = copied(&t, n);
     if installed("curl") {
         let out = Command::new("sh").args(["-c", &line]).output().expect("sh runs");
-        let said = String::from_utf8_lossy(&out.stdout).into_owned();
+        let output = String::from_utf8_lossy(&out.stdout).into_owned();
         assert!(
-            said.contains("POST /it's HTTP/1.1") && said.contains("a=b"),
-            "{line}\n{said}"
+            output.contains("POST /it's HTTP/1.1") && output.contains("a=b"),
+            "{line}\n{output}"
         );
         t.wait_text("2 requests");
     }
@@ -393,16 +404,16 @@ fn a_flow_leaves_as_curl_and_har() {
     // To a file and back; then by the command, which finds the pane by its name.
     let path = house.path().join("flows.har");
     t.send("a");
-    t.wait_text("save what is shown");
-    t.send("jjjjjjjjjjj\r");
+    t.wait_text("save the listed flows");
+    t.send("jjjj\r");
     t.wait_text("save flows to:");
     t.send(format!("\x15{}\r", path.display()));
-    t.wait_text("flows are in");
+    t.wait_text("redacted; wrote ");
     let har = json(&std::fs::read_to_string(&path).expect("it is there"));
     assert_eq!(har["log"]["version"], "1.2");
     assert!(har.to_string().contains("[redacted]") && !har.to_string().contains("hidden=1"));
     t.send(format!("o{}\r", path.display()));
-    t.wait_text("flows from");
+    t.wait_text("loaded ");
     let har = json(&house.ok(&["proxy", "har", "--name", "edge", "--filter", "method:POST"]));
     assert!(!har["log"]["entries"].as_array().expect("a list").is_empty());
     let stat = json(&house.ok(&["proxy", "stat", "--json"]));
@@ -439,14 +450,14 @@ fn one_slow_and_one_failing_endpoint_get_less() {
             row(&s.contents(), &bad).is_some_and(|r| r.contains(word))
         });
     };
-    // Some traffic until the failing one is left alone.
-    until("it is left alone", || {
+    // Send traffic until the failing endpoint is ejected.
+    until("it is ejected", || {
         get(at, "/x");
         row(&t.text(), &bad).filter(|r| r.contains("open"))
     });
     let failed = bad.served();
     assert!(failed >= 3, "{failed} requests failed before");
-    // The slow one is asked less than the good one, over requests that overlap.
+    // Of concurrent requests, the slow endpoint gets fewer than the good one.
     let (good_before, slow_before) = (good.served(), slow.served());
     let threads: Vec<_> = (0..4)
         .map(|_| {
@@ -460,7 +471,7 @@ fn one_slow_and_one_failing_endpoint_get_less() {
     threads.into_iter().for_each(|t| t.join().expect("it ends"));
     let (g, s) = (good.served() - good_before, slow.served() - slow_before);
     assert!(g > 2 * s, "the good one had {g}, the slow one {s}");
-    // It is well again: a probe finds out, and it gets requests.
+    // After it recovers, a probe succeeds and it gets requests again.
     bad.status.store(200, Ordering::SeqCst);
     let before = bad.served();
     until("it is used again", || {
@@ -487,10 +498,10 @@ fn one_slow_and_one_failing_endpoint_get_less() {
     bad.wait.store(0, Ordering::SeqCst);
     probing.join().expect("it ends");
     shows("ready");
-    // Drained it gets none, until that ends.
+    // A drained endpoint gets no requests until it is undrained.
     t.send("gg");
     t.send("D");
-    t.wait_text("no more requests?");
+    t.wait_text("It will get no new requests");
     t.send("y");
     t.wait_text("draining");
     let drained = [&good, &slow, &bad]
@@ -503,18 +514,18 @@ fn one_slow_and_one_failing_endpoint_get_less() {
     }
     assert_eq!(drained.served(), before);
     t.send("D");
-    t.wait_text("gets requests again");
+    t.wait_text("receives requests again");
     t.wait_gone("draining");
-    // The route's numbers know of the failures; a drill shows the flows.
+    // Enter on a route shows its flows.
     t.send("2");
     t.wait_text("all");
     t.send("\r");
     t.wait_text("[route:");
-    // A changed file is taken over; a broken one is not.
+    // A changed file is applied, unless it is invalid.
     let path = house.path().join("proxy.yaml");
     let text = std::fs::read_to_string(&path).expect("it is there");
     std::fs::write(&path, text.replace("consecutiveFailures", "consecutiveFalures")).expect("it is written");
-    t.wait_text("the old configuration runs on");
+    t.wait_text("the current configuration stays active");
     assert_eq!(get(at, "/still"), 200);
     std::fs::write(&path, text.replace(&format!(", {}", slow.at), "")).expect("it is written");
     t.wait_text("reloaded:");
@@ -525,7 +536,7 @@ fn one_slow_and_one_failing_endpoint_get_less() {
 /// A proxy without a pane.
 pub(crate) struct Headless {
     child: Child,
-    said: BufReader<std::process::ChildStderr>,
+    stderr: BufReader<std::process::ChildStderr>,
 }
 
 impl Headless {
@@ -541,20 +552,20 @@ impl Headless {
             .stderr(Stdio::piped())
             .spawn()
             .expect("qd starts");
-        let said = BufReader::new(child.stderr.take().expect("it is piped"));
-        let mut proxy = Headless { child, said };
-        let line = proxy.hear("listening on");
+        let stderr = BufReader::new(child.stderr.take().expect("it is piped"));
+        let mut proxy = Headless { child, stderr };
+        let line = proxy.wait_line("listening on");
         let at = line.rsplit(' ').next().and_then(|w| w.trim().parse().ok());
         (proxy, at.expect("an address"))
     }
 
-    /// The next line that has these words; the lines before it are passed over.
-    fn hear(&mut self, words: &str) -> String {
+    /// Returns the next line of stderr that contains this text.
+    fn wait_line(&mut self, text: &str) -> String {
         loop {
             let mut line = String::new();
-            let n = self.said.read_line(&mut line).expect("it speaks");
-            assert!(n > 0, "it ended without saying: {words}");
-            if line.contains(words) {
+            let n = self.stderr.read_line(&mut line).expect("stderr is readable");
+            assert!(n > 0, "the proxy exited without logging: {text}");
+            if line.contains(text) {
                 return line;
             }
         }
@@ -602,27 +613,27 @@ fn without_a_screen_it_serves_reloads_and_ends() {
         let _n = out.read_line(&mut line);
         line
     });
-    until("the tap hears it", || {
+    until("the tap prints the request", || {
         get(at, "/b");
         reader.is_finished().then_some(())
     });
     assert_eq!(json(&reader.join().expect("it ends"))["path"], "/b");
     assert!(tap.wait().expect("it ends").success());
-    // Its port is taken, and by whom is said.
+    // A port conflict names the process that has the port.
     let conflict = house.fails(&["proxy", "--listen", &at.to_string(), "--to", "127.0.0.1:1"], 1);
     let pid = proxy.child.id().to_string();
     assert!(conflict.contains(&pid) && conflict.contains("qd"), "{conflict}");
-    // A broken file leaves the old in force, a good one is taken over.
+    // An invalid file is ignored, and a valid one is applied.
     let other = Origin::new(201, 0);
     std::fs::write(&path, "listeners: [").expect("it is written");
-    proxy.hear("the old configuration runs on");
+    proxy.wait_line("the current configuration stays active");
     assert_eq!(get(at, "/c"), 200);
     std::fs::write(&path, config(&other.at.to_string())).expect("it is written");
-    proxy.hear("reloaded:");
+    proxy.wait_line("reloaded:");
     assert_eq!(get(at, "/d"), 201);
     proxy.signal(rustix::process::Signal::HUP);
-    proxy.hear("nothing has changed");
-    // A request that is on its way ends before the proxy does.
+    proxy.wait_line("nothing has changed");
+    // A request in flight finishes before the proxy exits.
     other.wait.store(3000, Ordering::SeqCst);
     let before = other.served();
     let asked = std::thread::spawn(move || get(at, "/slow"));
@@ -638,19 +649,19 @@ fn without_a_screen_it_serves_reloads_and_ends() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_place() {
+fn errors_name_their_cause_and_position() {
     let house = House::new();
     house.file(
         "bad.yaml",
         "listeners:\n  - name: web\n    adress: 127.0.0.1:80\nclusters: []\n",
     );
-    let said = house.fails(&["proxy", "check", "bad.yaml"], 1);
+    let output = house.fails(&["proxy", "check", "bad.yaml"], 1);
     assert!(
-        said.contains("bad.yaml:3:5") && said.contains("adress") && said.contains("address"),
-        "{said}"
+        output.contains("bad.yaml:3:5") && output.contains("adress") && output.contains("address"),
+        "{output}"
     );
-    let said = house.fails(&["proxy", "--config", "bad.yaml"], 1);
-    assert!(said.contains("bad.yaml:3:5"), "{said}");
+    let output = house.fails(&["proxy", "--config", "bad.yaml"], 1);
+    assert!(output.contains("bad.yaml:3:5"), "{output}");
     house.file(
         "good.yaml",
         "listeners: [{ name: web, address: \"127.0.0.1:0\" }]\nclusters: [{ name: a, endpoints: [127.0.0.1:1] }]\nroutes: \
@@ -668,7 +679,7 @@ fn what_is_wrong_is_said_with_its_place() {
             .fails(&["proxy", "--listen", "nonsense", "--to", "127.0.0.1:1"], 2)
             .contains("nonsense")
     );
-    assert!(house.fails(&["proxy", "stat"], 1).contains("no proxy runs"));
+    assert!(house.fails(&["proxy", "stat"], 1).contains("no proxy is running"));
     let help = house.ok(&["proxy", "--help"]);
     assert!(help.contains("--listen") && help.contains("Gateway API"), "{help}");
     assert!(
@@ -676,7 +687,7 @@ fn what_is_wrong_is_said_with_its_place() {
             .ok(&["setup", "--generate-completion", "bash"])
             .contains("--headless")
     );
-    // In a pane: who has the port is said where the flows would be.
+    // A pane also names the process that has the port.
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let at = taken.local_addr().expect("it is bound");
     house.file(
@@ -684,7 +695,7 @@ fn what_is_wrong_is_said_with_its_place() {
         &format!("layout {{ tab {{ pane kind=\"proxy\" {{ listen \"{at}\"; to \"127.0.0.1:1\" }}; }} }}\n"),
     );
     let t = house.term(&["--layout", "p"], 100, 20);
-    t.wait_text("The proxy does not run.");
+    t.wait_text("The proxy engine failed.");
     t.wait_text(&std::process::id().to_string());
     drop(taken);
     t.send("r");
@@ -692,7 +703,7 @@ fn what_is_wrong_is_said_with_its_place() {
 }
 
 #[test]
-fn the_layout_that_people_get_has_traffic_of_its_own() {
+fn the_default_layout_has_traffic_of_its_own() {
     let house = House::new();
     std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).expect("it is there");
     let t = house.term(&[], 120, 30);
@@ -721,8 +732,8 @@ fn the_layout_that_people_get_has_traffic_of_its_own() {
     assert_eq!(get(at, "/nothing"), 404);
     t.wait_text("/nothing");
     t.send("\r");
-    t.wait_text("there is no such page");
-    // Its socket is this person's alone.
+    t.wait_text("page not found");
+    // The control socket is private to the user.
     let dir = house.path().join("run/quarterdeck/proxy");
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&dir).expect("it is there"));
     assert_eq!(mode & 0o077, 0);
@@ -761,7 +772,7 @@ fn requests_are_recorded_and_outlive_their_session() {
     let record = json(records.lines().next().expect("one record"));
     assert_eq!(record["fields"]["status"], 503, "{record}");
     assert_eq!(house.ok(&["records", "path:/nowhere"]), "");
-    // What is carried away says the same elsewhere.
+    // A bundle contains the same records.
     let file = house.path().join("incident.qdr");
     let file = file.to_str().expect("text");
     house.ok(&["records", "--bundle", file]);

@@ -17,10 +17,9 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::engine::{Console, Page};
+use crate::{Console, Page};
 
-/// How long a connection may be silent.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the session may take to respond. It responds late while it starts after an upgrade.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Must exceed the proxy's pool, whose idle connections would otherwise keep new ones waiting.
@@ -28,9 +27,9 @@ const MAX_CONNECTIONS: usize = 4096;
 /// The pause after a failed accept, usually for lack of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The service; its socket goes when this is dropped.
+/// The running service. Dropping it closes the socket.
 #[derive(Debug)]
-pub(crate) struct Service {
+pub(super) struct Service {
     name: String,
     task: tokio::task::AbortHandle,
 }
@@ -46,7 +45,7 @@ impl Service {
     ///
     /// # Errors
     /// When the socket cannot be created.
-    pub(crate) fn start(
+    pub(super) fn start(
         runtime: &tokio::runtime::Handle,
         hosts: Option<Access>,
         console: Console,
@@ -78,49 +77,48 @@ impl Service {
     }
 
     /// Returns the socket's address in the form that follows `unix:` in a proxy's endpoint.
-    pub(crate) fn address(&self) -> String {
+    pub(super) fn address(&self) -> String {
         format!("@{}", self.name)
     }
 }
 
-/// An answer.
-struct Answer {
+struct Response {
     status: &'static str,
-    kind: &'static str,
+    content_type: &'static str,
     body: String,
 }
 
-impl Answer {
-    fn text(status: &'static str, body: impl Into<String>) -> Answer {
-        Answer {
+impl Response {
+    fn text(status: &'static str, body: impl Into<String>) -> Response {
+        Response {
             status,
-            kind: "text/plain; charset=utf-8",
+            content_type: "text/plain; charset=utf-8",
             body: body.into(),
         }
     }
 }
 
-const INDEX: &str = "/metrics        this session in numbers, in Prometheus' text form\n\
-                     /api/session    this session, as JSON\n\
-                     /api/panes      its panes, as JSON\n";
+const INDEX: &str = "/metrics        session metrics in Prometheus' text format\n\
+                     /api/session    the session as JSON\n\
+                     /api/panes      the panes as JSON\n";
 
-async fn page(console: &Console, path: &[u8]) -> Answer {
-    let (page, kind) = match path {
-        b"/" => return Answer::text("200 OK", INDEX),
+async fn page(console: &Console, path: &[u8]) -> Response {
+    let (page, content_type) = match path {
+        b"/" => return Response::text("200 OK", INDEX),
         b"/metrics" => (Page::Metrics, "text/plain; version=0.0.4; charset=utf-8"),
         b"/api/session" => (Page::Session, "application/json"),
         b"/api/panes" => (Page::Panes, "application/json"),
-        _ => return Answer::text("404 Not Found", format!("there is no such page; there are:\n{INDEX}")),
+        _ => return Response::text("404 Not Found", format!("page not found; available pages:\n{INDEX}")),
     };
-    let (reply, answer) = oneshot::channel();
+    let (reply, page_body) = oneshot::channel();
     console(page, reply);
-    match tokio::time::timeout(PAGE_TIMEOUT, answer).await {
-        Ok(Ok(body)) => Answer {
+    match tokio::time::timeout(PAGE_TIMEOUT, page_body).await {
+        Ok(Ok(body)) => Response {
             status: "200 OK",
-            kind,
+            content_type,
             body,
         },
-        _ => Answer::text("503 Service Unavailable", "the session did not answer\n"),
+        _ => Response::text("503 Service Unavailable", "timed out waiting for the session\n"),
     }
 }
 
@@ -135,7 +133,7 @@ async fn serve(mut stream: UnixStream, hosts: Option<Access>, console: &Console)
                 Ok(None) => {}
                 Err(e) => return refuse(&mut stream, &e).await,
             }
-            match tokio::time::timeout(IDLE, stream.read_buf(&mut buffer)).await {
+            match tokio::time::timeout(IDLE_TIMEOUT, stream.read_buf(&mut buffer)).await {
                 Ok(Ok(0)) | Err(_) => return Ok(()),
                 Ok(got) => got?,
             };
@@ -149,25 +147,26 @@ async fn serve(mut stream: UnixStream, hosts: Option<Access>, console: &Console)
         let is_foreign = hosts
             .zip(head.host())
             .is_some_and(|(rule, host)| !rule.admits_host(host));
-        let answer = match head.method() {
-            _ if is_foreign => Answer::text("403 Forbidden", INVALID_HOST),
+        let response = match head.method() {
+            _ if is_foreign => Response::text("403 Forbidden", INVALID_HOST),
             b"GET" | b"HEAD" => page(console, head.path()).await,
-            _ => Answer::text("405 Method Not Allowed", "GET and HEAD\n"),
+            _ => Response::text("405 Method Not Allowed", "only GET and HEAD are supported\n"),
         };
-        // What has a body is not read on: the next request could not be told from it.
+        // Request bodies are not read, so the connection cannot be reused after one.
         let body = head.fields.get(b"content-length").is_some_and(|n| n != b"0")
             || head.fields.get(b"transfer-encoding").is_some();
-        let asked = head.fields.get(b"connection").unwrap_or_default();
-        let close = body || asked.eq_ignore_ascii_case(b"close") || head.version != qd_proxy::wire::Version::Http11;
+        let connection = head.fields.get(b"connection").unwrap_or_default();
+        let close =
+            body || connection.eq_ignore_ascii_case(b"close") || head.version != qd_proxy::wire::Version::Http11;
         let mut out = format!(
             "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n{}\r\n",
-            answer.status,
-            answer.kind,
-            answer.body.len(),
+            response.status,
+            response.content_type,
+            response.body.len(),
             if close { "Connection: close\r\n" } else { "" },
         );
         if !only_head {
-            out.push_str(&answer.body);
+            out.push_str(&response.body);
         }
         stream.write_all(out.as_bytes()).await?;
         if close {
@@ -191,17 +190,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_answers_what_is_asked_and_refuses_the_rest() {
+    async fn serves_pages_and_rejects_other_requests() {
         let console: Console = Arc::new(|page, reply| {
             let _ = reply.send(format!("{page:?}"));
         });
         let service = Service::start(&tokio::runtime::Handle::current(), Some(Access::Everyone), console).unwrap();
         let path = format!("\0{}", service.name);
         let mut stream = UnixStream::connect(&path).await.unwrap();
-        let asks = "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\nHEAD /api/panes HTTP/1.1\r\nHost: x\r\n\r\n\
+        let requests = "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\nHEAD /api/panes HTTP/1.1\r\nHost: x\r\n\r\n\
                     GET /api/panes HTTP/1.1\r\nHost: site.example\r\n\r\n\
                     GET /none HTTP/1.1\r\nHost: x\r\n\r\nPOST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-        stream.write_all(asks.as_bytes()).await.unwrap();
+        stream.write_all(requests.as_bytes()).await.unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).await.unwrap();
         let statuses: Vec<&str> = text

@@ -1,13 +1,81 @@
-//! A flow for other programs: a curl command, its bytes, a copy without secrets.
+//! Redacted copies of a flow for the clipboard, such as a curl command.
 
 use qd_os::text::{escape_controls, shell_quote};
-use qd_proxy::telemetry::{Flow as Told, Message, flow::Spoken};
+use qd_proxy::{
+    export::{decode_body, har_entry, har_file, redact_flow},
+    telemetry::{Message, flow::FlowProtocol},
+};
+
+use super::store::{FlowRecord, StoredFlow};
 
 /// Maximum size of a body passed as an argument. Linux allows 128 KiB.
 const MAX_ARGUMENT: usize = 100_000;
 
 /// Some versions of curl add `Expect` to a request with a longer body.
 const EXPECT_THRESHOLD: usize = 1024;
+
+#[derive(Clone, Copy)]
+pub(super) enum CopyFormat {
+    Curl,
+    Har,
+    Raw,
+    Body,
+    Url,
+}
+
+/// Text for the clipboard.
+pub(super) struct Copied {
+    pub(super) text: String,
+    pub(super) redactions: u64,
+    /// The reason why the text is incomplete.
+    pub(super) warning: Option<String>,
+}
+
+/// Formats a flow. `listener` is the address that accepted it, if known.
+pub(super) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>) -> Result<Copied, String> {
+    // Parts that are not copied are removed, so that their secrets are not counted.
+    let (mut record, mut warning) = (flow.record().clone(), None);
+    match format {
+        CopyFormat::Curl => {
+            record.response = Message::default();
+            let result = check_reproducible(&mut record, flow.running().is_some());
+            result.map_err(|error| format!("cannot copy as curl: {error}"))?;
+        }
+        CopyFormat::Body => {
+            record.request = Message::default();
+            warning = decode_body(&mut record.response).map(|problem| format!("the body is {problem}"));
+        }
+        CopyFormat::Url => (record.request, record.response) = Default::default(),
+        CopyFormat::Raw
+            if [&record.request, &record.response]
+                .iter()
+                .any(|m| m.size > m.body.len() as u64) =>
+        {
+            warning = Some("a body is truncated to the part that was captured".to_owned());
+        }
+        CopyFormat::Raw | CopyFormat::Har => {}
+    }
+    let redacted = redact_flow(&record);
+    let mut redactions = redacted.count;
+    let bytes = match format {
+        CopyFormat::Curl => curl(&redacted.value, flow.http_version(), listener).into_bytes(),
+        CopyFormat::Har => har_file([har_entry(&record)])
+            .map_err(|error| error.to_string())?
+            .value
+            .into_bytes(),
+        CopyFormat::Raw => raw(&redacted.value, flow.http_version()),
+        CopyFormat::Body => {
+            redactions = qd_redact::count_markers(&redacted.value.response.body);
+            redacted.value.response.body
+        }
+        CopyFormat::Url => redacted.value.url().as_bytes().to_vec(),
+    };
+    Ok(Copied {
+        text: clipboard_text(&bytes),
+        redactions,
+        warning,
+    })
+}
 
 /// Returns a `printf` command that writes exactly these bytes, using only printable ASCII itself.
 fn printf(bytes: &[u8]) -> String {
@@ -23,9 +91,9 @@ fn printf(bytes: &[u8]) -> String {
 }
 
 /// Returns why the request cannot be sent again as it was. Removes what followed an upgrade, which is not its body.
-pub(super) fn check_reproducible(flow: &mut Told, is_running: bool) -> Result<(), String> {
+fn check_reproducible(flow: &mut FlowRecord, is_running: bool) -> Result<(), String> {
     let request = &mut flow.request;
-    if flow.spoken == Spoken::WebSocket {
+    if flow.spoken == FlowProtocol::WebSocket {
         (request.body, request.size) = (Vec::new(), 0);
         return Ok(());
     }
@@ -68,18 +136,18 @@ fn header_word(name: &str, value: &[u8]) -> String {
 /// Returns a command that sends the same request to the listener, or to the flow's host if that is unknown.
 ///
 /// It is one line without control characters, which sh, bash, zsh and fish read alike. No data makes curl read a file.
-pub(super) fn curl(told: &Told, version: &str, listener: Option<&str>) -> String {
+fn curl(flow: &FlowRecord, version: &str, listener: Option<&str>) -> String {
     let quote = |word: &str| shell_quote(&word.replace(char::is_control, " ")).into_owned();
     let mut words = vec!["curl".to_owned()];
     let mut add = |more: &[&str]| words.extend(more.iter().map(|word| quote(word)));
-    let (request, body) = (&told.request, &told.request.body);
-    match told.method.as_str() {
+    let (request, body) = (&flow.request, &flow.request.body);
+    match flow.method.as_str() {
         "HEAD" if body.is_empty() => add(&["-I"]),
         "GET" if body.is_empty() => {}
         method => add(&["-X", method]),
     }
     // A loaded HAR file may name any scheme, such as `file` or one that starts with a dash.
-    let scheme = if matches!(told.scheme.as_str(), "https" | "wss") {
+    let scheme = if matches!(flow.scheme.as_str(), "https" | "wss") {
         "https"
     } else {
         "http"
@@ -90,7 +158,7 @@ pub(super) fn curl(told: &Told, version: &str, listener: Option<&str>) -> String
         ("HTTP/2.0", "http") if listener.is_some() => add(&["--http2-prior-knowledge"]),
         _ => {}
     }
-    let mut host = told.host.clone();
+    let mut host = flow.host.clone();
     match listener
         .map(|address| address.replace("0.0.0.0:", "127.0.0.1:"))
         .as_deref()
@@ -112,10 +180,10 @@ pub(super) fn curl(told: &Told, version: &str, listener: Option<&str>) -> String
         add(&["-H", &format!("{name}:")]);
     }
     let mut url = format!("{scheme}://{host}");
-    if told.path.starts_with('/') && told.path.bytes().all(|b| b.is_ascii_graphic() && b != b'#') {
-        url.push_str(&told.path);
+    if flow.path.starts_with('/') && flow.path.bytes().all(|b| b.is_ascii_graphic() && b != b'#') {
+        url.push_str(&flow.path);
     } else {
-        add(&["--request-target", &told.path]);
+        add(&["--request-target", &flow.path]);
     }
     if url.contains(['[', ']', '{', '}']) {
         add(&["--globoff"]);
@@ -149,7 +217,7 @@ pub(super) fn curl(told: &Told, version: &str, listener: Option<&str>) -> String
 }
 
 /// Escapes the control characters that would act on a terminal when pasted. Line endings and tabs stay.
-pub(super) fn clipboard_text(bytes: &[u8]) -> String {
+fn clipboard_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes)
         .split("\r\n")
         .map(escape_controls)
@@ -157,7 +225,7 @@ pub(super) fn clipboard_text(bytes: &[u8]) -> String {
         .join("\r\n")
 }
 
-fn message(out: &mut Vec<u8>, m: &Message) {
+fn write_message(out: &mut Vec<u8>, m: &Message) {
     for (name, value) in &m.headers {
         out.extend_from_slice(name.as_bytes());
         out.extend_from_slice(b": ");
@@ -172,29 +240,24 @@ fn message(out: &mut Vec<u8>, m: &Message) {
     }
 }
 
-/// The request and the answer as they passed, chunks aside.
-pub(super) fn raw(told: &Told, version: &str) -> Vec<u8> {
-    let mut out = format!("{} {} {version}\r\n", told.method, told.path).into_bytes();
-    message(&mut out, &told.request);
+/// Returns the request and the response in HTTP/1 syntax, without chunked framing.
+pub(super) fn raw(flow: &FlowRecord, version: &str) -> Vec<u8> {
+    let mut out = format!("{} {} {version}\r\n", flow.method, flow.path).into_bytes();
+    write_message(&mut out, &flow.request);
     out.extend_from_slice(b"\r\n\r\n");
-    if let Some(status) = told.status {
+    if let Some(status) = flow.status {
         out.extend_from_slice(format!("{version} {status}\r\n").as_bytes());
-        message(&mut out, &told.response);
+        write_message(&mut out, &flow.response);
     }
     out
-}
-
-/// The flow with the values of secret fields covered.
-pub(super) fn covered(told: &Told) -> Told {
-    qd_proxy::export::redact_flow(told).value
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told() -> Told {
-        Told {
+    fn sample() -> FlowRecord {
+        FlowRecord {
             method: "POST".to_owned(),
             scheme: "http".to_owned(),
             host: "shop.test".to_owned(),
@@ -208,7 +271,7 @@ mod tests {
                 body: b"it's".to_vec(),
                 ..Message::default()
             },
-            ..Told::default()
+            ..FlowRecord::default()
         }
     }
 
@@ -229,10 +292,10 @@ mod tests {
             let end = request.windows(4).position(|w| w == b"\r\n\r\n").unwrap();
             let mut lines = request[..end].split(|b| *b == b'\n').map(<[u8]>::trim_ascii);
             let first: Vec<_> = std::str::from_utf8(lines.next().unwrap()).unwrap().split(' ').collect();
-            let mut flow = Told {
+            let mut flow = FlowRecord {
                 method: first[0].into(),
                 path: first[1].into(),
-                ..told()
+                ..sample()
             };
             let field = |line: &[u8]| {
                 let (name, value) = line.split_at(line.iter().position(|b| *b == b':').unwrap());
@@ -268,12 +331,12 @@ mod tests {
                 "{line}"
             );
         }
-        assert!(curl(&told(), "HTTP/1.1", Some("unix:/a b")).contains("--unix-socket '/a b'"));
+        assert!(curl(&sample(), "HTTP/1.1", Some("unix:/a b")).contains("--unix-socket '/a b'"));
     }
 
     #[test]
     fn a_truncated_body_is_not_copied() {
-        let mut flow = told();
+        let mut flow = sample();
         assert_eq!(check_reproducible(&mut flow, false), Ok(()));
         flow.request.size = 9;
         assert_eq!(
@@ -284,7 +347,7 @@ mod tests {
 
     #[test]
     fn data_never_becomes_an_option_a_file_or_a_glob() {
-        let mut flow = told();
+        let mut flow = sample();
         (flow.scheme, flow.path) = ("-Kfile".into(), "/a/../[1-9]".into());
         flow.request.headers = vec![("@file".into(), Vec::new()), ("a".into(), b"\x1b[201~".into())];
         flow.request.body = b"@file\\'%\n".into();
@@ -299,12 +362,12 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_covered_in_files() {
-        let told = covered(&told());
+    fn secrets_are_redacted() {
+        let flow = redact_flow(&sample()).value;
         assert_eq!(
-            told.request.header("authorization"),
-            Some(qd_proxy_content::COVER.as_bytes())
+            flow.request.header("authorization"),
+            Some(qd_proxy_content::REDACTION_MARKER.as_bytes())
         );
-        assert_eq!(told.request.header("content-type"), Some(&b"text/plain"[..]));
+        assert_eq!(flow.request.header("content-type"), Some(&b"text/plain"[..]));
     }
 }

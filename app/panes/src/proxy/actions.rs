@@ -1,0 +1,378 @@
+//! The pane's actions.
+
+use std::{path::PathBuf, sync::Arc};
+
+use qd_kit::{ActionSpec, Confirm, Prompt, format::plural};
+use qd_proxy::{
+    Drain, Release,
+    engine::Command,
+    export::{har_entry, har_file},
+    telemetry::{har::Har, tilde::is_tilde},
+};
+
+use super::{
+    Context, ProxyView, detail, diff,
+    export::{self, CopyFormat},
+    replay::{self, EditTarget, EditedMessage},
+    rows::{self, HELD, Item, LIVE},
+    rules,
+    store::{FlowRecord, StoredFlow},
+    view::selected_flow,
+};
+use crate::PaneEvent;
+
+const MAX_MARKS: usize = 200;
+const MAX_HAR_BYTES: u64 = 256 << 20;
+
+#[derive(Clone)]
+pub(super) enum Action {
+    // These apply to the selected row.
+    Replay,
+    OpenEditor,
+    Mark,
+    Comment,
+    Copy(CopyFormat),
+    NextBodyFormat,
+    ShowFlows,
+    Resume,
+    /// Kills a held flow, drains or undrains an endpoint, or closes a connection.
+    Disconnect,
+
+    Diff,
+    Save,
+    Load,
+    InjectFault,
+    RemoveFaults,
+    Hold,
+    ShowHeld,
+    RemoveHolds,
+    Reload,
+    Follow,
+    InvertTildeFilter,
+
+    // These follow a question, a prompt or the editor.
+    ReplayFlow(Arc<StoredFlow>),
+    CommentOn(Arc<StoredFlow>),
+    Edit(EditTarget),
+    SendEdited(EditTarget, Arc<EditedMessage>),
+    Kill(u64),
+    Drain {
+        id: u64,
+        address: Arc<str>,
+    },
+    Close(u64),
+}
+
+impl ProxyView {
+    pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        let (spec, snapshot) = (ActionSpec::new, self.handle.snapshot());
+        let (item, flow) = (cx.selected(), selected_flow(cx));
+        let on_flow = |keys, label, action| spec(keys, label, action).require(flow.is_some(), "no flow is selected");
+        let on_finished = |keys, label, action| {
+            on_flow(keys, label, action).require(
+                flow.is_some_and(|flow| flow.running().is_none()),
+                "the flow has not finished",
+            )
+        };
+        let on_held = |keys, label, action| {
+            spec(keys, label, action).require(matches!(item, Some(Item::Held(_))), "select a held flow (H)")
+        };
+        let copy = |keys, label, short, format| on_flow(keys, label, Action::Copy(format)).short(short);
+        // The hint bar is full while a flow is selected.
+        let hint_if = |spec: ActionSpec<Action>, is_shown: bool, hint| if is_shown { spec.hint(hint) } else { spec };
+        let replay_blocker = flow.and_then(|flow| self.replay_blocker(flow));
+        let has_body = flow.is_some_and(|flow| !flow.record().response.body.is_empty());
+        let shows_body = cx.is_detail_open() && cx.detail.section <= detail::RESPONSE;
+        let has_flows = matches!(item, Some(Item::Route(_) | Item::Endpoint(_) | Item::Connection { .. }));
+        let drain = match item {
+            Some(Item::Endpoint(view)) if view.draining => {
+                spec("D", "undrain the endpoint", Action::Disconnect).hint("undrain")
+            }
+            _ => spec("D", "drain the endpoint", Action::Disconnect).hint("drain"),
+        };
+        let mut all = vec![
+            on_finished(".", "replay the request", Action::Replay)
+                .hint("replay")
+                .disabled(replay_blocker.clone()),
+            on_finished("e", "edit and replay the request", Action::OpenEditor)
+                .hint("edit")
+                .disabled(replay_blocker),
+            on_finished("Space", "mark or unmark the flow", Action::Mark),
+            on_finished("#", "comment on the flow\u{2026}", Action::Comment),
+            spec("=", "compare the two marked flows", Action::Diff).require(
+                self.marks.len() == 2,
+                &format!("mark two flows with Space ({} marked)", self.marks.len()),
+            ),
+            spec("", "save the listed flows as HAR\u{2026}", Action::Save)
+                .require(!self.lists.live.finished.is_empty(), "no flows are listed"),
+            hint_if(
+                spec("o", "open a HAR file\u{2026}", Action::Load),
+                item.is_none() && cx.tab() == LIVE,
+                "load",
+            ),
+            copy("y c", "copy as a curl command", "curl", CopyFormat::Curl).hint("copy"),
+            copy("y h", "copy as HAR", "HAR", CopyFormat::Har),
+            copy("y r", "copy the raw request and response", "raw", CopyFormat::Raw),
+            copy("y b", "copy the response body", "body", CopyFormat::Body).require(has_body, "no body was captured"),
+            copy("y u", "copy the URL", "URL", CopyFormat::Url),
+            on_flow("v", "show the body in the next format", Action::NextBodyFormat)
+                .hint("format")
+                .require(shows_body, "open the request or the response first"),
+            spec("Enter", "show the row's flows", Action::ShowFlows)
+                .hint("flows")
+                .require(has_flows, "select a route, endpoint or connection"),
+            drain.require(matches!(item, Some(Item::Endpoint(_))), "select an endpoint (3)"),
+            spec("D", "close the connection", Action::Disconnect)
+                .hint("close")
+                .require(matches!(item, Some(Item::Connection { .. })), "select a connection (4)"),
+            hint_if(
+                spec("i", "inject a fault\u{2026}", Action::InjectFault),
+                flow.is_none() && cx.tab() != HELD,
+                "fault",
+            ),
+            spec("I", "remove all faults", Action::RemoveFaults)
+                .require(!snapshot.faults.is_empty(), "no faults are active"),
+            spec("h", "hold requests or responses\u{2026}", Action::Hold),
+            spec("H", "list the held flows", Action::ShowHeld).require(!snapshot.held.is_empty(), "no flows are held"),
+            on_held("Enter", "resume the held flow", Action::Resume).hint("resume"),
+            on_held("e", "edit the held flow", Action::OpenEditor).hint("edit"),
+            on_held("D", "kill the held flow", Action::Disconnect).hint("kill"),
+            spec("", "remove all hold rules", Action::RemoveHolds)
+                .require(!snapshot.holds.is_empty(), "there are no hold rules"),
+            spec("r", "reload the configuration", Action::Reload)
+                .require(self.source.path().is_some(), "the pane has no configuration file"),
+        ];
+        // These two replace the kit's actions where those do not apply.
+        if self.flow_list(cx.tab()).is_none() {
+            all.push(spec("f", "follow new flows", Action::Follow));
+        } else if is_tilde(&self.lists.filter_text) {
+            all.push(spec("!", "invert the filter", Action::InvertTildeFilter));
+        }
+        all
+    }
+
+    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        match action {
+            Action::Diff => {
+                if let [first, second] = self.marks.as_slice() {
+                    cx.show_page("diff of the marked flows", diff::lines(first, second));
+                }
+            }
+            Action::Save => cx.prompt(
+                Prompt::new("save flows to: ", "flows.har", "a new HAR file; secrets are redacted"),
+                action,
+            ),
+            Action::Load => cx.prompt(
+                Prompt::new("load flows from: ", "", "a HAR file; Tab completes"),
+                action,
+            ),
+            Action::InjectFault => {
+                let route = cx
+                    .selected()
+                    .filter(|item| matches!(item, Item::Route(_)))
+                    .and_then(Item::filter);
+                let text = format!("abort 503 50% for 30s {}", route.unwrap_or_default());
+                cx.prompt(Prompt::new("fault: ", text.trim_end(), rules::FAULT_HELP), action);
+            }
+            Action::Hold => cx.prompt(Prompt::new("hold: ", "request for 60s ", rules::HOLD_HELP), action),
+            Action::ShowHeld => cx.show_tab(HELD),
+            Action::RemoveFaults => {
+                for fault in &self.handle.snapshot().faults {
+                    self.call(Command::EndFault(fault.id), "removed all faults")?;
+                }
+            }
+            Action::RemoveHolds => {
+                for rule in &self.handle.snapshot().holds {
+                    self.call(Command::EndHold(rule.id), "removed all hold rules")?;
+                }
+            }
+            Action::Reload => {
+                let (source, handle, reporter) = (self.source.clone(), self.handle.clone(), self.reporter.clone());
+                self.runtime
+                    .spawn(async move { reporter.send(super::reload(&source, &handle).await) });
+                cx.info("reloading the configuration");
+            }
+            Action::Follow => follow_live(cx),
+            Action::InvertTildeFilter => cx.set_filter(format!("!({})", self.lists.filter_text)),
+            Action::ReplayFlow(flow) => self.replay(&flow, None, cx)?,
+            Action::SendEdited(target, message) => self.send_edited(&target, &message, cx)?,
+            Action::Kill(id) => self.release(id, Release::Kill)?,
+            Action::Drain { id, address } => {
+                self.call(
+                    Command::Drain(id, Drain::Begin),
+                    format!("{address} receives no new requests"),
+                )?;
+            }
+            Action::Close(id) => self.call(Command::Close(id), format!("closed connection {id}"))?,
+            _ => return self.run_on_selection(action, cx),
+        }
+        Ok(())
+    }
+
+    fn run_on_selection(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        match (action, cx.selected().cloned().ok_or("no row is selected")?) {
+            (Action::Replay, Item::Flow(flow)) if replay::is_idempotent(&flow.record().method) => {
+                self.replay(&flow, None, cx)?
+            }
+            (Action::Replay, Item::Flow(flow)) => {
+                let FlowRecord { method, path, .. } = flow.record();
+                let question = format!("replay {method} {path}? Its side effects may be repeated.");
+                cx.confirm(Confirm::new(question), Action::ReplayFlow(flow));
+            }
+            (Action::OpenEditor, Item::Flow(flow)) => replay::edit_flow(flow, cx)?,
+            (Action::OpenEditor, Item::Held(held)) => replay::edit_held(&held, cx)?,
+            (Action::Mark, Item::Flow(flow)) => self.toggle_mark(&flow)?,
+            (Action::Comment, Item::Flow(flow)) => {
+                let prompt = Prompt::new(
+                    "comment: ",
+                    &flow.record().notes.comment,
+                    "an empty text removes the comment",
+                );
+                cx.prompt(prompt, Action::CommentOn(flow));
+            }
+            (Action::Copy(format), Item::Flow(flow)) => {
+                let copied = export::copy(&flow, format, self.listener_of(&flow).as_deref())?;
+                match copied.warning {
+                    Some(warning) => cx.error(warning),
+                    None if copied.redactions > 0 => cx.info(qd_redact::summary(copied.redactions)),
+                    None => {}
+                }
+                cx.emit(PaneEvent::Copied(copied.text));
+            }
+            (Action::NextBodyFormat, Item::Flow(flow)) => {
+                let kind = detail::next_format(&flow, cx.detail.section, self.body_format.map(|(_, kind)| kind));
+                (self.body_format, self.detail_version) = (Some((cx.detail.section, kind)), self.detail_version + 1);
+                cx.detail.scroll_to_line(0);
+                cx.info(format!("showing the body as {}", kind.name()));
+            }
+            (Action::ShowFlows, item) => {
+                let filter = item.filter().ok_or("a local connection has no address to filter by")?;
+                self.lists.set_filter(&filter).map_err(|error| error.message)?;
+                follow_live(cx);
+            }
+            (Action::Resume, Item::Held(held)) => self.release(held.view.id, Release::Resume)?,
+            (Action::Disconnect, Item::Held(held)) => {
+                let question = format!("kill {}? Its client gets no response.", rows::held_request(&held));
+                cx.confirm(Confirm::new(question), Action::Kill(held.view.id));
+            }
+            (Action::Disconnect, Item::Endpoint(view)) if view.draining => {
+                self.call(
+                    Command::Drain(view.id, Drain::End),
+                    format!("{} receives requests again", view.address),
+                )?;
+            }
+            (Action::Disconnect, Item::Endpoint(view)) => {
+                let question = format!("drain {}? It will get no new requests.", view.address);
+                cx.confirm(
+                    Confirm::new(question),
+                    Action::Drain {
+                        id: view.id,
+                        address: view.address,
+                    },
+                );
+            }
+            (Action::Disconnect, Item::Connection { id, peer }) => {
+                let from = peer.map(|peer| format!(" from {peer}")).unwrap_or_default();
+                cx.confirm(Confirm::new(format!("close the connection{from}?")), Action::Close(id));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Runs an action with the text of its prompt.
+    pub(super) fn run_with_text(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), String> {
+        match action {
+            Action::CommentOn(flow) => drop(self.annotate(flow, |record| text.clone_into(&mut record.notes.comment))?),
+            Action::InjectFault => self.call(Command::Inject(Box::new(rules::parse_fault(text)?)), text)?,
+            Action::Hold => self.call(
+                Command::Hold(Box::new(rules::parse_hold(text)?)),
+                format!("holding: {text}"),
+            )?,
+            Action::Save => cx.info(self.save(text)?),
+            Action::Load => cx.info(self.load(text)?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self, id: u64, how: Release) -> Result<(), String> {
+        let success = match how {
+            Release::Kill => "killed the flow",
+            Release::Resume => "resumed the flow",
+            Release::Request(_) | Release::Answer(_) => "resumed the edited flow",
+        };
+        self.call(Command::Release(id, Box::new(how)), success)
+    }
+
+    fn annotate(&mut self, flow: &StoredFlow, change: impl FnOnce(&mut FlowRecord)) -> Result<Arc<StoredFlow>, String> {
+        let new = self
+            .store
+            .annotate(flow.seq, change)
+            .ok_or("the flow is no longer stored")?;
+        self.lists.replace(&new);
+        self.detail_version += 1;
+        Ok(new)
+    }
+
+    fn toggle_mark(&mut self, flow: &StoredFlow) -> Result<(), String> {
+        let was_marked = self.marks.iter().any(|mark| mark.seq == flow.seq);
+        self.marks.retain(|mark| mark.seq != flow.seq);
+        if self.marks.len() >= MAX_MARKS {
+            return Err(format!("cannot mark more than {MAX_MARKS} flows"));
+        }
+        let new = self.annotate(flow, |record| record.notes.marked = !was_marked)?;
+        self.marks.extend((!was_marked).then_some(new));
+        Ok(())
+    }
+
+    /// Returns the address of the listener that accepted a flow.
+    fn listener_of(&self, flow: &StoredFlow) -> Option<String> {
+        let (name, snapshot) = (&flow.source.as_ref()?.listener, self.handle.snapshot());
+        snapshot
+            .listeners
+            .iter()
+            .find(|listener| listener.name == *name)
+            .map(|listener| listener.address.clone())
+    }
+
+    fn save(&self, text: &str) -> Result<String, String> {
+        let (path, flows) = (file_path(text)?, &self.lists.live.finished);
+        let failure = |error: &dyn std::fmt::Display| format!("cannot write {}: {error}", path.display());
+        if path.exists() {
+            return Err(failure(&"the file already exists"));
+        }
+        let file = har_file(flows.iter().map(|flow| har_entry(flow.record()))).map_err(|error| failure(&error))?;
+        qd_os::private::write(&path, file.value).map_err(|error| failure(&error))?;
+        let (redacted, flows) = (qd_redact::summary(file.count), plural(flows.len() as u64, "flow"));
+        Ok(format!("{redacted}; wrote {flows} to {}", path.display()))
+    }
+
+    fn load(&self, text: &str) -> Result<String, String> {
+        let path = file_path(text)?;
+        let failure = |error: &dyn std::fmt::Display| format!("cannot load {}: {error}", path.display());
+        if std::fs::metadata(&path).map_err(|error| failure(&error))?.len() > MAX_HAR_BYTES {
+            return Err(failure(&"the file is larger than 256 MiB"));
+        }
+        let bytes = std::fs::read(&path).map_err(|error| failure(&error))?;
+        let flows = serde_json::from_slice::<Har>(&bytes)
+            .map_err(|error| failure(&error))?
+            .flows();
+        let message = format!("loaded {} from {}", plural(flows.len() as u64, "flow"), path.display());
+        self.store.load(flows);
+        Ok(message)
+    }
+}
+
+fn follow_live(cx: &mut Context) {
+    cx.show_tab(LIVE);
+    cx.follow(LIVE);
+}
+
+fn file_path(text: &str) -> Result<PathBuf, String> {
+    if text.is_empty() {
+        return Err("enter a file name".to_owned());
+    }
+    let path = qd_os::path::expand(text);
+    Ok(std::path::absolute(&path).unwrap_or(path))
+}

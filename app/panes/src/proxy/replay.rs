@@ -1,0 +1,294 @@
+//! Replaying requests, and editing requests and held flows in the user's editor.
+//!
+//! A replay goes through the proxy's routes again, and its flow is listed like any other.
+
+use std::{
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use qd_kit::{Confirm, Edited};
+use qd_proxy::{
+    HeldFlow, Release, ReplayRequest, ReplayTo, RequestEdit, ResponseEdit, engine::Command,
+    telemetry::flow::FlowProtocol,
+};
+
+use super::{
+    Context, ProxyView,
+    actions::Action,
+    client,
+    rows::{LIVE, held_request},
+    store::{FlowRecord, MAX_BODY, StoredFlow},
+};
+
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(60);
+const EDITOR_FILE: &str = "request.http";
+
+/// The subject of an edit. Held flows are identified by their hold ID.
+#[derive(Clone)]
+pub(super) enum EditTarget {
+    Replay(Arc<StoredFlow>),
+    HeldRequest(u64),
+    HeldResponse(u64),
+}
+
+/// A request or response that was read back from the editor.
+#[derive(Debug)]
+pub(super) struct EditedMessage {
+    /// The words of the first line; there are at least two.
+    start_line: Vec<String>,
+    headers: Vec<(Vec<u8>, Vec<u8>)>,
+    body: Vec<u8>,
+}
+
+impl EditedMessage {
+    /// Parses a start line, headers, an empty line and a body.
+    fn parse(text: &[u8]) -> Result<Self, String> {
+        let find = |gap: &[u8]| {
+            text.windows(gap.len())
+                .position(|window| window == gap)
+                .map(|at| (at, at + gap.len()))
+        };
+        let separator = [find(b"\r\n\r\n"), find(b"\n\n")].into_iter().flatten().min();
+        let (head_end, body_start) = separator.unwrap_or((text.len(), text.len()));
+        let (head, body) = (String::from_utf8_lossy(&text[..head_end]), &text[body_start..]);
+        let mut lines = head.lines();
+        let start_line: Vec<_> = lines
+            .next()
+            .unwrap_or_default()
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect();
+        if start_line.len() < 2 {
+            return Err("invalid first line: expected `GET /path` or `HTTP/1.1 200`".to_owned());
+        }
+        let header = |line: &str| match line.split_once(':') {
+            Some((name, value)) => Ok((name.trim().into(), value.trim().into())),
+            None => Err(format!("invalid header `{line}`: expected `name: value`")),
+        };
+        let headers = lines
+            .filter(|line| !line.trim().is_empty())
+            .map(header)
+            .collect::<Result<_, _>>()?;
+        // Editors add a final newline.
+        Ok(Self {
+            start_line,
+            headers,
+            body: body.strip_suffix(b"\n").unwrap_or(body).to_vec(),
+        })
+    }
+
+    fn host(&self) -> Option<&[u8]> {
+        self.headers
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(b"host"))
+            .map(|(_, value)| &**value)
+    }
+
+    fn to_request(&self) -> Result<RequestEdit, String> {
+        self.host().ok_or("the edited request has no Host header")?;
+        // The proxy sets the length of the new body.
+        let is_framing = |name: &[u8]| {
+            name.eq_ignore_ascii_case(b"content-length") || name.eq_ignore_ascii_case(b"transfer-encoding")
+        };
+        Ok(RequestEdit {
+            method: self.start_line[0].clone().into(),
+            target: self.start_line[1].clone().into(),
+            headers: self
+                .headers
+                .iter()
+                .filter(|(name, _)| !is_framing(name))
+                .cloned()
+                .collect(),
+            body: Some(self.body.clone()),
+        })
+    }
+
+    fn to_response(&self) -> Result<ResponseEdit, String> {
+        let status = self.start_line.iter().find_map(|word| word.parse().ok());
+        let status = status.ok_or("the edited response has no status: expected `HTTP/1.1 200`")?;
+        Ok(ResponseEdit {
+            status,
+            headers: self.headers.clone(),
+            body: Some(self.body.clone()),
+        })
+    }
+
+    fn to_record(&self) -> FlowRecord {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let mut record = FlowRecord::default();
+        (record.method, record.path) = (self.start_line[0].clone(), self.start_line[1].clone());
+        record.host = text(self.host().unwrap_or_default());
+        record.request.headers = self
+            .headers
+            .iter()
+            .map(|(name, value)| (text(name), value.clone()))
+            .collect();
+        record.request.body.clone_from(&self.body);
+        record
+    }
+}
+
+fn editor_text<'a>(start_line: &str, headers: impl Iterator<Item = (&'a [u8], &'a [u8])>, body: &[u8]) -> Vec<u8> {
+    let mut text = format!("{start_line}\n").into_bytes();
+    for (name, value) in headers.filter(|(name, _)| !name.starts_with(b":")) {
+        text.extend([name, b": ", value, b"\n"].concat());
+    }
+    [&text[..], b"\n", body].concat()
+}
+
+pub(super) fn is_idempotent(method: &str) -> bool {
+    matches!(method, "GET" | "HEAD" | "OPTIONS" | "TRACE" | "PUT" | "DELETE")
+}
+
+pub(super) fn edit_flow(flow: Arc<StoredFlow>, cx: &mut Context) -> Result<(), String> {
+    let FlowRecord {
+        method,
+        path,
+        host,
+        request,
+        ..
+    } = flow.record();
+    let host = request
+        .header("host")
+        .is_none()
+        .then_some((&b"Host"[..], host.as_bytes()));
+    let headers = host
+        .into_iter()
+        .chain(request.headers.iter().map(|(name, value)| (name.as_bytes(), &**value)));
+    let text = editor_text(&format!("{method} {path} HTTP/1.1"), headers, &request.body);
+    cx.edit(EDITOR_FILE, text, Action::Edit(EditTarget::Replay(flow)))
+}
+
+pub(super) fn edit_held(held: &HeldFlow, cx: &mut Context) -> Result<(), String> {
+    if !held.view.is_whole {
+        return Err("cannot edit the flow: only part of its body is buffered".to_owned());
+    }
+    let (start_line, fields, target) = match &held.answer {
+        Some(head) => (
+            format!("HTTP/1.1 {}", head.status),
+            &head.fields,
+            EditTarget::HeldResponse(held.view.id),
+        ),
+        None => (
+            held_request(held) + " HTTP/1.1",
+            &held.flow.request().fields,
+            EditTarget::HeldRequest(held.view.id),
+        ),
+    };
+    cx.edit(
+        EDITOR_FILE,
+        editor_text(&start_line, fields.iter(), &held.body),
+        Action::Edit(target),
+    )
+}
+
+/// Asks whether to send the text that the editor saved.
+pub(super) fn confirm_edit(target: EditTarget, edited: &Edited, cx: &mut Context) -> Result<(), String> {
+    let message = EditedMessage::parse(&edited.text).map_err(|error| format!("cannot use the edited text: {error}"))?;
+    let verb = if matches!(target, EditTarget::Replay(_)) {
+        "replay"
+    } else {
+        "resume"
+    };
+    let changes = if edited.is_same { "without" } else { "with" };
+    let question = format!("{verb} {} {changes} changes?", message.start_line.join(" "));
+    cx.confirm(Confirm::new(question), Action::SendEdited(target, Arc::new(message)));
+    Ok(())
+}
+
+impl ProxyView {
+    /// Returns why a finished flow cannot be replayed.
+    pub(super) fn replay_blocker(&self, flow: &StoredFlow) -> Option<String> {
+        let record = flow.record();
+        let (captured, size) = (record.request.body.len() as u64, record.request.size);
+        if size > captured {
+            Some(format!("only {captured} of the body's {size} bytes were captured"))
+        } else if matches!(record.spoken, FlowProtocol::Tcp | FlowProtocol::WebSocket) || record.method == "CONNECT" {
+            Some("tunnels and WebSocket flows cannot be replayed".to_owned())
+        } else if flow.source.is_none() {
+            self.first_listener().err()
+        } else {
+            None
+        }
+    }
+
+    /// Returns the address that flows from a file are sent to.
+    fn first_listener(&self) -> Result<SocketAddr, String> {
+        let snapshot = self.handle.snapshot();
+        let listener = snapshot.listeners.first().ok_or("the proxy has no listener")?;
+        let address = listener.address.parse::<SocketAddr>();
+        Ok(
+            match address.map_err(|_| format!("listener {} is not a TCP socket", listener.name))? {
+                SocketAddr::V4(any) if any.ip().is_unspecified() => (Ipv4Addr::LOCALHOST, any.port()).into(),
+                SocketAddr::V6(any) if any.ip().is_unspecified() => (Ipv6Addr::LOCALHOST, any.port()).into(),
+                address => address,
+            },
+        )
+    }
+
+    pub(super) fn replay(
+        &mut self,
+        flow: &StoredFlow,
+        edit: Option<&EditedMessage>,
+        cx: &mut Context,
+    ) -> Result<(), String> {
+        if let Some(flow) = flow.source.clone() {
+            let edit = edit.map(EditedMessage::to_request).transpose()?;
+            let request = ReplayRequest {
+                flow,
+                edit,
+                to: ReplayTo::Routes,
+                body: MAX_BODY,
+            };
+            self.call(Command::Replay(Box::new(request)), "")?;
+        } else {
+            let (address, reporter) = (self.first_listener()?, self.reporter.clone());
+            let record = edit.map_or_else(|| flow.record().clone(), EditedMessage::to_record);
+            self.runtime.spawn(async move {
+                if let Err(error) = client::send(address, &record, REPLAY_TIMEOUT).await {
+                    reporter.send(Err(format!("cannot replay the request: {error}")));
+                }
+            });
+        }
+        if !cx.is_detail_open() {
+            cx.follow(LIVE);
+        }
+        cx.info("replaying the request");
+        Ok(())
+    }
+
+    pub(super) fn send_edited(
+        &mut self,
+        target: &EditTarget,
+        message: &EditedMessage,
+        cx: &mut Context,
+    ) -> Result<(), String> {
+        match target {
+            EditTarget::Replay(flow) => self.replay(flow, Some(message), cx),
+            EditTarget::HeldRequest(id) => self.release(*id, Release::Request(message.to_request()?)),
+            EditTarget::HeldResponse(id) => self.release(*id, Release::Answer(message.to_response()?)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edited_text_is_validated() {
+        let parse = |text: &str| EditedMessage::parse(text.as_bytes());
+        let message = parse("POST /x HTTP/1.1\nHost: h\nContent-Length: 99\nX: y\n\na\nb\n").unwrap();
+        let request = message.to_request().unwrap();
+        assert_eq!((&*request.method, &*request.target), (&b"POST"[..], &b"/x"[..]));
+        assert_eq!((request.headers.len(), request.body), (2, Some(b"a\nb".to_vec())));
+        let response = parse("HTTP/1.1 418\r\nA: b\r\n\r\nx").unwrap().to_response().unwrap();
+        assert_eq!((response.status, response.body), (418, Some(b"x".to_vec())));
+        assert!(parse("GET / HTTP/1.1\n\n").unwrap().to_request().is_err(), "no host");
+        for invalid in ["", "GET", "GET / HTTP/1.1\nHost: h\nnonsense\n\n"] {
+            assert!(parse(invalid).is_err(), "{invalid:?}");
+        }
+    }
+}

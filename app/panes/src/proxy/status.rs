@@ -1,0 +1,207 @@
+//! The texts around the tables: the status line, banners, and explanations of empty tabs.
+
+use std::time::Duration;
+
+use qd_kit::{
+    Line,
+    format::{self, count, plural},
+    line,
+};
+use qd_proxy::{EndpointView, Snapshot};
+use qd_ui::Role;
+
+use super::{
+    Context, ProxyView,
+    rows::{CONNECTIONS, ENDPOINTS, ERRORS, Item, LIVE, ROUTES, endpoint_name},
+};
+
+const SEPARATOR: &str = " \u{b7} ";
+
+pub(super) fn addresses(snapshot: &Snapshot) -> String {
+    Vec::from_iter(snapshot.listeners.iter().map(|listener| listener.address.as_str())).join(", ")
+}
+
+/// Formats a latency quantile of all requests since the engine started.
+pub(super) fn quantile(snapshot: &Snapshot, share: f64) -> String {
+    match snapshot.totals.quantile(share) {
+        Some(u64::MAX) => ">60s".to_owned(),
+        Some(micros) => format::duration(Duration::from_micros(micros)),
+        None => "-".to_owned(),
+    }
+}
+
+/// Returns one line for each injected fault, and one for all hold rules.
+pub(super) fn banners(snapshot: &Snapshot) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for fault in &snapshot.faults {
+        let route = fault
+            .route
+            .as_ref()
+            .map(|route| format!(" on {route}"))
+            .unwrap_or_default();
+        let text = format!(
+            "{} for {:.0}%{route}, injected into {} of {} requests, expires in {:.0} s",
+            fault.action, fault.percent, fault.injected, fault.matched, fault.expires
+        );
+        lines.push(vec![
+            (format!("fault {}: ", fault.id), Role::TextError),
+            (text, Role::TextWarn),
+        ]);
+    }
+    if !snapshot.holds.is_empty() {
+        let mut text = format!("{} held", plural(snapshot.held.len() as u64, "flow"));
+        let skipped: u64 = snapshot.holds.iter().map(|rule| rule.passed).sum();
+        if skipped > 0 {
+            text += &format!(", {} not held because of the limit", count(skipped));
+        }
+        text += if snapshot.held.is_empty() {
+            "; remove the rules in the menu (a)"
+        } else {
+            "; H lists them"
+        };
+        let rules = plural(snapshot.holds.len() as u64, "hold rule");
+        lines.push(vec![(format!("{rules}: "), Role::TextWarn), (text, Role::Text)]);
+    }
+    lines
+}
+
+fn endpoint_summary(endpoint: &EndpointView) -> String {
+    // A breaker that uses the success rate can open without consecutive failures.
+    let cause = match endpoint.streak {
+        0 => "a low success rate".to_owned(),
+        n => plural(n.into(), "consecutive failure"),
+    };
+    let mut parts = vec![match (endpoint.breaker, endpoint.next_probe) {
+        ("open", Some(left)) => format!("ejected after {cause}, next probe in {} s", left.ceil()),
+        ("open", None) => format!("ejected after {cause}, the next request probes it"),
+        ("probing", _) => "a probe request is checking whether it has recovered".to_owned(),
+        _ => format!(
+            "{} requests, {} failed",
+            count(endpoint.requests),
+            count(endpoint.failures)
+        ),
+    }];
+    if endpoint.trips > 0 {
+        parts.push(plural(endpoint.trips, "ejection"));
+    }
+    if endpoint.connect_failures > 0 {
+        let (failed, all) = (count(endpoint.connect_failures), count(endpoint.connects));
+        parts.push(format!("{failed} of {all} connection attempts failed"));
+    }
+    parts.extend(
+        endpoint
+            .health_error
+            .iter()
+            .map(|error| format!("health check failed: {error}")),
+    );
+    format!("{}: {}", endpoint_name(&endpoint.address), parts.join(SEPARATOR))
+}
+
+impl ProxyView {
+    pub(super) fn status_line(&self, cx: &Context) -> Line {
+        let snapshot = self.handle.snapshot();
+        for listener in &snapshot.listeners {
+            if let Some(error) = &listener.tls_problem {
+                return line(
+                    format!("{} keeps its old certificate: {error}", listener.name),
+                    Role::TextWarn,
+                );
+            }
+        }
+        if let Some(Item::Endpoint(endpoint)) = cx.selected() {
+            return line(endpoint_summary(endpoint), Role::TextDim);
+        }
+        if cx.tab() == ERRORS && !snapshot.errors.is_empty() {
+            let causes = snapshot
+                .errors
+                .iter()
+                .map(|error| format!("{} {}", error.cause, count(error.count)));
+            return line(
+                format!("by cause: {}", Vec::from_iter(causes).join(SEPARATOR)),
+                Role::TextDim,
+            );
+        }
+        let (total, stored, dropped) = self
+            .store
+            .read(|state| (state.total, state.flows.len() as u64, state.dropped));
+        let ejected = snapshot
+            .endpoints
+            .iter()
+            .filter(|endpoint| endpoint.breaker != "closed")
+            .count() as u64;
+        let (requests, connections) = (count(snapshot.totals.requests), snapshot.connection_count);
+        let mut text = format!(
+            "{}: {requests} requests, {connections} connections",
+            addresses(&snapshot)
+        );
+        let counts = [
+            (snapshot.totals.classes[5], "with status 5xx"),
+            (ejected, &format!("of {} endpoints ejected", snapshot.endpoints.len())),
+            (
+                snapshot.listeners.iter().map(|listener| listener.refused).sum(),
+                "connections refused",
+            ),
+            (if total > stored { stored } else { 0 }, "newest flows stored"),
+            (dropped, "flows not captured"),
+            (self.marks.len() as u64, "marked"),
+        ];
+        for (n, label) in counts.into_iter().filter(|(n, _)| *n > 0) {
+            text += &format!("{SEPARATOR}{} {label}", count(n));
+        }
+        line(
+            text,
+            if ejected > 0 || dropped > 0 {
+                Role::TextWarn
+            } else {
+                Role::TextDim
+            },
+        )
+    }
+
+    pub(super) fn frame_status(&self, cx: &Context) -> String {
+        let (total, dropped) = self.store.read(|state| (state.total, state.dropped));
+        let flows = match self.lists.filter_text.as_str() {
+            "" => count(total),
+            filter => format::filter_status(filter, self.lists.live.finished.len() as u64, total),
+        };
+        let missed = if dropped > 0 {
+            format!(" {} missed", count(dropped))
+        } else {
+            String::new()
+        };
+        let is_following = cx.is_following(if cx.main_tab() == ERRORS { ERRORS } else { LIVE });
+        format!(
+            "{flows}{missed} {}",
+            if is_following { "\u{25cf}follow" } else { "paused" }
+        )
+    }
+
+    pub(super) fn empty_reason(&self, tab: usize) -> String {
+        let snapshot = self.handle.snapshot();
+        let address = snapshot.listeners.first().map_or("", |listener| &listener.address);
+        match tab {
+            LIVE | ERRORS if !self.lists.filter_text.is_empty() => {
+                let stored = self.store.read(|state| {
+                    if tab == LIVE {
+                        state.flows.len()
+                    } else {
+                        state.errors.len()
+                    }
+                });
+                format!(
+                    "0 of {} match the filter \u{b7} Esc clears it",
+                    format::grouped(stored as u64)
+                )
+            }
+            LIVE => match address.strip_prefix("unix:") {
+                Some(path) => format!("no request yet \u{b7} try: curl --unix-socket {path} http://x/"),
+                None => format!("no request yet \u{b7} try: curl http://{address}/"),
+            },
+            ERRORS => "no failed requests".to_owned(),
+            ROUTES => "no request has matched a route yet".to_owned(),
+            ENDPOINTS => "no endpoints: a forward proxy connects to the host that each request names".to_owned(),
+            CONNECTIONS => format!("no open connections \u{b7} listening on {address}"),
+            _ => "no flows are held".to_owned(),
+        }
+    }
+}

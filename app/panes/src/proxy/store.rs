@@ -1,0 +1,381 @@
+//! The recent flows, bounded in number and bytes. They are collected from the engine's tap off the session's thread.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use qd_core::{EngineHandle, EngineState, Fields, Timestamp, ValueRef, Wake, input_priority::yielding};
+pub(super) use qd_proxy::telemetry::Flow as FlowRecord;
+use qd_proxy::{
+    Flow, FlowOutcome, ProxyEngine, RunningFlows, TapRequest,
+    engine::{Command, Reply},
+    policy::Class,
+    telemetry::{Message, flow::FlowProtocol},
+};
+
+const MAX_FLOWS: usize = 10_000;
+const MAX_BYTES: usize = 16 << 20;
+/// Failed flows are also stored in a list of their own, so that they outlive the others.
+const MAX_ERRORS: usize = 1000;
+/// The number of bytes that are captured of each body.
+pub(super) const MAX_BODY: usize = 64 * 1024;
+const TAP_QUEUE: usize = 8192;
+/// The pause between two batches. Larger batches cost less per flow.
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause before the tap is requested again from an engine that is not running.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Added to a running flow's ID to form its sequence number, which sorts it after all finished flows.
+const RUNNING_SEQ_BASE: u64 = 1 << 62;
+/// Younger running flows are not listed, since most finish before they could be read.
+const MIN_RUNNING_AGE: Duration = Duration::from_millis(250);
+const MAX_RUNNING: usize = 200;
+
+/// A stored flow. Its record is built on first use, since most flows of a busy proxy are never displayed.
+#[derive(Debug, Clone)]
+pub(super) struct StoredFlow {
+    /// The position in the order of arrival.
+    pub(super) seq: u64,
+    /// The engine's flow, or `None` for one that was loaded from a file.
+    pub(super) source: Option<Arc<Flow>>,
+    /// Whether it was classified as a failure, or the proxy generated the response.
+    pub(super) is_failed: bool,
+    /// The approximate memory use in bytes.
+    size: usize,
+    record: OnceLock<Box<FlowRecord>>,
+}
+
+impl StoredFlow {
+    fn new(flow: Arc<Flow>) -> Self {
+        Self {
+            seq: 0,
+            is_failed: flow.end().is_some_and(|end| end.failed || end.fault.is_some()),
+            // The record is a second copy.
+            size: 2 * flow.size() + size_of::<FlowRecord>(),
+            source: Some(flow),
+            record: OnceLock::new(),
+        }
+    }
+
+    fn from_record(record: FlowRecord) -> Self {
+        let message_size = |message: &Message| {
+            let fields = message.headers.iter().chain(&message.trailers);
+            message.body.len() + fields.map(|(name, value)| name.len() + value.len() + 48).sum::<usize>()
+        };
+        let messages = message_size(&record.request) + message_size(&record.response);
+        Self {
+            seq: 0,
+            source: None,
+            is_failed: record.class == Some(Class::Failure) || !record.error.is_empty(),
+            size: size_of::<Self>() + record.path.len() + record.host.len() + messages,
+            record: OnceLock::from(Box::new(record)),
+        }
+    }
+
+    /// Returns the flow as filters and exports see it.
+    pub(super) fn record(&self) -> &FlowRecord {
+        self.record
+            .get_or_init(|| Box::new(self.source.as_deref().map(Flow::to_record).unwrap_or_default()))
+    }
+
+    /// Returns the engine's flow if this is a snapshot of one that had not finished.
+    pub(super) fn running(&self) -> Option<&Flow> {
+        self.source.as_deref().filter(|_| self.seq >= RUNNING_SEQ_BASE)
+    }
+
+    pub(super) fn outcome(&self) -> Option<&FlowOutcome> {
+        self.source.as_ref()?.end()
+    }
+
+    pub(super) fn attempts(&self) -> u32 {
+        self.source
+            .as_ref()
+            .map_or(1, |flow| flow.end().map_or(0, |end| end.attempts))
+    }
+
+    /// Returns why no endpoint responded, or an empty text.
+    pub(super) fn error_detail(&self) -> &str {
+        self.outcome()
+            .and_then(|end| end.fault.as_ref())
+            .map_or("", |(_, detail)| detail)
+    }
+
+    pub(super) fn http_version(&self) -> &'static str {
+        match &self.source {
+            Some(flow) => flow.version,
+            None if self.record().spoken == FlowProtocol::Http2 => "HTTP/2.0",
+            None => "HTTP/1.1",
+        }
+    }
+
+    /// Returns the time of its record on the bus: its end, or its start while it is running.
+    pub(super) fn end_time(&self) -> Timestamp {
+        self.record()
+            .started
+            .after(self.outcome().map(|end| end.timings.end).unwrap_or_default())
+    }
+
+    /// Returns the method and the URL.
+    pub(super) fn title(&self) -> String {
+        qd_proxy_content::escape(&format!("{} {}", self.record().method, self.record().url()))
+    }
+}
+
+impl Fields for &StoredFlow {
+    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        // Simple fields need no record. An existing record takes precedence, since it may have been annotated.
+        let direct = || {
+            self.source
+                .as_deref()
+                .filter(|_| self.record.get().is_none())?
+                .field(name)
+        };
+        direct().unwrap_or_else(|| self.record().field(name))
+    }
+
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        self.record().search(found)
+    }
+}
+
+/// The contents of a [`FlowStore`]. Both lists are ordered by sequence number.
+#[derive(Debug, Default)]
+pub(super) struct StoreState {
+    pub(super) flows: VecDeque<Arc<StoredFlow>>,
+    pub(super) errors: VecDeque<Arc<StoredFlow>>,
+    bytes: usize,
+    /// The number of flows ever stored, which is also the last sequence number.
+    pub(super) total: u64,
+    /// The number of flows that were missed because the tap's queue was full.
+    pub(super) dropped: u64,
+}
+
+impl StoreState {
+    fn push(&mut self, mut flow: StoredFlow, evicted: &mut Vec<Arc<StoredFlow>>) {
+        self.total += 1;
+        self.bytes += flow.size;
+        flow.seq = self.total;
+        let flow = Arc::new(flow);
+        if flow.is_failed {
+            if self.errors.len() >= MAX_ERRORS {
+                evicted.extend(self.errors.pop_front());
+            }
+            self.errors.push_back(Arc::clone(&flow));
+        }
+        self.flows.push_back(flow);
+        while self.flows.len() > MAX_FLOWS || self.bytes > MAX_BYTES && self.flows.len() > 1 {
+            let Some(oldest) = self.flows.pop_front() else { break };
+            self.bytes -= oldest.size;
+            evicted.push(oldest);
+        }
+    }
+}
+
+/// Returns the entry with this sequence number in an ordered list.
+pub(super) fn find_mut(flows: &mut VecDeque<Arc<StoredFlow>>, seq: u64) -> Option<&mut Arc<StoredFlow>> {
+    let index = flows.binary_search_by_key(&seq, |flow| flow.seq).ok()?;
+    flows.get_mut(index)
+}
+
+fn running_since(handle: &EngineHandle<ProxyEngine>) -> Option<qd_core::Instant> {
+    match &*handle.states().load() {
+        EngineState::Running { since } => Some(*since),
+        _ => None,
+    }
+}
+
+/// The flows of one pane. Clones share them.
+#[derive(Clone)]
+pub(super) struct FlowStore(Arc<Shared>);
+
+struct Shared {
+    state: Mutex<StoreState>,
+    has_unread: AtomicBool,
+    is_eager: AtomicBool,
+    running: Mutex<Option<RunningFlows>>,
+    wake: Wake,
+}
+
+impl FlowStore {
+    /// Creates an empty store. `wake` is called for the first new flow after each [`FlowStore::read`].
+    pub(super) fn new(wake: Wake) -> Self {
+        let (has_unread, is_eager) = Default::default();
+        Self(Arc::new(Shared {
+            state: Mutex::default(),
+            has_unread,
+            is_eager,
+            running: Mutex::default(),
+            wake,
+        }))
+    }
+
+    /// Stores the engine's flows until it shuts down, across its restarts.
+    pub(super) async fn collect(self, handle: EngineHandle<ProxyEngine>) {
+        let mut states = handle.states().watch();
+        loop {
+            let since = running_since(&handle);
+            let request = TapRequest {
+                queue: TAP_QUEUE,
+                body: MAX_BODY,
+            };
+            let Ok(Reply::Tap(mut tap)) = handle.ask(Command::Tap(request)).await else {
+                let changed = tokio::time::timeout(RETRY_INTERVAL, states.changed()).await;
+                if changed.is_ok_and(|result| result.is_err()) {
+                    return;
+                }
+                continue;
+            };
+            *self.0.running.lock() = Some(tap.going());
+            let (mut batch, mut counted) = (Vec::new(), 0);
+            loop {
+                tokio::select! {
+                    flow = tap.next() => {
+                        let Some(flow) = flow else { break };
+                        batch.push(flow);
+                        tap.drain(&mut batch, TAP_QUEUE);
+                        let dropped = tap.dropped();
+                        self.insert(batch.drain(..).map(StoredFlow::new), dropped - counted);
+                        counted = dropped;
+                        tokio::time::sleep(BATCH_INTERVAL).await;
+                    }
+                    // A restarted engine needs a new tap.
+                    changed = states.changed() => match changed {
+                        Err(_) => return,
+                        Ok(()) if running_since(&handle) != since => break,
+                        Ok(()) => {}
+                    },
+                }
+            }
+        }
+    }
+
+    fn insert(&self, flows: impl Iterator<Item = StoredFlow>, dropped: u64) {
+        // Flows are built and freed outside the lock, which drawing needs.
+        let flows: Vec<StoredFlow> = yielding(flows).collect();
+        if self.0.is_eager.load(Ordering::Relaxed) {
+            yielding(&flows).for_each(|flow| _ = flow.record());
+        }
+        let (mut state, mut evicted) = (self.0.state.lock(), Vec::new());
+        state.dropped += dropped;
+        flows.into_iter().for_each(|flow| state.push(flow, &mut evicted));
+        drop(state);
+        yielding(evicted).for_each(drop);
+        if !self.0.has_unread.swap(true, Ordering::AcqRel) {
+            (self.0.wake)();
+        }
+    }
+
+    /// Stores flows that were loaded from a file.
+    pub(super) fn load(&self, records: Vec<FlowRecord>) {
+        self.insert(records.into_iter().map(StoredFlow::from_record), 0);
+    }
+
+    /// Returns snapshots of the flows that have been running for a while, oldest first.
+    pub(super) fn running(&self) -> Vec<Arc<StoredFlow>> {
+        let running = self.0.running.lock().clone();
+        let flows = running
+            .map(|running| running.list(MIN_RUNNING_AGE, MAX_RUNNING))
+            .unwrap_or_default();
+        let snapshot = |flow: Arc<Flow>| StoredFlow {
+            seq: RUNNING_SEQ_BASE + flow.id,
+            ..StoredFlow::new(flow)
+        };
+        flows.into_iter().map(snapshot).map(Arc::new).collect()
+    }
+
+    /// Sets whether records are built in the background, so that a filter does not build them on the session's thread.
+    pub(super) fn set_eager(&self, runtime: &tokio::runtime::Handle, is_eager: bool) {
+        if !self.0.is_eager.swap(is_eager, Ordering::Relaxed) && is_eager {
+            let flows = self.flows();
+            runtime.spawn_blocking(move || flows.iter().for_each(|flow| _ = flow.record()));
+        }
+    }
+
+    /// Reads the contents under the lock. The next new flow wakes the session again.
+    pub(super) fn read<R>(&self, read: impl FnOnce(&StoreState) -> R) -> R {
+        self.0.has_unread.store(false, Ordering::Release);
+        read(&self.0.state.lock())
+    }
+
+    /// Changes a flow's mark or comment. Returns the new flow, or `None` if it is not stored.
+    pub(super) fn annotate(&self, seq: u64, change: impl FnOnce(&mut FlowRecord)) -> Option<Arc<StoredFlow>> {
+        let state = &mut *self.0.state.lock();
+        let entries: Vec<_> = [&mut state.flows, &mut state.errors]
+            .into_iter()
+            .filter_map(|flows| find_mut(flows, seq))
+            .collect();
+        let old: &StoredFlow = entries.first()?;
+        let mut record = old.record().clone();
+        change(&mut record);
+        record.changed();
+        let new = Arc::new(StoredFlow {
+            record: OnceLock::from(Box::new(record)),
+            source: old.source.clone(),
+            ..*old
+        });
+        entries.into_iter().for_each(|entry| *entry = Arc::clone(&new));
+        Some(new)
+    }
+
+    /// Returns all flows, oldest first.
+    pub(super) fn flows(&self) -> Vec<Arc<StoredFlow>> {
+        self.0.state.lock().flows.iter().cloned().collect()
+    }
+
+    /// Returns all records, oldest first. They are built outside the lock.
+    pub(super) fn records(&self) -> Vec<FlowRecord> {
+        self.flows().iter().map(|flow| flow.record().clone()).collect()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    pub(crate) fn record(path: &str, status: u16, body: usize) -> FlowRecord {
+        let mut record = FlowRecord::default();
+        (record.path, record.status) = (path.to_owned(), Some(status));
+        record.class = Some(qd_proxy::policy::class::of_http(status));
+        record.response.body = vec![b'x'; body];
+        record
+    }
+
+    #[test]
+    fn the_session_is_woken_once_per_read() {
+        let wakes = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&wakes);
+        let store = FlowStore::new(Arc::new(move || _ = counter.fetch_add(1, Ordering::SeqCst)));
+        store.load(vec![record("/", 200, 0)]);
+        store.load(vec![record("/", 200, 0)]);
+        assert_eq!(wakes.load(Ordering::SeqCst), 1);
+        assert_eq!(store.read(|state| state.total), 2);
+        store.load(vec![record("/", 200, 0)]);
+        assert_eq!(wakes.load(Ordering::SeqCst), 2);
+    }
+
+    #[test]
+    fn the_store_is_bounded_and_errors_stay_longer() {
+        let store = FlowStore::new(Arc::new(|| ()));
+        store.load(vec![record("/bad", 500, 0)]);
+        store.load((0..100).map(|_| record("/big", 200, 1 << 20)).collect());
+        store.read(|state| {
+            assert!(state.bytes <= MAX_BYTES, "{}", state.bytes);
+            assert_eq!((state.total, state.errors.len()), (101, 1));
+            assert_eq!(state.flows[0].seq + state.flows.len() as u64, 102);
+        });
+        let new = store
+            .annotate(1, |record| record.notes.comment = "slow".to_owned())
+            .unwrap();
+        assert_eq!(new.record().notes.comment, "slow");
+        assert!(store.annotate(2, |_| ()).is_none(), "the flow was evicted");
+        store.load((0..MAX_FLOWS + 7).map(|_| record("/", 200, 0)).collect());
+        assert_eq!(store.flows().len(), MAX_FLOWS);
+    }
+}

@@ -1,0 +1,298 @@
+//! The pane's [`View`]: the data for the kit's tables and details, and the handling of the engine's replies.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use qd_core::{Handle, Timestamp};
+use qd_kit::{
+    ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, field, format,
+};
+use qd_proxy::{
+    Snapshot,
+    engine::{Command, Reply},
+    telemetry::{schema, tilde::is_tilde},
+};
+
+use super::{
+    Context, ProxyView,
+    actions::Action,
+    detail,
+    flow_list::FlowList,
+    metrics::SPARKLINE_SECONDS,
+    rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, LIVE, NO_ROUTE, ROUTES},
+    status,
+    store::StoredFlow,
+};
+
+/// The redraw interval while a countdown, a rate or a running flow is shown.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) fn selected_flow(cx: &Context) -> Option<&Arc<StoredFlow>> {
+    match cx.selected()? {
+        Item::Flow(flow) => Some(flow),
+        _ => None,
+    }
+}
+
+impl ProxyView {
+    pub(super) fn flow_list(&self, tab: usize) -> Option<&FlowList> {
+        match tab {
+            LIVE => Some(&self.lists.live),
+            ERRORS => Some(&self.lists.errors),
+            _ => None,
+        }
+    }
+
+    /// Sends a command to the engine. `success` is shown when it has been carried out.
+    pub(super) fn call(&mut self, command: Command, success: impl Into<String>) -> Result<(), String> {
+        let pending = self.handle.call(command).map_err(|error| error.to_string())?;
+        self.calls.push((pending, success.into()));
+        Ok(())
+    }
+
+    fn receive_replies(&mut self, cx: &mut Context) {
+        for (mut pending, success) in std::mem::take(&mut self.calls) {
+            match pending.try_take() {
+                None => self.calls.push((pending, success)),
+                Some(Ok(Reply::Done(true) | Reply::Holding(Ok(_)) | Reply::Released(Ok(())))) => cx.info(success),
+                Some(Ok(Reply::Done(false))) => cx.error("not found: it has already ended or been removed"),
+                Some(Ok(Reply::Injected(Ok(id)))) => cx.info(format!("injected fault {id} ({success})")),
+                Some(Ok(Reply::Injected(Err(error)))) => cx.error(error.to_string()),
+                Some(Ok(Reply::Holding(Err(error)))) => cx.error(error.to_string()),
+                Some(Ok(Reply::Released(Err(error)))) => cx.error(error.to_string()),
+                Some(Ok(Reply::Replayed(Err(error)))) => cx.error(format!("cannot replay the request: {error}")),
+                Some(Ok(Reply::Held(Some(held)))) => self.held.push(held.into()),
+                Some(Ok(_)) => {}
+                Some(Err(error)) => cx.error(error.to_string()),
+            }
+        }
+    }
+
+    /// Requests newly held flows from the engine, and forgets those that have resumed.
+    fn update_held(&mut self, snapshot: &Snapshot, cx: &mut Context) {
+        let ids: Vec<u64> = snapshot.held.iter().map(|view| view.id).collect();
+        self.held.retain(|held| ids.contains(&held.view.id));
+        self.held.sort_by_key(|held| held.view.id);
+        let requested = std::mem::replace(&mut self.requested_holds, ids.clone());
+        for id in ids.into_iter().filter(|id| !requested.contains(id)) {
+            if let Err(error) = self.call(Command::Held(id), "") {
+                cx.error(error);
+            }
+        }
+    }
+
+    fn update_flows(&mut self, cx: &mut Context) {
+        let list = self.flow_list(cx.tab());
+        // The dialog may be the filter prompt, whose first key should not wait for the records.
+        let is_filtering = !self.lists.filter_text.is_empty() || list.is_some() && cx.has_dialog();
+        self.store.set_eager(&self.runtime, is_filtering);
+        if let Some(seq) = self.lists.update(selected_flow(cx).filter(|_| !cx.is_following(LIVE))) {
+            cx.select(seq.to_string());
+        }
+        let is_evicted = self
+            .flow_list(cx.tab())
+            .zip(selected_flow(cx))
+            .is_some_and(|(list, flow)| list.has_evicted(flow));
+        if is_evicted && cx.is_detail_open() {
+            cx.close_detail();
+            cx.error("the flow is no longer stored");
+        }
+    }
+}
+
+impl View for ProxyView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "proxy";
+
+    fn title(&self, _: &Context) -> String {
+        match status::addresses(&self.handle.snapshot()).as_str() {
+            "" => format!("proxy \u{25b8} {}", self.subject),
+            addresses => format!("proxy \u{25b8} {addresses} \u{25b8} {}", self.subject),
+        }
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &self.tabs
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&self.handle)
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        self.action_specs(cx)
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.run(action, cx)
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        Ok(self.run_with_text(action, text.trim(), cx)?)
+    }
+
+    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
+        match action {
+            Action::Save | Action::Load => Choice::paths(text, Path::new(".")),
+            _ => Vec::new(),
+        }
+    }
+
+    fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context) -> Result<(), String> {
+        match action {
+            Action::Edit(target) => super::replay::confirm_edit(target, &edited, cx),
+            _ => Ok(()),
+        }
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        let snapshot = self.handle.snapshot();
+        self.update_flows(cx);
+        self.reports.try_iter().for_each(|result| cx.report(result));
+        self.receive_replies(cx);
+        self.update_held(&snapshot, cx);
+        if snapshot.in_flight > 0
+            || !snapshot.faults.is_empty()
+            || !snapshot.held.is_empty()
+            || self.lists.live.running.iter().any(|flow| flow.outcome().is_none())
+            || self.metrics.requests.is_active(SPARKLINE_SECONDS)
+            || snapshot.endpoints.iter().any(|endpoint| endpoint.breaker != "closed")
+        {
+            cx.redraw_in(REDRAW_INTERVAL);
+        }
+    }
+
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context) {
+        let Some(at) = at else { return cx.follow(LIVE) };
+        let flows = &self.lists.live.finished;
+        let flow = flows
+            .iter()
+            .rev()
+            .find(|flow| flow.record().started <= at)
+            .or(flows.front());
+        cx.show_tab(LIVE);
+        cx.select(flow.map_or(0, |flow| flow.seq).to_string());
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<Item>> {
+        let snapshot = self.handle.snapshot();
+        match tab {
+            ROUTES => {
+                let routes = snapshot
+                    .routes
+                    .iter()
+                    .filter(|route| &*route.name != NO_ROUTE || route.requests > 0);
+                routes.map(rows::route_row).collect()
+            }
+            ENDPOINTS => {
+                let mut sparklines = self.metrics.sparklines();
+                let endpoints = snapshot.endpoints.iter();
+                endpoints
+                    .map(|view| rows::endpoint_row(view, sparklines.remove(&view.id).unwrap_or_default()))
+                    .collect()
+            }
+            CONNECTIONS => snapshot.connections.iter().map(rows::connection_row).collect(),
+            HELD => {
+                let seconds_left = |id| Some(snapshot.held.iter().find(|view| view.id == id)?.left);
+                self.held
+                    .iter()
+                    .filter_map(|held| Some(rows::held_row(held, seconds_left(held.view.id)?)))
+                    .collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        Some(self.flow_list(tab)?)
+    }
+
+    fn selection_changed(&mut self, cx: &mut Context) {
+        if !cx.is_detail_open() {
+            cx.detail.section = detail::RESPONSE;
+        }
+        self.body_format
+            .take_if(|(section, _)| !cx.is_detail_open() || *section != cx.detail.section);
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        self.empty_reason(tab)
+    }
+
+    fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
+        if let Some(flow) = selected_flow(cx) {
+            return Some(detail::build(
+                flow,
+                cx.detail.section,
+                self.body_format.map(|(_, kind)| kind),
+                width,
+            ));
+        }
+        let (row, columns) = (cx.selected_row()?, rows::COLUMNS.get(cx.tab())?.iter().enumerate());
+        Some(Detail::new(
+            row.cell_text(0),
+            columns
+                .map(|(index, (name, ..))| field(name, row.cell_text(index)))
+                .collect(),
+        ))
+    }
+
+    fn detail_version(&self, cx: &Context) -> Option<u64> {
+        Some(self.detail_version + selected_flow(cx)?.running().map_or(0, |_| self.lists.running_version))
+    }
+
+    fn filter(&self, tab: usize) -> Option<String> {
+        self.flow_list(tab).map(|_| self.lists.filter_text.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        self.lists.set_filter(text)
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        if is_tilde(text) {
+            return Vec::new();
+        }
+        // The listed flows are already narrowed by the unfinished term.
+        FilterPrompt::complete(text, &schema(), self.store.flows().iter().rev().map(|flow| &**flow))
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        match tab {
+            LIVE | ERRORS => "status:>=500 path:/api/* header.x:y -word \u{b7} ~m POST & ~c 500 \u{b7} Tab completes",
+            _ => FilterPrompt::HELP,
+        }
+    }
+
+    fn row_filter(&self, cx: &Context) -> Option<String> {
+        cx.selected()?.filter()
+    }
+
+    fn status(&self, cx: &Context) -> String {
+        self.frame_status(cx)
+    }
+
+    fn summary(&self, cx: &Context) -> Option<Line> {
+        Some(self.status_line(cx))
+    }
+
+    fn metrics(&self, _: &Context) -> Vec<String> {
+        let snapshot = self.handle.snapshot();
+        vec![
+            format!("{}/s", format::rate(self.metrics.rate())),
+            format!("p99 {}", status::quantile(&snapshot, 0.99)),
+            format!("p50 {}", status::quantile(&snapshot, 0.5)),
+        ]
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        status::banners(&self.handle.snapshot())
+    }
+
+    fn charts(&self, cx: &Context) -> Vec<Chart> {
+        match cx.main_tab() {
+            LIVE | ROUTES | ENDPOINTS => self.metrics.charts(),
+            _ => Vec::new(),
+        }
+    }
+}
