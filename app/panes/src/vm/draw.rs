@@ -44,7 +44,7 @@ impl VmView {
                 format!("{next} \u{b7} a actions"),
             );
             let row = format!("{cause} \u{b7} {keys}");
-            if qd_ui::width(&row) <= width.into() {
+            if qd_ui::width(&row) <= usize::from(width) {
                 row
             } else {
                 format!("{cause}\n{keys}")
