@@ -73,6 +73,7 @@ const ENGINES: &[&str] = &[
     "qd-terminal",
     "qd-tty",
     "qd-http",
+    "qd-tls",
     "qd-kv",
     "qd-kv-client",
     "qd-kv-etcd",
@@ -116,6 +117,7 @@ const APP: &[&str] = &[
     "qd-client",
     "qd-server",
     "qd-panes",
+    "qd-kit",
     "qd-ui",
     "qd-config",
     "qd-mux",
@@ -191,7 +193,16 @@ fn the_screen_knows_no_engine() {
     for c in ["qd-ui", "qd-config", "qd-mux", "qd-frame", "qd-proto", "qd-client"] {
         let r = reach(&g, c);
         for bad in ["qd-terminal", "qd-core", "qd-panes", "qd-server"] {
-            assert!(!r.contains(bad), "{c} reaches {bad}");
+            // The configuration parses sizes and durations with the core's units.
+            let is_allowed = (c, bad) == ("qd-config", "qd-core");
+            assert!(is_allowed || !r.contains(bad), "{c} reaches {bad}");
+        }
+    }
+    for c in ["qd-kit", "qd-config"] {
+        let r = reach(&g, c);
+        for bad in ENGINES.iter().chain(&["qd-panes", "qd-server"]) {
+            let is_allowed = ["qd-core", "qd-os", "qd-tty"].contains(bad);
+            assert!(is_allowed || !r.contains(*bad), "{c} reaches {bad}");
         }
     }
     assert!(!reach(&g, "qd-panes").contains("qd-server"));

@@ -1,28 +1,28 @@
-//! Alerts: a filter, a sliding window, and a threshold on how many records of the window match. Time is passed in.
+//! Alerts: a threshold on the records that match a filter within a sliding window. The caller supplies the time.
 //!
 //! | setting | meaning |
 //! | --- | --- |
-//! | `name` | what it is called |
+//! | `name` | the alert's name |
 //! | `filter` | which records count |
-//! | `above`, or `below` | a count (`5`), a rate (`10/s`) or a share (`5%`); `above` 0 unless said |
-//! | `of` | which records the share is of |
-//! | `within` | the window, 1 s to 24 h; one minute unless said |
+//! | `above`, or `below` | a count (`5`), a rate (`10/s`) or a percentage (`5%`); default: `above` 0 |
+//! | `of` | the records that a percentage is relative to |
+//! | `within` | the window, 1 s to 24 h; default: one minute |
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use qd_core::{Filter, HumanDuration, Mono, Now, Record};
+use qd_core::{Filter, HumanDuration, Mono, Record, TimeContext};
 
-use crate::{RuleError, Settings, filter, wrong};
+use crate::{RuleError, Settings, filter, invalid};
 
-/// The window slides in so many steps.
+/// The number of steps in which the window slides.
 const BUCKETS: u64 = 20;
 
 #[derive(Debug)]
 enum Measure {
     Count,
     Rate,
-    /// In percent, of what this matches.
+    /// A percentage of the records that match this filter.
     Share(Filter),
 }
 
@@ -38,18 +38,18 @@ struct Bucket {
 pub enum Transition {
     /// The threshold was crossed.
     Fired,
-    /// It is no longer.
+    /// The value is back within the threshold.
     Resolved,
 }
 
-/// One rule with what it has counted.
+/// An alert rule and its counts.
 #[derive(Debug)]
 pub struct Alert {
     settings: Settings,
     filter: Filter,
     measure: Measure,
     threshold: f64,
-    /// For `below`: when the first window is full. Before that, silence says nothing.
+    /// For `below`: the time at which the first window is full. The alert cannot fire earlier.
     below_from: Option<Mono>,
     window: Duration,
     buckets: VecDeque<Bucket>,
@@ -58,26 +58,26 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// The alert that these settings declare, counting from `since` on.
+    /// Creates an alert that starts counting at `since`.
     ///
     /// # Errors
-    /// The first setting that is wrong or missing.
-    pub fn new(settings: &Settings, now: &Now, since: Mono) -> Result<Self, RuleError> {
+    /// A setting is invalid or missing.
+    pub fn new(settings: &Settings, now: &TimeContext, since: Mono) -> Result<Self, RuleError> {
         let get = |name| settings.get(name).map(String::as_str);
-        get("filter").ok_or_else(|| wrong("filter", "an alert needs one, such as status:>=500"))?;
-        let window = qd_core::parse_duration(get("within").unwrap_or("1m")).map_err(|e| wrong("within", e))?;
+        get("filter").ok_or_else(|| invalid("filter", "required for an alert, for example status:>=500"))?;
+        let window = qd_core::parse_duration(get("within").unwrap_or("1m")).map_err(|e| invalid("within", e))?;
         if !(1..=86_400).contains(&window.as_secs()) {
-            return Err(wrong("within", "a window is 1s to 24h"));
+            return Err(invalid("within", "invalid window: expected 1s to 24h"));
         }
         let (side, text) = match (get("above"), get("below")) {
-            (Some(_), Some(_)) => return Err(wrong("below", "an alert has `above` or `below`, not both")),
+            (Some(_), Some(_)) => return Err(invalid("below", "cannot be combined with `above`")),
             (None, Some(text)) => ("below", text),
             (text, None) => ("above", text.unwrap_or("0")),
         };
         let (number, measure) = match (text.strip_suffix('%'), text.strip_suffix("/s"), get("of")) {
             (Some(number), _, Some(_)) => (number, Measure::Share(filter(settings, "of", now)?)),
-            (Some(_), _, None) => return Err(wrong("of", "a share needs the filter that it is a share of")),
-            (None, _, Some(_)) => return Err(wrong("of", "it goes with a threshold in percent")),
+            (Some(_), _, None) => return Err(invalid("of", "required with a percentage threshold")),
+            (None, _, Some(_)) => return Err(invalid("of", "requires a percentage threshold, such as 5%")),
             (None, Some(number), None) => (number, Measure::Rate),
             (None, None, None) => (text, Measure::Count),
         };
@@ -86,8 +86,12 @@ impl Alert {
             settings: settings.clone(),
             filter: filter(settings, "filter", now)?,
             measure,
-            threshold: threshold
-                .ok_or_else(|| wrong(side, format!("`{text}` is no threshold: write 5, 10/s or 5%")))?,
+            threshold: threshold.ok_or_else(|| {
+                invalid(
+                    side,
+                    format!("invalid threshold `{text}`: expected a value such as 5, 10/s or 5%"),
+                )
+            })?,
             below_from: get("below").map(|_| Mono(since.0 + window.as_nanos() as u64)),
             window,
             buckets: VecDeque::new(),
@@ -96,13 +100,13 @@ impl Alert {
         })
     }
 
-    /// As it was declared.
+    /// Returns the settings as declared.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// What it is called.
+    /// Returns the alert's name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.settings.get("name").map_or("", String::as_str)
@@ -114,19 +118,19 @@ impl Alert {
         self.firing
     }
 
-    /// Whether only a record can change it, and the passing of time cannot.
+    /// Whether the alert is idle: its state cannot change until a record matches.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         !self.firing && self.below_from.is_none() && self.buckets.iter().all(|b| b.matched == 0)
     }
 
-    /// The last record that matched.
+    /// Returns the last record that matched.
     #[must_use]
     pub fn evidence(&self) -> Option<&Record> {
         self.newest.as_ref()
     }
 
-    /// Moves the window to a moment; gives the number of that moment's bucket.
+    /// Advances the window to `now` and returns the index of the current bucket.
     fn slide(&mut self, now: Mono) -> u64 {
         let number = now.0 / (self.window.as_nanos() as u64 / BUCKETS);
         while self.buckets.front().is_some_and(|b| b.number + BUCKETS <= number) {
@@ -135,8 +139,8 @@ impl Alert {
         number
     }
 
-    /// Counts a record; says whether that ended the alert's rest. What alerts say themselves is not counted, or one on
-    /// `level:error` would keep itself alive.
+    /// Counts a record, and returns whether the alert stopped being idle. Records of alerts are ignored, or an alert on
+    /// `level:error` would keep itself firing.
     pub fn observe(&mut self, record: &Record, now: Mono) -> bool {
         let matched = match &self.measure {
             Measure::Share(of) if of.matches(record) => self.filter.matches(record),
@@ -146,7 +150,7 @@ impl Alert {
         if record.source().as_str() == crate::SESSION && record.get("alert").is_some() {
             return false;
         }
-        let stirred = matched && self.is_at_rest();
+        let needs_wake = matched && self.is_at_rest();
         let number = self.slide(now);
         if self.buckets.back().is_none_or(|b| b.number < number) {
             self.buckets.push_back(Bucket {
@@ -161,10 +165,10 @@ impl Alert {
         if matched {
             self.newest = Some(record.clone());
         }
-        stirred
+        needs_wake
     }
 
-    /// The measure over the window, in the threshold's unit. A share of nothing is 0.
+    /// Returns the value over the window, in the threshold's unit. A percentage of no records is 0.
     #[must_use]
     pub fn value(&self) -> f64 {
         let sum = |of: fn(&Bucket) -> u64| self.buckets.iter().map(of).sum::<u64>() as f64;
@@ -190,7 +194,7 @@ impl Alert {
         })
     }
 
-    /// Measure and rule in words: `42% in 10s (above 5%): status:>=500`.
+    /// Formats the value and the rule: `42% in 10s (fires above 5%): status:>=500`.
     #[must_use]
     pub fn describe(&self) -> String {
         let unit = match self.measure {
@@ -218,10 +222,10 @@ mod tests {
             .split(' ')
             .filter_map(|w| w.split_once('='))
             .map(|(k, v)| (k.to_owned(), v.to_owned()));
-        Alert::new(&pairs.collect(), &Now::utc(Timestamp(0)), Mono(0))
+        Alert::new(&pairs.collect(), &TimeContext::utc(Timestamp(0)), Mono(0))
     }
 
-    /// Each second has so many failures among ten requests; gives whether it fires after each.
+    /// Feeds ten requests per second, with the given failures, and returns the transition after each second.
     fn run(words: &str, failures: &[u16]) -> String {
         let mut alert = alert(words).unwrap();
         let second = |(n, failed): (usize, &u16)| {

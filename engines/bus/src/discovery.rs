@@ -1,25 +1,20 @@
-//! Service discovery: the values of a store's keys below a prefix are the endpoints of a proxy's cluster.
+//! Service discovery: the values of a store's keys under a prefix are the endpoints of a proxy's cluster.
 //!
-//! A value is `host:port`, or `host:port WEIGHT`. The keys are listed whenever one changes and every two seconds besides, so
-//! that a watch that missed something, or a proxy that was started again, is put right. While the store does not answer the
-//! proxy keeps what it has; without a usable key it goes back to the endpoints it was configured with.
+//! The keys are listed after each change and every two seconds, which repairs a missed change or a restarted proxy.
+//! While the store is unreachable, the proxy keeps its current endpoints.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use qd_core::Receiver;
-use qd_kv_view::{Answer, Change, Command, Keyspace, List, Row};
-use qd_proxy::engine::{Command as ProxyCommand, Discovered, Reply};
-use qd_proxy::plan::Address;
+use qd_core::inlet::{Inlet, InletError, InletKind, KeyPage, KeyWatch};
 
-use crate::pipe::{Counters, ask};
-use crate::{Bus, Inlet};
+use crate::Bus;
+use crate::pipe::Counters;
 
-const RESYNC: Duration = Duration::from_secs(2);
-const RETRY: Duration = Duration::from_millis(250);
-/// The most endpoints.
-const MOST: usize = 1000;
+const RESYNC_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+const MAX_ENDPOINTS: usize = 1000;
 
 pub(crate) struct Discovery {
     pub(crate) bus: Arc<Bus>,
@@ -30,99 +25,48 @@ pub(crate) struct Discovery {
     pub(crate) cluster: Option<String>,
 }
 
-fn endpoint(value: &[u8]) -> Option<(Address, u32)> {
-    let mut words = std::str::from_utf8(value).ok()?.split_whitespace();
-    // Whoever may write a key must not get at this machine's unix sockets by it.
-    let address = Address::parse(words.next()?).filter(|a| matches!(a, Address::Tcp(..)))?;
-    let weight = words
-        .next()
-        .map_or(Some(1), |w| w.parse().ok().filter(|w| (1..=1000).contains(w)))?;
-    words.next().is_none().then_some((address, weight))
-}
-
 impl Discovery {
     pub(crate) async fn run(self) {
         let mut watch = None;
         loop {
-            let trouble = self.sync(&mut watch).await.unwrap_or_else(|why| {
+            let error = self.sync(&mut watch).await.unwrap_or_else(|error| {
                 watch = None;
-                Some(why)
+                Some(error.to_string())
             });
-            self.counters.lock().trouble = trouble;
+            self.counters.lock().trouble = error;
+            watch.take_if(|watch| watch.is_closed());
             match &mut watch {
-                Some(changes) if !changes.is_finished() => {
-                    let _ = tokio::time::timeout(RESYNC, changes.recv()).await;
-                    while changes.try_recv().is_some() {}
-                }
-                _ => {
-                    watch = None;
-                    tokio::time::sleep(RETRY).await;
-                }
+                Some(watch) => _ = tokio::time::timeout(RESYNC_INTERVAL, watch.changed()).await,
+                None => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    fn command(&self, endpoints: Vec<(Address, u32)>) -> ProxyCommand {
-        ProxyCommand::Discovered(Discovered {
-            cluster: self.cluster.clone(),
-            endpoints,
-        })
+    fn find(&self, name: &str, kind: InletKind, noun: &str) -> Result<Arc<dyn Inlet>, InletError> {
+        let inlet = self.bus.find_inlet(name).filter(|inlet| inlet.kind() == kind);
+        inlet.ok_or_else(|| InletError::Engine(format!("{noun} `{name}` not found")))
     }
 
-    /// Gives the proxy what the store has; answers what had to be passed over.
-    async fn sync(&self, watch: &mut Option<Receiver<Change>>) -> Result<Option<String>, String> {
-        let Some(Inlet::Store(store)) = self.bus.inlet(&self.store) else {
-            return Err(format!("there is no store called {}", self.store));
-        };
-        let Some(Inlet::Proxy(proxy)) = self.bus.inlet(&self.proxy) else {
-            return Err(format!("there is no proxy called {}", self.proxy));
-        };
-        let (space, prefix) = (Keyspace::Versioned, self.prefix.clone());
-        // A store that cannot be watched is only listed, more often.
-        if watch.is_none()
-            && let Ok(Answer::Watching(watching)) = ask(
-                &*store,
-                Command::Watch {
-                    space,
-                    prefix: prefix.clone(),
-                },
-            )
-            .await
-        {
-            *watch = Some(watching.changes);
+    /// Copies the store's endpoints to the proxy. Returns a warning if any were skipped.
+    async fn sync(&self, watch: &mut Option<Box<dyn KeyWatch>>) -> Result<Option<String>, InletError> {
+        let store = self.find(&self.store, InletKind::Keys, "store")?;
+        let proxy = self.find(&self.proxy, InletKind::Endpoints, "proxy")?;
+        // A store that cannot be watched is polled more often instead.
+        if watch.is_none() {
+            *watch = store.watch(self.prefix.clone()).await.ok();
         }
-        let list = Command::List(List {
-            space,
-            prefix,
-            limit: MOST,
-            ..List::default()
-        });
-        let Answer::Page(page) = ask(&*store, list).await? else {
-            return Err("the store did not list its keys".to_owned());
-        };
-        let mut passed = page.next.map(|_| format!("only the first {MOST} keys are used"));
-        let mut endpoints: Vec<(Address, u32)> = Vec::new();
-        for row in page.rows {
-            let Row::Key(entry) = row else { continue };
-            match endpoint(&entry.value) {
-                Some(new) if endpoints.iter().any(|(known, _)| *known == new.0) => {}
-                Some(new) => endpoints.push(new),
-                None => passed = Some(format!("the value of {} is not host:port", entry.key.escape_ascii())),
-            }
-        }
-        match proxy.ask(self.command(endpoints)).await.map_err(|e| e.to_string())? {
-            Reply::Done(true) => self.counters.lock().delivered += 1,
-            Reply::Refused(why) => passed = Some(why),
-            _ => {}
-        }
-        Ok(passed)
+        let page = store.list(self.prefix.clone(), MAX_ENDPOINTS).await?;
+        let update = proxy.set_endpoints(self.cluster.clone(), &page).await?;
+        self.counters.lock().delivered += u64::from(update.is_changed);
+        let truncated = || format!("only the first {MAX_ENDPOINTS} keys are used");
+        Ok(update.warning.or_else(|| page.is_truncated.then(truncated)))
     }
 }
 
 impl Drop for Discovery {
     fn drop(&mut self) {
-        if let Some(Inlet::Proxy(proxy)) = self.bus.inlet(&self.proxy) {
-            drop(proxy.call(self.command(Vec::new())));
+        if let Some(proxy) = self.bus.find_inlet(&self.proxy) {
+            drop(proxy.set_endpoints(self.cluster.clone(), &KeyPage::default()));
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Where the records of a session's panes meet. A pane publishes through its [`Outlet`]; each record goes to the recorder, is
-//! counted by the [`alert`] rules, and is offered to the channel of the pane's name, which [`pipe`]s and log pipelines read.
-//! Publishing never waits: every reader has a bounded queue that drops and counts.
+//! The session's record bus. A pane publishes through its [`Outlet`]. Each record goes to the recorder, the [`alert`]
+//! rules, and the channel with the pane's name, which [`pipe`]s and log pipelines read. Pipes reach engines through
+//! [`inlet::Inlet`]. Publishing never blocks: every reader has a bounded queue that counts what it drops.
 
 pub mod alert;
-#[cfg(all(feature = "kv", feature = "proxy"))]
+mod compat;
 mod discovery;
 pub mod pipe;
 
@@ -13,87 +13,71 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use qd_core::filter::FieldType;
+use qd_core::inlet;
 use qd_core::{
-    Clock, Filter, Handle, Hub, Mono, Now, Overflow, Record, RecordBuilder, Schema, Severity, SourceId, Wake,
+    Clock, Filter, Handle, Hub, Mono, Overflow, Record, RecordBuilder, Schema, Severity, SourceId, TimeContext, Wake,
 };
 use qd_recorder::Recorder;
 
 use crate::alert::Alert;
+pub use crate::compat::{Inlet, schema};
 
-/// Records that may wait in one queue.
-const QUEUE: usize = 10_000;
+/// Capacity of each reader's queue, in records.
+const QUEUE_CAPACITY: usize = 10_000;
 
-/// The source of what the session says itself: notes, alerts, panes that open.
+/// The source name of the session's own records: notes, alerts and pane events.
 pub const SESSION: &str = "session";
 
-/// A pipe or an alert as it was declared: its settings by name.
+/// The settings of a pipe or an alert, by name.
 pub type Settings = BTreeMap<String, String>;
 
-/// Gives the channel of a name, the same one every time.
+/// Returns the channel for a name, the same one on every call.
 pub type Channels = Box<dyn Fn(&str) -> Hub<Record> + Send + Sync>;
 
-/// Why a pipe or an alert cannot be.
+/// An invalid pipe or alert setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{setting}`: {why}")]
 pub struct RuleError {
-    /// The setting that is wrong or missing.
+    /// The invalid or missing setting.
     pub setting: &'static str,
-    /// What is wrong with it; of a filter with the text and a caret below.
+    /// The reason. For a filter, it includes the text with a caret under the error.
     pub why: String,
 }
 
-fn wrong(setting: &'static str, why: impl ToString) -> RuleError {
+fn invalid(setting: &'static str, why: impl ToString) -> RuleError {
     RuleError {
         setting,
         why: why.to_string(),
     }
 }
 
-/// The filter of a setting; without one everything matches.
-fn filter(settings: &Settings, name: &'static str, now: &Now) -> Result<Filter, RuleError> {
+/// Parses a filter setting. A missing one matches everything.
+fn filter(settings: &Settings, name: &'static str, now: &TimeContext) -> Result<Filter, RuleError> {
     let text = settings.get(name).map_or("", String::as_str);
     let made = Filter::new(text, &schema(), now);
-    made.map_err(|all| wrong(name, all.iter().map(|d| d.render(text)).collect::<Vec<_>>().join("\n")))
+    made.map_err(|all| invalid(name, all.iter().map(|d| d.render(text)).collect::<Vec<_>>().join("\n")))
 }
 
-/// The typed fields of the records of all engines. It is open, since log lines bring fields of their own.
-#[must_use]
-pub fn schema() -> Schema {
-    #[cfg(feature = "proxy")]
-    let base = <qd_proxy::ProxyEngine as qd_core::Engine>::schema();
-    #[cfg(not(feature = "proxy"))]
-    let base = Schema::records();
-    let own = base
-        .with("event", FieldType::Keyword, "what kind of thing happened")
+/// Returns the fields of the session's own records, and of engines that declare none.
+fn session_fields() -> Schema {
+    Schema::records()
+        .with("event", FieldType::Keyword, "event type")
         .with("key", FieldType::Keyword, "the key that changed")
-        .with("value", FieldType::Text, "its new value")
-        .with("vm", FieldType::Keyword, "the machine")
-        .with("stream", FieldType::Keyword, "its console, or its life")
-        .with("log.file", FieldType::Keyword, "the log that the line is in")
+        .with("value", FieldType::Text, "the key's new value")
+        .with("vm", FieldType::Keyword, "VM name")
+        .with("stream", FieldType::Keyword, "VM console output or lifecycle events")
+        .with("log.file", FieldType::Keyword, "the log file that contains the line")
         .with("exit", FieldType::Number, "the exit status of a command")
-        .with("alert", FieldType::Keyword, "the alert that fired or was resolved");
-    #[cfg(feature = "kv")]
-    let own = qd_kv_view::schema()
-        .fields()
-        .iter()
-        .fold(own, |all, f| match all.get(&f.name) {
-            Some(_) => all,
-            None => all.with(f.name.clone(), f.kind, f.doc.clone()),
-        });
-    own.open()
+        .with("alert", FieldType::Keyword, "the alert that fired or was resolved")
 }
 
-/// What a pipe can end in.
-#[derive(Debug, Clone)]
-pub enum Inlet {
-    /// A log pipeline, which reads the channel `NAME.in`.
-    Pipeline,
-    /// A store; its keys can also be where a pipe begins.
-    #[cfg(feature = "kv")]
-    Store(Arc<dyn qd_kv_view::Cluster>),
-    /// A proxy, for its endpoints.
-    #[cfg(feature = "proxy")]
-    Proxy(qd_core::EngineHandle<qd_proxy::ProxyEngine>),
+/// Merges schemas into an open one. The first declaration of a field wins.
+fn merge_fields(schemas: &[Schema]) -> Schema {
+    let fields = schemas.iter().flat_map(Schema::fields);
+    fields.fold(Schema::empty().open(), |all, field| match all.get(&field.name) {
+        Some(_) => all,
+        None => all.with(field.name.clone(), field.kind, field.doc.clone()),
+    })
 }
 
 /// The bus of one session.
@@ -103,11 +87,11 @@ pub struct Bus {
     wake: Wake,
     recorder: RwLock<Option<Arc<Recorder>>>,
     alerts: Mutex<Vec<Alert>>,
-    inlets: Mutex<BTreeMap<String, Inlet>>,
+    inlets: Mutex<BTreeMap<String, Arc<dyn inlet::Inlet>>>,
 }
 
 impl Bus {
-    /// A bus with no recorder and no rules. `wake` is called when an alert that was at rest has to be evaluated.
+    /// Creates a bus with no recorder and no rules. `wake` is called when an idle alert needs evaluation.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, channels: Channels, wake: Wake) -> Arc<Self> {
         Arc::new(Self {
@@ -120,42 +104,45 @@ impl Bus {
         })
     }
 
-    /// The one clock of the session.
+    /// Returns the session's clock.
     #[must_use]
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// The recorder, while there is one.
+    /// Returns the recorder, if any.
     #[must_use]
     pub fn recorder(&self) -> Option<Arc<Recorder>> {
         self.recorder.read().clone()
     }
 
-    /// Records to another recorder from now on, or to none.
+    /// Replaces or removes the recorder.
     pub fn set_recorder(&self, recorder: Option<Recorder>) {
         let _closed_outside_the_lock = std::mem::replace(&mut *self.recorder.write(), recorder.map(Arc::new));
     }
 
-    /// Works on the alerts, with the present moment. Publishers wait meanwhile.
+    /// Calls `work` with the alerts and the current time. Publishers block meanwhile.
     pub fn alerts<T>(&self, work: impl FnOnce(&mut Vec<Alert>, Mono) -> T) -> T {
         work(&mut self.alerts.lock(), self.clock.mono())
     }
 
-    /// Says what pipes to the pane of this name end in; `None` when the pane has closed.
-    pub fn set_inlet(&self, name: &str, inlet: Option<Inlet>) {
-        let mut inlets = self.inlets.lock();
-        inlets.remove(name);
-        inlets.extend(inlet.map(|inlet| (name.to_owned(), inlet)));
+    /// Sets the target of pipes to the named pane.
+    pub fn register_inlet(&self, name: &str, inlet: Arc<dyn inlet::Inlet>) {
+        self.inlets.lock().insert(name.to_owned(), inlet);
     }
 
-    /// What pipes to the pane of this name end in.
+    /// Removes the inlet of a pane that has closed.
+    pub fn remove_inlet(&self, name: &str) {
+        self.inlets.lock().remove(name);
+    }
+
+    /// Returns the target of pipes to the named pane.
     #[must_use]
-    pub fn inlet(&self, name: &str) -> Option<Inlet> {
+    pub fn find_inlet(&self, name: &str) -> Option<Arc<dyn inlet::Inlet>> {
         self.inlets.lock().get(name).cloned()
     }
 
-    /// Where the pane of this name publishes.
+    /// Creates an outlet for the named pane.
     #[must_use]
     pub fn outlet(self: &Arc<Self>, name: &str) -> Arc<Outlet> {
         Arc::new(Outlet {
@@ -168,16 +155,16 @@ impl Bus {
     }
 }
 
-/// Whether what a pane does goes to the recorder.
+/// Whether a pane's output is recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recording {
-    /// It does.
+    /// Recorded.
     On,
-    /// It does not; alerts and pipes still get it.
+    /// Not recorded. Alerts and pipes still receive it.
     Off,
 }
 
-/// One pane's way onto the bus.
+/// A pane's handle for publishing records.
 pub struct Outlet {
     bus: Arc<Bus>,
     source: SourceId,
@@ -187,25 +174,25 @@ pub struct Outlet {
 }
 
 impl Outlet {
-    /// The name that its records, pipes and filters know the pane by.
+    /// Returns the pane's name in records, pipes and filters.
     #[must_use]
     pub fn source(&self) -> &SourceId {
         &self.source
     }
 
-    /// The bus.
+    /// Returns the bus.
     #[must_use]
     pub fn bus(&self) -> &Bus {
         &self.bus
     }
 
-    /// The channel of its name, for what only pipes are to get.
+    /// Returns the pane's channel, for records that only pipes should receive.
     #[must_use]
     pub fn channel(&self) -> &Hub<Record> {
         &self.channel
     }
 
-    /// Begins a record of this pane and this moment.
+    /// Starts a record with this pane's name and the current time.
     #[must_use]
     pub fn record(&self, severity: Severity) -> RecordBuilder {
         Record::build(&self.source, self.bus.clock.now(), severity)
@@ -216,48 +203,48 @@ impl Outlet {
         self.recorded.store(recording == Recording::On, Ordering::Relaxed);
     }
 
-    /// The recorder, if there is one and this pane is recorded.
+    /// Returns the recorder, if there is one and this pane is recorded.
     #[must_use]
     pub fn recorder(&self) -> Option<Arc<Recorder>> {
         self.bus.recorder().filter(|_| self.recorded.load(Ordering::Relaxed))
     }
 
-    /// How many records it has published.
+    /// Returns the number of records published.
     #[must_use]
     pub fn published(&self) -> u64 {
         self.published.load(Ordering::Relaxed)
     }
 
-    /// Gives records to the recorder, the alerts and the pane's channel.
+    /// Sends records to the recorder, the alerts and the pane's channel.
     pub fn publish(&self, records: impl IntoIterator<Item = Record>) {
         let (recorder, now) = (self.recorder(), self.bus.clock.mono());
-        let mut stirred = false;
+        let mut needs_wake = false;
         for record in records {
             self.published.fetch_add(1, Ordering::Relaxed);
             for alert in self.bus.alerts.lock().iter_mut() {
-                stirred |= alert.observe(&record, now);
+                needs_wake |= alert.observe(&record, now);
             }
             if let Some(recorder) = &recorder {
                 recorder.record(record.clone());
             }
             self.channel.offer(record);
         }
-        if stirred {
+        if needs_wake {
             (self.bus.wake)();
         }
     }
 
-    /// Says, as a record, that `count` records are missing here.
+    /// Publishes a warning that `count` records were dropped.
     pub fn publish_gap(&self, count: u64) {
         let gap = self.record(Severity::Warn).field("event", "gap").field("count", count);
         self.publish([gap
             .body(format!(
-                "{count} records came too fast for the recorder, alerts and pipes"
+                "{count} records were dropped before reaching the recorder, alerts and pipes"
             ))
             .finish()]);
     }
 
-    /// A record under this pane's name: the engines of two panes of one kind call themselves the same.
+    /// Sets a record's source to this pane, since engines of one kind share a source name.
     fn own(&self, record: Record) -> Record {
         if *record.source() == self.source {
             return record;
@@ -275,18 +262,18 @@ impl Outlet {
             .finish()
     }
 
-    /// Publishes what an engine says, for as long as the engine is there.
+    /// Publishes an engine's records until the engine is dropped.
     pub fn forward(self: &Arc<Self>, engine: &dyn Handle, runtime: &tokio::runtime::Handle) {
-        let (outlet, mut records) = (Arc::clone(self), engine.subscribe(QUEUE, Overflow::DropOldest));
+        let (outlet, mut records) = (Arc::clone(self), engine.subscribe(QUEUE_CAPACITY, Overflow::DropOldest));
         runtime.spawn(async move {
-            let (mut batch, mut told) = (Vec::new(), 0);
+            let (mut batch, mut reported) = (Vec::new(), 0);
             while let Some(first) = records.recv().await {
                 batch.push(first);
-                records.drain(&mut batch, QUEUE);
+                records.drain(&mut batch, QUEUE_CAPACITY);
                 outlet.publish(batch.drain(..).map(|record| outlet.own(record)));
                 let dropped = records.counters().dropped;
-                if dropped > told {
-                    outlet.publish_gap(dropped - std::mem::replace(&mut told, dropped));
+                if dropped > reported {
+                    outlet.publish_gap(dropped - std::mem::replace(&mut reported, dropped));
                 }
             }
         });

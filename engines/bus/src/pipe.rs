@@ -1,6 +1,6 @@
-//! Pipes: the records of one pane, through a filter and a bounded queue, into another pane, a file or a command; or the keys of
-//! a store into a proxy's endpoints. Ends are found by name at each delivery, so a pipe outlives a pane that is opened anew.
-//! The queue is memory: when it is full the oldest record is dropped and counted, and a killed process loses what waits.
+//! Pipes carry one pane's records, through a filter and a bounded queue, to another pane, a file or a command. They
+//! also carry a store's keys to a proxy's endpoints. Each delivery resolves the target by name, so a pipe survives the
+//! reopening of a pane. The queue is in memory: when it is full, the oldest record is dropped and counted.
 //!
 //! | setting | meaning |
 //! | --- | --- |
@@ -16,81 +16,80 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use qd_core::{Fields as _, Filter, Now, Overflow, Receiver, Record};
-#[cfg(feature = "kv")]
-use qd_kv_view::{Answer, Cluster, Command, Expect, Keyspace};
+use qd_core::inlet::InletKind;
+use qd_core::{Fields as _, Filter, Overflow, Receiver, Record, TimeContext};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::task::AbortHandle;
 
-use crate::{Bus, Inlet, QUEUE, RuleError, Settings, filter, wrong};
+use crate::{Bus, QUEUE_CAPACITY, RuleError, Settings, filter, invalid};
 
-/// The pause before a delivery that failed is tried again, and how often it is tried.
-const RETRY: Duration = Duration::from_millis(500);
-const TRIES: usize = 20;
-/// Records that are written at once.
-const BATCH: usize = 512;
+/// The delay between delivery attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_ATTEMPTS: usize = 20;
+/// Maximum records per write.
+const MAX_BATCH_RECORDS: usize = 512;
 
-/// What became of the records that were offered to a pipe.
+/// A pipe's delivery statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Taken by the other end; of a pipe of endpoints, how often they changed.
+    /// Records accepted by the target. For service discovery, the number of endpoint changes.
     pub delivered: u64,
-    /// Left out by the filter.
+    /// Records rejected by the filter.
     pub filtered: u64,
-    /// Lost: the queue was full, a field was missing, or the other end did not take them for ten seconds.
+    /// Records lost to a full queue, a missing field, or a target that failed for ten seconds.
     pub dropped: u64,
-    /// In the queue now.
+    /// Records in the queue.
     pub queued: usize,
-    /// Why the last delivery failed, until one succeeds.
+    /// The last delivery error. A successful delivery clears it.
     pub trouble: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum End {
+enum PipeTarget {
     Pane(String),
     File(PathBuf),
     Command(String),
 }
 
-/// A pipe as it was declared, checked.
+/// The validated settings of a pipe.
 #[derive(Debug, Clone)]
 pub struct Plan {
     settings: Settings,
     from: String,
-    to: End,
+    to: PipeTarget,
     filter: Filter,
     cwd: PathBuf,
 }
 
 impl Plan {
-    /// Checks settings. Files are relative to `cwd`, and commands run there.
+    /// Validates settings. Files are relative to `cwd`, and commands run there.
     ///
     /// # Errors
-    /// The first setting that is wrong or missing, or that the pipe would close a circle with `others`.
-    pub fn new(settings: &Settings, cwd: &Path, now: &Now, others: &[Pipe]) -> Result<Self, RuleError> {
+    /// A setting is invalid or missing, or the pipe would form a cycle with `others`.
+    pub fn new(settings: &Settings, cwd: &Path, now: &TimeContext, others: &[Pipe]) -> Result<Self, RuleError> {
         let need = |name| {
             settings
                 .get(name)
                 .filter(|v| !v.is_empty())
-                .ok_or_else(|| wrong(name, "a pipe needs it"))
+                .ok_or_else(|| invalid(name, "required for a pipe"))
         };
         let (from, to) = (need("from")?, need("to")?);
         let end = match to.split_once(':') {
-            Some(("file" | "exec", "")) => return Err(wrong("to", "write file:PATH or exec:COMMAND")),
-            Some(("file", path)) => End::File(cwd.join(path)),
-            Some(("exec", line)) => End::Command(line.to_owned()),
-            _ => End::Pane(to.clone()),
+            Some(("file" | "exec", "")) => return Err(invalid("to", "expected file:PATH or exec:COMMAND")),
+            Some(("file", path)) => PipeTarget::File(cwd.join(path)),
+            Some(("exec", line)) => PipeTarget::Command(line.to_owned()),
+            _ => PipeTarget::Pane(to.clone()),
         };
         let unused: &[&'static str] = match (&end, settings.contains_key("prefix")) {
-            (End::Pane(_), true) => &["filter", "key", "value"],
-            (End::Pane(_), false) => &["cluster"],
+            (PipeTarget::Pane(_), true) => &["filter", "key", "value"],
+            (PipeTarget::Pane(_), false) => &["cluster"],
             _ => &["key", "prefix", "cluster"],
         };
         if let Some(name) = unused.iter().find(|name| settings.contains_key(**name)) {
-            return Err(wrong(name, "it means nothing for a pipe of this kind"));
+            return Err(invalid(name, "unsupported for this kind of pipe"));
         }
         if settings.contains_key("prefix") && !cfg!(all(feature = "kv", feature = "proxy")) {
-            return Err(wrong(
+            return Err(invalid(
                 "prefix",
                 "endpoint discovery needs a build with the `kv` and `proxy` features",
             ));
@@ -105,10 +104,7 @@ impl Plan {
         let mut reached: Vec<&str> = plan.feeds().into_iter().collect();
         while let Some(pane) = reached.pop() {
             if pane == from {
-                return Err(wrong(
-                    "to",
-                    format!("records would go round in a circle back to {from}"),
-                ));
+                return Err(invalid("to", format!("the pipe would create a cycle back to {from}")));
             }
             reached.extend(
                 others
@@ -120,20 +116,20 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The pane that gets its records, and may make others of them.
+    /// Returns the pane that receives the records, for cycle detection.
     fn feeds(&self) -> Option<&str> {
         match &self.to {
-            End::Pane(name) if !self.settings.contains_key("prefix") => Some(name),
+            PipeTarget::Pane(name) if !self.settings.contains_key("prefix") => Some(name),
             _ => None,
         }
     }
 
-    fn template<'a>(&'a self, name: &str, usual: &'a str) -> &'a str {
-        self.settings.get(name).map_or(usual, String::as_str)
+    fn template<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
+        self.settings.get(name).map_or(default, String::as_str)
     }
 }
 
-/// A pipe that runs, until it is dropped.
+/// A running pipe. Dropping it stops it.
 pub struct Pipe {
     plan: Plan,
     counters: Arc<Mutex<Counters>>,
@@ -142,13 +138,12 @@ pub struct Pipe {
 }
 
 impl Pipe {
-    /// Starts it; it has every record that is published after this returns.
+    /// Starts the pipe. It receives every record published after this returns.
     #[must_use]
     pub fn start(plan: Plan, bus: &Arc<Bus>, runtime: &tokio::runtime::Handle) -> Self {
         let counters = Arc::<Mutex<Counters>>::default();
         let (bus, counted) = (Arc::clone(bus), Arc::clone(&counters));
-        #[cfg(all(feature = "kv", feature = "proxy"))]
-        if let (End::Pane(proxy), Some(prefix)) = (&plan.to, plan.settings.get("prefix")) {
+        if let (PipeTarget::Pane(proxy), Some(prefix)) = (&plan.to, plan.settings.get("prefix")) {
             let discovery = crate::discovery::Discovery {
                 bus,
                 counters: counted,
@@ -165,15 +160,15 @@ impl Pipe {
             };
         }
         let queue = Arc::new(Mutex::new(
-            (bus.channels)(&plan.from).subscribe(QUEUE, Overflow::DropOldest),
+            (bus.channels)(&plan.from).subscribe(QUEUE_CAPACITY, Overflow::DropOldest),
         ));
-        let carrier = Carrier {
+        let pipe_task = PipeTask {
             plan: plan.clone(),
             bus,
             counters: counted,
             stream: None,
         };
-        let task = runtime.spawn(carrier.run(Arc::clone(&queue))).abort_handle();
+        let task = runtime.spawn(pipe_task.run(Arc::clone(&queue))).abort_handle();
         Self {
             plan,
             counters,
@@ -182,13 +177,13 @@ impl Pipe {
         }
     }
 
-    /// As it was declared.
+    /// Returns the settings as declared.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.plan.settings
     }
 
-    /// Its counts, also while the other end stands still.
+    /// Returns current statistics, even while the target is blocked.
     #[must_use]
     pub fn counters(&self) -> Counters {
         let mut counters = self.counters.lock().clone();
@@ -207,7 +202,7 @@ impl Drop for Pipe {
     }
 }
 
-/// A template with each `{field}` filled in; braces around anything but a name stay, so that JSON can be written.
+/// Expands each `{field}` in a template. Other braces are kept, so that a template can be JSON.
 fn fill(template: &str, record: &Record) -> Result<String, String> {
     let mut parts = template.split('{');
     let mut out = parts.next().unwrap_or_default().to_owned();
@@ -219,7 +214,7 @@ fn fill(template: &str, record: &Record) -> Result<String, String> {
                 "{}{rest}",
                 record
                     .field(name)
-                    .ok_or_else(|| format!("a record has no field `{name}`"))?
+                    .ok_or_else(|| format!("field `{name}` not found in a record"))?
             ),
             None => format!("{{{part}"),
         };
@@ -227,54 +222,50 @@ fn fill(template: &str, record: &Record) -> Result<String, String> {
     Ok(out)
 }
 
-/// Asks a store, and gives whatever went wrong as a sentence.
-#[cfg(feature = "kv")]
-pub(crate) async fn ask(store: &dyn Cluster, command: Command) -> Result<Answer, String> {
-    let pending = store.ask(command).map_err(|e| e.to_string())?;
-    pending.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
-}
-
-/// The task of a pipe of records.
-struct Carrier {
+struct PipeTask {
     plan: Plan,
     bus: Arc<Bus>,
     counters: Arc<Mutex<Counters>>,
     stream: Option<Box<dyn AsyncWrite + Send + Sync + Unpin>>,
 }
 
-impl Carrier {
+impl PipeTask {
     async fn run(mut self, queue: Arc<Mutex<Receiver<Record>>>) {
         let ready = Arc::new(tokio::sync::Notify::new());
         let notify = Arc::clone(&ready);
         let _guard = queue.lock().on_ready(Arc::new(move || notify.notify_one()));
         let mut batch = Vec::new();
         loop {
-            let taken = queue.lock().drain(&mut batch, BATCH);
+            let taken = queue.lock().drain(&mut batch, MAX_BATCH_RECORDS);
             if taken == 0 {
                 ready.notified().await;
                 continue;
             }
             batch.retain(|record| self.plan.filter.matches(record));
             self.counters.lock().filtered += (taken - batch.len()) as u64;
-            // What cannot be written at all is not tried again.
+            // A template error is permanent, so it is not retried.
             batch.retain(|record| {
                 let filled = ["key", "value"]
                     .iter()
                     .try_for_each(|name| fill(self.plan.template(name, ""), record).map(drop));
-                filled.map_err(|why| self.settle(1, Err(why))).is_ok()
+                filled.map_err(|why| self.count_result(1, Err(why))).is_ok()
             });
             self.counters.lock().queued = batch.len();
-            let at_once = if self.plan.feeds().is_some() { 1 } else { BATCH };
+            let at_once = if self.plan.feeds().is_some() {
+                1
+            } else {
+                MAX_BATCH_RECORDS
+            };
             for records in batch.chunks(at_once) {
-                let done = self.insist(records).await;
-                self.settle(records.len(), done);
+                let done = self.deliver_with_retries(records).await;
+                self.count_result(records.len(), done);
             }
             batch.clear();
             tokio::task::yield_now().await;
         }
     }
 
-    fn settle(&self, count: usize, done: Result<(), String>) {
+    fn count_result(&self, count: usize, done: Result<(), String>) {
         let mut counters = self.counters.lock();
         counters.queued = counters.queued.saturating_sub(count);
         match done {
@@ -284,40 +275,40 @@ impl Carrier {
         counters.trouble = done.err();
     }
 
-    async fn insist(&mut self, records: &[Record]) -> Result<(), String> {
-        for _ in 1..TRIES {
+    async fn deliver_with_retries(&mut self, records: &[Record]) -> Result<(), String> {
+        for _ in 1..MAX_ATTEMPTS {
             let Err(why) = self.deliver(records).await else {
                 return Ok(());
             };
             self.counters.lock().trouble = Some(why);
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         self.deliver(records).await
     }
 
     async fn deliver(&mut self, records: &[Record]) -> Result<(), String> {
-        let usual = match &self.plan.to {
-            End::Pane(name) => {
+        let default = match &self.plan.to {
+            PipeTarget::Pane(name) => {
                 for record in records {
-                    self.give(name, record).await?;
+                    self.deliver_to_pane(name, record).await?;
                 }
                 return Ok(());
             }
-            End::File(path) if path.extension().is_some_and(|e| e == "jsonl") => "{json}",
-            End::File(_) | End::Command(_) => "{body}",
+            PipeTarget::File(path) if path.extension().is_some_and(|e| e == "jsonl") => "{json}",
+            PipeTarget::File(_) | PipeTarget::Command(_) => "{body}",
         };
-        let line = |record| fill(self.plan.template("value", usual), record).map(|line| line + "\n");
+        let line = |record| fill(self.plan.template("value", default), record).map(|line| line + "\n");
         let text = records.iter().map(line).collect::<Result<String, _>>()?;
         self.write(&text)
             .await
             .map_err(|e| format!("{}: {e}", self.plan.template("to", "")))
     }
 
-    /// Writes to the file or the command, which is opened or started anew after a failure.
+    /// Writes to the file or command, reopening or restarting it after a failure.
     async fn write(&mut self, text: &str) -> std::io::Result<()> {
         let mut stream = match (self.stream.take(), &self.plan.to) {
             (Some(stream), _) => stream,
-            (None, End::File(path)) => Box::new(
+            (None, PipeTarget::File(path)) => Box::new(
                 tokio::fs::File::options()
                     .append(true)
                     .create(true)
@@ -325,7 +316,7 @@ impl Carrier {
                     .open(path)
                     .await?,
             ),
-            (None, End::Command(line)) => {
+            (None, PipeTarget::Command(line)) => {
                 let mut command = tokio::process::Command::new("/bin/sh");
                 command.args(["-c", line]).current_dir(&self.plan.cwd);
                 let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
@@ -333,12 +324,12 @@ impl Carrier {
                 let counters = Arc::clone(&self.counters);
                 tokio::spawn(async move {
                     if let Some(status) = child.wait().await.ok().filter(|status| !status.success()) {
-                        counters.lock().trouble = Some(format!("the command ended: {status}"));
+                        counters.lock().trouble = Some(format!("the command failed: {status}"));
                     }
                 });
                 Box::new(stdin)
             }
-            (None, End::Pane(_)) => return Err(std::io::ErrorKind::Unsupported.into()),
+            (None, PipeTarget::Pane(_)) => return Err(std::io::ErrorKind::Unsupported.into()),
         };
         stream.write_all(text.as_bytes()).await?;
         stream.flush().await?;
@@ -346,9 +337,11 @@ impl Carrier {
         Ok(())
     }
 
-    async fn give(&self, pane: &str, record: &Record) -> Result<(), String> {
-        match self.bus.inlet(pane) {
-            Some(Inlet::Pipeline) => {
+    async fn deliver_to_pane(&self, pane: &str, record: &Record) -> Result<(), String> {
+        let inlet = self.bus.find_inlet(pane);
+        let inlet = inlet.ok_or_else(|| format!("pipeline or store `{pane}` not found"))?;
+        match inlet.kind() {
+            InletKind::Records => {
                 let channel = (self.bus.channels)(&format!("{pane}.in"));
                 if !channel.is_read() {
                     return Err(format!("the pipeline has no source {{type: pane, channel: {pane}.in}}"));
@@ -356,19 +349,14 @@ impl Carrier {
                 channel.offer(record.clone());
                 Ok(())
             }
-            #[cfg(feature = "kv")]
-            Some(Inlet::Store(store)) => {
-                let put = Command::Put {
-                    space: Keyspace::Versioned,
-                    key: fill(self.plan.template("key", "{source}/{time}"), record)?.into_bytes(),
-                    value: fill(self.plan.template("value", "{body}"), record)?.into_bytes(),
-                    expect: Expect::Anything,
-                };
-                ask(&*store, put).await.map(drop)
+            InletKind::Keys => {
+                let key = fill(self.plan.template("key", "{source}/{time}"), record)?;
+                let value = fill(self.plan.template("value", "{body}"), record)?;
+                inlet.put(key.into(), value.into()).await.map_err(|e| e.to_string())
             }
-            #[cfg(feature = "proxy")]
-            Some(Inlet::Proxy(_)) => Err("a proxy takes endpoints: pipe a store to it, with a `prefix`".to_owned()),
-            None => Err(format!("there is no pipeline or store called {pane}")),
+            InletKind::Endpoints => {
+                Err("a proxy accepts only endpoints; pipe a store to it with a `prefix`".to_owned())
+            }
         }
     }
 }
@@ -384,7 +372,12 @@ mod tests {
             .split(' ')
             .filter_map(|w| w.split_once('='))
             .map(|(k, v)| (k.to_owned(), v.to_owned()));
-        Plan::new(&pairs.collect(), Path::new("/"), &Now::utc(Timestamp(0)), others)
+        Plan::new(
+            &pairs.collect(),
+            Path::new("/"),
+            &TimeContext::utc(Timestamp(0)),
+            others,
+        )
     }
 
     fn bus() -> Arc<Bus> {
@@ -402,24 +395,24 @@ mod tests {
             &tokio::runtime::Handle::current(),
         );
         let outlet = bus.outlet("a");
-        outlet.publish((0..QUEUE as u64 + 700).map(|n| outlet.record(Severity::Info).field("n", n).finish()));
-        tokio::time::sleep(RETRY * 2).await;
+        outlet.publish((0..QUEUE_CAPACITY as u64 + 700).map(|n| outlet.record(Severity::Info).field("n", n).finish()));
+        tokio::time::sleep(RETRY_DELAY * 2).await;
         let away = pipe.counters();
         assert_eq!(
             (away.dropped, away.filtered, away.queued, away.delivered),
-            (700, 300, QUEUE - 300, 0)
+            (700, 300, QUEUE_CAPACITY - 300, 0)
         );
-        assert!(away.trouble.unwrap().contains("no pipeline or store called p"));
+        assert!(away.trouble.unwrap().contains("pipeline or store `p` not found"));
 
-        let got = (bus.channels)("p.in").subscribe(QUEUE, Overflow::DropNewest);
-        bus.set_inlet("p", Some(Inlet::Pipeline));
-        tokio::time::sleep(RETRY * 2).await;
+        let got = (bus.channels)("p.in").subscribe(QUEUE_CAPACITY, Overflow::DropNewest);
+        bus.set_inlet("p", Some(crate::Inlet::Pipeline));
+        tokio::time::sleep(RETRY_DELAY * 2).await;
         let back = pipe.counters();
         assert_eq!(
             (back.delivered, back.queued, back.trouble),
-            (QUEUE as u64 - 300, 0, None)
+            (QUEUE_CAPACITY as u64 - 300, 0, None)
         );
-        assert_eq!(got.len(), QUEUE - 300);
+        assert_eq!(got.len(), QUEUE_CAPACITY - 300);
     }
 
     #[tokio::test]
@@ -429,7 +422,7 @@ mod tests {
             &bus(),
             &tokio::runtime::Handle::current(),
         )];
-        assert!(plan("from=b to=a", &first).unwrap_err().why.contains("circle"));
+        assert!(plan("from=b to=a", &first).unwrap_err().why.contains("cycle"));
         assert!(plan("from=c to=c", &first).is_err());
         assert!(plan("from=b to=a prefix=x/", &first).is_ok());
     }

@@ -8,6 +8,7 @@ pub mod clock;
 mod compat;
 pub mod filter;
 pub mod fuzz;
+pub mod inlet;
 pub mod input_priority;
 pub mod pages;
 pub mod publish;

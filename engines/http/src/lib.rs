@@ -1,7 +1,11 @@
-//! HTTP connections served by hyper that drain when the server stops and survive an upgrade.
+//! HTTP on hyper, for everything outside the proxy's data path and MMDS: a [`client`], small text [`pages`], and an
+//! [`HttpServer`] whose connections drain when it stops and survive an upgrade.
 //!
 //! During a [`handover`], an idle plain HTTP/1 connection passes to the next server. Every other connection ends in
 //! order, with `Connection: close` or GOAWAY.
+
+pub mod client;
+pub mod pages;
 
 use std::{
     convert::Infallible,
@@ -16,8 +20,9 @@ use std::{
 };
 
 use http_body_util::BodyExt;
+pub use hyper::Request;
 use hyper::{
-    Request, Response, Version,
+    Response, Version,
     body::{Body, Bytes, Incoming},
     header::{CONNECTION, HeaderValue},
     server::conn::http1,

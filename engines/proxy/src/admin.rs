@@ -13,12 +13,11 @@ use std::{
     time::Duration,
 };
 
+use qd_http::pages::{self, PageServer, TextResponse};
 use qd_proxy_policy::{BreakerState, ConcurrencyLimit};
 use qd_proxy_telemetry::metrics::Page;
-use qd_proxy_wire::{Limits, RequestHead, Scan, head::reason};
 use serde::Serialize;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
     sync::{Notify, watch},
     time::timeout,
 };
@@ -106,155 +105,88 @@ pub(crate) async fn serve(shared: Arc<Shared>, slot: Arc<AdminSlot>, bound: Boun
     }
 }
 
-struct AdminResponse {
-    status: u16,
-    kind: &'static str,
-    body: String,
-}
-
-impl AdminResponse {
-    fn text(status: u16, body: impl Into<String>) -> AdminResponse {
-        AdminResponse {
-            status,
-            kind: "text/plain; charset=utf-8",
-            body: body.into(),
-        }
-    }
-
-    fn json(value: &impl Serialize) -> AdminResponse {
-        match serde_json::to_string(value) {
-            Ok(body) => AdminResponse {
-                status: 200,
-                kind: "application/json",
-                body: body + "\n",
-            },
-            Err(e) => AdminResponse::text(500, format!("{e}\n")),
-        }
+fn json(value: &impl Serialize) -> TextResponse {
+    match serde_json::to_string(value) {
+        Ok(body) => TextResponse::ok(pages::JSON, body + "\n"),
+        Err(e) => TextResponse::text(500, format!("{e}\n")),
     }
 }
 
-async fn serve_connection(shared: &Shared, mut io: Io, is_loopback: bool) -> std::io::Result<()> {
-    let limits = Limits {
-        head_bytes: 16 * 1024,
-        fields: 64,
+async fn serve_connection(shared: &Shared, mut io: Io, is_loopback: bool) {
+    let server = PageServer {
+        hosts: is_loopback.then_some(shared.session.admin_access),
+        keep_alive: false,
+        header_timeout: REQUEST_TIMEOUT,
+        max_head_bytes: 16 * 1024,
+        max_headers: 64,
     };
-    let (mut buffer, mut scan, mut head) = (Vec::new(), Scan::default(), RequestHead::default());
-    let mut chunk = [0; 2_048];
-    let response = loop {
-        match scan.find(&buffer, &limits) {
-            Ok(None) => match io.read(&mut chunk).await? {
-                0 => return Ok(()),
-                n => buffer.extend_from_slice(chunk.get(..n).unwrap_or_default()),
-            },
-            Err(e) => break AdminResponse::text(e.status(), format!("{e}\n")),
-            Ok(Some(end)) => {
-                if let Err(e) = head.parse(buffer.get(..end).unwrap_or_default(), &limits) {
-                    break AdminResponse::text(e.status(), format!("{e}\n"));
-                }
-                if is_loopback
-                    && head
-                        .host()
-                        .is_some_and(|host| !shared.session.admin_access.admits_host(host))
-                {
-                    break AdminResponse::text(403, qd_os::access::INVALID_HOST);
-                }
-                let mut body = buffer.split_off(end);
-                let length = head
-                    .fields
-                    .get(b"content-length")
-                    .map(|l| String::from_utf8_lossy(l).parse());
-                let length: usize = match length {
-                    None => 0,
-                    Some(Ok(length)) if length <= MAX_BODY_BYTES => length,
-                    Some(_) => break AdminResponse::text(413, "the body is too large\n"),
-                };
-                while body.len() < length {
-                    match io.read(&mut chunk).await? {
-                        0 => return Ok(()),
-                        n => body.extend_from_slice(chunk.get(..n).unwrap_or_default()),
-                    }
-                }
-                break answer(shared, &head, &body);
-            }
+    let served = server.serve(&mut io, |request| async move {
+        let (head, body) = request.into_parts();
+        match pages::read_body(body, MAX_BODY_BYTES).await {
+            Ok(body) => respond(shared, &head, &body),
+            Err(rejection) => rejection,
         }
-    };
-    let head_only = head.method() == b"HEAD";
-    let mut out = format!(
-        "HTTP/1.1 {} {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n",
-        response.status,
-        reason(response.status),
-        response.kind,
-        response.body.len()
-    );
-    if !head_only {
-        out.push_str(&response.body);
-    }
-    io.write_all(out.as_bytes()).await?;
-    io.shutdown().await?;
+    });
+    served.await;
     // Closing with unread input would reset the connection and lose the response.
-    while io.read(&mut chunk).await? > 0 {}
-    Ok(())
+    let _closed = tokio::io::copy(&mut io, &mut tokio::io::sink()).await;
 }
 
-fn answer(shared: &Shared, head: &RequestHead, body: &[u8]) -> AdminResponse {
-    if head.fields.get(b"origin").is_some() {
-        return AdminResponse::text(403, "requests with an Origin header are forbidden\n");
+fn respond(shared: &Shared, head: &http::request::Parts, body: &[u8]) -> TextResponse {
+    if head.headers.contains_key("origin") {
+        return TextResponse::text(403, "requests with an Origin header are forbidden\n");
     }
-    let path = head.path();
-    let reads = matches!(head.method(), b"GET" | b"HEAD");
+    let (method, path) = (head.method.as_str(), head.uri.path());
+    let reads = matches!(method, "GET" | "HEAD");
     match path {
-        b"/shutdown" => {
-            if head.method() != b"POST" {
-                return AdminResponse::text(405, "use POST to shut down the proxy\n");
+        "/shutdown" => {
+            if method != "POST" {
+                return TextResponse::text(405, "use POST to shut down the proxy\n");
             }
             shared.request_shutdown();
-            AdminResponse::text(200, "shutting down\n")
+            TextResponse::text(200, "shutting down\n")
         }
-        b"/proxy-log-level" => log_level(shared, head.method(), body),
-        _ if !reads => AdminResponse::text(405, "method not allowed; use GET\n"),
-        b"/live" => AdminResponse::text(200, "live\n"),
-        b"/ready" => match shared.ready.load(Ordering::Acquire) {
-            true => AdminResponse::text(200, "ready\n"),
-            false => AdminResponse::text(503, "not ready\n"),
+        "/proxy-log-level" => log_level(shared, method, body),
+        _ if !reads => TextResponse::text(405, "method not allowed; use GET\n"),
+        "/live" => TextResponse::text(200, "live\n"),
+        "/ready" => match shared.ready.load(Ordering::Acquire) {
+            true => TextResponse::text(200, "ready\n"),
+            false => TextResponse::text(503, "not ready\n"),
         },
-        b"/metrics" => AdminResponse {
-            status: 200,
-            kind: "text/plain; version=0.0.4; charset=utf-8",
-            body: metrics(shared),
-        },
-        b"/snapshot" => AdminResponse::json(&shared.snapshot()),
-        b"/stat" => {
+        "/metrics" => TextResponse::ok(pages::PROMETHEUS, metrics(shared)),
+        "/snapshot" => json(&shared.snapshot()),
+        "/stat" => {
             let s = shared.snapshot();
-            AdminResponse::json(&serde_json::json!({
+            json(&serde_json::json!({
                 "totals": s.totals, "listeners": s.listeners, "connections": s.connection_count,
                 "in_flight": s.in_flight, "max_in_flight": s.max_in_flight, "plans": s.plans, "faults": s.faults,
             }))
         }
-        b"/routes" => AdminResponse::json(&shared.snapshot().routes),
-        b"/endpoints" => AdminResponse::json(&shared.snapshot().endpoints),
-        b"/connections" => AdminResponse::json(&shared.snapshot().connections),
-        b"/errors" => AdminResponse::json(&shared.snapshot().errors),
-        _ => AdminResponse::text(
+        "/routes" => json(&shared.snapshot().routes),
+        "/endpoints" => json(&shared.snapshot().endpoints),
+        "/connections" => json(&shared.snapshot().connections),
+        "/errors" => json(&shared.snapshot().errors),
+        _ => TextResponse::text(
             404,
             "not found; try /live /ready /metrics /proxy-log-level /shutdown /snapshot /stat /routes /endpoints /connections /errors\n",
         ),
     }
 }
 
-fn log_level(shared: &Shared, method: &[u8], body: &[u8]) -> AdminResponse {
+fn log_level(shared: &Shared, method: &str, body: &[u8]) -> TextResponse {
     let Some(log) = shared.log.lock().clone() else {
-        return AdminResponse::text(404, "this process has no adjustable log filter\n");
+        return TextResponse::text(404, "this process has no adjustable log filter\n");
     };
     match method {
-        b"GET" | b"HEAD" => AdminResponse::text(200, log.get() + "\n"),
-        b"PUT" | b"POST" => {
+        "GET" | "HEAD" => TextResponse::text(200, log.get() + "\n"),
+        "PUT" | "POST" => {
             let filter = String::from_utf8_lossy(body);
             match log.set(filter.trim()) {
-                Ok(()) => AdminResponse::text(200, log.get() + "\n"),
-                Err(why) => AdminResponse::text(400, why + "\n"),
+                Ok(()) => TextResponse::text(200, log.get() + "\n"),
+                Err(why) => TextResponse::text(400, why + "\n"),
             }
         }
-        _ => AdminResponse::text(405, "use GET to read the log filter or PUT to set it\n"),
+        _ => TextResponse::text(405, "use GET to read the log filter or PUT to set it\n"),
     }
 }
 

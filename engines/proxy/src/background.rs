@@ -91,7 +91,7 @@ fn run(shared: Arc<Shared>, mut commands: mpsc::UnboundedReceiver<WorkerCommand>
                         tokio::spawn(admin::serve(Arc::clone(&shared), slot, bound));
                     }
                     Some(WorkerCommand::Export(tracer)) => {
-                        if let Some(work) = tracer.exporter(&shared) {
+                        if let Some(work) = tracer.exporter() {
                             tokio::spawn(work);
                         }
                     }

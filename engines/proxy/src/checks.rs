@@ -1,7 +1,8 @@
 //! Runs active health checks: HTTP GET, `grpc.health.v1.Health/Check` or a TCP connect.
 //!
 //! [`qd_proxy_policy::Health`] evaluates the results. Each check opens its own connection outside the pool limit, so a
-//! full pool does not look like a dead endpoint.
+//! full pool does not look like a dead endpoint. Checks use the data path's client instead of hyper, so that they
+//! test the same connection set-up (TLS, protocol, preamble) that requests get.
 
 use std::{sync::Arc, time::Duration};
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use qd_core::{EngineHandle, Now, Timestamp};
+use qd_core::{EngineHandle, TimeContext, Timestamp};
 use qd_proxy_telemetry::Flow as FlowRecord;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -225,7 +225,7 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
     let at = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();
-    let now = Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)));
+    let now = TimeContext::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)));
     let filter = match qd_proxy_telemetry::filter(&filter, &now) {
         Ok(filter) => filter,
         Err(all) => {

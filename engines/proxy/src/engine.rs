@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_core::courtesy::giving_way;
+use qd_core::input_priority::yielding;
 use qd_core::{
     Record, Schema, Severity,
     filter::FieldType,
@@ -439,7 +439,7 @@ impl ProxyEngine {
                     if let Some(tap) = &mut flows {
                         let mut batch: Vec<_> = flow.into_iter().collect();
                         tap.drain(&mut batch, QUEUE_CAPACITY);
-                        giving_way(batch).filter_map(|flow| record(&flow, &cx)).for_each(|r| records.offer(r));
+                        yielding(batch).filter_map(|flow| record(&flow, &cx)).for_each(|r| records.offer(r));
                         if tap.dropped() > lost {
                             let body = format!("dropped {} request records: the queue is full", tap.dropped() - lost);
                             lost = tap.dropped();

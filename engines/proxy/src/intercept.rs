@@ -20,12 +20,13 @@ use rcgen::{
 };
 use tokio_rustls::rustls::{
     ClientConfig, ServerConfig,
-    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
+    client::danger::ServerCertVerifier,
+    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime},
 };
 
 use crate::{
     router,
-    tls::{ClientTls, TlsError, certificates, provider},
+    tls::{ClientTls, TlsError, certificates},
 };
 
 /// TLS interception settings.
@@ -142,15 +143,8 @@ impl Authority {
     }
 
     fn try_one(&self) -> Result<(), TlsError> {
-        use tokio_rustls::rustls::{
-            RootCertStore,
-            client::{WebPkiServerVerifier, danger::ServerCertVerifier},
-            pki_types::{ServerName, UnixTime},
-        };
-        let mut roots = RootCertStore::empty();
-        roots.add(self.certificate.clone()).map_err(failed)?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider());
-        let verifier = verifier.build().map_err(failed)?;
+        let roots = qd_tls::roots(Some(vec![self.certificate.clone()]));
+        let verifier = roots.and_then(qd_tls::webpki_verifier).map_err(failed)?;
         let name = ServerName::try_from("try.invalid").map_err(failed)?;
         let leaf = self.sign("try.invalid", SystemTime::now())?;
         let checked = verifier.verify_server_cert(&leaf, &[], &name, &[], UnixTime::now());
@@ -192,10 +186,8 @@ impl Authority {
         }
         let leaf = self.sign(name, now)?;
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.key.serialize_der()));
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
+        let mut config = qd_tls::server_builder(qd_tls::ClientAuth::Off)
             .map_err(failed)?
-            .with_no_client_auth()
             .with_single_cert(vec![leaf, self.certificate.clone()], key)
             .map_err(failed)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

@@ -227,7 +227,7 @@ impl Conn {
             self.written += n;
             self.sent += n as u64;
         }
-        qd_core::courtesy::give_way();
+        qd_core::input_priority::maybe_yield();
         self.wbuf.clear();
         self.written = 0;
         match &mut self.io {

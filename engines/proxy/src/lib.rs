@@ -33,6 +33,7 @@ mod handover;
 mod hold;
 mod identity;
 mod inject;
+mod inlet;
 mod intercept;
 mod io;
 mod listener;
@@ -74,6 +75,7 @@ pub use hold::{
     EditError, HeldFlow, HeldView, Hold, HoldAt, HoldError, HoldView, MAX_HELD, MAX_HOLD_BODY, MAX_HOLD_TIME,
     MAX_HOLDS, Release, ReleaseError, RequestEdit, ResponseEdit,
 };
+pub use inlet::ProxyInlet;
 pub use intercept::Intercept;
 pub use listener::BindError;
 pub use meter::{BUCKETS, Totals};

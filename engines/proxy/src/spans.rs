@@ -13,25 +13,22 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use qd_core::Timestamp;
+use qd_http::client::{self, ClientError, Connection};
 use qd_proxy_policy::Rng;
 use qd_proxy_telemetry::TraceContext;
-use qd_proxy_wire::{Authority, Framing, RequestHead, Version};
+use qd_proxy_wire::{Authority, RequestHead};
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
+use tokio::{net::TcpStream, sync::mpsc, time::timeout};
+use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
-use crate::{
-    client::ask_within,
-    cluster::Cluster,
-    plan::{self, Address, Tracing, UpstreamProtocol},
-    shared::Shared,
-    tls::ClientTls,
-};
+use crate::{plan::Tracing, tls::ClientTls};
 
 const QUEUE_CAPACITY: usize = 4_096;
 const MAX_BATCH_SPANS: usize = 512;
 /// Time to wait for a batch to fill.
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Span {
@@ -102,9 +99,9 @@ impl Tracer {
     }
 
     /// Returns the export task, on the first call only.
-    pub(crate) fn exporter(&self, shared: &Shared) -> Option<impl Future<Output = ()> + Send + 'static> {
+    pub(crate) fn exporter(&self) -> Option<impl Future<Output = ()> + Send + 'static> {
         let spans = self.spans.lock().take()?;
-        let target = Target::new(&self.plan, shared);
+        let target = Target::new(&self.plan);
         if target.is_none() {
             tracing::warn!("invalid collector address `{}`", self.plan.endpoint);
         }
@@ -114,13 +111,16 @@ impl Tracer {
 }
 
 struct Target {
-    cluster: Cluster,
+    address: (String, u16),
+    tls: Option<(TlsConnector, ServerName<'static>)>,
+    /// The connection of the last export, kept for the next.
+    idle: Option<Connection>,
     host: String,
     path: String,
 }
 
 impl Target {
-    fn new(plan: &Tracing, shared: &Shared) -> Option<Target> {
+    fn new(plan: &Tracing) -> Option<Target> {
         let (rest, tls) = match plan.endpoint.strip_prefix("https://") {
             Some(rest) => (rest, true),
             None => (plan.endpoint.strip_prefix("http://")?, false),
@@ -128,13 +128,19 @@ impl Target {
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let authority = Authority::parse(host.as_bytes())?;
         let port = authority.port.unwrap_or(if tls { 443 } else { 80 });
-        let plan = plan::Cluster {
-            protocol: UpstreamProtocol::Http1,
-            tls: tls.then(ClientTls::default),
-            ..plan::Cluster::new("tracing", [Address::Tcp(authority.host, port)])
+        let tls = if tls {
+            let settings = ClientTls::default();
+            Some((
+                settings.load().ok()?.into(),
+                settings.server_name(&authority.host).ok()?,
+            ))
+        } else {
+            None
         };
         Some(Target {
-            cluster: Cluster::new(&plan, None, shared).ok()?,
+            address: (authority.host, port),
+            tls,
+            idle: None,
             host: host.to_owned(),
             path: match path {
                 "" | "/" => "/v1/traces".to_owned(),
@@ -143,25 +149,38 @@ impl Target {
         })
     }
 
-    async fn send(&self, body: &Bytes) -> Result<(), String> {
-        let endpoint = self.cluster.members.first().map(|m| &m.endpoint).ok_or("no endpoint")?;
-        let mut head = RequestHead::default();
-        head.version = Version::Http11;
-        head.set_method(b"POST");
-        head.set_target(self.path.as_bytes());
-        head.fields.push(b"host", self.host.as_bytes());
-        head.fields.push(b"content-type", b"application/json");
-        head.fields.push(b"content-length", body.len().to_string().as_bytes());
-        let framing = Framing::Length(body.len() as u64);
-        let answer = ask_within(EXPORT_TIMEOUT, &self.cluster, endpoint, &head, framing, body.clone()).await;
-        match answer.map_err(|fault| fault.to_string())?.status {
-            200..=299 => Ok(()),
-            status => Err(format!("status {status}")),
+    async fn connect(&mut self) -> Result<Connection, ClientError> {
+        if let Some(mut idle) = self.idle.take()
+            && idle.ready().await.is_ok()
+        {
+            return Ok(idle);
+        }
+        let stream = TcpStream::connect(&self.address).await?;
+        stream.set_nodelay(true)?;
+        Ok(match &self.tls {
+            Some((tls, name)) => client::connect(tls.connect(name.clone(), stream).await?).await?,
+            None => client::connect(stream).await?,
+        })
+    }
+
+    async fn send(&mut self, body: &Bytes) -> Result<(), ClientError> {
+        let request = http::Request::post(&self.path)
+            .header("host", &self.host)
+            .header("content-type", "application/json")
+            .body(body.clone())?;
+        let exchange = async {
+            let connection = self.connect().await?;
+            let sent = client::send(self.idle.insert(connection), request, MAX_RESPONSE_BYTES).await;
+            sent.map(|(status, _)| status)
+        };
+        match timeout(EXPORT_TIMEOUT, exchange).await?? {
+            status if status.is_success() => Ok(()),
+            status => Err(format!("status {status}").into()),
         }
     }
 }
 
-async fn export(mut spans: mpsc::Receiver<Span>, target: Option<Target>, service: String, counts: Arc<Counts>) {
+async fn export(mut spans: mpsc::Receiver<Span>, mut target: Option<Target>, service: String, counts: Arc<Counts>) {
     let mut batch = Vec::new();
     while spans.recv_many(&mut batch, MAX_BATCH_SPANS).await > 0 {
         if batch.len() < MAX_BATCH_SPANS && !spans.is_closed() {
@@ -176,7 +195,7 @@ async fn export(mut spans: mpsc::Receiver<Span>, target: Option<Target>, service
         let count = batch.len() as u64;
         let body = Bytes::from(message(&service, &batch).to_string());
         batch.clear();
-        let Some(target) = &target else {
+        let Some(target) = &mut target else {
             counts.lost.fetch_add(count, Ordering::Relaxed);
             continue;
         };

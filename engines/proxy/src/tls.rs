@@ -11,16 +11,12 @@ use std::{
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use qd_tls::ServerVerifier;
 use tokio_rustls::rustls::{
     self, ClientConfig, RootCertStore, ServerConfig,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier},
+    client::verify_server_name,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName},
+    server::{ClientHello, ParsedCertificate, ResolvesServerCert},
     sign::CertifiedKey,
 };
 
@@ -117,77 +113,51 @@ pub enum TlsError {
     Name(String),
 }
 
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+fn unreadable(path: &Path, what: &'static str) -> impl FnOnce(qd_tls::SetupError) -> TlsError {
+    move |e| TlsError::Read {
+        what,
+        path: path.to_owned(),
+        reason: e.to_string(),
+    }
+}
+
+fn unusable(path: &Path) -> impl FnOnce(rustls::Error) -> TlsError {
+    move |e| TlsError::Unusable {
+        path: path.to_owned(),
+        reason: e.to_string(),
+    }
+}
+
+fn invalid_ca(error: qd_tls::SetupError) -> TlsError {
+    TlsError::Authorities(error.to_string())
 }
 
 pub(crate) fn certificates(path: &Path, what: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let error = |reason: String| TlsError::Read {
-        what,
-        path: path.to_owned(),
-        reason,
-    };
-    let bytes = std::fs::read(path).map_err(|e| error(e.to_string()))?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(error("no certificate found".to_owned())),
-        Err(e) => Err(error(e.to_string())),
-    }
+    qd_tls::read_certificates(path).map_err(unreadable(path, what))
 }
 
 fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|e| TlsError::Read {
-        what: "the key",
-        path: path.to_owned(),
-        reason: e.to_string(),
-    })
+    qd_tls::read_key(path).map_err(unreadable(path, "the key"))
 }
 
 fn roots(path: Option<&Path>) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    match path {
-        Some(path) => {
-            for c in certificates(path, "the CA file")? {
-                roots.add(c).map_err(|e| TlsError::Authorities(e.to_string()))?;
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-    }
-    Ok(roots)
+    let ca = path.map(|path| certificates(path, "the CA file")).transpose()?;
+    qd_tls::roots(ca).map_err(invalid_ca)
 }
 
 impl ServerTls {
     fn load(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let unusable = |path: &Path| {
-            let path = path.to_owned();
-            move |e: rustls::Error| TlsError::Unusable {
-                path,
-                reason: e.to_string(),
-            }
+        let clients = match (&self.client_ca, self.client_auth) {
+            (None, _) => qd_tls::ClientAuth::Off,
+            (Some(ca), ClientAuth::Require) => qd_tls::ClientAuth::Required(roots(Some(ca))?),
+            (Some(ca), ClientAuth::Request) => qd_tls::ClientAuth::Optional(roots(Some(ca))?),
         };
-        let builder = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(unusable(&self.certificate))?;
-        let builder = match &self.client_ca {
-            Some(ca) => {
-                let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(Some(ca))?), provider());
-                let verifier = match self.client_auth {
-                    ClientAuth::Require => verifier,
-                    ClientAuth::Request => verifier.allow_unauthenticated(),
-                };
-                let verifier = verifier.build().map_err(|e| TlsError::Authorities(e.to_string()))?;
-                builder.with_client_cert_verifier(verifier)
-            }
-            None => builder.with_no_client_auth(),
-        };
+        let builder = qd_tls::server_builder(clients).map_err(invalid_ca)?;
         let own = (&self.certificate, &self.key);
         let mut keys = Vec::new();
         for (path, its_key) in std::iter::once(own).chain(self.others.iter().map(|(c, k)| (c, k))) {
             let chain = certificates(path, "the certificate")?;
-            let made = CertifiedKey::from_der(chain, key(its_key)?, &provider());
+            let made = CertifiedKey::from_der(chain, key(its_key)?, &qd_tls::provider());
             keys.push(Arc::new(made.map_err(unusable(path))?));
         }
         let mut config = builder.with_cert_resolver(Arc::new(ByName(keys)));
@@ -229,32 +199,22 @@ impl ResolvesServerCert for ByName {
 
 impl ClientTls {
     pub(crate) fn load(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|e| TlsError::Authorities(e.to_string()))?;
-        let builder = match self.check {
-            Check::Full => {
-                let roots = Arc::new(roots(self.ca.as_deref())?);
-                let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
-                    .build()
-                    .map_err(|e| TlsError::Authorities(e.to_string()))?;
-                builder.with_webpki_verifier(verifier)
-            }
-            Check::None => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(NoCertVerifier(provider()))),
+        let strict = match self.check {
+            Check::Full => Some(qd_tls::webpki_verifier(roots(self.ca.as_deref())?).map_err(invalid_ca)?),
+            Check::None => None,
         };
+        let verifier = ServerVerifier {
+            strict,
+            any_name: false,
+            name: None,
+        };
+        let builder = qd_tls::client_builder().map_err(invalid_ca)?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         match &self.identity {
-            Some((chain, own)) => {
-                let certificates = certificates(chain, "the certificate")?;
-                builder
-                    .with_client_auth_cert(certificates, key(own)?)
-                    .map_err(|e| TlsError::Unusable {
-                        path: chain.clone(),
-                        reason: e.to_string(),
-                    })
-                    .map(Arc::new)
-            }
+            Some((chain, own)) => builder
+                .with_client_auth_cert(certificates(chain, "the certificate")?, key(own)?)
+                .map_err(unusable(chain))
+                .map(Arc::new),
             None => Ok(Arc::new(builder.with_no_client_auth())),
         }
     }
@@ -270,44 +230,6 @@ impl ClientTls {
     pub(crate) fn server_name(&self, host: &str) -> Result<ServerName<'static>, TlsError> {
         let name = self.name.as_deref().unwrap_or(host);
         ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name(name.to_owned()))
-    }
-}
-
-#[derive(Debug)]
-struct NoCertVerifier(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for NoCertVerifier {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &rustls::DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &rustls::DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }
 

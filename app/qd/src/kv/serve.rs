@@ -11,7 +11,7 @@ use std::{
 
 use qd_core::{Bytes, parse_duration};
 use qd_kv::{Cluster, Disk, Identity, MemberState, Settings, cluster_number};
-use qd_kv_serve::{Listen, Others, Secret, Server};
+use qd_kv_serve::{Listen, RemoteNodes, Secret, Server};
 use qd_kv_wire::tls::{Acceptor, Tls};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_SECRET_BYTES: u64 = 16 << 20;
 
 /// Returns the transport to nodes in other processes, if `--node` is set.
-fn others(a: &ServeArgs) -> Result<Option<Others>, Failure> {
+fn others(a: &ServeArgs) -> Result<Option<RemoteNodes>, Failure> {
     let (Some(node), Some(file)) = (a.node, &a.secret) else {
         return Ok(None);
     };
@@ -35,7 +35,7 @@ fn others(a: &ServeArgs) -> Result<Option<Others>, Failure> {
             "the secret is too large: at most {MAX_SECRET_BYTES} bytes are allowed"
         )));
     }
-    Ok(Some(Others::new(
+    Ok(Some(RemoteNodes::new(
         node,
         Secret::new(&text).map_err(file_error)?,
         a.tls.dialer()?,

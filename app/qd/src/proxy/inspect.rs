@@ -1,8 +1,7 @@
 //! Commands that inspect a running proxy: `qd proxy stat`, `top`, `routes`, `endpoints`, `tap` and `har`.
 
 use std::{
-    io::{IsTerminal, Read, Write},
-    net::TcpStream,
+    io::{IsTerminal, Write},
     path::Path,
     time::{Duration, Instant},
 };
@@ -19,7 +18,7 @@ use crate::{
 };
 
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RESPONSE_BYTES: u64 = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 const PROXIES: ControlSockets = ControlSockets {
     kind: "proxy",
@@ -36,25 +35,18 @@ fn send(name: Option<&str>, request: &Ask) -> Result<Responses, Failure> {
 /// Fetches a snapshot from an admin address over HTTP.
 fn fetch_admin_snapshot(address: &str) -> Result<Value, Failure> {
     let fail = |e: &dyn std::fmt::Display| Failure::failed(format!("{address}: {e}"));
-    let mut stream = TcpStream::connect(address).map_err(|e| fail(&e))?;
-    stream.set_read_timeout(Some(ADMIN_TIMEOUT)).map_err(|e| fail(&e))?;
-    let request = format!("GET /snapshot HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).map_err(|e| fail(&e))?;
-    let mut text = Vec::new();
-    stream
-        .take(MAX_RESPONSE_BYTES)
-        .read_to_end(&mut text)
-        .map_err(|e| fail(&e))?;
-    let text = String::from_utf8_lossy(&text).into_owned();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
-    if head.split(' ').nth(1).is_none_or(|s| s != "200") {
-        let line = head.lines().next().unwrap_or_default();
-        return Err(fail(&format!(
-            "not a proxy admin address; the response was: {}",
-            escape(line)
-        )));
+    let fetch = async {
+        let stream = tokio::net::TcpStream::connect(address).await?;
+        let response = qd_http::client::get(stream, address, "/snapshot", MAX_RESPONSE_BYTES);
+        tokio::time::timeout(ADMIN_TIMEOUT, response)
+            .await
+            .map_err(|_| "request timed out")?
+    };
+    let (status, body) = crate::runtime("qd-admin", 1)?.block_on(fetch).map_err(|e| fail(&e))?;
+    if status != 200 {
+        return Err(fail(&format!("not a proxy admin address; the response was: {status}")));
     }
-    serde_json::from_str(body).map_err(|e| fail(&e))
+    serde_json::from_slice(&body).map_err(|e| fail(&e))
 }
 
 fn snapshot(a: &TargetArgs) -> Result<Value, Failure> {

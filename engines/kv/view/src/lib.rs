@@ -24,6 +24,7 @@ mod cluster;
 mod command;
 mod compat;
 mod event;
+mod inlet;
 mod listing;
 mod status;
 mod validate;
@@ -37,6 +38,7 @@ pub use command::{
 #[allow(deprecated)]
 pub use compat::*;
 pub use event::{Event, EventKind, MAX_EVENTS, Timeline, schema};
+pub use inlet::StoreInlet;
 pub use listing::{Listing, Scan, after, prefix_end};
 pub use qd_kv_model::{Epoch, NodeId, PeerId, RegionId, Role};
 pub use status::{

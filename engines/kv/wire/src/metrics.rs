@@ -4,9 +4,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use bytes::Bytes;
-use http::Request;
-use http_body_util::{BodyExt, Empty, Limited};
 use tokio::time::{Instant, timeout};
 
 use crate::dial::{Address, Dialer};
@@ -88,25 +85,11 @@ fn parse(text: &str, at: Instant) -> Sample {
 pub async fn read(dialer: &Dialer, address: &Address) -> Option<Sample> {
     let work = async {
         let io = dialer.open(address, b"http/1.1").await.ok()?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.ok()?;
-        let request = Request::get("/metrics")
-            .header("host", address.to_string())
-            .body(Empty::<Bytes>::new())
+        let (status, body) = qd_http::client::get(io.into_inner(), &address.to_string(), "/metrics", MAX_BODY_BYTES)
+            .await
             .ok()?;
-        let answer = async {
-            let response = sender.send_request(request).await.ok()?;
-            let body = response
-                .status()
-                .is_success()
-                .then(|| Limited::new(response.into_body(), MAX_BODY_BYTES))?;
-            Some(body.collect().await.ok()?.to_bytes())
-        };
-        // Drive the connection until the response is complete.
-        let body = tokio::select! {
-            body = answer => body?,
-            _ = connection => return None,
-        };
-        Some(parse(std::str::from_utf8(&body).ok()?, Instant::now()))
+        let text = std::str::from_utf8(&body).ok()?;
+        status.is_success().then(|| parse(text, Instant::now()))
     };
     timeout(SCRAPE_TIMEOUT, work).await.ok()?
 }

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use qd_tls::{ClientAuth, read_certificates, read_key};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::dial::{SetupError, Stream};
@@ -35,62 +33,35 @@ fn unusable<E: ToString>(path: &Path) -> impl Fn(E) -> SetupError {
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SetupError> {
-    let found = CertificateDer::pem_file_iter(path).map_err(unusable(path))?;
-    let all: Vec<_> = found.collect::<Result<_, _>>().map_err(unusable(path))?;
-    if all.is_empty() {
-        return Err(unusable(path)("no certificate found in the file"));
-    }
-    Ok(all)
-}
-
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, SetupError> {
-    PrivateKeyDer::from_pem_file(path).map_err(unusable(path))
-}
-
 fn roots(tls: &Tls) -> Result<RootCertStore, SetupError> {
-    let mut roots = RootCertStore::empty();
-    match &tls.ca {
-        Some(path) => {
-            for certificate in certificates(path)? {
-                roots.add(certificate).map_err(unusable(path))?;
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-    }
-    Ok(roots)
+    let ca = tls.ca.as_deref().map(read_certificates).transpose();
+    ca.and_then(qd_tls::roots)
+        .map_err(unusable(tls.ca.as_deref().unwrap_or(Path::new("TLS"))))
 }
 
 pub(crate) fn client_config(tls: &Tls) -> Result<ClientConfig, SetupError> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(unusable(Path::new("TLS")))?
-        .with_root_certificates(roots(tls)?);
-    match &tls.identity {
-        Some((chain, key)) => builder
-            .with_client_auth_cert(certificates(chain)?, private_key(key)?)
-            .map_err(unusable(chain)),
-        None => Ok(builder.with_no_client_auth()),
-    }
+    let builder = qd_tls::client_builder().map_err(unusable(Path::new("TLS")))?;
+    let builder = builder.with_root_certificates(roots(tls)?);
+    let Some((chain, key)) = &tls.identity else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let certificates = read_certificates(chain).map_err(unusable(chain))?;
+    let key = read_key(key).map_err(unusable(key))?;
+    builder
+        .with_client_auth_cert(certificates, key)
+        .map_err(unusable(chain))
 }
 
 fn server_config(tls: &Tls) -> Result<ServerConfig, SetupError> {
     let (chain, key) = tls.identity.as_ref().ok_or(SetupError::NoIdentity)?;
-    let provider = Arc::new(ring::default_provider());
     let clients = match &tls.ca {
-        Some(ca) => WebPkiClientVerifier::builder_with_provider(Arc::new(roots(tls)?), Arc::clone(&provider))
-            .build()
-            .map_err(unusable(ca))?,
-        None => WebPkiClientVerifier::no_client_auth(),
+        Some(_) => ClientAuth::Required(roots(tls)?),
+        None => ClientAuth::Off,
     };
-    let mut config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(unusable(chain))?
-        .with_client_cert_verifier(clients)
-        .with_single_cert(certificates(chain)?, private_key(key)?)
-        .map_err(unusable(chain))?;
+    let builder = qd_tls::server_builder(clients).map_err(unusable(tls.ca.as_ref().unwrap_or(chain)))?;
+    let certificates = read_certificates(chain).map_err(unusable(chain))?;
+    let key = read_key(key).map_err(unusable(key))?;
+    let mut config = builder.with_single_cert(certificates, key).map_err(unusable(chain))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }

@@ -13,14 +13,14 @@ use std::{
 
 use qd_logs_config::Node;
 use qd_logs_model::{
-    Batch, BoxFuture, Closed, Context, Globals, InternalLog, LogSchema, Outlet, Shutdown, SourceOut, Telemetry,
+    Batch, BoxFuture, Context, Globals, InternalLog, LogSchema, Outlet, PipelineClosed, Shutdown, SourceOut, Telemetry,
 };
 use rustix::time::{ClockId, clock_gettime};
 
 struct Drop(AtomicUsize);
 
 impl Outlet for Drop {
-    fn send<'a>(&'a self, _port: usize, batch: Batch) -> BoxFuture<'a, Result<(), Closed>> {
+    fn send<'a>(&'a self, _port: usize, batch: Batch) -> BoxFuture<'a, Result<(), PipelineClosed>> {
         self.0.fetch_add(batch.len(), Ordering::Relaxed);
         Box::pin(async { Ok(()) })
     }

@@ -6,29 +6,22 @@
 
 mod identity;
 mod pem;
-mod verify;
 
 use std::{path::Path, sync::Arc};
 
 use qd_logs_config::common::TlsConfig;
 use qd_logs_model::BuildError;
+use qd_tls::{ClientAuth, ServerVerifier, SetupError};
 use tokio_rustls::rustls::{
     ClientConfig, RootCertStore, ServerConfig,
-    client::WebPkiServerVerifier,
-    crypto::{CryptoProvider, ring},
-    pki_types::{CertificateDer, ServerName, pem::PemObject},
-    server::WebPkiClientVerifier,
+    pki_types::{CertificateDer, ServerName},
 };
 
 pub use pem::ClientPem;
+pub use qd_tls::install_default_provider;
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
-
-/// Makes ring the process's default crypto provider. Libraries that create their own TLS clients panic without one.
-pub fn install_default_provider() {
-    let _already_installed = ring::default_provider().install_default();
+fn no_trusted_ca(error: SetupError) -> BuildError {
+    BuildError::at("tls.ca_file", format!("no trusted CA certificates: {error}"))
 }
 
 /// Builds a client configuration. By default it verifies the certificate against the system's CAs, and verifies the
@@ -41,21 +34,15 @@ pub fn client(options: Option<&TlsConfig>, alpn: &[&str]) -> Result<ClientConfig
     let o = options.unwrap_or(&none);
     let strict = match o.verify_certificate {
         Some(false) => None,
-        _ => Some(
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots(o.ca_file.as_deref())?), provider())
-                .build()
-                .map_err(|e| BuildError::at("tls.ca_file", format!("no trusted CA certificates: {e}")))?,
-        ),
+        _ => Some(qd_tls::webpki_verifier(roots(o)?).map_err(no_trusted_ca)?),
     };
     let name = o.server_name.as_deref().map(|name| named(name, "tls.server_name"));
-    let verifier = verify::Verifier {
+    let verifier = ServerVerifier {
         strict,
         any_name: o.verify_hostname == Some(false),
         name: name.transpose()?,
-        provider: provider(),
     };
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
+    let builder = qd_tls::client_builder()
         .map_err(|e| BuildError::at("tls", e.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
@@ -94,20 +81,12 @@ pub fn server(options: Option<&TlsConfig>, alpn: &[&str]) -> Result<Option<Arc<S
     };
     let (chain, key) = identity::load(o)?
         .ok_or_else(|| BuildError::at("tls", "a server with TLS needs `tls.crt_file` and `tls.key_file`"))?;
-    let builder = ServerConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|e| BuildError::at("tls", e.to_string()))?;
-    let builder = match o.verify_certificate {
-        Some(true) => {
-            let roots = Arc::new(roots(o.ca_file.as_deref())?);
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
-                .build()
-                .map_err(|e| BuildError::at("tls.ca_file", format!("no trusted CA certificates: {e}")))?;
-            builder.with_client_cert_verifier(verifier)
-        }
-        _ => builder.with_no_client_auth(),
+    let clients = match o.verify_certificate {
+        Some(true) => ClientAuth::Required(roots(o)?),
+        _ => ClientAuth::Off,
     };
-    let mut config = builder
+    let mut config = qd_tls::server_builder(clients)
+        .map_err(no_trusted_ca)?
         .with_single_cert(chain, key)
         .map_err(|e| BuildError::at("tls.crt_file", format!("invalid certificate or key: {e}")))?;
     config.alpn_protocols = protocols(o, alpn);
@@ -146,27 +125,13 @@ fn certificates(path: &Path, key: &str) -> Result<Vec<CertificateDer<'static>>, 
         }
         return Ok(vec![CertificateDer::from(bytes)]);
     }
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(BuildError::at(key, "no certificate found")),
-        Err(e) => Err(BuildError::at(key, format!("invalid certificate: {e}"))),
-    }
+    qd_tls::parse_certificates(&bytes).map_err(|e| match e {
+        SetupError::NoCertificate => BuildError::at(key, e.to_string()),
+        _ => BuildError::at(key, format!("invalid certificate: {e}")),
+    })
 }
 
-fn roots(file: Option<&Path>) -> Result<RootCertStore, BuildError> {
-    let mut roots = RootCertStore::empty();
-    match file {
-        Some(path) => {
-            for c in certificates(path, "tls.ca_file")? {
-                roots
-                    .add(c)
-                    .map_err(|e| BuildError::at("tls.ca_file", format!("invalid CA certificate: {e}")))?;
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-    }
-    Ok(roots)
+fn roots(o: &TlsConfig) -> Result<RootCertStore, BuildError> {
+    let ca = o.ca_file.as_deref().map(|path| certificates(path, "tls.ca_file"));
+    qd_tls::roots(ca.transpose()?).map_err(|e| BuildError::at("tls.ca_file", format!("invalid CA certificate: {e}")))
 }

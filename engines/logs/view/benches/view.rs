@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use qd_core::{Now, Timestamp};
+use qd_core::{TimeContext, Timestamp};
 use qd_logs_view::{Anchor, FilterKind, Options, View};
 
 const SIZE: usize = 32 << 20;
@@ -63,7 +63,7 @@ fn bench(c: &mut Criterion) {
         };
         group.bench_function("index", |b| b.iter(open));
         let view = open();
-        let now = Now::utc(Timestamp(0));
+        let now = TimeContext::utc(Timestamp(0));
         for (kind, filter) in [("filter a word", "\"orders/99\""), ("filter a field", field)] {
             group.bench_function(kind, |b| {
                 b.iter(|| {

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use qd_core::filter::{Expr, TermKind};
-use qd_core::{Filter, Now, Schema, Severity};
+use qd_core::{Filter, Schema, Severity, TimeContext};
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::block::Lines;
@@ -124,12 +124,12 @@ fn needle(expr: &Expr) -> Option<Regex> {
 }
 
 /// Compiles an expression in the shared filter language into a predicate.
-pub fn language(text: &str, now: &Now) -> Result<SharedPredicate> {
+pub fn language(text: &str, now: &TimeContext) -> Result<SharedPredicate> {
     let filter = compile(text, now)?;
     Ok(from_filter(filter))
 }
 
-pub(crate) fn compile(text: &str, now: &Now) -> Result<Filter> {
+pub(crate) fn compile(text: &str, now: &TimeContext) -> Result<Filter> {
     Filter::new(text, &schema(), now)
         .map_err(|found| Error::Filter(found.first().map_or_else(String::new, |first| first.message.clone())))
 }

@@ -342,7 +342,7 @@ impl View {
     }
 
     /// Adds a filter in the shared language.
-    pub fn filter(&self, kind: FilterKind, text: &str, now: &qd_core::Now) -> Result<u32> {
+    pub fn filter(&self, kind: FilterKind, text: &str, now: &qd_core::TimeContext) -> Result<u32> {
         self.add_filter(kind, text, crate::filter::language(text, now)?, true)
     }
 

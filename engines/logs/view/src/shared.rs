@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Condvar, Mutex};
-use qd_core::Published;
+use qd_core::WatchCell;
 
 use crate::block::{Cache, Lines};
 use crate::directory::Directory;
@@ -67,7 +67,7 @@ pub(crate) struct Shared {
     focus: Mutex<Option<(u32, u64)>>,
     taken: Mutex<HashSet<(u32, usize)>>,
     hints: Mutex<HashMap<u32, Hint>>,
-    pub(crate) snapshot: Published<Snapshot>,
+    pub(crate) snapshot: WatchCell<Snapshot>,
     pub(crate) stop: AtomicBool,
     version: Mutex<u64>,
     work: Condvar,
@@ -106,7 +106,7 @@ impl Shared {
             focus: Mutex::default(),
             taken: Mutex::default(),
             hints: Mutex::default(),
-            snapshot: Published::new(Snapshot::default()),
+            snapshot: WatchCell::new(Snapshot::default()),
             stop: AtomicBool::new(false),
             version: Mutex::new(0),
             work: Condvar::new(),

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use qd_core::{Published, Record, Severity};
+use qd_core::{Record, Severity, WatchCell};
 
 use crate::directory::Directory;
 use crate::error::{Error, Result};
@@ -286,7 +286,7 @@ impl View {
     }
 
     /// Returns the published snapshot, for change callbacks: `published().on_change(wake)`.
-    pub fn published(&self) -> &Published<Snapshot> {
+    pub fn published(&self) -> &WatchCell<Snapshot> {
         &self.shared().snapshot
     }
 }

@@ -200,7 +200,7 @@ fn parse_in(dir: &Path, name: &str, text: &str, format: Format) -> Result<Loaded
         let (mut root, mut manifests) = read_documents(&mut files, name, text, format)?;
         for path in take_manifest_paths(&mut root, dir).map_err(|error| vec![error])? {
             let text = read_file(&path.value).map_err(|error| vec![error.at(path.span)])?;
-            let format = Format::of_path(&path.value).unwrap_or(Format::Yaml);
+            let format = Format::from_path(&path.value).unwrap_or(Format::Yaml);
             let (rest, more) = read_documents(&mut files, &path.display().to_string(), &text, format)?;
             if rest.entries().is_none_or(|entries| !entries.is_empty()) {
                 let error = ConfigError::new("invalid manifest: expected `apiVersion` and `kind`");
@@ -268,7 +268,7 @@ fn take_manifest_paths(root: &mut Node, dir: &Path) -> Result<Vec<Spanned<PathBu
     let mut paths = Vec::new();
     for name in names {
         let path = dir.join(qd_os::path::expand(&name));
-        let is_manifest = |path: &PathBuf| matches!(Format::of_path(path), Some(Format::Yaml | Format::Json));
+        let is_manifest = |path: &PathBuf| matches!(Format::from_path(path), Some(Format::Yaml | Format::Json));
         let mut found: Vec<PathBuf> = match std::fs::read_dir(&path) {
             Ok(entries) => entries
                 .flatten()
@@ -296,7 +296,7 @@ fn read_file(path: &Path) -> Result<String, ConfigError> {
 pub fn manifest_files(path: &Path) -> Vec<PathBuf> {
     let list = || {
         let text = read_file(path).ok().filter(|text| text.contains("manifests"))?;
-        let format = Format::of_path(path).unwrap_or(Format::Yaml);
+        let format = Format::from_path(path).unwrap_or(Format::Yaml);
         let (mut root, _) = read_documents(&mut Files::default(), "", &text, format).ok()?;
         take_manifest_paths(&mut root, path.parent()?).ok()
     };
@@ -344,7 +344,7 @@ pub fn load(path: &Path) -> Result<LoadedConfig, LoadError> {
         files: Files::default(),
     };
     let (name, dir) = (path.display().to_string(), path.parent().unwrap_or(Path::new("")));
-    let format = Format::of_path(path).unwrap_or(Format::Yaml);
+    let format = Format::from_path(path).unwrap_or(Format::Yaml);
     let mut loaded = parse_in(dir, &name, &read_file(path).map_err(failed)?, format)?;
     if loaded.config.listeners.is_empty() && loaded.config.admin.is_none() {
         return Err(failed(ConfigError::new(format!(

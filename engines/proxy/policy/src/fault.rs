@@ -179,7 +179,7 @@ impl FaultSet {
 mod tests {
     use super::*;
     use crate::time::test::ms;
-    use qd_core::{Now, Schema, Timestamp, ValueRef};
+    use qd_core::{Schema, TimeContext, Timestamp, ValueRef};
 
     struct Path(&'static str);
 
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn route_filter_and_time_choose() {
         let mut set = FaultSet::default();
-        let now = Now::utc(Timestamp(0));
+        let now = TimeContext::utc(Timestamp(0));
         let filter = Filter::new("path:/api/*", &Schema::empty().open(), &now).unwrap();
         let mut f = fault(FaultAction::Abort(503), 100.0);
         f.filter = filter;

@@ -323,7 +323,7 @@ impl Fields for Flow {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use qd_core::{Filter, Now};
+    use qd_core::{Filter, TimeContext};
 
     pub(crate) fn flow() -> Flow {
         Flow {
@@ -361,7 +361,7 @@ pub(crate) mod tests {
     }
 
     fn hits(filter: &str) -> bool {
-        Filter::new(filter, &schema(), &Now::utc(Timestamp(0)))
+        Filter::new(filter, &schema(), &TimeContext::utc(Timestamp(0)))
             .unwrap()
             .matches(&flow())
     }
@@ -410,7 +410,7 @@ pub(crate) mod tests {
         let record = flow().record(&SourceId::new("proxy"), at, &["X-User".to_owned()]);
         let filter =
             "status:503 duration:1.5ms size:4KiB request.size:14 header.x-user:ann dst:10.0.0.1:80 level:error";
-        let filter = Filter::new(filter, &schema(), &Now::utc(Timestamp(0))).unwrap();
+        let filter = Filter::new(filter, &schema(), &TimeContext::utc(Timestamp(0))).unwrap();
         assert!(filter.matches(&record));
         assert_eq!(record.body(), "POST https://shop.example/api/cart?id=7 503");
     }

@@ -350,8 +350,8 @@ fn flow(id: u64, entry: &Entry) -> Flow {
     let is_decoded = content.encoding.is_none() || content.size != entry.response.body_size;
     let mut response_headers: Vec<(String, Vec<u8>)> = lines(&entry.response.headers);
     response_headers.retain(|(name, _)| !(is_decoded && name.eq_ignore_ascii_case("content-encoding")));
-    let now = qd_core::Now::utc(Timestamp(0));
-    let started = qd_core::When::parse(&entry.started_date_time, &now).map(|when| when.start(Timestamp(0)));
+    let now = qd_core::TimeContext::utc(Timestamp(0));
+    let started = qd_core::TimeSpec::parse(&entry.started_date_time, &now).map(|when| when.start(Timestamp(0)));
     let status = (entry.response.status > 0).then_some(entry.response.status);
     Flow {
         id,

@@ -7,7 +7,7 @@
 use qd_core::filter::{
     Diagnostic, Expr, Glob, Level, MAX_DEPTH, MAX_LENGTH, MAX_TERMS, Op, Query, Rx, RxCase, Span, Term, TermKind, Test,
 };
-use qd_core::{Filter, Now};
+use qd_core::{Filter, TimeContext};
 
 #[allow(deprecated)]
 pub use crate::compat::Wrong;
@@ -56,7 +56,7 @@ pub fn is_tilde(text: &str) -> bool {
 ///
 /// # Errors
 /// Returns diagnostics as [`Filter::new`] does.
-pub fn filter(text: &str, now: &Now) -> Result<Filter, Vec<Diagnostic>> {
+pub fn filter(text: &str, now: &TimeContext) -> Result<Filter, Vec<Diagnostic>> {
     if !is_tilde(text) {
         return Filter::new(text, &schema(), now);
     }
@@ -381,7 +381,7 @@ mod tests {
 
     fn hits(text: &str) -> bool {
         let query = parse(text).unwrap_or_else(|wrong| panic!("{text}: {wrong:?}"));
-        Filter::compile(query, &schema(), &Now::utc(Timestamp(0)))
+        Filter::compile(query, &schema(), &TimeContext::utc(Timestamp(0)))
             .unwrap()
             .matches(&flow())
     }
@@ -457,7 +457,7 @@ mod tests {
 
     #[test]
     fn either_language_is_taken() {
-        let now = Now::utc(Timestamp(0));
+        let now = TimeContext::utc(Timestamp(0));
         assert!(filter("~m post status", &now).is_ok_and(|f| !f.matches(&flow())));
         assert!(filter("method:post status:503", &now).is_ok_and(|f| f.matches(&flow())));
         assert_eq!(filter("~u", &now).unwrap_err()[0].span.range(), 0..2);
@@ -467,9 +467,9 @@ mod tests {
     #[test]
     fn a_translated_query_is_shown_in_the_shared_language() {
         let query = parse("~m POST & ~u /api & !~c 200").unwrap();
-        let filter = Filter::compile(query, &schema(), &Now::utc(Timestamp(0))).unwrap();
+        let filter = Filter::compile(query, &schema(), &TimeContext::utc(Timestamp(0))).unwrap();
         let shown = filter.to_string();
-        let again = Filter::new(&shown, &schema(), &Now::utc(Timestamp(0))).unwrap();
+        let again = Filter::new(&shown, &schema(), &TimeContext::utc(Timestamp(0))).unwrap();
         assert!(again.matches(&flow()), "{shown}");
     }
 
@@ -477,7 +477,7 @@ mod tests {
         #[test]
         fn nothing_panics(text in "[~a-z0-9 ()&|!'\"\\\\./]{0,40}") {
             if let Ok(query) = parse(&text) {
-                let _ = Filter::compile(query, &schema(), &Now::utc(Timestamp(0)));
+                let _ = Filter::compile(query, &schema(), &TimeContext::utc(Timestamp(0)));
             }
         }
     }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use qd_core::{Filter, Now, Schema, Timestamp};
+use qd_core::{Filter, Schema, TimeContext, Timestamp};
 use qd_proxy::{
     plan::HashOn,
     policy::{BackoffConfig, BreakerConfig, Fault, FaultAction, RateLimit, Strategy},
@@ -206,7 +206,7 @@ fn faults_meet_those_they_are_for_and_end() {
     play(only, manner);
     let filter = |text: &str| {
         let schema = Schema::records().open();
-        Filter::new(text, &schema, &Now::utc(Timestamp(0))).unwrap()
+        Filter::new(text, &schema, &TimeContext::utc(Timestamp(0))).unwrap()
     };
     let fault = |action, text: &str| Fault {
         action,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_core::{Filter, Now, Schema, Timestamp, filter::FieldType};
+use qd_core::{Filter, Schema, TimeContext, Timestamp, filter::FieldType};
 use qd_proxy::{
     EditError, Flow, Hold, HoldAt, HoldError, Proxy, Release, ReleaseError, ReplayError, ReplayRequest, ReplayTo,
     RequestEdit, ResponseEdit, Stage, Tap, TapRequest,
@@ -16,7 +16,7 @@ fn filter(text: &str) -> Filter {
         .with("method", FieldType::Keyword, "")
         .with("status", FieldType::Number, "")
         .open();
-    Filter::new(text, &schema, &Now::utc(Timestamp(0))).unwrap()
+    Filter::new(text, &schema, &TimeContext::utc(Timestamp(0))).unwrap()
 }
 
 fn rule(at: HoldAt, text: &str) -> Hold {

@@ -29,17 +29,12 @@ pub enum ClientError {
     Refused(String),
 }
 
-async fn connect(path: &Path) -> Result<hyper::client::conn::http1::SendRequest<Full<Bytes>>, ClientError> {
+async fn connect(path: &Path) -> Result<qd_http::client::Connection, ClientError> {
     let stream = UnixStream::connect(path).await.map_err(|source| ClientError::Gone {
         path: path.display().to_string(),
         source,
     })?;
-    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(async move {
-        // Connection errors also reach the caller through the response future.
-        let _ended = connection.with_upgrades().await;
-    });
-    Ok(sender)
+    Ok(qd_http::client::connect(stream).await?)
 }
 
 fn request(method: &str, target: &str, body: Option<&Value>) -> Request<Full<Bytes>> {

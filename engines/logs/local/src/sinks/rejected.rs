@@ -26,7 +26,7 @@ pub(super) struct RejectedEvents {
 impl RejectedEvents {
     pub(super) fn new(cx: &Context) -> RejectedEvents {
         RejectedEvents {
-            dead: DeadLetters::of(cx),
+            dead: DeadLetters::new(cx),
             letters: Vec::new(),
             finalizers: Finalizers::none(),
             timestamp_key: cx.globals.log_schema.timestamp_key.clone(),

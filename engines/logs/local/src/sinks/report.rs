@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use qd_core::Severity;
-use qd_logs_codecs::Encoded;
+use qd_logs_codecs::EncodeReport;
 use qd_logs_model::{Batch, Context, Counter, Delivery, InternalLog, Telemetry, telemetry::Intent};
 
 use super::rejected::RejectedEvents;
@@ -42,7 +42,7 @@ impl Reporter {
     }
 
     pub(super) fn say(&self, severity: Severity, message: String) {
-        self.log.say(severity, message, Vec::new());
+        self.log.emit(severity, message, Vec::new());
     }
 
     /// Logs a message, unless one of the same kind was logged within [`LOG_INTERVAL`].
@@ -66,11 +66,11 @@ impl Reporter {
         if missed > 0 {
             text.push_str(&format!(" ({missed} similar messages suppressed)"));
         }
-        self.log.say(severity, text, Vec::new());
+        self.log.emit(severity, text, Vec::new());
     }
 
     /// Rejects the events that could not be encoded.
-    pub(super) fn encoded(&mut self, batch: &Batch, encoded: &Encoded) {
+    pub(super) fn encoded(&mut self, batch: &Batch, encoded: &EncodeReport) {
         for (i, error) in &encoded.failed {
             self.reject(batch, *i, "encoder_failed", format!("encoding failed: {error}"));
         }
@@ -89,7 +89,7 @@ impl Reporter {
         while !self.rejected.is_empty() {
             let (stored, directory) = (self.rejected.store(), self.rejected.directory().to_string());
             let Err(error) = stored else {
-                self.telemetry.trouble(None);
+                self.telemetry.set_active_error(None);
                 return self.log_limited("dead_letters", Severity::Info, || {
                     format!("rejected events are stored in {directory}")
                 });
@@ -102,7 +102,7 @@ impl Reporter {
             }
             let message = format!("blocked: {message}; run `qd logs replay`, or delete the files");
             self.log_limited("dead_letters_full", Severity::Error, || message.clone());
-            self.telemetry.trouble(Some(message));
+            self.telemetry.set_active_error(Some(message));
             tokio::time::sleep(FULL_RETRY_INTERVAL).await;
         }
     }
@@ -134,6 +134,6 @@ impl Reporter {
 pub(super) fn warn_ignored(cx: &Context, encoding: &qd_logs_codecs::EncodingConfig) {
     for key in &encoding.ignored {
         let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
-        cx.log.say(Severity::Warn, message, Vec::new());
+        cx.log.emit(Severity::Warn, message, Vec::new());
     }
 }

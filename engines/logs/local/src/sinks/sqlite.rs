@@ -101,7 +101,7 @@ impl SinkConfig for SqliteConfig {
             let opened = tokio::task::spawn_blocking(move || config.open()).await;
             let connection = opened
                 .map_err(|e| BuildError::new(e.to_string()))?
-                .map_err(|e| BuildError::of("path", format!("cannot open `{}`: {e}", self.path.display())))?;
+                .map_err(|e| BuildError::at("path", format!("cannot open `{}`: {e}", self.path.display())))?;
             let sink = Sqlite {
                 insert: self.insert(),
                 columns: self.columns.clone(),

@@ -4,8 +4,8 @@ use std::{os::fd::AsFd, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use chrono::Utc;
-use qd_logs_codecs::{Decoded, Decoder, End};
-use qd_logs_model::{Closed, Origin, Shutdown, SourceOut};
+use qd_logs_codecs::{DecodeOutput, Decoder, End};
+use qd_logs_model::{Origin, PipelineClosed, Shutdown, SourceOut};
 use qd_os::handover::{self, Connections};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -27,14 +27,14 @@ pub(super) struct FrameReader<'a, F> {
     pub(super) finish: F,
 }
 
-impl<F: Fn(&mut Decoded)> FrameReader<'_, F> {
+impl<F: Fn(&mut DecodeOutput)> FrameReader<'_, F> {
     /// Sends the frames of a stream until it ends, `lifetime` passes or the source stops.
     pub(super) async fn read<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
         lifetime: Option<Duration>,
         shutdown: &mut Shutdown,
-    ) -> Result<StopReason, Closed> {
+    ) -> Result<StopReason, PipelineClosed> {
         let mut expired = std::pin::pin!(tokio::time::sleep(lifetime.unwrap_or(Duration::MAX)));
         loop {
             self.input.reserve(READ_SIZE);
@@ -60,7 +60,7 @@ impl<F: Fn(&mut Decoded)> FrameReader<'_, F> {
     }
 
     /// Decodes and sends the buffered frames. Returns whether the framing is still intact.
-    pub(super) async fn send(&mut self, end: End) -> Result<bool, Closed> {
+    pub(super) async fn send(&mut self, end: End) -> Result<bool, PipelineClosed> {
         let mut decoded = self.decoder.decode(&mut self.input, end, &self.origin, Utc::now());
         let is_intact = !decoded.broken;
         (self.finish)(&mut decoded);

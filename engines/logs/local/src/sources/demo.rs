@@ -119,7 +119,7 @@ impl SourceConfig for DemoConfig {
             legacy_namespace(c.log_namespace)?;
             let lines = c.lines.clone().unwrap_or_default();
             if self.format == Format::Shuffle && lines.is_empty() {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "lines",
                     "the format `shuffle` needs lines to choose from",
                 ));

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, path::PathBuf, process::Stdio, sync::Arc, time:
 use qd_core::Severity;
 use qd_logs_codecs::{DecodingConfig, FramingConfig};
 use qd_logs_model::{
-    BoxFuture, BuildError, Closed, ComponentError, Context, Entry, Origin, OutputPort, Shutdown, Source, SourceConfig,
-    SourceOut, Value,
+    BoxFuture, BuildError, ComponentError, Context, Entry, Origin, OutputPort, PipelineClosed, Shutdown, Source,
+    SourceConfig, SourceOut, Value,
 };
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Deserialize;
@@ -106,10 +106,10 @@ impl SourceConfig for Config {
         Box::pin(async move {
             legacy_namespace(self.log_namespace)?;
             if self.command.is_empty() {
-                return Err(BuildError::of("command", "`command` must name a program"));
+                return Err(BuildError::at("command", "`command` must name a program"));
             }
             if self.maximum_buffer_size_bytes == 0 {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "maximum_buffer_size_bytes",
                     "the buffer size must be greater than 0",
                 ));
@@ -216,7 +216,12 @@ impl Exec {
     }
 
     /// Runs the program once, with an optional timeout.
-    async fn once(&self, out: &SourceOut, shutdown: &mut Shutdown, limit: Option<Duration>) -> Result<(), Closed> {
+    async fn once(
+        &self,
+        out: &SourceOut,
+        shutdown: &mut Shutdown,
+        limit: Option<Duration>,
+    ) -> Result<(), PipelineClosed> {
         if shutdown.is_set() {
             return Ok(());
         }

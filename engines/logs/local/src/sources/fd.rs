@@ -129,7 +129,7 @@ impl SourceConfig for Config {
                 Box::new(std::io::stdin())
             } else {
                 let file = std::fs::File::open(&path).map_err(|e| {
-                    BuildError::of("fd", format!("cannot read descriptor {} of this process: {e}", self.fd))
+                    BuildError::at("fd", format!("cannot read descriptor {} of this process: {e}", self.fd))
                 })?;
                 Box::new(file)
             };

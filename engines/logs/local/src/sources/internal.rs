@@ -54,7 +54,7 @@ impl SourceConfig for LogsConfig {
             legacy_namespace(self.log_namespace)?;
             let host = host_key(&self.host_key, &cx.globals.log_schema).zip(hostname(&cx));
             Ok(Box::new(Logs {
-                events: cx.log.listen(),
+                events: cx.log.subscribe(),
                 received: SourceReporter::new(&cx, "internal"),
                 host,
                 pid: self.pid_key.0.clone(),
@@ -199,7 +199,7 @@ impl SourceConfig for MetricsConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             let every = Duration::try_from_secs_f64(self.scrape_interval_secs)
-                .map_err(|e| BuildError::of("scrape_interval_secs", format!("invalid interval: {e}")))?;
+                .map_err(|e| BuildError::at("scrape_interval_secs", format!("invalid interval: {e}")))?;
             let mut tags = Tags::new();
             if let Some(key) = host_key(&self.tags.host_key, &cx.globals.log_schema) {
                 tags.insert(key.to_string(), TagValue::One(cx.globals.hostname.to_string()));

@@ -22,8 +22,9 @@ use parking_lot::Mutex;
 use qd_core::Severity;
 use qd_logs_config::common::Acknowledgements;
 use qd_logs_model::{
-    Batch, BoxFuture, BuildError, Closed, ComponentError, Context, Delivery, Entry, EventKind, Finalizers, LogBatch,
-    LogEvent, LogSchema, OutputPort, Shutdown, Source, SourceConfig, SourceOut, Token, Value, batch::MAX_BATCH_EVENTS,
+    Batch, BoxFuture, BuildError, ComponentError, Context, Delivery, Entry, EventKind, Finalizers, LogBatch, LogEvent,
+    LogSchema, OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Token, Value,
+    batch::MAX_BATCH_EVENTS,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
@@ -119,19 +120,19 @@ impl SourceConfig for Config {
             legacy_namespace(self.log_namespace)?;
             if let Some(unit) = self.include_units.iter().find(|u| self.exclude_units.contains(u)) {
                 let text = format!("the unit `{unit}` is both included and excluded");
-                return Err(BuildError::of("exclude_units", text));
+                return Err(BuildError::at("exclude_units", text));
             }
             let include = with_units(&self.include_matches, &self.include_units);
             let exclude = with_units(&self.exclude_matches, &self.exclude_units);
             for (name, values) in &include {
                 if let Some(v) = exclude.get(name).and_then(|e| e.intersection(values).next()) {
                     let text = format!("`{name}` = `{v}` is both included and excluded");
-                    return Err(BuildError::of("exclude_matches", text));
+                    return Err(BuildError::at("exclude_matches", text));
                 }
             }
             let dir = self.data_dir.as_ref().unwrap_or(&cx.globals.data_dir).join(&*cx.id);
             qd_os::private::create_dir_all(&dir)
-                .map_err(|e| BuildError::of("data_dir", format!("cannot create {}: {e}", dir.display())))?;
+                .map_err(|e| BuildError::at("data_dir", format!("cannot create {}: {e}", dir.display())))?;
             let program = self.journalctl_path.clone().unwrap_or_else(|| "journalctl".into());
             let version = systemd_version(&program).await?;
             // `--boot=all` came with 258; from 250 to 257 `--follow` implies the current boot.
@@ -139,7 +140,7 @@ impl SourceConfig for Config {
                 let text = format!(
                     "systemd {version} cannot follow all boots (unsupported in versions 250 to 257); set it to true"
                 );
-                return Err(BuildError::of("current_boot_only", text));
+                return Err(BuildError::at("current_boot_only", text));
             }
             Ok(Box::new(Journal {
                 received: SourceReporter::new(&cx, "journald"),
@@ -163,7 +164,7 @@ async fn systemd_version(program: &Path) -> Result<u32, BuildError> {
         .await;
     let output = output.map_err(|e| {
         let text = format!("cannot run {}: {e}; is systemd installed?", program.display());
-        BuildError::of("journalctl_path", text)
+        BuildError::at("journalctl_path", text)
     })?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.split_whitespace()
@@ -171,7 +172,7 @@ async fn systemd_version(program: &Path) -> Result<u32, BuildError> {
         .and_then(|v| v.parse().ok())
         .ok_or_else(|| {
             let shown: String = text.chars().take(40).collect();
-            BuildError::of(
+            BuildError::at(
                 "journalctl_path",
                 format!("cannot parse the systemd version from `{shown}`"),
             )
@@ -205,7 +206,7 @@ impl Cursors {
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Err(e) => {
                 let text = format!("cannot read the cursor from {}: {e}", path.display());
-                return Err(BuildError::of("data_dir", text));
+                return Err(BuildError::at("data_dir", text));
             }
         };
         Ok(Cursors {
@@ -374,7 +375,7 @@ impl Journal {
         sent: &mut Option<String>,
         out: &SourceOut,
         shutdown: &mut Shutdown,
-    ) -> Result<(), Closed> {
+    ) -> Result<(), PipelineClosed> {
         let (Some(mut stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
             return Ok(());
         };
@@ -454,7 +455,7 @@ impl Journal {
         cursor: &mut Option<String>,
         sent: &mut Option<String>,
         out: &SourceOut,
-    ) -> Result<(), Closed> {
+    ) -> Result<(), PipelineClosed> {
         let Some(cursor) = cursor.take() else {
             return Ok(());
         };

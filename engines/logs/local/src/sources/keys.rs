@@ -42,7 +42,7 @@ pub(crate) fn host_key(given: &Option<OptionalPath>, schema: &LogSchema) -> Opti
 /// Rejects `log_namespace = true`, which is unsupported.
 pub(crate) fn legacy_namespace(given: Option<bool>) -> Result<(), BuildError> {
     match given {
-        Some(true) => Err(BuildError::of(
+        Some(true) => Err(BuildError::at(
             "log_namespace",
             "only the legacy log namespace is supported; remove `log_namespace` or set it to false",
         )),

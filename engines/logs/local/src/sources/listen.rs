@@ -72,7 +72,7 @@ impl ListenAddress {
     pub(crate) fn socket(self) -> Result<SocketAddr, BuildError> {
         match self {
             ListenAddress::Socket(a) => Ok(a),
-            ListenAddress::Systemd(_) => Err(BuildError::of(
+            ListenAddress::Systemd(_) => Err(BuildError::at(
                 "address",
                 format!("{self}: sockets passed by systemd are not supported; give an address and a port"),
             )),
@@ -146,18 +146,18 @@ pub(crate) fn clear_path(path: &Path, listens: bool) -> Result<(), BuildError> {
         return Ok(());
     };
     if !meta.file_type().is_socket() {
-        return Err(BuildError::of(
+        return Err(BuildError::at(
             "path",
             format!("{} exists and is not a socket", path.display()),
         ));
     }
     if listens {
-        return Err(BuildError::of(
+        return Err(BuildError::at(
             "path",
             format!("cannot bind {}: address already in use", path.display()),
         ));
     }
-    std::fs::remove_file(path).map_err(|e| BuildError::of("path", format!("cannot remove {}: {e}", path.display())))
+    std::fs::remove_file(path).map_err(|e| BuildError::at("path", format!("cannot remove {}: {e}", path.display())))
 }
 
 /// Gives a unix socket its permissions, and removes it when it is no longer used.
@@ -170,7 +170,7 @@ impl SocketFile {
         let file = SocketFile(path.to_owned());
         if let Some(mode) = mode {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(|e| {
-                BuildError::of(
+                BuildError::at(
                     "socket_file_mode",
                     format!("cannot set the mode of {}: {e}", path.display()),
                 )

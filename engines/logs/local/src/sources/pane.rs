@@ -44,7 +44,7 @@ impl SourceConfig for PaneConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             if self.queue == 0 {
-                return Err(BuildError::of("queue", "the queue size must be at least 1"));
+                return Err(BuildError::at("queue", "the queue size must be at least 1"));
             }
             let name = self.channel.as_deref().unwrap_or(&cx.id);
             Ok(Box::new(Pane {

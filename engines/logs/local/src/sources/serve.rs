@@ -17,10 +17,11 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use memchr::memrchr;
 use qd_core::Severity;
-use qd_logs_codecs::{Decoded, End};
+use qd_logs_codecs::{DecodeOutput, End};
 use qd_logs_config::common::TlsConfig;
 use qd_logs_model::{
-    Batch, BoxFuture, BuildError, Closed, ComponentError, Context, Origin, Rows, Shutdown, Source, SourceOut, Value,
+    Batch, BoxFuture, BuildError, ComponentError, Context, Origin, PipelineClosed, Rows, Shutdown, Source, SourceOut,
+    Value,
 };
 use qd_os::handover::{self, Connections, Registration};
 use tokio::{
@@ -70,7 +71,7 @@ impl Fields {
     }
 
     /// Adds the syslog host and source address fields.
-    fn finish(&self, peer: &Peer, decoded: &mut Decoded) {
+    fn finish(&self, peer: &Peer, decoded: &mut DecodeOutput) {
         let Some((host_key, ip_key)) = &self.syslog else {
             return;
         };
@@ -142,7 +143,7 @@ pub(crate) enum Streams {
 }
 
 fn cannot_bind(what: &dyn std::fmt::Display, key: &str, e: &std::io::Error) -> BuildError {
-    BuildError::of(key, format!("cannot listen on {what}: {e}"))
+    BuildError::at(key, format!("cannot listen on {what}: {e}"))
 }
 
 /// Takes over the previous server's unix socket, or binds one after `is_in_use` has ruled out another listener.
@@ -212,18 +213,18 @@ impl Datagrams {
         // An inherited socket is still a member of its groups.
         if !options.groups.is_empty() && !registration.is_inherited() {
             let IpAddr::V4(own) = address.ip() else {
-                return Err(BuildError::of("multicast_groups", "only IPv4 multicast is supported"));
+                return Err(BuildError::at("multicast_groups", "only IPv4 multicast is supported"));
             };
             let interface = options.interface.unwrap_or(own);
             for group in &options.groups {
                 socket.join_multicast_v4(*group, interface).map_err(|e| {
-                    BuildError::of("multicast_groups", format!("cannot join {group} at {interface}: {e}"))
+                    BuildError::at("multicast_groups", format!("cannot join {group} at {interface}: {e}"))
                 })?;
             }
         }
         if let Some(bytes) = options.receive_buffer {
             rustix::net::sockopt::set_socket_recv_buffer_size(&socket, bytes).map_err(|e| {
-                BuildError::of(
+                BuildError::at(
                     "receive_buffer_bytes",
                     format!("cannot set the receive buffer size: {e}"),
                 )
@@ -330,7 +331,7 @@ impl Shared {
             origin: self.origin(peer),
             received: &self.received,
             out,
-            finish: |d: &mut Decoded| self.fields.finish(peer, d),
+            finish: |d: &mut DecodeOutput| self.fields.finish(peer, d),
         };
         let over = reader.read(&mut client.stream, max_lifetime, shutdown).await;
         let is_parked = over == Ok(StopReason::Shutdown)
@@ -537,7 +538,7 @@ fn set_options(stream: &TcpStream, options: &TcpOptions, received: &SourceReport
     }
 }
 
-async fn receive(d: Datagrams, shared: &Shared, out: SourceOut, mut shutdown: Shutdown) -> Result<(), Closed> {
+async fn receive(d: Datagrams, shared: &Shared, out: SourceOut, mut shutdown: Shutdown) -> Result<(), PipelineClosed> {
     let mut buf = BytesMut::new();
     loop {
         // One byte more than allowed shows that a datagram is too long.
@@ -570,7 +571,7 @@ async fn receive(d: Datagrams, shared: &Shared, out: SourceOut, mut shutdown: Sh
             }
         }
         let origin = shared.origin(&peer);
-        let finish = |decoded: &mut Decoded| shared.fields.finish(&peer, decoded);
+        let finish = |decoded: &mut DecodeOutput| shared.fields.finish(&peer, decoded);
         message(&shared.codec, text, &origin, &shared.received, &out, finish).await?;
     }
 }

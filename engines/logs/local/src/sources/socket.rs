@@ -171,7 +171,7 @@ impl SourceConfig for Config {
                 Config::Tcp(c) => {
                     legacy_namespace(c.log_namespace)?;
                     if c.tls.as_ref().is_some_and(|t| t.client_metadata_key.is_some()) {
-                        return Err(BuildError::of(
+                        return Err(BuildError::at(
                             "tls.client_metadata_key",
                             "client certificate metadata is not supported; remove the key",
                         ));

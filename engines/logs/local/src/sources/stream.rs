@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Bytes, BytesMut};
 use chrono::Utc;
 use qd_core::Severity;
-use qd_logs_codecs::{Decoded, Decoder, DecodingConfig, Deserializer, End, FramingConfig};
+use qd_logs_codecs::{DecodeOutput, Decoder, DecodingConfig, Deserializer, End, FramingConfig};
 use qd_logs_model::{
-    Batch, BuildError, Closed, Context, Counter, InternalLog, Origin, Shutdown, SourceOut, Telemetry, Value,
+    Batch, BuildError, Context, Counter, InternalLog, Origin, PipelineClosed, Shutdown, SourceOut, Telemetry, Value,
     telemetry::Intent,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -52,17 +52,17 @@ impl SourceReporter {
     /// Counts and logs an error of a type such as `reader_failed` or `connection_failed`.
     pub(crate) fn error(&self, error_type: &str, message: String) {
         self.telemetry.error(error_type, "receiving");
-        self.log.say(Severity::Error, message, Vec::new());
+        self.log.emit(Severity::Error, message, Vec::new());
     }
 
     /// Counts and logs discarded events.
     pub(crate) fn lost(&self, n: u64, message: String) {
         self.telemetry.discarded(n, Intent::Unintended);
-        self.log.say(Severity::Warn, message, Vec::new());
+        self.log.emit(Severity::Warn, message, Vec::new());
     }
 
     pub(crate) fn say(&self, severity: Severity, message: String) {
-        self.log.say(severity, message, Vec::new());
+        self.log.emit(severity, message, Vec::new());
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
@@ -70,7 +70,7 @@ impl SourceReporter {
     }
 
     /// Counts what was decoded, and sends it.
-    pub(crate) async fn send(&self, decoded: Decoded, out: &SourceOut) -> Result<(), Closed> {
+    pub(crate) async fn send(&self, decoded: DecodeOutput, out: &SourceOut) -> Result<(), PipelineClosed> {
         let events = decoded.events();
         let size: usize = decoded.batches.iter().map(Batch::size).sum();
         self.events(events, size);
@@ -197,8 +197,8 @@ pub(crate) async fn pump<R: AsyncRead + Unpin>(
     out: &SourceOut,
     shutdown: &mut Shutdown,
     most: Option<Duration>,
-    finish: impl Fn(&mut Decoded),
-) -> Result<StopReason, Closed> {
+    finish: impl Fn(&mut DecodeOutput),
+) -> Result<StopReason, PipelineClosed> {
     let mut input = BytesMut::new();
     let deadline = async {
         match most {
@@ -243,8 +243,8 @@ pub(crate) async fn message(
     origin: &Arc<Origin>,
     received: &SourceReporter,
     out: &SourceOut,
-    finish: impl Fn(&mut Decoded),
-) -> Result<(), Closed> {
+    finish: impl Fn(&mut DecodeOutput),
+) -> Result<(), PipelineClosed> {
     let mut decoded = codec.decoder().decode_message(text, origin, Utc::now());
     finish(&mut decoded);
     received.send(decoded, out).await

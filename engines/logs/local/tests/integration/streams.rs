@@ -517,7 +517,7 @@ fn internal_logs_become_events() {
     let cx = context("in", d.path());
     let log = cx.log.component("other");
     let run = Running::with(cx, "internal_logs", json!({})).expect("a source");
-    log.say(Severity::Warn, "something", vec![("count", Value::Integer(3))]);
+    log.emit(Severity::Warn, "something", vec![("count", Value::Integer(3))]);
     run.wait_message("something");
     let e = run.stop();
     let text = |path: &str| at(&e[0], path).map(|v| v.to_string_lossy().into_owned());

@@ -85,7 +85,7 @@ impl Client {
         let proxies = &cx.globals.proxy;
         if proxies.enabled {
             let direct = || NoProxy::from_string(&proxies.no_proxy.join(","));
-            let bad = |e: reqwest::Error| BuildError::of("proxy", format!("invalid proxy URL: {e}"));
+            let bad = |e: reqwest::Error| BuildError::at("proxy", format!("invalid proxy URL: {e}"));
             if let Some(url) = &proxies.http {
                 builder = builder.proxy(Proxy::http(url).map_err(bad)?.no_proxy(direct()));
             }
@@ -95,7 +95,7 @@ impl Client {
         }
         let inner = builder
             .build()
-            .map_err(|e| BuildError::of("tls", format!("cannot create the HTTP client: {}", causes(&e))))?;
+            .map_err(|e| BuildError::at("tls", format!("cannot create the HTTP client: {}", causes(&e))))?;
         Ok(Client {
             inner,
             headers: HeaderMap::new(),

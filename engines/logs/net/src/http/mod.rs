@@ -19,15 +19,15 @@ pub(crate) fn endpoint(text: &str, key: &str, auth: Option<&Auth>) -> Result<Url
         true => text.to_owned(),
         false => format!("http://{text}"),
     };
-    let url = Url::parse(&with_scheme).map_err(|e| BuildError::of(key, format!("invalid URL `{text}`: {e}")))?;
+    let url = Url::parse(&with_scheme).map_err(|e| BuildError::at(key, format!("invalid URL `{text}`: {e}")))?;
     if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none() {
-        return Err(BuildError::of(
+        return Err(BuildError::at(
             key,
             format!("`{text}` must have the scheme `http` or `https` and a host"),
         ));
     }
     if auth.is_some() && !url.username().is_empty() {
-        return Err(BuildError::of(
+        return Err(BuildError::at(
             key,
             "credentials are set in both the URL and `auth`; remove one of them",
         ));
@@ -49,13 +49,13 @@ pub(crate) fn static_headers(given: &IndexMap<String, String>, auth: Option<&Aut
     for (name, value) in given {
         let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
         let (name, value) =
-            header.ok_or_else(|| BuildError::of("request.headers", format!("the header `{name}` is invalid")))?;
+            header.ok_or_else(|| BuildError::at("request.headers", format!("the header `{name}` is invalid")))?;
         headers.insert(name, value);
     }
     if let Some(value) = auth.and_then(|auth| auth.header().ok())
         && headers.insert(AUTHORIZATION, value).is_some()
     {
-        return Err(BuildError::of(
+        return Err(BuildError::at(
             "request.headers",
             "the header `Authorization` cannot be set together with `auth`",
         ));

@@ -115,7 +115,7 @@ fn servers(list: &str) -> Result<String, BuildError> {
             .is_some_and(|port| port.parse::<u16>().is_ok())
     };
     if addresses.is_empty() || !addresses.iter().all(has_port) {
-        return Err(BuildError::of(
+        return Err(BuildError::at(
             "bootstrap_servers",
             format!("invalid server list `{list}`: expected host:port,…"),
         ));
@@ -181,14 +181,14 @@ fn credentials(sasl: SaslConfig) -> Result<AuthConfig, BuildError> {
         other => {
             let message =
                 format!("unsupported SASL mechanism `{other}`: expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512");
-            return Err(BuildError::of("sasl.mechanism", message));
+            return Err(BuildError::at("sasl.mechanism", message));
         }
     };
     match (sasl.username, sasl.password) {
         (Some(username), Some(password)) if !username.is_empty() && !password.is_empty() => {
             Ok(create(username, password))
         }
-        _ => Err(BuildError::of("sasl", "SASL needs `sasl.username` and `sasl.password`")),
+        _ => Err(BuildError::at("sasl", "SASL needs `sasl.username` and `sasl.password`")),
     }
 }
 
@@ -198,7 +198,7 @@ fn encryption(options: &TlsConfig) -> Result<krafka::auth::TlsConfig, BuildError
         (Some(false), ..) => krafka::auth::TlsConfig::insecure(),
         (_, Some(false), _) => {
             let message = "Kafka's client cannot skip only the check of the host name: set `tls.server_name` to the certificate's";
-            return Err(BuildError::of("tls.verify_hostname", message));
+            return Err(BuildError::at("tls.verify_hostname", message));
         }
         (.., Some(roots)) => krafka::auth::TlsConfig::new().with_ca_cert_pem(roots),
         (.., None) => krafka::auth::TlsConfig::new().with_native_roots(),

@@ -66,7 +66,7 @@ impl Options {
                 return Err(error(name, message));
             }
             cx.log
-                .say(Severity::Warn, format!("{message} and has no effect"), Vec::new());
+                .emit(Severity::Warn, format!("{message} and has no effect"), Vec::new());
         }
         Ok(())
     }

@@ -46,7 +46,7 @@ struct ErrorStatusGuard<'a>(&'a Telemetry);
 
 impl Drop for ErrorStatusGuard<'_> {
     fn drop(&mut self) {
-        self.0.trouble(None);
+        self.0.set_active_error(None);
     }
 }
 
@@ -104,7 +104,7 @@ impl<S: Service> Sender<S> {
                 );
                 self.report
                     .log_limited("dead_letters_full", Severity::Error, || message.clone());
-                self.report.telemetry.trouble(Some(message));
+                self.report.telemetry.set_active_error(Some(message));
                 blocked.get_or_insert_with(|| ErrorStatusGuard(&self.report.telemetry));
                 tokio::time::sleep(FULL_RETRY_INTERVAL).await;
                 continue;
@@ -293,7 +293,7 @@ impl<S: Service> Sender<S> {
                 format!("request failed, retrying: {reason}")
             });
             retrying.get_or_insert_with(|| ErrorStatusGuard(&report.telemetry));
-            report.telemetry.trouble(Some(format!("retrying: {reason}")));
+            report.telemetry.set_active_error(Some(format!("retrying: {reason}")));
             let delay = backoff.next(rand::random::<f64>);
             tokio::time::sleep(backoff.at_least(delay, after)).await;
         }

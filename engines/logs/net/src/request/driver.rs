@@ -145,7 +145,7 @@ impl<S: Service> Driver<S> {
                 service,
                 settings,
                 report: Report::new(cx),
-                dead: DeadLetters::of(cx),
+                dead: DeadLetters::new(cx),
             },
             batcher: Batcher::new(batch),
             timestamp_key: cx.globals.log_schema.timestamp_key.clone(),

@@ -45,7 +45,7 @@ pub(crate) fn rendered<T>(
     report: &Report,
     render: impl FnOnce(EventRef<'_>) -> Result<T, RenderError>,
 ) -> Option<T> {
-    let event = EventRef::of(batch, i)?;
+    let event = EventRef::from_batch(batch, i)?;
     match render(event) {
         Ok(key) => Some(key),
         Err(error) => {

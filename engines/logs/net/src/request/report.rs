@@ -72,7 +72,7 @@ impl Report {
         if missed > 0 {
             text.push_str(&format!(" ({missed} similar messages suppressed)"));
         }
-        self.log.say(severity, text, Vec::new());
+        self.log.emit(severity, text, Vec::new());
     }
 
     /// Counts and logs dropped events.

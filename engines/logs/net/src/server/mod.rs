@@ -56,9 +56,9 @@ impl Server {
         let (scope, name) = (handover::scope(), format!("tcp {address}"));
         let (listener, registration) = handover::listen(scope.as_deref(), &name, || handover::bind_tcp(address))
             .and_then(|(listener, registration)| Ok((TcpListener::from_std(listener)?, registration)))
-            .map_err(|e| BuildError::of("address", format!("cannot listen on {address}: {e}")))?;
+            .map_err(|e| BuildError::at("address", format!("cannot listen on {address}: {e}")))?;
         if let Ok(at) = listener.local_addr() {
-            cx.log.say(
+            cx.log.emit(
                 Severity::Info,
                 format!("listening on {at}"),
                 vec![("address", at.to_string().into())],
@@ -103,7 +103,7 @@ impl Server {
                     Ok((stream, peer)) => (stream, peer, Vec::new()),
                     Err(e) => {
                         self.telemetry.error("connection_failed", "receiving");
-                        self.log.say(Severity::Warn, format!("cannot accept a connection: {e}"), Vec::new());
+                        self.log.emit(Severity::Warn, format!("cannot accept a connection: {e}"), Vec::new());
                         // Without free file descriptors the next try fails as well.
                         tokio::time::sleep(Duration::from_millis(100)).await;
                         continue;
@@ -115,7 +115,7 @@ impl Server {
             connections.spawn(async move {
                 if let Err(why) = connection(stream, buffered, peer, tls, handler, &http).await {
                     telemetry.error("connection_failed", "receiving");
-                    log.say(
+                    log.emit(
                         Severity::Warn,
                         format!("the TLS handshake with {peer} failed: {why}"),
                         Vec::new(),

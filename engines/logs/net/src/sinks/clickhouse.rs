@@ -168,14 +168,14 @@ impl ClickhouseConfig {
 
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
         if self.batch_encoding.is_some() {
-            return Err(BuildError::of("batch_encoding", "`batch_encoding` is not supported"));
+            return Err(BuildError::at("batch_encoding", "`batch_encoding` is not supported"));
         }
         let free = self.dangerously_allow_unconfined_template_resolution;
         let mut base = endpoint(&self.endpoint, "endpoint", self.auth.as_ref())?;
         if !base.path().ends_with('/') {
             base.set_path(&format!("{}/", base.path()));
         }
-        let default = || Template::parse("default").map_err(|e| BuildError::of("database", e.to_string()));
+        let default = || Template::parse("default").map_err(|e| BuildError::at("database", e.to_string()));
         let database = self.database.clone().map_or_else(default, Ok)?;
         let encoding = EncodingConfig {
             transformer: self.encoding.clone(),

@@ -115,18 +115,18 @@ impl HttpConfig {
         let free = self.dangerously_allow_unconfined_template_resolution;
         let uri = confined(&self.uri, cx, free, "uri")?;
         if self.uri.source().is_empty() {
-            return Err(BuildError::of("uri", "`uri` must not be empty"));
+            return Err(BuildError::at("uri", "`uri` must not be empty"));
         }
         if uri.is_static() {
             if !uri.source().contains("://") {
-                return Err(BuildError::of("uri", "`uri` must have a scheme and a host"));
+                return Err(BuildError::at("uri", "`uri` must have a scheme and a host"));
             }
             endpoint(uri.source(), "uri", self.auth.as_ref())?;
         }
         if self.wraps() {
             let whole = format!("{}{{}}{}", self.payload_prefix, self.payload_suffix);
             if serde_json::from_str::<serde_json::Value>(&whole).is_err() {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "payload_prefix",
                     "`payload_prefix` and `payload_suffix` must make valid JSON around the events",
                 ));
@@ -136,19 +136,19 @@ impl HttpConfig {
         let mut templates = Vec::new();
         for (name, value) in self.headers.iter().flatten().chain(&self.request.headers) {
             let header = HeaderName::try_from(name.as_str())
-                .map_err(|_| BuildError::of("request.headers", format!("invalid header name `{name}`")))?;
+                .map_err(|_| BuildError::at("request.headers", format!("invalid header name `{name}`")))?;
             if header == header::AUTHORIZATION && self.auth.is_some() {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "request.headers",
                     "the header `Authorization` cannot be set together with `auth`",
                 ));
             }
             let template =
-                Template::parse(value).map_err(|e| BuildError::of("request.headers", format!("`{name}`: {e}")))?;
+                Template::parse(value).map_err(|e| BuildError::at("request.headers", format!("`{name}`: {e}")))?;
             match template.is_static() {
                 true => {
                     let value = HeaderValue::try_from(value.as_str())
-                        .map_err(|_| BuildError::of("request.headers", format!("invalid value for header `{name}`")))?;
+                        .map_err(|_| BuildError::at("request.headers", format!("invalid value for header `{name}`")))?;
                     fixed.push((header, value));
                 }
                 false => templates.push((header, confined(&template, cx, free, "request.headers")?)),

@@ -127,7 +127,7 @@ fn confined(template: &Template, cx: &Context, free: bool, key: &str) -> Result<
     let template = template.clone().with_schema(&cx.globals.log_schema);
     match free {
         true => Ok(template),
-        false => template.confined().map_err(|e| BuildError::of(key, e.to_string())),
+        false => template.confined().map_err(|e| BuildError::at(key, e.to_string())),
     }
 }
 
@@ -135,7 +135,7 @@ fn confined(template: &Template, cx: &Context, free: bool, key: &str) -> Result<
 fn warn_ignored(cx: &Context, encoding: &EncodingConfig) {
     for key in &encoding.ignored {
         let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
-        cx.log.say(Severity::Warn, message, Vec::new());
+        cx.log.emit(Severity::Warn, message, Vec::new());
     }
 }
 

@@ -66,10 +66,10 @@ impl PostgresConfig {
                 "invalid table name `{}`: expected name or schema.name, in quotes if needed",
                 table.escape_debug()
             );
-            return Err(BuildError::of("table", message));
+            return Err(BuildError::at("table", message));
         }
         let (url, tls) = split_tls(&self.endpoint);
-        let invalid = |reason: String| BuildError::of("endpoint", format!("invalid PostgreSQL address: {reason}"));
+        let invalid = |reason: String| BuildError::at("endpoint", format!("invalid PostgreSQL address: {reason}"));
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
             return Err(invalid("expected postgres://user:password@host/database".to_owned()));
         }

@@ -84,9 +84,9 @@ impl VectorConfig {
             (Some(one), None) => std::slice::from_ref(one),
             (None, Some(r)) if !r.endpoints.is_empty() => r.endpoints.as_slice(),
             (Some(_), Some(_)) => {
-                return Err(BuildError::of("routing", "`address` and `routing` cannot both be set"));
+                return Err(BuildError::at("routing", "`address` and `routing` cannot both be set"));
             }
-            _ => return Err(BuildError::of("address", "`address` must be set")),
+            _ => return Err(BuildError::at("address", "`address` must be set")),
         };
         let secure = self.tls.as_ref().is_some_and(TlsConfig::is_enabled);
         let mut servers = Vec::new();

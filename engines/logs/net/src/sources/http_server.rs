@@ -158,7 +158,7 @@ impl HttpServerConfig {
             return Ok((framing, self.decoding.clone()));
         };
         if self.framing.is_some() || !matches!(self.decoding, DecodingConfig::Bytes) {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "encoding",
                 "`encoding` cannot be set together with `framing` or `decoding`",
             ));
@@ -214,7 +214,7 @@ impl SourceConfig for HttpServerConfig {
         Box::pin(async move {
             legacy_namespace(self.log_namespace)?;
             let response = StatusCode::from_u16(self.response_code)
-                .map_err(|_| BuildError::of("response_code", format!("invalid HTTP status {}", self.response_code)))?;
+                .map_err(|_| BuildError::at("response_code", format!("invalid HTTP status {}", self.response_code)))?;
             let schema = &cx.globals.log_schema;
             let origin = Origin {
                 source: cx.id.clone(),
@@ -328,7 +328,7 @@ impl RequestHandler {
         if decoded.skipped > 0 {
             telemetry.error("frame_too_long", "processing");
             let text = format!("skipped {} frames of a request that were too long", decoded.skipped);
-            self.cx.log.say(Severity::Warn, text, Vec::new());
+            self.cx.log.emit(Severity::Warn, text, Vec::new());
         }
         let mut batches = decoded.batches;
         let query: Vec<(String, String)> = parts.uri.query().map(pairs).unwrap_or_default();

@@ -15,8 +15,8 @@ use chrono::{DateTime, Utc};
 use qd_logs_config::{ConfigError, Node, carry};
 use qd_logs_limits::parse_value_path;
 use qd_logs_model::{
-    Batch, BuildError, Closed, Context, Counter, Delivery, Entry, Finalizers, LogEvent, LogSchema, SourceConfig,
-    SourceOut, Token, Value,
+    Batch, BuildError, Context, Counter, Delivery, Entry, Finalizers, LogEvent, LogSchema, PipelineClosed,
+    SourceConfig, SourceOut, Token, Value,
 };
 use serde::{Deserialize, Deserializer};
 use tokio::sync::oneshot;
@@ -101,7 +101,7 @@ impl<'de> Deserialize<'de> for OptionalPath {
 /// Rejects `log_namespace = true`, which is unsupported.
 fn legacy_namespace(given: Option<bool>) -> Result<(), BuildError> {
     match given {
-        Some(true) => Err(BuildError::of(
+        Some(true) => Err(BuildError::at(
             "log_namespace",
             "only the legacy log namespace is supported; remove `log_namespace` or set it to false",
         )),
@@ -202,7 +202,7 @@ impl EventSender {
     }
 
     /// Sends batches to their ports. With acknowledgements, waits for their delivery status.
-    async fn push(&self, batches: Vec<(usize, Batch)>) -> Result<Delivery, Closed> {
+    async fn push(&self, batches: Vec<(usize, Batch)>) -> Result<Delivery, PipelineClosed> {
         let (delivery_tx, delivery_rx) = oneshot::channel();
         let token = self.acknowledges.then(|| {
             Token::abort_flag(self.aborted.clone(), move |delivery| {

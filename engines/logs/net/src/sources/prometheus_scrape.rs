@@ -84,7 +84,7 @@ impl SourceConfig for ScrapeConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
         Box::pin(async move {
             if self.endpoints.is_empty() {
-                return Err(BuildError::of("endpoints", "`endpoints` must not be empty"));
+                return Err(BuildError::at("endpoints", "`endpoints` must not be empty"));
             }
             let timeout = Duration::try_from_secs_f64(self.scrape_timeout_secs.unwrap_or(5.0));
             let timeout = timeout.ok().filter(|timeout| !timeout.is_zero());
@@ -96,7 +96,7 @@ impl SourceConfig for ScrapeConfig {
                     .collect::<Result<_, _>>()?,
                 interval: Duration::from_secs(self.scrape_interval_secs.map_or(15, NonZeroU64::get)),
                 timeout: timeout
-                    .ok_or_else(|| BuildError::of("scrape_timeout_secs", "the timeout must be positive"))?,
+                    .ok_or_else(|| BuildError::at("scrape_timeout_secs", "the timeout must be positive"))?,
                 honor_labels: self.honor_labels,
                 authorization: self.auth.as_ref().and_then(|auth| auth.header().ok()),
                 client: Client::new(self.tls.as_ref(), Protocol::Any, &cx)?,
@@ -176,7 +176,7 @@ impl Scraper {
                     };
                     let message = format!("cannot scrape {}: {reason}{hint}", target.name);
                     self.cx.telemetry.error("request_failed", "receiving");
-                    self.cx.log.say(Severity::Error, message, Vec::new());
+                    self.cx.log.emit(Severity::Error, message, Vec::new());
                 }
             }
         }

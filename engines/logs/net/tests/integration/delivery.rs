@@ -65,7 +65,7 @@ fn context_in(directory: &std::path::Path) -> Context {
 
 async fn replay(kind: &str, config: Value, directory: &std::path::Path) {
     let cx = context_in(directory);
-    let mut claimed = DeadLetters::of(&cx).claim().unwrap();
+    let mut claimed = DeadLetters::new(&cx).claim().unwrap();
     let built = sink_config(kind, config).build(cx).await.unwrap();
     built
         .sink
@@ -167,7 +167,7 @@ async fn events_without_a_destination_are_replayed_to_the_right_one() {
 async fn full_dead_letters_block_until_there_is_room() {
     let directory = tempfile::tempdir().unwrap();
     let cx = context_in(directory.path());
-    let (telemetry, dead) = (cx.telemetry.component("it", "sink", "http"), DeadLetters::of(&cx));
+    let (telemetry, dead) = (cx.telemetry.component("it", "sink", "http"), DeadLetters::new(&cx));
     std::fs::create_dir(dead.directory()).unwrap();
     for name in ["it.jsonl", "it.1.jsonl"] {
         std::fs::File::create(dead.directory().join(name))
@@ -187,7 +187,7 @@ async fn full_dead_letters_block_until_there_is_room() {
     let running = tokio::spawn(built.sink.run(SinkInput::new(Box::new(Channel(batches)))));
     until(|| {
         telemetry
-            .troubles()
+            .active_errors()
             .values()
             .any(|text| text.contains("qd logs replay"))
     })
@@ -197,7 +197,7 @@ async fn full_dead_letters_block_until_there_is_room() {
     running.await.unwrap().unwrap();
     assert_eq!(
         (
-            telemetry.troubles().len(),
+            telemetry.active_errors().len(),
             std::fs::read_to_string(dead.directory().join("it.jsonl"))
                 .unwrap()
                 .lines()

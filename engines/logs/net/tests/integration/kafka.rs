@@ -123,7 +123,7 @@ async fn a_pattern_selects_topics_and_a_missing_topic_is_reported() {
             .all_delivered()
     );
     let cx = context();
-    let mut log = cx.log.listen();
+    let mut log = cx.log.subscribe();
     let running = run_source_in(cx, "kafka", source(&broker, json!({"topics": ["^app-e", "typo"]}))).await;
     until(|| running.out.values().len() == 3).await;
     assert_eq!(received(&running.stop().await), [0, 2, 4]);
@@ -198,7 +198,7 @@ async fn rejected_messages_become_dead_letters_and_are_replayed_with_their_keys(
 
     let mut cx = context();
     Arc::make_mut(&mut cx.globals).data_dir = ended.dir.path().to_owned();
-    let letters = DeadLetters::of(&cx).claim().unwrap().letters;
+    let letters = DeadLetters::new(&cx).claim().unwrap().letters;
     let built = sink_config("kafka", sink(&broker, json!({}))).build(cx).await.unwrap();
     built.sink.replay(letters, Finalizers::none()).await.unwrap();
     assert_eq!(stored(&broker, "logs"), [0, 1, 2]);
@@ -245,7 +245,7 @@ async fn a_fetch_that_keeps_failing_is_reported() {
     let broker = broker().await;
     broker.on(ApiKey::Fetch, |_| Control::Error(ErrorCode::TopicAuthorizationFailed));
     let cx = context();
-    let mut log = cx.log.listen();
+    let mut log = cx.log.subscribe();
     let running = run_source_in(cx, "kafka", source(&broker, json!({}))).await;
     while !log.recv().await.unwrap().message.contains("TopicAuthorizationFailed") {}
     assert!(running.stop().await.values().is_empty());

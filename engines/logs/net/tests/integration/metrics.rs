@@ -115,7 +115,7 @@ async fn a_page_is_scraped_into_typed_metrics() {
 async fn a_page_that_is_not_metrics_is_reported_without_its_credentials() {
     let at = serve(|_| Box::pin(async { (200, vec![], "<html>".to_owned()) })).await;
     let cx = context();
-    let mut log = cx.log.listen();
+    let mut log = cx.log.subscribe();
     let source = run_source_in(
         cx,
         "prometheus_scrape",

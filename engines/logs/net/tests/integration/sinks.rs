@@ -484,7 +484,7 @@ async fn wrong_configurations_are_refused_by_name() {
 async fn prometheus_sees_what_came() {
     use qd_logs_model::{Batch, Finalizers, Metric, MetricBatch, MetricKind, MetricValue, SinkInput};
     let cx = context();
-    let mut log = cx.log.listen();
+    let mut log = cx.log.subscribe();
     let config = json!({"address": "127.0.0.1:0", "default_namespace": "ns",
         "auth": {"strategy": "bearer", "token": "t"}});
     let built = sink_config("prometheus_exporter", config).build(cx).await.unwrap();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use jiff::tz::TimeZone;
-use qd_core::{Now, Timestamp};
+use qd_core::{TimeContext, Timestamp};
 use qd_logs_view::{FilterKind, Options, Row, SourceRule, SqlLimits, View};
 
 /// When a test's file was last changed, unless the test sets that.
@@ -50,7 +50,8 @@ impl Log {
         let view = View::for_queries(self.options.clone()).unwrap();
         view.add_path(&self.path).unwrap();
         if !filter.is_empty() {
-            view.filter(FilterKind::In, filter, &Now::utc(Timestamp(0))).unwrap();
+            view.filter(FilterKind::In, filter, &TimeContext::utc(Timestamp(0)))
+                .unwrap();
         }
         view
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use qd_core::{Now, Timestamp};
+use qd_core::{TimeContext, Timestamp};
 use qd_logs_view::{Aggregate, Anchor, FilterKind, View};
 
 use crate::common::Log;
@@ -66,7 +66,8 @@ fn generate(sections: &[(u8, u64)], mut random: u64) -> Vec<Entry> {
 
 fn pane_lines(log: &Log, filter: &str) -> Vec<String> {
     let view = View::open([&log.path], log.options.clone()).unwrap();
-    view.filter(FilterKind::In, filter, &Now::utc(Timestamp(0))).unwrap();
+    view.filter(FilterKind::In, filter, &TimeContext::utc(Timestamp(0)))
+        .unwrap();
     assert!(view.wait_until(Duration::from_secs(120), |snapshot| snapshot.filtered));
     let (mut lines, mut anchor) = (Vec::new(), Anchor::Start);
     loop {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
-use qd_core::{Now, Timestamp, Value};
+use qd_core::{TimeContext, Timestamp, Value};
 use qd_logs_view::{
     Aggregate, Anchor, Error, ExportFormat, FilterKind, Format, Marks, Options, SqlLimits, View, columns,
 };
@@ -139,7 +139,7 @@ fn what_passes_is_exported() {
     let dir = tempfile::tempdir().unwrap();
     let text = json(2_000);
     let view = view(&dir, "a.log", &text, Vec::new());
-    view.filter(FilterKind::In, "svc:s1 level:error", &Now::utc(Timestamp(0)))
+    view.filter(FilterKind::In, "svc:s1 level:error", &TimeContext::utc(Timestamp(0)))
         .unwrap();
     assert!(view.wait_until(LONG, |s| s.filtered));
     let export = |format| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use qd_core::{Instant, Mono, Now, Record, Severity, SourceId, Timestamp};
+use qd_core::{Instant, Mono, Record, Severity, SourceId, TimeContext, Timestamp};
 use qd_logs_view::{Anchor, Entry, FilterKind, LineNumber, Options, Pattern, Snapshot, Target, View};
 
 const LONG: Duration = Duration::from_secs(120);
@@ -126,7 +126,7 @@ fn filters_count_and_combine() {
     let dir = tempfile::tempdir().unwrap();
     let (text, errors) = access(40_000);
     let view = open(&write(&dir, "a.log", &text));
-    let now = Now::utc(Timestamp(T0));
+    let now = TimeContext::utc(Timestamp(T0));
     let plain = |needle: &str| text.lines().filter(|l| l.contains(needle)).count() as u64;
     let by_status = view.filter(FilterKind::In, "status:>=500", &now).unwrap();
     assert!(view.wait_until(LONG, |s| s.filtered));
@@ -162,7 +162,7 @@ fn a_filter_is_counted_while_it_is_typed() {
     let dir = tempfile::tempdir().unwrap();
     let (text, errors) = access(40_000);
     let view = open(&write(&dir, "a.log", &text));
-    let now = Now::utc(Timestamp(T0));
+    let now = TimeContext::utc(Timestamp(T0));
     let both = |l: &&str| l.contains(" 500 ") && l.contains("/item/1");
     let both = text.lines().filter(both).count() as u64;
     let ones = text.lines().filter(|l| l.contains("/item/1")).count() as u64;
@@ -334,7 +334,7 @@ fn stack_traces_belong_to_their_entry() {
     let rows = view.rows(Anchor::Start, 0, 4).unwrap().rows;
     assert!(rows[1].continues && rows[3].level == Some(Severity::Error) && rows[3].time == rows[0].time);
     view.set_level(None);
-    view.filter(FilterKind::In, "\"C.java:2\"", &Now::utc(Timestamp(T0)))
+    view.filter(FilterKind::In, "\"C.java:2\"", &TimeContext::utc(Timestamp(T0)))
         .unwrap();
     assert!(view.wait_until(LONG, |s| s.filtered));
     assert_eq!(view.snapshot().rows, 500 * 4);
@@ -520,7 +520,7 @@ fn live_records_are_a_bounded_source() {
     assert!((1_000..1_600).contains(&snapshot.lines), "{}", snapshot.lines);
     assert_eq!(snapshot.sources[0].dropped + snapshot.lines, 5_000);
     assert_eq!(texts(&view, Anchor::End, 1, 0), ["event 4999"]);
-    view.filter(FilterKind::In, "n:>=4950 level:error", &Now::utc(Timestamp(T0)))
+    view.filter(FilterKind::In, "n:>=4950 level:error", &TimeContext::utc(Timestamp(T0)))
         .unwrap();
     live.push((5_000..5_101).map(record));
     assert!(view.wait_until(LONG, |s| s.filtered && s.sources[0].len == 5_101));

@@ -99,20 +99,20 @@ impl FileConfig {
             None => None,
             Some(name) => Some(
                 timezone_offset(name)
-                    .ok_or_else(|| BuildError::of("timezone", format!("unknown time zone `{name}`")))?,
+                    .ok_or_else(|| BuildError::at("timezone", format!("unknown time zone `{name}`")))?,
             ),
         };
         let confinement = match self.dangerously_allow_unconfined_template_resolution {
             true => {
                 let text = "the path is not confined: event fields can direct writes to any file".to_owned();
-                cx.log.say(Severity::Warn, text, Vec::new());
+                cx.log.emit(Severity::Warn, text, Vec::new());
                 None
             }
-            false => PathConfinement::of(&self.path, self.base_dir.as_deref())
-                .map_err(|e| BuildError::of("path", e.to_string()))?,
+            false => PathConfinement::from_template(&self.path, self.base_dir.as_deref())
+                .map_err(|e| BuildError::at("path", e.to_string()))?,
         };
         if self.base_dir.as_ref().is_some_and(|d| d.is_relative()) {
-            return Err(BuildError::of("base_dir", "`base_dir` must be an absolute path"));
+            return Err(BuildError::at("base_dir", "`base_dir` must be an absolute path"));
         }
         warn_ignored(&cx, &self.encoding);
         Ok(FileSink {

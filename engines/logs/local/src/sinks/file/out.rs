@@ -89,7 +89,7 @@ impl OutFile {
                 out.packed.push(delimiter);
             }
         } else {
-            let whole = members::whole(&out.file, compression)?;
+            let whole = members::valid_prefix(&out.file, compression)?;
             if whole.len < out.file.metadata()?.len() {
                 out.file.set_len(whole.len)?;
                 compression.append(&whole.rescued, &mut out.packed)?;

@@ -173,7 +173,9 @@ impl Writer {
         let mut last = 0;
         let mut path = String::new();
         for i in 0..batch.len() {
-            let Some(event) = EventRef::of(batch, i) else { break };
+            let Some(event) = EventRef::from_batch(batch, i) else {
+                break;
+            };
             path.clear();
             if let Err(e) = self.settings.path.render_into(event, &mut path) {
                 self.report
@@ -289,7 +291,7 @@ impl Writer {
                 }
                 other => {
                     if wait > BACKOFF.0 {
-                        self.report.telemetry.trouble(None);
+                        self.report.telemetry.set_active_error(None);
                     }
                     return other;
                 }
@@ -341,7 +343,7 @@ impl Writer {
         );
         self.report.telemetry.error(kind, "sending");
         self.report.log_limited(kind, Severity::Error, || message.clone());
-        self.report.telemetry.trouble(Some(message));
+        self.report.telemetry.set_active_error(Some(message));
         let stop = &self.stop;
         let sleep = *wait;
         *wait = (sleep * 2).min(BACKOFF.1);
@@ -372,7 +374,7 @@ impl Writer {
                     file.since = None;
                     file.waiting.clear();
                     if waited {
-                        self.report.telemetry.trouble(None);
+                        self.report.telemetry.set_active_error(None);
                         self.report
                             .say(Severity::Info, format!("resumed writing `{}`", rendered.escape_debug()));
                     }

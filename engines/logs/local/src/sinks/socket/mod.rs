@@ -135,7 +135,7 @@ impl SinkConfig for SocketConfig {
             warn_ignored(&cx, &self.encoding);
             for key in &self.ignored {
                 let text = format!("`{key}` does not apply to this mode and is ignored");
-                cx.log.say(Severity::Warn, text, Vec::new());
+                cx.log.emit(Severity::Warn, text, Vec::new());
             }
             let schema = &cx.globals.log_schema;
             let framing = match self.mode {
@@ -147,7 +147,7 @@ impl SinkConfig for SocketConfig {
             let report = Reporter::new(&cx);
             let address = |a: &str| {
                 host_port(a)
-                    .ok_or_else(|| BuildError::of("address", format!("invalid address `{a}`: expected host:port")))
+                    .ok_or_else(|| BuildError::at("address", format!("invalid address `{a}`: expected host:port")))
             };
             let (sink, healthcheck) = match &self.mode {
                 Mode::Tcp(tcp) => {

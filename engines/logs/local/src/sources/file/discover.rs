@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_core::Severity;
-use qd_logs_model::Closed;
+use qd_logs_model::PipelineClosed;
 
 use super::{
     checkpoint::{Entry, Progress},
@@ -47,7 +47,7 @@ fn state(meta: &Metadata) -> (u64, i64, i64) {
 
 impl Server {
     /// Searches all globs for files.
-    pub(super) fn search(&mut self, startup: bool) -> Result<(), Closed> {
+    pub(super) fn search(&mut self, startup: bool) -> Result<(), PipelineClosed> {
         self.seen = HashSet::new();
         self.crowded = false;
         let metrics = &self.metrics;
@@ -105,7 +105,7 @@ impl Server {
     }
 
     /// Handles a matching path, which may be a new file or one that is already being read.
-    pub(super) fn consider(&mut self, path: &Path, startup: bool) -> Result<(), Closed> {
+    pub(super) fn consider(&mut self, path: &Path, startup: bool) -> Result<(), PipelineClosed> {
         let meta = match std::fs::metadata(path) {
             Ok(meta) if meta.is_file() => meta,
             Ok(_) => return Ok(()),
@@ -171,7 +171,7 @@ impl Server {
     }
 
     /// Handles a matching file that was moved to a path that no glob matches.
-    pub(super) fn consider_moved(&mut self, path: &Path) -> Result<(), Closed> {
+    pub(super) fn consider_moved(&mut self, path: &Path) -> Result<(), PipelineClosed> {
         let Ok(meta) = std::fs::metadata(path) else {
             return Ok(());
         };
@@ -188,7 +188,7 @@ impl Server {
     }
 
     /// Finds files that were rotated out of the globs while the source was stopped, to read their remainder.
-    fn find_moved(&mut self) -> Result<(), Closed> {
+    fn find_moved(&mut self) -> Result<(), PipelineClosed> {
         let entries: Vec<Entry> = self.saved.iter().map(|p| p.entry()).collect();
         let mut looked: HashSet<PathBuf> = HashSet::new();
         for entry in entries.iter().rev() {
@@ -304,7 +304,7 @@ impl Server {
     }
 
     /// Classifies all candidates.
-    pub(super) fn classify_all(&mut self) -> Result<(), Closed> {
+    pub(super) fn classify_all(&mut self) -> Result<(), PipelineClosed> {
         let ids: Vec<Id> = self.candidates.keys().copied().collect();
         for id in ids {
             self.classify(id, false)?;
@@ -313,7 +313,7 @@ impl Server {
     }
 
     /// Decides whether a file is read now, and from where.
-    pub(super) fn classify(&mut self, id: Id, startup: bool) -> Result<(), Closed> {
+    pub(super) fn classify(&mut self, id: Id, startup: bool) -> Result<(), PipelineClosed> {
         let Some(mut c) = self.candidates.remove(&id) else {
             return Ok(());
         };

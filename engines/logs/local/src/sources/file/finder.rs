@@ -24,7 +24,7 @@ pub(crate) struct Finder {
 impl Finder {
     pub(crate) fn new(config: &FileConfig) -> Result<Finder, BuildError> {
         if config.include.is_empty() {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "include",
                 "`include` must name at least one file or pattern",
             ));
@@ -32,8 +32,8 @@ impl Finder {
         let compile = |key: &str, path: &PathBuf| {
             let text = path
                 .to_str()
-                .ok_or_else(|| BuildError::of(key, format!("{} is not UTF-8", path.display())))?;
-            let pattern = Pattern::new(text).map_err(|e| BuildError::of(key, format!("invalid glob `{text}`: {e}")))?;
+                .ok_or_else(|| BuildError::at(key, format!("{} is not UTF-8", path.display())))?;
+            let pattern = Pattern::new(text).map_err(|e| BuildError::at(key, format!("invalid glob `{text}`: {e}")))?;
             Ok((text.to_owned(), pattern))
         };
         Ok(Finder {

@@ -109,22 +109,22 @@ impl Metrics {
         let mut last_logged = self.unsaved.lock();
         if last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *last_logged = Some(Instant::now());
-            self.telemetry.trouble(Some(message.clone()));
-            self.log.say(Severity::Error, message, Vec::new());
+            self.telemetry.set_active_error(Some(message.clone()));
+            self.log.emit(Severity::Error, message, Vec::new());
         }
     }
 
     /// Clears the failure after a successful save.
     pub(crate) fn saved(&self) {
         if self.unsaved.lock().take().is_some() {
-            self.telemetry.trouble(None);
-            self.log.say(Severity::Info, "saving checkpoints resumed", Vec::new());
+            self.telemetry.set_active_error(None);
+            self.log.emit(Severity::Info, "saving checkpoints resumed", Vec::new());
         }
     }
 
     pub(crate) fn say(&self, severity: Severity, message: String, path: &Path) {
         let file = Value::from(path.to_string_lossy().into_owned());
-        self.log.say(severity, message, vec![("file", file)]);
+        self.log.emit(severity, message, vec![("file", file)]);
     }
 
     pub(crate) fn added(&self, path: &Path) {

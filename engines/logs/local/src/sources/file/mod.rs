@@ -76,7 +76,7 @@ impl FileConfig {
         legacy_namespace(self.log_namespace)?;
         let charset = match &self.encoding {
             Some(e) => Some(encoding_rs::Encoding::for_label(e.charset.as_bytes()).ok_or_else(|| {
-                BuildError::of(
+                BuildError::at(
                     "encoding.charset",
                     format!(
                         "unknown character set `{}`: expected a label of the Encoding Standard",
@@ -88,14 +88,14 @@ impl FileConfig {
         };
         let delimiter = Delimiter::new(&self.line_delimiter, charset).ok_or_else(|| {
             let text = "the line delimiter must not be empty, and must exist in the character set";
-            BuildError::of("line_delimiter", text)
+            BuildError::at("line_delimiter", text)
         })?;
         let dir = self.data_dir.as_ref().unwrap_or(&cx.globals.data_dir).join(&*cx.id);
         // Only check the directory here. It is locked when the source runs, since its predecessor may still hold it.
         match Store::open(&dir) {
             Ok(_) => {}
             Err(StoreError::Busy { ref pid, .. }) if *pid == std::process::id().to_string() => {}
-            Err(e) => return Err(BuildError::of("data_dir", e.to_string())),
+            Err(e) => return Err(BuildError::at("data_dir", e.to_string())),
         }
         let ignore_checkpoints = self.ignore_checkpoints.unwrap_or(self.start_at_beginning == Some(true));
         let schema = &cx.globals.log_schema;

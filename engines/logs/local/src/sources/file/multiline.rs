@@ -22,7 +22,7 @@ pub(crate) fn rules(config: &FileConfig) -> Result<Option<Rules>, BuildError> {
             timeout_ms: config.multi_line_timeout,
         })
         .map(Some)
-        .map_err(|error| BuildError::of("message_start_indicator", error.message)),
+        .map_err(|error| BuildError::at("message_start_indicator", error.message)),
         (None, None) => Ok(None),
     }
 }

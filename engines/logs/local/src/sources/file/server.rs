@@ -10,7 +10,7 @@ use std::{
 
 use chrono::Utc;
 use qd_core::Severity;
-use qd_logs_model::{Batch, Closed, Finalizers, Lines, LogBatch, Origin, Shutdown, SourceOut, Value};
+use qd_logs_model::{Batch, Finalizers, Lines, LogBatch, Origin, PipelineClosed, Shutdown, SourceOut, Value};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use vrl::path::OwnedValuePath;
 
@@ -173,7 +173,7 @@ impl Server {
         }
     }
 
-    fn serve(&mut self) -> Result<(), Closed> {
+    fn serve(&mut self) -> Result<(), PipelineClosed> {
         self.search(true)?;
         let (mut last_search, mut last_tick, mut last_turn) = (Instant::now(), Instant::now(), Instant::now());
         while !self.shutdown.is_set() {
@@ -238,7 +238,7 @@ impl Server {
     }
 
     /// Handles inotify events. Returns whether a full search is needed.
-    fn handle_events(&mut self, notes: Vec<FsEvent>) -> Result<bool, Closed> {
+    fn handle_events(&mut self, notes: Vec<FsEvent>) -> Result<bool, PipelineClosed> {
         let mut lost = false;
         // New paths of matching files that were moved out of the globs.
         let mut carried: Vec<PathBuf> = Vec::new();
@@ -312,7 +312,7 @@ impl Server {
     }
 
     /// Reads from the next queued file. Returns false if there is none.
-    fn turn(&mut self) -> Result<bool, Closed> {
+    fn turn(&mut self) -> Result<bool, PipelineClosed> {
         if self.plan.oldest_first && self.turns.len() > 1 {
             let tails = &self.tails;
             self.turns
@@ -370,7 +370,7 @@ impl Server {
     }
 
     /// Starts a new generation of a file that was truncated or rewritten.
-    fn restart_file(&mut self, id: Id) -> Result<(), Closed> {
+    fn restart_file(&mut self, id: Id) -> Result<(), PipelineClosed> {
         let Some(tail) = self.tails.remove(&id) else {
             return Ok(());
         };
@@ -416,7 +416,7 @@ impl Server {
     }
 
     /// Sends what was read of a file.
-    fn send(&mut self, id: Id, chunks: impl IntoIterator<Item = LineChunk>) -> Result<(), Closed> {
+    fn send(&mut self, id: Id, chunks: impl IntoIterator<Item = LineChunk>) -> Result<(), PipelineClosed> {
         let Some(tail) = self.tails.get(&id) else {
             return Ok(());
         };
@@ -441,7 +441,7 @@ impl Server {
     }
 
     /// Handles the timeouts of multiline groups, rotated files and `remove_after_secs`.
-    fn tick(&mut self) -> Result<(), Closed> {
+    fn tick(&mut self) -> Result<(), PipelineClosed> {
         let now = Instant::now();
         let mut flush: Vec<(Id, bool)> = Vec::new();
         let mut done: Vec<Id> = Vec::new();
@@ -530,7 +530,7 @@ impl Server {
     }
 
     /// Sends the rest of a file that no path leads to, and closes it.
-    fn close_rotated(&mut self, id: Id) -> Result<(), Closed> {
+    fn close_rotated(&mut self, id: Id) -> Result<(), PipelineClosed> {
         let reading = &self.plan.reading;
         let chunks = self.tails.get_mut(&id).map(|t| t.flush(reading)).unwrap_or_default();
         self.send(id, chunks)?;

@@ -114,7 +114,7 @@ async fn compressed_files_are_read_whole_after_restarts() {
         fs::write(&path, "plain").unwrap();
         let sink = start("file", config(&path, json!({"compression": compression}))).await;
         let cell = sink.send(batch([n(0)])).await;
-        until(|| !sink.cx.telemetry.troubles().is_empty()).await;
+        until(|| !sink.cx.telemetry.active_errors().is_empty()).await;
         sink.kill();
         until(|| *cell.lock() == Some(Delivery::Errored)).await;
         assert_eq!(fs::read_to_string(&path).unwrap(), "plain");
@@ -124,7 +124,7 @@ async fn compressed_files_are_read_whole_after_restarts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_waited_for() {
     let sink = start("file", config("/dev/full", json!({}))).await;
-    let mut log_messages = sink.cx.log.listen();
+    let mut log_messages = sink.cx.log.subscribe();
     let cell = sink.send(batch([n(0)])).await;
     let cx = sink.cx.clone();
     until(|| counter(&cx, "component_errors_total") >= 2).await;

@@ -18,7 +18,7 @@ async fn the_blackhole_takes_everything() {
     assert_eq!(counter(&cx, "component_sent_events_total"), 2);
 
     let sink = start("blackhole", json!({"print_interval_secs": 1, "rate": 1_000_000})).await;
-    let mut log_messages = sink.cx.log.listen();
+    let mut log_messages = sink.cx.log.subscribe();
     sink.deliver(batch([json!({"a": 1})])).await;
     loop {
         let text = log_messages.recv().await.unwrap().message;

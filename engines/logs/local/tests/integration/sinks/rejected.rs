@@ -13,7 +13,7 @@ fn file(path: std::path::PathBuf) -> Value {
 
 /// Replays the dead letters, and returns how many there were.
 async fn replay(cx: &Context, kind: &str, config: Value) -> usize {
-    let mut claimed = DeadLetters::of(cx).claim().unwrap();
+    let mut claimed = DeadLetters::new(cx).claim().unwrap();
     let letters = std::mem::take(&mut claimed.letters);
     let count = letters.len();
     let sink = build(cx, kind, config).await.unwrap().sink;
@@ -45,7 +45,7 @@ async fn a_constant_path_that_cannot_be_opened_blocks_until_it_can() {
     fs::create_dir(&path).unwrap();
     let sink = start("file", file(path.clone())).await;
     let outcome = sink.send(batch([json!({"message": "one"})])).await;
-    until(|| !sink.cx.telemetry.troubles().is_empty()).await;
+    until(|| !sink.cx.telemetry.active_errors().is_empty()).await;
     assert_eq!(*outcome.lock(), None);
     fs::remove_dir(&path).unwrap();
     until(|| *outcome.lock() == Some(Delivery::Delivered)).await;
@@ -65,7 +65,7 @@ async fn full_dead_letters_block() {
             .unwrap();
     }
     let outcome = sink.send(batch([json!({"message": "one"})])).await;
-    until(|| !sink.cx.telemetry.troubles().is_empty()).await;
+    until(|| !sink.cx.telemetry.active_errors().is_empty()).await;
     assert_eq!(*outcome.lock(), None);
     fs::remove_file(letters.join("out.1.jsonl")).unwrap();
     until(|| *outcome.lock() == Some(Delivery::Rejected)).await;

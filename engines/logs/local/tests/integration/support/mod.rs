@@ -12,8 +12,8 @@ use std::{
 use parking_lot::{Condvar, Mutex};
 use qd_logs_config::Node;
 use qd_logs_model::{
-    Batch, BoxFuture, Closed, ComponentError, Context, Delivery, Finalizers, Globals, InternalEvent, InternalLog,
-    LogSchema, Metric, Outlet, Shutdown, SourceConfig, SourceOut, Telemetry, Value, telemetry::Reading,
+    Batch, BoxFuture, ComponentError, Context, Delivery, Finalizers, Globals, InternalEvent, InternalLog, LogSchema,
+    Metric, Outlet, PipelineClosed, Shutdown, SourceConfig, SourceOut, Telemetry, Value, telemetry::Reading,
 };
 use tokio::sync::watch;
 
@@ -37,7 +37,7 @@ pub struct Collector {
 }
 
 impl Outlet for Collector {
-    fn send<'a>(&'a self, _port: usize, batch: Batch) -> BoxFuture<'a, Result<(), Closed>> {
+    fn send<'a>(&'a self, _port: usize, batch: Batch) -> BoxFuture<'a, Result<(), PipelineClosed>> {
         Box::pin(async move {
             let mut state = self.state.lock();
             state.batches.push(batch.len());
@@ -127,7 +127,7 @@ impl Running {
             .enable_all()
             .build()
             .expect("a runtime");
-        let log_messages = cx.log.listen();
+        let log_messages = cx.log.subscribe();
         let source = runtime.block_on(config.build(cx.clone())).map_err(|e| e.to_string())?;
         let collector = Arc::new(Collector::default());
         let (stop, signal) = watch::channel(false);

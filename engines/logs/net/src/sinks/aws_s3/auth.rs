@@ -81,7 +81,7 @@ impl AwsAuth {
             ("session_name", self.session_name.is_some()),
         ];
         if let Some((key, _)) = refused.iter().find(|r| r.1) {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 &format!("auth.{key}"),
                 format!(
                     "`{key}` is not supported; configure the role's keys directly, or run in an environment that has the role"
@@ -96,7 +96,7 @@ impl AwsAuth {
             })));
         }
         if self.access_key_id.is_some() || self.secret_access_key.is_some() {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "auth",
                 "`access_key_id` and `secret_access_key` must be set together",
             ));
@@ -123,7 +123,7 @@ impl AwsAuth {
             .with_bucket_name(bucket)
             .with_region(region)
             .build()
-            .map_err(|e| BuildError::of("auth", format!("cannot use credentials from the environment: {e}")))?;
+            .map_err(|e| BuildError::at("auth", format!("cannot use credentials from the environment: {e}")))?;
         Ok(Credentials::Provided(store.credentials().clone()))
     }
 }
@@ -131,9 +131,9 @@ impl AwsAuth {
 fn read_profile(path: &Path, profile: &str) -> Result<AwsCredential, BuildError> {
     let name = path.display();
     let text = std::fs::read_to_string(path)
-        .map_err(|e| BuildError::of("auth.credentials_file", format!("cannot read `{name}`: {e}")))?;
+        .map_err(|e| BuildError::at("auth.credentials_file", format!("cannot read `{name}`: {e}")))?;
     profile_of(&text, profile).ok_or_else(|| {
-        BuildError::of(
+        BuildError::at(
             "auth.profile",
             format!("`{name}` has no keys for the profile `{profile}`"),
         )

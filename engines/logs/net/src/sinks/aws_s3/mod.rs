@@ -107,7 +107,7 @@ impl S3Config {
         let mut set = |key: &str, name: &'static str, value: Option<&str>| -> Result<(), BuildError> {
             let Some(value) = value else { return Ok(()) };
             let value = HeaderValue::try_from(value)
-                .map_err(|_| BuildError::of(key, format!("invalid header value `{value}`")))?;
+                .map_err(|_| BuildError::at(key, format!("invalid header value `{value}`")))?;
             headers.insert(HeaderName::from_static(name), value);
             Ok(())
         };
@@ -155,7 +155,7 @@ impl S3Config {
     fn bucket_url(&self, region: &str) -> Result<Url, BuildError> {
         let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._".contains(&b);
         if self.bucket.is_empty() || !self.bucket.bytes().all(plain) {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "bucket",
                 format!("invalid bucket name `{}`", self.bucket),
             ));
@@ -171,7 +171,7 @@ impl S3Config {
             false => {
                 let host = format!("{}.{}", self.bucket, base.host_str().unwrap_or_default());
                 url.set_host(Some(&host))
-                    .map_err(|e| BuildError::of("bucket", format!("invalid host `{host}`: {e}")))?;
+                    .map_err(|e| BuildError::at("bucket", format!("invalid host `{host}`: {e}")))?;
                 url.set_path(&format!("{path}/"));
             }
         }
@@ -181,7 +181,7 @@ impl S3Config {
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
         warn_ignored(cx, &self.encoding);
         if self.batch_encoding.is_some() {
-            return Err(BuildError::of("batch_encoding", "`batch_encoding` is not supported"));
+            return Err(BuildError::at("batch_encoding", "`batch_encoding` is not supported"));
         }
         // `auth.region` is the region of STS, and only a fallback for the bucket's.
         let region = self.region.as_deref().or(self.auth.region());
@@ -190,22 +190,22 @@ impl S3Config {
             (None, Some(_)) => std::env::var("AWS_REGION").unwrap_or_else(|_| "us-east-1".to_owned()),
             (None, None) => std::env::var("AWS_REGION")
                 .or_else(|_| std::env::var("AWS_DEFAULT_REGION"))
-                .map_err(|_| BuildError::of("region", "`region` or `endpoint` must be set"))?,
+                .map_err(|_| BuildError::at("region", "`region` or `endpoint` must be set"))?,
         };
         let free = self.dangerously_allow_unconfined_template_resolution;
         let offset = match self.timezone.as_ref().or(cx.globals.timezone.as_ref()) {
             Some(name) => Some(
                 timezone_offset(name)
-                    .ok_or_else(|| BuildError::of("timezone", format!("unknown time zone `{name}`")))?,
+                    .ok_or_else(|| BuildError::at("timezone", format!("unknown time zone `{name}`")))?,
             ),
             None => None,
         };
         let template = |text: &str, key: &str| -> Result<Template, BuildError> {
-            let parsed = Template::parse(text).map_err(|e| BuildError::of(key, e.to_string()))?;
+            let parsed = Template::parse(text).map_err(|e| BuildError::at(key, e.to_string()))?;
             Ok(confined(&parsed, cx, free, key)?.with_offset(offset))
         };
         if StrftimeItems::new(&self.filename_time_format).parse().is_err() {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "filename_time_format",
                 format!("`{}` has an unknown strftime specifier", self.filename_time_format),
             ));

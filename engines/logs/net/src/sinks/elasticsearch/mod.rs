@@ -191,13 +191,13 @@ impl ElasticsearchConfig {
         let all = match (&self.endpoint, self.endpoints.as_slice()) {
             (Some(one), []) => std::slice::from_ref(one),
             (Some(_), _) => {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "endpoint",
                     "`endpoint` and `endpoints` cannot both be set",
                 ));
             }
             (None, []) => {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "endpoints",
                     "`endpoints` must have at least one address",
                 ));
@@ -207,13 +207,13 @@ impl ElasticsearchConfig {
         all.iter()
             .map(|text| match text.contains("://") {
                 true => endpoint(text, "endpoints", self.auth.as_ref()),
-                false => Err(BuildError::of("endpoints", format!("`{text}` must have a scheme"))),
+                false => Err(BuildError::at("endpoints", format!("`{text}` must have a scheme"))),
             })
             .collect()
     }
 
     fn template(&self, text: &str, key: &str, cx: &Context, confine: bool) -> Result<Template, BuildError> {
-        let t = Template::parse(text).map_err(|e| BuildError::of(key, e.to_string()))?;
+        let t = Template::parse(text).map_err(|e| BuildError::at(key, e.to_string()))?;
         confined(
             &t,
             cx,
@@ -227,16 +227,16 @@ impl ElasticsearchConfig {
         let external = b.version_type != VersionType::Internal;
         match (external, &b.version, &self.id_key) {
             (false, Some(_), _) => {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "bulk.version",
                     "`bulk.version` needs a `bulk.version_type` that is not `internal`",
                 ));
             }
             (true, Some(_), None) => {
-                return Err(BuildError::of("id_key", "`bulk.version` needs an `id_key`"));
+                return Err(BuildError::at("id_key", "`bulk.version` needs an `id_key`"));
             }
             (true, None, _) => {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "bulk.version",
                     "this `bulk.version_type` needs a `bulk.version`",
                 ));
@@ -276,9 +276,9 @@ impl ElasticsearchConfig {
             NodeValue::String(s) => Ok(s.clone()),
             NodeValue::Table(_) => match n.get("value").and_then(Node::as_str) {
                 Some(s) => Ok(s.to_owned()),
-                None => Err(BuildError::of("query", "a parameter needs a `value` that is text")),
+                None => Err(BuildError::at("query", "a parameter needs a `value` that is text")),
             },
-            _ => Err(BuildError::of("query", "a parameter must be text or a list of texts")),
+            _ => Err(BuildError::at("query", "a parameter must be text or a list of texts")),
         };
         for (name, node) in self.query.iter().flatten() {
             match &node.value {
@@ -305,7 +305,7 @@ impl ElasticsearchConfig {
     fn headers(&self) -> Result<HeaderMap, BuildError> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.request.headers {
-            let bad = || BuildError::of("request.headers", format!("invalid name or value of header `{name}`"));
+            let bad = || BuildError::at("request.headers", format!("invalid name or value of header `{name}`"));
             let header = HeaderName::try_from(name.as_str()).map_err(|_| bad())?;
             headers.insert(header, HeaderValue::try_from(value.as_str()).map_err(|_| bad())?);
         }
@@ -317,19 +317,19 @@ impl ElasticsearchConfig {
 
     async fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
         if self.aws.is_some() || self.opensearch_service_type.as_deref() == Some("serverless") {
-            return Err(BuildError::of("aws", "requests signed for AWS are not supported"));
+            return Err(BuildError::at("aws", "requests signed for AWS are not supported"));
         }
         if let Some(other) = self.opensearch_service_type.as_deref().filter(|t| *t != "managed") {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "opensearch_service_type",
                 format!("unknown value `{other}`, expected one of `managed`, `serverless`"),
             ));
         }
         if matches!(self.auth, Some(Auth::Bearer(_) | Auth::Custom(_))) {
-            return Err(BuildError::of("auth.strategy", "the strategy must be `basic`"));
+            return Err(BuildError::at("auth.strategy", "the strategy must be `basic`"));
         }
         if self.metrics.log_namespace == Some(true) {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "metrics.log_namespace",
                 "only the legacy log namespace is supported",
             ));
@@ -354,14 +354,14 @@ impl ElasticsearchConfig {
                     let text = format!(
                         "cannot detect the Elasticsearch version, assuming {assumed} (set `api_version`): {why}"
                     );
-                    cx.log.say(Severity::Warn, text, Vec::new());
+                    cx.log.emit(Severity::Warn, text, Vec::new());
                     assumed
                 })
             }
         };
         let id_key: Option<OwnedValuePath> = match &self.id_key {
             Some(text) => Some(
-                parse_value_path(text).map_err(|_| BuildError::of("id_key", format!("invalid field path `{text}`")))?,
+                parse_value_path(text).map_err(|_| BuildError::at("id_key", format!("invalid field path `{text}`")))?,
             ),
             None => None,
         };

@@ -132,7 +132,7 @@ impl KafkaConfig {
         constant
             .as_deref()
             .map_or(Ok(()), check_topic)
-            .map_err(|reason| BuildError::of("topic", reason))?;
+            .map_err(|reason| BuildError::at("topic", reason))?;
         let mut options = Options::new(&self.librdkafka_options);
         let connection = ConnectionConfig {
             bootstrap_servers: &self.bootstrap_servers,
@@ -155,7 +155,7 @@ impl KafkaConfig {
 
         let path = |key: &str, text: &Option<String>| {
             let parse =
-                |text| parse_target_path(text).map_err(|_| BuildError::of(key, format!("invalid field path `{text}`")));
+                |text| parse_target_path(text).map_err(|_| BuildError::at(key, format!("invalid field path `{text}`")));
             text.as_deref().filter(|text| !text.is_empty()).map(parse).transpose()
         };
         let schema = &cx.globals.log_schema;
@@ -259,7 +259,8 @@ impl Intake<KafkaService> for KafkaIntake {
     fn take(&mut self, batch: Batch, batcher: &mut Batcher<Arc<str>, Message>, report: &Report) {
         for (i, value) in encoded::EncodedEvents::of(&mut self.encoder, &batch, report).iter() {
             let rendered = || encoded::rendered(&batch, i, report, |event| self.topic.render(event)).map(Arc::from);
-            let (Some(topic), Some(event)) = (self.constant.clone().or_else(rendered), EventRef::of(&batch, i)) else {
+            let (Some(topic), Some(event)) = (self.constant.clone().or_else(rendered), EventRef::from_batch(&batch, i))
+            else {
                 continue;
             };
             let message = Message {

@@ -319,9 +319,9 @@ impl Service for KafkaService {
             }
             let message = format!("waiting for {} to acknowledge messages", self.writer.connector.servers);
             self.report.log_limited("stalled", Severity::Warn, || message.clone());
-            self.report.telemetry.trouble(Some(message));
+            self.report.telemetry.set_active_error(Some(message));
             let verdict = write.await;
-            self.report.telemetry.trouble(None);
+            self.report.telemetry.set_active_error(None);
             verdict
         })
     }

@@ -109,7 +109,7 @@ impl LokiConfig {
         let free = self.dangerously_allow_unconfined_template_resolution;
         let mut pairs = Vec::new();
         for (name, value) in map {
-            let name = Template::parse(name).map_err(|e| BuildError::of(key, e.to_string()))?;
+            let name = Template::parse(name).map_err(|e| BuildError::at(key, e.to_string()))?;
             // A value is data. Only a name, like a tenant, decides where data goes.
             let value = value.clone().with_schema(&cx.globals.log_schema);
             pairs.push((confined(&name, cx, free, key)?, value));
@@ -120,11 +120,11 @@ impl LokiConfig {
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
         warn_ignored(cx, &self.encoding);
         if self.labels.is_empty() {
-            return Err(BuildError::of("labels", "`labels` must have at least one label"));
+            return Err(BuildError::at("labels", "`labels` must have at least one label"));
         }
         for name in self.labels.keys() {
             if !name.contains("{{") && !labels::is_name(name) {
-                return Err(BuildError::of("labels", format!("invalid label name `{name}`")));
+                return Err(BuildError::at("labels", format!("invalid label name `{name}`")));
             }
         }
         let free = self.dangerously_allow_unconfined_template_resolution;

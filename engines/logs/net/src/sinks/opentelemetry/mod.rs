@@ -130,7 +130,7 @@ impl SinkConfig for OtlpConfig {
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {
         Box::pin(async move {
             if self.uri.contains("{{") {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "uri",
                     "`uri` cannot be a template with the codec `otlp`",
                 ));

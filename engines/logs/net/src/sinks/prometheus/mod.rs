@@ -64,7 +64,7 @@ fn quantiles() -> Vec<f64> {
 /// Checks the quantiles, and returns the buckets in order.
 fn checked_buckets(buckets: &[f64], quantiles: &[f64]) -> Result<Vec<f64>, BuildError> {
     if quantiles.iter().any(|q| !(0.0..=1.0).contains(q)) {
-        return Err(BuildError::of("quantiles", "quantiles must be between 0 and 1"));
+        return Err(BuildError::at("quantiles", "quantiles must be between 0 and 1"));
     }
     let mut buckets = buckets.to_vec();
     buckets.sort_by(f64::total_cmp);

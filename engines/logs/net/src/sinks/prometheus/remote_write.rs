@@ -92,7 +92,7 @@ impl RemoteWriteConfig {
         let expiry = self.expire_metrics_secs.map(Duration::try_from_secs_f64).transpose();
         let converter = Converter {
             tenant: tenant.transpose()?,
-            expiry: expiry.map_err(|error| BuildError::of("expire_metrics_secs", error.to_string()))?,
+            expiry: expiry.map_err(|error| BuildError::at("expire_metrics_secs", error.to_string()))?,
             buckets: super::checked_buckets(&self.buckets, &self.quantiles)?,
             config: self.clone(),
             stores: IndexMap::new(),

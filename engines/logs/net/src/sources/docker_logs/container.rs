@@ -154,7 +154,7 @@ impl Follower {
 
     fn warn(&self, why: &str) {
         self.shared.cx.telemetry.error("connection_failed", "receiving");
-        self.shared.cx.log.say(Severity::Warn, why, Vec::new());
+        self.shared.cx.log.emit(Severity::Warn, why, Vec::new());
     }
 
     /// Reads to the end of the stream.

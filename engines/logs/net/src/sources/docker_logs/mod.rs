@@ -77,11 +77,11 @@ impl DockerConfig {
                 }
                 (None, false) => {
                     let why = format!("`{host}` is not supported: expected a unix socket, tcp:// or http://");
-                    return Err(BuildError::of("docker_host", why));
+                    return Err(BuildError::at("docker_host", why));
                 }
             },
         };
-        made.map_err(|e| BuildError::of("docker_host", format!("cannot connect to the Docker daemon: {e}")))
+        made.map_err(|e| BuildError::at("docker_host", format!("cannot connect to the Docker daemon: {e}")))
     }
 
     /// Whether a container is selected. IDs and names match by prefix.
@@ -115,12 +115,12 @@ impl SourceConfig for DockerConfig {
         Box::pin(async move {
             legacy_namespace(self.log_namespace)?;
             if self.tls.is_some() {
-                return Err(BuildError::of("tls", "`tls` is not supported by `docker_logs`"));
+                return Err(BuildError::at("tls", "`tls` is not supported by `docker_logs`"));
             }
             if let (Some(include), Some(exclude)) = (&self.include_containers, &self.exclude_containers)
                 && let Some(both) = include.iter().find(|c| exclude.contains(c))
             {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "exclude_containers",
                     format!("`{both}` is both included and excluded"),
                 ));
@@ -258,7 +258,7 @@ impl DockerLogs {
 
     fn warn(&self, why: &str) {
         self.cx.telemetry.error("connection_failed", "receiving");
-        self.cx.log.say(Severity::Warn, why, Vec::new());
+        self.cx.log.emit(Severity::Warn, why, Vec::new());
     }
 }
 

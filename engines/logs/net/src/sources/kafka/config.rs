@@ -95,17 +95,17 @@ pub(super) struct ConsumerSettings {
 impl KafkaConfig {
     pub(super) fn settings(&self, cx: &Context) -> Result<ConsumerSettings, BuildError> {
         if self.topics.is_empty() {
-            return Err(BuildError::of("topics", "`topics` must not be empty"));
+            return Err(BuildError::at("topics", "`topics` must not be empty"));
         }
         if self.group_id.is_empty() {
-            return Err(BuildError::of("group_id", "`group_id` must not be empty"));
+            return Err(BuildError::at("group_id", "`group_id` must not be empty"));
         }
         let (patterns, topics): (Vec<_>, Vec<_>) =
             self.topics.iter().cloned().partition(|topic| topic.starts_with('^'));
         topics
             .iter()
             .try_for_each(|topic| check_topic(topic))
-            .map_err(|reason| BuildError::of("topics", reason))?;
+            .map_err(|reason| BuildError::at("topics", reason))?;
         let patterns = patterns
             .iter()
             .map(|pattern| Regex::new(pattern))
@@ -128,7 +128,7 @@ impl KafkaConfig {
         let commit_interval = duration("auto.commit.interval.ms", self.commit_interval_ms, 5000)?;
         let drain_timeout = self.drain_timeout_ms.map_or(session_timeout / 2, millis);
         if drain_timeout > session_timeout {
-            return Err(BuildError::of(
+            return Err(BuildError::at(
                 "drain_timeout_ms",
                 "`drain_timeout_ms` must not exceed `session_timeout_ms`",
             ));
@@ -157,7 +157,7 @@ impl KafkaConfig {
         let settings = ConsumerSettings {
             connector: Connector::new(&connection, false, &mut options)?,
             topics,
-            patterns: patterns.map_err(|error| BuildError::of("topics", format!("invalid pattern: {error}")))?,
+            patterns: patterns.map_err(|error| BuildError::at("topics", format!("invalid pattern: {error}")))?,
             commit_interval,
             drain_timeout,
             group_id: self.group_id.clone(),

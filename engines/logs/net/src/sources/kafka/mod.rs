@@ -14,7 +14,7 @@ use krafka::{
 };
 use qd_core::Severity;
 use qd_logs_model::{
-    BoxFuture, BuildError, Closed, ComponentError, Context, Delivery, Finalizers, OutputPort, Shutdown, Source,
+    BoxFuture, BuildError, ComponentError, Context, Delivery, Finalizers, OutputPort, PipelineClosed, Shutdown, Source,
     SourceConfig, SourceOut,
 };
 use tokio::time::{Instant, sleep};
@@ -98,7 +98,7 @@ impl Source for KafkaSource {
                 .await
                 .is_err()
             {
-                self.cx.log.say(
+                self.cx.log.emit(
                     Severity::Warn,
                     "the last commit timed out: some messages will be read again",
                     Vec::new(),
@@ -117,7 +117,7 @@ impl KafkaSource {
     fn fail(&self, kind: &'static str, reason: String) {
         self.report.telemetry.error(kind, "receiving");
         self.report.log_limited(kind, Severity::Warn, || reason.clone());
-        self.report.telemetry.trouble(Some(reason));
+        self.report.telemetry.set_active_error(Some(reason));
     }
 
     async fn connect(&self) -> Kafka {
@@ -157,7 +157,7 @@ impl KafkaSource {
                 RETRY_INTERVAL
             };
             match result {
-                Ok(()) => self.report.telemetry.trouble(None),
+                Ok(()) => self.report.telemetry.set_active_error(None),
                 Err(reason) => self.fail("subscription_failed", reason),
             }
             sleep(interval).await;
@@ -248,7 +248,7 @@ impl KafkaSource {
         }
     }
 
-    async fn forward(&self, records: &[krafka::ConsumerRecord], sender: &EventSender) -> Result<(), Closed> {
+    async fn forward(&self, records: &[krafka::ConsumerRecord], sender: &EventSender) -> Result<(), PipelineClosed> {
         for run in records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else {
                 continue;

@@ -100,7 +100,7 @@ impl SourceConfig for OtlpConfig {
         Box::pin(async move {
             legacy_namespace(self.log_namespace)?;
             if self.use_otlp_decoding.as_ref().is_some_and(is_on) {
-                return Err(BuildError::of(
+                return Err(BuildError::at(
                     "use_otlp_decoding",
                     "`use_otlp_decoding` is not supported",
                 ));

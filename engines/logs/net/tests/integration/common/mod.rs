@@ -297,7 +297,7 @@ pub async fn run_source(kind: &str, config: serde_json::Value, acknowledgements:
 
 /// As [`run_source`], in a context that the test looks into.
 pub async fn run_source_in(cx: Context, kind: &str, config: serde_json::Value) -> RunningSource {
-    let mut log = cx.log.listen();
+    let mut log = cx.log.subscribe();
     let catalog = qd_logs_net::catalog();
     let entry = catalog.sources.iter().find(|e| e.name == kind).unwrap();
     let config = (entry.parse)(&node(config)).unwrap_or_else(|e| panic!("{e}"));

@@ -8,23 +8,24 @@ use tokio_rustls::rustls::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
+    crypto::{verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-/// Skips the checks that the options disable. The handshake signature is always verified.
+use crate::provider;
+
+/// A verifier whose checks can be disabled. The handshake signature is always verified.
 #[derive(Debug)]
-pub(super) struct Verifier {
-    /// `None` accepts any certificate.
-    pub(super) strict: Option<Arc<WebPkiServerVerifier>>,
+pub struct ServerVerifier {
+    /// The verifier of the chain and name. `None` accepts any certificate.
+    pub strict: Option<Arc<WebPkiServerVerifier>>,
     /// Whether to skip host name verification.
-    pub(super) any_name: bool,
+    pub any_name: bool,
     /// The name to verify instead of the host name.
-    pub(super) name: Option<ServerName<'static>>,
-    pub(super) provider: Arc<CryptoProvider>,
+    pub name: Option<ServerName<'static>>,
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -52,7 +53,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        verify_tls12_signature(message, cert, dss, &provider().signature_verification_algorithms)
     }
 
     fn verify_tls13_signature(
@@ -61,10 +62,10 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        verify_tls13_signature(message, cert, dss, &provider().signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }
