@@ -1,38 +1,36 @@
-//! Toasts: passing words in the bottom right corner. They own when each goes, in a time the caller tells, and must never
-//! take a key.
+//! Toasts: short messages that expire and never take a key. The caller supplies the time and the rows to draw on.
 
 use qd_frame::{Frame, Style};
 use qd_tty::{Attrs, Rect};
 
 use crate::{
-    canvas::{Pen, fit, width, width16, wrapped},
-    theme::{Look, Role},
+    canvas::{Pen, fit, width, wrap},
+    theme::{ResolvedTheme, Role},
 };
 
-/// The most that are shown at once.
-const MAX_SHOWN: usize = 4;
-/// The most rows of one.
-const MAX_ROWS: usize = 3;
-/// Toasts that are kept at the most: a program that floods notifications pushes out the oldest.
+const MAX_ROWS: usize = 2;
+/// A program that floods notifications pushes out the oldest toasts.
 const MAX_KEPT: usize = 32;
-/// The widest one.
-const MAX_COLS: u16 = 64;
+/// The columns around a toast's text: the edge, the mark and two blanks.
+const PADDING: usize = 4;
+/// With this many columns, a cut text ends in the command that shows all of it.
+const MIN_COLUMNS_FOR_POINTER: usize = 50;
 
-/// How much a toast matters.
+/// The severity of a toast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Level {
-    /// Worth knowing.
+    /// Information.
     Info,
-    /// Something went well.
+    /// A success.
     Ok,
-    /// Something needs a look.
+    /// A warning.
     Warn,
-    /// Something failed.
+    /// A failure.
     Error,
 }
 
 impl Level {
-    /// For how long it is shown, in milliseconds.
+    /// Returns how long it is shown, in milliseconds.
     const fn lifetime(self) -> u64 {
         match self {
             Self::Info | Self::Ok => 4_000,
@@ -50,8 +48,8 @@ impl Level {
         }
     }
 
-    const fn mark(self, look: &Look) -> &'static str {
-        let m = look.marks();
+    const fn mark(self, theme: &ResolvedTheme) -> &'static str {
+        let m = theme.marks();
         match self {
             Self::Info => m.info,
             Self::Ok => m.done,
@@ -61,12 +59,12 @@ impl Level {
     }
 }
 
-/// Whether the passing of time changed what is shown.
+/// Whether any toasts expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Turnover {
-    /// Nothing went.
+    /// None expired.
     Same,
-    /// Some went.
+    /// Some expired.
     Gone,
 }
 
@@ -75,7 +73,7 @@ struct Toast {
     level: Level,
     text: String,
     count: u32,
-    /// When it goes; not known until the time is told after it came.
+    /// The expiry time, which the next [`Toasts::expire`] sets.
     until: Option<u64>,
 }
 
@@ -86,14 +84,13 @@ pub struct Toasts {
 }
 
 impl Toasts {
-    /// None.
+    /// Creates an empty list.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds one. The same words again count up the one that stands there. Its time runs from the next
-    /// [`Toasts::expire`] on.
+    /// Adds a toast, or counts a repeated one. Its lifetime starts at the next [`Toasts::expire`].
     pub fn push(&mut self, level: Level, text: impl Into<String>) {
         let text = text.into();
         let count = match self.items.iter().position(|t| t.level == level && t.text == text) {
@@ -111,7 +108,7 @@ impl Toasts {
         });
     }
 
-    /// Takes away what has been there long enough. `now_ms` is any clock that does not go back.
+    /// Removes expired toasts. `now_ms` comes from any monotonic clock.
     pub fn expire(&mut self, now_ms: u64) -> Turnover {
         let before = self.items.len();
         for t in &mut self.items {
@@ -125,98 +122,155 @@ impl Toasts {
         }
     }
 
-    /// When the next one goes, in the time of [`Toasts::expire`]; `None` when nothing is shown.
+    /// Returns the earliest expiry time, on the clock of [`Toasts::expire`].
     #[must_use]
     pub fn next_expiry(&self) -> Option<u64> {
         self.items.iter().filter_map(|t| t.until).min()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are none.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
-    /// Takes all away.
+    /// Removes all toasts.
     pub fn clear(&mut self) {
         self.items.clear();
     }
 
-    /// Draws them above the hint bar of a screen of size `area`, the newest lowest.
-    pub fn draw(&self, area: Rect, frame: &mut Frame, look: &Look) {
-        let top = area.y.saturating_add(u16::from(area.h >= 4));
-        let mut bottom = area.bottom().saturating_sub(u16::from(area.h >= 3));
-        let room = area.w.min(MAX_COLS);
-        if room < 5 {
-            return;
+    /// Draws them on the two rows above the hint bar of a screen of size `area`.
+    pub fn draw(&self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
+        let bottom = area.bottom() - u16::from(area.h >= 3);
+        let rows = (bottom.saturating_sub(2).max(area.y)..bottom).map(|y| Rect::new(area.x, y, area.w, 1));
+        self.draw_in(&Vec::from_iter(rows), frame, theme);
+    }
+
+    /// Draws them on up to two rows, using the second only if the first is too short.
+    ///
+    /// A long toast continues on the second row. Of several, the newest come first, and the rest are counted.
+    pub fn draw_in(&self, rows: &[Rect], frame: &mut Frame, theme: &ResolvedTheme) {
+        for (row, segments) in rows.iter().zip(self.layout(rows, theme).rows) {
+            let mut pen = Pen::new(frame, theme, *row, row.y);
+            for segment in segments {
+                segment.draw(&mut pen, theme);
+            }
         }
-        let m = look.marks();
-        let cols = usize::from(room) - 4;
-        let mut shown = 0;
-        for t in self.items.iter().rev() {
-            if shown == MAX_SHOWN {
-                break;
-            }
-            let mut text = look.text(&t.text).into_owned();
-            if t.count > 1 {
-                text.push_str(&format!(" {}{}", m.times, t.count));
-            }
-            let mut rows = wrapped(&text, cols);
-            if rows.len() > MAX_ROWS {
-                let rest = rows.split_off(MAX_ROWS - 1).join(" ");
-                rows.push(fit(&rest, cols, m.ellipsis).into_owned());
-            }
-            let high = u16::try_from(rows.len()).unwrap_or(u16::MAX);
-            if bottom.saturating_sub(top) < high {
-                break;
-            }
-            bottom -= high;
-            let wide = rows.iter().map(|r| width(r)).max().unwrap_or(0);
-            let wide = u16::try_from(wide + 5).unwrap_or(u16::MAX).min(room);
-            let at = Rect::new(area.right() - wide, bottom, wide, high);
-            draw_one(t, &rows, at, frame, look);
-            shown += 1;
+    }
+
+    /// Returns whether [`Toasts::draw_in`] shows every toast in full on these rows.
+    #[must_use]
+    pub fn fit_in(&self, rows: &[Rect], theme: &ResolvedTheme) -> bool {
+        self.layout(rows, theme).is_complete
+    }
+
+    fn layout(&self, rows: &[Rect], theme: &ResolvedTheme) -> Layout {
+        let widths = Vec::from_iter(rows.iter().take(MAX_ROWS).map(|row| usize::from(row.w)));
+        let mut segments = Vec::from_iter(self.items.iter().rev().map(|toast| Segment::new(toast, theme)));
+        let first_width = widths.first().copied().unwrap_or(0);
+        if segments
+            .iter()
+            .map(|segment| width(&segment.text) + PADDING)
+            .sum::<usize>()
+            <= first_width
+        {
+            return Layout {
+                rows: vec![segments],
+                is_complete: true,
+            };
         }
-        let hidden = self.items.len().saturating_sub(shown);
-        if hidden > 0 && shown > 0 && bottom > top {
-            let more = format!(" +{hidden} more ");
-            let x = area.right().saturating_sub(width16(&more).min(area.w));
-            let row = Rect::new(x, bottom - 1, area.right() - x, 1);
-            Pen::new(frame, look, row, row.y).put(&more, look.on(Role::TextDim, Role::PopupBackground));
+        if let ([only], [_, _]) = (&mut segments[..], &widths[..]) {
+            let first_row = wrap(&only.text, first_width.saturating_sub(PADDING)).into_iter().next();
+            let rest = only.text.split_off(first_row.map_or(0, |row| row.end));
+            only.text.truncate(only.text.trim_end().len());
+            let continuation = Segment {
+                level: only.level,
+                mark: " ",
+                text: rest.trim_start().to_owned(),
+            };
+            segments.push(continuation);
         }
+        let hidden = segments.len().saturating_sub(widths.len());
+        let mut layout = Layout {
+            rows: Vec::new(),
+            is_complete: hidden == 0,
+        };
+        for (index, (mut segment, columns)) in segments.into_iter().zip(&widths).enumerate() {
+            let is_counted = hidden > 0 && index + 1 == widths.len();
+            let count = if is_counted {
+                format!(" (+{hidden})")
+            } else {
+                String::new()
+            };
+            let columns = columns.saturating_sub(PADDING + count.len());
+            let pointer = if columns >= MIN_COLUMNS_FOR_POINTER {
+                " :messages"
+            } else {
+                ""
+            };
+            let ellipsis = format!("{}{pointer}", theme.marks().ellipsis);
+            layout.is_complete &= width(&segment.text) <= columns;
+            segment.text = format!("{}{count}", fit(&segment.text, columns, &ellipsis));
+            layout.rows.push(vec![segment]);
+        }
+        layout
     }
 }
 
-fn draw_one(t: &Toast, rows: &[String], at: Rect, frame: &mut Frame, look: &Look) {
-    let style = look.style(t.level.role());
-    let words = look.style(Role::PopupBackground);
-    // Words take the toast's modifiers, so that without colour they still differ from what is around them.
-    let words = Style {
-        attrs: words.attrs | (style.attrs & (Attrs::BOLD | Attrs::REVERSE)),
-        ..words
-    };
-    frame.fill(at, look.blank(Role::PopupBackground));
-    for (y, text) in (at.y..at.bottom()).zip(rows) {
-        let mut pen = Pen::new(frame, look, at, y);
+/// The contents of each row.
+struct Layout {
+    rows: Vec<Vec<Segment>>,
+    /// Whether nothing was cut or left out.
+    is_complete: bool,
+}
+
+/// The part of a toast that is on one row.
+struct Segment {
+    level: Level,
+    mark: &'static str,
+    text: String,
+}
+
+impl Segment {
+    fn new(toast: &Toast, theme: &ResolvedTheme) -> Self {
+        let mut text = theme.text(&toast.text).replace(char::is_control, " ");
+        if toast.count > 1 {
+            text.push_str(&format!(" {}{}", theme.marks().times, toast.count));
+        }
+        Self {
+            level: toast.level,
+            mark: toast.level.mark(theme),
+            text,
+        }
+    }
+
+    fn draw(&self, pen: &mut Pen<'_>, theme: &ResolvedTheme) {
+        let accent = theme.style(self.level.role());
+        // The text takes the accent's modifiers, so that it also stands out without colour.
+        let mut text = theme.style(Role::PopupBackground);
+        text.attrs |= accent.attrs & (Attrs::BOLD | Attrs::REVERSE);
         pen.put(
-            look.marks().edge,
+            theme.marks().edge,
             Style {
                 attrs: Attrs::empty(),
-                ..style
+                ..accent
             },
         );
-        pen.put(if y == at.y { t.level.mark(look) } else { " " }, style);
-        pen.put(" ", words);
-        pen.put(text, words);
+        pen.put(self.mark, accent);
+        pen.put(&format!(" {} ", self.text), text);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use qd_frame::ColorDepth;
+    use qd_tty::Size;
+
     use super::*;
+    use crate::{Glyphs, Theme};
 
     #[test]
-    fn the_same_words_count_up_and_live_on() {
+    fn a_repeated_toast_is_counted_and_stays_longer() {
         let mut t = Toasts::new();
         t.push(Level::Warn, "disk is full");
         assert_eq!(t.expire(1_000), Turnover::Same);
@@ -231,5 +285,45 @@ mod tests {
         assert_eq!(t.expire(u64::MAX), Turnover::Gone);
         assert!(t.is_empty());
         assert_eq!(t.next_expiry(), None);
+    }
+
+    /// Returns the drawn rows, and whether the toasts fit.
+    fn drawn(texts: &[&str], widths: &[u16]) -> (Vec<String>, bool) {
+        let theme = Theme::builtin("nord").unwrap();
+        let theme = ResolvedTheme::new(&theme, ColorDepth::True, Glyphs::Unicode);
+        let mut toasts = Toasts::new();
+        texts.iter().for_each(|text| toasts.push(Level::Info, *text));
+        let rows = Vec::from_iter((0..).zip(widths).map(|(y, w)| Rect::new(0, y, *w, 1)));
+        let mut frame = Frame::new(Size::new(80, 2));
+        toasts.draw_in(&rows, &mut frame, &theme);
+        let lines = [0, 1].map(|y| frame.text(y).replace('\u{258c}', "|").trim_end().to_owned());
+        (lines.into(), toasts.fit_in(&rows, &theme))
+    }
+
+    #[test]
+    fn the_second_row_is_used_only_if_the_first_is_too_short() {
+        assert_eq!(
+            drawn(&["old", "new"], &[14, 14]),
+            (vec!["|i new |i old".into(), String::new()], true)
+        );
+        assert_eq!(
+            drawn(&["old", "new"], &[13, 13]),
+            (vec!["|i new".into(), "|i old".into()], true)
+        );
+        assert_eq!(
+            drawn(&["one two three"], &[12, 12]),
+            (vec!["|i one two".into(), "|  three".into()], true)
+        );
+    }
+
+    #[test]
+    fn omissions_are_marked() {
+        assert_eq!(
+            drawn(&["a", "b", "c", "d"], &[12, 12]),
+            (vec!["|i d".into(), "|i c (+2)".into()], false)
+        );
+        let (lines, fits) = drawn(&[&"word ".repeat(40)], &[60]);
+        assert!(lines[0].ends_with("\u{2026} :messages") && !fits, "{lines:?}");
+        assert_eq!(drawn(&["a"], &[]), (vec![String::new(); 2], false));
     }
 }

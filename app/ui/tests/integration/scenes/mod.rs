@@ -3,8 +3,8 @@
 use qd_frame::{Frame, Style};
 use qd_tty::{Chord, KeyEvent, Rect, Size};
 use qd_ui::{
-    Completion, Confirm, ConfirmKind, Feed, Level, Look, Multi, Overlay, PickItem, Picker, Prompt, Role, Toasts, Verb,
-    Viewer, ViewerLine,
+    Completion, Confirm, ConfirmKind, Feed, Level, Multi, Overlay, PickItem, Picker, Prompt, ResolvedTheme, Role,
+    Toasts, Verb, Viewer, ViewerLine,
     bars::{Hint, HintBar, HintState, StatusItem, TabBar, TabItem},
     pane_frame::{FrameState, PaneFrame, Scroll, Tick},
 };
@@ -13,7 +13,7 @@ use qd_ui::{
 pub(crate) const SIZES: [Size; 3] = [Size::new(80, 24), Size::new(40, 10), Size::new(200, 60)];
 
 /// Draws a scene over the whole frame.
-pub(crate) type Scene = fn(&mut Frame, &Look);
+pub(crate) type Scene = fn(&mut Frame, &ResolvedTheme);
 
 /// All scenes, by name.
 pub(crate) const SCENES: &[(&str, Scene)] = &[
@@ -56,7 +56,7 @@ fn status(text: &str, role: Role) -> StatusItem {
     }
 }
 
-fn bars(frame: &mut Frame, look: &Look, mode: &str, hints: &[Hint]) {
+fn bars(frame: &mut Frame, look: &ResolvedTheme, mode: &str, hints: &[Hint]) {
     let all = area(frame);
     let mut tabs = [tab(1, "shell"), tab(2, "build"), tab(3, "logs"), tab(4, "db")];
     tabs[0].active = true;
@@ -123,7 +123,7 @@ fn fill_text(frame: &mut Frame, r: Rect) {
     }
 }
 
-fn panes(frame: &mut Frame, look: &Look) {
+fn panes(frame: &mut Frame, look: &ResolvedTheme) {
     let all = area(frame);
     if all.h < 4 {
         return;
@@ -177,7 +177,7 @@ fn panes(frame: &mut Frame, look: &Look) {
     .draw(frame, third, look);
 }
 
-fn backdrop(frame: &mut Frame, look: &Look, overlay: &dyn Overlay) {
+fn backdrop(frame: &mut Frame, look: &ResolvedTheme, overlay: &dyn Overlay) {
     panes(frame, look);
     let hints: Vec<Hint> = overlay
         .hints()
@@ -188,7 +188,7 @@ fn backdrop(frame: &mut Frame, look: &Look, overlay: &dyn Overlay) {
     bars(frame, look, overlay.mode(), &hints);
 }
 
-fn over(frame: &mut Frame, look: &Look, overlay: &mut dyn Overlay) {
+fn over(frame: &mut Frame, look: &ResolvedTheme, overlay: &mut dyn Overlay) {
     backdrop(frame, look, overlay);
     overlay.draw(area(frame), frame, look);
 }
@@ -200,17 +200,17 @@ pub(crate) fn press(o: &mut dyn Overlay, keys: &str) {
     }
 }
 
-fn session(frame: &mut Frame, look: &Look) {
+fn session(frame: &mut Frame, look: &ResolvedTheme) {
     panes(frame, look);
     bars(frame, look, "RAW", &raw_hints());
 }
 
-fn session_leader(frame: &mut Frame, look: &Look) {
+fn session_leader(frame: &mut Frame, look: &ResolvedTheme) {
     panes(frame, look);
     bars(frame, look, "LEADER", &leader_hints());
 }
 
-fn many_tabs(frame: &mut Frame, look: &Look) {
+fn many_tabs(frame: &mut Frame, look: &ResolvedTheme) {
     session(frame, look);
     let mut tabs: Vec<TabItem> = (1..=24)
         .map(|i| tab(i, &format!("service {i} \u{65e5}\u{672c}")))
@@ -275,19 +275,19 @@ fn commands() -> Vec<PickItem> {
     items
 }
 
-fn palette(frame: &mut Frame, look: &Look) {
+fn palette(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Picker::new("Commands", commands(), Multi::No).with_enter("run");
     press(&mut p, "Down Down");
     over(frame, look, &mut p);
 }
 
-fn palette_query(frame: &mut Frame, look: &Look) {
+fn palette_query(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Picker::new("Commands", commands(), Multi::No).with_query("pane");
     press(&mut p, "Down");
     over(frame, look, &mut p);
 }
 
-fn picker_multi_preview(frame: &mut Frame, look: &Look) {
+fn picker_multi_preview(frame: &mut Frame, look: &ResolvedTheme) {
     let items = (1..=1284u32)
         .map(|i| PickItem {
             id: i.to_string(),
@@ -311,17 +311,17 @@ fn picker_multi_preview(frame: &mut Frame, look: &Look) {
     over(frame, look, &mut p);
 }
 
-fn picker_nothing(frame: &mut Frame, look: &Look) {
+fn picker_nothing(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Picker::new("Sessions", Vec::new(), Multi::No).with_nothing("no other sessions yet");
     over(frame, look, &mut p);
 }
 
-fn picker_no_match(frame: &mut Frame, look: &Look) {
+fn picker_no_match(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Picker::new("Commands", commands(), Multi::No).with_query("zzz");
     over(frame, look, &mut p);
 }
 
-fn picker_loading(frame: &mut Frame, look: &Look) {
+fn picker_loading(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Picker::new("Files", Vec::new(), Multi::No);
     p.set_feed(Feed::Loading {
         elapsed_ms: 1_240,
@@ -330,7 +330,7 @@ fn picker_loading(frame: &mut Frame, look: &Look) {
     over(frame, look, &mut p);
 }
 
-fn picker_denied(frame: &mut Frame, look: &Look) {
+fn picker_denied(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Picker::new("Files", Vec::new(), Multi::No);
     p.set_feed(Feed::Denied {
         reason: "/root can't be read; chmod o+x /root lets you in".into(),
@@ -338,7 +338,7 @@ fn picker_denied(frame: &mut Frame, look: &Look) {
     over(frame, look, &mut p);
 }
 
-fn picker_stale(frame: &mut Frame, look: &Look) {
+fn picker_stale(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Picker::new("Keys", commands(), Multi::No);
     p.set_feed(Feed::Disconnected {
         age_ms: 12_000,
@@ -359,7 +359,7 @@ fn completions(before: &str) -> Vec<Completion> {
         .collect()
 }
 
-fn prompt(frame: &mut Frame, look: &Look) {
+fn prompt(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Prompt::new(":", "pane")
         .with_completer(Box::new(completions))
         .with_enter("run");
@@ -367,7 +367,7 @@ fn prompt(frame: &mut Frame, look: &Look) {
     over(frame, look, &mut p);
 }
 
-fn prompt_error(frame: &mut Frame, look: &Look) {
+fn prompt_error(frame: &mut Frame, look: &ResolvedTheme) {
     let mut p = Prompt::new(":", "new-pane --direction sideways");
     p.set_error(21..29, "not a direction: left, right, up or down");
     over(frame, look, &mut p);
@@ -391,19 +391,19 @@ fn help_lines() -> Vec<ViewerLine> {
     lines
 }
 
-fn help(frame: &mut Frame, look: &Look) {
+fn help(frame: &mut Frame, look: &ResolvedTheme) {
     let mut v = Viewer::new("Keys", help_lines());
     press(&mut v, "j j");
     over(frame, look, &mut v);
 }
 
-fn help_filter(frame: &mut Frame, look: &Look) {
+fn help_filter(frame: &mut Frame, look: &ResolvedTheme) {
     let mut v = Viewer::new("Keys", help_lines());
     press(&mut v, "/ p a n e");
     over(frame, look, &mut v);
 }
 
-fn confirm(frame: &mut Frame, look: &Look) {
+fn confirm(frame: &mut Frame, look: &ResolvedTheme) {
     let mut c = Confirm::new(
         "Close the tab \u{201c}build\u{201d}?",
         "2 programs in it will be ended.",
@@ -412,7 +412,7 @@ fn confirm(frame: &mut Frame, look: &Look) {
     over(frame, look, &mut c);
 }
 
-fn confirm_name(frame: &mut Frame, look: &Look) {
+fn confirm_name(frame: &mut Frame, look: &ResolvedTheme) {
     let detail = "Its 3 nodes are stopped and their data is removed. This can't be taken back.";
     let mut c = Confirm::new(
         "Destroy the cluster orders?",
@@ -423,7 +423,7 @@ fn confirm_name(frame: &mut Frame, look: &Look) {
     over(frame, look, &mut c);
 }
 
-fn toasts(frame: &mut Frame, look: &Look) {
+fn toasts(frame: &mut Frame, look: &ResolvedTheme) {
     session(frame, look);
     let mut t = Toasts::new();
     t.push(Level::Info, "an older word that is no longer shown");
@@ -433,5 +433,9 @@ fn toasts(frame: &mut Frame, look: &Look) {
         t.push(Level::Warn, "the link is slow: 900 ms");
     }
     t.push(Level::Error, "config.kdl:12:5: there is no action \u{201c}new-pnae\u{201d}; did you mean \u{201c}new-pane\u{201d}? The rest of the file was taken.");
-    t.draw(area(frame), frame, look);
+    let all = area(frame);
+    let border = Rect::new(1, all.h.saturating_sub(2), all.w.saturating_sub(2), 1);
+    let bar = Rect::new(6, all.h.saturating_sub(1), all.w.saturating_sub(6), 1);
+    frame.fill(bar, look.blank(Role::BarBackground));
+    t.draw_in(&[border, bar], frame, look);
 }
