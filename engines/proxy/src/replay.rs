@@ -1,7 +1,8 @@
 //! Replays captured requests.
 //!
 //! A replay goes through the routes or directly to the original endpoint, and yields a new flow. A request whose body
-//! was only partly captured is not replayed.
+//! was only partly captured is not replayed. Replays use the data path instead of hyper, so that they are routed,
+//! captured and written exactly as the original was.
 
 use std::sync::{Arc, OnceLock};
 

@@ -29,6 +29,8 @@ const SKIPPED_HEADERS: [&str; 9] = [
 ];
 
 /// Sends a flow's request on a new HTTP/1.1 connection and reads the response.
+///
+/// This does not use hyper, which would reject or normalize the targets and headers that a replay must send unchanged.
 pub(super) async fn send(address: SocketAddr, flow: &FlowRecord, timeout: Duration) -> io::Result<()> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;

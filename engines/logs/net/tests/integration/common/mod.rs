@@ -241,7 +241,7 @@ pub struct SourceOutput {
 }
 
 impl Outlet for SourceOutput {
-    fn send<'a>(&'a self, port: usize, mut batch: Batch) -> futures::future::BoxFuture<'a, Result<(), Closed>> {
+    fn send<'a>(&'a self, port: usize, mut batch: Batch) -> futures::future::BoxFuture<'a, Result<(), PipelineClosed>> {
         let finalizers = batch.finalizers_mut().take();
         if let Some(verdict) = *self.verdict.lock() {
             finalizers.report(verdict);
