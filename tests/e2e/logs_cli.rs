@@ -144,7 +144,7 @@ fn a_pipeline_is_loaded_again_and_the_old_one_stays_where_the_new_one_is_wrong()
             }
         };
         load(&run, &to_files(&house, &["one", "two"]));
-        run.wait_said("1 added, 0 removed, 0 changed, 2 kept");
+        run.wait_said("1 added, 0 removed, 0 changed, 2 unchanged");
         append(&house, "in.log", &numbered(100, 200));
         until("both", || {
             (lines(&house, "two.txt").len() == 100 && lines(&house, "one.txt").len() == 200).then_some(())

@@ -11,7 +11,7 @@ use std::{
 
 use qd_logs_view::{Anchor, LineNumber, View};
 use qd_mux::PaneId;
-use qd_search_live::{Go, Haystack, Kind, Scope, Source, Text, Work};
+use qd_search_live::{Haystack, Kind, Scope, Source, Text, VisitResult, Work};
 
 /// The number of rows that are read at once.
 const BATCH_ROWS: usize = 1000;
@@ -120,7 +120,7 @@ impl Source for OpenLogs {
                 continue;
             }
             if let Some(haystack) = self.haystack(s.id)
-                && visitor.visit(&*haystack) == Go::Stop
+                && visitor.visit(&*haystack) == VisitResult::Stop
             {
                 return;
             }

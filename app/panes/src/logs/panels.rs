@@ -27,52 +27,36 @@ pub(super) const LEVELS: usize = 5;
 pub(super) const SAVED_VIEWS: usize = 6;
 pub(super) const RESULTS: usize = 7;
 
+const FILTER_COLUMNS: &[Column] = &[
+    Column::new("filter", 20, Text, ""),
+    Column::new("matches", 30, Text, ""),
+    Column::new("state", 6, Text, ""),
+];
+const SOURCE_COLUMNS: &[Column] = &[
+    Column::new("source", 20, Text, ""),
+    Column::new("lines", 10, Number, ""),
+    Column::new("format", 12, Text, ""),
+    Column::new("status", 34, Text, ""),
+];
+const FIELD_COLUMNS: &[Column] = &[Column::new("field", 16, Text, ""), Column::new("value", 60, Text, "")];
+const CHOICE_COLUMNS: &[Column] = &[
+    Column::new("field", 20, Text, ""),
+    Column::new("type", 10, Text, ""),
+    Column::new("nearby lines", 14, Number, ""),
+];
+const LEVEL_COLUMNS: &[Column] = &[Column::new("level", 10, Text, ""), Column::new("shows", 24, Text, "")];
+const VIEW_COLUMNS: &[Column] = &[Column::new("name", 16, Text, ""), Column::new("settings", 60, Text, "")];
+
 const TABS: [Tab; 8] = [
     Tab::custom("lines"),
-    Tab::table(
-        "filters",
-        &[
-            Column::new("filter", 20, Text, ""),
-            Column::new("matches", 30, Text, ""),
-            Column::new("state", 6, Text, ""),
-        ],
-    )
-    .panel(),
-    Tab::table(
-        "sources",
-        &[
-            Column::new("source", 20, Text, ""),
-            Column::new("lines", 10, Number, ""),
-            Column::new("format", 12, Text, ""),
-            Column::new("status", 34, Text, ""),
-        ],
-    )
-    .panel(),
-    Tab::table(
-        "filter by a field",
-        &[Column::new("field", 16, Text, ""), Column::new("value", 60, Text, "")],
-    )
-    .panel(),
-    Tab::table(
-        "columns",
-        &[
-            Column::new("field", 20, Text, ""),
-            Column::new("type", 10, Text, ""),
-            Column::new("nearby lines", 14, Number, ""),
-        ],
-    )
-    .panel(),
-    Tab::table(
-        "minimum level",
-        &[Column::new("level", 10, Text, ""), Column::new("shows", 24, Text, "")],
-    )
-    .panel(),
-    Tab::table(
-        "saved views",
-        &[Column::new("name", 16, Text, ""), Column::new("settings", 60, Text, "")],
-    )
-    .panel(),
-    Tab::table("SQL results", &[Column::new("result", 10, Text, "")]).panel(),
+    Tab::table("filters", FILTER_COLUMNS).panel(),
+    Tab::table("sources", SOURCE_COLUMNS).panel(),
+    Tab::table("filter by a field", FIELD_COLUMNS).panel(),
+    Tab::table("columns", CHOICE_COLUMNS).panel(),
+    Tab::table("minimum level", LEVEL_COLUMNS).panel(),
+    Tab::table("saved views", VIEW_COLUMNS).panel(),
+    // Each query sets the columns.
+    Tab::table("SQL results", &[]).panel(),
 ];
 
 const MAX_RESULT_COLUMN_WIDTH: usize = 40;
