@@ -24,7 +24,7 @@ impl Running {
     }
 
     fn line(&mut self) -> String {
-        self.1.next().expect("it goes on").unwrap()
+        self.1.next().expect("the process prints another line").unwrap()
     }
 }
 
@@ -62,8 +62,8 @@ impl Kv<'_> {
         self.0.fails(&self.args(words), 1)
     }
 
-    /// For what a slow machine may make fail once: a merge, or the first word to a new cluster.
-    fn at_last(&self, words: &str) {
+    /// Retries a command that may fail on a slow machine: a merge, or the first request to a new cluster.
+    fn retry(&self, words: &str) {
         until(words, || self.0.run(&self.args(words)).status.success().then_some(()));
     }
 
@@ -93,9 +93,9 @@ impl Kv<'_> {
         });
     }
 
-    /// What is the same for every kind of cluster.
+    /// Runs the key commands that every backend supports.
     fn use_keys(&self) {
-        self.at_last("scan");
+        self.retry("scan");
         let first = self.json("put a 1")["commit_ts"].clone();
         assert!(self.fails("cas a 2 --expect 0").contains("the value is \"1\""));
         self.ok("cas a 2 --expect 1");
@@ -103,10 +103,10 @@ impl Kv<'_> {
         assert_eq!(self.with_input("txn", "get a\nput z 3\n").line(), "a\t2");
         let exported = self.ok("export");
         self.ok("delete a");
-        assert!(self.fails("get a").contains("there is no key"));
+        assert!(self.fails("get a").contains("key \"a\" not found"));
         let mut watch = self.with_input(&format!("watch a --since {first}"), "");
         assert_eq!([watch.line(), watch.line()], ["put\ta\t2", "delete\ta"]);
-        assert_eq!(self.with_input("import", &exported).line(), "2 keys are imported");
+        assert_eq!(self.with_input("import", &exported).line(), "2 keys imported");
         assert_eq!(watch.line(), "put\ta\t2");
         assert_eq!(self.ok("scan"), "a\t2\nz\t3");
         assert_eq!(self.ok("scan --limit 1 --filter value:3"), "z\t3");
@@ -143,21 +143,21 @@ fn processes_over_tls_are_operated_from_any_of_them() {
     assert_eq!(kv.ok("scan --follower"), "a\t2\nz\t3");
     assert!(kv.ok("mvcc a").lines().count() > 4);
     until("old versions that are gone", || {
-        kv.at_last("compact");
+        kv.retry("compact");
         (kv.ok("mvcc a").lines().count() == 2).then_some(())
     });
-    kv.at_last("merge 1");
+    kv.retry("merge 1");
     let _fourth = node(4, &join);
-    kv.at_last("add-learner 1 4");
+    kv.retry("add-learner 1 4");
     drop(first);
-    kv.at_last("remove-node 1");
+    kv.retry("remove-node 1");
     kv.wait_voters(&[2, 3, 4]);
-    assert!(kv.ok("check").starts_with("3 replicas of region 1 have the same"));
+    assert!(kv.ok("check").starts_with("3 replicas of region 1 are consistent"));
     assert_eq!(kv.ok("scan"), "a\t2\nz\t3");
 }
 
 #[test]
-fn strangers_are_refused_and_certificates_are_read_again() {
+fn unauthenticated_clients_are_refused_and_certificates_are_reloaded() {
     let house = House::new();
     certificates(house.path());
     let (_server, address) = serve(&house, &format!("--nodes 1 --data d {TLS}"));
@@ -166,7 +166,7 @@ fn strangers_are_refused_and_certificates_are_read_again() {
     for flags in ["", "--tls-ca ca.pem"] {
         Kv(&house, format!("--pd {address} {flags}")).fails("get a");
     }
-    // Another authority, which is all that the client trusts from now on.
+    // A new CA, the only one that the client now trusts.
     certificates(house.path());
     assert_eq!(kv.ok("get a"), "1");
 }
@@ -197,7 +197,7 @@ fn a_backup_and_a_lone_survivor_both_bring_the_keys_back() {
         let again = std::fs::read_to_string(house.path().join("again")).unwrap();
         assert!(again.contains("\"ttl\":3"), "the raw key still expires: {again}");
         house.file("changed", &again.replace("\"7a\"", "\"7b\""));
-        assert!(kv.fails("snapshot restore changed").contains("checksum is wrong"));
+        assert!(kv.fails("snapshot restore changed").contains("checksum mismatch"));
     }
 }
 
@@ -218,7 +218,7 @@ fn a_pane_attaches_by_pd() {
     t.send("+");
     t.wait_text("key = value:");
     t.send("port = Kiel\r");
-    t.wait_text("port is written");
+    t.wait_text("wrote port");
     assert_eq!(kv.ok("get port"), "Kiel");
     t.send("1");
     kv.ok("node kill 3");
@@ -247,8 +247,8 @@ fn deleted_data_gives_back_its_disk_space_and_its_regions() {
         let house = House::new();
         let (server, address) = serve(&house, "--data d");
         let kv = Kv(&house, format!("--pd {address}"));
-        kv.at_last("split k00500");
-        kv.at_last("split unused");
+        kv.retry("split k00500");
+        kv.retry("split unused");
         kv.with_input("import", &lines_of_pairs(count, value_bytes)).line();
         kv.ok("put a kept");
         kv.ok("compact");
@@ -256,7 +256,7 @@ fn deleted_data_gives_back_its_disk_space_and_its_regions() {
         let deletions: String = (0..count).map(|n| format!("delete k{n:05}\n")).collect();
         kv.with_input("txn --json", &deletions).line();
         until("the space is given back", || {
-            kv.at_last("compact");
+            kv.retry("compact");
             (directory_bytes(&house.path().join("d")) < peak / 10).then_some(())
         });
         until("the emptied region is merged", || {
@@ -265,13 +265,13 @@ fn deleted_data_gives_back_its_disk_space_and_its_regions() {
         drop(server);
         let (_server, address) = serve(&house, "--data d");
         let kv = Kv(&house, format!("--pd {address}"));
-        kv.at_last("check");
+        kv.retry("check");
         assert_eq!(kv.ok("scan"), "a\tkept");
     }
 }
 
 #[test]
-fn a_scan_says_when_its_limit_cuts_it() {
+fn a_scan_warns_when_it_is_truncated() {
     let house = House::new();
     let (_server, address) = serve(&house, "--nodes 1 --data d");
     let kv = Kv(&house, format!("--pd {address}"));
@@ -297,12 +297,12 @@ fn an_etcd_watch_outlasts_a_restart_and_large_values_are_exported() {
     let house = House::new();
     let mut etcd = Etcd::start(1, None);
     let kv = Kv(&house, format!("--etcd {}", etcd.url(0)));
-    kv.at_last("put w 1");
+    kv.retry("put w 1");
     let mut watch = kv.with_input("watch w --since 0", "");
     assert_eq!(watch.line(), "put\tw\t1");
     etcd.kill(0);
     etcd.run(0);
-    kv.at_last("put w 2");
+    kv.retry("put w 2");
     assert_eq!(watch.line(), "put\tw\t2");
     let pairs = lines_of_pairs(70, 1_000_000);
     kv.with_input("import", &pairs).line();

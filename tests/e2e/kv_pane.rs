@@ -1,5 +1,4 @@
-//! The KV pane on a real etcd, through the release binary: its keys as a tree, values that are written and taken back, and a
-//! member that dies.
+//! The KV pane on a real etcd, through the release binary: the key tree, writes and undo, and a member that dies.
 
 use std::process::Command;
 
@@ -22,7 +21,7 @@ fn open(house: &House, etcd: &Etcd, more: &str, cols: u16, rows: u16) -> Term {
 }
 
 #[test]
-fn keys_are_browsed_written_and_taken_back() {
+fn keys_are_browsed_written_and_undone() {
     if !is_there() {
         return;
     }
@@ -32,14 +31,14 @@ fn keys_are_browsed_written_and_taken_back() {
     let house = house.env("EDITOR", &editor.display().to_string());
     let t = open(&house, &etcd, "write #true", 80, 24);
     t.wait_text("leader");
-    t.wait_text("in step");
+    t.wait_text("in sync");
     t.send("2");
-    t.wait_text("there is no key");
+    t.wait_text("no keys");
     for (key, value) in [("zone", "eu"), ("app/limit", "{\"most\": 5}"), ("app/users/ada", "1")] {
         t.send("+");
         t.wait_text("key = value:");
         t.send(format!("\x15{key} = {value}\r"));
-        t.wait_text(&format!("{key} is written"));
+        t.wait_text(&format!("wrote {key}"));
     }
     // A folder opens in place, and a value below.
     t.wait_text("+ app/");
@@ -55,17 +54,17 @@ fn keys_are_browsed_written_and_taken_back() {
     t.send("\x1b[C");
     t.wait_text("{\"most\": 5}");
     t.send("u");
-    t.wait_text("app/limit is written");
+    t.wait_text("wrote app/limit");
     // A deletion is conditional on the revision in the row.
     t.wait_text("11B         6");
-    // Deleted and brought back.
+    // A deletion can be undone.
     t.send("D");
     t.wait_text("delete app/limit?");
     t.send("y");
-    t.wait_text("app/limit is deleted");
+    t.wait_text("deleted app/limit");
     t.send("u");
-    t.wait_text("app/limit is written");
-    // A filter looks through all keys, also those of closed folders.
+    t.wait_text("wrote app/limit");
+    // A filter scans all keys, including those in closed folders.
     t.send("d");
     t.wait_gone("[history]");
     t.send("/type:number\r");
@@ -74,7 +73,7 @@ fn keys_are_browsed_written_and_taken_back() {
     t.wait_text("[type:number] 1/3");
     t.send("\x1b");
     t.wait_text("zone");
-    // What others write is seen as it comes.
+    // A watch shows other clients' writes.
     if installed("etcdctl") {
         t.send("gk\x15app/\r");
         t.wait_gone("zone");
@@ -97,34 +96,34 @@ fn keys_are_browsed_written_and_taken_back() {
         t.wait_text("app/limit/new");
         assert!(
             !t.wire(0).windows(5).any(|w| w == b"\x1b]0;x"),
-            "what is in a value stays text"
+            "escape sequences in values are not interpreted"
         );
     }
 }
 
 #[test]
-fn a_member_that_dies_is_seen_and_what_cannot_be_done_has_a_reason() {
+fn a_dead_member_is_shown_and_unavailable_actions_have_a_reason() {
     if !is_there() {
         return;
     }
     let mut etcd = Etcd::start(1, None);
     let house = House::new();
     let t = open(&house, &etcd, "", 100, 30);
-    t.wait_text("only looks; W lets it write");
+    t.wait_text("read-only; W enables writes");
     t.send("a");
-    t.wait_text("compare the replicas");
-    t.wait_text("not now: this pane only looks");
-    t.wait_text("not now: only with the nodes of the session's own cluster");
+    t.wait_text("check replica consistency");
+    t.wait_text("unavailable: this pane is read-only");
+    t.wait_text("unavailable: only supported for the embedded cluster");
     t.send("\x1b");
-    t.wait_text("in step");
+    t.wait_text("in sync");
     etcd.kill(0);
     t.wait_text("0/1 up");
-    t.wait_text("n1 does not answer: connection refused");
-    t.wait_text("cannot be asked");
+    t.wait_text("n1 is unreachable: connection refused");
+    t.wait_text("not responding");
     etcd.run(0);
     t.wait_text("1/1 up");
     t.wait_text("n1 is up");
-    // The small screen, too, has what matters.
+    // A small screen still lists the nodes.
     t.resize(40, 10);
     t.wait_text("n1");
     t.resize(80, 24);
@@ -132,22 +131,22 @@ fn a_member_that_dies_is_seen_and_what_cannot_be_done_has_a_reason() {
     t.wait_text("[5 Events]");
     t.send("/event:down\r");
     t.wait_gone("n1 is up");
-    t.wait_text("n1 does not answer");
+    t.wait_text("n1 is unreachable");
 }
 
 #[test]
-fn a_layout_that_names_no_cluster_is_told_so() {
+fn an_invalid_endpoint_is_reported() {
     let house = House::new();
     house.file(
         "config/quarterdeck/layouts/kv.kdl",
         "layout { tab { pane kind=\"kv\" { etcd \"ftp://x\"; }; }; }\n",
     );
     let t = house.term(&["--layout", "kv"], 100, 20);
-    t.wait_text("is no endpoint");
+    t.wait_text("invalid endpoint");
 }
 
 #[test]
-fn the_layout_that_people_get_has_a_store_to_break_and_repair() {
+fn the_default_layout_has_a_store_to_break_and_repair() {
     let house = House::new();
     std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).expect("it is there");
     let t = house.term(&[], 80, 24);
@@ -155,13 +154,14 @@ fn the_layout_that_people_get_has_a_store_to_break_and_repair() {
     t.leader("3");
     t.wait_text("3/3 up");
     t.wait_text("leader");
+    t.wait_text("p99 latency");
     t.send("2");
     t.wait_text("session/");
     t.send("+");
     t.wait_text("key = value:");
     t.send("\x15ship = Ada\r");
-    t.wait_text("ship is written");
-    // The leader dies: another is elected, and what was written is there.
+    t.wait_text("wrote ship");
+    // The leader dies: another is elected, and the key survives.
     t.send("1");
     t.send("/role:leader\r");
     t.wait_text("[role:leader] 1/3");
@@ -178,7 +178,7 @@ fn the_layout_that_people_get_has_a_store_to_break_and_repair() {
     t.send("r");
     t.wait_text("3/3 up");
     t.send("\\");
-    t.wait("all in step", |s| s.contents().matches("in step").count() == 3);
-    // It lies below the state directory.
+    t.wait("all in sync", |s| s.contents().matches("in sync").count() == 3);
+    // The data is below the state directory.
     assert!(house.path().join("state/quarterdeck/engines/main/kv").is_dir());
 }

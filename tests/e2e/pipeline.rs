@@ -1,4 +1,4 @@
-//! The pipeline pane: a configuration of Vector's runs inside the session, and its events, numbers and faults are seen.
+//! The pipeline pane: it runs a Vector configuration in the session, and shows its events, metrics and errors.
 
 use std::{io::Write, path::PathBuf};
 
@@ -54,10 +54,11 @@ fn written(house: &House) -> String {
 }
 
 #[test]
-fn events_are_counted_seen_and_filtered_and_nothing_in_them_is_obeyed() {
+fn events_are_counted_shown_filtered_and_sanitized() {
     let house = House::new();
     let t = open(&house, CONFIG, 110, 30);
     t.wait_text("blackhole");
+    t.wait_text("events in/s");
     t.send("j");
     t.wait_text("events out of parse");
     append(
@@ -67,21 +68,24 @@ fn events_are_counted_seen_and_filtered_and_nothing_in_them_is_obeyed() {
     t.wait_text("one");
     t.wait_text("status=502");
     until("it is written", || (written(&house).lines().count() == 2).then_some(()));
-    // The row of the transform: what came, and what was lost by an error.
+    // The transform's details count received and lost events.
     t.send("d");
     t.wait_text("3 events");
-    t.wait_text("1 by errors");
+    t.wait_text("1 due to errors");
     t.send("d");
     t.wait_text("two");
     t.send("/status:>=500");
     t.wait_gone("one status=200");
     t.wait_text("1 of 2");
     t.send(" (");
-    t.wait_text("is never closed");
+    t.wait_text("unclosed `(`");
     t.send("\x1b");
-    t.wait_gone("is never closed");
+    t.wait_gone("unclosed `(`");
+    t.wait_text("one status=200");
+    t.send("/status:>=500\r");
+    t.wait_gone("one status=200");
     t.send("\\");
-    t.wait_text("one");
+    t.wait_text("one status=200");
     let n = t.bytes();
     append(
         &house,
@@ -93,7 +97,7 @@ fn events_are_counted_seen_and_filtered_and_nothing_in_them_is_obeyed() {
     assert!(!wire.contains("\u{1b}]0;owned") && !wire.contains('\u{9b}'), "{wire:?}");
     t.send("x");
     t.wait_text("bad: bad");
-    // The edge that carries only what is bad.
+    // The edge of the `bad` route.
     t.send("jjj");
     t.wait_text("events out of split.bad");
     append(
@@ -103,19 +107,19 @@ fn events_are_counted_seen_and_filtered_and_nothing_in_them_is_obeyed() {
     t.wait_text("broken");
     assert!(!t.text().contains("fine status"), "{}", t.text());
     t.send("l");
-    t.wait_text("what components said");
-    t.wait_text("nothing reads the transform");
+    t.wait_text("log message");
+    t.wait_text("transform `split");
 }
 
 #[test]
-fn a_changed_configuration_is_taken_over_and_a_broken_one_is_not() {
+fn a_changed_configuration_is_reloaded_unless_it_is_invalid() {
     let house = House::new();
     let t = open(&house, CONFIG, 100, 30);
     t.wait_text("blackhole");
     append(&house, b"{\"message\":\"before\",\"status\":200}\n");
     until("it is written", || written(&house).contains("before").then_some(()));
     config(&house, &CONFIG.replace("type: blackhole", "type: blackwhole"));
-    t.wait_text("not taken over");
+    t.wait_text("reload failed");
     append(&house, b"{\"message\":\"meanwhile\",\"status\":200}\n");
     until("the old one runs", || {
         written(&house).contains("meanwhile").then_some(())
@@ -127,7 +131,7 @@ fn a_changed_configuration_is_taken_over_and_a_broken_one_is_not() {
             .replace("  bad: {type", "  worse: {type"),
     );
     t.wait_text("worse");
-    t.wait_gone("not taken over");
+    t.wait_gone("reload failed");
     t.send("r");
     t.wait_text("reloaded: 0 added");
     append(&house, b"{\"message\":\"after\",\"status\":200}\n");
@@ -139,16 +143,16 @@ fn a_changed_configuration_is_taken_over_and_a_broken_one_is_not() {
 }
 
 #[test]
-fn what_keeps_a_pipeline_from_running_is_said_with_its_place() {
+fn a_startup_error_is_shown_with_its_location() {
     let house = House::new();
     let t = open(&house, &CONFIG.replace("include:", "inclood:"), 100, 24);
-    t.wait_text("does not run");
+    t.wait_text("The pipeline engine failed");
     t.wait_text("inclood");
     t.wait_text("p.yaml:3");
     config(&house, CONFIG);
     t.send("r");
     t.wait_text("blackhole");
-    t.wait_gone("does not run");
+    t.wait_gone("The pipeline engine failed");
 }
 
 #[test]
@@ -164,13 +168,14 @@ fn every_size_shows_something() {
         house.wait_panes("it lives", |l| l.len() == 1);
     }
     t.resize(80, 24);
+    t.send("1");
     t.wait_text("component");
     t.wait_text("blackhole");
     assert!(house.log("main").matches("panic").count() == 0, "{}", house.log("main"));
 }
 
 #[test]
-fn the_default_layout_judges_the_machines_logs() {
+fn the_default_layout_classifies_the_machines_logs() {
     let house = House::new();
     let real = include_str!("../../assets/layouts/ops.kdl");
     house.file("config/quarterdeck/layouts/real.kdl", real);

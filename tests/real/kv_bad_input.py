@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Damaged files, a full disk, a wrong cluster id, a clock set back, malformed gRPC: a node refuses or recovers, says why,
+"""Damaged files, a full disk, a wrong cluster id, a clock set back, malformed gRPC: a node refuses or recovers, logs the cause,
 and loses nothing that it acknowledged. Needs root (for a small tmpfs), curl and faketime."""
 
 import atexit
@@ -57,9 +57,9 @@ def damaged_files():
                 assert ok(server.address, "scan") == keys, f"{name} {how}: keys are lost"
                 print(f"{name} {how}: recovers with every key")
             else:
-                said = server.stderr.read().strip()
-                assert server.wait() == 1 and ("raft" in said or "kv." in said), said
-                print(f"{name} {how}: {said}")
+                message = server.stderr.read().strip()
+                assert server.wait() == 1 and ("raft" in message or "kv." in message), message
+                print(f"{name} {how}: {message}")
             kill(server)
             shutil.rmtree(data)
 
@@ -95,7 +95,7 @@ def full_disk():
 
 
 def grpc(server, method, body):
-    """The status and the message with which a call is answered."""
+    """Returns a call's gRPC status and message."""
     command = ["curl", "-si", "--noproxy", "*", "--http2-prior-knowledge", "-H", "content-type: application/grpc"]
     done = subprocess.run([*command, "--data-binary", "@-", f"http://{server.address}/{method}"], input=body, capture_output=True)
     lines = done.stdout.decode("latin-1").splitlines()
@@ -109,11 +109,11 @@ def framed(message):
 def wrong_cluster_id():
     ours = serve(WORK / "ours", "--node", 1, "--secret", SECRET)
     kill(serve(WORK / "theirs", "--node", 2, "--secret", SECRET))
-    said = [serve(WORK / "theirs", "--node", 2, "--secret", SECRET, "--join", ours.address, **PIPED).stderr.read()]
+    message = [serve(WORK / "theirs", "--node", 2, "--secret", SECRET, "--join", ours.address, **PIPED).stderr.read()]
     (WORK / "theirs/cluster").write_text("5\n")
-    said.append(serve(WORK / "theirs", "--node", 2, "--secret", SECRET, **PIPED).stderr.read())
-    said.append(grpc(ours, "pdpb.PD/GetAllStores", framed(b"\x0a\x02\x08\x05")))
-    for sentence, words in zip(said, ("--join leads to cluster", "cluster 5", "mismatch cluster id")):
+    message.append(serve(WORK / "theirs", "--node", 2, "--secret", SECRET, **PIPED).stderr.read())
+    message.append(grpc(ours, "pdpb.PD/GetAllStores", framed(b"\x0a\x02\x08\x05")))
+    for sentence, words in zip(message, ("--join leads to cluster", "cluster 5", "mismatch cluster id")):
         assert words in sentence, sentence
         print(sentence.strip())
 
@@ -136,7 +136,7 @@ def clock_set_back():
             server = serve(WORK / "clock", env=faked)
         stamps.append(json.loads(ok(server.address, "put", "--json", step, 1))["commit_ts"] >> 18)
         time.sleep(0.1)
-    # The heartbeats that PD tells are by the server's clock.
+    # PD reports heartbeats by the server's clock.
     assert '"up":false' in ok(server.address, "members", "--json"), "the clock was not set back"
     assert stamps == sorted(set(stamps)) and len(ok(server.address, "scan").splitlines()) == 6, stamps
     print("timestamps go on, also over a restart; milliseconds:", [s - stamps[0] for s in stamps])
@@ -147,9 +147,9 @@ def malformed_grpc():
     keys = fill(server, "k")
     for method in ("tikvpb.Tikv/KvPrewrite", "pdpb.PD/GetRegion", "quarterdeck.Peers/Talk"):
         for body in (b"", b"\0\xff\xff\xff\xff", b"\7\0\0\0\0", framed(b"\xff" * 30), framed(b"\x7b" * 9999)):
-            said = grpc(server, method, body)
-            assert "grpc-message" in said and "grpc-status: 0" not in said, (method, body[:9], said)
-            print(f"{method}: {said[:130]}")
+            message = grpc(server, method, body)
+            assert "grpc-message" in message and "grpc-status: 0" not in message, (method, body[:9], message)
+            print(f"{method}: {message[:130]}")
     for preface in (b"", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n") * 100:
         with socket.create_connection(tuple(server.address.split(":"))) as connection:
             connection.sendall(preface + os.urandom(500))

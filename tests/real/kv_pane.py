@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The KV pane in tmux at 80x24, with its screens printed: the laboratory, and etcd with TLS and users, one member and three.
+"""The KV pane in tmux at 80x24, with its screens printed: the embedded store, and etcd with TLS and users, one member and three.
 Needs tmux, openssl, etcd and etcdctl."""
 
 import atexit
@@ -45,7 +45,7 @@ class Pane:
         self.keys("a")
         lines = self.wait(words).string.splitlines()
         row = next(n for n, line in enumerate(lines) if words in line)
-        first = next(n for n, line in enumerate(lines) if re.search(r"(let|pause|kill|cut) n\d", line))
+        first = next(n for n, line in enumerate(lines) if "Enter runs" in line) + 1
         self.keys(*["j"] * (row - first), "Enter")
 
 
@@ -57,13 +57,13 @@ def laboratory():
     pane.choose(f"pause {old}")
     pane.wait("elect another leader")
     pane.keys("y")
-    pane.wait(rf"(?!{old})n\d leads in term")
+    pane.wait(rf"(?!{old})n\d is the leader in term")
     # Long enough for the log to be purged, which it is every ten seconds.
     ok(address, "bench", "--clients", 1, "--time", "12s", "--value", "16B")
     pane.wait(r"\d\S* behind")
-    pane.choose(f"let {old} go on")
-    pane.wait(f"{old} caught up by a snapshot")
-    pane.wait("(in step.*){3}")
+    pane.choose(f"resume {old}")
+    pane.wait(f"{old} installed a snapshot")
+    pane.wait("(in sync.*){3}")
     pane.close()
 
 

@@ -1,414 +1,389 @@
-//! Everything about what is under the cursor, in lines: a key's value, its history and what changes below it; a region's
-//! replicas with the end of its log; a node.
+//! The details of the selected row, and the changes of a watch.
 
 use std::collections::VecDeque;
 
 use qd_core::{Bytes, WakeGuard};
-use qd_kv_view::{Change, Command, Entry, LogLine, Picture, Region, RegionId, Version, VersionKind, Watching};
-use qd_proxy_content::{Kind, escape};
+use qd_kit::{Context, Detail, Line, field, format, line};
+use qd_kv_view::{
+    Answer, Change, ChangeStream, ClusterStatus, Command, Entry, Lease, Lock, Node, Region, Reply, Verb, Version,
+    VersionKind,
+};
+use qd_proxy_content::Kind as ValueFormat;
 use qd_ui::Role;
 
 use super::{
-    KvPane, View,
-    acts::Want,
-    cluster, now, rows,
-    rows::What,
-    value::{self, KINDS},
+    KEYS, KvView, overview,
+    requests::Purpose,
+    rows::{self, Item},
+    value::{self, FORMATS, key_text, preview, revision_text},
 };
-use crate::sheet::{Line, count, short};
 
-/// Changes that are kept for the screen.
-const CHANGES: usize = 1000;
-/// Versions of a key that are asked for.
-const VERSIONS: usize = 100;
-/// Entries of a log that are asked for.
-const LOG: usize = 100;
+const MAX_CHANGES: usize = 1000;
+const MAX_VERSIONS: usize = 100;
+const MAX_LOG_ENTRIES: usize = 100;
 
-/// What is shown of a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Side {
-    #[default]
-    Value,
-    History,
-    Live,
+const SECTIONS: &[&str] = &["value", "history", "live"];
+const HISTORY: usize = 1;
+pub(super) const LIVE: usize = 2;
+
+/// The data that the details need beyond the selected row.
+#[derive(Default)]
+pub(super) struct DetailState {
+    command: Option<Command>,
+    /// The latest response to `command`.
+    pub(super) reply: Option<Reply>,
+    /// Whether `command` must be sent again.
+    pub(super) is_stale: bool,
+    /// The format that the user chose; otherwise it is detected.
+    format: Option<ValueFormat>,
 }
 
-impl Side {
-    pub(super) const ALL: [Side; 3] = [Side::Value, Side::History, Side::Live];
-
-    pub(super) fn word(self) -> &'static str {
-        match self {
-            Side::Value => "value",
-            Side::History => "history",
-            Side::Live => "live",
-        }
-    }
-}
-
-/// What is shown of the row under the cursor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Detail {
-    pub(super) side: Side,
-    /// How a value is shown; by its looks when not chosen.
-    pub(super) kind: Option<Kind>,
-    /// The first line that is shown.
-    pub(super) from: usize,
-}
-
-/// Lines that were made, and of what.
-#[derive(Debug)]
-pub(super) struct Laid {
-    of: (View, String, Side, Option<Kind>, u64, u64),
-    pub(super) lines: Vec<Line>,
-}
-
-/// What was read of the key or region that is open.
-#[derive(Debug, Default)]
-pub(super) struct Opened {
-    /// Which, so that answers about another are dropped.
-    pub(super) key: Vec<u8>,
-    pub(super) entry: Option<Entry>,
-    pub(super) history: Option<Vec<Version>>,
-    pub(super) region: RegionId,
-    pub(super) log: Option<Vec<LogLine>>,
-    /// Why it could not be read.
-    pub(super) failed: Option<String>,
-}
-
-/// A watch that is on.
-pub(super) struct Live {
-    pub(super) prefix: Vec<u8>,
-    watching: Watching,
+/// An active watch of a key prefix.
+pub(super) struct Watch {
+    prefix: Vec<u8>,
+    stream: ChangeStream,
     _guard: WakeGuard,
     pub(super) changes: VecDeque<Change>,
-    came: u64,
+    received: u64,
 }
 
-fn field(name: &str, value: impl Into<String>) -> Line {
-    vec![(format!("{name:<10} "), Role::TextDim), (value.into(), Role::Text)]
+fn dim(text: impl Into<String>) -> Vec<Line> {
+    vec![line(text, Role::TextDim)]
 }
 
-fn heading(words: impl Into<String>) -> Line {
-    vec![(words.into(), Role::TextInfo)]
-}
+impl KvView {
+    pub(super) fn is_loading_detail(&self) -> bool {
+        self.requests
+            .iter()
+            .any(|request| matches!(request.purpose, Purpose::Detail))
+    }
 
-fn dim(words: impl Into<String>) -> Line {
-    vec![(words.into(), Role::TextDim)]
-}
-
-impl KvPane {
-    /// Asks for what the lower part is to show.
-    pub(super) fn read_opened(&mut self) {
-        let Some(detail) = self.detail else { return };
-        match self.what().cloned() {
-            Some(What::Key(entry)) => {
-                if self.opened.key != entry.key {
-                    self.opened = Opened {
-                        key: entry.key.clone(),
-                        ..Opened::default()
-                    };
-                }
-                let (space, key) = (self.space, entry.key.clone());
-                match detail.side {
-                    Side::History => {
-                        let ask = Command::History {
-                            space,
-                            key: key.clone(),
-                            limit: VERSIONS,
-                        };
-                        self.call(ask, Want::History(key));
-                    }
-                    _ if entry.is_whole() => {
-                        self.opened.entry = Some(*entry);
-                        self.changes += 1;
-                    }
-                    _ => {
-                        let ask = Command::Get {
-                            space,
-                            key: key.clone(),
-                            at: None,
-                        };
-                        self.call(ask, Want::Entry(key));
-                    }
-                }
+    fn detail_command(&self, cx: &Context<Self>) -> Option<Command> {
+        let (space, status) = (self.space, self.cluster.picture());
+        match cx.selected().filter(|_| cx.is_detail_open())? {
+            Item::Key(entry) if cx.detail.section == HISTORY => Some(Command::History {
+                space,
+                key: entry.key.clone(),
+                limit: MAX_VERSIONS,
+            }),
+            Item::Key(entry) if !entry.is_whole() => Some(Command::Get {
+                space,
+                key: entry.key.clone(),
+                at: None,
+            }),
+            Item::Region(id) if status.refuses(Verb::Log).is_none() => {
+                let region = status.region(*id)?;
+                let node = region.leader_node().or(region.peers.first().map(|peer| peer.node))?;
+                Some(Command::Log {
+                    node,
+                    region: *id,
+                    limit: MAX_LOG_ENTRIES,
+                })
             }
-            Some(What::Region(id)) => {
-                if self.opened.region != id {
-                    self.opened = Opened {
-                        region: id,
-                        ..Opened::default()
-                    };
-                }
-                self.read_log(id);
-            }
-            _ => {}
+            _ => None,
         }
     }
 
-    fn read_log(&mut self, id: RegionId) {
-        let p = self.picture();
-        if p.refuses(qd_kv_view::Verb::Log).is_some() {
-            return;
+    /// Requests the data for the selection. A previous response for the same selection stays until it is replaced.
+    pub(super) fn load_detail(&mut self, cx: &mut Context<Self>) {
+        if !cx.is_detail_open() {
+            (cx.detail.section, self.detail.format) = (0, None);
         }
-        let Some(region) = p.region(id) else { return };
-        if let Some(node) = region
-            .leader_node()
-            .or_else(|| region.peers.first().map(|peer| peer.node))
-        {
-            let ask = Command::Log {
-                node,
-                region: id,
-                limit: LOG,
-            };
-            self.call(ask, Want::Log(id));
+        let command = self.detail_command(cx);
+        self.detail.is_stale = false;
+        self.requests
+            .retain(|request| !matches!(request.purpose, Purpose::Detail));
+        if command != self.detail.command {
+            (self.detail.command, self.detail.reply) = (command.clone(), None);
+        }
+        if let Some(command) = command {
+            self.send(command, Purpose::Detail);
         }
     }
 
-    /// The next side of a key, or the one before.
-    pub(super) fn turn(&mut self, forward: bool) {
-        let Some(d) = &mut self.detail else { return };
-        let n = Side::ALL.len();
-        let at = Side::ALL.iter().position(|s| *s == d.side).unwrap_or(0);
-        let at = if forward { at + 1 } else { at + n - 1 } % n;
-        (d.side, d.from) = (Side::ALL.get(at).copied().unwrap_or_default(), 0);
-        self.read_opened();
+    pub(super) fn reload_stale_detail(&mut self, cx: &mut Context<Self>) {
+        if self.detail.is_stale && !self.is_loading_detail() {
+            self.load_detail(cx);
+        }
     }
 
-    /// The next way to show a value.
-    pub(super) fn next_kind(&mut self) {
-        let Some(entry) = &self.opened.entry else { return };
-        let Some(d) = &mut self.detail else { return };
-        let now = d.kind.unwrap_or_else(|| value::lay_out(&entry.value, None).kind);
-        let at = KINDS.iter().position(|k| *k == now).map_or(0, |at| at + 1);
-        (d.kind, d.from) = (KINDS.get(at % KINDS.len()).copied(), 0);
+    /// Returns the selected key with its complete value, if that is loaded.
+    pub(super) fn whole_entry<'a>(&'a self, cx: &'a Context<Self>) -> Option<&'a Entry> {
+        match (cx.selected()?, &self.detail.reply) {
+            (Item::Key(entry), _) if entry.is_whole() => Some(entry),
+            (Item::Key(_), Some(Ok(Answer::Entry(entry)))) => entry.as_ref(),
+            _ => None,
+        }
     }
 
-    /// Shows changes from now on.
-    pub(super) fn begin_live(&mut self, prefix: Vec<u8>, watching: Watching) {
-        let guard = watching.changes.on_ready(self.wake.clone());
-        self.live = Some(Live {
+    pub(super) fn next_format(&mut self, cx: &Context<Self>) {
+        let Some(entry) = self.whole_entry(cx) else { return };
+        let current = self
+            .detail
+            .format
+            .unwrap_or_else(|| value::render(&entry.value, None).kind);
+        let next = FORMATS
+            .iter()
+            .position(|format| *format == current)
+            .map_or(0, |index| index + 1);
+        self.detail.format = Some(FORMATS[next % FORMATS.len()]);
+        self.version += 1;
+    }
+
+    pub(super) fn start_watch(&mut self, prefix: Vec<u8>, stream: ChangeStream, cx: &mut Context<Self>) {
+        let _guard = stream.changes.on_ready(self.wake.clone());
+        self.watch = Some(Watch {
             prefix,
-            watching,
-            _guard: guard,
+            stream,
+            _guard,
             changes: VecDeque::new(),
-            came: 0,
+            received: 0,
         });
-        self.detail = Some(Detail {
-            side: Side::Live,
-            ..Detail::default()
-        });
+        if cx.tab() == KEYS {
+            cx.open_detail();
+            cx.detail.section = LIVE;
+        }
     }
 
-    /// Takes changes that have come.
-    pub(super) fn take_changes(&mut self) {
-        let Some(live) = &mut self.live else { return };
+    pub(super) fn receive_changes(&mut self) {
+        let Some(watch) = &mut self.watch else { return };
         let mut new = Vec::new();
-        live.watching.changes.drain(&mut new, usize::MAX);
-        if new.is_empty() {
-            return;
-        }
-        live.came += new.iter().filter(|change| change.notice_text().is_none()).count() as u64;
-        live.changes.extend(new);
-        let over = live.changes.len().saturating_sub(CHANGES);
-        live.changes.drain(..over);
-        self.changes += 1;
+        watch.stream.changes.drain(&mut new, usize::MAX);
+        self.version += u64::from(!new.is_empty());
+        watch.received += new.iter().filter(|change| change.notice_text().is_none()).count() as u64;
+        watch.changes.extend(new);
+        watch.changes.drain(..watch.changes.len().saturating_sub(MAX_CHANGES));
     }
 
-    /// Makes the lines of the lower part, if something of what they are made of has changed.
-    pub(super) fn lay_detail(&mut self, width: u16, block: &str) {
-        let Some(detail) = self.detail else { return };
-        let row = self.current().map(|r| r.key.clone()).unwrap_or_default();
-        let of = (
-            self.view,
-            row,
-            detail.side,
-            detail.kind,
-            self.changes.wrapping_mul(1 << 16).wrapping_add(u64::from(width)),
-            self.cluster.snapshot_version(),
+    pub(super) fn build_detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
+        let (status, is_live) = (self.cluster.picture(), cx.tab() == KEYS && cx.detail.section == LIVE);
+        let title = match cx.selected() {
+            Some(Item::Key(entry)) => key_text(&entry.key),
+            _ => cx.selected_row().map(rows::title).unwrap_or_default(),
+        };
+        let lines = match cx.selected() {
+            _ if is_live => self
+                .watch
+                .as_ref()
+                .map_or_else(|| dim("no watch is active; f watches the selection"), watch_lines),
+            Some(Item::Key(_)) => self.key_lines(cx),
+            Some(Item::Node(id)) => node_lines(status.node(*id)?, &status, width),
+            Some(Item::Region(id)) => self.region_lines(status.region(*id)?, &status, width),
+            Some(Item::Lease(id)) => lease_lines(status.leases.iter().find(|lease| lease.id == *id)?),
+            Some(Item::Lock(key)) => lock_lines(status.locks.iter().find(|lock| lock.key == *key)?),
+            Some(Item::Event(_)) => vec![line(&title, Role::Text)],
+            Some(Item::Folder(_) | Item::More(_) | Item::Note(_)) => dim("a folder has no value; Enter opens it"),
+            None => return None,
+        };
+        let sections = if cx.tab() == KEYS { SECTIONS } else { &[] };
+        Some(Detail {
+            sections,
+            ..Detail::new(title, lines)
+        })
+    }
+
+    fn key_lines(&self, cx: &Context<Self>) -> Vec<Line> {
+        match (
+            &self.detail.reply,
+            self.whole_entry(cx).filter(|_| cx.detail.section != HISTORY),
+        ) {
+            (_, Some(entry)) => value_lines(entry, self.detail.format),
+            (Some(Ok(Answer::History(versions))), _) if versions.is_empty() => dim("no versions are stored"),
+            (Some(Ok(Answer::History(versions))), _) => versions.iter().map(version_line).collect(),
+            (Some(Ok(_)), _) => vec![line("key not found", Role::TextError)],
+            (Some(Err(error)), _) => vec![line(error.to_string(), Role::TextError)],
+            (None, _) => dim("loading"),
+        }
+    }
+
+    fn region_lines(&self, region: &Region, status: &ClusterStatus, width: u16) -> Vec<Line> {
+        let mut lines = vec![field("range", rows::range_text(region))];
+        lines.extend(overview::replica_lines(region, status, width));
+        lines.extend(
+            region
+                .hot_keys
+                .iter()
+                .take(3)
+                .map(|(key, rate)| field("hot key", format!("{}  {rate:.0}/s", key_text(key)))),
         );
-        if self.laid.as_ref().is_some_and(|l| l.of == of) {
-            return;
-        }
-        let p = self.picture();
-        let lines = match (detail.side, self.what()) {
-            (Side::Live, _) => self.live_lines(),
-            (side, Some(What::Key(_))) => self.key_lines(side, detail.kind),
-            (_, Some(What::Region(id))) => match p.region(*id) {
-                Some(r) => self.region_lines(r, &p, width, block),
-                None => vec![dim("the region is gone")],
-            },
-            (_, Some(What::Node(id))) => cluster::node_lines(*id, &p, width, block),
-            (_, Some(What::Lease(id))) => lease_lines(*id, &p),
-            (_, Some(What::Lock(key))) => lock_lines(key, &p),
-            (_, Some(What::Event(..))) => {
-                let row = self.current().map(|r| r.title().to_owned()).unwrap_or_default();
-                vec![vec![(escape(&row), Role::Text)]]
-            }
-            _ => vec![dim("there is no more to see here")],
-        };
-        self.laid = Some(Laid { of, lines });
-    }
-
-    fn key_lines(&self, side: Side, kind: Option<Kind>) -> Vec<Line> {
-        if let Some(why) = &self.opened.failed {
-            return vec![vec![(escape(why), Role::TextError)]];
-        }
-        if side == Side::History {
-            return match &self.opened.history {
-                Some(all) => history_lines(all),
-                None => vec![dim("reading the history")],
-            };
-        }
-        let Some(e) = &self.opened.entry else {
-            return vec![dim("reading the value")];
-        };
-        let view = value::lay_out(&e.value, kind);
-        let mut words = format!("{} as {}", Bytes(e.value.len() as u64), view.kind.name());
-        match (e.version, e.created) {
-            (Some(1), _) => words.push_str(&format!(" \u{b7} written once, at {}", value::moment(e.modified))),
-            (Some(n), Some(first)) => {
-                words.push_str(&format!(
-                    " \u{b7} written {} times, {first} to {}",
-                    count(n),
-                    value::moment(e.modified)
-                ));
-            }
-            // Not every backend tells when.
-            _ if e.modified == 0 => {}
-            _ => words.push_str(&format!(" \u{b7} written at {}", value::moment(e.modified))),
-        }
-        if let Some(lease) = e.lease {
-            words.push_str(&format!(" \u{b7} lease {lease:x}"));
-        }
-        let mut out = vec![dim(words)];
-        out.extend(view.notes.into_iter().map(|n| vec![(n, Role::TextWarn)]));
-        out.extend(view.lines.into_iter().map(|l| vec![(l, Role::Text)]));
-        out
-    }
-
-    fn live_lines(&self) -> Vec<Line> {
-        let Some(live) = &self.live else {
-            return vec![dim("nothing is watched; f watches what is under the cursor")];
-        };
-        let below = match live.prefix.is_empty() {
-            true => "all keys".to_owned(),
-            false => value::key_text(&live.prefix),
-        };
-        let skipped = live.watching.changes.counters().dropped;
-        let came = match live.came + skipped {
-            1 => "1 change".to_owned(),
-            n => format!("{} changes", count(n)),
-        };
-        let mut out = vec![dim(format!("{below}: {came} since the watch began \u{b7} f ends it"))];
-        if skipped > 0 {
-            out.push(vec![(
-                format!("{} came too fast to be shown", count(skipped)),
-                Role::TextWarn,
-            )]);
-        }
-        let zone = now().zone;
-        out.extend(live.changes.iter().rev().map(|c| {
-            let time = c.when.time_of_day(&zone);
-            if let Some(text) = c.notice_text() {
-                return vec![
-                    (format!("{}  ", time.get(..8).unwrap_or(&time)), Role::TextDim),
-                    (escape(text), Role::TextWarn),
-                ];
-            }
-            let (mark, text, role) = match &c.now {
-                Some(e) => ("put", value::glance(&e.value), Role::DiffAdded),
-                None => ("delete", String::new(), Role::DiffRemoved),
-            };
-            vec![
-                (format!("{}  ", time.get(..8).unwrap_or(&time)), Role::TextDim),
-                (format!("{mark:<7}"), role),
-                (format!("{}  ", value::key_text(&c.key)), Role::Text),
-                (text, Role::TextDim),
-            ]
-        }));
-        out
-    }
-
-    fn region_lines(&self, region: &Region, p: &Picture, width: u16, block: &str) -> Vec<Line> {
-        let mut out = vec![field("range", rows::range_text(region))];
-        out.extend(cluster::peer_lines(region, p, width, block));
-        for (key, rate) in region.hot_keys.iter().take(3) {
-            out.push(field("hot key", format!("{}  {rate:.0}/s", value::key_text(key))));
-        }
-        out.push(Vec::new());
-        match (&self.opened.log, p.refuses(qd_kv_view::Verb::Log)) {
-            (_, Some(why)) => out.push(dim(escape(&why))),
-            (None, _) => out.push(dim("reading the end of the log")),
-            (Some(log), _) => {
-                out.push(heading("the end of the leader's log, the newest first"));
-                out.extend(log.iter().rev().map(|l| {
+        lines.push(Vec::new());
+        match (&self.detail.reply, status.refuses(Verb::Log)) {
+            (_, Some(reason)) => lines.push(line(reason, Role::TextDim)),
+            (Some(Err(error)), _) => lines.push(line(format!("cannot read the Raft log: {error}"), Role::TextError)),
+            (Some(Ok(Answer::Log(log))), _) => {
+                lines.push(line("the leader's Raft log, newest first", Role::TextInfo));
+                lines.extend(log.iter().rev().map(|entry| {
                     vec![
-                        (format!("{:>9} ", l.index), Role::TextInfo),
+                        (format!("{:>9} ", entry.index), Role::TextInfo),
                         (
-                            format!("term {:<4} {:>8}  ", l.term, Bytes(l.size).to_string()),
+                            format!("term {:<4} {:>8}  ", entry.term, Bytes(entry.size).to_string()),
                             Role::TextDim,
                         ),
-                        (escape(&l.text), Role::Text),
+                        (entry.text.clone(), Role::Text),
                     ]
                 }));
             }
+            _ => lines.push(line("loading the Raft log", Role::TextDim)),
         }
-        out
+        lines
     }
 }
 
-fn history_lines(all: &[Version]) -> Vec<Line> {
-    if all.is_empty() {
-        return vec![dim("no version is kept")];
-    }
-    let line = |v: &Version| {
-        let (mark, text, role) = match &v.kind {
-            VersionKind::Put(value) => (
-                "put",
-                format!("{}  {}", Bytes(value.len() as u64), value::glance(value)),
-                Role::DiffAdded,
-            ),
-            VersionKind::Delete => ("delete", String::new(), Role::DiffRemoved),
-            VersionKind::Rollback => ("rollback", String::new(), Role::TextWarn),
-            VersionKind::Lock => ("lock", String::new(), Role::TextDim),
-        };
-        let when = v
+// In the three sections of a key, only values have `Role::Text`. Redaction relies on that.
+fn value_lines(entry: &Entry, chosen: Option<ValueFormat>) -> Vec<Line> {
+    let (view, modified) = (value::render(&entry.value, chosen), revision_text(entry.modified));
+    let writes = match (entry.version, entry.created) {
+        (Some(1), _) => format!(" \u{b7} written once, at {modified}"),
+        (Some(count), Some(first)) => format!(" \u{b7} written {} times, {first} to {modified}", format::count(count)),
+        // Not every backend reports the revision.
+        _ if entry.modified == 0 => String::new(),
+        _ => format!(" \u{b7} written at {modified}"),
+    };
+    let lease = entry
+        .lease
+        .map(|lease| format!(" \u{b7} lease {lease:x}"))
+        .unwrap_or_default();
+    let mut lines = dim(format!(
+        "{} as {}{writes}{lease}",
+        Bytes(entry.value.len() as u64),
+        view.kind.name()
+    ));
+    lines.extend(view.notes.into_iter().map(|note| line(note, Role::TextWarn)));
+    lines.extend(view.lines.into_iter().map(|text| line(text, Role::Text)));
+    lines
+}
+
+fn version_line(version: &Version) -> Line {
+    let (operation, role) = match version.kind {
+        VersionKind::Put(_) => ("put", Role::DiffAdded),
+        VersionKind::Delete => ("delete", Role::DiffRemoved),
+        VersionKind::Rollback => ("rollback", Role::TextWarn),
+        VersionKind::Lock => ("lock", Role::TextDim),
+    };
+    let mut spans = line(format!("{:>10}  ", revision_text(version.modified)), Role::TextInfo);
+    spans.extend(
+        version
             .when
-            .map(|t| format!("{}  ", t.date_time(&now().zone)))
-            .unwrap_or_default();
-        vec![
-            (format!("{:>10}  ", value::moment(v.modified)), Role::TextInfo),
-            (when, Role::TextDim),
-            (format!("{mark:<9}"), role),
-            (text, Role::Text),
-        ]
-    };
-    all.iter().map(line).collect()
+            .map(|at| (format!("{}  ", at.date_time(&qd_kit::now().zone)), Role::TextDim)),
+    );
+    spans.push((format!("{operation:<9}"), role));
+    if let VersionKind::Put(value) = &version.kind {
+        spans.extend([
+            (format!("{}  ", Bytes(value.len() as u64)), Role::TextDim),
+            (preview(value), Role::Text),
+        ]);
+    }
+    spans
 }
 
-fn lease_lines(id: u64, p: &Picture) -> Vec<Line> {
-    let Some(lease) = p.leases.iter().find(|l| l.id == id) else {
-        return vec![dim("the lease has run out")];
+fn watch_lines(watch: &Watch) -> Vec<Line> {
+    let prefix = if watch.prefix.is_empty() {
+        "all keys".to_owned()
+    } else {
+        key_text(&watch.prefix)
     };
-    let mut out = vec![
-        field("lease", format!("{id:x}, or {id}")),
-        field("left", format!("{} of {}", short(lease.left), short(lease.granted))),
-        heading(format!("{} keys go with it", lease.keys.len())),
-    ];
-    out.extend(lease.keys.iter().map(|k| vec![(value::key_text(k), Role::Text)]));
-    out
+    let (dropped, zone) = (watch.stream.changes.counters().dropped, qd_kit::now().zone);
+    let count = format::plural(watch.received + dropped, "change");
+    let mut lines = dim(format!("{prefix}: {count} since the watch started \u{b7} f stops it"));
+    if dropped > 0 {
+        lines.push(line(
+            format!("{} arrived too fast to be shown", format::count(dropped)),
+            Role::TextWarn,
+        ));
+    }
+    lines.extend(watch.changes.iter().rev().map(|change| {
+        let time = (format!("{:.8}  ", change.when.time_of_day(&zone)), Role::TextDim);
+        let key = (format!("{}  ", key_text(&change.key)), Role::TextInfo);
+        match (change.notice_text(), &change.now) {
+            (Some(notice), _) => vec![time, (notice.to_owned(), Role::TextWarn)],
+            (None, Some(entry)) => vec![
+                time,
+                ("put    ".to_owned(), Role::DiffAdded),
+                key,
+                (preview(&entry.value), Role::Text),
+            ],
+            (None, None) => vec![time, ("delete ".to_owned(), Role::DiffRemoved), key],
+        }
+    }));
+    lines
 }
 
-fn lock_lines(key: &[u8], p: &Picture) -> Vec<Line> {
-    let Some(lock) = p.locks.iter().find(|l| l.key == key) else {
-        return vec![dim("the lock is gone")];
-    };
-    let mut out = vec![
-        field("key", value::key_text(&lock.key)),
-        field("primary", value::key_text(&lock.primary)),
-        field("began at", lock.start.to_string()),
-        field("believed", format!("for {}", short(lock.ttl))),
+fn node_lines(node: &Node, status: &ClusterStatus, width: u16) -> Vec<Line> {
+    let summary = status.sum(node.id);
+    let mut state = field("state", "");
+    state.push((node.state.as_str().to_owned(), rows::state_role(&node.state)));
+    state.extend(node.state.detail().map(|error| (format!(": {error}"), Role::TextError)));
+    let mut lines = vec![state];
+    lines.extend(node.errors.iter().map(|error| line(error, Role::TextError)));
+    let alarms = status.alarms.iter().filter(|alarm| alarm.node == node.id);
+    lines.extend(alarms.map(|alarm| line(format!("alarm {}", alarm.name), Role::TextError)));
+    let in_use = node
+        .in_use
+        .map(|bytes| format!(", {} in use", Bytes(bytes)))
+        .unwrap_or_default();
+    let fields = [
+        ("role", Some(rows::role_text(&summary, status.regions.len()))),
+        ("address", Some(node.address.clone())),
+        ("ID", Some(format!("{:x}", node.id))),
+        (
+            "version",
+            Some(node.version.clone()).filter(|version| !version.is_empty()),
+        ),
+        ("database", node.size.map(|size| format!("{}{in_use}", Bytes(size)))),
+        ("latency", node.round_trip.map(format::duration)),
+        ("sync p99", node.sync.map(format::duration)),
+        ("memory", node.memory.map(|bytes| Bytes(bytes).to_string())),
+        ("cpu", node.cpu.map(|share| format!("{:.1}%", share * 100.0))),
+        ("last seen", node.heard.map(|at| at.date_time(&qd_kit::now().zone))),
     ];
-    out.extend(lock.waiting.iter().map(|w| field("waits", w.to_string())));
-    out
+    lines.extend(fields.into_iter().filter_map(|(name, value)| Some(field(name, value?))));
+    lines.push(Vec::new());
+    match status
+        .regions
+        .iter()
+        .find(|region| region.peers.iter().any(|peer| peer.node == node.id))
+    {
+        Some(region) if summary.peers == 1 => lines.extend(overview::replica_lines(region, status, width)),
+        Some(_) => lines.push(line(
+            format!(
+                "hosts {} regions and leads {}; Enter lists them",
+                summary.peers, summary.leads
+            ),
+            Role::TextInfo,
+        )),
+        None => {}
+    }
+    lines
+}
+
+fn lease_lines(lease: &Lease) -> Vec<Line> {
+    let mut lines = vec![
+        field("lease", format!("{0:x} (decimal {0})", lease.id)),
+        field(
+            "ttl",
+            format!(
+                "{} of {}",
+                format::duration(lease.left),
+                format::duration(lease.granted)
+            ),
+        ),
+        line(format::plural(lease.keys.len() as u64, "attached key"), Role::TextInfo),
+    ];
+    lines.extend(lease.keys.iter().map(|key| line(key_text(key), Role::Text)));
+    lines
+}
+
+fn lock_lines(lock: &Lock) -> Vec<Line> {
+    let mut lines = vec![
+        field("key", key_text(&lock.key)),
+        field("primary", key_text(&lock.primary)),
+        field("start ts", lock.start.to_string()),
+        field("ttl", format::duration(lock.ttl)),
+    ];
+    lines.extend(
+        lock.waiting
+            .iter()
+            .map(|transaction| field("waiting", transaction.to_string())),
+    );
+    lines
 }

@@ -1,482 +1,416 @@
-//! The pane onto a replicated store: its nodes and regions, who leads and who lags, what happened, its leases and locks, and
-//! its keys as a tree, with their values and history. It is the same for every backend: what it shows is the picture that the
-//! engine publishes, what it does are the engine's commands, and what cannot be done is known from the picture.
+//! The KV pane: a cluster's nodes, keys, regions, leases and events.
+//!
+//! It is the same for every backend. It shows the engine's [`ClusterStatus`], which also decides what is available.
 
-mod acts;
+mod actions;
 mod browse;
-mod cluster;
 mod detail;
-mod draw;
-pub(crate) mod keys;
-mod link;
-mod menu;
-mod origin;
-mod prompt;
+mod hooks;
+mod options;
+mod overview;
+mod requests;
 mod rows;
-mod secrets;
 mod tree;
 mod value;
 
 use std::{
-    path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use qd_core::{
-    EngineState, Filter, Timestamp, Wake, WakeGuard,
-    supervise::{Handle, Pending, Supervisor},
+use qd_core::{Handle, Timestamp, Wake, WakeGuard};
+use qd_kit::{
+    ActionSpec, Chart, Choice, Column, Context, Detail, Edited, FilterPrompt, InputError, Line, Row, Tab, View, format,
+    line,
 };
-use qd_frame::Frame;
-use qd_kv_view::{Cluster, Keyspace, Picture, Reply};
-use qd_mux::{Action, Mode, PaneSpec};
-use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
-use qd_ui::Look;
+use qd_kv_view::{Backend, Cluster, ClusterStatus, Keyspace, MAX_LEASES, Writes};
+use qd_mux::PaneSpec;
+use qd_tty::Size;
+use qd_ui::Role;
 
-use crate::{Cursor, Focus, Pane, PaneEvent, Refused, moment::now};
+use crate::{
+    Pane, PaneKind, Refused, TimeMode,
+    kind::{OpenContext, option},
+};
+use actions::Action;
+use rows::Item;
 
-/// How long a stop of the engine may take.
-const DEADLINE: Duration = Duration::from_secs(3);
-/// The most characters of a filter that the frame shows.
-const FILTER_SHOWN: usize = 40;
+pub(crate) const KIND: PaneKind = PaneKind {
+    templates: options::TEMPLATES,
+    time_mode: TimeMode::Follows,
+    has_handover_state: true,
+    ..PaneKind::new("kv", "a replicated key-value store: nodes, regions and keys", open)
+};
 
-/// What the pane shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum View {
-    Cluster,
-    Keys,
-    Regions,
-    Holds,
-    Events,
-}
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl View {
-    const ALL: [View; 5] = [View::Cluster, View::Keys, View::Regions, View::Holds, View::Events];
+const CLUSTER: usize = 0;
+const KEYS: usize = 1;
+const REGIONS: usize = 2;
+const LEASES: usize = 3;
+const EVENTS: usize = 4;
+const TABS: &[Tab] = &[
+    Tab::table("Cluster", rows::NODE_COLUMNS),
+    Tab::table("Keys", rows::KEY_COLUMNS),
+    Tab::table("Regions", rows::REGION_COLUMNS),
+    Tab::table("Leases", rows::LEASE_COLUMNS),
+    Tab::table("Events", rows::EVENT_COLUMNS).following(),
+];
 
-    fn word(self) -> &'static str {
-        match self {
-            View::Cluster => "Cluster",
-            View::Keys => "Keys",
-            View::Regions => "Regions",
-            View::Holds => "Leases",
-            View::Events => "Events",
-        }
-    }
-
-    fn place(self) -> usize {
-        View::ALL.iter().position(|v| *v == self).unwrap_or(0)
-    }
-}
-
-/// The part that the keys move in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
-    List,
-    Detail,
-}
-
-/// What stands instead of the rows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Panel {
-    /// What can be done, with the row under the cursor.
-    Menu(usize),
-    /// The keys, from a line on.
-    Help(usize),
-}
-
-/// A question before something is done.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Confirm {
-    words: String,
-    todo: menu::Do,
-}
-
-/// Of what the rows were made, so that they are made again only when one of it changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Made {
-    view: View,
-    picture: u64,
-    changes: u64,
-    order: usize,
-}
-
-/// A pane onto a cluster.
-pub(crate) struct KvPane {
+struct KvView {
     cluster: Arc<dyn Cluster>,
     is_embedded: bool,
     handover_scope: Option<String>,
-    /// The keys that were searched last, in their order.
-    searched: link::Searched,
-    /// A key that is to be opened as soon as it is listed.
-    sought: Option<Vec<u8>>,
-    _guard: WakeGuard,
     wake: Wake,
-    titled: String,
-    /// The hints that the bar shows.
-    hinted: Vec<(String, String)>,
-    view: View,
-    part: Part,
-    panel: Option<Panel>,
-    /// The row under the cursor of each view, by its key; and its place, for when it is gone.
-    at: [(String, usize); 5],
-    /// The first row that is shown, of each view.
-    top: [usize; 5],
-    /// By which column the rows of each view are sorted; 0 is as they come.
-    order: [usize; 5],
-    filters: [Option<(String, Filter)>; 5],
-    rows: Vec<rows::Row>,
-    /// How many rows there are without the filter.
-    all: usize,
-    made: Option<Made>,
-    /// Grows with everything that is not in the picture and changes the rows.
-    changes: u64,
+    _guard: WakeGuard,
+    history: overview::LoadHistory,
+    /// Increases with every change of the keys or the details that is not part of the cluster's status.
+    version: u64,
+    requests: Vec<requests::Request>,
     space: Keyspace,
-    /// What folders end with; without one the keys are a plain list.
-    delimiter: Option<u8>,
-    usual: u8,
-    tree: tree::Tree,
-    looked: Option<Instant>,
-    sift: Option<browse::Sift>,
-    detail: Option<detail::Detail>,
-    laid: Option<detail::Laid>,
-    opened: detail::Opened,
-    live: Option<detail::Live>,
-    typing: Option<prompt::Typing>,
-    confirm: Option<Confirm>,
-    pending: Option<char>,
-    editing: Option<acts::Editing>,
-    undo: Option<acts::Undo>,
-    calls: Vec<(Pending<Reply>, acts::Want)>,
-    note: Option<(String, bool)>,
-    events: Vec<PaneEvent>,
-    moment: u64,
-    page: usize,
-    on_screen: Vec<(u16, usize)>,
-    on_bar: Vec<(u16, u16, View)>,
-    text: Vec<String>,
-    due: Option<Instant>,
-    origin: (u16, u16),
+    /// The byte that ends a folder's name.
+    delimiter: u8,
+    /// Whether keys are grouped into folders.
+    is_tree: bool,
+    tree: tree::KeyTree,
+    /// When outdated folders were last requested.
+    refreshed: Option<Instant>,
+    scan: Option<browse::KeyScan>,
+    detail: detail::DetailState,
+    watch: Option<detail::Watch>,
+    /// The write that reverts the last one.
+    undo: Option<requests::Write>,
+    searched: hooks::SearchedKeys,
+    /// A key to open as soon as it is listed.
+    key_to_open: Option<Vec<u8>>,
 }
 
-impl KvPane {
-    /// Attaches to the cluster that a layout names.
-    ///
-    /// # Errors
-    /// What is wrong with what the layout says.
-    pub(crate) fn open(
-        supervisor: &Supervisor,
-        state: Option<&Path>,
-        wake: Wake,
-        spec: &PaneSpec,
-    ) -> Result<KvPane, Refused> {
-        let delimiter = match origin::word(spec, "delimiter").map(str::as_bytes) {
-            None => b'/',
-            Some([one]) => *one,
-            Some(_) => {
-                return Err(Refused(
-                    "the `delimiter` of keys is one character, such as / or :".to_owned(),
-                ));
-            }
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let delimiter = options::delimiter(spec)?;
+    let cluster = options::start_engine(context, spec)?;
+    let history = overview::LoadHistory::default();
+    let (recorded, engine, wake) = (history.clone(), Arc::clone(&cluster), Arc::clone(&context.wake));
+    let guard = cluster.on_change(Arc::new(move || {
+        recorded.record(&engine.picture());
+        wake();
+    }));
+    let mut view = KvView {
+        cluster: Arc::clone(&cluster),
+        is_embedded: options::is_embedded(spec),
+        handover_scope: qd_os::handover::scope(),
+        wake: Arc::clone(&context.wake),
+        _guard: guard,
+        history,
+        version: 0,
+        requests: Vec::new(),
+        space: Keyspace::default(),
+        delimiter,
+        is_tree: true,
+        tree: tree::KeyTree::default(),
+        refreshed: None,
+        scan: None,
+        detail: detail::DetailState::default(),
+        watch: None,
+        undo: None,
+        searched: hooks::SearchedKeys::default(),
+        key_to_open: None,
+    };
+    view.browse(value::parse_key(option(spec, "prefix").unwrap_or_default()));
+    let pane = context.pane(view, spec)?;
+    context.publish(&*cluster);
+    let name = context.outlet.source().as_str();
+    context
+        .outlet
+        .bus()
+        .set_inlet(name, Some(qd_bus::Inlet::Store(cluster)));
+    Ok(Box::new(pane))
+}
+
+fn nodes_up(status: &ClusterStatus) -> String {
+    let up = status.nodes.iter().filter(|node| node.state.votes()).count();
+    format!("{up}/{} up", status.nodes.len())
+}
+
+impl View for KvView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "kv";
+
+    fn title(&self, cx: &Context<Self>) -> String {
+        let status = self.cluster.picture();
+        let mut title = match status.backend {
+            _ if status.name.is_empty() => "kv".to_owned(),
+            Backend::Embedded => format!(
+                "kv \u{25b8} {} in this session",
+                format::plural(status.nodes.len() as u64, "node")
+            ),
+            other => format!("kv \u{25b8} {} {}", other.name(), status.name),
         };
-        let view = match origin::word(spec, "view") {
-            None => View::Cluster,
-            Some(word) => {
-                let known = View::ALL.into_iter().find(|v| v.word().eq_ignore_ascii_case(word));
-                known.ok_or_else(|| {
-                    Refused(format!(
-                        "`{word}` is no view of a kv pane: cluster, keys, regions, leases or events"
-                    ))
-                })?
-            }
-        };
-        let cluster = origin::open(supervisor, state, spec)?;
-        let mut pane = KvPane {
-            _guard: cluster.on_change(Arc::clone(&wake)),
-            cluster: cluster.into(),
-            is_embedded: origin::is_embedded(spec),
-            handover_scope: qd_os::handover::scope(),
-            searched: link::Searched::default(),
-            sought: None,
-            wake,
-            titled: String::new(),
-            hinted: Vec::new(),
-            view,
-            part: Part::List,
-            panel: None,
-            at: Default::default(),
-            top: [0; 5],
-            order: [0; 5],
-            filters: Default::default(),
-            rows: Vec::new(),
-            all: 0,
-            made: None,
-            changes: 0,
-            space: Keyspace::default(),
-            delimiter: Some(delimiter),
-            usual: delimiter,
-            tree: tree::Tree::default(),
-            looked: None,
-            sift: None,
-            detail: None,
-            laid: None,
-            opened: detail::Opened::default(),
-            live: None,
-            typing: None,
-            confirm: None,
-            pending: None,
-            editing: None,
-            undo: None,
-            calls: Vec::new(),
-            note: None,
-            events: Vec::new(),
-            moment: crate::moment::shared().0,
-            page: 1,
-            on_screen: Vec::new(),
-            on_bar: Vec::new(),
-            text: Vec::new(),
-            due: None,
-            origin: (0, 0),
-        };
-        if let Some(prefix) = origin::word(spec, "prefix") {
-            pane.tree.go(value::key_typed(prefix));
+        if cx.tab() == KEYS && !self.tree.root.is_empty() {
+            title += &format!(" \u{25b8} {}", value::key_text(&self.tree.root));
         }
-        if let Some(filter) = origin::word(spec, "filter") {
-            pane.set_filter(filter).map_err(Refused)?;
-        }
-        Ok(pane)
+        title
     }
 
-    /// The handle, for whoever publishes its records.
-    pub(crate) fn handle(&self) -> &dyn Handle {
-        &*self.cluster
+    fn tabs(&self) -> &[Tab] {
+        TABS
     }
 
-    fn picture(&self) -> Arc<Picture> {
-        self.cluster.picture()
+    fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
+        self.list_actions(cx)
     }
 
-    fn tell(&mut self, words: impl Into<String>, bad: bool) {
-        self.note = Some((words.into(), bad));
+    fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
+        self.run_action(action, cx)
     }
 
-    /// Takes what has come: answers, what came out of the editor, and the time that other panes set.
-    fn poll(&mut self) {
-        self.take_answers();
-        self.poll_editor();
-        self.take_changes();
-        self.follow_moment();
-        self.look_again();
-        self.fill();
-        self.open_sought();
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        let Action::Prompt(input) = action else { return Ok(()) };
+        Ok(self.submit_input(*input, text, cx)?)
     }
 
-    /// Sets the filter of this view; an empty text takes it away.
-    fn set_filter(&mut self, text: &str) -> Result<(), String> {
-        let text = text.trim();
-        let new = match text.is_empty() {
-            true => None,
-            false => {
-                let made = Filter::new(text, &rows::schema(self.view), &now());
-                let filter = made.map_err(|all| all.first().map(ToString::to_string).unwrap_or_default())?;
-                Some((text.to_owned(), filter))
-            }
-        };
-        if let Some(slot) = self.filters.get_mut(self.view.place()) {
-            *slot = new;
+    fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context<Self>) -> Result<(), String> {
+        if let Action::Write(write) = action {
+            write.confirm_edit(edited, cx);
         }
-        if self.view == View::Keys {
-            self.begin_sift();
-        }
-        if let Some(at) = self.at.get_mut(self.view.place()) {
-            // What is found is read from its beginning; what was under the cursor stays there, if it is among it.
-            at.1 = 0;
-        }
-        self.changes += 1;
-        self.fill();
         Ok(())
     }
 
-    fn filter(&self) -> Option<&(String, Filter)> {
-        self.filters.get(self.view.place())?.as_ref()
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&*self.cluster)
     }
 
-    /// Goes where another pane set the time to: among the events.
-    fn follow_moment(&mut self) {
-        let (count, at) = crate::moment::shared();
-        if count == self.moment {
-            return;
+    fn update(&mut self, cx: &mut Context<Self>) {
+        self.reload_stale_detail(cx);
+        self.receive_responses(cx);
+        self.receive_changes();
+        if cx.tab() == KEYS && self.cluster.state().is_running() {
+            self.refresh_folders(cx);
+            self.open_listed_key(cx);
         }
-        self.moment = count;
-        if let Some(at) = at {
-            self.show(View::Events);
-            self.fill();
-            let place = self
-                .rows
+        self.schedule_follow_up(cx);
+    }
+
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
+        let Some(at) = at else { return cx.follow(EVENTS) };
+        cx.show_tab(EVENTS);
+        let rows = self.rows(EVENTS);
+        if let Some(row) = rows.iter().rfind(|row| row.time <= Some(at)).or(rows.first()) {
+            cx.select(&row.key);
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context<Self>) -> bool {
+        let has_prefix = cx.tab() == KEYS && self.scan.is_none() && !self.tree.root.is_empty();
+        if has_prefix {
+            self.browse(Vec::new());
+        }
+        has_prefix
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<Item>> {
+        let status = self.cluster.picture();
+        match tab {
+            CLUSTER => status.nodes.iter().map(|node| rows::node(node, &status)).collect(),
+            KEYS => self.key_rows(),
+            REGIONS => status
+                .regions
                 .iter()
-                .rposition(|r| r.at.is_some_and(|t| t <= at))
-                .unwrap_or(0);
-            self.go_to_row(place);
+                .map(|region| rows::region(region, &status))
+                .collect(),
+            LEASES => status
+                .locks
+                .iter()
+                .map(rows::lock)
+                .chain(status.leases.iter().map(rows::lease))
+                .collect(),
+            _ => rows::events(&status),
         }
     }
-}
 
-impl Pane for KvPane {
-    fn kind(&self) -> &str {
-        "kv"
+    fn rows_version(&self, tab: usize) -> Option<u64> {
+        Some(if tab == KEYS {
+            self.version
+        } else {
+            self.cluster.snapshot_version()
+        })
     }
 
-    fn draw(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus) -> Cursor {
-        self.poll();
-        self.origin = (area.x, area.y);
-        self.paint(frame, area, look, focus)
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab != KEYS || !self.shows_folders()
     }
 
-    fn secret_texts(&self) -> Vec<String> {
-        self.secret_values()
-    }
-
-    fn resize(&mut self, _size: Size) {}
-
-    fn input(&mut self, event: &InputEvent) -> bool {
-        let used = match event {
-            InputEvent::Key(k) if k.kind != KeyKind::Release => self.key(k),
-            InputEvent::Paste(bytes) => self.paste(&String::from_utf8_lossy(bytes)),
-            InputEvent::Mouse(m) => match m.kind {
-                MouseKind::WheelUp => {
-                    self.step(-3);
-                    true
-                }
-                MouseKind::WheelDown => {
-                    self.step(3);
-                    true
-                }
-                MouseKind::Press(MouseButton::Left) => {
-                    self.click(m.col, m.row);
-                    true
-                }
-                _ => false,
-            },
-            _ => false,
-        };
-        self.fill();
-        // The hint bar says what the keys do now.
-        self.retitle();
-        used
-    }
-
-    fn act(&mut self, action: &Action) -> Result<(), Refused> {
-        let page = i64::try_from(self.page.max(2)).unwrap_or(2) - 1;
-        match action {
-            Action::ScrollUp => self.step(-1),
-            Action::ScrollDown => self.step(1),
-            Action::PageScrollUp => self.step(-page),
-            Action::PageScrollDown => self.step(page),
-            Action::HalfPageScrollUp => self.step(-(page / 2).max(1)),
-            Action::HalfPageScrollDown => self.step((page / 2).max(1)),
-            Action::ScrollToTop => self.step(i64::MIN),
-            Action::ScrollToBottom => self.step(i64::MAX),
-            _ => return Err(Refused("a kv pane cannot do that".to_owned())),
+    fn selection_changed(&mut self, cx: &mut Context<Self>) {
+        if let Some(Item::More(prefix)) = cx.selected() {
+            self.request_page(prefix, false);
         }
-        Ok(())
+        self.load_detail(cx);
     }
 
-    fn reveal(&mut self, record: &qd_core::Record) -> Result<(), Refused> {
-        self.open_record(record);
-        Ok(())
-    }
-
-    fn selected_time(&self) -> Option<Timestamp> {
-        self.current()?.at
-    }
-
-    #[cfg(feature = "search")]
-    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<Arc<dyn qd_search_live::Source>> {
-        Some(self.haystack(id, title))
-    }
-
-    fn go_to(&mut self, _part: Option<u32>, line: u64) -> Result<(), Refused> {
-        self.open_searched(line)
-    }
-
-    fn current_filter(&self) -> Option<String> {
-        Some(self.filter().map(|(text, _)| text.clone()).unwrap_or_default())
-    }
-
-    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
-        self.set_filter(text).map_err(Refused)
-    }
-
-    fn status(&self) -> String {
-        match &*self.cluster.state() {
-            EngineState::Running { .. } => {
-                let p = self.picture();
-                let up = p.nodes.iter().filter(|n| n.state.votes()).count();
-                let nodes = format!("{up}/{} up", p.nodes.len());
-                match self.filter() {
-                    Some((text, _)) => {
-                        let text: String = qd_proxy_content::escape(text).chars().take(FILTER_SHOWN).collect();
-                        format!("[{text}] {}/{} \u{b7} {nodes}", self.rows.len(), self.seen())
-                    }
-                    None => nodes,
-                }
+    fn empty_text(&self, tab: usize) -> String {
+        let text = match (tab, &self.scan) {
+            (CLUSTER, _) => "loading the cluster's members",
+            (KEYS, Some(scan)) => {
+                let state = if scan.next.is_some() { " so far" } else { "" };
+                return format!(
+                    "0 of {} match the filter{state} \u{b7} Esc clears it",
+                    format::grouped(scan.scanned)
+                );
             }
-            other => other.word().to_owned(),
-        }
+            (KEYS, None) if self.tree.root.is_empty() => "no keys \u{b7} + creates one",
+            (KEYS, None) => "no keys with this prefix \u{b7} Esc shows all",
+            (REGIONS, _) if self.cluster.picture().nodes.iter().all(|node| !node.state.votes()) => {
+                "no node is reachable"
+            }
+            (REGIONS, _) => "loading the regions",
+            (LEASES, _) => "no leases or locks",
+            _ => overview::NO_EVENTS,
+        };
+        text.to_owned()
     }
 
-    fn events(&mut self) -> Vec<PaneEvent> {
-        std::mem::take(&mut self.events)
+    fn detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
+        self.build_detail(width, cx)
     }
 
-    fn restart(&mut self) -> Result<(), Refused> {
-        self.cluster.restart();
+    fn detail_version(&self, cx: &Context<Self>) -> Option<u64> {
+        Some(
+            self.version
+                + if cx.tab() == KEYS {
+                    0
+                } else {
+                    self.cluster.snapshot_version()
+                },
+        )
+    }
+
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == KEYS).then(|| self.scan.as_ref().map(|scan| scan.text.clone()).unwrap_or_default())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        self.scan = browse::KeyScan::from_filter(text)?;
+        self.restart_scan();
         Ok(())
     }
 
-    fn store_address(&self) -> Option<Result<String, String>> {
-        let state = self.cluster.state();
-        self.is_embedded
-            .then(|| match (state.failure(), self.picture().nodes.first()) {
-                (Some(failure), _) => Err(failure.message.clone()),
-                (None, Some(node)) if state.is_running() => Ok(node.address.clone()),
-                (None, _) => Err(format!("it is not serving ({})", state.word())),
-            })
+    fn complete_filter(&self, text: &str, cx: &Context<Self>) -> Vec<Choice> {
+        let loaded = self.tree_rows();
+        let rows = cx.rows().iter().chain(&loaded).map(|row| row.fields(rows::KEY_COLUMNS));
+        FilterPrompt::complete(text, &Column::schema(rows::KEY_COLUMNS), rows)
     }
 
-    fn upgrade_blocker(&self) -> Option<String> {
-        qd_os::handover::blocker(self.handover_scope.as_deref()?)
+    fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
+        let (field, column) = [("state", 1), ("type", 2), ("leader", 2), ("kind", 1), ("event", 1)][cx.tab()];
+        let value = Some(cx.selected_row()?.cell_text(column)).filter(|value| !value.is_empty())?;
+        Some(format!("{field}:{}", format::filter_value(value)))
     }
 
-    fn is_dead(&self) -> bool {
-        false
+    fn status(&self, cx: &Context<Self>) -> String {
+        let up = nodes_up(&self.cluster.picture());
+        let Some(scan) = self.scan.as_ref().filter(|_| cx.tab() == KEYS) else {
+            return up;
+        };
+        format!(
+            "{} \u{b7} {up}",
+            format::filter_status(&scan.text, cx.rows().len() as u64, scan.scanned)
+        )
     }
 
-    fn home(&self) -> Mode {
-        Mode::Nav
+    fn summary(&self, cx: &Context<Self>) -> Option<Line> {
+        let (status, tab) = (self.cluster.picture(), cx.tab());
+        let scan = self.scan.as_ref().filter(|_| tab == KEYS);
+        let failure = status
+            .nodes
+            .iter()
+            .find_map(|node| Some((&node.name, node.state.detail()?)));
+        if let Some((name, error)) = failure.filter(|_| tab == CLUSTER) {
+            return Some(line(format!("{name}: {error}"), Role::TextError));
+        }
+        if let Some(scan) = scan.filter(|scan| scan.is_truncated) {
+            let text = format!(
+                "search stopped after {} keys; more may match",
+                format::count(scan.scanned)
+            );
+            return Some(line(text, Role::TextWarn));
+        }
+        if tab == LEASES && status.leases.len() >= MAX_LEASES {
+            return Some(line(
+                format!("only the first {MAX_LEASES} leases are listed"),
+                Role::TextWarn,
+            ));
+        }
+        let keys: Option<u64> = status.regions.iter().map(|region| region.keys).sum();
+        let clock = if status.backend == Backend::Etcd {
+            "revision"
+        } else {
+            "timestamp"
+        };
+        let parts = [
+            scan.filter(|scan| scan.next.is_some())
+                .map(|scan| format!("{} keys scanned", format::count(scan.scanned))),
+            (status.writes == Writes::Off).then(|| "read-only; W enables writes".to_owned()),
+            keys.filter(|_| !status.regions.is_empty())
+                .map(|keys| format::plural(keys, "key")),
+            status
+                .newest
+                .map(|newest| format!("{clock} {}", value::revision_text(newest))),
+            status
+                .oldest
+                .map(|oldest| format!("history since {}", value::revision_text(oldest))),
+        ];
+        let latencies = status.latency.iter().filter(|_| tab == CLUSTER);
+        let latencies = latencies.map(|latency| format!("{} p99 {}", latency.name, format::duration(latency.p99)));
+        Some(line(
+            Vec::from_iter(parts.into_iter().flatten().chain(latencies)).join(" \u{b7} "),
+            Role::TextDim,
+        ))
     }
 
-    fn prompts(&self) -> bool {
-        self.typing.is_some()
+    fn metrics(&self, _: &Context<Self>) -> Vec<String> {
+        let status = self.cluster.picture();
+        let writes = overview::total_load(&status, |load| load.writes);
+        let writes = writes.map(|rate| format!("{} writes/s", format::rate(rate)));
+        writes.into_iter().chain([nodes_up(&status)]).collect()
     }
 
-    fn hints(&self) -> Vec<(String, String)> {
-        keys::hints(self)
+    fn banners(&self) -> Vec<Line> {
+        let status = self.cluster.picture();
+        let banner = |alarm: &qd_kv_view::Alarm| {
+            vec![
+                (
+                    format!("{}: alarm {}", status.node_name(alarm.node), alarm.name),
+                    Role::TextError,
+                ),
+                (
+                    "  writes fail until it is disarmed: select the node, then a".to_owned(),
+                    Role::TextWarn,
+                ),
+            ]
+        };
+        status.alarms.iter().map(banner).collect()
     }
 
-    fn due(&self) -> Option<Instant> {
-        self.due
+    fn overview(&self, size: Size, cx: &Context<Self>) -> Vec<Line> {
+        if cx.tab() == CLUSTER {
+            overview::lines(&self.cluster.picture(), size)
+        } else {
+            Vec::new()
+        }
     }
 
-    fn screen_text(&self) -> String {
-        let mut out = self.text.join("\n");
-        out.push('\n');
-        out
+    fn charts(&self, cx: &Context<Self>) -> Vec<Chart> {
+        if cx.tab() == CLUSTER {
+            self.history.charts(self.cluster.picture().backend)
+        } else {
+            Vec::new()
+        }
     }
 }
 
-impl Drop for KvPane {
+impl Drop for KvView {
     fn drop(&mut self) {
-        // The future only waits; the request to end holds without it.
-        drop(self.cluster.shutdown(DEADLINE));
+        // Dropping the future does not cancel the shutdown.
+        drop(self.cluster.shutdown(SHUTDOWN_TIMEOUT));
     }
 }

@@ -1,134 +1,121 @@
-//! The keys of a cluster as they are browsed: folders that were opened, with the pages that have come of them.
+//! The key tree: the open folders and their loaded pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use qd_kv_view::{Entry, Page, Row};
 
-/// Rows of a page.
-pub(super) const PAGE: usize = 200;
-/// Rows of a folder that are asked for again at once.
-pub(super) const MOST: usize = 1000;
-/// Folders in folders that are shown.
-const DEEP: usize = 64;
+const MAX_DEPTH: usize = 64;
 
-/// What is known of a folder.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+/// The loaded part of a folder.
+#[derive(Debug, Default)]
 pub(super) struct Folder {
     pub(super) rows: Vec<Row>,
-    /// Where the next page begins.
+    /// The start of the next page.
     pub(super) next: Option<Vec<u8>>,
-    /// How far the cluster was when it was asked for.
-    pub(super) mark: u64,
-    /// Why it could not be read.
-    pub(super) failed: Option<String>,
-    /// Whether a page is on its way.
-    pub(super) asked: bool,
+    /// The version of the cluster's data at the last request.
+    pub(super) version: u64,
+    pub(super) error: Option<String>,
+    pub(super) is_loading: bool,
 }
 
-/// The folders that are known, by how their keys begin.
+/// The loaded folders by prefix.
 #[derive(Debug, Default)]
-pub(super) struct Tree {
+pub(super) struct KeyTree {
     pub(super) folders: BTreeMap<Vec<u8>, Folder>,
     open: BTreeSet<Vec<u8>>,
-    /// What is browsed; empty for everything.
+    /// The prefix that is browsed; empty for all keys.
     pub(super) root: Vec<u8>,
 }
 
-/// A row of the tree as it is shown.
+/// A visible row of the tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Item<'t> {
-    /// A folder, and whether it is open.
-    Folder(&'t [u8], bool),
-    /// A key.
+pub(super) enum TreeItem<'t> {
+    Folder {
+        prefix: &'t [u8],
+        is_open: bool,
+    },
     Key(&'t Entry),
-    /// There is more in this folder.
+    /// The unloaded rest of a folder.
     More(&'t [u8]),
-    /// Instead of what a folder has: why there is nothing to see.
-    Word(&'t [u8], &'t str),
+    /// A folder, and the reason why it shows no keys.
+    Note(&'t [u8], &'t str),
 }
 
-impl Tree {
-    /// The folder that is being browsed, or one that is open: what has to be known.
-    pub(super) fn wanted(&self) -> impl Iterator<Item = &Vec<u8>> {
-        std::iter::once(&self.root).chain(self.open.iter().filter(|p| p.starts_with(&self.root)))
+impl KeyTree {
+    /// Returns the root and the open folders.
+    pub(super) fn visible_folders(&self) -> impl Iterator<Item = &Vec<u8>> {
+        std::iter::once(&self.root).chain(self.open.iter().filter(|prefix| prefix.starts_with(&self.root)))
     }
 
-    /// Whether a folder is open.
     pub(super) fn is_open(&self, prefix: &[u8]) -> bool {
         self.open.contains(prefix)
     }
 
-    /// Opens a folder.
     pub(super) fn open(&mut self, prefix: &[u8]) {
         self.open.insert(prefix.to_vec());
     }
 
-    /// Closes it, and forgets what was in it.
+    /// Closes a folder and discards its contents.
     pub(super) fn close(&mut self, prefix: &[u8]) {
-        self.open.retain(|p| !p.starts_with(prefix));
-        let root = self.root.clone();
-        self.folders.retain(|p, _| *p == root || !p.starts_with(prefix));
+        self.open.retain(|other| !other.starts_with(prefix));
+        self.folders
+            .retain(|other, _| *other == self.root || !other.starts_with(prefix));
     }
 
-    /// Browses what begins like this.
-    pub(super) fn go(&mut self, root: Vec<u8>) {
-        self.open.clear();
-        self.folders.clear();
-        self.root = root;
+    pub(super) fn reset(&mut self, root: Vec<u8>) {
+        *self = Self {
+            root,
+            ..Self::default()
+        };
     }
 
-    /// Takes a page of a folder: the first one anew, others behind what is there.
-    pub(super) fn take(&mut self, prefix: &[u8], first: bool, page: Result<Page, String>) {
+    /// Replaces a folder's rows with its first page, or appends a later one.
+    pub(super) fn add_page(&mut self, prefix: &[u8], is_first: bool, page: Result<Page, String>) {
         let folder = self.folders.entry(prefix.to_vec()).or_default();
-        folder.asked = false;
-        match page {
-            Ok(page) => {
-                if first {
-                    folder.rows.clear();
-                }
-                folder.rows.extend(page.rows);
-                (folder.next, folder.failed) = (page.next, None);
-                // A folder that has nothing but one folder would only be a key more to press.
-                if let ([Row::Folder(only)], None) = (folder.rows.as_slice(), &folder.next) {
-                    let only = only.clone();
-                    self.open.insert(only);
-                }
-            }
-            Err(why) => folder.failed = Some(why),
+        (folder.is_loading, folder.error) = (false, page.as_ref().err().cloned());
+        let Ok(page) = page else { return };
+        if is_first {
+            folder.rows.clear();
+        }
+        folder.rows.extend(page.rows);
+        folder.next = page.next;
+        // A folder that is its parent's only child opens automatically.
+        if let ([Row::Folder(only)], None) = (folder.rows.as_slice(), &folder.next) {
+            self.open.insert(only.clone());
         }
     }
 
-    /// Everything that is shown, with how deep it stands.
-    pub(super) fn items(&self) -> Vec<(usize, Item<'_>)> {
-        let mut out = Vec::new();
-        self.add(&self.root, 0, &mut out);
-        out
+    /// Returns the visible rows with their depths.
+    pub(super) fn items(&self) -> Vec<(usize, TreeItem<'_>)> {
+        let mut items = Vec::new();
+        self.append_items(&self.root, 0, &mut items);
+        items
     }
 
-    fn add<'t>(&'t self, prefix: &'t [u8], depth: usize, out: &mut Vec<(usize, Item<'t>)>) {
+    fn append_items<'t>(&'t self, prefix: &'t [u8], depth: usize, items: &mut Vec<(usize, TreeItem<'t>)>) {
         let Some(folder) = self.folders.get(prefix) else {
-            out.push((depth, Item::Word(prefix, "loading")));
-            return;
+            return items.push((depth, TreeItem::Note(prefix, "loading")));
         };
         for row in &folder.rows {
             match row {
-                Row::Folder(inner) => {
-                    let open = self.open.contains(inner) && depth < DEEP;
-                    out.push((depth, Item::Folder(inner, open)));
-                    if open {
-                        self.add(inner, depth + 1, out);
+                Row::Folder(prefix) => {
+                    let is_open = self.open.contains(prefix) && depth < MAX_DEPTH;
+                    items.push((depth, TreeItem::Folder { prefix, is_open }));
+                    if is_open {
+                        self.append_items(prefix, depth + 1, items);
                     }
                 }
-                Row::Key(entry) => out.push((depth, Item::Key(entry))),
+                Row::Key(entry) => items.push((depth, TreeItem::Key(entry))),
             }
         }
-        match (&folder.failed, &folder.next) {
-            (Some(why), _) => out.push((depth, Item::Word(prefix, why))),
-            (None, Some(_)) => out.push((depth, Item::More(prefix))),
-            (None, None) if folder.rows.is_empty() && folder.asked => out.push((depth, Item::Word(prefix, "loading"))),
-            (None, None) if folder.rows.is_empty() && depth > 0 => out.push((depth, Item::Word(prefix, "nothing"))),
-            (None, None) => {}
-        }
+        let last = match (&folder.error, &folder.next) {
+            (Some(error), _) => TreeItem::Note(prefix, error),
+            (None, Some(_)) => TreeItem::More(prefix),
+            _ if folder.rows.is_empty() && folder.is_loading => TreeItem::Note(prefix, "loading"),
+            _ if folder.rows.is_empty() && depth > 0 => TreeItem::Note(prefix, "empty"),
+            _ => return,
+        };
+        items.push((depth, last));
     }
 }
 
@@ -153,15 +140,15 @@ mod tests {
 
     #[test]
     fn folders_open_and_close_in_place() {
-        let mut tree = Tree::default();
-        assert_eq!(tree.items(), [(0, Item::Word(b"", "loading"))]);
-        tree.take(b"", true, page(vec![Row::Folder(b"a/".to_vec()), key("b")], None));
+        let mut tree = KeyTree::default();
+        assert_eq!(tree.items(), [(0, TreeItem::Note(b"", "loading"))]);
+        tree.add_page(b"", true, page(vec![Row::Folder(b"a/".to_vec()), key("b")], None));
         tree.open(b"a/");
-        tree.take(b"a/", true, page(vec![key("a/1")], Some("a/2")));
-        let shown = |t: &Tree| t.items().iter().map(|(d, _)| *d).collect::<Vec<_>>();
+        tree.add_page(b"a/", true, page(vec![key("a/1")], Some("a/2")));
+        let shown = |t: &KeyTree| t.items().iter().map(|(d, _)| *d).collect::<Vec<_>>();
         assert_eq!(shown(&tree), [0, 1, 1, 0]);
-        assert!(matches!(tree.items()[2], (1, Item::More(b"a/"))));
-        tree.take(b"a/", false, page(vec![key("a/2")], None));
+        assert!(matches!(tree.items()[2], (1, TreeItem::More(b"a/"))));
+        tree.add_page(b"a/", false, page(vec![key("a/2")], None));
         assert_eq!(shown(&tree), [0, 1, 1, 0]);
         tree.close(b"a/");
         assert_eq!(shown(&tree), [0, 0]);
@@ -170,9 +157,9 @@ mod tests {
 
     #[test]
     fn a_chain_of_folders_opens_by_itself() {
-        let mut tree = Tree::default();
-        tree.take(b"", true, page(vec![Row::Folder(b"/".to_vec())], None));
+        let mut tree = KeyTree::default();
+        tree.add_page(b"", true, page(vec![Row::Folder(b"/".to_vec())], None));
         assert!(tree.is_open(b"/"));
-        assert!(tree.wanted().any(|p| p == b"/"));
+        assert!(tree.visible_folders().any(|p| p == b"/"));
     }
 }

@@ -1,522 +1,409 @@
-//! The pane onto a log pipeline: its components with their numbers, the wiring, the events on any edge as they pass, and
-//! what the components have to say. The pipeline runs in the engine; the pane holds what was looked at and where the
-//! cursor stands.
+//! The pipeline pane: a log pipeline's components and wiring, the events on any edge, and the components' own log.
 
-mod draw;
-pub(crate) mod keys;
+mod components;
+mod config;
 mod tap;
 mod tree;
 
-use std::{
-    collections::VecDeque,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
 use qd_core::{
-    EngineHandle, EngineState, Now, Overflow, Receiver, Record, Schema, SourceId, Supervisor, Timestamp, Wake,
-    WakeGuard,
-    supervise::{Backoff, Engine, Handle, Pending, Policy, Restart},
+    EngineHandle, Filter, Handle, Overflow, Receiver, Record, Schema, WakeGuard,
+    filter::FieldType,
+    supervise::{Backoff, Engine, PendingReply, Policy, Restart},
 };
-use qd_frame::Frame;
+use qd_kit::{
+    ActionSpec, Chart, Choice, Context, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Scroll, Tab,
+    View, format, line,
+};
 use qd_logs::{
-    Snapshot,
-    engine::{ConfigPath, EngineConfig, EngineView, Format, LoadOptions, LogsEngine, Origin, Reply},
+    Kind, Snapshot,
+    engine::{Command, EngineConfig, LoadOptions, LogsEngine, Reply},
 };
-use qd_mux::{Action, Mode, PaneSpec};
-use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
-use qd_ui::{Look, edit::LineEdit};
+use qd_mux::PaneSpec;
+use qd_ui::Role;
 
-use crate::{Cursor, Focus, Pane, PaneEvent, Refused};
-use tap::Watched;
+use crate::{Pane, PaneEvent, PaneKind, PaneTemplate, Refused, TimeMode, kind::OpenContext, resource::SessionHooks};
+use components::{Item, RateHistory};
+use tap::{Entry, EventTap};
 
-/// The pipeline of a pane whose layout names none.
-const SYSTEM: &str = include_str!("../../../../assets/pipelines/system.yaml");
-/// Messages that are kept for the screen.
-const MESSAGES: usize = 1000;
-/// How long a stop waits for sinks.
-const DEADLINE: Duration = Duration::from_secs(5);
-/// How often a tap is read while it is seen.
-const LOOK: Duration = Duration::from_millis(100);
+pub(crate) const KIND: PaneKind = PaneKind {
+    templates: &[PaneTemplate {
+        name: "pipeline",
+        description: "run a log pipeline from a Vector configuration",
+        fields: &[Field::new(
+            "config",
+            FieldKind::Path,
+            "Vector configuration file or directory, for example vector.yaml (default: read this machine's logs)",
+        )],
+    }],
+    time_mode: TimeMode::Recorded,
+    has_handover_state: true,
+    ..PaneKind::new("pipeline", "a log pipeline: components, wiring and events", open)
+};
 
-/// What the lower part shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Below {
-    /// The events that pass where the cursor stands.
-    Events,
-    /// Everything about the component under the cursor.
-    Details,
-    /// What components said.
-    Messages,
-    /// The keys.
-    Help,
-}
+const MAX_LOG_MESSAGES: usize = 1000;
+/// How long sinks may flush at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// What the upper part shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Above {
-    /// The components, one a row.
-    Table,
-    /// The wiring.
-    Wiring,
-}
+const COMPONENTS: usize = 0;
+const WIRING: usize = 1;
+const TABS: &[Tab] = &[
+    Tab::table("Components", components::COLUMNS).with_fixed_detail(),
+    Tab::table("Wiring", components::WIRING_COLUMNS).with_fixed_detail(),
+];
 
-/// The part that the keys move in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Region {
-    Above,
-    Below,
-}
+const EVENTS: usize = 0;
+const DETAILS: usize = 1;
+const LOG: usize = 2;
+const SECTIONS: &[&str] = &["events", "details", "log"];
 
-/// The order of the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Order {
-    /// As the data flows.
-    Flow,
-    /// The most received in a second first.
-    Rate,
-    /// The most errors and losses first.
-    Trouble,
-    /// The fullest buffer first.
-    Buffer,
-}
-
-/// A pane onto a pipeline.
-pub(crate) struct PipelinePane {
+struct PipelineView {
     handle: EngineHandle<LogsEngine>,
-    _guard: WakeGuard,
-    /// What the built-in pipeline keeps on disk.
-    _data: Option<tempfile::TempDir>,
+    _guards: [WakeGuard; 2],
+    /// The data directory of the built-in pipeline.
+    _data_dir: Option<tempfile::TempDir>,
     name: String,
     handover_scope: Option<String>,
+    history: RateHistory,
     records: Receiver<Record>,
-    messages: VecDeque<Record>,
-    above: Above,
-    below: Below,
-    region: Region,
-    order: Order,
-    /// The component under the cursor, by name: rows move.
-    at: Option<Arc<str>>,
-    /// The row of the wiring under the cursor.
-    twig: usize,
-    /// What the lower part is scrolled by, from its end for events and messages, else from its beginning.
-    scrolled: usize,
-    /// Rows the lower part has, for paging.
-    page: usize,
-    watched: Option<Watched>,
-    asked: Option<(tap::Place, Pending<Reply>)>,
-    reload: Option<Pending<Reply>>,
-    paused: bool,
-    filter: Option<(String, qd_core::Filter)>,
-    typing: Option<LineEdit>,
-    /// Why what is typed is no filter.
-    wrong: Option<String>,
-    note: Option<(String, bool)>,
-    events: Vec<PaneEvent>,
-    titled: bool,
-    /// The row of the screen of each component that is shown, for the mouse.
-    shown: Vec<(u16, usize)>,
-    text: Vec<String>,
-    due: Option<Instant>,
+    log: VecDeque<Entry>,
+    tap: Option<EventTap>,
+    reload: Option<PendingReply<Reply>>,
+    is_paused: bool,
+    filter: Option<(String, Filter)>,
+    /// Increases with every change of the events, the log or their display.
+    version: u64,
+    /// The `version` of the details, which freeze while they are scrolled up.
+    shown_version: u64,
 }
 
-fn now() -> Now {
-    let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
+#[derive(Clone)]
+enum Action {
+    ToggleSection(usize),
+    ToggleWiring,
+    TogglePause,
+    Copy,
+    Reload,
 }
 
-/// The configuration that a layout names: `config`, with several one a line; the built-in one without.
-fn origin_of(spec: &PaneSpec) -> (Origin, Option<tempfile::TempDir>) {
-    let base = spec.cwd.as_deref().map(PathBuf::from);
-    let named: Vec<ConfigPath> = spec
-        .args
-        .get("config")
-        .into_iter()
-        .flat_map(|t| t.lines())
-        .filter(|l| !l.trim().is_empty())
-        .map(|l| match &base {
-            Some(b) => b.join(l.trim()),
-            None => PathBuf::from(l.trim()),
-        })
-        .map(|p| {
-            if p.is_dir() {
-                ConfigPath::Dir(p)
-            } else {
-                ConfigPath::File(p, None)
-            }
-        })
-        .collect();
-    if !named.is_empty() {
-        return (Origin::Files(named), None);
-    }
-    let dir = crate::scratch::private_dir("quarterdeck-pipeline-");
-    let inlet = serde_json::Value::from(format!("{}.in", spec.name.as_deref().unwrap_or("pipeline")));
-    let mut text = SYSTEM.replace("\"pipeline.in\"", &inlet.to_string());
-    let name = match &dir {
-        Ok(dir) => {
-            let path = serde_json::Value::from(dir.path().to_string_lossy());
-            text.insert_str(0, &format!("data_dir: {path}\n"));
-            "the machine's own logs".to_owned()
-        }
-        Err(error) => {
-            text = without_file_source(&text);
-            format!("piped records only (cannot store file checkpoints: {})", error.kind())
-        }
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let source = context.outlet.source();
+    let (origin, data_dir) = config::origin(spec, source.as_str());
+    config::check_exists(&origin)?;
+    let name = origin.name();
+    let config = EngineConfig {
+        origin,
+        load: LoadOptions::default(),
+        deadline: DRAIN_TIMEOUT,
     };
-    let format = Format::Yaml;
-    (Origin::Text { name, text, format }, dir.ok())
+    let policy = Policy {
+        restart: Restart::OnFailure,
+        backoff: Backoff::default(),
+        stop_deadline: SHUTDOWN_TIMEOUT,
+        ..Policy::default()
+    };
+    let (scope, directory) = (qd_os::handover::scope(), spec.cwd.as_deref().map(PathBuf::from));
+    let run =
+        move |config, cx| qd_os::handover::scoped(scope.clone(), LogsEngine::run_in(directory.clone(), config, cx));
+    let handle = context
+        .supervisor
+        .start_with::<LogsEngine, _>(source.clone(), config, policy, run);
+    let handle = handle.map_err(|error| Refused(error.to_string()))?;
+    let (history, records) = (
+        RateHistory::default(),
+        handle.subscribe(MAX_LOG_MESSAGES, Overflow::DropOldest),
+    );
+    let (recorded, engine, wake) = (history.clone(), handle.clone(), Arc::clone(&context.wake));
+    let guard = handle.on_change(Arc::new(move || {
+        recorded.record(&engine.snapshot().pipeline);
+        wake();
+    }));
+    context.publish(&handle);
+    let view = PipelineView {
+        handle,
+        _guards: [guard, records.on_ready(Arc::clone(&context.wake))],
+        _data_dir: data_dir,
+        name,
+        handover_scope: qd_os::handover::scope(),
+        history,
+        records,
+        log: VecDeque::new(),
+        tap: None,
+        reload: None,
+        is_paused: false,
+        filter: None,
+        version: 0,
+        shown_version: 0,
+    };
+    let pane = context.pane(view, spec)?;
+    context
+        .outlet
+        .bus()
+        .set_inlet(source.as_str(), Some(qd_bus::Inlet::Pipeline));
+    Ok(Box::new(pane))
 }
 
-/// Removes the only component of the built-in pipeline that needs a data directory.
-fn without_file_source(config: &str) -> String {
-    let mut config = config.replace("[files, ", "[");
-    if let (Some(start), Some(end)) = (config.find("\n  files:"), config.find("\n  pipeline:")) {
-        config.replace_range(start..end, "");
-    }
-    config
+/// Returns the fields of the event filter.
+fn schema() -> Schema {
+    LogsEngine::schema().with("output", FieldType::Keyword, "the output that emitted the event")
 }
 
-impl PipelinePane {
-    /// Starts the pipeline that a layout names.
-    ///
-    /// # Errors
-    /// When the session is ending.
-    pub(crate) fn open(supervisor: &Supervisor, wake: Wake, spec: &PaneSpec) -> Result<PipelinePane, Refused> {
-        let (origin, data) = origin_of(spec);
-        let name = origin.name();
-        let source = SourceId::new(spec.name.as_deref().unwrap_or("pipeline"));
-        let config = EngineConfig {
-            origin,
-            load: LoadOptions::default(),
-            deadline: DEADLINE,
-        };
-        let policy = Policy {
-            restart: Restart::OnFailure,
-            backoff: Backoff::default(),
-            stop_deadline: DEADLINE + Duration::from_secs(1),
-            ..Policy::default()
-        };
-        let scope = qd_os::handover::scope();
-        let directory = spec.cwd.as_deref().map(PathBuf::from);
-        let run =
-            move |config, cx| qd_os::handover::scoped(scope.clone(), LogsEngine::run_in(directory.clone(), config, cx));
-        let handle = supervisor
-            .start_with::<LogsEngine, _>(source, config, policy, run)
-            .map_err(|e| Refused(e.to_string()))?;
-        let guard = handle.on_change(wake);
-        Ok(PipelinePane {
-            records: handle.subscribe(MESSAGES, Overflow::DropOldest),
-            handle,
-            _guard: guard,
-            _data: data,
-            name,
-            handover_scope: qd_os::handover::scope(),
-            messages: VecDeque::new(),
-            above: Above::Table,
-            below: Below::Events,
-            region: Region::Above,
-            order: Order::Flow,
-            at: None,
-            twig: 0,
-            scrolled: 0,
-            page: 1,
-            watched: None,
-            asked: None,
-            reload: None,
-            paused: false,
-            filter: None,
-            typing: None,
-            wrong: None,
-            note: None,
-            events: Vec::new(),
-            titled: false,
-            shown: Vec::new(),
-            text: Vec::new(),
-            due: None,
-        })
-    }
-
-    /// The handle, for whoever publishes its records.
-    pub(crate) fn handle(&self) -> &dyn Handle {
-        &self.handle
-    }
-
-    fn view(&self) -> Arc<EngineView> {
-        self.handle.snapshot()
-    }
-
+impl PipelineView {
     fn pipeline(&self) -> Arc<Snapshot> {
-        Arc::clone(&self.view().pipeline)
+        Arc::clone(&self.handle.snapshot().pipeline)
     }
 
-    fn say(&mut self, words: impl Into<String>, bad: bool) {
-        self.note = Some((words.into(), bad));
-    }
-
-    /// The components in the order of the table.
-    fn rows(&self, s: &Snapshot) -> Vec<usize> {
-        let mut rows: Vec<usize> = (0..s.components.len()).collect();
-        let key = |i: &usize| {
-            s.components.get(*i).map_or(0.0, |c| match self.order {
-                Order::Flow => 0.0,
-                Order::Rate => -c.rate_in.max(c.rate_out),
-                Order::Trouble => -((c.errors + c.lost + c.buffer.map_or(0, |b| b.dropped)) as f64),
-                Order::Buffer => -(c.buffer.map_or(0, |b| b.bytes) as f64),
-            })
+    fn copy(&self, cx: &mut Context<Self>) -> Result<(), String> {
+        let entries = if cx.detail.section == LOG {
+            self.log.iter().collect()
+        } else {
+            self.matching_events()
         };
-        rows.sort_by(|a, b| key(a).total_cmp(&key(b)));
-        rows
+        let mut shown = entries
+            .into_iter()
+            .rev()
+            .filter(|entry| entry.version <= self.shown_version);
+        let entry = shown.nth(cx.detail.offset()).ok_or("there is nothing to copy")?;
+        cx.emit(PaneEvent::Clipboard(entry.text.clone().into_bytes()));
+        cx.info("copied");
+        Ok(())
     }
 
-    /// The component under the cursor.
-    fn selected(&self, s: &Snapshot) -> Option<usize> {
-        match self.above {
-            Above::Table => {
-                let here = self
-                    .at
-                    .as_ref()
-                    .and_then(|id| s.components.iter().position(|c| c.id == *id));
-                here.or_else(|| self.rows(s).first().copied())
+    fn receive_reload(&mut self, cx: &mut Context<Self>) {
+        let Some(reply) = self.reload.as_mut().and_then(PendingReply::try_take) else {
+            return;
+        };
+        self.reload = None;
+        match reply {
+            Ok(Reply::Reloaded(Ok(changes))) => {
+                let (added, changed) = (changes.added.len(), changes.changed.len());
+                let (removed, kept) = (changes.removed.len(), changes.kept.len());
+                cx.info(format!(
+                    "reloaded: {added} added, {changed} changed, {removed} removed, {kept} kept"
+                ));
             }
-            Above::Wiring => {
-                let twigs = tree::draw(s);
-                let twig = twigs.get(self.twig.min(twigs.len().saturating_sub(1)))?;
-                s.components.iter().position(|c| c.id == twig.id)
-            }
+            // The banner shows the cause.
+            Ok(Reply::Reloaded(Err(_))) => cx.error("the previous configuration stays active"),
+            Ok(Reply::Tap(_)) => {}
+            Err(error) => cx.error(error.to_string()),
         }
-    }
-
-    /// Takes what has come: answers, messages, events.
-    fn poll(&mut self) {
-        while let Some(r) = self.records.try_recv() {
-            if self.messages.len() >= MESSAGES {
-                self.messages.pop_front();
-            }
-            self.messages.push_back(r);
-        }
-        if let Some(answer) = self.reload.as_mut().and_then(Pending::try_take) {
-            self.reload = None;
-            match answer {
-                Ok(Reply::Reloaded(Ok(c))) => self.say(
-                    format!(
-                        "reloaded: {} added, {} changed, {} removed, {} kept",
-                        c.added.len(),
-                        c.changed.len(),
-                        c.removed.len(),
-                        c.kept.len()
-                    ),
-                    false,
-                ),
-                // The snapshot tells why.
-                Ok(Reply::Reloaded(Err(_))) => self.say("the old configuration runs on", true),
-                Ok(Reply::Tap(_)) => {}
-                Err(e) => self.say(e.to_string(), true),
-            }
-        }
-        self.poll_tap();
     }
 }
 
-impl Pane for PipelinePane {
-    fn kind(&self) -> &str {
-        "pipeline"
+impl View for PipelineView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "pipeline";
+
+    fn title(&self, _: &Context<Self>) -> String {
+        format!("pipeline \u{25b8} {}", self.name)
     }
 
-    fn draw(&mut self, frame: &mut Frame, area: Rect, look: &Look, focus: Focus) -> Cursor {
-        self.poll();
-        if !std::mem::replace(&mut self.titled, true) {
-            self.events
-                .push(PaneEvent::Title(format!("pipeline \u{25b8} {}", self.name)));
-        }
-        let cursor = self.paint(frame, area, look, focus);
-        self.due =
-            (self.watched.is_some() || self.asked.is_some() || self.reload.is_some()).then(|| Instant::now() + LOOK);
-        cursor
+    fn tabs(&self) -> &[Tab] {
+        TABS
     }
 
-    fn resize(&mut self, _size: Size) {}
-
-    fn input(&mut self, event: &InputEvent) -> bool {
-        match event {
-            InputEvent::Key(k) if k.kind != KeyKind::Release => self.key(k),
-            InputEvent::Paste(bytes) => match &mut self.typing {
-                Some(t) => {
-                    t.insert(&String::from_utf8_lossy(bytes));
-                    self.typed();
-                    true
-                }
-                None => false,
-            },
-            InputEvent::Mouse(m) => match m.kind {
-                MouseKind::WheelUp => {
-                    self.scroll(-3);
-                    true
-                }
-                MouseKind::WheelDown => {
-                    self.scroll(3);
-                    true
-                }
-                MouseKind::Press(MouseButton::Left) => {
-                    if let Some((_, i)) = self.shown.iter().find(|(y, _)| *y == m.row) {
-                        let i = *i;
-                        self.region = Region::Above;
-                        self.select(i);
-                    }
-                    true
-                }
-                _ => false,
-            },
-            _ => false,
-        }
+    fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
+        let spec = ActionSpec::new;
+        vec![
+            spec(
+                "d",
+                "describe the component, or show its events",
+                Action::ToggleSection(DETAILS),
+            )
+            .hint("describe"),
+            spec(
+                "l",
+                "show the components' log, or the events",
+                Action::ToggleSection(LOG),
+            )
+            .hint("log"),
+            spec(
+                "x",
+                "switch between the table and the wiring tree",
+                Action::ToggleWiring,
+            ),
+            spec("f", "follow new events, or pause", Action::TogglePause).hint(if self.is_paused {
+                "follow"
+            } else {
+                "pause"
+            }),
+            spec("r", "reload the configuration", Action::Reload).hint("reload"),
+            spec("y", "copy the last visible event or log message", Action::Copy)
+                .require(cx.detail.section != DETAILS, "only for events and the log")
+                .require(
+                    !cx.detail.is_wrapped || cx.detail.offset() == 0,
+                    "scroll to the end, or turn off wrapping with w",
+                ),
+        ]
     }
 
-    fn act(&mut self, action: &Action) -> Result<(), Refused> {
-        let page = i64::try_from(self.page.max(2)).unwrap_or(2) - 1;
+    fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
         match action {
-            Action::ScrollUp => self.scroll(-1),
-            Action::ScrollDown => self.scroll(1),
-            Action::PageScrollUp => self.scroll(-page),
-            Action::PageScrollDown => self.scroll(page),
-            Action::HalfPageScrollUp => self.scroll(-(page / 2).max(1)),
-            Action::HalfPageScrollDown => self.scroll((page / 2).max(1)),
-            Action::ScrollToTop => self.scroll(i64::MIN),
-            Action::ScrollToBottom => self.scroll(i64::MAX),
-            _ => return Err(Refused("a pipeline pane cannot do that".to_owned())),
+            Action::ToggleSection(section) => {
+                cx.detail.section = if cx.detail.section == section { EVENTS } else { section }
+            }
+            Action::ToggleWiring => cx.show_tab(if cx.tab() == WIRING { COMPONENTS } else { WIRING }),
+            Action::TogglePause => (self.is_paused, self.version) = (!self.is_paused, self.version + 1),
+            Action::Copy => self.copy(cx)?,
+            Action::Reload => self.reload = Some(self.handle.call(Command::Reload).map_err(|error| error.to_string())?),
         }
         Ok(())
     }
 
-    fn current_filter(&self) -> Option<String> {
-        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&self.handle)
     }
 
-    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
-        self.set_filter(text).map_err(Refused)
-    }
-
-    fn status(&self) -> String {
-        match &*self.handle.state() {
-            EngineState::Running { .. } => {
-                let s = self.pipeline();
-                let rate: f64 = s
-                    .components
-                    .iter()
-                    .filter(|c| c.kind == qd_logs::Kind::Source)
-                    .map(|c| c.rate_out)
-                    .sum();
-                let lost: u64 = s
-                    .components
-                    .iter()
-                    .map(|c| c.lost + c.buffer.map_or(0, |b| b.dropped))
-                    .sum();
-                let lost = if lost > 0 {
-                    format!(" {} lost", draw::count(lost))
-                } else {
-                    String::new()
-                };
-                let live = if self.paused { "paused" } else { "\u{25cf}live" };
-                format!("{}/s{lost} {live}", draw::rate(rate))
-            }
-            other => other.word().to_owned(),
-        }
-    }
-
-    fn events(&mut self) -> Vec<PaneEvent> {
-        std::mem::take(&mut self.events)
-    }
-
-    fn restart(&mut self) -> Result<(), Refused> {
-        self.watched = None;
+    fn restart(&mut self, _: &mut Context<Self>) -> Result<(), String> {
+        self.tap = None;
         self.handle.restart();
         Ok(())
     }
 
+    fn update(&mut self, cx: &mut Context<Self>) {
+        while let Some(record) = self.records.try_recv() {
+            self.version += 1;
+            self.log.drain(..self.log.len().saturating_sub(MAX_LOG_MESSAGES - 1));
+            self.log.push_back(Entry::from_log(record, self.version));
+        }
+        self.receive_reload(cx);
+        self.select_tap(cx);
+        self.receive_events(cx);
+        if cx.detail.offset() == 0 {
+            self.shown_version = self.version;
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context<Self>) -> bool {
+        std::mem::replace(&mut cx.detail.section, EVENTS) != EVENTS
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<Item>> {
+        if tab == WIRING {
+            components::wiring_rows(&self.pipeline())
+        } else {
+            components::rows(&self.pipeline())
+        }
+    }
+
+    fn rows_version(&self, _: usize) -> Option<u64> {
+        Some(self.handle.snapshot_version())
+    }
+
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab == COMPONENTS
+    }
+
+    fn selection_changed(&mut self, cx: &mut Context<Self>) {
+        self.select_tap(cx);
+    }
+
+    fn empty_text(&self, _: usize) -> String {
+        "no components yet".to_owned()
+    }
+
+    fn detail(&self, _: u16, cx: &Context<Self>) -> Option<Detail> {
+        let mut detail = match cx.detail.section {
+            DETAILS => components::detail(&cx.selected()?.id, &self.pipeline())?,
+            LOG => Detail::new(
+                format::plural(self.log.len() as u64, "log message"),
+                self.log.iter().map(|entry| entry.line.clone()).collect(),
+            ),
+            _ => self.events_detail(),
+        };
+        (detail.sections, detail.is_tail) = (SECTIONS, cx.detail.section != DETAILS);
+        Some(detail)
+    }
+
+    fn detail_version(&self, _: &Context<Self>) -> Option<u64> {
+        Some(self.version + self.handle.snapshot_version())
+    }
+
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn set_filter(&mut self, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        let filter = Filter::new(text, &schema(), &qd_kit::now())?;
+        self.filter = (!text.trim().is_empty()).then(|| (text.to_owned(), filter));
+        (self.version, cx.detail.section) = (self.version + 1, EVENTS);
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        let events = self.tap.iter().flat_map(|tap| &tap.events);
+        FilterPrompt::complete(text, &schema(), events.map(|event| event.record.clone()))
+    }
+
+    fn filter_help(&self, _: usize) -> &'static str {
+        "filter the events: word, \"a phrase\", /regex/, field:value, -term \u{b7} Tab completes"
+    }
+
+    fn row_filter(&self, _: &Context<Self>) -> Option<String> {
+        None
+    }
+
+    fn status(&self, _: &Context<Self>) -> String {
+        let pipeline = self.pipeline();
+        let sources = pipeline
+            .components
+            .iter()
+            .filter(|component| component.kind == Kind::Source);
+        let rate = format::rate(sources.map(|source| source.rate_out).sum());
+        let lost: u64 = pipeline.components.iter().map(components::lost).sum();
+        let lost = if lost > 0 {
+            format!(" {} lost", format::count(lost))
+        } else {
+            String::new()
+        };
+        format!(
+            "{rate}/s{lost} {}",
+            if self.is_paused { "paused" } else { "\u{25cf}live" }
+        )
+    }
+
+    fn summary(&self, _: &Context<Self>) -> Option<Line> {
+        let engine = self.handle.snapshot();
+        let text = components::summary(&engine.pipeline);
+        Some(match engine.warnings.len() as u64 {
+            _ if engine.reloading => line("reloading the configuration", Role::TextInfo),
+            0 => line(text, Role::TextDim),
+            count => line(
+                format!("{text} \u{b7} {}: l", format::plural(count, "configuration warning")),
+                Role::TextWarn,
+            ),
+        })
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let banner = |error: &String| line(format!("reload failed: {}", error.replace('\n', " ")), Role::TextError);
+        self.handle.snapshot().problem.iter().map(banner).collect()
+    }
+
+    fn charts(&self, _: &Context<Self>) -> Vec<Chart> {
+        self.history.charts()
+    }
+}
+
+impl SessionHooks for PipelineView {
+    /// Scroll actions move the events, whichever part has the focus.
+    fn act(&mut self, action: &qd_mux::Action, cx: &mut Context<Self>) -> Option<Result<(), Refused>> {
+        cx.detail.scroll(Scroll::from_action(action)?);
+        Some(Ok(()))
+    }
+
     fn upgrade_blocker(&self) -> Option<String> {
-        let blocker = self.view().upgrade_blocker(self.handover_scope.as_deref()?);
+        let blocker = self.handle.snapshot().upgrade_blocker(self.handover_scope.as_deref()?);
         blocker.filter(|_| self.handle.state().is_running())
     }
-
-    fn is_dead(&self) -> bool {
-        false
-    }
-
-    fn home(&self) -> Mode {
-        Mode::Nav
-    }
-
-    fn prompts(&self) -> bool {
-        self.typing.is_some()
-    }
-
-    fn hints(&self) -> Vec<(String, String)> {
-        keys::hints(self)
-            .iter()
-            .map(|(k, l)| ((*k).to_owned(), (*l).to_owned()))
-            .collect()
-    }
-
-    fn due(&self) -> Option<Instant> {
-        self.due
-    }
-
-    fn screen_text(&self) -> String {
-        let mut out = self.text.join("\n");
-        out.push('\n');
-        out
-    }
 }
 
-impl Drop for PipelinePane {
+impl Drop for PipelineView {
     fn drop(&mut self) {
-        // The future only waits; the request to end holds without it.
-        drop(self.handle.shutdown(DEADLINE + Duration::from_secs(1)));
-    }
-}
-
-/// The fields that a tap's filter knows: those of records, and whatever events carry.
-fn schema() -> Schema {
-    LogsEngine::schema().with(
-        "output",
-        qd_core::filter::FieldType::Keyword,
-        "the output that the event came from",
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_pipeline_of_the_machine_is_one() {
-        let (origin, data) = origin_of(&PaneSpec::default());
-        let Origin::Text { text, format, .. } = origin else {
-            panic!()
-        };
-        let loaded = qd_logs_config::load_text("system", &text, format, &LoadOptions::default()).unwrap();
-        let plan = qd_logs::Plan::new(&loaded.config, &qd_logs::facade::full_catalog());
-        let plan = plan.unwrap_or_else(|e| panic!("{e:?}"));
-        assert!(plan.warnings.is_empty() && loaded.warnings.is_empty());
-        assert_eq!((plan.sources.len(), plan.transforms.len(), plan.sinks.len()), (3, 2, 2));
-        assert!(data.unwrap().path().is_dir());
-    }
-
-    #[test]
-    fn several_configurations_stand_one_a_line() {
-        let mut spec = PaneSpec {
-            cwd: Some("/etc".to_owned()),
-            ..PaneSpec::default()
-        };
-        spec.args
-            .insert("config".to_owned(), "a.yaml\n/srv/b.toml\n".to_owned());
-        let (origin, _) = origin_of(&spec);
-        assert_eq!(
-            origin,
-            Origin::Files(vec![
-                ConfigPath::File("/etc/a.yaml".into(), None),
-                ConfigPath::File("/srv/b.toml".into(), None)
-            ])
-        );
-        assert_eq!(origin.name(), "/etc/a.yaml /srv/b.toml");
+        // Dropping the future does not cancel the shutdown.
+        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
     }
 }

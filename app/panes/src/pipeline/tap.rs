@@ -1,164 +1,212 @@
-//! Looking at events as they pass: where, the last of them, and what could not be kept.
+//! Sampling of the events at the selected component or edge.
 
-use std::collections::VecDeque;
-
-use qd_core::{Record, Severity, Timestamp, supervise::Pending};
-use qd_logs::{
-    EventKind, Kind, OutputId, Snapshot, Tap, TapRequest,
-    engine::{Command, Reply, record_of},
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
 };
 
-use super::{Above, PipelinePane, tree};
+use qd_core::{Record, Timestamp, supervise::PendingReply};
+use qd_kit::{Context, Detail, Line, format, line};
+use qd_logs::{
+    EventKind, Tap, TapEvent, TapRequest,
+    engine::{Command, Reply, record_of},
+};
+use qd_logs_view::plain;
+use qd_ui::Role;
 
-/// Events that are kept for the screen.
-const KEPT: usize = 2000;
+use super::PipelineView;
 
-/// Where is looked: an output, or everything that goes into a component.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) outputs_of: Option<String>,
-    pub(super) inputs_of: Option<String>,
+const MAX_EVENTS: usize = 2000;
+/// How often a tap is read while events flow. Otherwise the next snapshot triggers a read.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long polling continues after the last activity.
+const POLL_DURATION: Duration = Duration::from_secs(2);
+
+/// The point at which events are sampled.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum TapPoint {
+    /// All outputs of a component, or one as `component.port`.
+    Output(String),
+    /// All inputs of a component.
+    Input(String),
 }
 
-impl Place {
-    /// What is looked at, in words.
-    pub(super) fn words(&self) -> String {
-        match (&self.outputs_of, &self.inputs_of) {
-            (Some(o), _) => format!("out of {o}"),
-            (None, Some(i)) => format!("into {i}"),
-            (None, None) => String::new(),
-        }
-    }
-
-    fn request(&self) -> TapRequest {
-        TapRequest {
-            outputs_of: self.outputs_of.iter().cloned().collect(),
-            inputs_of: self.inputs_of.iter().cloned().collect(),
-            ..TapRequest::default()
-        }
-    }
-}
-
-/// An event that passed.
-pub(super) struct Seen {
-    pub(super) output: OutputId,
-    pub(super) time: Timestamp,
-    pub(super) severity: Option<Severity>,
-    /// As JSON, one line.
-    pub(super) line: String,
+/// An event or a log message.
+pub(super) struct Entry {
+    /// The view's version when it arrived.
+    pub(super) version: u64,
     pub(super) record: Record,
-    /// Whether it is a metric, which has no text.
-    pub(super) metric: bool,
+    /// The text to copy: an event's JSON, or a message's body.
+    pub(super) text: String,
+    pub(super) line: Line,
+    /// The output that emitted an event.
+    output: String,
 }
 
-/// A look that goes on.
-pub(super) struct Watched {
-    pub(super) place: Place,
-    tap: Tap,
-    pub(super) seen: VecDeque<Seen>,
-    pub(super) came: u64,
+fn time_span(at: Timestamp) -> Line {
+    line(format!("{} ", at.time_of_day(&qd_kit::now().zone)), Role::TextDim)
 }
 
-impl Watched {
-    /// Events that passed and were not kept.
-    pub(super) fn missed(&self) -> u64 {
-        self.tap.missed()
+fn one_line(text: &str) -> String {
+    plain(&text.replace('\n', " "))
+}
+
+impl Entry {
+    pub(super) fn from_log(record: Record, version: u64) -> Self {
+        let mut line = time_span(record.wall());
+        line.extend(
+            record
+                .get("component")
+                .map(|id| (format!("{} ", id.as_ref()), Role::TextInfo)),
+        );
+        line.push((one_line(record.body()), format::severity_role(Some(record.severity()))));
+        Self {
+            version,
+            text: record.body().to_owned(),
+            record,
+            line,
+            output: String::new(),
+        }
+    }
+
+    fn from_event(event: &TapEvent, version: u64) -> Self {
+        let (record, text) = (record_of(event), event.value.to_string());
+        let has_level = ["level", "severity", "log.level"]
+            .iter()
+            .any(|name| record.get(name).is_some());
+        let (body, role) = (
+            record.body(),
+            format::severity_role(has_level.then(|| record.severity())),
+        );
+        let mut line = time_span(Timestamp(event.time.timestamp_nanos_opt().unwrap_or(0)));
+        if event.kind == EventKind::Metric || body.is_empty() || body.starts_with('{') {
+            line.push((one_line(&text), role));
+        } else {
+            line.push((one_line(body), role));
+            for (name, value) in record.fields() {
+                if &**name != "timestamp" {
+                    line.push((one_line(&format!(" {name}={}", value.as_ref())), Role::TextDim));
+                }
+            }
+        }
+        Self {
+            version,
+            record,
+            text,
+            line,
+            output: event.output.to_string(),
+        }
     }
 }
 
-impl PipelinePane {
-    /// Where the cursor says that shall be looked.
-    fn wanted(&self, s: &Snapshot) -> Option<Place> {
-        if self.above == Above::Wiring {
-            let twigs = tree::draw(s);
-            let twig = twigs.get(self.twig.min(twigs.len().saturating_sub(1)))?;
-            if let Some(e) = &twig.edge {
-                let output = match &e.output {
-                    Some(port) => format!("{}.{port}", e.from),
-                    None => e.from.to_string(),
-                };
-                return Some(Place {
-                    outputs_of: Some(output),
-                    inputs_of: None,
-                });
-            }
+/// A requested or open tap, with its latest events.
+pub(super) struct EventTap {
+    point: TapPoint,
+    request: Option<PendingReply<Reply>>,
+    tap: Option<Tap>,
+    pub(super) events: VecDeque<Entry>,
+    received: u64,
+    last_activity: Instant,
+}
+
+impl PipelineView {
+    /// Moves the tap to the selected row.
+    pub(super) fn select_tap(&mut self, cx: &Context<Self>) {
+        let point = cx
+            .selected()
+            .map(|item| &item.tap_point)
+            .filter(|_| self.handle.states().load().is_running());
+        if point == self.tap.as_ref().map(|tap| &tap.point) {
+            return;
         }
-        let c = s.components.get(self.selected(s)?)?;
-        let id = Some(c.id.to_string());
-        Some(match c.kind {
-            Kind::Sink => Place {
-                outputs_of: None,
-                inputs_of: id,
-            },
-            Kind::Source | Kind::Transform => Place {
-                outputs_of: id,
-                inputs_of: None,
-            },
-        })
+        self.version += 1;
+        self.tap = point.and_then(|point| {
+            let mut request = TapRequest::default();
+            match point {
+                TapPoint::Output(name) => request.outputs_of.push(name.clone()),
+                TapPoint::Input(name) => request.inputs_of.push(name.clone()),
+            }
+            let request = Some(self.handle.call(Command::Tap(request)).ok()?);
+            Some(EventTap {
+                point: point.clone(),
+                request,
+                tap: None,
+                events: VecDeque::new(),
+                received: 0,
+                last_activity: Instant::now(),
+            })
+        });
     }
 
-    /// Asks for the look that is wanted, and takes what has come.
-    pub(super) fn poll_tap(&mut self) {
-        let s = self.pipeline();
-        let wanted = self.wanted(&s);
-        if self.watched.as_ref().is_some_and(|w| Some(&w.place) != wanted.as_ref()) {
-            self.watched = None;
-            self.scrolled = 0;
+    pub(super) fn receive_events(&mut self, cx: &mut Context<Self>) {
+        let Some(state) = &mut self.tap else { return };
+        if let Some(reply) = state.request.as_mut().and_then(PendingReply::try_take) {
+            self.version += 1;
+            let Ok(Reply::Tap(tap)) = reply else {
+                self.tap = None;
+                return cx.redraw_in(POLL_INTERVAL);
+            };
+            (state.request, state.tap) = (None, Some(tap));
         }
-        if let Some(answer) = self.asked.as_mut().and_then(|(_, p)| p.try_take()) {
-            let place = self.asked.take().map(|(place, _)| place);
-            if let (Ok(Reply::Tap(tap)), Some(place)) = (answer, place)
-                && Some(&place) == wanted.as_ref()
-            {
-                self.watched = Some(Watched {
-                    place,
-                    tap,
-                    seen: VecDeque::new(),
-                    came: 0,
-                });
-            }
-        }
-        if let Some(place) = wanted
-            && self.watched.is_none()
-            && self.asked.is_none()
-            && self.handle.states().load().is_running()
-        {
-            let asked: Result<Pending<Reply>, _> = self.handle.call(Command::Tap(place.request()));
-            self.asked = asked.ok().map(|p| (place, p));
-        }
-        let (Some(w), false) = (&mut self.watched, self.paused) else {
+        let Some(tap) = state.tap.as_mut().filter(|_| !self.is_paused) else {
             return;
         };
-        while let Some(event) = w.tap.try_next() {
-            w.came += 1;
-            let record = record_of(&event);
-            let judged = ["level", "severity", "log.level"]
-                .iter()
-                .any(|k| record.get(k).is_some());
-            let severity = judged.then(|| record.severity());
-            let time = Timestamp(event.time.timestamp_nanos_opt().unwrap_or(0));
-            if w.seen.len() >= KEPT {
-                w.seen.pop_front();
-            }
-            let line = event.value.to_string();
-            w.seen.push_back(Seen {
-                metric: event.kind == EventKind::Metric,
-                output: event.output,
-                time,
-                severity,
-                line,
-                record,
-            });
-            if self.scrolled > 0 {
-                self.scrolled += 1;
-            }
+        while let Some(event) = tap.try_next() {
+            self.version += 1;
+            (state.received, state.last_activity) = (state.received + 1, Instant::now());
+            state.events.drain(..state.events.len().saturating_sub(MAX_EVENTS - 1));
+            state.events.push_back(Entry::from_event(&event, self.version));
+        }
+        if state.last_activity.elapsed() < POLL_DURATION {
+            cx.redraw_in(POLL_INTERVAL);
         }
     }
 
-    /// The events that pass the filter, the oldest first.
-    pub(super) fn passing(&self) -> Vec<&Seen> {
-        let Some(w) = &self.watched else { return Vec::new() };
-        let passes = |s: &&Seen| self.filter.as_ref().is_none_or(|(_, f)| f.matches(&s.record));
-        w.seen.iter().filter(passes).collect()
+    /// Returns the events that match the filter, oldest first.
+    pub(super) fn matching_events(&self) -> Vec<&Entry> {
+        let matches = |event: &&Entry| {
+            self.filter
+                .as_ref()
+                .is_none_or(|(_, filter)| filter.matches(&event.record))
+        };
+        self.tap.iter().flat_map(|tap| &tap.events).filter(matches).collect()
+    }
+
+    pub(super) fn events_detail(&self) -> Detail {
+        let Some((state, tap)) = self.tap.as_ref().and_then(|state| Some((state, state.tap.as_ref()?))) else {
+            return Detail::new("opening a tap", Vec::new());
+        };
+        let (events, stored) = (self.matching_events(), state.events.len());
+        let mut title = match &state.point {
+            TapPoint::Output(name) => format!("events out of {name}"),
+            TapPoint::Input(name) => format!("events into {name}"),
+        };
+        title += &match &self.filter {
+            Some((text, _)) => format!("  [{text}]  {} of {stored}", events.len()),
+            None => format!(" \u{b7} {} seen", format::count(state.received)),
+        };
+        if tap.missed() > 0 {
+            title += &format!(", {} not sampled", format::count(tap.missed()));
+        }
+        if self.is_paused {
+            title += " \u{b7} paused";
+        }
+        let has_several_outputs = events.windows(2).any(|pair| pair[0].output != pair[1].output);
+        let event_line = |event: &&Entry| {
+            let mut spans = event.line.clone();
+            if has_several_outputs {
+                spans.insert(1, (format!("{} ", event.output), Role::TextInfo));
+            }
+            spans
+        };
+        let lines = match events.len() {
+            0 if stored == 0 => vec![line("no events yet", Role::TextDim)],
+            0 => vec![line(
+                format!("0 of {stored} match the filter \u{b7} \\ clears it"),
+                Role::TextDim,
+            )],
+            _ => events.iter().map(event_line).collect(),
+        };
+        Detail::new(title, lines)
     }
 }

@@ -1,73 +1,66 @@
-//! The wiring as a drawing of lines: each source with everything behind it. What was drawn before is named again, and not
-//! drawn again.
+//! The wiring as a tree below each source. A component with several inputs is expanded only once.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use qd_logs::{EdgeSnapshot, Kind, Snapshot};
 
-/// One line of the drawing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Twig {
-    /// What stands before the name.
-    pub(super) lead: String,
-    /// The component.
+const MAX_DEPTH: usize = 64;
+
+/// One line of the tree.
+pub(super) struct TreeNode {
+    /// The branch lines before the name.
+    pub(super) prefix: String,
     pub(super) id: Arc<str>,
-    /// The edge that leads to it; none for a source.
+    /// The incoming edge; `None` for a root.
     pub(super) edge: Option<EdgeSnapshot>,
-    /// Whether what is behind it stands further up.
-    pub(super) again: bool,
+    /// Whether its consumers are listed further up.
+    pub(super) is_repeated: bool,
 }
 
-/// The deepest that is drawn.
-const DEEPEST: usize = 64;
-
-/// Draws a pipeline.
-pub(super) fn draw(s: &Snapshot) -> Vec<Twig> {
-    let mut out = Vec::new();
-    let mut seen = BTreeSet::new();
-    let sources = s.components.iter().filter(|c| c.kind == Kind::Source);
-    for c in sources {
-        grow(s, &c.id, None, ("", ""), 0, &mut seen, &mut out);
-    }
-    // What no source leads to, though it should not be there.
-    for c in &s.components {
-        if !seen.contains(&c.id) {
-            grow(s, &c.id, None, ("", ""), 0, &mut seen, &mut out);
+pub(super) fn flatten(pipeline: &Snapshot) -> Vec<TreeNode> {
+    let (mut nodes, mut seen) = (Vec::new(), BTreeSet::new());
+    let sources = pipeline
+        .components
+        .iter()
+        .filter(|component| component.kind == Kind::Source);
+    // Components that no source reaches become roots too.
+    for root in sources.chain(&pipeline.components) {
+        if seen.contains(&root.id) {
+            continue;
+        }
+        let mut stack = vec![(&root.id, None, String::new(), String::new(), 0)];
+        while let Some((id, edge, prefix, indent, depth)) = stack.pop() {
+            let edges = Vec::from_iter(pipeline.edges.iter().filter(|edge| edge.from == *id));
+            let is_new = seen.insert(id);
+            let is_repeated = !is_new && !edges.is_empty();
+            nodes.push(TreeNode {
+                prefix,
+                id: Arc::clone(id),
+                edge,
+                is_repeated,
+            });
+            for (index, edge) in edges
+                .into_iter()
+                .rev()
+                .enumerate()
+                .filter(|_| is_new && depth < MAX_DEPTH)
+            {
+                let (branch, trunk) = if index == 0 {
+                    ("\u{2514}\u{2500} ", "   ")
+                } else {
+                    ("\u{251c}\u{2500} ", "\u{2502}  ")
+                };
+                stack.push((
+                    &edge.to,
+                    Some(edge.clone()),
+                    indent.clone() + branch,
+                    indent.clone() + trunk,
+                    depth + 1,
+                ));
+            }
         }
     }
-    out
-}
-
-fn grow(
-    s: &Snapshot,
-    id: &Arc<str>,
-    edge: Option<EdgeSnapshot>,
-    (lead, below): (&str, &str),
-    depth: usize,
-    seen: &mut BTreeSet<Arc<str>>,
-    out: &mut Vec<Twig>,
-) {
-    let next: Vec<&EdgeSnapshot> = s.edges.iter().filter(|e| e.from == *id).collect();
-    let first = seen.insert(Arc::clone(id));
-    out.push(Twig {
-        lead: lead.to_owned(),
-        id: Arc::clone(id),
-        edge,
-        again: !first && !next.is_empty(),
-    });
-    if !first || depth >= DEEPEST {
-        return;
-    }
-    for (i, e) in next.iter().enumerate() {
-        let last = i + 1 == next.len();
-        let (twig, bar) = if last {
-            ("\u{2514}\u{2500} ", "   ")
-        } else {
-            ("\u{251c}\u{2500} ", "\u{2502}  ")
-        };
-        let leads = (format!("{below}{twig}"), format!("{below}{bar}"));
-        grow(s, &e.to, Some((*e).clone()), (&leads.0, &leads.1), depth + 1, seen, out);
-    }
+    nodes
 }
 
 #[cfg(test)]
@@ -107,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_drawn_is_named_and_not_drawn_again() {
+    fn a_shared_component_is_expanded_once() {
         let s = Snapshot {
             components: vec![
                 component("a", Kind::Source),
@@ -124,9 +117,9 @@ mod tests {
             ],
             ..Snapshot::default()
         };
-        let lines: Vec<String> = draw(&s)
+        let lines: Vec<String> = flatten(&s)
             .iter()
-            .map(|t| format!("{}{}{}", t.lead, t.id, if t.again { " again" } else { "" }))
+            .map(|t| format!("{}{}{}", t.prefix, t.id, if t.is_repeated { " again" } else { "" }))
             .collect();
         assert_eq!(
             lines,
@@ -139,7 +132,7 @@ mod tests {
                 "\u{2514}\u{2500} t again"
             ]
         );
-        let ports: Vec<_> = draw(&s).into_iter().filter_map(|t| t.edge?.output).collect();
+        let ports: Vec<_> = flatten(&s).into_iter().filter_map(|t| t.edge?.output).collect();
         assert_eq!(ports, ["dropped".into()]);
     }
 }

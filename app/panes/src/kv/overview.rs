@@ -1,0 +1,243 @@
+//! The dashboard below the nodes: replica lag, the region map, jobs, recent events and charts.
+
+use qd_core::Bytes;
+use qd_kit::{Chart, Line, Series, Unit, format, line};
+use qd_kv_view::{Backend, ClusterStatus, Load, Peer, Region, ReplicationMode, Role as PeerRole};
+use qd_tty::Size;
+use qd_ui::Role;
+
+use super::rows::event_role;
+
+pub(super) const NO_EVENTS: &str = "no events since the pane was opened";
+
+/// The colours of nodes on the region map. They repeat in larger clusters.
+const NODE_ROLES: [Role; 6] = [
+    Role::TextInfo,
+    Role::SyntaxString,
+    Role::SyntaxNumber,
+    Role::SyntaxKeyword,
+    Role::SyntaxFunction,
+    Role::SyntaxType,
+];
+
+/// Returns the sum of a rate over all regions, if the backend reports it.
+pub(super) fn total_load(status: &ClusterStatus, rate: fn(&Load) -> Option<f64>) -> Option<f64> {
+    status
+        .regions
+        .iter()
+        .filter_map(|region| rate(&region.load))
+        .reduce(|a, b| a + b)
+}
+
+/// The series of the charts. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct LoadHistory {
+    writes: Series,
+    reads: Series,
+    /// The recent p99 of the slowest kind of operation.
+    latency: Series,
+}
+
+impl LoadHistory {
+    pub(super) fn record(&self, status: &ClusterStatus) {
+        let samples = [
+            (&self.writes, total_load(status, |load| load.writes)),
+            (&self.reads, total_load(status, |load| load.reads)),
+            (
+                &self.latency,
+                status
+                    .latency
+                    .iter()
+                    .map(|latency| latency.p99.as_secs_f64())
+                    .reduce(f64::max),
+            ),
+        ];
+        for (series, value) in samples {
+            if let Some(value) = value {
+                series.record(value);
+            }
+        }
+    }
+
+    /// Returns the charts of the metrics that a backend reports.
+    pub(super) fn charts(&self, backend: Backend) -> Vec<Chart> {
+        let writes = Chart::new("writes/s", Unit::Number, Role::TextInfo, &self.writes);
+        let reads = Chart::new("reads/s", Unit::Number, Role::TextOk, &self.reads);
+        let latency = |title| Chart::new(title, Unit::Seconds, Role::TextWarn, &self.latency);
+        match backend {
+            Backend::Embedded => vec![writes, latency("p99 latency"), reads],
+            Backend::Etcd => vec![writes, latency("p99 disk latency")],
+            Backend::TiKv => Vec::new(),
+        }
+    }
+}
+
+/// Returns the overview for a space of this size. Recent events fill the remaining rows.
+pub(super) fn lines(status: &ClusterStatus, size: Size) -> Vec<Line> {
+    let section = |title: String, body: Vec<Line>| {
+        let title = (!body.is_empty()).then(|| line(title, Role::TextDim));
+        title
+            .into_iter()
+            .chain(body.into_iter().map(|spans| [line(" ", Role::Text), spans].concat()))
+    };
+    let width = size.cols.saturating_sub(1);
+    let mut lines: Vec<Line> = match status.regions.as_slice() {
+        [] => return Vec::new(),
+        [region] => section("replicas".to_owned(), replica_lines(region, status, width)).collect(),
+        all => section(
+            format!("{} regions: leader node, and load from 1 to 9", all.len()),
+            region_map(status, width),
+        )
+        .collect(),
+    };
+    let jobs = status.jobs.iter().map(|job| {
+        let total = job
+            .total
+            .map(|total| format!(" of {}", Bytes(total)))
+            .unwrap_or_default();
+        line(format!("{}: {}{total}", job.what, Bytes(job.done)), Role::TextInfo)
+    });
+    lines.extend(section("in progress".to_owned(), jobs.collect()));
+    let (rows, zone) = (
+        usize::from(size.rows).saturating_sub(lines.len() + 1),
+        qd_kit::now().zone,
+    );
+    let events = status.timeline.iter().rev().take(rows).rev().map(|event| {
+        vec![
+            (format!("{:.8}  ", event.at.time_of_day(&zone)), Role::TextDim),
+            (event.text.clone(), event_role(event)),
+        ]
+    });
+    let placeholder = (rows > 0 && status.timeline.is_empty()).then(|| line(NO_EVENTS, Role::TextDim));
+    lines.extend(section("recent events".to_owned(), events.chain(placeholder).collect()));
+    lines
+}
+
+/// Returns a bar that grows by one cell when the lag doubles.
+fn lag_bar(lag: u64, max_cells: usize) -> String {
+    "\u{2588}".repeat(max_cells.min((u64::BITS - lag.leading_zeros()) as usize))
+}
+
+/// Returns one line per replica: its role, applied index, progress according to the leader, and lag.
+pub(super) fn replica_lines(region: &Region, status: &ClusterStatus, width: u16) -> Vec<Line> {
+    let widest = region
+        .peers
+        .iter()
+        .map(|peer| status.node_name(peer.node).chars().count())
+        .max()
+        .unwrap_or(0);
+    let replica = |peer: &Peer| {
+        let is_leader = region.leader == Some(peer.id);
+        let (raft_role, role) = match peer.role {
+            _ if is_leader => ("leader", Role::RaftLeader),
+            PeerRole::Voter => ("voter", Role::RaftFollower),
+            PeerRole::Learner => ("learner", Role::RaftFollower),
+            PeerRole::Incoming => ("incoming", Role::RaftFollower),
+            PeerRole::Demoting => ("demoting", Role::RaftFollower),
+        };
+        let mut spans = line(
+            format!("{:<widest$}  {raft_role:<9}", status.node_name(peer.node)),
+            role,
+        );
+        spans.push(match peer.own {
+            Some(own) => (format!("applied {:<9} ", own.applied), Role::Text),
+            None => ("not responding    ".to_owned(), Role::TextError),
+        });
+        if let Some(progress) = peer.progress.filter(|_| !is_leader) {
+            if usize::from(width) > widest + 80 {
+                spans.push((
+                    format!("match {:<9} next {:<9} ", progress.matched, progress.next),
+                    Role::TextDim,
+                ));
+            }
+            if progress.sending != ReplicationMode::Streaming {
+                spans.push((format!("{} ", progress.sending.as_str()), Role::TextWarn));
+            }
+        }
+        let used: usize = spans.iter().map(|(text, _)| text.chars().count()).sum();
+        let max_cells = usize::from(width).saturating_sub(used + 16).min(24);
+        spans.extend(region.lag(peer).map(|lag| match lag {
+            0 => ("in sync".to_owned(), Role::TextOk),
+            _ => (
+                format!("{} {} behind", lag_bar(lag, max_cells), format::count(lag)),
+                if lag < 100 { Role::TextInfo } else { Role::TextWarn },
+            ),
+        }));
+        spans
+    };
+    region.peers.iter().map(replica).collect()
+}
+
+/// Returns the regions side by side as their leaders' positions among the nodes, above their relative load.
+fn region_map(status: &ClusterStatus, width: u16) -> Vec<Line> {
+    let (count, width) = (status.regions.len(), usize::from(width));
+    if count < 2 || width < 8 {
+        return Vec::new();
+    }
+    let load = |region: &Region| region.load.reads.unwrap_or(0.0) + region.load.writes.unwrap_or(0.0);
+    let (max_load, cells) = (
+        status.regions.iter().map(load).fold(0.0, f64::max),
+        width.min(count * 8),
+    );
+    let cell = |cell: usize| {
+        let region = &status.regions[cell * count / cells];
+        let is_first = cell == 0 || (cell - 1) * count / cells != cell * count / cells;
+        let leader = region
+            .leader_node()
+            .and_then(|id| status.nodes.iter().position(|node| node.id == id));
+        let (mark, role) = leader.map_or(('!', Role::TextError), |index| {
+            let digit = char::from_digit((index as u32 + 1) % 36, 36).filter(|_| is_first);
+            (digit.unwrap_or('-'), NODE_ROLES[index % NODE_ROLES.len()])
+        });
+        let level = (load(region) / max_load * 9.0).ceil() as u32;
+        let level = char::from_digit(level, 10).filter(|_| level > 0).unwrap_or(' ');
+        ((mark.to_string(), role), (level.to_string(), Role::TextDim))
+    };
+    let (leaders, loads): (Line, Line) = (0..cells).map(cell).unzip();
+    if max_load > 0.0 {
+        vec![leaders, loads]
+    } else {
+        vec![leaders]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use qd_kv_view::Node;
+
+    #[test]
+    fn the_lag_bar_is_logarithmic() {
+        let len = |lag| lag_bar(lag, 20).chars().count();
+        assert_eq!([0, 1, 2, 4, 1023, u64::MAX].map(len), [0, 1, 2, 3, 10, 20]);
+    }
+
+    #[test]
+    fn the_map_shows_leaders_without_colours() {
+        let region = |id, leader| Region {
+            id,
+            leader: Some(leader),
+            peers: vec![Peer {
+                id: leader,
+                node: leader,
+                role: PeerRole::Voter,
+                own: None,
+                progress: None,
+            }],
+            ..Region::default()
+        };
+        let node = |id| Node { id, ..Node::default() };
+        let status = ClusterStatus {
+            nodes: vec![node(5), node(6)],
+            regions: vec![region(1, 5), region(2, 6), region(3, 9)],
+            ..ClusterStatus::default()
+        };
+        let text: String = region_map(&status, 12)
+            .iter()
+            .flatten()
+            .map(|(t, _)| t.as_str())
+            .collect();
+        assert_eq!(text, "1---2---!!!!");
+        assert_eq!(region_map(&ClusterStatus::default(), 80), Vec::<Line>::new());
+    }
+}

@@ -1,0 +1,209 @@
+//! Commands to the cluster, and the handling of their responses.
+
+use std::time::Duration;
+
+use qd_core::supervise::{CallError, PendingReply};
+use qd_kit::{Confirm, Context, Edited};
+use qd_kv_view::{Answer, Command, CommandError, Entry, Expect, Keyspace, Page, Reply};
+
+use super::{
+    KvView,
+    actions::Action,
+    hooks::is_secret,
+    value::{self, key_text},
+};
+
+/// The delay of a draw that reloads the details or reports a command that could not be sent.
+const FOLLOW_UP_DELAY: Duration = Duration::from_millis(50);
+
+/// The use of a response.
+pub(super) enum Purpose {
+    Page {
+        prefix: Vec<u8>,
+        is_first: bool,
+    },
+    Scan,
+    Detail,
+    Edit(Keyspace),
+    Write {
+        message: String,
+        undo: Option<Box<Write>>,
+    },
+    Watch(Vec<u8>),
+    /// Show it in the status line.
+    Report,
+}
+
+/// A command in flight. Dropping it discards the response.
+pub(super) struct Request {
+    reply: Result<PendingReply<Reply>, CallError>,
+    pub(super) purpose: Purpose,
+}
+
+/// A conditional put or delete.
+#[derive(Clone)]
+pub(super) struct Write {
+    pub(super) space: Keyspace,
+    pub(super) key: Vec<u8>,
+    /// `None` deletes the key.
+    pub(super) value: Option<Vec<u8>>,
+    /// The expected entry. With `None` the key must not exist.
+    pub(super) before: Option<Box<Entry>>,
+}
+
+impl Write {
+    /// Returns the write that reverts this one, unless the old value was truncated. The revision that it expects is
+    /// only known from the response.
+    fn inverse(&self) -> Option<Box<Write>> {
+        let old = self.before.as_deref();
+        let written = |value: Vec<u8>| Entry {
+            key: self.key.clone(),
+            size: Some(value.len() as u64),
+            value,
+            lease: old.and_then(|entry| entry.lease),
+            ..Entry::default()
+        };
+        old.is_none_or(Entry::is_whole).then(|| {
+            Box::new(Write {
+                space: self.space,
+                key: self.key.clone(),
+                value: old.map(|entry| entry.value.clone()),
+                before: self.value.clone().map(written).map(Box::new),
+            })
+        })
+    }
+
+    /// Asks whether to write the text that the editor saved.
+    pub(super) fn confirm_edit(mut self: Box<Self>, edited: Edited, cx: &mut Context<KvView>) {
+        if edited.is_same {
+            return cx.info("the value is unchanged; nothing was written");
+        }
+        let mut text = edited.text;
+        // Editors add a final line break.
+        if text.ends_with(b"\n") && !self.before.as_ref().is_some_and(|entry| entry.value.ends_with(b"\n")) {
+            text.pop();
+        }
+        let question = format!("write {}, {} bytes?", key_text(&self.key), text.len());
+        self.value = Some(text);
+        cx.confirm(Confirm::new(question), Action::Write(self));
+    }
+}
+
+fn into_page(reply: Reply) -> Result<Page, String> {
+    match reply.map_err(|error| error.to_string())? {
+        Answer::Page(page) => Ok(page),
+        _ => Err("cannot list keys: unexpected response".to_owned()),
+    }
+}
+
+fn open_editor(space: Keyspace, entry: Entry, cx: &mut Context<KvView>) -> Result<(), String> {
+    std::str::from_utf8(&entry.value).map_err(|_| "cannot edit the value: it is not UTF-8 text")?;
+    // Editors highlight syntax by the file's extension.
+    let name = if value::type_name(&entry.value) == "json" {
+        "value.json"
+    } else {
+        "value.txt"
+    };
+    let text = entry.value.clone();
+    let write = Write {
+        space,
+        key: entry.key.clone(),
+        value: None,
+        before: Some(Box::new(entry)),
+    };
+    cx.edit(name, text, Action::Write(Box::new(write)))
+}
+
+impl KvView {
+    pub(super) fn send(&mut self, command: Command, purpose: Purpose) {
+        self.requests.push(Request {
+            reply: self.cluster.ask(command),
+            purpose,
+        });
+    }
+
+    pub(super) fn write(&mut self, write: Write) {
+        let undo = write.inverse();
+        let Write {
+            space,
+            key,
+            value,
+            before,
+        } = write;
+        let verb = if value.is_some() { "wrote" } else { "deleted" };
+        let message = format!(
+            "{verb} {}{}",
+            key_text(&key),
+            if undo.is_some() { "; u undoes it" } else { "" }
+        );
+        let expect = before.map_or(Expect::Absent, Expect::Same);
+        let command = match value {
+            Some(value) => Command::Put {
+                space,
+                key,
+                value,
+                expect,
+            },
+            None => Command::Delete { space, key, expect },
+        };
+        self.send(command, Purpose::Write { message, undo });
+    }
+
+    pub(super) fn receive_responses(&mut self, cx: &mut Context<Self>) {
+        // Handling a response can send or discard other requests.
+        while let Some((index, reply)) = self.requests.iter_mut().enumerate().find_map(|(index, request)| {
+            let reply = match &mut request.reply {
+                Ok(pending) => pending.try_take()?.map_err(|error| error.to_string()),
+                Err(error) => Err(error.to_string()),
+            };
+            Some((index, reply.map_err(CommandError::Unavailable).flatten()))
+        }) {
+            let purpose = self.requests.remove(index).purpose;
+            if let Err(error) = self.handle_response(purpose, reply, cx) {
+                cx.error(error);
+            }
+        }
+    }
+
+    /// Requests a draw for follow-up work that no response will trigger.
+    pub(super) fn schedule_follow_up(&self, cx: &mut Context<Self>) {
+        let is_reload_due = self.detail.is_stale && !self.is_loading_detail();
+        if is_reload_due || self.requests.iter().any(|request| request.reply.is_err()) {
+            cx.redraw_in(FOLLOW_UP_DELAY);
+        }
+    }
+
+    fn handle_response(&mut self, purpose: Purpose, reply: Reply, cx: &mut Context<Self>) -> Result<(), String> {
+        self.version += 1;
+        match (purpose, reply) {
+            (Purpose::Page { prefix, is_first }, reply) => {
+                self.tree.add_page(&prefix, is_first, into_page(reply));
+                self.detail.is_stale |= cx.is_detail_open();
+            }
+            (Purpose::Scan, reply) => self.continue_scan(into_page(reply))?,
+            (Purpose::Detail, reply) => self.detail.reply = Some(reply),
+            (Purpose::Edit(space), Ok(Answer::Entry(entry))) => open_editor(space, entry.ok_or("key not found")?, cx)?,
+            (Purpose::Write { message, mut undo }, Ok(Answer::Written(revision))) => {
+                if let Some(written) = undo.as_mut().and_then(|undo| undo.before.as_mut()) {
+                    written.modified = revision;
+                }
+                (self.undo, self.refreshed) = (undo.map(|undo| *undo), None);
+                self.reload_keys();
+                cx.info(message);
+            }
+            (Purpose::Watch(prefix), Ok(Answer::Watching(stream))) => self.start_watch(prefix, stream, cx),
+            (_, Err(CommandError::Changed(current))) => {
+                let change = match current {
+                    Some(entry) if is_secret(&entry.key) => "changed".to_owned(),
+                    Some(entry) => format!("changed to {}", value::preview(&entry.value)),
+                    None => "deleted".to_owned(),
+                };
+                return Err(format!("write conflict, nothing was written: the key was {change}"));
+            }
+            (_, Err(error)) => return Err(error.to_string()),
+            (_, Ok(Answer::Done(message))) => cx.info(message),
+            (_, Ok(_)) => {}
+        }
+        Ok(())
+    }
+}
