@@ -63,7 +63,7 @@ const MAX_RESULT_COLUMN_WIDTH: usize = 40;
 /// The number of result rows that determine the column widths.
 const MEASURED_ROWS: usize = 200;
 
-/// What a row of a panel stands for.
+/// The subject of a panel row.
 #[derive(Clone)]
 pub(super) enum Item {
     Filter {

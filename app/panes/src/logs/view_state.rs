@@ -36,7 +36,7 @@ pub(super) struct FieldColumn {
     pub(super) width: usize,
 }
 
-/// How lines are drawn.
+/// The display settings of the lines.
 #[derive(Clone, Default)]
 pub(super) struct LineLayout {
     pub(super) columns: Vec<FieldColumn>,
