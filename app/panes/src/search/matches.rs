@@ -142,7 +142,6 @@ impl SearchView {
                 at: qd_core::Timestamp(line().cast_signed()),
             },
             Kind::History => PaneEvent::ToShell(found.text.trim().to_owned()),
-            _ => return Err(NO_LOCATION),
         })
     }
 

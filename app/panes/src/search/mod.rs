@@ -54,24 +54,18 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const RESULTS_TAB: usize = 0;
 const SAVED_TAB: usize = 1;
 const LOG_TAB: usize = 2;
+const SAVED_COLUMNS: &[Column] = &[
+    Column::new("name", 12, Text, "the name"),
+    Column::new("command", 60, Text, "the equivalent rg command"),
+];
+const LOG_COLUMNS: &[Column] = &[
+    Column::new("file", 24, Text, "the skipped file"),
+    Column::new("message", 70, Text, "the reason"),
+];
 const TABS: &[Tab] = &[
     Tab::custom("results"),
-    Tab::table(
-        "saved searches",
-        &[
-            Column::new("name", 12, Text, "the name"),
-            Column::new("command", 60, Text, "the equivalent rg command"),
-        ],
-    )
-    .panel(),
-    Tab::table(
-        "search log",
-        &[
-            Column::new("file", 24, Text, "the skipped file"),
-            Column::new("message", 70, Text, "the reason"),
-        ],
-    )
-    .panel(),
+    Tab::table("saved searches", SAVED_COLUMNS).panel(),
+    Tab::table("search log", LOG_COLUMNS).panel(),
 ];
 
 pub(crate) const KIND: PaneKind = PaneKind {

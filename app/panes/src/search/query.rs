@@ -155,7 +155,7 @@ impl SearchView {
                 .min(usize::from(area.w / 2))
                 .max(1);
             let under = indent(rest, input.x - area.x + columns(before).min(area.w.saturating_sub(10)));
-            let message = if marks + 1 + width(&error.message) <= under.w.into() {
+            let message = if marks + 1 + width(&error.message) <= usize::from(under.w) {
                 indent(under, columns(marks + 1))
             } else {
                 rest

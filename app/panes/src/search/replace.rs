@@ -132,7 +132,7 @@ impl Review {
         let mut used = 0;
         let fitting = self.rows.iter().take(self.selected + 1).rev().take_while(|row| {
             used += height(row);
-            used <= area.h.into()
+            used <= usize::from(area.h)
         });
         let lowest_top = self.selected + 1 - fitting.count().max(1);
         (self.top, self.height) = (self.top.clamp(lowest_top, self.selected), area.h);

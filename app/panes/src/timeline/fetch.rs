@@ -136,7 +136,7 @@ fn load(
         .records(&Query {
             from,
             to: last,
-            ..Query::of_source(qd_bus::SESSION)
+            ..Query::for_source(qd_bus::SESSION)
         })?
         .records;
     marks.retain(|r| super::draw::mark(r).is_some());
