@@ -1,29 +1,44 @@
-//! Carrying actions out. An action from a key, the palette, the mouse, the `:` line or `qd action` is the same value and
-//! takes this one path: danger is asked about, the model decides, and what it hands back is done here.
+//! Runs actions. Keys, the palette, the mouse, the `:` line and `qd action` all take this path: destructive actions are
+//! confirmed, the model applies the action, and the session carries out the effects.
 
-use qd_mux::{Action, Arrange, Effect, Extent, Follow, Invocation, LayoutSource, PaneId, PaneOp, Styling, TabId};
-use qd_panes::{PaneEvent, SearchDirection};
+use qd_mux::{
+    Action, ApplyError, Arrange, Effect, Extent, FocusPolicy, Invocation, LayoutSource, PaneId, PaneOp, Styling, TabId,
+};
+use qd_panes::Pane;
 use qd_proto::{ActionReply, ActionRequest};
-use serde_json::json;
 
 use crate::{
     lists::list_commands,
     messages::Level,
     overlays::Purpose,
-    session::{Fate, Session},
+    session::{RunState, Session},
     slots::guarded,
 };
 
-/// What an action leaves behind.
+/// The result of an action.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct ActionOutput {
     pub(crate) output: String,
     created_pane: Option<PaneId>,
     created_tab: Option<TabId>,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ActionError {
+    #[error(transparent)]
+    Model(#[from] ApplyError),
+    #[error("{0}")]
+    Session(String),
+}
+
+impl From<String> for ActionError {
+    fn from(message: String) -> Self {
+        Self::Session(message)
+    }
+}
+
 impl Session {
-    /// What there is, for judging what can be done.
+    /// Returns the state that decides which commands are enabled.
     pub(crate) fn context(&self) -> qd_mux::Context {
         let mut ctx = self.model.context();
         if let Some(s) = self.model.focused().and_then(|id| self.slots.get(&id)) {
@@ -43,7 +58,7 @@ impl Session {
         }
     }
 
-    /// Runs one, after asking where something would be lost; answers whether it was done.
+    /// Runs an action, or asks for confirmation if it would lose something. Returns false if it failed.
     pub(crate) fn run_invocation(&mut self, client: u32, i: &Invocation) -> bool {
         if self.confirm_danger(i) {
             return true;
@@ -51,7 +66,7 @@ impl Session {
         self.run_confirmed(client, i)
     }
 
-    /// Runs one without asking.
+    /// Runs an action without confirmation.
     pub(crate) fn run_confirmed(&mut self, client: u32, i: &Invocation) -> bool {
         match self.perform(Some(client), i) {
             Ok(done) => {
@@ -63,7 +78,7 @@ impl Session {
                         .map(|l| qd_ui::ViewerLine::new(l, qd_ui::Role::Text))
                         .collect();
                     let title = i.action.name().to_owned();
-                    self.open_overlay(Box::new(qd_ui::Viewer::new(title, lines)), Purpose::Look);
+                    self.open_overlay(Box::new(qd_ui::Viewer::new(title, lines)), Purpose::View);
                 }
                 true
             }
@@ -74,18 +89,17 @@ impl Session {
         }
     }
 
-    /// Runs the command of this name, asking for its argument where it needs one.
+    /// Runs a command by name, prompting for a required argument.
     pub(crate) fn run_named(&mut self, client: u32, name: &str) {
         match Action::parse(name, &[]) {
             Ok(a) => self.run_actions(client, &[a]),
             Err(e) => match qd_mux::command(name).filter(|c| !c.runs_bare()) {
                 Some(c) => self.open_argument_prompt(c),
-                None => self.say(Level::Error, &e.to_string()),
+                None => self.report(Level::Error, &e.to_string()),
             },
         }
     }
 
-    /// Runs a line that was typed.
     pub(crate) fn run_line(&mut self, client: u32, line: &str) {
         let line = line.trim();
         if line.is_empty() {
@@ -95,17 +109,17 @@ impl Session {
         self.command_history.push(line.to_owned());
         let words = match qd_mux::split_words(line) {
             Ok(w) => w,
-            Err(e) => return self.say(Level::Error, &format!(":{line}: {e}")),
+            Err(e) => return self.report(Level::Error, &format!(":{line}: {e}")),
         };
         match Invocation::parse(&words) {
             Ok(i) => {
                 self.run_invocation(client, &i);
             }
-            Err(e) => self.say(Level::Error, &format!(":{line}: {e}")),
+            Err(e) => self.report(Level::Error, &format!(":{line}: {e}")),
         }
     }
 
-    /// Runs an action from the command line; without a reply, the command line waits.
+    /// Runs a `qd action` request. Returns `None` if the reply comes later.
     pub(crate) fn run_request(&mut self, client: u32, r: &ActionRequest) -> Option<ActionReply> {
         let mut i = match Invocation::parse(&r.words) {
             Ok(i) => i,
@@ -121,14 +135,15 @@ impl Session {
             Action::Arrange(Arrange::Open(o) | Arrange::Edit(o)) => o.until,
             _ => None,
         };
-        // What leaves the focus alone goes beside the pane that asks for it.
-        let apart = matches!(&i.action, Action::Arrange(Arrange::Open(o) | Arrange::Edit(o)) if o.follow == Follow::No);
+        // A pane that does not take the focus opens next to the pane that sent the request.
+        let apart =
+            matches!(&i.action, Action::Arrange(Arrange::Open(o) | Arrange::Edit(o)) if o.follow == FocusPolicy::No);
         if apart && i.target == qd_mux::Target::default() {
             i.target.pane = r.from_pane.map(PaneId).filter(|p| self.slots.contains_key(p));
         }
         let (reply, pane) = self.run_requested(&mut i, r);
-        // What is acknowledged outlives this server.
-        self.write_down();
+        // Save before replying, so that an acknowledged change survives a crash.
+        self.save_state();
         if self.finish_action(Some(client)) {
             return None;
         }
@@ -158,7 +173,7 @@ impl Session {
                 *cwd = Some(path.to_string_lossy().into_owned());
             }
         };
-        // A layout that is named as a file lies where the command line is.
+        // A layout file is relative to the caller's directory.
         let near = |from: &mut LayoutSource| {
             if let (LayoutSource::Named(name), Some(base)) = (from, &r.cwd)
                 && !name.starts_with(['~', '$'])
@@ -186,7 +201,7 @@ impl Session {
             }
             _ => {}
         }
-        match self.perform(None, i) {
+        match self.try_perform(None, i) {
             Ok(done) => {
                 let hidden = i.action == Action::Op(PaneOp::AreFloatingPanesVisible) && done.output == "false\n";
                 let mut output = done.output;
@@ -202,23 +217,29 @@ impl Session {
                 };
                 (reply, done.created_pane)
             }
-            // `resize + left` is zellij's spelling, and there a border that cannot move is no error.
-            Err(e) if e.contains("no border") && r.words.iter().any(|word| word == "+" || word == "-") => {
+            // `resize + left` is zellij's syntax, and zellij ignores a border that cannot move.
+            Err(ActionError::Model(ApplyError::NoBorder(_)))
+                if r.words.iter().any(|word| word == "+" || word == "-") =>
+            {
                 (fail(0, String::new()), None)
             }
-            Err(e) => (fail(1, e), None),
+            Err(e) => (fail(1, e.to_string()), None),
         }
     }
 
-    /// Gives an action to the model, and does what it hands back.
-    pub(crate) fn perform(&mut self, client: Option<u32>, i: &Invocation) -> Result<Done, String> {
+    /// Applies an action to the model and carries out the effects.
+    pub(crate) fn perform(&mut self, client: Option<u32>, i: &Invocation) -> Result<ActionOutput, String> {
+        self.try_perform(client, i).map_err(|e| e.to_string())
+    }
+
+    fn try_perform(&mut self, client: Option<u32>, i: &Invocation) -> Result<ActionOutput, ActionError> {
         let mut i = i.clone();
         self.as_opening(&mut i.action, i.target);
         self.check_read_only(&i.action)?;
         self.inherit_cwd(&mut i.action);
         self.model.set_zellij_navigation(self.keymap.is_sticky());
-        let effects = self.model.apply(&i).map_err(|e| e.to_string())?;
-        let mut done = Done::default();
+        let effects = self.model.apply(&i)?;
+        let mut done = ActionOutput::default();
         let mut rest = Vec::new();
         let mut delegated = Vec::new();
         for e in effects {
@@ -245,7 +266,7 @@ impl Session {
         Ok(done)
     }
 
-    /// A new pane starts where the focused one is, as shells in a multiplexer do.
+    /// Starts a new pane in the focused program's directory.
     fn inherit_cwd(&self, action: &mut Action) {
         let here = || {
             let s = self.model.focused().and_then(|id| self.slots.get(&id))?;
@@ -265,7 +286,7 @@ impl Session {
     pub(crate) fn pane_of(&self, target: Option<PaneId>) -> Result<PaneId, String> {
         match target {
             Some(id) if self.slots.contains_key(&id) => Ok(id),
-            Some(id) => Err(format!("there is no pane {id}")),
+            Some(id) => Err(format!("pane {id} not found")),
             None => self.model.focused().ok_or_else(|| "there is no pane".to_owned()),
         }
     }
@@ -292,7 +313,7 @@ impl Session {
             {
                 self.open_pane_menu()
             }
-            // The menu of our own views is their key `a`; others have an action for it.
+            // Views open their menu on `a`. Other panes handle the action.
             Action::PaneMenu if self.pane_of(target).is_ok_and(|id| self.navigates(id)) => {
                 let key = qd_tty::KeyEvent::new(qd_tty::Key::Char('a'), qd_tty::Mods::empty());
                 let id = self.pane_of(target)?;
@@ -317,7 +338,7 @@ impl Session {
                 }
             },
             Action::Session(op) => return self.session_op(client, op, target),
-            Action::Quit => self.fate = Fate::Ending("the session was ended".to_owned()),
+            Action::Quit => self.state = RunState::Ending("the session was ended".to_owned()),
             Action::ReloadConfig => self.reload(),
             Action::SetTheme(name) => {
                 self.set_theme(name)?;
@@ -368,7 +389,7 @@ impl Session {
         Ok(String::new())
     }
 
-    /// Whether a pane's keys are those of our own views now.
+    /// Returns whether a pane is in NAV mode.
     pub(crate) fn navigates(&self, id: PaneId) -> bool {
         let slot = self.slots.get(&id);
         slot.is_some_and(|s| s.pane.home() == qd_mux::Mode::Nav)
@@ -406,32 +427,31 @@ impl Session {
             }
             Action::LastPicker => match self.last_picker.clone() {
                 Some(last) => return self.open_view(&last),
-                None => return Err("no picker was opened yet".to_owned()),
+                None => return Err("no picker has been opened yet".to_owned()),
             },
             _ => {}
         }
         Ok(())
     }
 
-    /// An action that is a pane's business.
     fn act_on(&mut self, id: PaneId, a: &Action) -> Result<(), String> {
-        let Some(s) = self.slots.get_mut(&id) else {
-            return Err(format!("there is no pane {id}"));
-        };
-        if let Some(why) = &s.crashed {
-            return Err(format!("the pane crashed ({why}): rerun-pane restarts it"));
-        }
-        let result = guarded(s, |pane| pane.act(a));
-        s.generation += 1;
-        self.after_pane(id);
-        self.follow_copy_mode(id);
-        match result {
-            Some(r) => r.map_err(|e| e.to_string()),
-            None => Err("the pane crashed".to_owned()),
-        }
+        self.update_pane(id, |pane| pane.act(a))?.map_err(|e| e.to_string())
     }
 
-    /// Takes the mode of the keys after a pane that may have entered copy mode, or left it.
+    /// Calls into a pane under the crash guard, then handles its events and mode changes.
+    pub(crate) fn update_pane<R>(&mut self, id: PaneId, update: impl FnOnce(&mut dyn Pane) -> R) -> Result<R, String> {
+        let slot = self.slots.get_mut(&id).ok_or_else(|| format!("pane {id} not found"))?;
+        if let Some(cause) = &slot.crashed {
+            return Err(format!("the pane crashed ({cause}): rerun-pane restarts it"));
+        }
+        let result = guarded(slot, update);
+        slot.generation += 1;
+        self.after_pane(id);
+        self.follow_copy_mode(id);
+        result.ok_or_else(|| "the pane crashed".to_owned())
+    }
+
+    /// Updates the mode after a pane may have entered or left copy mode.
     pub(crate) fn follow_copy_mode(&mut self, id: PaneId) {
         let copy_now = self
             .slots
@@ -443,20 +463,20 @@ impl Session {
             if copy_now && mode != qd_mux::Mode::Copy {
                 self.model.set_mode(qd_mux::Mode::Copy);
             } else if !copy_now && mode == qd_mux::Mode::Copy {
-                self.model.set_mode(self.model.home());
+                self.model.set_mode(self.model.base_mode());
             }
         }
         self.touch_chrome();
     }
 
-    /// Starts a pane's program or engine again; a pane that could not be opened is tried anew.
+    /// Restarts a pane's program or engine, or retries a pane that could not be opened.
     pub(crate) fn restart_pane(&mut self, id: PaneId) -> Result<(), String> {
         let Some(s) = self.slots.get_mut(&id) else {
-            return Err(format!("there is no pane {id}"));
+            return Err(format!("pane {id} not found"));
         };
         let crashed = s.crashed.take().is_some();
         if crashed && s.pane.terminal().is_some() && !s.pane.is_dead() {
-            // The program is well; only the drawing of it had failed.
+            // The program still runs. Only drawing failed.
             s.generation += 1;
             self.touch_chrome();
             return Ok(());
@@ -478,144 +498,6 @@ impl Session {
         result.unwrap_or(Ok(())).map_err(|e| e.to_string())
     }
 
-    /// What a pane has to say.
-    pub(crate) fn on_pane_event(&mut self, id: PaneId, e: PaneEvent) {
-        match e {
-            PaneEvent::Title(t) => {
-                self.model.set_title(id, t);
-                self.emit_pane("pane-title", id, json!({}));
-                self.touch_chrome();
-            }
-            PaneEvent::Bell => {
-                self.emit_pane("bell", id, json!({}));
-                for c in self.clients.values_mut().filter(|c| c.is_attached()) {
-                    c.push_extra(b"\x07");
-                }
-                if self.model.focused() != Some(id)
-                    && let Some(s) = self.slots.get_mut(&id)
-                {
-                    s.bell = true;
-                    self.touch_chrome();
-                }
-            }
-            PaneEvent::Clipboard(data) => self.copy_out(&String::from_utf8_lossy(&data)),
-            PaneEvent::ClipboardQuery => {
-                if self.config.osc52_read.is_on() {
-                    let text = self.buffers.newest().to_owned();
-                    if let Some(t) = self.slots.get_mut(&id).and_then(|s| s.pane.screen()) {
-                        t.answer_clipboard(text.as_bytes());
-                    }
-                }
-            }
-            PaneEvent::Copied(text) => self.copied(&text),
-            PaneEvent::CopiedMore(text) => {
-                let text = format!("{}{text}", self.buffers.newest());
-                self.copied(&text);
-            }
-            PaneEvent::OpenUrl(url) => self.open_url(&url),
-            PaneEvent::Notify { title, body } => {
-                self.emit_pane("notification", id, json!({ "heading": title, "text": body }));
-                self.notify(&title, &body);
-            }
-            PaneEvent::Cwd(path) => self.emit_pane("pane-cwd", id, json!({ "cwd": path })),
-            PaneEvent::CommandStarted => self.emit_pane("command-started", id, json!({})),
-            PaneEvent::CommandEnded { exit, lasted } => {
-                self.record_end(id, exit, lasted);
-                let seconds = lasted.map(|d| d.as_secs_f64());
-                self.emit_pane("command-ended", id, json!({ "exit": exit, "seconds": seconds }));
-            }
-            PaneEvent::Exited(how) => {
-                self.emit_pane("pane-exited", id, json!({ "status": how }));
-                self.model.set_pane_state(id, qd_mux::PaneState::Exited);
-                self.touch_chrome();
-            }
-            PaneEvent::Do(action) => {
-                if let Err(why) = self.perform(None, &(*action).into()) {
-                    self.say(Level::Warn, &why);
-                }
-            }
-            PaneEvent::Go { pane, part, line } => self.go_to(pane, part, line),
-            PaneEvent::Recorded { session, at } => {
-                if let Err(why) = self.open_recorded(&session, at) {
-                    self.say(Level::Warn, &why);
-                }
-            }
-            PaneEvent::ToShell(text) => self.send_to_shell(&text),
-            PaneEvent::SearchPrompt { back } => {
-                let dir = if back {
-                    SearchDirection::Older
-                } else {
-                    SearchDirection::Newer
-                };
-                self.open_search_prompt(id, dir);
-            }
-        }
-    }
-
-    /// Engines may have published something: their panes are heard, and drawn anew.
-    pub(crate) fn poll_engines(&mut self) {
-        let mut heard = Vec::new();
-        for (id, s) in &mut self.slots {
-            if s.pane.fd().is_none() && !s.pane.is_dead() {
-                s.generation += 1;
-                heard.push(*id);
-            }
-        }
-        heard.into_iter().for_each(|id| self.after_pane(id));
-        #[cfg(feature = "search")]
-        self.hear_search();
-    }
-
-    /// Copy mode has ended with this.
-    fn copied(&mut self, text: &str) {
-        self.copy_out(text);
-        if self.model.mode() == qd_mux::Mode::Copy {
-            self.model.set_mode(self.model.home());
-        }
-    }
-
-    /// Opens a URL with the configured command, or with the desktop's where there is one; else it is copied.
-    fn open_url(&mut self, url: &str) {
-        let display = ["WAYLAND_DISPLAY", "DISPLAY"].iter().any(|v| self.env.has(v));
-        let command = self
-            .config
-            .open_command
-            .clone()
-            .or_else(|| display.then(|| "xdg-open".to_owned()));
-        match command {
-            // The opener would read it as an option.
-            Some(_) if url.starts_with(['-', '+']) => self.copy_out(url),
-            Some(command) => {
-                crate::beside::run(&format!("{command} \"$1\""), &[url], &self.env.brought(), Vec::new());
-                self.toast(Level::Info, &format!("opening {url}"));
-            }
-            None => {
-                self.copy_out(url);
-                self.toast(
-                    Level::Info,
-                    "copied: there is no browser on this machine (open_command names one)",
-                );
-            }
-        }
-    }
-
-    /// Puts text on the person's clipboard: by OSC 52 through every terminal, and by the configured command.
-    pub(crate) fn copy_out(&mut self, text: &str) {
-        use base64::Engine as _;
-        // Pasted into a shell, this sequence would end the bracketed paste and run the rest.
-        let text = &text.replace("\x1b[201~", "\\x1b[201~");
-        self.buffers.push(text);
-        let code = base64::engine::general_purpose::STANDARD.encode(text.as_bytes());
-        for c in self.clients.values_mut().filter(|c| c.is_interactive()) {
-            c.push_extra(format!("\x1b]52;c;{code}\x07").as_bytes());
-        }
-        if let Some(command) = &self.config.copy_command {
-            crate::beside::run(command, &[], &self.env.brought(), text.as_bytes().to_vec());
-        }
-        let words = qd_panes::copied_words(text);
-        self.toast(Level::Info, &words);
-    }
-
     fn dump_screen(
         &mut self,
         target: Option<PaneId>,
@@ -625,7 +507,7 @@ impl Session {
     ) -> Result<String, String> {
         let id = self.pane_of(target)?;
         let Some(s) = self.slots.get_mut(&id) else {
-            return Err(format!("there is no pane {id}"));
+            return Err(format!("pane {id} not found"));
         };
         let text = guarded(s, |p| {
             if let Some(t) = p.terminal().filter(|_| styling == Styling::Ansi) {
@@ -640,23 +522,9 @@ impl Session {
         match path {
             None => Ok(text),
             Some(p) => {
-                qd_os::private::write(p, text).map_err(|e| format!("{p} could not be written: {e}"))?;
+                qd_os::private::write(p, text).map_err(|e| format!("cannot write {p}: {e}"))?;
                 Ok(String::new())
             }
         }
     }
-}
-
-/// What runs in a pane beside its shell: the name of a child of the process, or the process itself when it is a command.
-pub(crate) fn foreground_child(pid: u32, is_command: bool) -> Option<String> {
-    let name = |pid: &str| {
-        std::fs::read_to_string(format!("/proc/{pid}/comm"))
-            .ok()
-            .map(|s| s.trim().to_owned())
-    };
-    if is_command {
-        return name(&pid.to_string());
-    }
-    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-    children.split_whitespace().next().and_then(name)
 }

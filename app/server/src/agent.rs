@@ -22,9 +22,9 @@ const MAX_SOCKET_PATH: usize = 107;
 /// The link to an agent's socket. It is removed when the session ends.
 #[derive(Debug)]
 pub(crate) struct AgentLink {
-    /// Where the link may be created; the first outlives a logout.
+    /// The possible locations. The first outlives a logout.
     candidates: [PathBuf; 2],
-    /// Where it is. This never changes once programs have it in their environment.
+    /// The location, which never changes once programs have it in their environment.
     pub(crate) path: Option<PathBuf>,
 }
 
@@ -97,8 +97,8 @@ impl Session {
 
     /// Points the link at the agent of the client that typed last, or else of the newest client whose agent exists.
     pub(crate) fn follow_agent(&mut self) {
-        let driver = self.driver.and_then(|id| self.clients.get(&id));
-        let agents = driver
+        let last_typist = self.last_typist.and_then(|id| self.clients.get(&id));
+        let agents = last_typist
             .into_iter()
             .chain(self.clients.values().rev())
             .filter(|client| client.stage == Stage::Attached(AttachMode::Interactive))

@@ -1,6 +1,6 @@
-//! Sessions on the disk, for after the machine went down: one directory a session, and in it the last few generations of
-//! what it was, each a file of its own that is written beside, synced and then named. A file that is torn or damaged, at
-//! whatever place, is found out by its length and its checksum, and the one before it counts.
+//! Sessions saved on disk, to restore after a reboot. Each has a directory with its last few generations, one file
+//! each, written under a temporary name, synced and renamed. A file with a wrong length or checksum is skipped for the
+//! previous one.
 //!
 //! A file is a line (`qd-session FORM LENGTH CHECKSUM`) and then JSON. Fields are only ever added, each with a default.
 
@@ -15,41 +15,40 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// Generations that are kept.
-const KEPT: usize = 5;
-/// Sessions that have ended and are kept, and for how long.
-const ENDED: usize = 20;
-const ENDED_FOR: Duration = Duration::from_secs(30 * 86_400);
+const MAX_GENERATIONS: usize = 5;
+/// How many ended sessions are kept, and for how long.
+const MAX_ENDED: usize = 20;
+const MAX_ENDED_AGE: Duration = Duration::from_secs(30 * 86_400);
 const FORM: &str = "qd-session 1";
 const SUFFIX: &str = ".session";
 
-/// A session as it was.
+/// A saved session.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Past {
-    /// When it was written, in seconds since 1970.
+pub struct SavedSession {
+    /// The time of saving, in Unix seconds.
     #[serde(default)]
     pub saved: u64,
-    /// It was ended on purpose: it comes back only when it is asked for.
+    /// Whether the user ended it. It is then only restored on request.
     #[serde(default)]
     pub ended: bool,
     /// Its tabs and panes, as a layout file. A pane's argument `past` names its text.
     pub layout: String,
-    /// What terminals showed, as they would print it.
+    /// The scrollback of terminals, with escape sequences.
     #[serde(default)]
     pub texts: BTreeMap<String, String>,
-    /// What a person reads of it: a line for each tab, and one for each pane.
+    /// A description with one line per tab and pane.
     #[serde(default)]
     pub summary: Vec<String>,
 }
 
-/// The directory with all sessions.
+/// The directory of all saved sessions.
 #[derive(Debug, Clone)]
 pub struct Archive {
     dir: PathBuf,
 }
 
 impl Archive {
-    /// The archive below a person's state directory.
+    /// Returns the archive in a state directory.
     #[must_use]
     pub fn new(state_dir: &Path) -> Self {
         Self {
@@ -61,7 +60,7 @@ impl Archive {
         self.dir.join(name)
     }
 
-    /// The files of a session, the newest first.
+    /// Returns a session's files, newest first.
     fn files(&self, name: &str) -> Vec<(u64, PathBuf)> {
         let entries = fs::read_dir(self.of(name)).into_iter().flatten().flatten();
         let number = |p: &Path| p.file_name()?.to_str()?.strip_suffix(SUFFIX)?.parse().ok();
@@ -70,64 +69,63 @@ impl Archive {
         all
     }
 
-    /// The newest generation that is whole.
+    /// Returns the newest intact generation.
     #[must_use]
-    pub fn newest(&self, name: &str) -> Option<Past> {
+    pub fn newest(&self, name: &str) -> Option<SavedSession> {
         let whole = |(_, path): &(u64, PathBuf)| decode(&fs::read(path).ok()?);
         self.files(name).iter().find_map(whole)
     }
 
-    /// Writes a generation down, and lets the oldest go.
+    /// Writes a generation and removes the oldest ones.
     ///
     /// # Errors
-    /// When the file system refuses; the generations before are untouched then.
-    pub fn write(&self, name: &str, past: &Past) -> io::Result<()> {
+    /// When writing fails. Earlier generations are then unchanged.
+    pub fn write(&self, name: &str, past: &SavedSession) -> io::Result<()> {
         let dir = self.of(name);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let files = self.files(name);
         let number = files.first().map_or(0, |(n, _)| *n) + 1;
-        let beside = dir.join("new");
+        let temporary = dir.join("new");
         let mut options = fs::OpenOptions::new();
         let mut file = options
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(&beside)?;
+            .open(&temporary)?;
         file.write_all(&encode(past)?)?;
         file.sync_all()?;
-        fs::rename(&beside, dir.join(format!("{number:012}{SUFFIX}")))?;
+        fs::rename(&temporary, dir.join(format!("{number:012}{SUFFIX}")))?;
         File::open(&dir)?.sync_all()?;
-        for (_, old) in files.iter().skip(KEPT - 1) {
+        for (_, old) in files.iter().skip(MAX_GENERATIONS - 1) {
             let _ = fs::remove_file(old);
         }
         Ok(())
     }
 
-    /// Forgets a session.
+    /// Deletes a saved session.
     pub fn forget(&self, name: &str) {
         let _ = fs::remove_dir_all(self.of(name));
     }
 
-    /// A session has another name now. What that name had before is forgotten.
+    /// Renames a saved session, replacing any with the new name.
     pub fn rename(&self, old: &str, new: &str) {
         self.forget(new);
         let _ = fs::rename(self.of(old), self.of(new));
     }
 
-    /// All sessions of which something is kept, the latest first. Those that ended long ago, or too many others ago, are
-    /// forgotten.
+    /// Returns all saved sessions, newest first. Deletes ended ones beyond the age or count limit.
     #[must_use]
-    pub fn all(&self) -> Vec<(String, Past)> {
+    pub fn all(&self) -> Vec<(String, SavedSession)> {
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let names = entries.filter_map(|e| e.file_name().into_string().ok());
-        let mut all: Vec<(String, Past)> = names.filter_map(|n| Some((n.clone(), self.newest(&n)?))).collect();
+        let mut all: Vec<(String, SavedSession)> = names.filter_map(|n| Some((n.clone(), self.newest(&n)?))).collect();
         all.sort_by_key(|(_, p)| std::cmp::Reverse(p.saved));
         let now = now();
         let mut ended = 0;
         all.retain(|(name, past)| {
             ended += usize::from(past.ended);
-            let old = past.ended && (ended > ENDED || now.saturating_sub(past.saved) > ENDED_FOR.as_secs());
+            let old = past.ended && (ended > MAX_ENDED || now.saturating_sub(past.saved) > MAX_ENDED_AGE.as_secs());
             if old {
                 self.forget(name);
             }
@@ -137,18 +135,18 @@ impl Archive {
     }
 }
 
-/// Seconds since 1970.
+/// Returns the Unix time in seconds.
 pub(crate) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
 }
 
-fn encode(past: &Past) -> io::Result<Vec<u8>> {
+fn encode(past: &SavedSession) -> io::Result<Vec<u8>> {
     let body = serde_json::to_vec(past)?;
     let head = format!("{FORM} {} {:08x}\n", body.len(), crc32c::crc32c(&body));
     Ok([head.as_bytes(), &body].concat())
 }
 
-fn decode(bytes: &[u8]) -> Option<Past> {
+fn decode(bytes: &[u8]) -> Option<SavedSession> {
     let end = bytes.iter().take(80).position(|b| *b == b'\n')?;
     let head = std::str::from_utf8(&bytes[..end])
         .ok()?
@@ -166,12 +164,12 @@ mod tests {
 
     use super::*;
 
-    fn past(n: u64) -> Past {
-        static BEGAN: std::sync::LazyLock<u64> = std::sync::LazyLock::new(now);
-        Past {
-            saved: *BEGAN + n,
+    fn past(n: u64) -> SavedSession {
+        static CREATED: std::sync::LazyLock<u64> = std::sync::LazyLock::new(now);
+        SavedSession {
+            saved: *CREATED + n,
             layout: format!("layout {{ tab name=\"{n}\"; }}"),
-            ..Past::default()
+            ..SavedSession::default()
         }
     }
 
@@ -184,24 +182,24 @@ mod tests {
             archive.write("a", &past(n)).unwrap();
             assert_eq!(archive.newest("a"), Some(past(n)));
         }
-        assert_eq!(archive.files("a").len(), KEPT);
+        assert_eq!(archive.files("a").len(), MAX_GENERATIONS);
         archive.rename("a", "b");
         assert_eq!((archive.newest("a"), archive.newest("b")), (None, Some(past(11))));
     }
 
     #[test]
-    fn sessions_that_ended_are_forgotten_in_time() {
+    fn ended_sessions_expire() {
         let dir = tempfile::tempdir().unwrap();
         let archive = Archive::new(dir.path());
         for n in 0..30 {
-            let ended = Past { ended: true, ..past(n) };
+            let ended = SavedSession { ended: true, ..past(n) };
             archive.write(&format!("s{n}"), &ended).unwrap();
         }
-        archive.write("lives", &Past { saved: 1, ..past(0) }).unwrap();
+        archive.write("lives", &SavedSession { saved: 1, ..past(0) }).unwrap();
         archive
             .write(
                 "old",
-                &Past {
+                &SavedSession {
                     saved: 1,
                     ended: true,
                     ..past(0)
@@ -209,7 +207,7 @@ mod tests {
             )
             .unwrap();
         let names: Vec<String> = archive.all().into_iter().map(|(n, _)| n).collect();
-        assert_eq!(names.len(), ENDED + 1);
+        assert_eq!(names.len(), MAX_ENDED + 1);
         assert!(names.contains(&"s29".to_owned()) && names.contains(&"lives".to_owned()));
         assert!(archive.newest("old").is_none() && archive.newest("s0").is_none());
     }
@@ -217,12 +215,12 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// The newest files are cut off, overwritten or grown at any place, as a machine without power leaves them.
+        /// Truncates, overwrites or extends the newest files at any offset, as a power loss can.
         #[test]
-        fn the_newest_whole_one_counts(torn in 1..KEPT, cuts in prop::collection::vec((0..3_u8, any::<prop::sample::Index>()), KEPT)) {
+        fn the_newest_intact_generation_is_used(torn in 1..MAX_GENERATIONS, cuts in prop::collection::vec((0..3_u8, any::<prop::sample::Index>()), MAX_GENERATIONS)) {
             let dir = tempfile::tempdir().unwrap();
             let archive = Archive::new(dir.path());
-            for n in 0..KEPT as u64 {
+            for n in 0..MAX_GENERATIONS as u64 {
                 archive.write("a", &past(n)).unwrap();
             }
             for ((_, path), (how, at)) in archive.files("a").iter().take(torn).zip(cuts) {
@@ -235,8 +233,7 @@ mod tests {
                 }
                 fs::write(path, bytes).unwrap();
             }
-            // The time of writing is the clock's.
-            let whole = past((KEPT - torn) as u64 - 1);
+            let whole = past((MAX_GENERATIONS - torn) as u64 - 1);
             prop_assert_eq!(archive.newest("a").map(|p| p.layout), Some(whole.layout));
         }
     }

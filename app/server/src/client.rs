@@ -1,6 +1,5 @@
-//! One attached client: its socket, what its terminal can do, the frame it was last sent, and its pace. A client never
-//! holds the session up: at most two frames are on their way to it (one, where we write to its terminal ourselves), and
-//! what changes meanwhile becomes one later difference against the last frame sent.
+//! A client's connection, terminal capabilities, last frame and frame rate. A client never blocks the session: at most
+//! two frames are in flight (one with direct output), and later changes merge into one diff.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -12,61 +11,61 @@ use std::{
 use qd_frame::{Frame, Painter};
 use qd_mux::PaneId;
 use qd_proto::{AttachMode, Capabilities, FrameBuf, ServerMsg, Tty};
-use qd_tty::Size;
-use qd_ui::{Glyphs, Look, Theme};
+use qd_tty::{Rect, Size};
+use qd_ui::{Glyphs, ResolvedTheme, Theme};
 use tracing::debug;
 
 use crate::{
     direct::{Direct, runs},
-    events::Ears,
-    seats::Seat,
+    events::Subscription,
+    views::ClientView,
 };
 
-/// Frames on their way to a client, at the most.
+/// Frames in flight to a client.
 const MAX_UNACKED: u64 = 2;
-/// One more is let through for the echo of a key.
+/// One more is allowed for the echo of a key.
 const MAX_UNACKED_BOOSTED: u64 = 3;
-/// As long as no more than these bytes are on their way, so many echoes may be: a link that is long is not full.
-const FEW_BYTES: usize = 4096;
-const MANY_ECHOES: usize = 32;
-/// Bytes read from a client in one turn, at the most.
+/// While fewer bytes than this are in flight, more echoes are allowed: a high-latency link is not a full one.
+const MAX_ECHO_BYTES: usize = 4096;
+const MAX_ECHOES: usize = 32;
+/// Bytes read from a client per round.
 const READ_TURN: usize = 256 * 1024;
-/// Bytes that wait to go before the next frame, at the most.
+/// Bytes queued ahead of the next frame.
 const MAX_EXTRA: usize = 16 << 20;
-/// Bytes that wait for a client's socket, at the most; a client beyond it is not reading at all.
+/// Bytes queued for a client's socket. A client beyond this has stopped reading.
 const MAX_OUT: usize = 64 << 20;
-/// Bytes that wait for a listener, at the most.
+/// Bytes queued for a subscriber.
 const MAX_BEHIND: usize = 4 << 20;
-/// A client that was heard so recently is not stopped.
-const FRESH: Duration = Duration::from_millis(50);
+/// A client that sent data this recently is assumed not to be stopped.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How far a connection has come.
+/// The state of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Its greeting is awaited.
+    /// Waiting for the handshake.
     Greeting,
-    /// Its first message is awaited.
+    /// Waiting for the first message.
     Opening,
-    /// It shows the session.
+    /// Showing the session.
     Attached(AttachMode),
-    /// It hears what happens, or tells something; it shows nothing.
+    /// Subscribed to events, or sending to a pipe.
     Listening,
-    /// What is queued is written, then it is closed.
+    /// Closes once the queue is written.
     Closing,
 }
 
-/// Spends frames at a steady rate, but lets the first ones after a rest through at once.
+/// A token bucket for frames. After an idle period it allows a short burst.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct FrameLimiter {
     tokens: f64,
     rate: f64,
     last: Instant,
 }
 
-impl Pace {
+impl FrameLimiter {
     const BURST: f64 = 4.0;
 
-    /// A full bucket that refills `rate` times a second.
+    /// Creates a full bucket that gains `rate` tokens a second.
     pub(crate) fn new(rate: f64, now: Instant) -> Self {
         Self {
             tokens: Self::BURST,
@@ -75,7 +74,7 @@ impl Pace {
         }
     }
 
-    /// Takes a token if there is one, else says how long until there is.
+    /// Takes a token, or returns the time until the next one.
     pub(crate) fn take(&mut self, now: Instant) -> Result<(), Duration> {
         let gained = now.saturating_duration_since(self.last).as_secs_f64() * self.rate;
         self.tokens = (self.tokens + gained).min(Self::BURST);
@@ -99,54 +98,52 @@ pub(crate) struct Client {
     pub(crate) pid: Option<i32>,
     /// The socket of its SSH agent.
     pub(crate) agent: Option<std::path::PathBuf>,
-    /// It is on another machine.
+    /// Whether it is on another machine.
     pub(crate) remote: bool,
-    /// Its terminal, while it is lent to us.
+    /// Its terminal, while the server writes to it directly.
     pub(crate) direct: Option<Direct>,
     /// When it was last known not to be stopped.
     alive: Instant,
     pub(crate) input: FrameBuf,
     pub(crate) frame: Frame,
     pub(crate) painter: Painter,
-    pub(crate) look: Look,
+    pub(crate) theme: ResolvedTheme,
     /// The generation of each pane as it stands in `frame`.
     pub(crate) drawn: HashMap<PaneId, u64>,
     /// The generation of the chrome in `frame`.
     pub(crate) drawn_chrome: u64,
-    /// The title that its terminal was given.
+    /// The rows of `frame` that hold toasts. They are chosen whenever the chrome is drawn.
+    pub(crate) toast_rows: Vec<Rect>,
+    /// The last title sent to its terminal.
     pub(crate) title: String,
     /// Bytes to send before the next frame: clipboard, bell, title.
     extra: Vec<u8>,
-    pub(crate) pace: Pace,
+    pub(crate) pace: FrameLimiter,
     pub(crate) writing: bool,
     out: Vec<u8>,
     out_at: usize,
     next_frame: u64,
     acked: u64,
-    /// When frames went out that are not acknowledged yet, and their lengths.
+    /// The number, send time and length of each unacknowledged frame.
     sent: VecDeque<(u64, Instant, usize)>,
     /// The time from a frame to its acknowledgement, smoothed.
     pub(crate) round_trip: Option<Duration>,
     /// The round trip for which the bottom line was last redrawn.
     round_trip_shown: Option<Duration>,
     paint_buf: Vec<u8>,
-    /// Its view of the session, while another client is in the seat.
-    pub(crate) seat: Option<Box<Seat>>,
-    /// What it hears, when it is a listener.
-    pub(crate) ears: Option<Box<Ears>>,
+    /// Its view, while another client is the current one.
+    pub(crate) parked_view: Option<Box<ClientView>>,
+    pub(crate) subscription: Option<Box<Subscription>>,
 }
 
-/// What became of a read.
+/// The state of a connection after I/O.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Got {
-    /// Bytes, or none for now.
-    Data,
-    /// The connection is gone.
-    Gone,
+pub(crate) enum Connection {
+    Open,
+    Closed,
 }
 
 impl Client {
-    /// A fresh connection.
     pub(crate) fn new(id: u32, stream: UnixStream, theme: &Theme, rate: f64, now: Instant) -> Self {
         let pid = rustix::net::sockopt::socket_peercred(&stream)
             .ok()
@@ -166,12 +163,13 @@ impl Client {
             input: FrameBuf::new(),
             frame: Frame::new(Size::default()),
             painter: Painter::new(Capabilities::default().paint),
-            look: Look::new(theme, Capabilities::default().paint.depth, Glyphs::Unicode),
+            theme: ResolvedTheme::new(theme, Capabilities::default().paint.depth, Glyphs::Unicode),
             drawn: HashMap::new(),
             drawn_chrome: 0,
+            toast_rows: Vec::new(),
             title: String::new(),
             extra: Vec::new(),
-            pace: Pace::new(rate, now),
+            pace: FrameLimiter::new(rate, now),
             writing: false,
             out: Vec::new(),
             out_at: 0,
@@ -181,29 +179,27 @@ impl Client {
             round_trip: None,
             round_trip_shown: None,
             paint_buf: Vec::new(),
-            seat: None,
-            ears: None,
+            parked_view: None,
+            subscription: None,
         }
     }
 
-    /// Whether it shows the session.
     pub(crate) fn is_attached(&self) -> bool {
         matches!(self.stage, Stage::Attached(_))
     }
 
-    /// Whether its size and its keys count.
+    /// Returns whether its size and input count.
     pub(crate) fn is_interactive(&self) -> bool {
         self.stage == Stage::Attached(AttachMode::Interactive)
     }
 
-    /// Takes its size, and starts with an empty screen.
+    /// Sets the size and clears the frame.
     pub(crate) fn set_size(&mut self, size: Size) {
         self.size = Size::new(size.cols.clamp(1, 2000), size.rows.clamp(1, 1000));
         self.frame.resize(self.size);
         self.redraw();
     }
 
-    /// Takes what its terminal can do.
     pub(crate) fn set_caps(&mut self, caps: Capabilities, theme: &Theme) {
         self.caps = caps;
         self.painter.set_caps(caps.paint);
@@ -211,31 +207,29 @@ impl Client {
         self.painter.invalidate();
     }
 
-    /// Draws with this theme from now on.
     pub(crate) fn set_theme(&mut self, theme: &Theme) {
         let glyphs = if self.caps.ascii {
             Glyphs::Ascii
         } else {
             Glyphs::Unicode
         };
-        self.look = Look::new(theme, self.caps.paint.depth, glyphs);
+        self.theme = ResolvedTheme::new(theme, self.caps.paint.depth, glyphs);
         self.redraw();
     }
 
-    /// Everything is composed anew at the next frame.
+    /// Composes everything again for the next frame.
     pub(crate) fn redraw(&mut self) {
         self.drawn.clear();
         self.drawn_chrome = 0;
     }
 
-    /// The terminal's own content is lost: everything is sent anew.
+    /// Resends everything, because the terminal lost its contents.
     pub(crate) fn repaint(&mut self) {
         self.painter.invalidate();
         self.redraw();
     }
 
-    /// Puts bytes before the next frame: a bell, a title, the clipboard. A client that takes no frames keeps the newest of
-    /// them only.
+    /// Queues a bell, title or clipboard sequence ahead of the next frame. On overflow, older ones are dropped.
     pub(crate) fn push_extra(&mut self, bytes: &[u8]) {
         if self.extra.len() + bytes.len() > MAX_EXTRA {
             self.extra.clear();
@@ -245,13 +239,12 @@ impl Client {
         }
     }
 
-    /// Reads what it sent.
-    pub(crate) fn read(&mut self) -> Got {
+    pub(crate) fn read(&mut self) -> Connection {
         let mut buf = [0u8; 16 * 1024];
         let mut total = 0;
         while total < READ_TURN {
             match self.stream.read(&mut buf) {
-                Ok(0) => return Got::Gone,
+                Ok(0) => return Connection::Closed,
                 Ok(n) => {
                     self.input.push(&buf[..n]);
                     self.alive = Instant::now();
@@ -262,13 +255,13 @@ impl Client {
                 }
                 Err(e) if e.kind() == ErrorKind::WouldBlock => break,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return Got::Gone,
+                Err(_) => return Connection::Closed,
             }
         }
-        Got::Data
+        Connection::Open
     }
 
-    /// A frame was written to its terminal.
+    /// Records that the client wrote a frame to its terminal.
     pub(crate) fn ack(&mut self, number: u64, now: Instant) {
         self.acked = self.acked.max(number.min(self.next_frame - 1));
         while let Some((n, at, _)) = self.sent.front().copied()
@@ -282,7 +275,7 @@ impl Client {
     fn took(&mut self, time: Duration) {
         let smoothed = self.round_trip.map_or(time, |old| (old * 7 + time) / 8);
         self.round_trip = Some(smoothed);
-        // Showing it takes a frame, which is measured in turn: only a marked change is shown, so that this comes to rest.
+        // Showing the value takes a frame, which is measured too. Showing only large changes ends that loop.
         let stale = |shown: Duration| shown.abs_diff(smoothed) > shown / 4 + Duration::from_millis(5);
         if self.remote && self.round_trip_shown.is_none_or(stale) {
             self.round_trip_shown = Some(smoothed);
@@ -290,34 +283,34 @@ impl Client {
         }
     }
 
-    /// Takes the client's offer of its terminal, where that can be.
+    /// Opens the client's terminal for direct output, if possible.
     pub(crate) fn borrow_tty(&mut self, tty: &Tty) {
         if self.direct.is_some() || !self.pid.is_some_and(runs) {
             return;
         }
         match Direct::open(tty) {
             Ok(d) => self.direct = Some(d),
-            Err(e) => debug!(client = self.id, "its terminal is not ours to write to: {e}"),
+            Err(e) => debug!(client = self.id, "cannot write to its terminal directly: {e}"),
         }
     }
 
-    /// Whether frames go to its terminal without it; those that were sent to it before come first.
+    /// Returns whether frames bypass the client. Frames that were already sent to it must be acknowledged first.
     pub(crate) fn is_direct(&self) -> bool {
         self.direct.is_some() && self.out.is_empty() && self.acked + 1 == self.next_frame
     }
 
-    /// Lets go of its terminal; what was to be written there is sent to it.
-    pub(crate) fn let_go(&mut self) -> Got {
+    /// Stops direct output and sends the unwritten bytes to the client.
+    pub(crate) fn stop_direct(&mut self) -> Connection {
         match self.direct.take().map(Direct::into_rest) {
             Some(rest) if !rest.is_empty() => self.send_bytes(rest),
-            _ => Got::Data,
+            _ => Connection::Open,
         }
     }
 
-    /// Says good-bye: nothing is written to its terminal after that.
-    pub(crate) fn farewell(&mut self, msg: &ServerMsg) {
+    /// Sends the last message. Nothing is written to its terminal afterwards.
+    pub(crate) fn send_last(&mut self, msg: &ServerMsg) {
         if self.is_attached() {
-            self.let_go();
+            self.stop_direct();
             if self.has_extra() {
                 let bytes = std::mem::take(&mut self.extra);
                 self.send_bytes(bytes);
@@ -327,26 +320,28 @@ impl Client {
         self.send(msg);
     }
 
-    /// Its terminal has room.
-    pub(crate) fn write_on(&mut self) -> Got {
-        let Some(d) = &mut self.direct else { return Got::Data };
-        let (written, since) = (d.go_on(), d.since);
+    /// Continues a partly written frame.
+    pub(crate) fn resume_write(&mut self) -> Connection {
+        let Some(d) = &mut self.direct else {
+            return Connection::Open;
+        };
+        let (written, since) = (d.resume(), d.since);
         match written {
-            Err(_) => self.let_go(),
-            Ok(()) if d.pending() => Got::Data,
+            Err(_) => self.stop_direct(),
+            Ok(()) if d.pending() => Connection::Open,
             Ok(()) => {
                 self.took(since.elapsed());
-                Got::Data
+                Connection::Open
             }
         }
     }
 
-    /// The frame in the buffer goes to its terminal, or to it if that cannot be.
-    fn write_frame(&mut self) -> Got {
+    /// Writes the buffered frame to the terminal, or else sends it to the client.
+    fn write_frame(&mut self) -> Connection {
         let now = Instant::now();
-        if now.saturating_duration_since(self.alive) > FRESH {
+        if now.saturating_duration_since(self.alive) > LIVENESS_INTERVAL {
             if !self.pid.is_some_and(runs) {
-                self.let_go();
+                self.stop_direct();
                 return self.send_frame_bytes();
             }
             self.alive = now;
@@ -355,17 +350,17 @@ impl Client {
             return self.send_frame_bytes();
         };
         match d.write(&self.paint_buf, now) {
-            // The client finds out what is wrong with its terminal.
-            Err(_) => self.let_go(),
-            Ok(()) if d.pending() => Got::Data,
+            // The client will detect the terminal's error itself.
+            Err(_) => self.stop_direct(),
+            Ok(()) if d.pending() => Connection::Open,
             Ok(()) => {
                 self.took(now.elapsed());
-                Got::Data
+                Connection::Open
             }
         }
     }
 
-    /// Whether a frame may be sent now; one more may be on its way when it echoes a key.
+    /// Returns whether a frame may be sent now. Echoes have a higher limit.
     pub(crate) fn may_send(&self, boosted: Boost) -> bool {
         if let Some(d) = &self.direct {
             return self.is_attached() && self.is_direct() && !d.pending();
@@ -376,17 +371,17 @@ impl Client {
             MAX_UNACKED
         };
         let room = self.next_frame - 1 - self.acked < limit;
-        let light = || self.sent.len() < MANY_ECHOES && self.sent.iter().map(|s| s.2).sum::<usize>() < FEW_BYTES;
+        let light = || self.sent.len() < MAX_ECHOES && self.sent.iter().map(|s| s.2).sum::<usize>() < MAX_ECHO_BYTES;
         self.is_attached() && self.out.is_empty() && (room || boosted == Boost::Yes && light())
     }
 
     /// Paints the composed frame, and sends what differs.
-    pub(crate) fn send_frame(&mut self) -> Got {
+    pub(crate) fn send_frame(&mut self) -> Connection {
         self.paint_buf.clear();
         self.paint_buf.append(&mut self.extra);
         self.painter.paint(&self.frame, &mut self.paint_buf);
         if self.paint_buf.is_empty() {
-            return Got::Data;
+            return Connection::Open;
         }
         let got = if self.direct.is_some() {
             self.write_frame()
@@ -399,13 +394,13 @@ impl Client {
         got
     }
 
-    fn send_frame_bytes(&mut self) -> Got {
+    fn send_frame_bytes(&mut self) -> Connection {
         let bytes = std::mem::take(&mut self.paint_buf);
         self.send_bytes(bytes)
     }
 
     /// Sends bytes that the client is to write to its terminal.
-    fn send_bytes(&mut self, bytes: Vec<u8>) -> Got {
+    fn send_bytes(&mut self, bytes: Vec<u8>) -> Connection {
         let number = self.next_frame;
         self.next_frame += 1;
         self.sent.push_back((number, Instant::now(), bytes.len()));
@@ -418,28 +413,28 @@ impl Client {
     }
 
     /// Queues a message and writes what the socket takes.
-    pub(crate) fn send(&mut self, msg: &ServerMsg) -> Got {
+    pub(crate) fn send(&mut self, msg: &ServerMsg) -> Connection {
         if qd_proto::encode(msg, &mut self.out).is_err() || self.out.len() > MAX_OUT {
-            return Got::Gone;
+            return Connection::Closed;
         }
         self.flush()
     }
 
     /// Queues raw bytes (the greeting) and writes what the socket takes.
-    pub(crate) fn send_raw(&mut self, bytes: &[u8]) -> Got {
+    pub(crate) fn send_raw(&mut self, bytes: &[u8]) -> Connection {
         self.out.extend_from_slice(bytes);
         self.flush()
     }
 
     /// Writes what is queued, as far as the socket takes it.
-    pub(crate) fn flush(&mut self) -> Got {
+    pub(crate) fn flush(&mut self) -> Connection {
         while self.out_at < self.out.len() {
             match self.stream.write(&self.out[self.out_at..]) {
-                Ok(0) => return Got::Gone,
+                Ok(0) => return Connection::Closed,
                 Ok(n) => self.out_at += n,
-                Err(e) if e.kind() == ErrorKind::WouldBlock => return Got::Data,
+                Err(e) if e.kind() == ErrorKind::WouldBlock => return Connection::Open,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return Got::Gone,
+                Err(_) => return Connection::Closed,
             }
         }
         self.out.clear();
@@ -447,20 +442,18 @@ impl Client {
         if self.out.capacity() > 1 << 20 {
             self.out = Vec::new();
         }
-        Got::Data
+        Connection::Open
     }
 
-    /// Whether something is to be sent besides what is drawn.
     pub(crate) fn has_extra(&self) -> bool {
         !self.extra.is_empty()
     }
 
-    /// Whether so much waits for its socket that it is not reading.
+    /// Returns whether a subscriber has stopped reading.
     pub(crate) fn is_behind(&self) -> bool {
         self.out.len() - self.out_at > MAX_BEHIND
     }
 
-    /// Whether bytes wait for its socket.
     pub(crate) fn has_output(&self) -> bool {
         !self.out.is_empty()
     }
@@ -469,9 +462,9 @@ impl Client {
 /// Whether a frame echoes a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Boost {
-    /// It does: it is sent at once.
+    /// Sent at once.
     Yes,
-    /// It keeps the pace.
+    /// Subject to the frame rate.
     No,
 }
 
@@ -480,18 +473,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pace_lets_a_burst_through_and_then_its_rate() {
+    fn the_limiter_allows_a_burst_and_then_its_rate() {
         let t0 = Instant::now();
-        let mut p = Pace::new(60.0, t0);
+        let mut p = FrameLimiter::new(60.0, t0);
         let at = |ms: u64| t0 + Duration::from_millis(ms);
         let burst = (0..10).filter(|_| p.take(t0).is_ok()).count();
         assert_eq!(burst, 4);
         let wait = p.take(t0).unwrap_err();
         assert!(wait <= Duration::from_millis(17), "{wait:?}");
-        // One second, asked every millisecond: 60 frames and no more.
+        // Polling every millisecond for a second yields 60 frames.
         let sent = (1..=1000).filter(|ms| p.take(at(*ms)).is_ok()).count();
         assert!((59..=61).contains(&sent), "{sent}");
-        // After a rest the next is at once again.
+        // After an idle period there is no wait.
         assert!(p.take(at(5000)).is_ok());
     }
 }

@@ -1,5 +1,5 @@
-//! What the session tells about itself to its own small HTTP service: its numbers, itself, its panes. The service runs
-//! beside the session and asks; the answer is made here, on the session's thread, from what there is.
+//! The pages of the session's HTTP service: metrics, session and panes. The service runs on other threads and sends
+//! requests, which the session's thread answers.
 
 use std::{fmt::Write as _, sync::mpsc};
 
@@ -10,29 +10,28 @@ use tokio::sync::oneshot;
 
 use crate::session::Session;
 
-/// What is asked, until the session has its turn.
-pub(crate) type Asked = mpsc::Receiver<(Page, oneshot::Sender<String>)>;
+pub(crate) type PageRequests = mpsc::Receiver<(Page, oneshot::Sender<String>)>;
 
-/// The way to ask a session, and where it hears.
-pub(crate) fn console(wake: Wake) -> (Console, Asked) {
-    let (ask, asked) = mpsc::channel();
+/// Returns the function that requests a page, and the session's end of its channel.
+pub(crate) fn console(wake: Wake) -> (Console, PageRequests) {
+    let (ask, page_requests) = mpsc::channel();
     let console: Console = std::sync::Arc::new(move |page, reply| {
-        // A session that has ended answers nothing.
+        // Sending fails once the session has ended.
         if ask.send((page, reply)).is_ok() {
             wake();
         }
     });
-    (console, asked)
+    (console, page_requests)
 }
 
-/// Ticks in a second, as `/proc` counts processor time: the kernel gives it in hundredths on every machine that this runs on.
+/// The unit of CPU time in `/proc`, which is 1/100 s on every supported platform.
 const TICKS: f64 = 100.0;
 
-/// Processor seconds, and resident bytes, of this process.
+/// Returns this process's CPU seconds and resident bytes.
 fn process() -> (f64, u64) {
     let read = |name: &str| std::fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
     let stat = read("stat");
-    // The name may hold blanks and brackets; what follows the last one is numbers.
+    // The name may contain blanks and parentheses. Only numbers follow the last one.
     let rest = stat.rsplit_once(')').map(|(_, r)| r).unwrap_or_default();
     let number = |at: usize| {
         rest.split_whitespace()
@@ -48,20 +47,19 @@ fn process() -> (f64, u64) {
 }
 
 impl Session {
-    /// Answers everything that was asked meanwhile.
-    pub(crate) fn answer_console(&mut self) {
-        while let Ok((page, reply)) = self.asked.try_recv() {
+    pub(crate) fn serve_pages(&mut self) {
+        while let Ok((page, reply)) = self.page_requests.try_recv() {
             let text = match page {
                 Page::Metrics => self.metrics(),
-                Page::Session => self.itself(),
+                Page::Session => self.session_json(),
                 Page::Panes => self.list_panes(Format::Json),
             };
-            // Who asked may have left.
+            // The HTTP client may have disconnected.
             let _gone = reply.send(text);
         }
     }
 
-    fn itself(&self) -> String {
+    fn session_json(&self) -> String {
         let created = self.created.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         let list = |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap_or_default();
         let (cpu, rss) = process();
@@ -114,19 +112,19 @@ impl Session {
         put(
             "quarterdeck_uptime_seconds",
             "gauge",
-            "Seconds since the session began.",
+            "Seconds since the session started.",
             &one(up.round()),
         );
         put(
             "process_cpu_seconds_total",
             "counter",
-            "Processor time of the session.",
+            "CPU time of the session's server.",
             &one(cpu),
         );
         put(
             "process_resident_memory_bytes",
             "gauge",
-            "Memory of the session.",
+            "Resident memory of the session's server.",
             &one(rss as f64),
         );
         out

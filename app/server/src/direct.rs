@@ -1,7 +1,6 @@
-//! A client's terminal that the server writes to itself, which saves every frame the way through the client's process.
-//! It is opened anew by its path, never passed: a description of our own can be non-blocking without making the one
-//! non-blocking that the client shares with its shell. The kernel's buffer is the only queue; what it does not take of a
-//! frame is kept here and goes on when there is room again. This module owns the descriptor and the rest of one frame.
+//! Direct output to a client's terminal, which saves each frame a hop through the client's process. The terminal is
+//! reopened by path, so that `O_NONBLOCK` does not affect the description that the client shares with its shell. The
+//! only queues are the kernel's buffer and the unwritten rest of one frame.
 
 use std::{
     io,
@@ -15,40 +14,40 @@ use rustix::{
     io::Errno,
 };
 
-/// A terminal that we write to.
+/// A client's terminal, opened by the server.
 pub(crate) struct Direct {
     fd: OwnedFd,
     rest: Vec<u8>,
     at: usize,
-    /// When the frame that is on its way was begun.
+    /// When writing of the current frame started.
     pub(crate) since: Instant,
-    /// Whether it is watched for room.
+    /// Whether it is polled for writing.
     pub(crate) watched: bool,
 }
 
 impl Direct {
-    /// Opens a client's terminal, if the path leads here to the one that the client means.
+    /// Opens a client's terminal.
     ///
     /// # Errors
-    /// When it cannot be opened, or is another one: the client's container or user may not be ours.
+    /// When it cannot be opened, or the path leads to another file, as it may from another container or user.
     pub(crate) fn open(tty: &Tty) -> io::Result<Self> {
         let other = |why: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {why}", tty.path));
         let same = |s: &Stat| {
             (s.st_dev, s.st_ino, s.st_rdev) == (tty.dev, tty.ino, tty.rdev)
                 && FileType::from_raw_mode(s.st_mode) == FileType::CharacterDevice
         };
-        // Opening some devices does something: it is looked at first.
+        // Opening some devices has side effects, so check first.
         if !same(&rustix::fs::stat(tty.path.as_str())?) {
             return Err(other("another file"));
         }
         let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let fd = rustix::fs::open(tty.path.as_str(), flags, Mode::empty())?;
-        // `/dev/tty` is everybody's own.
+        // `/dev/tty` is a different terminal for each process.
         if !same(&rustix::fs::fstat(&fd)?) || (rustix::fs::major(tty.rdev), rustix::fs::minor(tty.rdev)) == (5, 0) {
             return Err(other("another terminal"));
         }
         if !rustix::termios::isatty(&fd) {
-            return Err(other("no terminal"));
+            return Err(other("not a terminal"));
         }
         Ok(Self {
             fd,
@@ -63,7 +62,7 @@ impl Direct {
         self.fd.as_fd()
     }
 
-    /// Whether a frame is not written to its end.
+    /// Returns whether a frame is partly written.
     pub(crate) fn pending(&self) -> bool {
         self.at < self.rest.len()
     }
@@ -80,11 +79,11 @@ impl Direct {
         Ok(())
     }
 
-    /// Goes on with the rest.
+    /// Writes more of the pending frame.
     ///
     /// # Errors
     /// When the terminal is gone.
-    pub(crate) fn go_on(&mut self) -> Result<(), Errno> {
+    pub(crate) fn resume(&mut self) -> Result<(), Errno> {
         self.at += put(&self.fd, self.rest.get(self.at..).unwrap_or_default())?;
         if !self.pending() {
             self.rest = Vec::new();
@@ -93,13 +92,13 @@ impl Direct {
         Ok(())
     }
 
-    /// Closes the terminal; gives the bytes that are still to be written.
+    /// Closes the terminal and returns the unwritten bytes.
     pub(crate) fn into_rest(mut self) -> Vec<u8> {
         self.rest.split_off(self.at)
     }
 }
 
-/// Writes what is taken at once. A terminal that is stopped (Ctrl-S) or slow takes nothing, and is not ready either.
+/// Writes without blocking. A stopped (Ctrl-S) or slow terminal accepts nothing, and does not poll as writable.
 fn put(fd: &OwnedFd, bytes: &[u8]) -> Result<usize, Errno> {
     let mut done = 0;
     while let Some(rest) = bytes.get(done..).filter(|r| !r.is_empty()) {
@@ -113,8 +112,8 @@ fn put(fd: &OwnedFd, bytes: &[u8]) -> Result<usize, Errno> {
     Ok(done)
 }
 
-/// Whether a process is there and not stopped. The shell has the terminal of a client that was stopped; the foreground
-/// process group would tell as much, but a terminal tells it only to those whom it controls.
+/// Returns whether a process exists and is not stopped. A stopped client's terminal belongs to its shell. The
+/// foreground process group would show that too, but only processes that the terminal controls can read it.
 pub(crate) fn runs(pid: i32) -> bool {
     let Ok(stat) = std::fs::read(format!("/proc/{pid}/stat")) else {
         return false;
@@ -156,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_terminal_that_is_meant_is_opened() {
+    fn only_the_clients_terminal_is_opened() {
         let (_master, _slave, tty) = terminal();
         assert!(Direct::open(&tty).is_ok());
         for wrong in [
@@ -194,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_does_not_fit_goes_on_where_it_stopped() {
+    fn a_partial_write_resumes() {
         let (mut master, _slave, tty) = terminal();
         let mut d = Direct::open(&tty).unwrap();
         let frame: Vec<u8> = (0..300_000u32).map(|i| b'a' + (i % 23) as u8).collect();
@@ -205,7 +204,7 @@ mod tests {
         while got.len() < 200_000 {
             let n = master.read(&mut buf).unwrap();
             got.extend_from_slice(&buf[..n]);
-            d.go_on().unwrap();
+            d.resume().unwrap();
         }
         let rest = d.into_rest();
         let on_their_way = frame.len() - got.len() - rest.len();

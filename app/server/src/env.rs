@@ -1,5 +1,5 @@
-//! The environment of the session's programs. What belongs to a connection (`SSH_AUTH_SOCK`, `DISPLAY`, …) is taken anew
-//! from every client that attaches. The SSH agent is reached through [`crate::agent`].
+//! The environment of the session's programs. Per-connection variables (`SSH_AUTH_SOCK`, `DISPLAY`, …) are refreshed
+//! from each client that attaches. The SSH agent is reached through [`crate::agent`].
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +36,7 @@ const REMOVED: &[&str] = &[
     "KONSOLE_VERSION",
 ];
 
-/// What programs of the session are given.
+/// The variables that the session's programs get.
 #[derive(Debug)]
 pub(crate) struct SessionEnv {
     vars: BTreeMap<String, Option<String>>,
@@ -55,13 +55,13 @@ impl SessionEnv {
         }
     }
 
-    /// Takes the configured list of variables to refresh.
+    /// Sets the names of the variables to refresh.
     pub(crate) fn set_updates(&mut self, names: Vec<String>) {
         self.updates = names;
     }
 
-    /// What clients brought, to be written down.
-    pub(crate) fn brought(&self) -> Vec<(String, Option<String>)> {
+    /// Returns the variables that came from clients. `None` means unset.
+    pub(crate) fn client_vars(&self) -> Vec<(String, Option<String>)> {
         let link = self
             .agent
             .path
@@ -78,13 +78,13 @@ impl SessionEnv {
         }
     }
 
-    /// Takes what clients had brought to the server before.
-    pub(crate) fn bring(&mut self, vars: Vec<(String, Option<String>)>) {
+    /// Restores the previous server's client variables.
+    pub(crate) fn restore(&mut self, vars: Vec<(String, Option<String>)>) {
         self.vars.extend(vars);
         self.agent.path = self.vars.remove(AGENT_VARIABLE).flatten().map(PathBuf::from);
     }
 
-    /// Takes what a client brought.
+    /// Refreshes the configured variables from a client's.
     pub(crate) fn update(&mut self, vars: &[(String, Option<String>)]) {
         for (k, v) in vars {
             if k != AGENT_VARIABLE && self.updates.contains(k) {
@@ -132,7 +132,7 @@ pub(crate) fn with_expanded_paths(session: &Session, spec: &PaneSpec) -> PaneSpe
     spec
 }
 
-/// The shell to start: the configured one, `$SHELL`, or `/bin/sh`; one that is not there is passed over.
+/// Returns the first shell that exists: the configured one, `$SHELL` or `/bin/sh`.
 pub(crate) fn shell_of(config: &Config) -> String {
     let env = std::env::var("SHELL").ok();
     let there = |s: &String| !s.is_empty() && (!s.starts_with('/') || Path::new(s).exists());
@@ -145,7 +145,7 @@ pub(crate) fn shell_of(config: &Config) -> String {
         .unwrap_or_else(|| "/bin/sh".to_owned())
 }
 
-/// What to start for a pane.
+/// Returns the command and environment of a terminal pane.
 pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: Size) -> SpawnSpec {
     let config = &session.config;
     let spec = with_expanded_paths(session, spec);
@@ -157,7 +157,7 @@ pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: S
     let command = command.unwrap_or_else(|| vec![shell_of(config)]);
     let mut env: Vec<(String, String)> = config.env.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
     let mut env_remove: Vec<String> = REMOVED.iter().map(|s| (*s).to_owned()).collect();
-    for (k, v) in session.env.brought() {
+    for (k, v) in session.env.client_vars() {
         match v {
             Some(v) => env.push((k, v)),
             None => env_remove.push(k),

@@ -1,5 +1,5 @@
-//! What happens in the session, told to those who listen (`qd subscribe`) and to the hooks of the configuration. An event is
-//! made only when somebody wants it. A listener that does not read is let go: the session never waits for one.
+//! Session events for subscribers (`qd subscribe`) and hooks. An event is only built if one of them wants it. A
+//! subscriber that stops reading is disconnected, so the session never waits.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -9,28 +9,28 @@ use qd_proto::{ServerMsg, Subscribe};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    client::{Got, Stage},
+    client::{Connection, Stage},
     messages::Level,
     session::Session,
 };
 
-/// The shortest time between two tellings of a pane's screen.
-const SCREEN_PACE: Duration = Duration::from_millis(100);
+/// The shortest interval between `pane-screen` events.
+const SCREEN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a listener hears.
+/// The state of a `qd subscribe` or `qd pipe` connection.
 #[derive(Debug, Default)]
-pub(crate) struct Ears {
+pub(crate) struct Subscription {
     wants: Subscribe,
-    /// The state of each pane that was told last.
-    told: Vec<(PaneId, u64)>,
+    /// The last generation sent of each pane.
+    sent: Vec<(PaneId, u64)>,
     next: Option<Instant>,
-    /// The name and the pane of one that speaks instead.
+    /// The pipe's name and source pane, for `qd pipe`.
     pub(crate) pipe: Option<(String, Option<u32>)>,
-    /// How often that was heard.
-    pub(crate) heard: usize,
+    /// The number of deliveries of the pipe's messages.
+    pub(crate) deliveries: usize,
 }
 
-impl Ears {
+impl Subscription {
     pub(crate) fn new(wants: Subscribe) -> Self {
         Self {
             wants,
@@ -38,21 +38,21 @@ impl Ears {
         }
     }
 
-    pub(crate) fn speaker(name: String, from: Option<u32>) -> Self {
+    pub(crate) fn for_pipe(name: String, from: Option<u32>) -> Self {
         Self {
             pipe: Some((name, from)),
             ..Self::default()
         }
     }
 
-    fn hears(&self, event: &str) -> bool {
+    fn is_subscribed(&self, event: &str) -> bool {
         let named = self.wants.events.iter().any(|e| e == event);
         self.pipe.is_none() && (named || self.wants.events.is_empty() && self.wants.panes.is_empty())
     }
 }
 
-/// What a hook's text says of an event: `{field}` is that field.
-fn filled(text: &str, event: &Value) -> String {
+/// Replaces each `{field}` in a hook's text with the event's value.
+fn fill_template(text: &str, event: &Value) -> String {
     let mut out = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('{') {
@@ -69,6 +69,11 @@ fn filled(text: &str, event: &Value) -> String {
     out
 }
 
+/// Returns the fields of a `pane-opened` event.
+pub(crate) fn opened_fields(spec: &qd_mux::PaneSpec) -> Value {
+    json!({ "kind": spec.kind, "command": spec.command, "cwd": spec.cwd })
+}
+
 fn plain(v: &Value) -> String {
     match v {
         Value::Null => String::new(),
@@ -82,11 +87,16 @@ fn wanted(hook: &Hook, event: &Value) -> bool {
 }
 
 impl Session {
-    /// Tells that something happened; `data` is asked for its fields when somebody wants to know. Gives how many do.
+    /// Sends an event and returns the number of receivers. `data` is only called if there are any.
     pub(crate) fn emit(&mut self, name: &str, data: impl FnOnce(&Self) -> Value) -> usize {
         let hooked = self.config.hooks.iter().any(|h| h.event == name);
-        let heard = |c: &crate::client::Client| c.ears.as_ref().is_some_and(|e| e.hears(name));
-        let listeners: Vec<u32> = self.clients.values().filter(|c| heard(c)).map(|c| c.id).collect();
+        let is_subscribed = |c: &crate::client::Client| c.subscription.as_ref().is_some_and(|e| e.is_subscribed(name));
+        let listeners: Vec<u32> = self
+            .clients
+            .values()
+            .filter(|c| is_subscribed(c))
+            .map(|c| c.id)
+            .collect();
         if !hooked && listeners.is_empty() {
             return 0;
         }
@@ -103,7 +113,7 @@ impl Session {
         let event = Value::Object(all);
         let line = event.to_string();
         for id in &listeners {
-            self.tell_listener(*id, &line);
+            self.send_event(*id, &line);
         }
         let hooks: Vec<Hook> = self
             .config
@@ -118,7 +128,7 @@ impl Session {
         listeners.len() + hooks.len()
     }
 
-    /// An event of a pane, with what it is known by.
+    /// Sends an event with a pane's ID, title and tab.
     pub(crate) fn emit_pane(&mut self, name: &str, id: PaneId, mut more: Value) {
         self.emit(name, |s| {
             let info = s.model.pane(id);
@@ -129,9 +139,9 @@ impl Session {
         });
     }
 
-    fn tell_listener(&mut self, id: u32, line: &str) {
+    fn send_event(&mut self, id: u32, line: &str) {
         let Some(c) = self.clients.get_mut(&id) else { return };
-        let gone = c.send(&ServerMsg::Event(line.to_owned())) == Got::Gone || c.is_behind();
+        let gone = c.send(&ServerMsg::Event(line.to_owned())) == Connection::Closed || c.is_behind();
         self.after_client(id, gone);
     }
 
@@ -142,23 +152,23 @@ impl Session {
             } else {
                 text.as_str()
             };
-            self.notify("", &filled(text, event));
+            self.notify("", &fill_template(text, event));
         }
         if let Some(run) = &hook.run {
-            let mut env = self.env.brought();
+            let mut env = self.env.client_vars();
             for (k, v) in event.as_object().into_iter().flatten() {
                 env.push((format!("QD_{}", k.to_uppercase()), Some(plain(v).replace('\0', ""))));
             }
-            crate::beside::run(run, &[], &env, format!("{line}\n").into_bytes());
+            crate::shell_command::run(run, &[], &env, format!("{line}\n").into_bytes());
         }
     }
 
-    /// Shows a notification to everybody, and hands it to their terminals (OSC 9).
+    /// Shows a notification on every client, and forwards it to their terminals (OSC 9).
     pub(crate) fn notify(&mut self, title: &str, body: &str) {
         self.notify_as(Level::Info, title, body);
     }
 
-    /// The same, of any level.
+    /// Like [`Session::notify`], with a level.
     pub(crate) fn notify_as(&mut self, level: Level, title: &str, body: &str) {
         let text = if title.is_empty() {
             body.to_owned()
@@ -166,47 +176,50 @@ impl Session {
             format!("{title}: {body}")
         };
         let text: String = text.chars().filter(|c| !c.is_control()).take(1024).collect();
-        self.tell(level, &text);
+        self.broadcast(level, &text);
         // Text that begins with a number would be one of ConEmu's commands.
-        let said = if text.starts_with(|c: char| c.is_ascii_digit()) {
+        let text = if text.starts_with(|c: char| c.is_ascii_digit()) {
             format!(" {text}")
         } else {
             text
         };
         for c in self.clients.values_mut().filter(|c| c.is_attached() && !c.caps.ascii) {
-            c.push_extra(format!("\x1b]9;{said}\x1b\\").as_bytes());
+            c.push_extra(format!("\x1b]9;{text}\x1b\\").as_bytes());
         }
     }
 
-    /// Somebody wants to hear, or to speak.
-    pub(crate) fn listen(&mut self, id: u32, ears: Ears) {
+    pub(crate) fn listen(&mut self, id: u32, subscription: Subscription) {
         if let Some(c) = self.clients.get_mut(&id) {
-            c.ears = Some(Box::new(ears));
+            c.subscription = Some(Box::new(subscription));
             c.stage = Stage::Listening;
         }
     }
 
-    /// Tells listeners of the screens that changed; gives when to come again.
-    pub(crate) fn tell_screens(&mut self) -> Option<Duration> {
+    /// Sends changed screens to subscribers. Returns the time until more are due.
+    pub(crate) fn send_screens(&mut self) -> Option<Duration> {
         let now = Instant::now();
         let mut wait: Option<Duration> = None;
         let ids: Vec<u32> = self
             .clients
             .values()
-            .filter(|c| c.ears.is_some())
+            .filter(|c| c.subscription.is_some())
             .map(|c| c.id)
             .collect();
         for id in ids {
-            let Some(ears) = self.clients.get(&id).and_then(|c| c.ears.as_ref()) else {
+            let Some(subscription) = self.clients.get(&id).and_then(|c| c.subscription.as_ref()) else {
                 continue;
             };
             let state = |p: &u32| Some((PaneId(*p), self.slots.get(&PaneId(*p))?.generation));
-            let panes: Vec<(PaneId, u64)> = ears.wants.panes.iter().filter_map(state).collect();
-            let changed: Vec<PaneId> = panes.iter().filter(|p| !ears.told.contains(p)).map(|p| p.0).collect();
+            let panes: Vec<(PaneId, u64)> = subscription.wants.panes.iter().filter_map(state).collect();
+            let changed: Vec<PaneId> = panes
+                .iter()
+                .filter(|p| !subscription.sent.contains(p))
+                .map(|p| p.0)
+                .collect();
             if changed.is_empty() {
                 continue;
             }
-            if let Some(left) = ears
+            if let Some(left) = subscription
                 .next
                 .and_then(|t| t.checked_duration_since(now))
                 .filter(|d| !d.is_zero())
@@ -214,16 +227,16 @@ impl Session {
                 wait = Some(wait.map_or(left, |w| w.min(left)));
                 continue;
             }
-            if let Some(ears) = self.clients.get_mut(&id).and_then(|c| c.ears.as_mut()) {
-                ears.told = panes;
-                ears.next = Some(now + SCREEN_PACE);
+            if let Some(subscription) = self.clients.get_mut(&id).and_then(|c| c.subscription.as_mut()) {
+                subscription.sent = panes;
+                subscription.next = Some(now + SCREEN_INTERVAL);
             }
             for pane in changed {
                 let Some(s) = self.slots.get(&pane) else { continue };
                 let text = s.pane.screen_text();
                 let lines: Vec<&str> = text.lines().collect();
                 let event = json!({ "event": "pane-screen", "pane": pane.0, "lines": lines });
-                self.tell_listener(id, &event.to_string());
+                self.send_event(id, &event.to_string());
             }
         }
         wait
@@ -238,7 +251,7 @@ mod tests {
     fn fields_fill_a_hook_s_text() {
         let event = json!({ "event": "command-ended", "exit": 1, "title": "make", "seconds": 12.5 });
         assert_eq!(
-            filled("{title} ended with {exit}{nothing} {", &event),
+            fill_template("{title} ended with {exit}{nothing} {", &event),
             "make ended with 1 {"
         );
         let hook = |longer| Hook {

@@ -1,5 +1,4 @@
-//! What clients send: greetings, requests, keys. Keys go to the top overlay, else through the keymap, else to the focused
-//! pane, in exactly the order they came.
+//! Handles client messages. Keys go, in order of arrival, to the top overlay, the keymap or the focused pane.
 
 use std::time::Instant;
 
@@ -10,16 +9,16 @@ use tracing::{debug, warn};
 
 use crate::{
     client::Stage,
-    events::Ears,
+    events::Subscription,
     messages::Level,
-    session::{Fate, Session},
+    session::{RunState, Session},
 };
 
 /// The name under which a client passes its `--layout` among its environment variables.
 pub const LAYOUT_VARIABLE: &str = "QD_LAYOUT";
 
 impl Session {
-    /// Takes every whole message a client has sent.
+    /// Handles every complete message from a client.
     pub(crate) fn read_messages(&mut self, id: u32) {
         loop {
             let Some(c) = self.clients.get_mut(&id) else { return };
@@ -37,7 +36,7 @@ impl Session {
                     Ok(None) => return,
                     Ok(Some((hello, n))) => {
                         c.input.skip(n);
-                        // The other side reads our greeting and says what does not fit; it will not go on.
+                        // The client reads our handshake, reports the mismatch and disconnects.
                         c.stage = if hello.check().is_ok() {
                             Stage::Opening
                         } else {
@@ -64,12 +63,12 @@ impl Session {
     fn bad_client(&mut self, id: u32, e: &ProtoError) {
         warn!(client = id, "dropped: {e}");
         if let Some(c) = self.clients.get_mut(&id) {
-            c.farewell(&ServerMsg::Refused { reason: e.to_string() });
+            c.send_last(&ServerMsg::Refused { reason: e.to_string() });
         }
     }
 
     fn on_message(&mut self, id: u32, msg: ClientMsg) {
-        self.sit(id);
+        self.select_client(id);
         let Some(c) = self.clients.get_mut(&id) else { return };
         match (c.stage, msg) {
             (Stage::Opening, ClientMsg::Open(purpose)) => self.on_open(id, purpose),
@@ -84,7 +83,7 @@ impl Session {
                     for c in self.clients.values_mut() {
                         c.set_theme(&self.theme);
                     }
-                    self.tell_scheme();
+                    self.update_color_scheme();
                 }
             }
             (Stage::Attached(_), ClientMsg::Repaint) => c.repaint(),
@@ -96,7 +95,7 @@ impl Session {
                 self.fit_to_clients();
             }
             (Stage::Attached(AttachMode::Interactive), ClientMsg::Input(events)) => {
-                if self.driver.replace(id) != Some(id) {
+                if self.last_typist.replace(id) != Some(id) {
                     self.follow_agent();
                 }
                 for e in events {
@@ -114,7 +113,7 @@ impl Session {
             (Stage::Listening, ClientMsg::Pipe(payload)) => self.piped(id, &payload),
             (Stage::Listening, ClientMsg::Detach) => self.answer_pipe(id),
             (Stage::Attached(_), ClientMsg::Detach) => self.detach_client(id, "detached"),
-            (_, other) => debug!(client = id, "an unexpected message was passed over: {other:?}"),
+            (_, other) => debug!(client = id, "ignored an unexpected message: {other:?}"),
         }
     }
 
@@ -134,7 +133,7 @@ impl Session {
                         error: String::new(),
                     }),
                 );
-                self.fate = Fate::Ending("the session was ended from the command line".to_owned());
+                self.state = RunState::Ending("the session was ended from the command line".to_owned());
             }
             Purpose::Environment(env) => {
                 self.env.update(&env);
@@ -149,8 +148,8 @@ impl Session {
                     }),
                 );
             }
-            Purpose::Subscribe(wants) => self.listen(id, Ears::new(wants)),
-            Purpose::Pipe { name, from_pane } => self.listen(id, Ears::speaker(name, from_pane)),
+            Purpose::Subscribe(wants) => self.listen(id, Subscription::new(wants)),
+            Purpose::Pipe { name, from_pane } => self.listen(id, Subscription::for_pipe(name, from_pane)),
             Purpose::Action(request) => {
                 self.open_layout();
                 if let Some(reply) = self.run_request(id, &request) {
@@ -160,38 +159,41 @@ impl Session {
         }
     }
 
-    /// One message of a pipe, for whoever listens.
+    /// Forwards a `qd pipe` message to subscribers and hooks.
     fn piped(&mut self, id: u32, payload: &str) {
-        let pipe = self.clients.get(&id).and_then(|c| c.ears.as_ref()?.pipe.clone());
+        let pipe = self
+            .clients
+            .get(&id)
+            .and_then(|c| c.subscription.as_ref()?.pipe.clone());
         let Some((name, pane)) = pipe else { return };
-        let heard = self.emit(
+        let deliveries = self.emit(
             "pipe",
             |_| serde_json::json!({ "name": name, "payload": payload, "pane": pane }),
         );
-        if let Some(ears) = self.clients.get_mut(&id).and_then(|c| c.ears.as_mut()) {
-            ears.heard += heard;
+        if let Some(subscription) = self.clients.get_mut(&id).and_then(|c| c.subscription.as_mut()) {
+            subscription.deliveries += deliveries;
         }
     }
 
     fn answer_pipe(&mut self, id: u32) {
-        let heard = self
+        let deliveries = self
             .clients
             .get(&id)
-            .and_then(|c| c.ears.as_ref())
-            .map_or(0, |e| e.heard);
-        let error = if heard == 0 {
-            "nobody listens: qd subscribe --event pipe hears it, and so does a hook on \"pipe\"".to_owned()
+            .and_then(|c| c.subscription.as_ref())
+            .map_or(0, |e| e.deliveries);
+        let error = if deliveries == 0 {
+            "no subscribers: run qd subscribe --event pipe, or add a hook on \"pipe\"".to_owned()
         } else {
             String::new()
         };
-        let status = u8::from(heard == 0);
+        let status = u8::from(deliveries == 0);
         let output = String::new();
         self.answer(id, &ServerMsg::Action(ActionReply { status, output, error }));
     }
 
     pub(crate) fn answer(&mut self, id: u32, msg: &ServerMsg) {
         if let Some(c) = self.clients.get_mut(&id) {
-            c.farewell(msg);
+            c.send_last(msg);
         }
     }
 
@@ -219,7 +221,7 @@ impl Session {
             c.set_size(a.size);
         }
         if a.mode == AttachMode::Interactive {
-            self.seat_new(id);
+            self.add_view(id);
             self.follow_agent();
         }
         let layout = a
@@ -228,12 +230,12 @@ impl Session {
             .find(|(name, _)| name == LAYOUT_VARIABLE)
             .and_then(|(_, value)| value.as_ref());
         if let Some(layout) = layout.filter(|layout| self.options.layout.as_ref() != Some(layout)) {
-            self.sit(id);
+            self.select_client(id);
             let layout = qd_os::text::shell_quote(layout);
             let text = format!(
                 "--layout was not used: the session is running. To add its tabs: qd action new-tab --layout {layout}"
             );
-            self.say(Level::Warn, &text);
+            self.report(Level::Warn, &text);
         }
         self.emit("client-attached", |s| s.client_json(id));
         self.fit_to_clients();
@@ -242,15 +244,14 @@ impl Session {
         self.touch_chrome();
     }
 
-    /// Lets a client go; the session goes on.
     pub(crate) fn detach_client(&mut self, id: u32, why: &str) {
-        self.unseat(id);
+        self.remove_view(id);
         self.emit("client-detached", |s| s.client_json(id));
         let Some(c) = self.clients.get_mut(&id) else { return };
-        c.farewell(&ServerMsg::Detached {
+        c.send_last(&ServerMsg::Detached {
             reason: match self.options.replay {
                 Some(_) => "the replay is closed".to_owned(),
-                None => format!("{why}: qd attach {} comes back", self.name),
+                None => format!("{why}: qd attach {} reattaches", self.name),
             },
         });
         self.follow_agent();
@@ -280,10 +281,9 @@ impl Session {
         }
     }
 
-    /// One key, wherever the keys go now.
     pub(crate) fn on_key(&mut self, client: u32, k: &KeyEvent) {
         qd_core::courtesy::key_pressed();
-        // This overlay looks like a pane, so the leader leads out of it as out of one.
+        // This overlay looks like a pane, so the leader works in it too.
         #[cfg(feature = "search")]
         if let [only] = self.overlays.as_slice()
             && (&*only.overlay as &dyn std::any::Any).is::<crate::searching::SearchOverlay>()
@@ -297,7 +297,7 @@ impl Session {
                 if matches!(self.model.mode(), Mode::Raw | Mode::Lock)
                     && let Some(pane) = self.model.focused()
                 {
-                    for pane in self.hearers(pane) {
+                    for pane in self.input_targets(pane) {
                         self.input_to(pane, &InputEvent::Key(*k));
                     }
                 }
@@ -330,7 +330,7 @@ impl Session {
         }
     }
 
-    /// A key that the focused pane's copy mode waits for, or that is a count there; answers whether it was one.
+    /// Gives copy mode a count or a key that it waits for. Returns whether the key was used.
     fn copy_key(&mut self, k: &KeyEvent) -> bool {
         let Some(id) = self.model.focused() else { return false };
         let bound = self.keymap.get(Mode::Copy, &k.chord()).is_some();
@@ -362,7 +362,7 @@ impl Session {
         }
     }
 
-    /// A key for the focused pane: its program's, or, when that has ended, ours.
+    /// Sends a key to the focused pane. In an exited or crashed pane, it may rerun or close it.
     fn key_to_pane(&mut self, client: u32, k: &KeyEvent) {
         let Some(id) = self.model.focused() else { return };
         if self.is_rewound(id) {
@@ -384,7 +384,7 @@ impl Session {
                 }
             }
             None => {
-                for id in self.hearers(id) {
+                for id in self.input_targets(id) {
                     self.input_to(id, &InputEvent::Key(*k));
                 }
             }
@@ -399,7 +399,7 @@ impl Session {
         }
         let Some(id) = self.model.focused() else { return };
         if self.is_rewound(id) {
-            return self.toast(Level::Warn, "this is a screen of the past: Esc goes back to live");
+            return self.toast(Level::Warn, "cannot paste into a recorded screen: Esc returns to live");
         }
         let guard = self.config.paste_guard.is_on();
         let ask = guard
@@ -415,9 +415,8 @@ impl Session {
         }
     }
 
-    /// Pastes into a pane.
     pub(crate) fn paste_into(&mut self, id: PaneId, data: Vec<u8>) {
-        for id in self.hearers(id) {
+        for id in self.input_targets(id) {
             self.input_to(id, &InputEvent::Paste(data.clone()));
         }
     }

@@ -8,7 +8,7 @@ impl Session {
     /// Goes to a line of a pane.
     pub(crate) fn go_to(&mut self, pane: PaneId, part: u32, line: u64) {
         if let Err(why) = self.perform(None, &Action::FocusPane(pane).into()) {
-            self.say(Level::Warn, &why);
+            self.report(Level::Warn, &why);
             return;
         }
         let Some(s) = self.slots.get_mut(&pane) else { return };
@@ -21,7 +21,7 @@ impl Session {
         }
     }
 
-    /// Puts text before a shell: the one that had the focus last, else one of this tab, else any.
+    /// Pastes text at a shell's prompt: the last focused shell, else one in this tab, else any.
     pub(crate) fn send_to_shell(&mut self, text: &str) {
         let is_shell = |s: &crate::slots::Slot| {
             s.spec.kind == PaneSpec::TERMINAL && s.spec.command.is_none() && !s.pane.is_dead() && s.crashed.is_none()
@@ -40,10 +40,10 @@ impl Session {
             return;
         };
         if let Err(why) = self.perform(None, &Action::FocusPane(shell).into()) {
-            self.say(Level::Warn, &why);
+            self.report(Level::Warn, &why);
             return;
         }
-        qd_panes::moment::set(None);
+        self.factories.time().set(None);
         let text: String = text.chars().filter(|c| !c.is_control()).collect();
         self.paste_into(shell, text.into_bytes());
     }

@@ -1,14 +1,13 @@
-//! The session: it owns connections, the session actor and the frames. It takes input from clients, gives it to the model
-//! and the panes, and sends every client the newest state. It must never block: not on a slow client, not on a program
-//! that floods, not on an engine that hangs.
+//! The session server. It passes client input to the model and the panes, and sends each client the newest state. It
+//! must never block on a slow client, a program that floods or an engine that hangs.
 
 mod actions;
 mod agent;
 mod archive;
-mod arranging;
-mod beside;
 mod buffers;
 mod client;
+mod compat;
+mod confirm;
 mod console;
 mod direct;
 mod discovery;
@@ -16,7 +15,6 @@ mod env;
 mod events;
 mod input;
 mod jump;
-mod keep;
 mod listener;
 mod lists;
 mod log;
@@ -24,35 +22,44 @@ pub mod logind;
 mod manager;
 mod messages;
 mod mouse;
+mod new_pane;
 mod ops;
 mod overlays;
+mod palette;
+mod pane_actions;
+mod pane_events;
 mod probe;
 mod reactor;
 mod render;
-mod revive;
+mod restore;
+mod saved_state;
 #[cfg(feature = "search")]
 mod searching;
-mod seats;
 mod session;
 mod settings;
+mod shell_command;
 mod signals;
 mod slots;
 mod sockets;
 mod storage;
 mod themes;
+mod toasts;
 mod transfer;
 mod upgrade;
+mod views;
 
-pub use archive::{Archive, Past};
+pub use archive::{Archive, SavedSession};
+#[allow(deprecated)]
+pub use compat::{Handed, Past, Revive};
 pub use input::LAYOUT_VARIABLE;
-pub use keep::Handed;
 pub use lists::age;
 pub use log::SessionLog;
 pub use ops::{Replay, saved_view};
 #[cfg(feature = "logs")]
 pub use qd_panes::log_options;
 pub use qd_panes::{missing_engine_error, missing_engines};
-pub use revive::Revive;
+pub use restore::RestorePolicy;
+pub use saved_state::HolderResources;
 pub use session::{Options, ServeError, TestPanes, Welcome, serve};
 pub use settings::{OPTIONS_VARIABLE, check_layout, layout_dir};
 pub use sockets::{Claim, MAX_NAME, SocketDir, SocketError, check_name, greet};

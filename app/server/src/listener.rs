@@ -77,7 +77,7 @@ impl Session {
         match &accepted {
             Err(e) if !self.listeners.is_failing => {
                 let text = format!("cannot accept more than a few clients: {e}; close panes or raise `ulimit -n`");
-                self.tell(Level::Error, &text);
+                self.broadcast(Level::Error, &text);
             }
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! Listings of panes, tabs, clients and commands, for people in columns and for programs as JSON.
+//! Lists panes, tabs, clients and commands, as columns or JSON.
 
 use qd_mux::Format;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::session::Session;
 impl Session {
     pub(crate) fn list_panes(&self, f: Format) -> String {
         let mut rows = Vec::new();
-        // Each tab has the size of those who look at it.
+        // Each tab has its own size.
         let mut sized = self.model.clone();
         for (i, tab) in self.model.tabs().iter().enumerate() {
             if let Some(size) = self.tab_sizes.get(&tab.id) {
@@ -18,7 +18,7 @@ impl Session {
             // By id: a zoomed pane keeps its place in the list.
             let mut placements = sized.placements_of(tab.id);
             placements.sort_by_key(|p| p.pane);
-            // Those that wait under others come after them.
+            // Covered panes follow the pane that covers them.
             let model = &self.model;
             let piles = placements.into_iter().flat_map(|p| {
                 let under = std::iter::successors(Some(p.pane), move |p| model.pane(*p)?.covers);
@@ -58,7 +58,6 @@ impl Session {
         )
     }
 
-    /// The tabs as JSON objects.
     pub(crate) fn tab_rows(&self) -> Vec<serde_json::Value> {
         let active = self.model.active_tab().map(|t| t.id);
         self.model
@@ -103,12 +102,11 @@ impl Session {
         )
     }
 
-    /// What is known of a client.
     pub(crate) fn client_json(&self, id: u32) -> serde_json::Value {
         let Some(c) = self.clients.get(&id) else {
             return json!({ "id": id });
         };
-        let (tab, pane) = self.looks_at(c);
+        let (tab, pane) = self.focus_of(c);
         json!({
             "id": c.id, "pid": c.pid, "tty": c.tty, "columns": c.size.cols, "rows": c.size.rows,
             "read_only": !c.is_interactive(), "direct": c.is_direct(),
@@ -117,7 +115,6 @@ impl Session {
     }
 }
 
-/// All commands of the registry.
 pub(crate) fn list_commands(f: Format) -> String {
     let rows: Vec<_> = qd_mux::registry()
         .iter()
@@ -126,7 +123,7 @@ pub(crate) fn list_commands(f: Format) -> String {
     table(f, &rows, &["name", "category", "doc"])
 }
 
-/// A length of time in its largest unit or two.
+/// Formats a duration in its largest one or two units.
 #[must_use]
 pub fn age(secs: u64) -> String {
     match secs {
@@ -137,7 +134,7 @@ pub fn age(secs: u64) -> String {
     }
 }
 
-/// Rows as JSON, or as columns for people.
+/// Formats rows as JSON or columns.
 fn table(f: Format, rows: &[serde_json::Value], columns: &[&str]) -> String {
     if f == Format::Json {
         return format!("{}\n", serde_json::Value::Array(rows.to_vec()));

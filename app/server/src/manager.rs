@@ -1,8 +1,8 @@
-//! The session manager: a list of the sessions that run and of those that were, with what is in each. Enter goes there, and
-//! there are keys to rename, to end, to forget and to make one. Other servers are asked beside this thread.
+//! The session manager, which lists running and saved sessions and can switch to, rename, end, delete and create them.
+//! Requests to other servers run on other threads.
 
 use qd_mux::SessionOp;
-use qd_proto::{ActionRequest, Make, Purpose as Ask, ServerMsg};
+use qd_proto::{ActionRequest, CreateMode, Purpose as Ask, ServerMsg};
 use qd_ui::{Confirm, ConfirmKind, Multi, PickItem, Picker, Prompt, Verb};
 
 use crate::{
@@ -10,13 +10,13 @@ use crate::{
     lists::age,
     messages::Level,
     overlays::Purpose,
-    session::{Fate, Session, Welcome},
+    session::{RunState, Session, Welcome},
     sockets::check_name,
 };
 
-/// What begins the ids of rows.
-const RUNS: &str = "runs ";
-const WAS: &str = "was ";
+/// Prefixes of row IDs.
+const RUNNING_PREFIX: &str = "runs ";
+const SAVED_PREFIX: &str = "was ";
 const NEW: &str = "new";
 
 impl Session {
@@ -36,7 +36,7 @@ impl Session {
                 of(name).map(|p| p.summary.clone())
             };
             items.push(PickItem {
-                id: format!("{RUNS}{name}"),
+                id: format!("{RUNNING_PREFIX}{name}"),
                 label: name.clone(),
                 detail: if own { "this one".to_owned() } else { String::new() },
                 group: "running".to_owned(),
@@ -47,10 +47,10 @@ impl Session {
         for (name, p) in past.iter().filter(|(n, _)| !running.contains(n)) {
             let how = if p.ended { "ended" } else { "lost" };
             items.push(PickItem {
-                id: format!("{WAS}{name}"),
+                id: format!("{SAVED_PREFIX}{name}"),
                 label: name.clone(),
                 detail: format!("{how} {} ago", age(now().saturating_sub(p.saved))),
-                group: "as they were".to_owned(),
+                group: "saved".to_owned(),
                 preview: Some(p.summary.join("\n")),
                 ..PickItem::default()
             });
@@ -66,35 +66,41 @@ impl Session {
             label: label.to_owned(),
         };
         let picker = Picker::new("sessions", items, Multi::No)
-            .with_enter("go there")
+            .with_enter("switch")
             .with_verbs(vec![verb('n', "new"), verb('r', "rename"), verb('D', "end")]);
         self.open_overlay(Box::new(picker), Purpose::Session);
     }
 
-    /// What was chosen in the manager.
     pub(crate) fn session_chosen(&mut self, client: u32, id: &str, verb: Option<char>) {
-        let (runs, was) = (id.strip_prefix(RUNS), id.strip_prefix(WAS));
+        let (runs, was) = (id.strip_prefix(RUNNING_PREFIX), id.strip_prefix(SAVED_PREFIX));
         match (verb, runs.or(was)) {
-            (Some('n'), _) | (None, None) => self.ask_session_name("new session: ", "make", Purpose::NewSession),
+            (Some('n'), _) | (None, None) => self.ask_session_name("new session: ", "create", Purpose::NewSession),
             (Some('r'), Some(name)) if runs.is_some() => {
                 self.ask_session_name("session name: ", "rename", Purpose::RenameSession(name.to_owned()));
             }
-            (Some('r'), _) => self.toast(Level::Info, "only a session that runs can be renamed"),
+            (Some('r'), _) => self.toast(Level::Info, "only a running session can be renamed"),
             (Some(_), Some(name)) => {
                 let (question, more) = match runs {
                     Some(_) => (
                         format!("End the session {name} and everything in it?"),
                         "Its tabs stay in the list.",
                     ),
-                    None => (format!("Forget the session {name}?"), "It cannot be opened again then."),
+                    None => (
+                        format!("Forget the session {name}?"),
+                        "It cannot be restored afterwards.",
+                    ),
                 };
                 let confirm = Confirm::new(question, more, ConfirmKind::YesNo);
                 self.open_overlay(Box::new(confirm), Purpose::EndSession(id.to_owned()));
             }
             (Some(_), None) => {}
-            (None, Some(name)) if name == self.name => self.toast(Level::Info, "this is it"),
+            (None, Some(name)) if name == self.name => self.toast(Level::Info, "already in this session"),
             (None, Some(name)) => {
-                let make = if was.is_some() { Make::Past } else { Make::No };
+                let make = if was.is_some() {
+                    CreateMode::Past
+                } else {
+                    CreateMode::No
+                };
                 self.switch_client(client, name, make);
             }
         }
@@ -109,17 +115,17 @@ impl Session {
         self.open_overlay(Box::new(p), purpose);
     }
 
-    /// Ends a session, or forgets one that was.
+    /// Ends a running session or deletes a saved one.
     pub(crate) fn end_session(&mut self, id: &str) {
-        match (id.strip_prefix(RUNS), id.strip_prefix(WAS)) {
-            (Some(name), _) if name == self.name => self.fate = Fate::Ending("the session was ended".to_owned()),
-            (Some(name), _) => self.ask_beside(name, Ask::Kill),
+        match (id.strip_prefix(RUNNING_PREFIX), id.strip_prefix(SAVED_PREFIX)) {
+            (Some(name), _) if name == self.name => self.state = RunState::Ending("the session was ended".to_owned()),
+            (Some(name), _) => self.request_in_background(name, Ask::Kill),
             (_, Some(name)) => self.archiving.archive().forget(name),
             _ => {}
         }
     }
 
-    /// Gives a session another name: this one, or the one that is asked to do it itself.
+    /// Renames this session, or requests another to rename itself.
     pub(crate) fn rename_any(&mut self, old: &str, new: &str) {
         if old == self.name {
             if let Err(why) = self.rename_session(new) {
@@ -133,11 +139,11 @@ impl Session {
             cwd: None,
             from_pane: None,
         };
-        self.ask_beside(old, Ask::Action(request));
+        self.request_in_background(old, Ask::Action(request));
     }
 
-    /// Asks another session's server for something, on a thread of its own.
-    fn ask_beside(&mut self, name: &str, asked: Ask) {
+    /// Sends a request to another session's server in the background.
+    fn request_in_background(&mut self, name: &str, asked: Ask) {
         let (sockets, name) = (self.options.sockets.clone(), name.to_owned());
         let ask = move || match sockets.ask(&name, asked) {
             Ok(ServerMsg::Action(reply)) if reply.status != 0 => tracing::warn!("{name}: {}", reply.error),
@@ -145,11 +151,10 @@ impl Session {
             Err(e) => tracing::warn!("{name}: {e}"),
         };
         if std::thread::Builder::new().name("qd-ask".into()).spawn(ask).is_err() {
-            self.toast(Level::Error, "there is no thread to ask another session");
+            self.toast(Level::Error, "cannot start a thread to contact the other session");
         }
     }
 
-    /// An action on sessions.
     pub(crate) fn session_op(
         &mut self,
         client: Option<u32>,
@@ -169,17 +174,17 @@ impl Session {
             SessionOp::Switch(name) => {
                 check_name(name).map_err(|e| e.to_string())?;
                 if *name == self.name {
-                    return Err("this is it".to_owned());
+                    return Err("already in this session".to_owned());
                 }
-                let client = client.or(self.driver).ok_or("no client is attached")?;
-                self.switch_client(client, name, Make::New);
+                let client = client.or(self.last_typist).ok_or("no client is attached")?;
+                self.switch_client(client, name, CreateMode::New);
                 Ok(())
             }
         };
         done.map(|()| String::new())
     }
 
-    /// Gives this session another name. The old one leads here until somebody else takes it.
+    /// Renames this session. The old name leads here until another session claims it.
     fn rename_session(&mut self, new: &str) -> Result<(), String> {
         if new == self.name {
             return Ok(());
@@ -192,7 +197,6 @@ impl Session {
         Ok(())
     }
 
-    /// The session is called this from now on.
     pub(crate) fn take_name(&mut self, name: &str) {
         name.clone_into(&mut self.name);
         name.clone_into(&mut self.options.name);
@@ -201,21 +205,21 @@ impl Session {
         self.touch_chrome();
     }
 
-    /// A session that is only a list ends with the choice.
+    /// Ends a replay without clients, or a session that only shows the session list.
     pub(crate) fn end_welcome(&mut self) {
         if self.options.replay.is_some() && !self.clients.values().any(crate::client::Client::is_attached) {
-            self.fate = Fate::Ending("the replay was closed".to_owned());
+            self.state = RunState::Ending("the replay was closed".to_owned());
         }
         if self.options.welcome == Welcome::Yes {
-            self.fate = Fate::Ending("a session was chosen".to_owned());
+            self.state = RunState::Ending("a session was chosen".to_owned());
         }
     }
 
     /// Sends a client to another session.
-    pub(crate) fn switch_client(&mut self, client: u32, name: &str, make: Make) {
-        self.unseat(client);
+    pub(crate) fn switch_client(&mut self, client: u32, name: &str, make: CreateMode) {
+        self.remove_view(client);
         if let Some(c) = self.clients.get_mut(&client) {
-            c.farewell(&ServerMsg::Switch {
+            c.send_last(&ServerMsg::Switch {
                 session: name.to_owned(),
                 make,
             });

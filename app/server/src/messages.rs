@@ -1,18 +1,14 @@
-//! What the session had to say: kept for `:messages`, shown as toasts, written to the log.
+//! The history that `:messages` shows.
 
 use std::{collections::VecDeque, time::SystemTime};
 
-/// How many messages are kept.
-const KEPT: usize = 1_000;
+const MAX_MESSAGES: usize = 1_000;
 
-/// How grave a message is.
+/// The severity of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
-    /// Something was done.
     Info,
-    /// Something is odd.
     Warn,
-    /// Something failed.
     Error,
 }
 
@@ -26,7 +22,6 @@ impl From<Level> for qd_ui::Level {
     }
 }
 
-/// A message.
 #[derive(Debug, Clone)]
 pub(crate) struct Message {
     pub(crate) at: SystemTime,
@@ -34,7 +29,7 @@ pub(crate) struct Message {
     pub(crate) text: String,
 }
 
-/// The messages of a session, oldest first; the oldest go when there are too many, and are counted.
+/// A session's messages, oldest first. Those dropped at the limit are counted.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     items: VecDeque<Message>,
@@ -43,23 +38,33 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// None yet.
     pub(crate) fn new() -> Self {
         Self::default()
     }
 
-    /// Keeps one more.
+    /// Stores and logs a message.
     pub(crate) fn push(&mut self, level: Level, text: &str) {
-        if self.items.len() == KEPT {
-            self.items.pop_front();
-            self.dropped += 1;
-        }
         match level {
             Level::Info => tracing::info!("{text}"),
             Level::Warn => tracing::warn!("{text}"),
             Level::Error => tracing::error!("{text}"),
         }
         self.unseen_errors += usize::from(level == Level::Error);
+        self.store(level, text);
+    }
+
+    /// Stores a message unless it repeats the last one. The text may quote user input, so it stays out of the log.
+    pub(crate) fn push_unlogged(&mut self, level: Level, text: &str) {
+        if self.items.back().is_none_or(|last| last.text != text) {
+            self.store(level, text);
+        }
+    }
+
+    fn store(&mut self, level: Level, text: &str) {
+        if self.items.len() == MAX_MESSAGES {
+            self.items.pop_front();
+            self.dropped += 1;
+        }
         self.items.push_back(Message {
             at: SystemTime::now(),
             level,
@@ -67,28 +72,25 @@ impl Messages {
         });
     }
 
-    /// All that are kept.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Message> {
         self.items.iter()
     }
 
-    /// Errors since the person last looked.
+    /// Returns the number of errors since `:messages` was last opened.
     pub(crate) fn unseen_errors(&self) -> usize {
         self.unseen_errors
     }
 
-    /// The person looks.
     pub(crate) fn mark_seen(&mut self) {
         self.unseen_errors = 0;
     }
 
-    /// How many were dropped.
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped
     }
 }
 
-/// A time of day, local, in hours, minutes and seconds.
+/// Formats a Unix time as local `HH:MM:SS`.
 pub(crate) fn clock_text(secs: u64) -> String {
     let at = i64::try_from(secs)
         .ok()

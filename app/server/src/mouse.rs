@@ -1,5 +1,4 @@
-//! The mouse: who gets it, and what a click, a drag and a turn of the wheel on the session's own parts do. It owns the
-//! state of a drag and the places of the bars' parts as they were last drawn.
+//! Routes mouse events, and handles clicks and drags on bars and borders.
 
 use qd_mux::{Action, Border, PaneId, Part};
 use qd_tty::{InputEvent, MouseButton, MouseEvent, MouseKind};
@@ -7,29 +6,26 @@ use qd_ui::bars::{Hit, HitId, hit};
 
 use crate::session::Session;
 
-/// What a held button is doing.
+/// The target of a held button.
 #[derive(Debug, Clone, Default)]
-enum Hold {
-    /// Nothing.
+enum DragTarget {
     #[default]
     Nothing,
-    /// It began inside a pane: that pane hears of it until it is released.
+    /// The press was in this pane, which gets all events until the release.
     Pane(PaneId),
-    /// It drags a border.
     Border(Border),
 }
 
-/// The mouse's state.
+/// The current drag, and the clickable areas of the bars as last drawn.
 #[derive(Debug, Default)]
 pub(crate) struct MouseState {
-    hold: Hold,
+    hold: DragTarget,
     pub(crate) tab_hits: Vec<Hit>,
     pub(crate) hint_hits: Vec<Hit>,
     pub(crate) hint_actions: Vec<Vec<Action>>,
 }
 
 impl Session {
-    /// A mouse event from a client.
     pub(crate) fn on_mouse(&mut self, client: u32, m: &MouseEvent) {
         if let Some(top) = self.overlays.last_mut() {
             let outcome = top.overlay.mouse(m);
@@ -37,17 +33,17 @@ impl Session {
             return;
         }
         match (self.mouse.hold.clone(), m.kind) {
-            (Hold::Pane(id), MouseKind::Drag(_) | MouseKind::Release(_)) => {
+            (DragTarget::Pane(id), MouseKind::Drag(_) | MouseKind::Release(_)) => {
                 if matches!(m.kind, MouseKind::Release(_)) {
-                    self.mouse.hold = Hold::Nothing;
+                    self.mouse.hold = DragTarget::Nothing;
                 }
                 self.mouse_to_pane(id, m);
             }
-            (Hold::Border(border), MouseKind::Drag(_)) => {
+            (DragTarget::Border(border), MouseKind::Drag(_)) => {
                 let effects = self.model.move_border(&border, (m.col, m.row));
                 self.run_effects(effects);
             }
-            (Hold::Border(_), MouseKind::Release(_)) => self.mouse.hold = Hold::Nothing,
+            (DragTarget::Border(_), MouseKind::Release(_)) => self.mouse.hold = DragTarget::Nothing,
             (_, MouseKind::Press(MouseButton::Left)) if self.click_bars(client, m) => {}
             _ => self.mouse_elsewhere(m),
         }
@@ -67,12 +63,15 @@ impl Session {
         match part {
             Part::Inner => {
                 if press {
-                    self.mouse.hold = Hold::Pane(id);
+                    self.mouse.hold = DragTarget::Pane(id);
                 }
                 self.mouse_to_pane(id, m);
             }
             Part::Frame(_) if press => {
-                self.mouse.hold = self.model.border_at(m.col, m.row).map_or(Hold::Nothing, Hold::Border);
+                self.mouse.hold = self
+                    .model
+                    .border_at(m.col, m.row)
+                    .map_or(DragTarget::Nothing, DragTarget::Border);
             }
             Part::Frame(_) => {
                 if matches!(m.kind, MouseKind::WheelUp | MouseKind::WheelDown) {
@@ -82,7 +81,7 @@ impl Session {
         }
     }
 
-    /// Gives an event to a pane, with its place made relative and kept inside.
+    /// Sends an event to a pane, with its position made relative and clamped.
     fn mouse_to_pane(&mut self, id: PaneId, m: &MouseEvent) {
         let Some(p) = self.model.placements().into_iter().find(|p| p.pane == id) else {
             return;
@@ -98,7 +97,7 @@ impl Session {
         self.input_to(id, &InputEvent::Mouse(event));
     }
 
-    /// A click on a bar.
+    /// Returns whether the click hit a bar.
     fn click_bars(&mut self, client: u32, m: &MouseEvent) -> bool {
         let at = |hits: &[Hit]| hit(hits, m.col, m.row);
         let Some(id) = at(&self.mouse.tab_hits).or_else(|| at(&self.mouse.hint_hits)) else {

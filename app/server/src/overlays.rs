@@ -1,112 +1,76 @@
-//! Overlays over the panes: the palette, the command line, help, messages, pickers, prompts and confirmations. This module
-//! fills them from the session's state and carries out what was chosen; how they look and move is the widgets' business.
+//! Fills overlays (command line, help, messages, pickers, prompts) from the session's state, and acts on their results.
 
 use std::time::UNIX_EPOCH;
 
-use qd_mux::{Action, Danger, Invocation, Mode, PaneId, SessionOp};
+use qd_mux::{Action, Invocation, Mode, PaneId, SessionOp};
 use qd_panes::SearchDirection;
 use qd_tty::Chord;
-use qd_ui::{
-    Completion, Confirm, ConfirmKind, Multi, Outcome, Overlay, PickItem, Picker, Prompt, Role, Submit, Viewer,
-    ViewerLine,
-};
+use qd_ui::{Completion, Multi, Outcome, Overlay, PickItem, Picker, Prompt, Role, Submit, Viewer, ViewerLine};
 
 use crate::{
     messages::Level,
-    session::{Fate, Session, Welcome},
+    new_pane::PaneForm,
+    session::{RunState, Session, Welcome},
 };
 
-/// What an overlay was opened for.
+/// The use of an overlay's result.
 #[derive(Debug, Clone)]
 pub(crate) enum Purpose {
-    /// An action's name is chosen.
     Palette,
-    /// A whole command is typed.
     CommandLine,
-    /// Something is only looked at.
-    Look,
-    /// A pane is chosen.
+    /// Has no result.
+    View,
     Pane,
-    /// A tab is chosen.
     Tab,
-    /// A session is chosen.
     Session,
-    /// A new session gets its name.
     NewSession,
-    /// A session gets another name.
     RenameSession(String),
-    /// A session of the manager is ended, or forgotten.
+    /// Ends a running session or deletes a saved one.
     EndSession(String),
-    /// A theme is chosen.
     Theme,
-    /// The leader is chosen.
     Leader,
-    /// The kind of a new pane is chosen.
+    /// Chooses the kind or template of a new pane.
     Kind,
-    /// A pane gets a name.
+    /// Asks for the options of a new pane.
+    PaneForm,
     RenamePane(PaneId),
-    /// The active tab gets a name.
     RenameTab,
-    /// A text is searched for in a pane.
     Search(PaneId, SearchDirection),
-    /// These actions are carried out when they are confirmed.
+    /// Runs these actions on confirmation.
     Confirm(Vec<Invocation>),
-    /// This is pasted when it is confirmed.
+    /// Pastes this on confirmation.
     Paste(PaneId, Vec<u8>),
-    /// Everything is searched.
+    /// Searches everything.
     #[cfg(feature = "search")]
     Everything,
-    /// An action's missing argument is typed.
+    /// Supplies a command's missing argument.
     Argument(&'static str),
-    /// The text of one of these actions is typed.
+    /// Supplies the text of this action.
     Console(fn(String) -> qd_mux::ConsoleOp),
-    /// A command is chosen: it is run, or with `:` before it put on the command line to be completed.
+    /// Runs the chosen command. One that starts with `:` is put on the command line instead.
     Offer,
 }
 
-/// An overlay and its purpose.
-pub(crate) struct Open {
+pub(crate) struct OpenOverlay {
     pub(crate) overlay: Box<dyn Overlay>,
     pub(crate) purpose: Purpose,
 }
 
 impl Session {
-    /// Opens an overlay over whatever is there.
     pub(crate) fn open_overlay(&mut self, overlay: Box<dyn Overlay>, purpose: Purpose) {
-        self.overlays.push(Open { overlay, purpose });
+        self.overlays.push(OpenOverlay { overlay, purpose });
         self.touch_chrome();
     }
 
-    /// Keeps a message, and shows it for a while.
-    pub(crate) fn say(&mut self, level: Level, text: &str) {
-        self.messages.push(level, text);
-        let mut lines = text.lines().map(str::trim).filter(|l| !l.is_empty());
-        let first = lines.next().unwrap_or_default();
-        match lines.next() {
-            // A finding names its place in the second line; the whole of it is in the messages.
-            Some(place) => {
-                let place = place.trim_start_matches("--> ");
-                self.toast(level, &format!("{first} ({place}; :messages)"));
-            }
-            None => self.toast(level, first),
-        }
-    }
-
-    /// Shows a message for a while.
-    pub(crate) fn toast(&mut self, level: Level, text: &str) {
-        self.toasts.push(level.into(), text);
-        self.touch_chrome();
-    }
-
-    /// What an overlay answered to input.
+    /// Handles an overlay's response to input.
     pub(crate) fn overlay_outcome(&mut self, client: u32, outcome: Outcome) {
         match outcome {
             Outcome::Ignored => {}
             Outcome::Changed => {
                 self.preview_theme();
                 #[cfg(feature = "search")]
-                self.hear_search();
-                self.hear_timeline(client);
+                self.poll_search();
+                self.poll_timeline(client);
                 self.touch_chrome();
             }
             Outcome::Close => {
@@ -117,11 +81,12 @@ impl Session {
                     let _ = self.set_theme(&name);
                 }
                 if self.overlays.is_empty() && self.options.welcome == Welcome::Yes {
-                    self.fate = Fate::Ending("no session was chosen".to_owned());
+                    self.state = RunState::Ending("no session was chosen".to_owned());
                 }
                 self.touch_all();
             }
             Outcome::Submit(Submit::Copy(text)) => self.copy_out(&text),
+            Outcome::Submit(_) if self.top_overlay::<PaneForm>().is_some() => self.submit_pane_form(),
             Outcome::Submit(submit) => {
                 if let Some(o) = self.overlays.pop() {
                     self.touch_all();
@@ -134,10 +99,7 @@ impl Session {
     fn submitted(&mut self, client: u32, purpose: Purpose, submit: Submit) {
         match (purpose, submit) {
             (Purpose::Palette, Submit::Pick { ids, .. }) => {
-                for name in ids {
-                    *self.frecency.entry(name.clone()).or_default() += 10;
-                    self.run_named(client, &name);
-                }
+                ids.iter().for_each(|id| self.run_palette_entry(client, id));
             }
             (Purpose::Console(op), Submit::Text(text)) => self.run_actions(client, &[op(text).into()]),
             (Purpose::Offer, Submit::Pick { ids, .. }) => match ids.concat().strip_prefix(':') {
@@ -177,9 +139,7 @@ impl Session {
                 }
             }
             (Purpose::Kind, Submit::Pick { ids, .. }) => {
-                if let Some(kind) = ids.first() {
-                    self.run_line(client, &format!("new-pane --kind {kind}"));
-                }
+                ids.iter().for_each(|id| self.choose_template(client, id));
             }
             (Purpose::RenamePane(id), Submit::Text(name)) => {
                 let target = qd_mux::Target {
@@ -246,25 +206,6 @@ impl Session {
             .unwrap_or_default()
     }
 
-    pub(crate) fn open_palette(&mut self) {
-        let ctx = self.context();
-        let items = qd_mux::registry()
-            .iter()
-            .filter(|c| c.name != "palette")
-            .map(|c| PickItem {
-                id: c.name.to_owned(),
-                label: c.name.to_owned(),
-                detail: c.doc.to_owned(),
-                group: c.category.title().to_owned(),
-                keys: self.keys_text(c.name),
-                disabled: qd_mux::enabled(c.name, &ctx).err().map(str::to_owned),
-                preview: None,
-                score: self.frecency.get(c.name).copied().unwrap_or(0),
-            })
-            .collect();
-        self.open_overlay(Box::new(Picker::new("commands", items, Multi::No)), Purpose::Palette);
-    }
-
     pub(crate) fn open_command_line(&mut self) {
         let complete = |text: &str| -> Vec<Completion> {
             let word = text.trim_start();
@@ -293,7 +234,7 @@ impl Session {
         let mut push = |text: String, role: Role| lines.push(ViewerLine::new(text, role));
         if let Some(leader) = self.keymap.leader() {
             push(
-                format!("Everything you type goes to the pane, but {leader}: that opens the menu."),
+                format!("Every key goes to the pane except {leader}, which opens the menu."),
                 Role::Text,
             );
             push(
@@ -322,7 +263,7 @@ impl Session {
             push(format!("{}{way}", mode.word()), Role::PaneTitle);
             for (chord, b) in bindings {
                 let names: Vec<String> = b.actions.iter().map(|a| a.words().join(" ")).collect();
-                // Of a menu, its name says more than that it is one.
+                // A menu's label is more useful than the description of `switch-mode`.
                 let doc = match b.actions.first() {
                     Some(Action::SwitchMode(_)) if !b.label.is_empty() => b.label.as_str(),
                     Some(a) => qd_mux::command(a.name()).map_or("", |c| c.doc),
@@ -337,7 +278,7 @@ impl Session {
             }
             push(String::new(), Role::Text);
         }
-        self.open_overlay(Box::new(Viewer::new("keys", lines)), Purpose::Look);
+        self.open_overlay(Box::new(Viewer::new("keys", lines)), Purpose::View);
     }
 
     pub(crate) fn open_messages(&mut self) {
@@ -359,14 +300,14 @@ impl Session {
             lines.insert(
                 0,
                 ViewerLine::new(
-                    format!("({} older messages are gone)", self.messages.dropped()),
+                    format!("({} older messages were dropped)", self.messages.dropped()),
                     Role::TextDim,
                 ),
             );
         }
         self.messages.mark_seen();
         self.toasts.clear();
-        self.open_overlay(Box::new(Viewer::new("messages", lines)), Purpose::Look);
+        self.open_overlay(Box::new(Viewer::new("messages", lines).at_end()), Purpose::View);
     }
 
     pub(crate) fn open_pane_picker(&mut self) {
@@ -428,10 +369,10 @@ impl Session {
         self.open_overlay(Box::new(picker), Purpose::Theme);
     }
 
-    /// The theme under the cursor of the theme picker is shown at once.
+    /// Applies the theme that is selected in the theme picker.
     fn preview_theme(&mut self) {
         let name = match self.overlays.last() {
-            Some(Open {
+            Some(OpenOverlay {
                 overlay,
                 purpose: Purpose::Theme,
             }) => overlay.current().map(str::to_owned),
@@ -444,18 +385,18 @@ impl Session {
         }
     }
 
-    /// The keys that suit as a leader, with what each takes from programs.
+    /// Lists suitable leader keys, with the bindings that each one shadows.
     pub(crate) fn open_leader_picker(&mut self) {
         let now = self.keymap.leader().map(|c| c.to_string()).unwrap_or_default();
         let choices = [
-            ("Ctrl-Space", "takes emacs' set-mark (also Ctrl-@)"),
-            ("Ctrl-g", "takes readline's and emacs' abort"),
+            ("Ctrl-Space", "shadows emacs' set-mark (also Ctrl-@)"),
+            ("Ctrl-g", "shadows readline's and emacs' abort"),
             (
                 "Ctrl-b",
-                "takes readline's one character back, vim's page up; tmux' prefix",
+                "shadows readline's one character back, vim's page up; tmux' prefix",
             ),
-            ("Ctrl-a", "takes readline's start of line; screen's prefix"),
-            ("F12", "takes nothing of the shell's; far away"),
+            ("Ctrl-a", "shadows readline's start of line; screen's prefix"),
+            ("F12", "shadows no shell key, but is hard to reach"),
         ];
         let items = choices
             .iter()
@@ -473,21 +414,6 @@ impl Session {
             .collect();
         let picker = Picker::new("the key that opens the menu", items, Multi::No).with_current(&now);
         self.open_overlay(Box::new(picker), Purpose::Leader);
-    }
-
-    pub(crate) fn open_kind_picker(&mut self) {
-        let items = self
-            .factories
-            .kinds()
-            .into_iter()
-            .map(|(kind, doc)| PickItem {
-                id: kind.clone(),
-                label: kind,
-                detail: doc,
-                ..PickItem::default()
-            })
-            .collect();
-        self.open_overlay(Box::new(Picker::new("new pane", items, Multi::No)), Purpose::Kind);
     }
 
     pub(crate) fn open_rename_pane(&mut self) {
@@ -513,7 +439,6 @@ impl Session {
         self.open_overlay(Box::new(p), Purpose::Search(id, dir));
     }
 
-    /// Asks for an action's argument.
     pub(crate) fn open_argument_prompt(&mut self, command: &'static qd_mux::Command) {
         let label = command
             .args
@@ -521,83 +446,5 @@ impl Session {
             .map_or_else(|| command.name.to_owned(), |a| format!("{} {}: ", command.name, a.name));
         let p = Prompt::new(label, "").with_enter("run");
         self.open_overlay(Box::new(p), Purpose::Argument(command.name));
-    }
-
-    /// Asks before several lines go to a program that would run them.
-    pub(crate) fn confirm_paste(&mut self, id: PaneId, data: Vec<u8>) {
-        let text = String::from_utf8_lossy(&data);
-        let first = text
-            .lines()
-            .next()
-            .unwrap_or_default()
-            .chars()
-            .take(60)
-            .collect::<String>();
-        let question = format!(
-            "Paste {} lines? The program did not ask for bracketed paste and may run them.",
-            text.lines().count()
-        );
-        let c = Confirm::new(question, format!("It begins: {first}"), ConfirmKind::YesNo);
-        self.open_overlay(Box::new(c), Purpose::Paste(id, data));
-    }
-
-    /// Asks before something is lost; answers whether it had to ask.
-    pub(crate) fn confirm_danger(&mut self, i: &Invocation) -> bool {
-        let danger = qd_mux::command(i.action.name()).map_or(Danger::None, |c| c.danger);
-        if danger == Danger::None {
-            return false;
-        }
-        let Some(what) = self.would_lose(&i.action, i.target.pane) else {
-            return false;
-        };
-        let kind = match danger {
-            Danger::TypeName => ConfirmKind::TypeName(self.name.clone()),
-            _ => ConfirmKind::YesNo,
-        };
-        let doc = qd_mux::command(i.action.name()).map_or("", |c| c.doc);
-        self.open_overlay(
-            Box::new(Confirm::new(what, doc, kind)),
-            Purpose::Confirm(vec![i.clone()]),
-        );
-        true
-    }
-
-    /// What is running that an action would end; `None` when nothing is.
-    fn would_lose(&self, action: &Action, pane: Option<PaneId>) -> Option<String> {
-        let running = |id: &PaneId| -> Option<String> {
-            let s = self.slots.get(id)?;
-            let pid = s.pane.pid().filter(|_| !s.pane.is_dead())?;
-            crate::actions::foreground_child(pid, s.spec.command.is_some())
-        };
-        let ids: Vec<PaneId> = match action {
-            Action::ClosePane => {
-                let focused = self.model.focused();
-                let group = self.model.group();
-                if pane.is_none() && focused.is_some_and(|p| group.contains(&p)) {
-                    group.to_vec()
-                } else {
-                    pane.or(focused).into_iter().collect()
-                }
-            }
-            Action::CloseTab
-            | Action::Arrange(qd_mux::Arrange::OverrideLayout {
-                surplus: qd_mux::Surplus::Close,
-                ..
-            }) => {
-                let tab = self.model.active_tab()?.id;
-                self.model.placements_of(tab).iter().map(|p| p.pane).collect()
-            }
-            Action::Quit => {
-                let n = self.slots.len();
-                return Some(format!(
-                    "End the session {} with {n} pane{}?",
-                    self.name,
-                    if n == 1 { "" } else { "s" }
-                ));
-            }
-            _ => return None,
-        };
-        let busy: Vec<String> = ids.iter().filter_map(running).collect();
-        (!busy.is_empty()).then(|| format!("Still running: {}. End it?", busy.join(", ")))
     }
 }

@@ -1,6 +1,5 @@
-//! The event loop's eyes: an epoll set with tokens, and a waker that other threads may use. It owns descriptors' interest
-//! and nothing else; what an event means is the session's business. Level-triggered, so that a descriptor which was not
-//! drained in its turn is simply reported again, after everybody else had theirs.
+//! An epoll set with tokens, and a waker for other threads. It is level-triggered, so a descriptor that was not drained
+//! is reported again in the next round.
 
 use std::{
     io,
@@ -11,7 +10,7 @@ use std::{
 
 use rustix::event::{EventfdFlags, Timespec, epoll, eventfd};
 
-/// Whom an event is for.
+/// The source of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Token {
     /// The listening socket.
@@ -20,7 +19,7 @@ pub(crate) enum Token {
     Wake,
     /// A signal arrived.
     Signal,
-    /// The holder said something.
+    /// The connection to the holder.
     Holder,
     /// A client's socket.
     Client(u32),
@@ -59,27 +58,23 @@ impl Token {
     }
 }
 
-/// What a descriptor is ready for.
+/// A descriptor's readiness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ready {
-    /// Whom it is for.
     pub(crate) token: Token,
-    /// It can be read, or is at its end.
+    /// Also set at the end of the stream.
     pub(crate) readable: bool,
-    /// It can be written.
     pub(crate) writable: bool,
 }
 
-/// What to be told of.
+/// The events to poll for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Interest {
-    /// Reading.
     Read,
-    /// Reading and writing.
     ReadWrite,
-    /// Nothing for now: its turn is put off.
+    /// Paused.
     Nothing,
-    /// Writing (a client that sends faster than it reads).
+    /// Writing only, for a connection that is closing.
     Write,
 }
 
@@ -102,7 +97,6 @@ pub(crate) struct Reactor {
 }
 
 impl Reactor {
-    /// An empty set with its waker.
     pub(crate) fn new() -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
@@ -119,7 +113,7 @@ impl Reactor {
         })
     }
 
-    /// A function that any thread may call to make `wait` return.
+    /// Returns a function that any thread may call to make `wait` return.
     pub(crate) fn waker(&self) -> Arc<dyn Fn() + Send + Sync> {
         let fd = Arc::clone(&self.wake);
         Arc::new(move || {
@@ -127,12 +121,11 @@ impl Reactor {
         })
     }
 
-    /// Forgets the waker's calls up to now.
+    /// Resets the waker.
     pub(crate) fn clear_wake(&self) {
         let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
     }
 
-    /// Watches a descriptor.
     pub(crate) fn add(&self, fd: impl AsFd, token: Token, interest: Interest) -> io::Result<()> {
         Ok(epoll::add(
             &self.epoll,
@@ -142,7 +135,6 @@ impl Reactor {
         )?)
     }
 
-    /// Changes what is watched for.
     pub(crate) fn modify(&self, fd: impl AsFd, token: Token, interest: Interest) -> io::Result<()> {
         Ok(epoll::modify(
             &self.epoll,
@@ -152,7 +144,6 @@ impl Reactor {
         )?)
     }
 
-    /// Watches no longer.
     pub(crate) fn remove(&self, fd: impl AsFd) {
         let _ = epoll::delete(&self.epoll, fd);
     }
@@ -200,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_waker_wakes_and_is_forgotten() {
+    fn the_waker_wakes_until_it_is_reset() {
         let mut r = Reactor::new().unwrap();
         let wake = r.waker();
         let mut out = Vec::new();

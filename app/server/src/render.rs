@@ -1,44 +1,44 @@
-//! Composing frames: a client's frame is brought up to date pane by pane, and only where something changed; then its
-//! painter sends the difference. The first change after a rest is drawn at once, after that at the configured rate; the
-//! echo of a key is drawn at once always, and alone, so that it does not wait for a flood beside it.
+//! Composes each client's frame, redrawing only the panes that changed. The painter then sends the diff. Frames follow
+//! the configured rate, except the first after an idle period. A key's echo is drawn at once and alone, so that it does
+//! not wait for a flood in another pane.
 
 use std::time::{Duration, Instant};
 
-use qd_frame::Style;
-use qd_mux::{PaneId, PaneInfo, PaneLook, Placement, Rgb, TabId};
+use qd_kit::Canvas;
+use qd_mux::{PaneId, PaneInfo, PaneStyle, Placement, Rgb, TabId};
 use qd_panes::{Focus, Pane};
-use qd_tty::{Cell, Color, CursorShape, Rect, Size};
+use qd_tty::{Color, CursorShape, Rect, Size};
 use qd_ui::{
-    Glyphs, Look, Role,
+    Glyphs, ResolvedTheme, Role,
     bars::{Hint, HintBar, StatusItem, TabBar, TabItem},
     pane_frame::{FrameState, PaneFrame},
 };
 
 use crate::{
-    client::{Boost, Client, Got},
+    client::{Boost, Client, Connection},
     session::Session,
     slots::{Slot, guarded},
 };
 
-/// How long the loop may sleep when nothing is due but the clock's business is to be looked after.
+/// The longest sleep while a client is attached.
 const IDLE_ATTACHED: Duration = Duration::from_secs(1);
 
-/// The shortest wait for a pane that is to be drawn again by the clock.
+/// The shortest interval of a pane's timed redraws.
 const SHORTEST_DUE: Duration = Duration::from_millis(10);
 
-/// A round trip that the bottom line tells of.
+/// The status line shows round trips of at least this length.
 const SLOW_LINK: Duration = Duration::from_millis(50);
 
-/// What a client needs.
+/// The update that a client needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum Update {
     Nothing,
     Frame,
     Echo,
 }
 
 impl Session {
-    /// Sends every frame that is due; says how long the loop may wait.
+    /// Sends every frame that is due. Returns how long the loop may wait.
     pub(crate) fn render_due(&mut self) -> Option<Duration> {
         let now = Instant::now();
         let mut wait: Option<Duration> = None;
@@ -51,19 +51,19 @@ impl Session {
             .collect();
         let attached = !ids.is_empty();
         for id in ids {
-            self.sit(id);
+            self.select_client(id);
             if self.toasts.expire(self.millis(now)) == qd_ui::Turnover::Gone {
-                self.touch_all();
+                self.touch_chrome();
             }
             if let Some(at) = self.toasts.next_expiry() {
                 sooner(Duration::from_millis(at.saturating_sub(self.millis(now)).max(1)));
             }
             let need = self.need(id, now, &mut sooner);
-            if need == Need::Nothing {
+            if need == Update::Nothing {
                 continue;
             }
             let Some(c) = self.clients.get_mut(&id) else { continue };
-            let boost = if need == Need::Echo { Boost::Yes } else { Boost::No };
+            let boost = if need == Update::Echo { Boost::Yes } else { Boost::No };
             if !c.may_send(boost) {
                 continue; // An acknowledgement, or room in the socket, wakes the loop.
             }
@@ -75,51 +75,50 @@ impl Session {
             }
             self.compose(id, boost, now);
             if let Some(c) = self.clients.get_mut(&id) {
-                let gone = c.send_frame() == Got::Gone;
+                let gone = c.send_frame() == Connection::Closed;
                 self.after_client(id, gone);
             }
         }
         if attached {
             sooner(IDLE_ATTACHED);
-            // A pane that cannot be drawn in time (a slow client) does not keep the loop running.
-            self.seen_due()
+            // The lower bound keeps a slow client from making the loop spin.
+            self.timed_redraws()
                 .for_each(|(_, t)| sooner(t.saturating_duration_since(now).max(SHORTEST_DUE)));
         }
-        self.rest();
+        self.select_last_typist();
         wait
     }
 
-    /// The panes on the screen that are to be drawn again by the clock, with when.
-    pub(crate) fn seen_due(&self) -> impl Iterator<Item = (PaneId, Instant)> {
+    /// Returns the visible panes that have a timed redraw, with its deadline.
+    pub(crate) fn timed_redraws(&self) -> impl Iterator<Item = (PaneId, Instant)> {
         self.model.placements().into_iter().filter_map(|p| {
             let s = self.slots.get(&p.pane).filter(|s| s.crashed.is_none())?;
             Some((p.pane, s.pane.due()?))
         })
     }
 
-    /// Whether a client's frame is behind, and by what.
-    fn need(&self, id: u32, now: Instant, sooner: &mut impl FnMut(Duration)) -> Need {
+    fn need(&self, id: u32, now: Instant, sooner: &mut impl FnMut(Duration)) -> Update {
         let Some(c) = self.clients.get(&id) else {
-            return Need::Nothing;
+            return Update::Nothing;
         };
         let mut need = if c.drawn_chrome != self.chrome || c.has_extra() {
-            Need::Frame
+            Update::Frame
         } else {
-            Need::Nothing
+            Update::Nothing
         };
         for p in self.model.placements() {
             let Some(s) = self.slots.get(&p.pane) else { continue };
             if c.drawn.get(&p.pane) == Some(&s.generation) {
                 continue;
             }
-            if let Some(left) = Self::held_back(s, now) {
+            if let Some(left) = Self::sync_delay(s, now) {
                 sooner(left);
                 continue;
             }
             if s.boost_until.is_some_and(|t| now < t) && self.overlays.is_empty() {
-                return Need::Echo;
+                return Update::Echo;
             }
-            need = Need::Frame;
+            need = Update::Frame;
         }
         need
     }
@@ -128,17 +127,20 @@ impl Session {
     fn compose(&mut self, id: u32, boost: Boost, now: Instant) {
         let Some(mut c) = self.clients.remove(&id) else { return };
         let placements = self.model.placements();
-        // A menu's bar over a pane that fills the whole screen is drawn anew with it.
+        // A menu's bar that lies over a full-screen pane must be redrawn with it.
         let bar = self.model.bottom_bar();
         let over = bar.is_some_and(|bar| !bar.intersect(self.model.area()).is_empty());
-        let covered = !self.overlays.is_empty() || !self.toasts.is_empty() || self.ops.tour.is_some() || over;
+        let covered = !self.overlays.is_empty() || over;
         let whole = c.drawn_chrome != self.chrome || covered;
         let echo_only = boost == Boost::Yes && !whole;
         if whole {
             c.frame.clear();
             c.drawn.clear();
+            if placements.is_empty() {
+                c.frame.fill(c.frame.area(), c.theme.blank(Role::Background));
+            }
         }
-        // What was drawn, so that what floats over it is drawn again.
+        // The redrawn areas. Floating panes over them must be redrawn too.
         let mut below: Vec<Rect> = Vec::new();
         let floats = placements.iter().any(|p| p.floating);
         for (i, p) in placements.iter().enumerate() {
@@ -146,7 +148,7 @@ impl Session {
             let Some(s) = self.slots.get_mut(&p.pane) else { continue };
             let fresh = c.drawn.get(&p.pane) == Some(&s.generation);
             let boosted = s.boost_until.is_some_and(|t| now < t);
-            let held = !whole && Self::held_back(s, now).is_some();
+            let held = !whole && Self::sync_delay(s, now).is_some();
             let spoilt = p.floating && below.iter().any(|r| !r.intersect(p.outer).is_empty());
             if (fresh || held || (echo_only && !boosted)) && !spoilt {
                 continue;
@@ -179,45 +181,35 @@ impl Session {
                 shade_rest(&mut c, self.model.size());
             }
             let area = self.screen_of(&c);
-            let Client { frame, look, .. } = &mut c;
-            match self.ops.tour.as_ref().filter(|_| self.toasts.is_empty()) {
-                // It stays for long, so it leaves free the last line of the panes, where their prompts are.
-                Some(tour) => tour.hint.draw(
-                    Rect {
-                        h: area.h.saturating_sub(2),
-                        ..area
-                    },
-                    frame,
-                    look,
-                ),
-                None => self.toasts.draw(area, frame, look),
-            }
+            let mut border = crate::toasts::bottom_border(&placements, self.model.area().intersect(area));
             if let Some(top) = self.overlays.last_mut() {
-                frame.set_cursor(None);
-                top.overlay.draw(area, frame, look);
-                // It lies where they are, and stays open for long.
-                if (&*top.overlay as &dyn std::any::Any).is::<qd_panes::Timeline>() {
-                    self.toasts.draw(area, frame, look);
-                }
+                let uncovered = border.map(|row| c.frame.row(row.y).to_vec());
+                c.frame.set_cursor(None);
+                top.overlay.draw(area, &mut c.frame, &c.theme);
+                // An overlay that reaches the border row has its own content there.
+                border = border.filter(|row| uncovered.as_deref() == Some(c.frame.row(row.y)));
             }
+            c.toast_rows = self.reserve_toast_rows(&mut c, border);
             let title = self.outer_title();
             if c.title != title {
                 c.push_extra(format!("\x1b]2;{title}\x1b\\").as_bytes());
                 c.title = title;
             }
         }
+        // A pane that was redrawn has also redrawn its border.
+        self.visible_toasts().draw_in(&c.toast_rows, &mut c.frame, &c.theme);
         if !c.is_interactive() {
             draw_watch_bar(&mut c);
         }
         self.clients.insert(id, c);
     }
 
-    fn screen_of(&self, c: &Client) -> Rect {
+    pub(crate) fn screen_of(&self, c: &Client) -> Rect {
         let s = self.model.size();
         Rect::new(0, 0, s.cols.min(c.size.cols), s.rows.min(c.size.rows))
     }
 
-    /// The title for the outer terminal.
+    /// Returns the title for the client's terminal.
     fn outer_title(&self) -> String {
         let pane = self
             .model
@@ -241,8 +233,8 @@ impl Session {
                 tabs: &tabs,
                 right: "",
             };
-            let hits = bar.draw(&mut c.frame, area.intersect(screen), &c.look);
-            // Who only watches clicks nothing.
+            let hits = bar.draw(&mut c.frame, area.intersect(screen), &c.theme);
+            // Read-only clients cannot click.
             if c.is_interactive() {
                 self.mouse.tab_hits = hits;
             }
@@ -257,7 +249,7 @@ impl Session {
                 hints: &hints,
                 right: &right,
             };
-            let hits = bar.draw(&mut c.frame, area.intersect(screen), &c.look);
+            let hits = bar.draw(&mut c.frame, area.intersect(screen), &c.theme);
             if c.is_interactive() {
                 self.mouse.hint_hits = hits;
             }
@@ -298,25 +290,26 @@ impl Session {
             .collect()
     }
 
-    /// The word for what the keys do now.
-    fn mode_word(&self) -> (&'static str, Role) {
+    pub(crate) fn mode_word(&self) -> (&'static str, Role) {
         if let Some(o) = self.overlays.last() {
             let word = o.overlay.mode();
             return (word, Role::for_mode(word));
         }
-        let prompts = || {
-            let pane = self.model.focused().and_then(|id| self.slots.get(&id));
-            pane.is_some_and(|s| s.pane.prompts())
-        };
         let mode = match self.model.mode() {
             _ if self.rewound_hints().is_some() => qd_mux::Mode::Nav,
-            qd_mux::Mode::Nav if prompts() => qd_mux::Mode::Input,
+            qd_mux::Mode::Nav if self.is_pane_prompting() => qd_mux::Mode::Input,
             other => other,
         };
         (mode.word(), Role::for_mode(mode.word()))
     }
 
-    /// What the keys do now, the most useful first; an entry's number finds its actions when it is clicked.
+    /// Returns whether the focused pane has a prompt open.
+    pub(crate) fn is_pane_prompting(&self) -> bool {
+        let slot = self.model.focused().and_then(|id| self.slots.get(&id));
+        slot.is_some_and(|slot| slot.pane.prompts())
+    }
+
+    /// Returns the hints, the most useful first. Each one's index selects its actions on a click.
     fn hint_list(&mut self) -> Vec<Hint> {
         self.mouse.hint_actions.clear();
         if self.hints == qd_config::Hints::Off {
@@ -410,7 +403,7 @@ impl Session {
         out
     }
 
-    fn status_items(&self, c: &Client) -> Vec<StatusItem> {
+    pub(crate) fn status_items(&self, c: &Client) -> Vec<StatusItem> {
         let mut out = Vec::new();
         if let Some(t) = c.round_trip.filter(|t| c.remote || *t >= SLOW_LINK) {
             out.push(StatusItem {
@@ -444,7 +437,7 @@ impl Session {
     }
 }
 
-/// Draws a pane's inside and its frame.
+/// Draws a pane's content and frame.
 fn draw_pane(
     s: &mut Slot,
     p: &Placement,
@@ -453,18 +446,19 @@ fn draw_pane(
     marks: [&str; 2],
 ) -> Option<(u16, u16, CursorShape)> {
     let focus = if p.focused { Focus::Focused } else { Focus::Unfocused };
-    let Client { frame, look, .. } = c;
+    let Client { frame, theme, .. } = c;
     let mut cursor = None;
     if p.framed && PaneFrame::is_compact(p.outer) {
-        frame.fill(p.outer, Cell::BLANK);
+        Canvas { frame, theme }.clear(p.outer);
     } else if s.crashed.is_none() && !p.inner.is_empty() {
-        cursor = guarded(s, |pane: &mut dyn Pane| pane.draw(frame, p.inner, look, focus)).flatten();
-        tint(frame, p.inner, &info.spec.look);
+        cursor = guarded(s, |pane: &mut dyn Pane| pane.draw(frame, p.inner, theme, focus)).flatten();
+        let theme_background = s.pane.screen().is_none().then(|| theme.style(Role::Background).bg);
+        tint(frame, p.inner, &info.spec.look, theme_background);
     }
     if let Some(message) = &s.crashed
         && !(p.framed && PaneFrame::is_compact(p.outer))
     {
-        draw_crash(frame, p.inner, look, message);
+        draw_crash(&mut Canvas { frame, theme }, p.inner, message);
         cursor = None;
     }
     if p.framed {
@@ -479,7 +473,7 @@ fn draw_pane(
             Some(_) => "crashed \u{b7} r restarts".to_owned(),
             None => s.pane.status(),
         };
-        // Where there is no room, what is said last goes first.
+        // When space is short, the last part is dropped first.
         let status = [status.as_str(), marks[0], marks[1]];
         let status: Vec<&str> = status.into_iter().filter(|t| !t.is_empty()).collect();
         let status = status.join(" \u{b7} ");
@@ -495,17 +489,17 @@ fn draw_pane(
             scroll: s.pane.scroll(),
             ticks: &[],
         };
-        pf.draw(frame, p.outer, look);
+        pf.draw(frame, p.outer, theme);
     } else {
-        draw_dividers(frame, p, look);
+        draw_dividers(frame, p, theme);
     }
     cursor
 }
 
-/// Gives cells without colours those that were chosen for the pane.
-fn tint(frame: &mut qd_frame::Frame, area: Rect, look: &PaneLook) {
+/// Gives cells with default colours the pane's own. In a view, the theme's background counts as default.
+fn tint(frame: &mut qd_frame::Frame, area: Rect, colors: &PaneStyle, theme_background: Option<Color>) {
     let color = |c: Option<Rgb>| c.map(|Rgb(r, g, b)| Color::rgb(r, g, b));
-    let (fg, bg) = (color(look.fg), color(look.bg));
+    let (fg, bg) = (color(colors.fg), color(colors.bg));
     if fg.is_none() && bg.is_none() {
         return;
     }
@@ -516,21 +510,22 @@ fn tint(frame: &mut qd_frame::Frame, area: Rect, look: &PaneLook) {
             if let Some(fg) = fg.filter(|_| cell.fg.is_default()) {
                 cell.fg = fg;
             }
-            if let Some(bg) = bg.filter(|_| cell.bg.is_default()) {
+            if let Some(bg) = bg.filter(|_| cell.bg.is_default() || Some(cell.bg) == theme_background) {
                 cell.bg = bg;
             }
         }
     }
 }
 
-/// Without frames, a line parts a pane from the one at its right and the one below it.
-fn draw_dividers(frame: &mut qd_frame::Frame, p: &Placement, look: &Look) {
-    let style = look.style(if p.focused {
+/// Draws the lines to the right of and below a frameless pane.
+fn draw_dividers(frame: &mut qd_frame::Frame, p: &Placement, theme: &ResolvedTheme) {
+    let role = if p.focused {
         Role::PaneFrameFocused
     } else {
         Role::PaneFrame
-    });
-    let (down, across) = match look.glyphs() {
+    };
+    let style = theme.on(role, Role::Background);
+    let (down, across) = match theme.glyphs() {
         Glyphs::Ascii => ('|', '-'),
         Glyphs::Unicode => ('\u{2502}', '\u{2500}'),
     };
@@ -549,25 +544,18 @@ fn draw_dividers(frame: &mut qd_frame::Frame, p: &Placement, look: &Look) {
     }
 }
 
-/// What a crashed pane shows.
-fn draw_crash(frame: &mut qd_frame::Frame, area: Rect, look: &Look, message: &str) {
-    frame.fill(area, Cell::BLANK);
-    let rows = qd_panes::put_wrapped(
-        frame,
-        area,
-        &format!("This pane crashed: {message}"),
-        look.style(Role::TextError),
-    );
-    let rest = Rect::new(area.x, area.y + rows, area.w, area.h.saturating_sub(rows));
-    qd_panes::put_wrapped(
-        frame,
+fn draw_crash(canvas: &mut Canvas<'_>, area: Rect, message: &str) {
+    canvas.clear(area);
+    let rows = canvas.paragraph(area, &format!("This pane crashed: {message}"), Role::TextError);
+    let rest = Rect::new(area.x, area.y + rows, area.w, area.h - rows);
+    canvas.paragraph(
         rest,
-        "r restarts it. What it ran goes on; nothing of it is lost.",
-        look.style(Role::TextDim),
+        "r restarts it. Its program keeps running, and nothing is lost.",
+        Role::TextDim,
     );
 }
 
-/// The bottom line of who only watches, whose screen may be smaller than the session's.
+/// Draws a read-only client's bottom line. Its screen may be smaller than the session's.
 fn draw_watch_bar(c: &mut Client) {
     let area = Rect::new(0, c.size.rows.saturating_sub(1), c.size.cols, 1);
     let hints = [Hint::new("q", "leave", usize::MAX)];
@@ -577,22 +565,14 @@ fn draw_watch_bar(c: &mut Client) {
         hints: &hints,
         right: &[],
     };
-    let Client { frame, look, .. } = c;
-    bar.draw(frame, area, look);
+    let Client { frame, theme, .. } = c;
+    bar.draw(frame, area, theme);
 }
 
-/// Fills what lies outside the session's size on a client that is larger than the smallest.
+/// Shades the part of a client's screen that is outside the tab's size.
 fn shade_rest(c: &mut Client, size: Size) {
-    let style: Style = c.look.style(Role::TextDim);
-    let mut cell = Cell {
-        sym: qd_tty::Sym::from_char('\u{b7}'),
-        ..Cell::BLANK
-    };
-    if c.caps.ascii {
-        cell.sym = qd_tty::Sym::from_char('.');
-    }
-    cell.fg = style.fg;
-    cell.attrs = style.attrs;
+    let dot = qd_tty::Sym::from_char(if c.caps.ascii { '.' } else { '\u{b7}' });
+    let cell = c.theme.on(Role::TextDim, Role::Background).cell(dot);
     let (w, h) = (c.size.cols, c.size.rows);
     if w > size.cols {
         c.frame.fill(Rect::new(size.cols, 0, w - size.cols, h), cell);

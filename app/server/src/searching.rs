@@ -1,5 +1,4 @@
-//! The picker that searches everything the session has: the files of the focused pane's directory, what terminals have
-//! shown, open logs and the shells' history.
+//! The overlay that searches everything: the focused pane's directory, scrollback, open logs and shell history.
 
 use std::{any::Any, path::PathBuf, sync::Arc};
 
@@ -8,7 +7,7 @@ use qd_mux::PaneId;
 use qd_panes::{Focus, Pane, PaneEvent, SearchPane};
 use qd_search_live::{Files, Kind, ShellHistory, Source, Texts};
 use qd_tty::{InputEvent, KeyEvent, MouseEvent, Rect, Size};
-use qd_ui::{Look, Outcome, Overlay, Role};
+use qd_ui::{Outcome, Overlay, ResolvedTheme, Role};
 
 use crate::{overlays::Purpose, session::Session, slots::guarded};
 
@@ -20,7 +19,7 @@ pub(crate) struct SearchOverlay {
 
 impl SearchOverlay {
     fn done(&mut self, used: bool) -> Outcome {
-        // What follows from a find is heard before the picker goes: the session asks for the events first.
+        // `Changed` makes the session handle the pane's events before the overlay closes.
         if used { Outcome::Changed } else { Outcome::Ignored }
     }
 }
@@ -47,16 +46,16 @@ impl Overlay for SearchOverlay {
         self.done(used)
     }
 
-    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
-        // The bars stay in sight: the hints are there.
+    fn draw(&mut self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
+        // The bars stay visible for their hints.
         let room = Rect::new(area.x, area.y + area.h.min(1), area.w, area.h.saturating_sub(2));
         let outer = match room {
-            // On a small screen every column is of use.
+            // A small screen has no columns to spare for a margin.
             r if r.w >= 100 && r.h >= 16 => Rect::new(r.x + 2, r.y, r.w - 4, r.h),
             r => r,
         };
         let boxed = outer.w >= 24 && outer.h >= 8;
-        frame.fill(outer, look.blank(Role::Background));
+        frame.fill(outer, theme.blank(Role::Background));
         self.inner = outer;
         if boxed {
             let title = "search everything";
@@ -68,11 +67,11 @@ impl Overlay for SearchOverlay {
                 scroll: None,
                 ticks: &[],
             };
-            f.draw(frame, outer, look);
+            f.draw(frame, outer, theme);
             self.inner = Rect::new(outer.x + 1, outer.y + 1, outer.w - 2, outer.h - 2);
         }
         self.pane.resize(Size::new(self.inner.w, self.inner.h));
-        let cursor = self.pane.draw(frame, self.inner, look, Focus::Focused);
+        let cursor = self.pane.draw(frame, self.inner, theme, Focus::Focused);
         frame.set_cursor(cursor);
     }
 
@@ -86,20 +85,8 @@ impl Overlay for SearchOverlay {
 }
 
 impl Session {
-    /// The directory of the focused pane's program, else where shells start.
-    fn here(&self) -> PathBuf {
-        let focused = self.model.focused().and_then(|id| self.slots.get(&id));
-        focused
-            .and_then(|s| s.pane.pid().and_then(qd_panes::process_cwd))
-            .or_else(|| focused.and_then(|s| s.spec.cwd.clone()).map(PathBuf::from))
-            .or_else(|| self.options.cwd.clone())
-            .or_else(|| std::env::current_dir().ok())
-            .unwrap_or_else(|| PathBuf::from("/"))
-    }
-
-    /// Opens the picker over everything there is now.
     pub(crate) fn open_search(&mut self) -> Result<(), String> {
-        let root = self.here();
+        let root = self.focused_dir();
         let mut sources: Vec<Arc<dyn Source>> = Vec::new();
         let mut commands = Vec::new();
         let ids: Vec<PaneId> = self.slots.keys().copied().collect();
@@ -137,8 +124,8 @@ impl Session {
         Ok(())
     }
 
-    /// Hears what the picker has to say, and closes it when the person is done.
-    pub(crate) fn hear_search(&mut self) {
+    /// Handles the overlay's events, and closes it when the user is done.
+    pub(crate) fn poll_search(&mut self) {
         let Some(top) = self.overlays.last_mut() else { return };
         let any: &mut dyn Any = &mut *top.overlay;
         let Some(search) = any.downcast_mut::<SearchOverlay>() else {

@@ -1,6 +1,5 @@
-//! The session actor: the only writer of session state. It owns the model, the panes, the clients and the overlays, and
-//! runs on one thread around one epoll set: input first, then every PTY a bounded turn, then the frames that are due.
-//! Nothing here waits for a client, a program or a disk.
+//! The session, which owns the model, panes, clients and overlays. It runs on one thread with one epoll set. Each round
+//! handles input, then a bounded read of each PTY, then due frames. It never waits for a client, a program or a disk.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -11,7 +10,7 @@ use std::{
 
 use qd_config::Config;
 use qd_mux::{Effect, Keymap, LayoutSpec, Model, PaneId, PaneSpec, TabId};
-use qd_panes::{Factories, Surroundings, TestKinds};
+use qd_panes::{Factories, PaneContext, TestKinds, TimeCursor};
 use qd_proto::{ServerMsg, SessionInfo};
 use qd_tty::Size;
 use qd_ui::{Theme, Toasts};
@@ -19,101 +18,98 @@ use tracing::{debug, info};
 
 use crate::{
     archive::Archive,
-    client::{Client, Got, Stage},
-    keep::{Handed, Keeping},
+    client::{Client, Connection, Stage},
     listener::Listeners,
     messages::{Level, Messages},
-    overlays::Open,
+    overlays::OpenOverlay,
     reactor::{Interest, Reactor, Ready, Token},
-    revive::{Archiving, Revive},
+    restore::{ArchiveWriter, RestorePolicy},
+    saved_state::{HolderResources, StateFile},
     signals::{Signal, Signals},
     slots::{PANE_TURN, SHORT_TURN, Slot, guarded},
     sockets::{Claim, SocketDir},
 };
 
-/// How long a program may keep a synchronized update open before it is drawn all the same.
+/// How long a synchronized update may delay drawing.
 const SYNC_LIMIT: Duration = Duration::from_millis(150);
 /// How long to wait for programs to end when the session ends.
-pub(crate) const SHUTDOWN: Duration = Duration::from_millis(500);
-/// How long engines may take: a guest that is asked to end writes its files first.
-const ENGINES: Duration = Duration::from_secs(3);
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long engines may take to stop. A guest has to write its files first.
+const ENGINE_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How a session is started.
+/// The options of a new session.
 #[derive(Debug)]
 pub struct Options {
-    /// Its name.
+    /// The session's name.
     pub name: String,
     /// The directory of the sockets.
     pub sockets: SocketDir,
     /// The configuration file; reread when it changes.
     pub config_path: PathBuf,
-    /// Where the session keeps what outlives it.
+    /// The directory for persistent state.
     pub state_dir: PathBuf,
-    /// The directory of the person's layouts.
+    /// The directory of the user's layouts.
     pub layout_dir: PathBuf,
     /// The layout to open, by name or path; `None` is the configured one.
     pub layout: Option<String>,
-    /// Where shells start.
+    /// The working directory of shells.
     pub cwd: Option<PathBuf>,
-    /// Open the layout at once, at this size, before any client has come.
+    /// Opens the layout at this size without waiting for a client.
     pub detached: Option<Size>,
     /// Whether the test-only pane kinds are offered.
     pub test_panes: TestPanes,
-    /// When the session of this name that was there before comes back.
-    pub revive: Revive,
-    /// Open no layout but the list of sessions; the session ends when one is chosen.
+    /// When to restore a saved session of this name.
+    pub revive: RestorePolicy,
+    /// Whether to show only the session list, and exit after a choice.
     pub welcome: Welcome,
-    /// Show this recording in the place of a layout; the session ends when its client leaves.
+    /// A recording to show instead of a layout. The session ends when its client leaves.
     pub replay: Option<crate::Replay>,
 }
 
 /// Whether panes that exist for tests are offered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TestPanes {
-    /// They are.
+    /// Offered.
     Offered,
-    /// They are not.
+    /// Not offered.
     Hidden,
 }
 
-/// Whether a session is there only to choose another one.
+/// Whether a session exists only to choose another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Welcome {
-    /// It is.
+    /// It shows the session list.
     Yes,
-    /// It is a session like others.
+    /// It is a normal session.
     #[default]
     No,
 }
 
-/// Why a session could not be served.
+/// An error that stops the server.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The system refused something the session cannot live without.
+    /// A system call of the event loop failed.
     #[error("the session's event loop failed: {0}")]
     Loop(#[from] io::Error),
-    /// Not even a built-in theme can be read.
+    /// No built-in theme can be read.
     #[error("none of the built-in themes can be read: this build is broken")]
     Theme,
 }
 
-/// What stops the loop.
+/// Whether the loop continues, and why not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// It goes on.
+pub(crate) enum RunState {
     Running,
     /// The session ends, for this reason.
     Ending(String),
     /// Another build takes over.
     Upgrading {
-        /// The program.
         exe: PathBuf,
-        /// The form of checkpoints that it reads, where that is known.
+        /// The checkpoint format that it reads, if known.
         form: Option<u8>,
     },
 }
 
-/// The session.
 pub(crate) struct Session {
     pub(crate) name: String,
     pub(crate) created: SystemTime,
@@ -128,14 +124,14 @@ pub(crate) struct Session {
     pub(crate) theme: Theme,
     pub(crate) messages: Messages,
     pub(crate) toasts: Toasts,
-    pub(crate) overlays: Vec<Open>,
+    pub(crate) overlays: Vec<OpenOverlay>,
     pub(crate) factories: Factories,
     pub(crate) ops: crate::ops::Ops,
-    /// What its own HTTP service asks for.
-    pub(crate) asked: crate::console::Asked,
-    /// Grows when anything outside the panes' insides changes.
+    /// Pending requests of the session's HTTP service.
+    pub(crate) page_requests: crate::console::PageRequests,
+    /// The generation of everything outside the panes' content.
     pub(crate) chrome: u64,
-    pub(crate) fate: Fate,
+    pub(crate) state: RunState,
     pub(crate) opened: bool,
     pub(crate) mouse: crate::mouse::MouseState,
     pub(crate) frecency: HashMap<String, u32>,
@@ -148,34 +144,34 @@ pub(crate) struct Session {
     pub(crate) buffers: crate::buffers::PasteBuffers,
     /// The views of the previous server's clients that have not reconnected yet, by their terminals.
     pub(crate) previous_views: BTreeMap<String, qd_mux::View>,
-    /// Until when floods wait for the echo of a key, and the panes that do.
+    /// Until when output of other panes waits for a key's echo, and the paused panes.
     pub(crate) hold: Option<Instant>,
     pub(crate) held: Vec<PaneId>,
-    /// When somebody typed last and where, and what floods beside it may bring until when.
+    /// The time and pane of the last key, and the other panes' remaining bytes with the end of that period.
     pub(crate) typed: Option<(Instant, PaneId)>,
-    pub(crate) ration: (usize, Instant),
+    pub(crate) budget: (usize, Instant),
     /// The shell that had the focus last.
     pub(crate) last_shell: Option<PaneId>,
-    /// When programs that did not mind the hangup are ended.
+    /// When to kill programs that ignored the hangup.
     pub(crate) orphans_due: Option<Instant>,
-    /// When terminals are settled.
+    /// When to release the memory of idle terminals.
     pub(crate) settle_due: Option<Instant>,
-    /// Command lines that wait for panes.
-    pub(crate) waiting: Vec<crate::arranging::Waiting>,
-    /// What outlives this server; `None` when nothing does.
-    pub(crate) keeping: Option<Keeping>,
-    /// The client whose view is in force, and the one whose is when nobody is served ([`crate::seats`]).
-    pub(crate) seated: Option<u32>,
-    pub(crate) driver: Option<u32>,
+    /// `qd action` requests that wait for panes.
+    pub(crate) waiting: Vec<crate::pane_actions::PendingReply>,
+    /// The state that outlives this server; `None` without a holder.
+    pub(crate) state_file: Option<StateFile>,
+    /// The client whose view is active, and the one that typed last ([`crate::views`]).
+    pub(crate) current_client: Option<u32>,
+    pub(crate) last_typist: Option<u32>,
     pub(crate) tab_sizes: HashMap<TabId, Size>,
-    /// The session on the disk, what terminals are to show of it, and what is to be typed in them when.
-    pub(crate) archiving: Archiving,
+    /// The archive's writer, and the scrollback and commands to restore from it.
+    pub(crate) archiving: ArchiveWriter,
     pub(crate) past_texts: BTreeMap<String, String>,
     pub(crate) typing: Vec<(PaneId, String, Instant)>,
-    /// The last build that was to take over did not begin to serve.
+    /// Whether the last upgrade failed to start serving.
     pub(crate) refused: bool,
-    /// It ends against its will: it is to come back.
-    pub(crate) comes_back: bool,
+    /// Whether the session was terminated by a signal, and so is restored at the next start.
+    pub(crate) was_terminated: bool,
     pub(crate) storage: crate::storage::StorageStatus,
     pub(crate) upgrade: crate::upgrade::UpgradeState,
     pub(crate) next_client: u32,
@@ -183,17 +179,17 @@ pub(crate) struct Session {
     pub(crate) listeners: Listeners,
 }
 
-/// Serves a session until it ends. The claim's socket is listened on; it and the lock go when this returns.
+/// Serves a session on the claim's socket until it ends. The socket and the lock are then removed.
 ///
 /// # Errors
 /// When the event loop cannot be set up or fails.
-pub fn serve(options: Options, claim: Claim, handed: Option<Handed>) -> Result<(), ServeError> {
-    let link = handed.as_ref().map(|h| h.link.clone());
-    let mut session = Session::new(options, claim, handed)?;
+pub fn serve(options: Options, claim: Claim, resources: Option<HolderResources>) -> Result<(), ServeError> {
+    let link = resources.as_ref().map(|h| h.link.clone());
+    let mut session = Session::new(options, claim, resources)?;
     let served = session.run();
-    if let Fate::Upgrading { exe, form } = session.fate.clone() {
+    if let RunState::Upgrading { exe, form } = session.state.clone() {
         session.hand_over(exe, form);
-        // What it holds is the next server's.
+        // Its resources now belong to the next server.
         std::mem::forget(session);
         return served;
     }
@@ -201,7 +197,7 @@ pub fn serve(options: Options, claim: Claim, handed: Option<Handed>) -> Result<(
         session.listeners.close();
     }
     drop(session);
-    // Said last: a server that ends before this is started again.
+    // This must come last: the holder restarts a server that exits before it.
     if let Some(link) = link.filter(|_| served.is_ok()) {
         link.bye();
     }
@@ -209,7 +205,7 @@ pub fn serve(options: Options, claim: Claim, handed: Option<Handed>) -> Result<(
 }
 
 impl Session {
-    fn new(options: Options, claim: Claim, handed: Option<Handed>) -> Result<Self, ServeError> {
+    fn new(options: Options, claim: Claim, resources: Option<HolderResources>) -> Result<Self, ServeError> {
         let reactor = Reactor::new()?;
         claim.listener.set_nonblocking(true)?;
         reactor.add(&claim.listener, Token::Listener, Interest::Read)?;
@@ -229,15 +225,15 @@ impl Session {
         } else {
             TestKinds::Hidden
         };
-        let (console, asked) = crate::console::console(reactor.waker());
-        let surroundings = Surroundings {
+        let (console, page_requests) = crate::console::console(reactor.waker());
+        let context = PaneContext {
             sockets: Some(options.sockets.path().to_owned()),
             console: Some(console),
             log: Some(crate::SessionLog::path(&options.state_dir, &options.name)),
             state: Some(options.state_dir.join("engines").join(&options.name)),
             logs: loaded.config.logs.clone(),
         };
-        let factories = Factories::new(reactor.waker(), kinds, surroundings);
+        let factories = Factories::with_time_cursor(reactor.waker(), kinds, context, TimeCursor::default());
         let env = crate::env::SessionEnv::new(&options, &loaded.config);
         let mut session = Self {
             name: options.name.clone(),
@@ -258,9 +254,9 @@ impl Session {
             overlays: Vec::new(),
             ops: crate::ops::Ops::new(factories.bus()),
             factories,
-            asked,
+            page_requests,
             chrome: 1,
-            fate: Fate::Running,
+            state: RunState::Running,
             opened: false,
             mouse: crate::mouse::MouseState::default(),
             frecency: HashMap::new(),
@@ -272,20 +268,20 @@ impl Session {
             hold: None,
             held: Vec::new(),
             typed: None,
-            ration: (1, now),
+            budget: (1, now),
             last_shell: None,
             orphans_due: None,
             settle_due: None,
             waiting: Vec::new(),
-            keeping: None,
-            seated: None,
-            driver: None,
+            state_file: None,
+            current_client: None,
+            last_typist: None,
             tab_sizes: HashMap::new(),
-            archiving: Archiving::new(Archive::new(&options.state_dir)),
+            archiving: ArchiveWriter::new(Archive::new(&options.state_dir)),
             past_texts: BTreeMap::new(),
             typing: Vec::new(),
             refused: false,
-            comes_back: false,
+            was_terminated: false,
             next_client: 1,
             signals,
             storage: crate::storage::StorageStatus::default(),
@@ -296,11 +292,13 @@ impl Session {
         session.report_diagnostics(&loaded);
         session.greet_first_run();
         session.configure_recorder();
-        if let Some(handed) = handed {
-            session.reactor.add(handed.link.fd(), Token::Holder, Interest::Read)?;
-            session.keeping = Some(Keeping::new(handed.link, handed.state));
+        if let Some(resources) = resources {
+            session
+                .reactor
+                .add(resources.link.fd(), Token::Holder, Interest::Read)?;
+            session.state_file = Some(StateFile::new(resources.link, resources.state));
             session.receive_descriptors();
-            session.resume(handed.was, handed.held);
+            session.resume(resources.was, resources.held);
             session.finish_upgrade();
         }
         session.restore_socket();
@@ -309,7 +307,7 @@ impl Session {
                 session.env.agent.point_at(agent.as_ref());
             }
             if let Some(warning) = crate::logind::process_warning() {
-                session.say(Level::Error, warning);
+                session.report(Level::Error, warning);
             }
         }
         if session.options.detached.is_some() {
@@ -318,17 +316,16 @@ impl Session {
         Ok(session)
     }
 
-    /// The loop.
     fn run(&mut self) -> Result<(), ServeError> {
         info!(session = %self.name, "serving");
-        if let Some(k) = &self.keeping {
+        if let Some(k) = &self.state_file {
             k.link.ready();
         }
         let mut ready: Vec<Ready> = Vec::new();
         let mut timeout = Some(Duration::ZERO);
-        while self.fate == Fate::Running {
+        while self.state == RunState::Running {
             self.reactor.wait(timeout, &mut ready)?;
-            // Clients first: a key is never behind a flood.
+            // Clients come first, so a key never waits for a flood.
             for r in &ready {
                 match r.token {
                     Token::Client(id) => self.on_client(id, *r),
@@ -336,7 +333,7 @@ impl Session {
                     Token::Listener => self.accept(),
                     Token::Wake => {
                         self.reactor.clear_wake();
-                        self.answer_console();
+                        self.serve_pages();
                         self.poll_engines();
                     }
                     Token::Signal => self.on_signal(),
@@ -344,8 +341,8 @@ impl Session {
                     Token::Pane(_) => {}
                 }
             }
-            // Then the panes that somebody types into, and their echo is drawn before a flood is looked at. While somebody
-            // types, a flood's turns are short.
+            // Then the panes being typed into, whose echo is drawn before other panes are read. Those get short turns
+            // while a user types.
             let now = Instant::now();
             let typed = |s: &Slot| s.boost_until.is_some_and(|t| now < t);
             let (first, rest): (Vec<_>, Vec<_>) = ready
@@ -368,7 +365,7 @@ impl Session {
                 self.end_hold();
             }
             for (id, r) in &rest {
-                if !self.put_off(*id, now) {
+                if !self.pause_if_typing(*id, now) {
                     self.on_pane(*id, *r, budget);
                 }
             }
@@ -382,10 +379,10 @@ impl Session {
                 self.record_due(),
             ];
             timeout = due.into_iter().flatten().min();
-            if let Some(left) = self.tell_screens() {
+            if let Some(left) = self.send_screens() {
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
             }
-            self.write_down();
+            self.save_state();
             self.archive_due();
             self.type_due();
             for left in self.archive_left().into_iter().chain(self.silence_left()) {
@@ -403,12 +400,12 @@ impl Session {
         Ok(())
     }
 
-    /// Marks everything outside the panes' insides as changed.
+    /// Marks everything outside the panes' content as changed.
     pub(crate) fn touch_chrome(&mut self) {
         self.chrome += 1;
     }
 
-    /// Marks a pane's inside as changed.
+    /// Marks a pane's content as changed.
     pub(crate) fn touch(&mut self, id: PaneId) {
         if let Some(s) = self.slots.get_mut(&id) {
             s.generation += 1;
@@ -419,24 +416,24 @@ impl Session {
         let Some(c) = self.clients.get_mut(&id) else { return };
         let mut gone = false;
         if ready.writable {
-            gone |= c.flush() == Got::Gone;
+            gone |= c.flush() == Connection::Closed;
         }
         if ready.readable && !gone {
-            gone |= c.read() == Got::Gone;
+            gone |= c.read() == Connection::Closed;
             self.read_messages(id);
-            self.rest();
+            self.select_last_typist();
         }
         self.after_client(id, gone);
     }
 
-    /// A client's terminal has room again, or is gone.
+    /// Handles a client's terminal that is writable again or closed.
     fn on_tty(&mut self, id: u32) {
         let Some(c) = self.clients.get_mut(&id) else { return };
-        let gone = c.write_on() == Got::Gone;
+        let gone = c.resume_write() == Connection::Closed;
         self.after_client(id, gone);
     }
 
-    /// Keeps the watch on a client's socket and terminal right, and drops a client that is gone or done.
+    /// Updates the epoll interest of a client's socket and terminal, and drops a finished client.
     pub(crate) fn after_client(&mut self, id: u32, gone: bool) {
         let Some(c) = self.clients.get_mut(&id) else { return };
         if gone || (c.stage == Stage::Closing && !c.has_output()) {
@@ -452,7 +449,7 @@ impl Session {
             } else if self.reactor.add(d.fd(), Token::Tty(id), Interest::Write).is_ok() {
                 d.watched = true;
             } else {
-                c.let_go();
+                c.stop_direct();
             }
         }
         let want = c.has_output();
@@ -470,7 +467,7 @@ impl Session {
     }
 
     pub(crate) fn drop_client(&mut self, id: u32) {
-        self.unseat(id);
+        self.remove_view(id);
         if let Some(c) = self.clients.remove(&id) {
             self.reactor.remove(&c.stream);
             if let Some(d) = c.direct.as_ref().filter(|d| d.watched) {
@@ -499,7 +496,7 @@ impl Session {
         if self.open_replay() {
             return;
         }
-        if let Some(spec) = self.revived() {
+        if let Some(spec) = self.restored_layout() {
             let effects = self.model.open(&spec);
             self.run_effects(effects);
             return;
@@ -515,7 +512,7 @@ impl Session {
                 spec
             }
             Err(text) => {
-                self.say(Level::Error, &text);
+                self.report(Level::Error, &text);
                 LayoutSpec::single(PaneSpec::default())
             }
         };
@@ -524,18 +521,17 @@ impl Session {
         self.touch_chrome();
         self.announce(
             "started",
-            &format!("qd {} began the session {}", env!("CARGO_PKG_VERSION"), self.name),
+            &format!("qd {} started the session {}", env!("CARGO_PKG_VERSION"), self.name),
         );
     }
 
-    /// Carries out what the model decided.
     pub(crate) fn run_effects(&mut self, effects: Vec<Effect>) {
         // Before the panes, so that a pipe has their first records.
         self.sync_rules();
         for e in effects {
             match e {
                 Effect::Spawn { pane, spec } => {
-                    let about = serde_json::json!({ "kind": spec.kind, "command": spec.command, "cwd": spec.cwd });
+                    let about = crate::events::opened_fields(&spec);
                     self.spawn(pane, spec);
                     self.emit_pane("pane-opened", pane, about);
                 }
@@ -547,7 +543,7 @@ impl Session {
                 Effect::TabChanged => {
                     self.emit("tab-focused", |s| {
                         let tab = s.model.active_tab();
-                        serde_json::json!({ "tab": tab.map(|t| t.id.0), "name": tab.map(|t| &t.name), "client": s.seated })
+                        serde_json::json!({ "tab": tab.map(|t| t.id.0), "name": tab.map(|t| &t.name), "client": s.current_client })
                     });
                     self.fit_to_clients();
                     self.touch_all();
@@ -556,14 +552,14 @@ impl Session {
                 Effect::FocusChanged { from, to } => self.focus_changed(from, to),
                 Effect::ModeChanged(mode) => self.mode_changed(mode),
                 Effect::Recolored(pane) => self.recolored(pane),
-                Effect::Quit => self.fate = Fate::Ending("the last pane was closed".to_owned()),
+                Effect::Quit => self.state = RunState::Ending("the last pane was closed".to_owned()),
                 Effect::Delegate(_) | Effect::Created { .. } => {}
             }
         }
         self.touch_chrome();
     }
 
-    /// Everything on the screen may have changed.
+    /// Marks the whole screen as changed.
     pub(crate) fn touch_all(&mut self) {
         for s in self.slots.values_mut() {
             s.generation += 1;
@@ -598,7 +594,7 @@ impl Session {
             self.touch(id);
         }
         if let Some(id) = to {
-            self.emit_pane("pane-focused", id, serde_json::json!({ "client": self.seated }));
+            self.emit_pane("pane-focused", id, serde_json::json!({ "client": self.current_client }));
             self.input_to(id, &qd_tty::InputEvent::FocusGained);
             self.touch(id);
             let tab = self.model.pane_tab(id);
@@ -617,7 +613,7 @@ impl Session {
             {
                 t.leave_copy();
             }
-            self.model.set_mode(self.model.home());
+            self.model.set_mode(self.model.base_mode());
         }
     }
 
@@ -636,8 +632,8 @@ impl Session {
         self.touch_chrome();
     }
 
-    /// Tells every program whether the surroundings are light or dark.
-    pub(crate) fn tell_scheme(&mut self) {
+    /// Notifies every program of the light or dark colour scheme.
+    pub(crate) fn update_color_scheme(&mut self) {
         let light = self.clients.values().find_map(|c| c.caps.light);
         let Some(light) = light else { return };
         let scheme = if light {
@@ -654,14 +650,14 @@ impl Session {
         }
     }
 
-    /// The holder said something: programs ended, or it did.
+    /// Handles the holder's exit notifications, or its own exit.
     fn on_holder(&mut self) {
-        let Some(link) = self.keeping.as_ref().map(|k| k.link.clone()) else {
+        let Some(link) = self.state_file.as_ref().map(|k| k.link.clone()) else {
             return;
         };
-        if !link.hear() {
+        if !link.process_messages() {
             self.reactor.remove(link.fd());
-            self.tell(Level::Error, &qd_terminal::LinkError::Gone.to_string());
+            self.broadcast(Level::Error, &qd_terminal::LinkError::Gone.to_string());
         }
         self.reap_all();
     }
@@ -675,15 +671,15 @@ impl Session {
                 }
                 Signal::RestoreSocket => self.restore_socket(),
                 Signal::Terminate => {
-                    // As the machine does before it goes down.
-                    self.comes_back = true;
-                    self.fate = Fate::Ending("the server was told to stop".to_owned());
+                    // A system shutdown sends SIGTERM too.
+                    self.was_terminated = true;
+                    self.state = RunState::Ending("the server received a signal to stop".to_owned());
                 }
             }
         }
     }
 
-    /// What is due by the clock.
+    /// Runs the timers that have expired.
     fn tick(&mut self) {
         let now = Instant::now();
         if (self.hold.is_some() || !self.held.is_empty()) && self.held_until().is_none_or(|t| now >= t) {
@@ -697,7 +693,11 @@ impl Session {
             self.settle();
         }
         self.mark_silence(now);
-        let late: Vec<_> = self.seen_due().filter(|(_, t)| now >= *t).map(|(id, _)| id).collect();
+        let late: Vec<_> = self
+            .timed_redraws()
+            .filter(|(_, t)| now >= *t)
+            .map(|(id, _)| id)
+            .collect();
         late.into_iter().for_each(|id| self.touch(id));
         if now >= self.next_config_check && self.clients.values().any(Client::is_attached) {
             self.next_config_check = now + Duration::from_secs(1);
@@ -705,18 +705,18 @@ impl Session {
         }
     }
 
-    /// Milliseconds since the session began, for what has no clock of its own.
+    /// Returns the milliseconds since the server started.
     pub(crate) fn millis(&self, now: Instant) -> u64 {
         u64::try_from(now.duration_since(self.started).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Whether a pane holds its picture back: a synchronized update is open and not for too long.
-    pub(crate) fn held_back(slot: &Slot, now: Instant) -> Option<Duration> {
+    /// Returns how much longer a pane's synchronized update may delay drawing.
+    pub(crate) fn sync_delay(slot: &Slot, now: Instant) -> Option<Duration> {
         let open = now.duration_since(slot.sync_since?);
         SYNC_LIMIT.checked_sub(open).filter(|d| !d.is_zero())
     }
 
-    /// Listing data.
+    /// Returns the entry for `qd ls`.
     pub(crate) fn info(&self) -> SessionInfo {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         SessionInfo {
@@ -731,7 +731,7 @@ impl Session {
     }
 
     fn shut_down(&mut self) {
-        let Fate::Ending(reason) = self.fate.clone() else {
+        let RunState::Ending(reason) = self.state.clone() else {
             return;
         };
         info!(session = %self.name, %reason, "ending");
@@ -740,9 +740,9 @@ impl Session {
         for c in self.clients.values_mut() {
             let attached = c.is_attached();
             let _ = c.stream.set_nonblocking(false);
-            let _ = c.stream.set_write_timeout(Some(SHUTDOWN));
+            let _ = c.stream.set_write_timeout(Some(SHUTDOWN_TIMEOUT));
             if attached {
-                c.farewell(&ServerMsg::Ended { reason: reason.clone() });
+                c.send_last(&ServerMsg::Ended { reason: reason.clone() });
             } else {
                 c.flush();
             }
@@ -752,7 +752,7 @@ impl Session {
                 t.hang_up();
             }
         }
-        let deadline = Instant::now() + SHUTDOWN;
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < deadline {
             let alive = self
                 .slots
@@ -771,7 +771,7 @@ impl Session {
         }
         self.slots.clear();
         qd_terminal::kill_orphans();
-        self.factories.shut_down(ENGINES);
+        self.factories.shut_down(ENGINE_STOP_TIMEOUT);
         self.close_recorder();
     }
 }

@@ -1,11 +1,11 @@
-//! What the configuration means for a running session: layouts, and rereading the file when it changes.
+//! Applies the configuration to a running session: finds layouts, and reloads the file when it changes.
 
 use std::{
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
-use qd_config::{Config, Loaded, Severity};
+use qd_config::{Config, LoadedConfig, Severity};
 use qd_mux::{Frames, LayoutSpec};
 use qd_panes::{CopyOnSelect, TerminalOptions};
 
@@ -22,7 +22,7 @@ pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
 pub const OPTIONS_VARIABLE: &str = "QD_OPTIONS";
 
 /// Loads the configuration of this session: the file, and the options that it was started with.
-pub(crate) fn load_config(path: &Path) -> Loaded {
+pub(crate) fn load_config(path: &Path) -> LoadedConfig {
     let mut loaded = qd_config::load(path);
     if let Ok(text) = std::env::var(OPTIONS_VARIABLE)
         && loaded.override_options(&text).is_err()
@@ -49,13 +49,13 @@ pub fn check_layout(name: Option<&str>, dir: &Path) -> Result<Vec<String>, Strin
     find_layout(name, dir).map(|(_, warnings)| warnings)
 }
 
-/// When a file was last changed.
+/// Returns a file's modification time.
 pub(crate) fn stamp(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).and_then(|m| m.modified()).ok()
 }
 
-/// The layout of this name: a file of that path, one in the person's directory, or a built-in one. A built-in
-/// layout has no panes of engines that this build leaves out.
+/// Finds a layout by path, in the user's directory or among the built-in ones. Built-in layouts omit the panes of
+/// engines that this build lacks.
 pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec, Vec<String>), String> {
     let name = name.unwrap_or("default");
     let is_path = name.contains('/') || name.ends_with(".kdl");
@@ -66,7 +66,7 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
         let text = match qd_os::input::read_text(file, MAX_FILE_BYTES) {
             Ok(t) => t,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
-            Err(e) => return Err(format!("the layout {} could not be read: {e}", file.display())),
+            Err(e) => return Err(format!("cannot read the layout {}: {e}", file.display())),
         };
         let mut found = parse_layout(&text, &file.to_string_lossy())?;
         with_arrangements(&mut found, file)?;
@@ -86,26 +86,26 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
     }
 }
 
-/// Adds the arrangements that stand in a file beside a layout, as zellij has it: `NAME.swap.kdl`.
+/// Adds the swap layouts of `NAME.swap.kdl`, as zellij does.
 fn with_arrangements(found: &mut (LayoutSpec, Vec<String>), layout: &Path) -> Result<(), String> {
     let file = layout.with_extension("swap.kdl");
     let text = match qd_os::input::read_text(&file, MAX_FILE_BYTES) {
         Ok(t) => t,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(e) => return Err(format!("the layouts in {} could not be read: {e}", file.display())),
+        Err(e) => return Err(format!("cannot read the layouts in {}: {e}", file.display())),
     };
     let loaded = qd_config::load_arrangements(&text, &file.to_string_lossy());
-    let said = loaded.diagnostics.iter().map(|d| d.render(&text));
+    let findings = loaded.diagnostics.iter().map(|d| d.render(&text));
     let Some(more) = loaded.layout else {
-        return Err(said.collect::<Vec<_>>().join("\n"));
+        return Err(findings.collect::<Vec<_>>().join("\n"));
     };
-    found.1.extend(said);
+    found.1.extend(findings);
     found.0.swap_tiled.extend(more.swap_tiled);
     found.0.swap_floating.extend(more.swap_floating);
     Ok(())
 }
 
-/// The layout in a text, with what is left out of it.
+/// Parses a layout and returns it with its warnings.
 pub(crate) fn parse_layout(text: &str, file: &str) -> Result<(LayoutSpec, Vec<String>), String> {
     let loaded = qd_config::load_layout(text, file);
     match loaded.layout {
@@ -119,7 +119,6 @@ pub(crate) fn parse_layout(text: &str, file: &str) -> Result<(LayoutSpec, Vec<St
     }
 }
 
-/// How terminals behave.
 pub(crate) fn terminal_options(config: &Config) -> TerminalOptions {
     let on = config.copy_on_select.is_on();
     TerminalOptions {
@@ -129,8 +128,8 @@ pub(crate) fn terminal_options(config: &Config) -> TerminalOptions {
 }
 
 impl Session {
-    /// Says what is wrong with a configuration.
-    pub(crate) fn report_diagnostics(&mut self, loaded: &Loaded) {
+    /// Reports a configuration's errors and warnings.
+    pub(crate) fn report_diagnostics(&mut self, loaded: &LoadedConfig) {
         let (errors, warnings): (Vec<_>, Vec<_>) =
             loaded.diagnostics.iter().partition(|d| d.severity == Severity::Error);
         self.report_warnings(
@@ -138,14 +137,14 @@ impl Session {
             warnings.iter().map(|d| d.render(&loaded.source)).collect(),
         );
         for error in errors {
-            self.say(Level::Error, error.render(&loaded.source).trim_end());
+            self.report(Level::Error, error.render(&loaded.source).trim_end());
         }
     }
 
     /// Shows a single warning in full. Several are kept in the message list and shown as their count.
     pub(crate) fn report_warnings(&mut self, source: &str, warnings: Vec<String>) {
         if let [only] = &warnings[..] {
-            self.say(Level::Warn, only.trim_end());
+            self.report(Level::Warn, only.trim_end());
         } else if !warnings.is_empty() {
             warnings
                 .iter()
@@ -157,7 +156,6 @@ impl Session {
         }
     }
 
-    /// The directory of the user's layouts.
     pub(crate) fn layout_dir(&self) -> PathBuf {
         layout_dir(&self.config, &self.options.layout_dir)
     }
@@ -171,7 +169,7 @@ impl Session {
         }
     }
 
-    /// Rereads the configuration. What is wrong in it is said, and keeps its default.
+    /// Reloads the configuration. Invalid settings are reported and keep their defaults.
     pub(crate) fn reload(&mut self) {
         let loaded = load_config(&self.options.config_path);
         let frames = if loaded.config.pane_frames.is_on() {
@@ -205,12 +203,12 @@ impl Session {
             self.run_effects(effects);
         }
         if well {
-            self.say(Level::Info, "the configuration was reread");
+            self.report(Level::Info, "the configuration was reread");
         }
         self.touch_all();
     }
 
-    /// Says, once in a person's life, how to begin.
+    /// Starts the tour on a user's first run.
     pub(crate) fn greet_first_run(&mut self) {
         let marker = self.options.state_dir.join("greeted");
         if marker.exists() || self.options.replay.is_some() || self.options.config_path.exists() {
@@ -219,12 +217,12 @@ impl Session {
         if let Err(e) =
             qd_os::private::create_dir_all(&self.options.state_dir).and_then(|()| qd_os::private::write(&marker, ""))
         {
-            tracing::warn!("{} could not be written: {e}", marker.display());
+            tracing::warn!("cannot write {}: {e}", marker.display());
         }
         self.tour_next();
     }
 
-    /// Takes another leader: for this session, and for good where there is no configuration file to respect.
+    /// Sets the leader for this session, and saves it if there is no configuration file yet.
     pub(crate) fn choose_leader(&mut self, key: &str) {
         let Ok(chord) = key.parse() else { return };
         self.keymap.set_leader(Some(chord));
@@ -246,16 +244,15 @@ impl Session {
             match made {
                 Ok(()) => format!("{key} opens the menu, written to {}", path.display()),
                 Err(e) => format!(
-                    "{key} opens the menu in this session; {} could not be written: {e}",
+                    "{key} opens the menu in this session; cannot write {}: {e}",
                     path.display()
                 ),
             }
         };
-        self.say(Level::Info, &text);
+        self.report(Level::Info, &text);
         self.touch_all();
     }
 
-    /// Draws with another theme from now on.
     pub(crate) fn set_theme(&mut self, name: &str) -> Result<(), String> {
         self.theme = configured_theme(&self.config, name)?;
         for c in self.clients.values_mut() {

@@ -1,4 +1,4 @@
-//! The signals a server hears, as a descriptor for the event loop. It owns the flags and the pipe's end.
+//! The server's signals, as a descriptor for the event loop.
 
 use std::{
     io::{self, Read},
@@ -14,18 +14,18 @@ use signal_hook::{
     flag, low_level,
 };
 
-/// What a signal means to the server.
+/// The meaning of a signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Signal {
-    /// A program ended.
+    /// A child process exited.
     Child,
-    /// The server is to stop.
+    /// SIGTERM or SIGINT.
     Terminate,
     /// A client cannot find the session's socket.
     RestoreSocket,
 }
 
-/// The signals that came.
+/// The pending signals.
 #[derive(Debug)]
 pub(crate) struct Signals {
     pub(crate) read: UnixStream,
@@ -35,7 +35,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Begins to listen.
+    /// Installs the handlers.
     pub(crate) fn new() -> io::Result<Self> {
         let (read, write) = UnixStream::pair()?;
         read.set_nonblocking(true)?;
@@ -55,7 +55,7 @@ impl Signals {
         })
     }
 
-    /// What came since the last call.
+    /// Returns the signals received since the last call.
     pub(crate) fn take(&self) -> Vec<Signal> {
         let mut buf = [0; 256];
         while matches!((&self.read).read(&mut buf), Ok(n) if n > 0) {}

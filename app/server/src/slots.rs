@@ -1,12 +1,11 @@
-//! The session's panes: starting what they run, watching their PTYs, giving them input, hearing what they say, and what
-//! happens when their programs end. A panic in a pane stays in its slot.
+//! The session's panes: starting them, polling their PTYs, input, events and exits. A pane's panic stays in its slot.
 
 use std::time::{Duration, Instant};
 
 use qd_config::Config;
 use qd_mux::{PaneId, PaneSpec, PaneState};
-use qd_panes::{IdlePane, Keeper, Pane, TerminalPane};
-use qd_terminal::More;
+use qd_panes::{IdlePane, Pane, ProcessOwner, TerminalPane};
+use qd_terminal::ReadStatus;
 use qd_tty::Size;
 use tracing::warn;
 
@@ -16,36 +15,35 @@ use crate::{
     session::Session,
 };
 
-/// Bytes a pane may parse in one turn before the others, and the clients' input, are looked at again.
+/// Bytes that a pane may parse before other panes and client input are polled again.
 pub(crate) const PANE_TURN: usize = 64 * 1024;
-/// Turns in which the last output of an ended program is read: more than a PTY holds, and too few for a grandchild that
-/// goes on flooding to hold the session up.
+/// Reads of an exited program's last output: more than a PTY holds, but bounded in case a grandchild keeps flooding.
 const DRAIN_TURNS: u32 = 8;
-/// How long a program may take to end after its terminal is gone.
-const GRACE: Duration = Duration::from_secs(3);
-/// How long floods wait for the echo of a key.
-const HOLD: Duration = Duration::from_millis(3);
-/// The same, while somebody types into another pane.
+/// How long a program may take to exit after its terminal is closed.
+const HANGUP_GRACE: Duration = Duration::from_secs(3);
+/// How long other panes' output waits for the echo of a key.
+const ECHO_WAIT: Duration = Duration::from_millis(3);
+/// Replaces [`PANE_TURN`] while a user types into another pane.
 pub(crate) const SHORT_TURN: usize = 4 * 1024;
-/// How long after a key somebody is taken to type.
-const TYPING: Duration = Duration::from_secs(1);
-/// What floods may bring in a span of time while somebody types into another pane: a hundred screens a second, and the
-/// processors are mostly free for the next key.
-const RATION: (usize, Duration) = (64 * 1024, Duration::from_millis(16));
+/// How long after a key the user counts as typing.
+const TYPING_PERIOD: Duration = Duration::from_secs(1);
+/// The output that other panes may produce per period while a user types. It allows a hundred screens a second and
+/// leaves the CPU mostly free for the next key.
+const TYPING_BUDGET: (usize, Duration) = (64 * 1024, Duration::from_millis(16));
 /// How long after a key its pane's output is drawn at once.
-const BOOST: Duration = Duration::from_millis(100);
-/// When nothing was printed for so long, terminals are settled, one after the other.
-const SETTLE: Duration = Duration::from_secs(2);
+const ECHO_PERIOD: Duration = Duration::from_millis(100);
+/// After this long without output, terminals release memory, one at a time.
+const SETTLE_DELAY: Duration = Duration::from_secs(2);
 const SETTLE_NEXT: Duration = Duration::from_millis(20);
 
-/// A pane with what the session keeps of it.
+/// A pane and the session's state for it.
 pub(crate) struct Slot {
     pub(crate) pane: Box<dyn Pane>,
     /// Grows with every visible change.
     pub(crate) generation: u64,
     /// Output until then is the echo of a key.
     pub(crate) boost_until: Option<Instant>,
-    /// The message of its last panic, while it stands.
+    /// The message of its last panic, until it is restarted.
     pub(crate) crashed: Option<String>,
     /// Since when a synchronized update is open.
     pub(crate) sync_since: Option<Instant>,
@@ -57,10 +55,10 @@ pub(crate) struct Slot {
     pub(crate) spec: PaneSpec,
     pub(crate) bell: bool,
     pub(crate) activity: bool,
-    /// When it printed last, while it is waited for to fall silent; and whether it has.
+    /// The time of its last output while silence is monitored, and whether it fell silent.
     pub(crate) printed: Option<Instant>,
     pub(crate) silent: bool,
-    /// The command that hears what its program prints.
+    /// The command that receives its program's output.
     pub(crate) pipe: Option<String>,
 }
 
@@ -73,7 +71,7 @@ impl Session {
         Size::new(inner.cols.max(1), inner.rows.max(1))
     }
 
-    /// Opens a pane that runs nothing yet: it waited to be, or could not be before.
+    /// Opens a pane that was suspended or had failed to open.
     pub(crate) fn respawn(&mut self, id: PaneId) {
         if let Some(mut s) = self.slots.remove(&id) {
             s.spec.args.remove(PaneSpec::SUSPENDED);
@@ -82,15 +80,39 @@ impl Session {
         }
     }
 
+    /// Opens a pane that the model has added. One that cannot be opened shows the error.
     pub(crate) fn spawn(&mut self, id: PaneId, mut spec: PaneSpec) {
         if self.options.replay.is_some() {
             crate::ops::disarm(&mut spec);
         }
-        let waits = spec.args.get(PaneSpec::SUSPENDED).is_some_and(|v| v == "true");
-        let outlet = self.connect(id, &spec);
-        let past = if waits { None } else { self.take_past(&mut spec) };
-        if matches!(spec.kind.as_str(), "vm" | "proxy") {
-            // Their control sockets need a directory, and names that no running engine has.
+        if spec.args.get(PaneSpec::SUSPENDED).is_some_and(|v| v == "true") {
+            self.connect(id, &spec);
+            let idle = IdlePane::waiting(&spec.kind, &default_title(&spec, &self.config));
+            return self.install(id, spec, Box::new(idle), PaneState::Exited);
+        }
+        let past = self.take_saved_terminal(&mut spec);
+        match self.open_pane(id, &spec) {
+            Ok(pane) => self.install(id, spec, pane, PaneState::Running),
+            Err(error) => {
+                self.report(Level::Error, &error);
+                let idle = IdlePane::failed(&spec.kind, &error);
+                self.install(id, spec, Box::new(idle), PaneState::Exited);
+            }
+        }
+        if let Some((text, typed)) = past {
+            self.restore_terminal(id, &text, typed);
+        }
+    }
+
+    /// Connects a pane to the bus and starts its program or engine.
+    pub(crate) fn open_pane(&mut self, id: PaneId, spec: &PaneSpec) -> Result<Box<dyn Pane>, String> {
+        let outlet = self.connect(id, spec);
+        if self
+            .factories
+            .kind(&spec.kind)
+            .is_some_and(|kind| kind.has_control_socket)
+        {
+            // A control socket needs a directory, and a name that no running engine has.
             self.restore_socket();
             self.options.sockets.link_engines();
         }
@@ -98,37 +120,22 @@ impl Session {
             // The first shell matters more than a fourth client.
             self.listeners.reserve.release_all();
         }
-        let made = if waits {
-            Ok(None)
-        } else {
-            self.start(id, &spec, &outlet).map(Some)
-        };
+        let opened = self.start(id, spec, &outlet);
         self.listeners.reserve.refill();
-        let (pane, runs): (Box<dyn Pane>, bool) = match made {
-            Ok(Some(pane)) => (pane, true),
-            Ok(None) => (
-                Box::new(IdlePane::waiting(&spec.kind, &default_title(&spec, &self.config))),
-                false,
-            ),
-            Err(why) => {
-                self.say(Level::Error, &why);
-                (Box::new(IdlePane::failed(&spec.kind, &why)), false)
-            }
-        };
+        opened
+    }
+
+    /// Gives an opened pane its slot.
+    pub(crate) fn install(&mut self, id: PaneId, spec: PaneSpec, pane: Box<dyn Pane>, state: PaneState) {
         self.model.set_title(id, default_title(&spec, &self.config));
-        self.model
-            .set_pane_state(id, if runs { PaneState::Running } else { PaneState::Exited });
-        self.model.set_home(id, pane.home());
+        self.model.set_pane_state(id, state);
+        self.model.set_base_mode(id, pane.home());
         self.slots.insert(id, Slot::new(pane, spec));
         self.watch(id);
-        if let Some((text, typed)) = past {
-            self.give_past(id, &text, typed);
-        }
-        self.tell_scheme();
+        self.update_color_scheme();
         self.recolored(id);
     }
 
-    /// Starts what a pane runs.
     fn start(
         &self,
         id: PaneId,
@@ -136,17 +143,17 @@ impl Session {
         outlet: &std::sync::Arc<qd_bus::Outlet>,
     ) -> Result<Box<dyn Pane>, String> {
         if self.options.replay.is_some() {
-            return Ok(Box::new(qd_panes::Still::saying("")));
+            return Ok(Box::new(qd_panes::RecordedScreen::from_message("")));
         }
         let size = self.size_of(id);
         if spec.kind == PaneSpec::TERMINAL {
             let t = crate::env::spawn_spec(self, id, spec, size);
             let options = crate::settings::terminal_options(&self.config);
-            let keeper = match &self.keeping {
-                Some(k) if qd_terminal::can_be_held() => Keeper::Holder(k.link.clone(), id.0),
-                _ => Keeper::Own,
+            let owner = match &self.state_file {
+                Some(k) if qd_terminal::can_be_held() => ProcessOwner::Holder(k.link.clone(), id.0),
+                _ => ProcessOwner::Own,
             };
-            return match TerminalPane::spawn(t, options, keeper) {
+            return match TerminalPane::spawn(t, options, owner) {
                 Ok(p) => Ok(Box::new(p)),
                 Err(e) => Err(e.to_string()),
             };
@@ -171,7 +178,7 @@ impl Session {
         if let Some(fd) = s.pane.fd() {
             match self.reactor.add(fd, Token::Pane(id.0), Interest::Read) {
                 Ok(()) => s.watched = true,
-                Err(e) => warn!(pane = id.0, "its terminal could not be watched: {e}"),
+                Err(e) => warn!(pane = id.0, "cannot poll its terminal: {e}"),
             }
             s.writing = false;
         }
@@ -192,9 +199,9 @@ impl Session {
         self.unwatch(id);
         self.pane_closed(id);
         self.disconnect(id);
-        self.orphans_due = Some(Instant::now() + GRACE);
+        self.orphans_due = Some(Instant::now() + HANGUP_GRACE);
         if let Some(s) = self.slots.remove(&id) {
-            // A pane that panics while it is dropped must not take the session along.
+            // A panic in `drop` must not end the session.
             let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(move || drop(s)));
         }
         for c in self.clients.values_mut() {
@@ -202,10 +209,10 @@ impl Session {
         }
     }
 
-    /// While the echo of a key is awaited, floods beside it wait, a few milliseconds at the most, and while somebody types
-    /// they wait when they have had their ration: they would take the processor from everybody whom a key and its echo
-    /// have to pass. Answers whether this pane waits.
-    pub(crate) fn put_off(&mut self, id: PaneId, now: Instant) -> bool {
+    /// Pauses a pane's output for a few milliseconds while an echo is awaited, or when it has used up the typing
+    /// budget. A flood would otherwise take the CPU from the processes that a key passes through. Returns whether it
+    /// was paused.
+    pub(crate) fn pause_if_typing(&mut self, id: PaneId, now: Instant) -> bool {
         let own = self.typed.is_some_and(|(_, into)| into == id);
         if own || self.held_until().is_none_or(|t| now >= t) {
             return false;
@@ -214,37 +221,37 @@ impl Session {
             return false;
         };
         let Some(fd) = s.pane.fd() else { return false };
-        let put_off = self.reactor.modify(fd, Token::Pane(id.0), Interest::Nothing).is_ok();
-        if put_off {
+        let pause_if_typing = self.reactor.modify(fd, Token::Pane(id.0), Interest::Nothing).is_ok();
+        if pause_if_typing {
             self.held.push(id);
         }
-        put_off
+        pause_if_typing
     }
 
-    /// Until when floods wait, and for whichever reason.
+    /// Returns until when output is paused, for an echo or for the budget.
     pub(crate) fn held_until(&self) -> Option<Instant> {
-        let rest = (self.ration.0 == 0).then_some(self.ration.1);
+        let rest = (self.budget.0 == 0).then_some(self.budget.1);
         self.hold.max(rest)
     }
 
-    /// Counts what a pane has brought, if somebody types into another one.
-    fn take_ration(&mut self, id: PaneId, bytes: usize, now: Instant) {
+    /// Charges a pane's output to the budget while a user types into another pane.
+    fn charge_budget(&mut self, id: PaneId, bytes: usize, now: Instant) {
         let Some((at, into)) = self.typed else { return };
-        if now.saturating_duration_since(at) > TYPING {
+        if now.saturating_duration_since(at) > TYPING_PERIOD {
             self.typed = None;
-            self.ration = (RATION.0, now);
+            self.budget = (TYPING_BUDGET.0, now);
             return;
         }
         if into == id {
             return;
         }
-        if now >= self.ration.1 {
-            self.ration = (RATION.0, now + RATION.1);
+        if now >= self.budget.1 {
+            self.budget = (TYPING_BUDGET.0, now + TYPING_BUDGET.1);
         }
-        self.ration.0 = self.ration.0.saturating_sub(bytes);
+        self.budget.0 = self.budget.0.saturating_sub(bytes);
     }
 
-    /// The echo is drawn, or did not come: the floods go on, unless they have had their ration.
+    /// Resumes paused panes after the echo or its timeout, unless the budget is used up.
     pub(crate) fn end_hold(&mut self) {
         self.hold = None;
         if self.held_until().is_some_and(|t| Instant::now() < t) {
@@ -257,30 +264,30 @@ impl Session {
             let Some(fd) = s.pane.fd() else { continue };
             let interest = if s.writing { Interest::ReadWrite } else { Interest::Read };
             if let Err(e) = self.reactor.modify(fd, Token::Pane(id.0), interest) {
-                warn!(pane = id.0, "its terminal could not be watched again: {e}");
+                warn!(pane = id.0, "cannot resume polling its terminal: {e}");
             }
         }
     }
 
-    /// How long floods still wait.
+    /// Returns the time until paused panes resume.
     pub(crate) fn hold_left(&self) -> Option<Duration> {
         let until = self.held_until().filter(|_| !self.held.is_empty())?;
         Some(until.saturating_duration_since(Instant::now()))
     }
 
-    /// Gives input to a pane, and says whether it was used; a panic there becomes the pane's state.
+    /// Sends input to a pane under the crash guard. Returns whether it was used.
     pub(crate) fn input_to(&mut self, id: PaneId, event: &qd_tty::InputEvent) -> bool {
         let Some(s) = self.slots.get_mut(&id).filter(|s| s.crashed.is_none()) else {
             return true;
         };
         let used = guarded(s, |pane| pane.input(event)).unwrap_or(true);
         let now = Instant::now();
-        // Being told of the focus is no key: a flood that is left is not to be drawn as an echo.
+        // A focus event is not a key: a flood that loses the focus must not be drawn as an echo.
         if !matches!(event, qd_tty::InputEvent::FocusGained | qd_tty::InputEvent::FocusLost) {
-            s.boost_until = Some(now + BOOST);
+            s.boost_until = Some(now + ECHO_PERIOD);
         }
         if matches!(event, qd_tty::InputEvent::Key(_)) && s.pane.fd().is_some() {
-            self.hold = Some(now + HOLD);
+            self.hold = Some(now + ECHO_WAIT);
             self.typed = Some((now, id));
         }
         s.generation += u64::from(s.pane.fd().is_none() || matches!(event, qd_tty::InputEvent::Mouse(_)));
@@ -290,17 +297,17 @@ impl Session {
 
     pub(crate) fn on_pane(&mut self, id: PaneId, ready: Ready, budget: usize) {
         let Some(s) = self.slots.get_mut(&id) else { return };
-        let (mut eof, mut wrote, mut unsettled, mut brought) = (false, false, false, 0);
+        let (mut eof, mut wrote, mut unsettled, mut client_vars) = (false, false, false, 0);
         if let Some(t) = s.pane.terminal() {
             if ready.writable {
                 t.flush();
             }
             if ready.readable {
                 let turn = t.read_turn(budget);
-                eof = turn.more == More::Eof;
+                eof = turn.more == ReadStatus::Eof;
                 if turn.bytes > 0 {
                     wrote = true;
-                    brought = turn.bytes;
+                    client_vars = turn.bytes;
                     unsettled = t.unsettled();
                     let sync = t.engine().vt().sync_pending();
                     s.sync_since = sync.then(|| s.sync_since.unwrap_or_else(Instant::now));
@@ -309,10 +316,10 @@ impl Session {
             }
         }
         if unsettled {
-            self.settle_due = Some(Instant::now() + SETTLE);
+            self.settle_due = Some(Instant::now() + SETTLE_DELAY);
         }
-        if brought > 0 && self.typed.is_some() {
-            self.take_ration(id, brought, Instant::now());
+        if client_vars > 0 && self.typed.is_some() {
+            self.charge_budget(id, client_vars, Instant::now());
         }
         if eof {
             self.unwatch(id);
@@ -320,7 +327,7 @@ impl Session {
         self.after_pane(id);
         if wrote {
             self.archive_soon();
-            self.put_off_typing(id);
+            self.delay_typing(id);
             if self.config.monitor_silence > 0
                 && let Some(s) = self.slots.get_mut(&id)
             {
@@ -333,14 +340,14 @@ impl Session {
         }
     }
 
-    /// Nothing was printed for a while: memory that only lively programs need goes back.
+    /// Releases the memory that an idle terminal only needs while it is busy.
     pub(crate) fn settle(&mut self) {
         for s in self.slots.values_mut() {
             if let Some(t) = s.pane.terminal()
                 && t.unsettled()
             {
                 t.settle();
-                // One at a time: a checkpoint must not be felt by somebody who types.
+                // One at a time, so that checkpoints do not delay typing.
                 self.settle_due = Some(Instant::now() + SETTLE_NEXT);
                 return;
             }
@@ -348,7 +355,7 @@ impl Session {
         self.settle_due = None;
     }
 
-    /// Hears what a pane has to say, and keeps the watch on its PTY right.
+    /// Handles a pane's events and updates its PTY's epoll interest.
     pub(crate) fn after_pane(&mut self, id: PaneId) {
         let Some(s) = self.slots.get_mut(&id) else { return };
         if let Some(t) = s.pane.terminal() {
@@ -371,9 +378,9 @@ impl Session {
         for e in events {
             self.on_pane_event(id, e);
         }
-        // A pane may be a program's now and a view of ours then.
+        // A pane can switch between a program's screen and a view.
         if self.model.pane(id).is_some_and(|p| p.home != home) {
-            self.model.set_home(id, home);
+            self.model.set_base_mode(id, home);
             self.touch_chrome();
         }
     }
@@ -384,7 +391,7 @@ impl Session {
         let quiet = |s: &Slot| s.printed.is_some_and(|t| now.saturating_duration_since(t) >= after);
         let ids: Vec<PaneId> = self.slots.iter().filter(|(_, s)| quiet(s)).map(|(id, _)| *id).collect();
         for id in ids {
-            let seen = self.is_seen(self.model.pane_tab(id));
+            let seen = self.is_shown(self.model.pane_tab(id));
             if let Some(s) = self.slots.get_mut(&id) {
                 s.printed = None;
                 s.silent = !seen;
@@ -399,18 +406,18 @@ impl Session {
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
-    /// How long until a pane may have fallen silent.
+    /// Returns the time until the next pane may count as silent.
     pub(crate) fn silence_left(&self) -> Option<Duration> {
         let after = self.silent_after()?;
         let first = self.slots.values().filter_map(|s| s.printed).min()?;
         Some((first + after).saturating_duration_since(Instant::now()))
     }
 
-    /// A program wrote something: that marks its tab, unless it is before the person's eyes.
+    /// Marks a pane's tab as having output, unless a client shows it.
     fn mark_activity(&mut self, id: PaneId) {
         let marked = self.slots.get(&id).is_none_or(|s| s.activity);
         if !marked
-            && !self.is_seen(self.model.pane_tab(id))
+            && !self.is_shown(self.model.pane_tab(id))
             && let Some(s) = self.slots.get_mut(&id)
         {
             s.activity = true;
@@ -418,7 +425,7 @@ impl Session {
         }
     }
 
-    /// A pane's PTY is at its end, or its program may have ended.
+    /// Handles the exit of a pane's program, if it has exited.
     pub(crate) fn reap(&mut self, id: PaneId) {
         let Some(s) = self.slots.get_mut(&id) else { return };
         let Some(t) = s.pane.terminal() else { return };
@@ -440,7 +447,7 @@ impl Session {
         self.touch_chrome();
     }
 
-    /// The program's last output may still wait in the PTY when it has ended: it is read to the end first.
+    /// Reaps all exited programs, after reading the output that remains in their PTYs.
     pub(crate) fn reap_all(&mut self) {
         let ids: Vec<_> = self
             .slots
@@ -454,7 +461,7 @@ impl Session {
             };
             if t.poll_exit().is_some() {
                 let mut rounds = 0;
-                while t.read_turn(PANE_TURN).more == More::Pending && rounds < DRAIN_TURNS {
+                while t.read_turn(PANE_TURN).more == ReadStatus::Pending && rounds < DRAIN_TURNS {
                     rounds += 1;
                 }
                 self.unwatch(id);
@@ -484,7 +491,7 @@ impl Slot {
     }
 }
 
-/// Calls into a pane; a panic there becomes its state, and is told.
+/// Calls into a pane. A panic marks it as crashed and returns `None`.
 pub(crate) fn guarded<R>(slot: &mut Slot, f: impl FnOnce(&mut dyn Pane) -> R) -> Option<R> {
     let pane = slot.pane.as_mut();
     match std::panic::catch_unwind(std::panic::AssertUnwindSafe(move || f(pane))) {
@@ -497,11 +504,11 @@ pub(crate) fn guarded<R>(slot: &mut Slot, f: impl FnOnce(&mut dyn Pane) -> R) ->
     }
 }
 
-/// The title of a pane before its program gives it one.
+/// Returns a pane's title until its program sets one.
 fn default_title(spec: &PaneSpec, config: &Config) -> String {
     match &spec.command {
         Some(c) => c.join(" "),
-        None if spec.kind != "terminal" => spec.kind.clone(),
+        None if spec.kind != PaneSpec::TERMINAL => spec.kind.clone(),
         None => {
             let shell = crate::env::shell_of(config);
             shell.rsplit('/').next().unwrap_or("shell").to_owned()

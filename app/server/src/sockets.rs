@@ -1,6 +1,6 @@
-//! Where sessions are found: one socket and one lock file a session, in a directory that is ours alone (0700). The lock
-//! is held by the server for as long as it lives, so a socket without one is a dead server's and may be removed, and two
-//! servers never serve one name. Sessions whose files are elsewhere or were removed are found by [`crate::discovery`].
+//! Session sockets: one socket and one lock file per session, in a private directory (0700). The server holds the lock
+//! while it runs, so two servers never share a name, and a socket without a lock is stale and may be removed.
+//! [`crate::discovery`] finds sessions whose files are elsewhere or were removed.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -26,39 +26,39 @@ const RESTORE_WAIT: Duration = Duration::from_millis(150);
 /// The longest session name, in bytes: with the directory it must fit a socket address (108 bytes).
 pub const MAX_NAME: usize = 48;
 
-/// What can go wrong on the way to a session.
+/// An error in creating or connecting to a session's socket.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
-    /// The name cannot be a file's.
+    /// The session name is invalid.
     #[error(
         "\u{201c}{0}\u{201d} cannot name a session: use letters, digits, -, _ and ., at most {MAX_NAME} bytes, not beginning with a dot"
     )]
     Name(String),
-    /// The directory is somebody else's, or open to others.
+    /// The directory belongs to another user or is accessible to others.
     #[error("the directory {path} is not safe for sockets: {why}; set XDG_RUNTIME_DIR to a directory of your own")]
     Directory {
         /// The directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
-    /// A server of that name is alive.
+    /// A server with this name is running.
     #[error("a session named \u{201c}{0}\u{201d} is already running: qd attach {0}")]
     Taken(String),
     /// There is no such session.
-    #[error("there is no session named \u{201c}{0}\u{201d}: qd ls lists them, qd attach --create {0} makes it")]
+    #[error("there is no session named \u{201c}{0}\u{201d}: qd ls lists them, qd attach --create {0} creates it")]
     Missing(String),
-    /// The file system failed.
+    /// A file system operation failed.
     #[error("{what} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// The wire failed.
+    /// A protocol error.
     #[error(transparent)]
     Proto(#[from] ProtoError),
 }
@@ -71,10 +71,10 @@ fn io_at<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> So
     }
 }
 
-/// Whether a session may have this name.
+/// Validates a session name.
 ///
 /// # Errors
-/// [`SocketError::Name`] when not.
+/// [`SocketError::Name`] if it is invalid.
 pub fn check_name(name: &str) -> Result<(), SocketError> {
     let ok = !name.is_empty()
         && name.len() <= MAX_NAME
@@ -102,7 +102,7 @@ pub struct SocketDir {
     paths: Option<Paths>,
 }
 
-/// What a server holds while it serves a name; the files go when it is dropped.
+/// A server's socket and lock. Their files are removed on drop.
 #[derive(Debug)]
 pub struct Claim {
     /// The listening socket.
@@ -112,7 +112,7 @@ pub struct Claim {
     pub(crate) pin: Option<SocketPin>,
     socket: PathBuf,
     lock_path: PathBuf,
-    /// Names that it had before.
+    /// Symbolic links under its former names.
     links: Vec<PathBuf>,
 }
 
@@ -158,15 +158,15 @@ impl Claim {
         }
     }
 
-    /// Gives the session another name, which nobody else may have. The old name leads to it until somebody claims that.
+    /// Renames the session. The old name leads to it until another session claims that name.
     ///
     /// # Errors
-    /// [`SocketError::Taken`] when a server of the new name lives.
+    /// [`SocketError::Taken`] if a server with the new name is running.
     pub fn rename(&mut self, dir: &SocketDir, new: &str) -> Result<(), SocketError> {
         let mut place = dir.claim(new)?;
-        // Ours take the places of its files, so that there is no moment without a lock.
-        fs::rename(&self.lock_path, &place.lock_path).map_err(io_at("could not rename", &self.lock_path))?;
-        fs::rename(&self.socket, &place.socket).map_err(io_at("could not rename", &self.socket))?;
+        // Renaming over the new claim's files means that the name is never unlocked.
+        fs::rename(&self.lock_path, &place.lock_path).map_err(io_at("cannot rename", &self.lock_path))?;
+        fs::rename(&self.socket, &place.socket).map_err(io_at("cannot rename", &self.socket))?;
         place.lock = None;
         let old = std::mem::replace(&mut self.socket, place.socket.clone());
         self.lock_path.clone_from(&place.lock_path);
@@ -176,14 +176,14 @@ impl Claim {
         Ok(())
     }
 
-    /// Another process had renamed it.
+    /// Updates the paths after another process renamed the session.
     pub fn is_called(&mut self, dir: &SocketDir, name: &str) {
         self.socket = dir.socket(name);
         self.lock_path = dir.lock_path(name);
         self.pin_file();
     }
 
-    /// Hands the claim on: the files stay, and the lock with whoever inherits these two descriptors.
+    /// Returns the descriptors for another process to inherit, with the lock. The files stay.
     #[must_use]
     pub fn into_parts(mut self) -> Option<(UnixListener, File)> {
         let lock = self.lock.take()?;
@@ -192,10 +192,10 @@ impl Claim {
 }
 
 impl SocketDir {
-    /// The directory at `dir`, made if it is not there, and checked: ours, and closed to others.
+    /// Opens the directory, creating it if needed, and makes it private.
     ///
     /// # Errors
-    /// [`SocketError::Directory`] when it is somebody else's or no directory.
+    /// [`SocketError::Directory`] if it belongs to another user or is not a directory.
     pub fn open(dir: &Path) -> Result<Self, SocketError> {
         let unsafe_dir = |why: &str| SocketError::Directory {
             path: dir.to_owned(),
@@ -205,8 +205,8 @@ impl SocketDir {
             .recursive(true)
             .mode(0o700)
             .create(dir)
-            .map_err(io_at("could not make", dir))?;
-        let meta = fs::symlink_metadata(dir).map_err(io_at("could not look at", dir))?;
+            .map_err(io_at("cannot create", dir))?;
+        let meta = fs::symlink_metadata(dir).map_err(io_at("cannot inspect", dir))?;
         if !meta.is_dir() {
             return Err(unsafe_dir("it is not a directory"));
         }
@@ -214,8 +214,11 @@ impl SocketDir {
             return Err(unsafe_dir("it belongs to another user"));
         }
         if meta.mode() & 0o077 != 0 {
-            fs::set_permissions(dir, fs::Permissions::from_mode(0o700))
-                .map_err(|e| unsafe_dir(&format!("others may enter it, and that could not be changed ({e})")))?;
+            fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(|e| {
+                unsafe_dir(&format!(
+                    "others can access it, and its permissions cannot be changed ({e})"
+                ))
+            })?;
         }
         Ok(Self {
             dir: dir.to_owned(),
@@ -324,7 +327,7 @@ impl SocketDir {
         }
     }
 
-    /// The socket of a session.
+    /// Returns the path of a session's socket.
     #[must_use]
     pub fn socket(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.sock"))
@@ -334,16 +337,16 @@ impl SocketDir {
         self.dir.join(format!("{name}.lock"))
     }
 
-    /// The directory.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    /// Claims a name: takes its lock, clears a dead server's socket away, and listens.
+    /// Claims a name: takes its lock, removes a stale socket and listens.
     ///
     /// # Errors
-    /// [`SocketError::Taken`] when a server of that name lives.
+    /// [`SocketError::Taken`] if a server with this name is running.
     pub fn claim(&self, name: &str) -> Result<Claim, SocketError> {
         let running = self.paths.as_ref().map(Discovered::scan).unwrap_or_default().sessions;
         if connect_to(name, running).is_some() {
@@ -365,22 +368,22 @@ impl SocketDir {
                 .write(true)
                 .mode(0o600)
                 .open(&lock_path)
-                .map_err(io_at("could not open", &lock_path))?;
+                .map_err(io_at("cannot open", &lock_path))?;
             if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
                 return Err(SocketError::Taken(name.to_owned()));
             }
-            // The last owner removes the file when it goes: a lock on a removed file holds nothing.
+            // The previous owner removes the file on exit, and a lock on a removed file protects nothing.
             let same = fs::metadata(&lock_path).is_ok_and(|m| lock.metadata().is_ok_and(|n| n.ino() == m.ino()));
             if !same {
                 continue;
             }
             match fs::remove_file(&socket) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_at("could not remove", &socket)(e)),
+                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_at("cannot remove", &socket)(e)),
                 _ => {}
             }
-            let listener = UnixListener::bind(&socket).map_err(io_at("could not listen on", &socket))?;
+            let listener = UnixListener::bind(&socket).map_err(io_at("cannot listen on", &socket))?;
             fs::set_permissions(&socket, fs::Permissions::from_mode(0o600))
-                .map_err(io_at("could not protect", &socket))?;
+                .map_err(io_at("cannot set the permissions of", &socket))?;
             return Ok(Claim {
                 listener,
                 lock: Some(lock),
@@ -392,7 +395,7 @@ impl SocketDir {
         }
     }
 
-    /// Takes over a claim that another process made and handed on.
+    /// Takes over a claim that another process created.
     #[must_use]
     pub fn inherit(&self, name: &str, listener: UnixListener, lock: File) -> Claim {
         let holder_pins = pinned_by(std::os::unix::process::parent_id()).unwrap_or_default();
@@ -411,7 +414,7 @@ impl SocketDir {
         claim
     }
 
-    /// Connects to a session, without a word. A dead server's socket is removed.
+    /// Connects to a session without a handshake. A stale socket is removed.
     ///
     /// # Errors
     /// [`SocketError::Missing`] when no server listens.
@@ -421,14 +424,14 @@ impl SocketDir {
         match UnixStream::connect(&path) {
             Ok(stream) => return Ok(stream),
             Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => self.sweep(name),
-            Err(e) if path.exists() => return Err(io_at("could not connect to", &path)(e)),
+            Err(e) if path.exists() => return Err(io_at("cannot connect to", &path)(e)),
             Err(_) => {}
         }
         let found = self.discover();
         connect_to(name, [found.sessions, found.holders].concat()).ok_or_else(|| SocketError::Missing(name.to_owned()))
     }
 
-    /// Removes a dead server's files, if it is dead.
+    /// Removes a session's files if its server is dead.
     fn sweep(&self, name: &str) {
         let path = self.lock_path(name);
         let dead = match OpenOptions::new().write(true).open(&path) {
@@ -441,13 +444,13 @@ impl SocketDir {
         }
     }
 
-    /// The names of all sessions that have a socket, sorted; dead ones are cleared away.
+    /// Returns the sorted names of running sessions, and removes stale sockets.
     ///
     /// # Errors
     /// When the directory cannot be read.
     pub fn names(&self) -> Result<Vec<String>, SocketError> {
         if self.paths.is_none() {
-            fs::read_dir(&self.dir).map_err(io_at("could not read", &self.dir))?;
+            fs::read_dir(&self.dir).map_err(io_at("cannot read", &self.dir))?;
         }
         let mut out = Vec::new();
         for (name, path) in sockets_in(&self.dir).chain(self.discover().sessions) {
@@ -466,10 +469,10 @@ impl SocketDir {
         Ok(out)
     }
 
-    /// Asks a session one thing and waits for the answer.
+    /// Sends one request to a session and waits for the response.
     ///
     /// # Errors
-    /// When it cannot be reached, or goes away before it answers; a version mismatch names both.
+    /// When it cannot be reached, closes the connection first, or has another protocol version.
     pub fn ask(&self, name: &str, purpose: Purpose) -> Result<ServerMsg, SocketError> {
         let mut stream = self.connect(name)?;
         greet(&mut stream)?;
@@ -484,10 +487,10 @@ fn connect_to(name: &str, sockets: Vec<(String, PathBuf)>) -> Option<UnixStream>
     named.find_map(|(_, path)| UnixStream::connect(path).ok())
 }
 
-/// Exchanges greetings on a fresh connection.
+/// Performs the handshake on a new connection.
 ///
 /// # Errors
-/// When the other side is no server of this version.
+/// When the peer is not a server of this protocol version.
 pub fn greet(stream: &mut UnixStream) -> Result<(), ProtoError> {
     stream.write_all(&Hello::ours().to_bytes())?;
     qd_proto::read_hello(stream)?;
@@ -528,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_can_be_changed_and_the_old_one_leads_on() {
+    fn the_old_name_still_connects_after_a_rename() {
         let tmp = tempfile::tempdir().unwrap();
         let dir = SocketDir::open(tmp.path()).unwrap();
         let mut claim = dir.claim("a").unwrap();
@@ -539,7 +542,7 @@ mod tests {
         assert!(dir.connect("a").is_ok() && dir.connect("c").is_ok());
         assert!(matches!(dir.claim("c"), Err(SocketError::Taken(_))));
         drop(other);
-        // Who claims the old name has it.
+        // A new session can claim the old name.
         let third = dir.claim("a").unwrap();
         drop(claim);
         assert_eq!(dir.names().unwrap(), ["a"]);

@@ -60,7 +60,7 @@ impl Session {
                 let text = format!("cannot save the {item}, will retry: {cause}");
                 // One disk usually fails all three; one toast is enough.
                 if self.storage.failing.is_empty() {
-                    self.tell(Level::Warn, &text);
+                    self.broadcast(Level::Warn, &text);
                 } else {
                     self.messages.push(Level::Warn, &text);
                 }

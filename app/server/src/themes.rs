@@ -41,7 +41,7 @@ fn kdl_themes(config: &Config) -> (Vec<KdlTheme>, Vec<String>) {
     (themes, errors)
 }
 
-/// The theme to draw with: the light or dark one if the terminal said which it is.
+/// Returns the configured theme, or its light or dark variant if the terminal reported its background.
 pub(crate) fn theme_of(config: &Config, light: Option<bool>, messages: &mut Messages) -> Option<Theme> {
     let name = match light {
         Some(true) => config.theme_light.as_ref(),

@@ -22,7 +22,7 @@ use tracing::{error, info};
 use crate::{
     messages::Level,
     reactor::{Ready, Token},
-    session::{Fate, SHUTDOWN, Session},
+    session::{RunState, SHUTDOWN_TIMEOUT, Session},
     slots::guarded,
     transfer,
 };
@@ -53,13 +53,13 @@ pub fn handover_formats() -> String {
 pub(crate) struct UpgradeState {
     draining: Option<Draining>,
     close_unclaimed_at: Option<Instant>,
-    /// What the upgrade into this server has lost.
+    /// The losses of the upgrade into this server.
     losses: Vec<String>,
 }
 
 struct Draining {
     done: std::sync::mpsc::Receiver<()>,
-    next: Fate,
+    next: RunState,
 }
 
 impl Session {
@@ -90,14 +90,15 @@ impl Session {
     }
 
     fn begin_upgrade(&mut self, exe: PathBuf, form: Option<u8>, is_forced: bool) -> Result<(), String> {
-        if self.upgrade.draining.is_some() || self.fate != Fate::Running {
+        if self.upgrade.draining.is_some() || self.state != RunState::Running {
             return Err("an upgrade is already in progress".to_owned());
         }
         self.may_go_to(&exe)?;
         let obstacle = self.handover_obstacle(&exe);
         let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (id, slot) in &self.slots {
-            let has_state = ["vm", "proxy", "kv", "pipeline"].contains(&slot.pane.kind()) && !slot.pane.is_dead();
+            let kind = self.factories.kind(slot.pane.kind());
+            let has_state = kind.is_some_and(|kind| kind.has_handover_state) && !slot.pane.is_dead();
             if let Some(reason) = obstacle
                 .clone()
                 .filter(|_| has_state)
@@ -125,28 +126,26 @@ impl Session {
         if obstacle.is_none() {
             handover::begin();
         }
-        self.tell(Level::Info, "upgrading: waiting for requests in flight");
+        self.broadcast(Level::Info, "upgrading: waiting for requests in flight");
         self.upgrade.draining = Some(Draining {
             done: self
                 .factories
                 .drain(if is_forced { FORCED_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT }),
-            next: Fate::Upgrading { exe, form },
+            next: RunState::Upgrading { exe, form },
         });
         Ok(())
     }
 
     fn may_go_to(&self, exe: &Path) -> Result<(), String> {
-        if !self.keeping.as_ref().is_some_and(|k| k.link.hear()) {
-            return Err(
-                "the process that keeps the session's terminals is gone: another server would have none".to_owned(),
-            );
+        if !self.state_file.as_ref().is_some_and(|k| k.link.process_messages()) {
+            return Err("the session's holder process has exited, so a new server would lose the terminals".to_owned());
         }
         let meta = std::fs::metadata(exe).map_err(|e| format!("{}: {e}", exe.display()))?;
         let runs = exe.is_absolute() && meta.is_file() && meta.permissions().mode() & 0o111 != 0;
         if runs {
             Ok(())
         } else {
-            Err(format!("{} is no program", exe.display()))
+            Err(format!("{} is not an executable file", exe.display()))
         }
     }
 
@@ -183,10 +182,10 @@ impl Session {
     /// Ends the loop when the engines have drained, and closes unclaimed listeners. Returns the time until the latter.
     pub(crate) fn upgrade_due(&mut self) -> Option<Duration> {
         let is_done = |draining: &mut Draining| draining.done.try_recv().is_ok();
-        if self.fate == Fate::Running
+        if self.state == RunState::Running
             && let Some(draining) = self.upgrade.draining.take_if(is_done)
         {
-            self.fate = draining.next;
+            self.state = draining.next;
         }
         let left = self.upgrade.close_unclaimed_at?.checked_duration_since(Instant::now());
         if left.is_none() {
@@ -229,21 +228,21 @@ impl Session {
             }
         }
         self.touch_chrome();
-        self.write_down();
+        self.save_state();
         if handover::in_progress()
             && let Err(e) = self.send_descriptors(&losses)
         {
             error!("cannot hand listeners and VMs over: {e}");
         }
-        if let Some(k) = &self.keeping {
+        if let Some(k) = &self.state_file {
             k.link.upgrade(&exe);
         }
         let exe = exe.to_string_lossy().into_owned();
         for c in self.clients.values_mut() {
             let _ = c.stream.set_nonblocking(false);
-            let _ = c.stream.set_write_timeout(Some(SHUTDOWN));
+            let _ = c.stream.set_write_timeout(Some(SHUTDOWN_TIMEOUT));
             if c.is_attached() {
-                c.farewell(&ServerMsg::Upgraded { exe: exe.clone() });
+                c.send_last(&ServerMsg::Upgraded { exe: exe.clone() });
             } else {
                 c.flush();
             }
@@ -312,7 +311,7 @@ impl Session {
             );
         }
         for loss in self.upgrade.losses.clone() {
-            self.say(Level::Error, &loss);
+            self.report(Level::Error, &loss);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The graph of the pipes with their counts, the alerts, and the state of the recorder, as one view that stays up to date.
+//! A live overlay with the pipe graph and its counts, the alerts and the recorder's state.
 
 use qd_bus::pipe::Pipe;
 use qd_core::Bytes;
@@ -6,7 +6,7 @@ use qd_frame::Frame;
 use qd_mux::join_words;
 use qd_tty::{Key, KeyEvent, MouseEvent, Rect};
 use qd_ui::{
-    Look, Outcome, Overlay, Role, Submit, fit,
+    Outcome, Overlay, ResolvedTheme, Role, Submit, fit,
     pane_frame::{FrameState, PaneFrame},
 };
 
@@ -15,10 +15,10 @@ use crate::{overlays::Purpose, session::Session};
 #[derive(Debug, Clone, PartialEq)]
 struct Row {
     text: String,
-    /// What stands at the right.
+    /// The right-aligned text.
     counts: String,
     role: Role,
-    /// The command that takes away what it shows.
+    /// The command that removes the pipe or alert.
     remove: Option<String>,
 }
 
@@ -33,11 +33,11 @@ fn row(text: impl Into<String>, role: Role) -> Row {
 
 struct Board {
     rows: Vec<Row>,
-    /// Which of the rows that can be taken away is selected.
+    /// The selection, as an index among the removable rows.
     at: usize,
 }
 
-/// Adds the pipes that begin at `from`, and below each those that begin where it ends; each pipe once.
+/// Adds the pipes from `from`, each followed by those that start at its end. Each pipe is added once.
 fn grow(pipes: &[Pipe], from: &str, depth: usize, done: &mut [bool], rows: &mut Vec<Row>) {
     for (n, pipe) in pipes.iter().enumerate() {
         if end(pipe, "from") != from || std::mem::replace(&mut done[n], true) {
@@ -84,7 +84,7 @@ impl Session {
             ..row("PIPES", Role::TextDim)
         }];
         let mut done = vec![false; pipes.len()];
-        // Where nothing leads to comes first, so that a chain is drawn from its beginning.
+        // Sources without an incoming pipe come first, so that a chain is drawn from its start.
         let mut order: Vec<usize> = (0..pipes.len()).collect();
         order.sort_by_key(|n| pipes.iter().any(|other| end(other, "to") == end(&pipes[*n], "from")));
         for n in order {
@@ -119,7 +119,7 @@ impl Session {
                 );
                 rows.push(row(
                     format!(
-                        "{size} of {limit}; {} records, {} lost; {flood} of floods left out",
+                        "{size} of {limit}; {} records, {} lost; {flood} of output skipped",
                         s.records, s.records_lost
                     ),
                     Role::Text,
@@ -193,7 +193,7 @@ impl Overlay for Board {
         Outcome::Ignored
     }
 
-    fn draw(&mut self, area: Rect, frame: &mut Frame, look: &Look) {
+    fn draw(&mut self, area: Rect, frame: &mut Frame, theme: &ResolvedTheme) {
         let (width, height) = (
             area.w.min(120),
             area.h
@@ -206,7 +206,7 @@ impl Overlay for Board {
             width,
             height,
         );
-        frame.fill(outer, look.blank(Role::Background));
+        frame.fill(outer, theme.blank(Role::Background));
         PaneFrame {
             title: "pipes and alerts",
             right: "",
@@ -214,7 +214,7 @@ impl Overlay for Board {
             scroll: None,
             ticks: &[],
         }
-        .draw(frame, outer, look);
+        .draw(frame, outer, theme);
         let selected = self.choices().get(self.at).copied();
         let (room, lines) = (width.saturating_sub(4), height.saturating_sub(2));
         let top = (selected.unwrap_or(0) + 5)
@@ -224,13 +224,17 @@ impl Overlay for Board {
         for (y, (n, row)) in (outer.y + 1..).zip(self.rows.iter().enumerate().skip(top).take(lines.into())) {
             let left = usize::from(room).saturating_sub(row.counts.len() + 1);
             let text = row.text.replace(char::is_control, " ");
-            let pointer = if selected == Some(n) { look.marks().pointer } else { " " };
+            let pointer = if selected == Some(n) {
+                theme.marks().pointer
+            } else {
+                " "
+            };
             let line = format!(
                 "{pointer}{:<left$} {}",
-                fit(&text, left, look.marks().ellipsis),
+                fit(&text, left, theme.marks().ellipsis),
                 row.counts
             );
-            frame.put_str(outer.x + 1, y, room + 1, &look.text(&line), look.style(row.role));
+            frame.put_str(outer.x + 1, y, room + 1, &theme.text(&line), theme.style(row.role));
         }
     }
 

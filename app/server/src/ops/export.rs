@@ -1,4 +1,4 @@
-//! The recording for others: incident bundles, panes as asciicast, JSON lines and HAR.
+//! Exports the recording as incident bundles, asciicast, JSON lines and HAR.
 
 use std::{
     fs::File,
@@ -6,14 +6,14 @@ use std::{
     path::Path,
 };
 
-use qd_core::{Cursor, Timestamp, When};
+use qd_core::{Cursor, TimeSpec, Timestamp};
 use qd_mux::{Action, OnExit, PaneId, PaneSpec};
 use qd_recorder::{Query, Reader, Redaction, bundle, export};
 
 use super::replay;
 use crate::session::Session;
 
-/// Writes a file that only this person can read, whole or not at all.
+/// Writes a private file atomically.
 pub(super) fn write_whole<T>(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<T>,
@@ -64,10 +64,10 @@ fn report(path: &Path, redacted: u64, omissions: Option<String>) -> Result<Strin
 }
 
 impl Session {
-    /// Replays a session's recording at a moment, in a new tab.
+    /// Replays a session's recording from a timestamp, in a new tab.
     pub(crate) fn open_recorded(&mut self, session: &str, at: Timestamp) -> Result<(), String> {
-        let exe = std::env::current_exe().map_err(|e| format!("qd could not find its own binary: {e}"))?;
-        let file = qd_recorder::place(&self.options.state_dir, session);
+        let exe = std::env::current_exe().map_err(|e| format!("cannot find qd's own binary: {e}"))?;
+        let file = qd_recorder::recording_path(&self.options.state_dir, session);
         let argv = [
             &exe.to_string_lossy(),
             "--nested",
@@ -93,7 +93,7 @@ impl Session {
         .map(drop)
     }
 
-    /// The layout with each pane's track, and nothing in it that would run.
+    /// Returns the layout with each pane's track and without commands.
     fn recorded_layout(&self, redaction: &Redaction) -> String {
         let mut model = self.model.clone();
         for info in self.model.panes() {
@@ -135,11 +135,11 @@ impl Session {
     ) -> Result<(), String> {
         let path = self.options.cwd.clone().unwrap_or_default().join(file);
         if path.exists() {
-            return Err(format!("{} is there already", path.display()));
+            return Err(format!("{} already exists", path.display()));
         }
         self.record_now();
         let now = self.present();
-        let read = |text: &str| When::parse(text, &now).map_err(|e| format!("{text}: {e}"));
+        let read = |text: &str| TimeSpec::parse(text, &now).map_err(|e| format!("{text}: {e}"));
         let (from, to) = match (from, to, self.cursor()) {
             (None, None, Cursor::Range(from, to)) => (from, to),
             _ => (
@@ -151,7 +151,7 @@ impl Session {
             return Err("--from is later than --to".to_owned());
         }
         let rules = self.redaction().map_err(|e| e.to_string())?;
-        let work: super::Slow = match path.extension().and_then(|e| e.to_str()) {
+        let work: super::BackgroundTask = match path.extension().and_then(|e| e.to_str()) {
             Some("har") => {
                 let har = self
                     .slots
@@ -166,7 +166,7 @@ impl Session {
                 })
             }
             Some("cast") => {
-                let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no tape")?);
+                let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no recording")?);
                 Box::new(move || {
                     let reader = recording.open()?;
                     let count = write_whole(&path, |out| {
@@ -180,7 +180,7 @@ impl Session {
                 let query = Query {
                     from,
                     to,
-                    ..Query::of_source(self.source_of(pane))
+                    ..Query::for_source(self.source_of(pane))
                 };
                 Box::new(move || {
                     let reader = recording.open()?;
@@ -191,7 +191,7 @@ impl Session {
             Some("qdb") => {
                 let (recording, name, files) = (self.recording()?, self.name.clone(), self.bundle_files(&rules));
                 Box::new(move || {
-                    let extra = bundle::Extra {
+                    let extra = bundle::Attachments {
                         about: &[("session", name)],
                         files: &files,
                     };
@@ -203,7 +203,7 @@ impl Session {
             }
             _ => {
                 return Err(
-                    "the file's name says what it is: .qdb (incident bundle), .cast (asciicast), .jsonl or .har"
+                    "unsupported file extension: expected .qdb (incident bundle), .cast (asciicast), .jsonl or .har"
                         .to_owned(),
                 );
             }
@@ -212,7 +212,7 @@ impl Session {
         Ok(())
     }
 
-    /// What a bundle carries beside the recording, with secrets covered.
+    /// Returns the redacted files that a bundle carries besides the recording.
     fn bundle_files(&self, redaction: &Redaction) -> Vec<(&'static str, Vec<u8>)> {
         // A layout separates a program from its arguments, so `-pPASSWORD` cannot be recognised in its text.
         let mut model = self.model.clone();
@@ -231,17 +231,17 @@ impl Session {
             );
         }
         let mut config = self.config.clone();
-        // A rule may be the very secret.
+        // A rule may itself be the secret.
         config
             .env
             .values_mut()
             .chain(&mut config.redact)
             .for_each(|value| "[redacted]".clone_into(value));
-        let covered = |text: String| redaction.redactor().text(&text).into_owned().into_bytes();
+        let redact = |text: String| redaction.redactor().text(&text).into_owned().into_bytes();
         vec![
             (replay::LAYOUT, self.recorded_layout(redaction).into_bytes()),
-            ("layout.kdl", covered(qd_config::write_layout(&model.dump_layout()))),
-            ("config.kdl", covered(qd_config::dump(&config, &self.keymap))),
+            ("layout.kdl", redact(qd_config::write_layout(&model.dump_layout()))),
+            ("config.kdl", redact(qd_config::dump(&config, &self.keymap))),
         ]
     }
 }

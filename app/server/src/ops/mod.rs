@@ -1,6 +1,5 @@
-//! What makes the panes one instrument: the [`recording`] of all of them, the [`time`] cursor, pipes and alerts ([`rules`]),
-//! shared filters and [`verbs`], and the [`export`] and [`replay`] of incidents. Whatever reads or writes the recording does so
-//! on another thread, and the session's thread gets the result ([`Session::in_background`]).
+//! Features that span panes: [`recording`], the [`time`] cursor, pipes and alerts ([`rules`]), shared filters and
+//! [`verbs`], [`export`] and [`replay`]. All I/O on the recording runs on other threads ([`Session::in_background`]).
 
 mod board;
 mod export;
@@ -33,24 +32,23 @@ pub use replay::Replay;
 pub(crate) use replay::disarm;
 pub use verbs::saved_view;
 
-/// What is left to do on the session's thread when work beside it has ended.
-type Finish = Box<dyn FnOnce(&mut Session) + Send>;
-/// The slow part of an action; gives its output, or why it failed.
-type Slow = Box<dyn FnOnce() -> Result<String, String> + Send>;
+/// Runs on the session's thread when background work has finished.
+type Completion = Box<dyn FnOnce(&mut Session) + Send>;
+/// The part of an action that runs in the background. Returns its output or error.
+type BackgroundTask = Box<dyn FnOnce() -> Result<String, String> + Send>;
 
-/// The state of all of it.
 pub(crate) struct Ops {
-    /// Where the session itself publishes.
+    /// Publishes the session's own records.
     outlet: Arc<Outlet>,
-    /// What records, pipes and filters know each pane by. It outlives a server.
+    /// Each pane's source name in records, pipes and filters. Survives a server restart.
     pub(crate) names: BTreeMap<u32, String>,
-    tapes: recording::Tapes,
-    rules: rules::Running,
-    pub(crate) time: time::Time,
+    tapes: recording::RecordingState,
+    rules: rules::RuleState,
+    pub(crate) time: time::TimeState,
     pub(crate) tour: Option<tour::Tour>,
-    /// Left by the action that ran last.
-    slow: Option<Slow>,
-    finished: (mpsc::Sender<Finish>, mpsc::Receiver<Finish>),
+    /// The background part of the last action.
+    slow: Option<BackgroundTask>,
+    finished: (mpsc::Sender<Completion>, mpsc::Receiver<Completion>),
 }
 
 impl Ops {
@@ -58,9 +56,9 @@ impl Ops {
         Self {
             outlet: bus.outlet(qd_bus::SESSION),
             names: BTreeMap::new(),
-            tapes: recording::Tapes::default(),
-            rules: rules::Running::default(),
-            time: time::Time::default(),
+            tapes: recording::RecordingState::default(),
+            rules: rules::RuleState::default(),
+            time: time::TimeState::default(),
             tour: None,
             slow: None,
             finished: mpsc::channel(),
@@ -69,7 +67,7 @@ impl Ops {
 }
 
 impl Session {
-    /// Does `work` on a thread of its own, and `then` here with what came of it.
+    /// Runs `work` on a new thread, then `then` with its result on the session's thread.
     fn in_background<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> Result<T, String> + Send + 'static,
@@ -83,11 +81,11 @@ impl Session {
             wake();
         });
         if let Err(e) = spawned {
-            then(self, Err(format!("there is no thread for it: {e}")));
+            then(self, Err(format!("cannot start a background thread: {e}")));
         }
     }
 
-    /// Starts the slow part that an action left, if it left one. A command line waits for it; a person hears of it.
+    /// Starts the last action's background part, if any. The result goes to the `waiting` client, or else to a toast.
     pub(crate) fn finish_action(&mut self, waiting: Option<u32>) -> bool {
         let Some(slow) = self.ops.slow.take() else { return false };
         self.in_background(slow, move |session, done| match (waiting, done) {
@@ -100,13 +98,13 @@ impl Session {
                 session.answer(client, &ServerMsg::Action(reply));
                 session.after_client(client, false);
             }
-            (None, Ok(said)) => session.say(Level::Info, &said),
-            (None, Err(why)) => session.say(Level::Error, &why),
+            (None, Ok(message)) => session.report(Level::Info, &message),
+            (None, Err(why)) => session.report(Level::Error, &why),
         });
         true
     }
 
-    /// What is due before the frames of a round; says how long it can wait after that.
+    /// Runs the work that precedes a round's frames. Returns the time until more is due.
     pub(crate) fn ops_due(&mut self) -> Option<Duration> {
         let now = Instant::now();
         while let Ok(finish) = self.ops.finished.1.try_recv() {
@@ -119,18 +117,18 @@ impl Session {
             .map(|at| at.saturating_duration_since(now))
     }
 
-    /// Publishes something that the session itself has to say.
+    /// Publishes a record from the session itself.
     pub(crate) fn announce(&self, event: &str, text: &str) {
         let outlet = &self.ops.outlet;
         outlet.publish([outlet.record(Severity::Info).field("event", event).body(text).finish()]);
     }
 
-    /// Opens the command line with the beginning of a command.
+    /// Opens the command line with this text.
     pub(crate) fn begin_command(&mut self, line: &str) {
         self.open_overlay(Box::new(Prompt::new(":", line).with_enter("run")), Purpose::CommandLine);
     }
 
-    /// Asks for the one text of an action, which is taken as it is typed: quotes and dashes mean nothing.
+    /// Prompts for an action's argument, which is taken literally.
     fn ask_text(&mut self, label: &str, op: fn(String) -> ConsoleOp) {
         self.open_overlay(
             Box::new(Prompt::new(label, "").with_enter("done")),
@@ -138,19 +136,18 @@ impl Session {
         );
     }
 
-    /// Carries out an action of this part, for a pane.
     pub(crate) fn console_op(&mut self, op: &ConsoleOp, pane: PaneId) -> Result<String, String> {
         match op {
             ConsoleOp::Timeline(filter) => self.open_timeline(filter, |_| {})?,
             ConsoleOp::Around => self.show_around(self.slots.get(&pane).and_then(|s| s.pane.selected_time()))?,
-            ConsoleOp::GoToAlert => self.show_around(Some(self.alert_moment()?))?,
+            ConsoleOp::GoToAlert => self.show_around(Some(self.alert_time()?))?,
             ConsoleOp::Time(text) => self.set_time(text)?,
-            ConsoleOp::TimeMenu => self.open_overlay(Box::new(time::Menu), Purpose::Offer),
+            ConsoleOp::TimeMenu => self.open_overlay(Box::new(time::TimeMenu), Purpose::Offer),
             ConsoleOp::TimePrompt => self.ask_text("time (12:03:41, 5m, A..B, live): ", ConsoleOp::Time),
             ConsoleOp::Back => self.go_back()?,
             ConsoleOp::NotePrompt => self.ask_text("note: ", ConsoleOp::Note),
             ConsoleOp::Note(text) if text.trim().is_empty() || text.len() > 64 << 10 => {
-                return Err("a note has 1 to 65,536 bytes".to_owned());
+                return Err("invalid note: expected 1 to 65,536 bytes".to_owned());
             }
             ConsoleOp::Note(text) => {
                 let recorder = self.recording()?.writer.ok_or(replay::READ_ONLY)?;
@@ -175,8 +172,8 @@ impl Session {
         Ok(String::new())
     }
 
-    /// The overlay on top, if it is one of this type.
-    fn top_overlay<T: 'static>(&mut self) -> Option<&mut T> {
+    /// Returns the top overlay if it has this type.
+    pub(crate) fn top_overlay<T: 'static>(&mut self) -> Option<&mut T> {
         let any: &mut dyn std::any::Any = &mut *self.overlays.last_mut()?.overlay;
         any.downcast_mut()
     }

@@ -1,5 +1,5 @@
-//! Puts every pane on the bus and its screen on a tape. A terminal's tape is what its program printed, handed over after the
-//! frames of a round so that no echo waits for it. A pane of our own is drawn aside, and the rows that changed are its output.
+//! Connects every pane to the bus and records its screen. A terminal's output is passed on after a round's frames, so
+//! that no echo waits for it. An engine's pane is drawn off screen, and its changed rows are recorded.
 
 use std::{
     collections::BTreeMap,
@@ -16,11 +16,11 @@ use qd_core::{Severity, Timestamp};
 use qd_frame::{ColorDepth, Frame};
 use qd_mux::{PaneId, PaneSpec};
 use qd_panes::{Focus, Recording, TerminalPane};
-use qd_recorder::{Limits, Lines, Recorder, Settings, Track, Wants};
+use qd_recorder::{CaptureHint, Limits, Lines, Recorder, Settings, Track};
 use qd_redact::Redactor;
 use qd_terminal::Vt;
 use qd_tty::Size;
-use qd_ui::{Glyphs, Look};
+use qd_ui::{Glyphs, ResolvedTheme};
 
 use crate::{
     messages::Level,
@@ -28,20 +28,20 @@ use crate::{
     slots::{Slot, guarded},
 };
 
-/// The shortest time between two pictures of a terminal, and between two drawings of a pane of our own.
-const PICTURE_PACE: Duration = Duration::from_millis(250);
-const DRAWING_PACE: Duration = Duration::from_millis(500);
-/// How long a pane that nobody sees is drawn after its last record: its rates take a while to fall.
-const AFTERGLOW: Duration = Duration::from_secs(3);
-/// Bits of a track's number that are the pane's; the others are the second in which the session was made.
+/// The shortest intervals between a terminal's keyframes, and between drawings of an engine's pane.
+const KEYFRAME_INTERVAL: Duration = Duration::from_millis(250);
+const DRAWING_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a hidden pane is still drawn after its last record, since its rates take a while to fall.
+const HIDDEN_DRAW_PERIOD: Duration = Duration::from_secs(3);
+/// The bits of a track ID that identify the pane. The others are the session's creation time in seconds.
 const PANE_BITS: u32 = 24;
 
-/// The tapes of a session.
+/// The recording state of a session.
 #[derive(Default)]
-pub(super) struct Tapes {
+pub(super) struct RecordingState {
     path: PathBuf,
-    panes: BTreeMap<PaneId, Tape>,
-    /// What was last said of the recorder's trouble.
+    panes: BTreeMap<PaneId, PaneTrack>,
+    /// The recorder's last reported error.
     trouble: Option<String>,
     /// Why the recorder's thread could not be started.
     start_error: Option<String>,
@@ -54,16 +54,16 @@ pub(super) struct Tapes {
     is_changed: Arc<AtomicBool>,
 }
 
-struct Tape {
+struct PaneTrack {
     outlet: Arc<Outlet>,
     track: Track,
-    wants: Wants,
-    /// Before this no picture is taken and nothing is drawn.
+    wants: CaptureHint,
+    /// The earliest time of the next keyframe or drawing.
     rest: Instant,
-    /// Of a terminal: its size and its process, and its output as lines for pipes.
+    /// A terminal's size and process, and its output as lines for pipes.
     shape: Option<(Size, Option<u32>)>,
     lines: Lines,
-    /// Of another pane: what it showed last, at which generation, after how many records, and until when it is drawn unseen.
+    /// An engine pane's last drawing, its generation and record count then, and until when it is drawn while hidden.
     drawn: Drawing,
     generation: u64,
     published: u64,
@@ -100,20 +100,20 @@ impl Drawing {
     }
 }
 
-impl Tape {
-    fn picture(&mut self, recorder: &Recorder, at: Timestamp, picture: &[u8]) {
+impl PaneTrack {
+    fn keyframe(&mut self, recorder: &Recorder, at: Timestamp, keyframe: &[u8]) {
         recorder.name(self.track, self.outlet.source().as_str());
-        recorder.picture(self.track, at, picture);
-        self.wants = Wants::Output;
+        recorder.keyframe(self.track, at, keyframe);
+        self.wants = CaptureHint::Output;
     }
 
-    /// Gives when to come again.
+    /// Records a terminal's new output. Returns when a delayed keyframe is due.
     fn follow_terminal(&mut self, terminal: &mut TerminalPane, now: Instant) -> Option<Instant> {
         let (printed, shape) = (
             terminal.take_printed(),
             (terminal.engine().vt().size(), terminal.engine().pid()),
         );
-        if printed.is_empty() && self.shape == Some(shape) && self.wants == Wants::Output {
+        if printed.is_empty() && self.shape == Some(shape) && self.wants == CaptureHint::Output {
             return None;
         }
         if self.outlet.channel().is_read() {
@@ -125,37 +125,37 @@ impl Tape {
             });
         }
         let (recorder, at) = (self.outlet.recorder()?, self.outlet.bus().clock().now().wall);
-        if self.shape.replace(shape) != Some(shape) && self.wants == Wants::Output {
-            // Lines come back from the scrollback, which a tape does not have.
+        if self.shape.replace(shape) != Some(shape) && self.wants == CaptureHint::Output {
+            // A resize can bring lines back from the scrollback, which the recording lacks.
             recorder.resized(self.track, at, shape.0.cols, shape.0.rows);
-            self.wants = Wants::Keyframe;
+            self.wants = CaptureHint::Keyframe;
         }
         if !printed.is_empty()
-            && let wants @ (Wants::Keyframe | Wants::Picture) = recorder.output(self.track, at, &printed)
+            && let wants @ (CaptureHint::Keyframe | CaptureHint::Picture) = recorder.output(self.track, at, &printed)
         {
             self.wants = wants;
         }
         match self.wants {
-            Wants::Output => {}
-            Wants::Keyframe if terminal.engine().vt().is_within_sequence() => {}
+            CaptureHint::Output => {}
+            CaptureHint::Keyframe if terminal.engine().vt().is_within_sequence() => {}
             _ if now < self.rest => return Some(self.rest),
             _ => {
-                self.picture(&recorder, at, &terminal.picture());
-                self.rest = now + PICTURE_PACE;
+                self.keyframe(&recorder, at, &terminal.keyframe());
+                self.rest = now + KEYFRAME_INTERVAL;
             }
         }
         None
     }
 
-    fn draw(&mut self, slot: &mut Slot, size: Size, title: &str, look: &Look, recorder: &Recorder) {
+    fn draw(&mut self, slot: &mut Slot, size: Size, title: &str, theme: &ResolvedTheme, recorder: &Recorder) {
         let mut frame = Frame::new(size);
         let area = frame.area();
-        guarded(slot, |pane| pane.draw(&mut frame, area, look, Focus::Unfocused));
-        let whole = self.wants != Wants::Output || self.drawn.size != size;
+        guarded(slot, |pane| pane.draw(&mut frame, area, theme, Focus::Unfocused));
+        let whole = self.wants != CaptureHint::Output || self.drawn.size != size;
         let known = guarded(slot, |pane| pane.secret_texts()).unwrap_or_default();
         let drawing = Drawing::new(&frame, title, &known);
         let mut out = if whole {
-            qd_recorder::picture_header(size.cols, size.rows)
+            qd_recorder::keyframe_header(size.cols, size.rows)
         } else {
             Vec::new()
         };
@@ -170,7 +170,7 @@ impl Tape {
             out.extend_from_slice(format!("\x1b[H\x1b]2;{}\x07", title.replace(char::is_control, "")).as_bytes());
             let at = self.outlet.bus().clock().now().wall;
             match whole {
-                true => self.picture(recorder, at, &out),
+                true => self.keyframe(recorder, at, &out),
                 false => self.wants = recorder.output(self.track, at, &out),
             }
         }
@@ -188,11 +188,8 @@ impl Session {
         let redaction = self.redaction().inspect(|rules| rules.redactor().install());
         self.ops.tapes.start_error = None;
         if let Err(e) = &redaction {
-            // Better no recording than one with the secrets that the rule was written for.
-            self.say(
-                Level::Error,
-                &format!("nothing is recorded until this is put right: {e}"),
-            );
+            // No recording is better than one with the secrets that the rule was written for.
+            self.report(Level::Error, &format!("nothing is recorded until this is fixed: {e}"));
         }
         let Some(redaction) = redaction.ok().filter(|_| self.config.recorder.is_on()) else {
             self.stop_tapes(None);
@@ -206,7 +203,7 @@ impl Session {
             },
             redaction,
         };
-        let path = qd_recorder::place(&self.options.state_dir, &self.name);
+        let path = qd_recorder::recording_path(&self.options.state_dir, &self.name);
         let before = std::mem::replace(&mut self.ops.tapes.path, path.clone());
         match bus.recorder() {
             Some(recorder) if before == path => return recorder.configure(settings),
@@ -217,7 +214,7 @@ impl Session {
             None => {
                 let (state, sockets) = (self.options.state_dir.clone(), self.options.sockets.clone());
                 let own = self.name.clone();
-                // Asking the sessions takes time, so it is done only where there is something to sweep.
+                // Listing the running sessions takes time, so skip it unless a recording has expired.
                 let old = |(name, written): &(String, std::time::SystemTime)| {
                     *name != own && written.elapsed().is_ok_and(|idle| idle > age)
                 };
@@ -253,10 +250,10 @@ impl Session {
             .tapes
             .panes
             .values_mut()
-            .for_each(|tape| tape.wants = Wants::Picture);
+            .for_each(|tape| tape.wants = CaptureHint::Picture);
     }
 
-    /// Ends the tape of one pane or of all with a picture that says so: the last screen must not pass for later ones.
+    /// Ends one pane's recording, or all, with a notice, so that the last screen is not mistaken for later ones.
     fn stop_tapes(&mut self, only: Option<PaneId>) {
         for (_, tape) in self
             .ops
@@ -266,23 +263,23 @@ impl Session {
             .filter(|(id, _)| only.is_none_or(|only| only == **id))
         {
             if let Some(recorder) = tape.outlet.recorder() {
-                let picture = [
-                    qd_recorder::picture_header(40, 1),
+                let keyframe = [
+                    qd_recorder::keyframe_header(40, 1),
                     b"The recording was off at this time.".to_vec(),
                 ]
                 .concat();
-                recorder.picture(tape.track, tape.outlet.bus().clock().now().wall, &picture);
+                recorder.keyframe(tape.track, tape.outlet.bus().clock().now().wall, &keyframe);
             }
-            tape.wants = Wants::Picture;
+            tape.wants = CaptureHint::Picture;
         }
     }
 
-    /// Writes all that is told and lets go of the file, before this server ends.
+    /// Flushes and closes the recording before this server exits.
     pub(crate) fn close_recorder(&mut self) {
         self.factories.bus().recorder().inspect(|recorder| recorder.close());
     }
 
-    /// The way to this session's recording.
+    /// Returns a handle to this session's recording.
     pub(super) fn recording(&self) -> Result<Recording, String> {
         if let Some(replay) = &self.options.replay {
             return Ok(replay.recording.clone());
@@ -299,7 +296,7 @@ impl Session {
         })
     }
 
-    /// The tracks of this session are those from this one on.
+    /// Returns the lowest track ID of this session.
     pub(super) fn first_track(&self) -> Track {
         Track((self.created.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs()) << PANE_BITS).cast_signed())
     }
@@ -308,12 +305,12 @@ impl Session {
         self.ops.tapes.panes.get(&id).map(|tape| tape.track)
     }
 
-    /// What records, pipes and filters know a pane by.
+    /// Returns a pane's source name in records, pipes and filters.
     pub(super) fn source_of(&self, id: PaneId) -> &str {
         self.ops.names.get(&id.0).map_or("", String::as_str)
     }
 
-    /// Puts a pane on the bus: under its name, else its kind, and with its number where that is taken or it is a terminal.
+    /// Connects a pane to the bus under its name or kind. Its ID is appended if that is taken or is `terminal`.
     pub(crate) fn connect(&mut self, id: PaneId, spec: &PaneSpec) -> Arc<Outlet> {
         let replayed = self.options.replay.as_ref().and_then(|_| super::replay::origin(spec));
         let base = spec.name.as_ref().unwrap_or(&spec.kind);
@@ -327,23 +324,23 @@ impl Session {
             outlet.set_recording(Switch::Off);
         }
         let now = Instant::now();
-        let tape = Tape {
+        let tape = PaneTrack {
             outlet: Arc::clone(&outlet),
             track,
-            wants: Wants::Picture,
+            wants: CaptureHint::Picture,
             rest: now,
             shape: None,
             lines: Lines::default(),
             drawn: Drawing::default(),
             generation: 0,
             published: 0,
-            lively: now + AFTERGLOW,
+            lively: now + HIDDEN_DRAW_PERIOD,
         };
         self.ops.tapes.panes.insert(id, tape);
         outlet
     }
 
-    /// Takes a pane that closes off the bus, with its last words.
+    /// Records a closing pane's last output and disconnects it from the bus.
     pub(crate) fn disconnect(&mut self, id: PaneId) {
         self.ops.names.remove(&id.0);
         self.ops.time.stills.remove(&id);
@@ -380,13 +377,13 @@ impl Session {
         );
     }
 
-    /// A command's or a program's end, as a record of its pane.
+    /// Publishes the exit of a command or program as a record of its pane.
     pub(crate) fn record_end(&mut self, id: PaneId, exit: Option<i32>, lasted: Option<Duration>) {
         let (Some(slot), Some(tape)) = (self.slots.get_mut(&id), self.ops.tapes.panes.get(&id)) else {
             return;
         };
         let typed = lasted.and_then(|_| Some(slot.pane.terminal()?.engine().vt().commands().last()?.to_owned()));
-        // A shell or an editor that ends well and closes its pane is no news.
+        // A shell or editor that exits successfully and closes its pane is not worth a record.
         if lasted.is_none() && exit == Some(0) && slot.spec.on_exit == qd_mux::OnExit::Close {
             return;
         }
@@ -404,23 +401,23 @@ impl Session {
         tape.outlet.publish([record.body(format!("{what} ({how})")).finish()]);
     }
 
-    /// Puts every screen on its tape as it is now.
+    /// Records a keyframe of every pane.
     pub(super) fn record_now(&mut self) {
         let now = Instant::now();
         self.ops
             .tapes
             .panes
             .values_mut()
-            .for_each(|tape| (tape.wants, tape.rest) = (Wants::Picture, now));
+            .for_each(|tape| (tape.wants, tape.rest) = (CaptureHint::Picture, now));
         self.record_due();
     }
 
-    /// Hands over what the panes showed in this round; says when to come again.
+    /// Records what the panes showed in this round. Returns the time until more is due.
     pub(crate) fn record_due(&mut self) -> Option<Duration> {
         let now = Instant::now();
         let (mut next, mut stale): (Option<Instant>, Vec<PaneId>) = (None, Vec::new());
         if self.ops.tapes.is_changed.swap(false, Ordering::AcqRel) {
-            self.tell_recorder_trouble();
+            self.report_recorder_error();
             // This round's frames are already drawn.
             next = Some(now);
         }
@@ -430,17 +427,19 @@ impl Session {
             let again = match slot.pane.terminal() {
                 Some(terminal) => tape.follow_terminal(terminal, now),
                 None if (tape.generation, tape.published) == (slot.generation, published)
-                    && tape.wants != Wants::Picture =>
+                    && tape.wants != CaptureHint::Picture =>
                 {
                     None
                 }
                 None if slot.crashed.is_some() || tape.outlet.recorder().is_none() => None,
                 None if now < tape.rest => Some(tape.rest),
                 None => {
-                    if std::mem::replace(&mut tape.published, published) != published || tape.wants == Wants::Picture {
-                        tape.lively = now + AFTERGLOW;
+                    if std::mem::replace(&mut tape.published, published) != published
+                        || tape.wants == CaptureHint::Picture
+                    {
+                        tape.lively = now + HIDDEN_DRAW_PERIOD;
                     }
-                    (tape.generation, tape.rest) = (slot.generation, now + DRAWING_PACE);
+                    (tape.generation, tape.rest) = (slot.generation, now + DRAWING_INTERVAL);
                     stale.push(*id);
                     None
                 }
@@ -457,9 +456,9 @@ impl Session {
         let Some(recorder) = self.factories.bus().recorder() else {
             return;
         };
-        let look = Look::new(&self.theme, ColorDepth::True, Glyphs::Unicode);
+        let theme = ResolvedTheme::new(&self.theme, ColorDepth::True, Glyphs::Unicode);
         self.for_each_tab(|session, tab| {
-            let seen = session.is_seen(Some(tab));
+            let seen = session.is_shown(Some(tab));
             for p in session
                 .model
                 .placements_of(tab)
@@ -473,7 +472,7 @@ impl Session {
                     && p.content.cols >= 18
                     && p.content.rows >= 3
                 {
-                    tape.draw(slot, p.content, title, &look, &recorder);
+                    tape.draw(slot, p.content, title, &theme, &recorder);
                 }
             }
         });
@@ -485,7 +484,7 @@ impl Session {
     }
 
     /// Reports when the recorder stops storing, and notes the gap in the recording when it resumes.
-    pub(super) fn tell_recorder_trouble(&mut self) {
+    pub(super) fn report_recorder_error(&mut self) {
         if self.ops.tapes.start_error.is_some() {
             self.configure_recorder();
         }
@@ -504,7 +503,10 @@ impl Session {
                 Some((since, cause)) => format!("recording resumed after a gap since {since}: {cause}"),
                 None => "recording resumed after a gap: its file was removed or could not be written".to_owned(),
             };
-            tapes.panes.values_mut().for_each(|tape| tape.wants = Wants::Picture);
+            tapes
+                .panes
+                .values_mut()
+                .for_each(|tape| tape.wants = CaptureHint::Picture);
             let record = self
                 .ops
                 .outlet

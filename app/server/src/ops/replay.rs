@@ -1,20 +1,20 @@
-//! A session that shows a recording. The file may come from anybody, so nothing of it is ever started: every pane is a recorded
-//! screen, its pipes and its configuration are not read, and only actions that look are allowed.
+//! A session that shows a recording. The file is untrusted, so nothing in it is run: every pane is a recorded screen,
+//! its pipes and configuration are ignored, and only read-only actions are allowed.
 
 use std::path::Path;
 
-use qd_core::{Filter, Now, Timestamp, Value, When};
+use qd_core::{Filter, TimeContext, TimeSpec, Timestamp, Value};
 use qd_mux::{Action, Category, ConsoleOp, LayoutSpec, PaneId, PaneSpec, TabSpec};
-use qd_panes::{Pane, Recording, Still, moment};
+use qd_panes::{Pane, RecordedScreen, Recording};
 use qd_recorder::{Query, Reader, RecorderError, Track};
 
 use crate::{messages::Level, session::Session};
 
-/// The file of a bundle that says where each tape was on the screen.
+/// The bundle's file with each track's position on the screen.
 pub(super) const LAYOUT: &str = "replay.kdl";
 pub(super) const READ_ONLY: &str = "a replay is read-only";
-/// Tapes without a place in the layout that get a tab, those nearest to the moment first.
-const LOOSE: usize = 32;
+/// How many tracks outside the layout get a tab. Those nearest to the timestamp come first.
+const MAX_EXTRA_TABS: usize = 32;
 
 /// A recording that is opened as a session.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub struct Replay {
     damage: Option<String>,
 }
 
-/// A pane that shows a tape.
+/// Returns the spec of a pane that shows a track.
 pub(super) fn spec(kind: &str, source: &str, title: &str, track: Track) -> PaneSpec {
     let args = [("source", source), ("title", title), ("track", &track.0.to_string())];
     PaneSpec {
@@ -37,14 +37,14 @@ pub(super) fn spec(kind: &str, source: &str, title: &str, track: Track) -> PaneS
     }
 }
 
-/// Leaves of a pane's description only what [`spec`] puts there.
+/// Removes everything from a pane's spec that [`spec`] does not set.
 pub(crate) fn disarm(spec: &mut PaneSpec) {
     (spec.command, spec.cwd) = (None, None);
     spec.args
         .retain(|name, _| ["source", "title", "track"].contains(&name.as_str()));
 }
 
-/// The source and the track that [`spec`] was given.
+/// Returns the source and track that [`spec`] was given.
 pub(super) fn origin(spec: &PaneSpec) -> Option<(String, Track)> {
     Some((
         spec.args.get("source")?.clone(),
@@ -53,27 +53,27 @@ pub(super) fn origin(spec: &PaneSpec) -> Option<(String, Track)> {
 }
 
 impl Replay {
-    /// Opens a bundle or a session's recording, at a time as the filter language writes one, else at its end.
+    /// Opens a bundle or a session's recording at a time in the filter language's syntax, or else at its end.
     ///
     /// # Errors
-    /// A sentence, when the file is no recording or is empty, or the time is none.
+    /// When the file is empty or not a recording, or the time is invalid.
     pub fn open(path: &Path, at: Option<&str>) -> Result<Self, String> {
-        let said = |e: RecorderError| qd_os::text::escape_controls(&e.to_string()).into_owned();
-        let reader = Reader::open(path).map_err(said)?;
-        reader.verify().map_err(said)?;
-        let (_, end) = reader.extent().map_err(said)?.ok_or_else(|| {
+        let describe = |e: RecorderError| qd_os::text::escape_controls(&e.to_string()).into_owned();
+        let reader = Reader::open(path).map_err(describe)?;
+        reader.verify().map_err(describe)?;
+        let (_, end) = reader.extent().map_err(describe)?.ok_or_else(|| {
             reader
                 .damage()
-                .unwrap_or_else(|| format!("{} has nothing in it", path.display()))
+                .unwrap_or_else(|| format!("{} is empty", path.display()))
         })?;
-        let now = Now::local(end);
+        let now = TimeContext::local(end);
         let at = at.map_or(Ok(end), |text| {
-            When::parse(text, &now)
+            TimeSpec::parse(text, &now)
                 .map(|w| w.end(end))
                 .map_err(|e| format!("{text}: {e}"))
         })?;
 
-        let text = reader.file(LAYOUT).map_err(said)?.unwrap_or_default();
+        let text = reader.file(LAYOUT).map_err(describe)?.unwrap_or_default();
         let placed = qd_config::parse_layout(&String::from_utf8_lossy(&text), LAYOUT).unwrap_or_default();
         let mut layout = LayoutSpec {
             tabs: placed.tabs,
@@ -81,7 +81,7 @@ impl Replay {
         };
         let mut model = qd_mux::Model::new("", qd_tty::Size::new(500, 200));
         model.open(&layout);
-        let mut loose = reader.tracks().map_err(said)?;
+        let mut loose = reader.tracks().map_err(describe)?;
         loose.retain(|t| {
             !model
                 .panes()
@@ -92,7 +92,7 @@ impl Replay {
             let played = reader.moment(t.track, at).ok().flatten();
             std::cmp::Reverse(played.map(|m| m.after.last().map_or(m.taken, |(when, _)| *when)))
         });
-        for tape in loose.iter().take(LOOSE) {
+        for tape in loose.iter().take(MAX_EXTRA_TABS) {
             let own = LayoutSpec::single(spec(PaneSpec::TERMINAL, &tape.name, &tape.name, tape.track)).tabs;
             layout.tabs.extend(own.into_iter().map(|tab| TabSpec {
                 name: Some(tape.name.clone()),
@@ -112,7 +112,7 @@ impl Replay {
                 limit: 1,
                 ..Query::default()
             })
-            .map_err(said)?
+            .map_err(describe)?
             .records
             .pop();
         let last_alert = alert.map(|r| {
@@ -124,7 +124,7 @@ impl Replay {
         });
         let about: Vec<String> = reader
             .about()
-            .map_err(said)?
+            .map_err(describe)?
             .iter()
             .map(|(name, value)| format!("{name} {value}"))
             .collect();
@@ -167,13 +167,13 @@ impl Session {
             &format!("{}: {}", replay.recording.path.display(), replay.about),
         );
         if let Some(damage) = replay.damage() {
-            self.say(Level::Error, damage);
+            self.report(Level::Error, damage);
         }
-        moment::set(Some(replay.at));
+        self.factories.time().set(Some(replay.at));
         true
     }
 
-    /// Refuses what would start, change or end something in a replay.
+    /// Rejects actions that would start, change or stop something in a replay.
     pub(crate) fn check_read_only(&self, action: &Action) -> Result<(), String> {
         use Category::{Focus, Inspect, Modes, Pickers, Settings};
         let looks = || match action {
@@ -206,12 +206,12 @@ impl Session {
         }
     }
 
-    /// `dump-screen` of a replay: a pane's screen at the cursor.
+    /// Runs `dump-screen` in a replay, at the time cursor.
     pub(crate) fn dump_recorded(&mut self, pane: PaneId, path: Option<String>) -> Result<(), String> {
-        let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no tape")?);
-        let at = moment::shared().1.unwrap_or(self.present().at);
+        let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no recording")?);
+        let at = self.factories.time().get().unwrap_or(self.present().at);
         self.ops.slow = Some(Box::new(move || {
-            let text = Still::play(&recording.open()?, track, at).screen_text();
+            let text = RecordedScreen::play(&recording.open()?, track, at).screen_text();
             match path {
                 Some(path) => qd_os::private::write(&path, text)
                     .map(|()| String::new())

@@ -1,4 +1,4 @@
-//! Keeps the pipes and alerts that run equal to those that the model has, and tells of alerts that fire.
+//! Keeps the running pipes and alerts in sync with the model, and reports alerts that fire.
 
 use std::time::{Duration, Instant};
 
@@ -9,27 +9,26 @@ use qd_bus::{
 };
 use qd_core::{Severity, Timestamp};
 use qd_mux::{PaneId, Rule, RuleKind, join_words};
-use qd_panes::moment;
 use serde_json::json;
 
 use crate::{messages::Level, session::Session};
 
-/// How often alerts are evaluated while one is not at rest.
-const PACE: Duration = Duration::from_millis(250);
+/// How often alerts are evaluated while any is active.
+const ALERT_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
-pub(super) struct Running {
+pub(super) struct RuleState {
     /// The model's rules as they were last started.
     started: Vec<Rule>,
     pub(super) pipes: Vec<Pipe>,
     evaluated: Option<Instant>,
-    /// The moment of the record that made an alert fire last.
+    /// The timestamp of the record that last made an alert fire.
     last_alert: Option<Timestamp>,
 }
 
 impl Session {
     fn start_rule(&mut self, rule: &Rule) -> Result<(), String> {
-        let (bus, now) = (self.factories.bus(), moment::now());
+        let (bus, now) = (self.factories.bus(), qd_kit::now());
         let named = rule
             .settings
             .get(rule.kind.settings()[0].name)
@@ -46,7 +45,7 @@ impl Session {
                 let alert = Alert::new(&rule.settings, &now, bus.clock().mono())
                     .map_err(|e| format!("the alert {named}: {e}"))?;
                 if bus.alerts(|all, _| all.iter().any(|a| a.name() == named)) {
-                    return Err(format!("there is an alert {named} already"));
+                    return Err(format!("alert {named} already exists"));
                 }
                 bus.alerts(|all, _| all.push(alert));
             }
@@ -55,7 +54,7 @@ impl Session {
         Ok(())
     }
 
-    /// Starts the rules that a layout brought, and ends those that were removed. One that cannot be is told and dropped.
+    /// Starts new rules and stops removed ones. An invalid rule is reported and dropped.
     pub(crate) fn sync_rules(&mut self) {
         if self.model.rules() == self.ops.rules.started {
             return;
@@ -71,7 +70,7 @@ impl Session {
             if !self.ops.rules.started.contains(rule)
                 && let Err(why) = self.start_rule(rule)
             {
-                self.say(Level::Error, &why);
+                self.report(Level::Error, &why);
             }
         }
         self.model.rules_mut().clone_from(&self.ops.rules.started);
@@ -108,7 +107,7 @@ impl Session {
             .ok()
             .and_then(|n| self.ops.rules.pipes.get(n.checked_sub(1)?));
         let settings = pipe
-            .ok_or_else(|| format!("there is no pipe {number}"))?
+            .ok_or_else(|| format!("pipe {number} not found"))?
             .settings()
             .clone();
         self.remove_rule(&settings);
@@ -120,11 +119,11 @@ impl Session {
             .factories
             .bus()
             .alerts(|all, _| Some(all.iter().find(|a| a.name() == name)?.settings().clone()));
-        self.remove_rule(&found.ok_or_else(|| format!("there is no alert {name}"))?);
+        self.remove_rule(&found.ok_or_else(|| format!("alert {name} not found"))?);
         Ok(())
     }
 
-    /// The names of the alerts that fire.
+    /// Returns the names of the firing alerts.
     pub(super) fn firing(&self) -> Vec<String> {
         self.factories.bus().alerts(|all, _| {
             all.iter()
@@ -134,7 +133,7 @@ impl Session {
         })
     }
 
-    pub(super) fn alert_moment(&self) -> Result<Timestamp, String> {
+    pub(super) fn alert_time(&self) -> Result<Timestamp, String> {
         let replayed = self.options.replay.as_ref().and_then(|replay| replay.last_alert);
         self.ops
             .rules
@@ -143,16 +142,20 @@ impl Session {
             .ok_or_else(|| "no alert has fired; :pipes shows the rules".to_owned())
     }
 
-    /// Gives when to come again.
+    /// Returns the next deadline.
     pub(super) fn evaluate_rules(&mut self, now: Instant) -> Option<Instant> {
-        if self.ops.rules.evaluated.is_none_or(|at| now >= at + PACE) {
+        if self.ops.rules.evaluated.is_none_or(|at| now >= at + ALERT_INTERVAL) {
             self.ops.rules.evaluated = Some(now);
             self.evaluate_alerts();
-            self.tell_recorder_trouble();
+            self.report_recorder_error();
             self.refresh_board();
         }
         let restless = self.factories.bus().alerts(|all, _| !all.iter().all(Alert::is_at_rest));
-        self.ops.rules.evaluated.filter(|_| restless).map(|at| at + PACE)
+        self.ops
+            .rules
+            .evaluated
+            .filter(|_| restless)
+            .map(|at| at + ALERT_INTERVAL)
     }
 
     fn evaluate_alerts(&mut self) {
@@ -197,7 +200,7 @@ impl Session {
                     .values_mut()
                     .filter(|c| c.is_attached())
                     .for_each(|c| c.push_extra(b"\x07"));
-                shown = format!("{text}. {} shows why.", self.way_to("go-to-alert"));
+                shown = format!("{text}. {} shows why.", self.keys_or_command("go-to-alert"));
             }
             self.ops.outlet.publish([record]);
             self.notify_as(level, "", &shown);
@@ -217,7 +220,7 @@ impl Session {
                 "output_skipped": s.output_skipped, "trouble": s.trouble })
         });
         json!({
-            "time": moment::shared().1.map(|at| at.to_string()),
+            "time": self.factories.time().get().map(|at| at.to_string()),
             "sources": self.ops.names,
             "pipes": self.ops.rules.pipes.iter().enumerate().map(pipe).collect::<Vec<_>>(),
             "alerts": self.factories.bus().alerts(|all, _| all.iter().map(alert).collect::<Vec<_>>()),
@@ -225,7 +228,7 @@ impl Session {
         })
     }
 
-    /// Offers every end that suits a pane; the pane's filter goes along.
+    /// Offers the destinations that suit a pane, with the pane's filter.
     pub(super) fn open_pipe_picker(&mut self, pane: PaneId) {
         let (bus, from) = (self.factories.bus(), self.source_of(pane));
         let filter = self

@@ -1,7 +1,6 @@
-//! The time cursor. Logs, flows and a cluster's events go to its moment by themselves; terminals, machines and pipelines are
-//! *rewound*: their screen of that moment is drawn in their place, and keys move the cursor and reach no program. That holds
-//! only for the client that moved the cursor, and only for panes that were open then, so that nobody else's shell freezes and
-//! an editor that is opened for the fix is live.
+//! The time cursor. Panes that follow it move to that time in their own data. Recorded panes are *rewound*: their
+//! recorded screen is shown, and keys move the cursor instead of reaching the program. That applies only to the client
+//! that moved the cursor and to panes that were open then, so other clients and a newly opened editor stay live.
 
 use std::{
     collections::BTreeMap,
@@ -12,9 +11,9 @@ use std::{
 use qd_core::{Cursor, Record, Timestamp};
 use qd_frame::Frame;
 use qd_mux::{Action, ConsoleOp, Mode, PaneId, PaneSpec};
-use qd_panes::{Still, Timeline, TimelineRequest, moment};
+use qd_panes::{Factories, RecordedScreen, TimeMode, Timeline, TimelineRequest};
 use qd_tty::{Key, KeyEvent, MouseEvent, Rect};
-use qd_ui::{Look, Outcome, Overlay, Role, Submit, Viewer, ViewerLine, bars::StatusItem};
+use qd_ui::{Outcome, Overlay, ResolvedTheme, Role, Submit, Viewer, ViewerLine, bars::StatusItem};
 
 use super::verbs::hints;
 use crate::{
@@ -24,12 +23,10 @@ use crate::{
     slots::{Slot, guarded},
 };
 
-/// The kinds that are rewound.
-const REWOUND: [&str; 3] = [PaneSpec::TERMINAL, "vm", "pipeline"];
-/// Jumps that can be gone back from.
-const JUMPS: usize = 100;
-/// Below so many columns the hints matter more than the word that all is live.
-const WIDE: u16 = 120;
+/// The length of the jump history.
+const MAX_JUMPS: usize = 100;
+/// On narrower screens the hints matter more than the LIVE indicator.
+const WIDE_COLUMNS: u16 = 120;
 
 /// The keys of a rewound pane.
 const KEYS: &[(&str, &str)] = &[
@@ -44,34 +41,44 @@ const KEYS: &[(&str, &str)] = &[
 ];
 
 #[derive(Default)]
-pub(crate) struct Time {
-    /// How often the cursor had been set when it was last followed, and where it is.
+pub(crate) struct TimeState {
+    /// The cursor's version and timestamp when it was last handled.
     followed: (u64, Option<Timestamp>),
     /// The other end of the range, if there is one.
     anchor: Option<Timestamp>,
-    /// Who moved it.
+    /// The client that moved the cursor.
     owner: Option<u32>,
-    /// What is drawn in the place of the panes that are rewound, and of which moment it is.
+    /// The recorded screen of each rewound pane, and its timestamp.
     pub(crate) stills: BTreeMap<PaneId, (Slot, Option<Timestamp>)>,
     loading: bool,
     jumps: Vec<(PaneId, Option<Timestamp>)>,
-    /// When the status line's distance from the present is drawn anew.
+    /// When to refresh the age in the status line.
     tick: Option<Instant>,
+}
+
+/// Returns how a pane behaves in the past.
+fn time_mode(factories: &Factories, spec: &PaneSpec) -> TimeMode {
+    if spec.kind == PaneSpec::TERMINAL {
+        return TimeMode::Recorded;
+    }
+    factories
+        .kind(&spec.kind)
+        .map_or(TimeMode::LiveOnly, |kind| kind.time_mode)
 }
 
 impl Session {
     pub(super) fn cursor(&self) -> Cursor {
-        match (moment::shared().1, self.ops.time.anchor) {
+        match (self.factories.time().get(), self.ops.time.anchor) {
             (None, _) => Cursor::Live,
             (Some(at), None) => Cursor::At(at),
             (Some(at), Some(anchor)) => Cursor::range(anchor, at),
         }
     }
 
-    /// The present, which in a replay is the recording's end.
-    pub(super) fn present(&self) -> qd_core::Now {
+    /// Returns the current time, or the end of the recording in a replay.
+    pub(super) fn present(&self) -> qd_core::TimeContext {
         let end = self.options.replay.as_ref().and_then(|r| r.recording.end);
-        end.map_or_else(moment::now, qd_core::Now::local)
+        end.map_or_else(qd_kit::now, qd_core::TimeContext::local)
     }
 
     pub(super) fn set_time(&mut self, text: &str) -> Result<(), String> {
@@ -81,47 +88,52 @@ impl Session {
             Cursor::Range(from, to) => (Some(from), Some(to)),
         };
         self.ops.time.anchor = anchor;
-        moment::set(at);
+        self.factories.time().set(at);
         Ok(())
     }
 
-    /// Whether the client in the seat sees a pane's past in its place.
+    /// Returns whether the current client sees a pane's recorded screen.
     pub(crate) fn is_rewound(&self, id: PaneId) -> bool {
-        let own = self.ops.time.owner == self.seated && self.model.mode() != Mode::Copy;
+        let own = self.ops.time.owner == self.current_client && self.model.mode() != Mode::Copy;
         self.ops.time.stills.contains_key(&id) && (own || self.options.replay.is_some())
     }
 
-    /// Takes note of a cursor that was moved, by whatever pane.
+    /// Handles a change of the cursor, which any pane may have moved.
     pub(crate) fn notice_time(&mut self) {
-        if self.options.replay.is_some() && moment::shared().1.is_none() {
-            moment::set(Some(self.present().at));
+        if self.options.replay.is_some() && self.factories.time().get().is_none() {
+            self.factories.time().set(Some(self.present().at));
         }
-        let (time, cursor) = (&mut self.ops.time, moment::shared());
+        let (time, cursor) = (&mut self.ops.time, self.factories.time().versioned());
         if std::mem::replace(&mut time.followed, cursor) == cursor {
             return;
         }
-        time.owner = self.seated;
+        time.owner = self.current_client;
         if cursor.1.is_none() {
             (time.stills, time.anchor, time.tick) = Default::default();
         } else {
             let recorded = self.factories.bus().recorder().is_some();
             let rewinds = |s: &Slot| {
-                recorded && REWOUND.contains(&s.spec.kind.as_str()) && !super::recording::is_left_out(&s.spec)
+                recorded
+                    && time_mode(&self.factories, &s.spec) == TimeMode::Recorded
+                    && !super::recording::is_left_out(&s.spec)
             };
             for (id, slot) in self
                 .slots
                 .iter()
                 .filter(|(_, s)| self.options.replay.is_some() || rewinds(s))
             {
-                time.stills
-                    .entry(*id)
-                    .or_insert_with(|| (Slot::new(Box::new(Still::saying("")), slot.spec.clone()), None));
+                time.stills.entry(*id).or_insert_with(|| {
+                    (
+                        Slot::new(Box::new(RecordedScreen::from_message("")), slot.spec.clone()),
+                        None,
+                    )
+                });
             }
         }
         self.touch_all();
     }
 
-    /// Follows the cursor with the screens that are seen; gives when to come again.
+    /// Loads the recorded screens of visible panes. Returns the next deadline.
     pub(super) fn follow_time(&mut self, now: Instant) -> Option<Instant> {
         if self
             .ops
@@ -129,9 +141,9 @@ impl Session {
             .owner
             .take_if(|owner| !self.clients.contains_key(owner))
             .is_some()
-            && moment::shared().1.is_some()
+            && self.factories.time().get().is_some()
         {
-            moment::set(None);
+            self.factories.time().set(None);
         }
         self.notice_time();
         let at = self.ops.time.followed.1?;
@@ -140,7 +152,7 @@ impl Session {
             .time
             .stills
             .iter()
-            .filter(|(id, (_, of))| *of != Some(at) && self.is_seen(self.model.pane_tab(**id)));
+            .filter(|(id, (_, of))| *of != Some(at) && self.is_shown(self.model.pane_tab(**id)));
         let wanted: Vec<_> = stale.filter_map(|(id, _)| Some((*id, self.track(*id)?))).collect();
         if !wanted.is_empty() && !std::mem::replace(&mut self.ops.time.loading, true) {
             let recording = self.recording();
@@ -148,7 +160,7 @@ impl Session {
                 let reader = recording?.open()?;
                 Ok(wanted
                     .into_iter()
-                    .map(|(id, track)| (id, Still::play(&reader, track, at)))
+                    .map(|(id, track)| (id, RecordedScreen::play(&reader, track, at)))
                     .collect())
             };
             self.in_background(play, move |session, played| session.show_stills(at, played));
@@ -160,10 +172,15 @@ impl Session {
         self.ops.time.tick
     }
 
-    fn show_stills(&mut self, at: Timestamp, played: Result<Vec<(PaneId, Still)>, String>) {
+    fn show_stills(&mut self, at: Timestamp, played: Result<Vec<(PaneId, RecordedScreen)>, String>) {
         self.ops.time.loading = false;
         let stills = &mut self.ops.time.stills;
-        for (id, still) in played.unwrap_or_else(|why| stills.keys().map(|id| (*id, Still::saying(&why))).collect()) {
+        for (id, still) in played.unwrap_or_else(|why| {
+            stills
+                .keys()
+                .map(|id| (*id, RecordedScreen::from_message(&why)))
+                .collect()
+        }) {
             if self.options.replay.is_some() && !still.title().is_empty() {
                 self.model.set_title(id, still.title().to_owned());
             }
@@ -174,28 +191,28 @@ impl Session {
         self.touch_all();
     }
 
-    /// What a pane's frame says of time and the recording.
+    /// Returns the frame's note about time and recording.
     pub(crate) fn time_mark(&self, id: PaneId) -> &'static str {
         let Some(slot) = self.slots.get(&id) else { return "" };
-        let follows = self.is_rewound(id) || ["logs", "proxy", "kv"].contains(&slot.spec.kind.as_str());
+        let follows = self.is_rewound(id) || time_mode(&self.factories, &slot.spec) == TimeMode::Follows;
         match self.ops.time.followed.1 {
             _ if super::recording::is_left_out(&slot.spec) => "not recorded",
-            Some(_) if !follows && self.ops.time.owner == self.seated => "live only",
+            Some(_) if !follows && self.ops.time.owner == self.current_client => "live only",
             _ => "",
         }
     }
 
-    /// Alerts and the cursor, for a status line of so many columns.
+    /// Returns the status items for alerts and the cursor.
     pub(crate) fn time_status(&self, cols: u16) -> Vec<StatusItem> {
         let alerts = match self.firing().as_slice() {
             [] => None,
             // Beside the cursor a name would push the whole item off the line.
-            all if cols < WIDE && self.cursor() != Cursor::Live => Some(format!("!{}", all.len())),
+            all if cols < WIDE_COLUMNS && self.cursor() != Cursor::Live => Some(format!("!{}", all.len())),
             [one] => Some(format!("! {one:.20}")),
             all => Some(format!("! {} alerts", all.len())),
         };
         let cursor = match self.cursor() {
-            Cursor::Live => (cols >= WIDE && self.slots.values().any(|s| s.spec.kind != PaneSpec::TERMINAL))
+            Cursor::Live => (cols >= WIDE_COLUMNS && self.slots.values().any(|s| s.spec.kind != PaneSpec::TERMINAL))
                 .then(|| "\u{25cf} LIVE".to_owned()),
             cursor => {
                 let (now, mark) = (
@@ -216,7 +233,7 @@ impl Session {
             .collect()
     }
 
-    /// The keys of the focused pane, if that is rewound and has them.
+    /// Returns the hints if the focused pane is rewound.
     pub(crate) fn rewound_hints(&self) -> Option<Vec<(String, String)>> {
         self.model
             .focused()
@@ -246,40 +263,43 @@ impl Session {
                     .iter()
                     .map(|(key, what)| ViewerLine::new(format!("{key:<12}{what}"), Role::Text));
                 return self.open_overlay(
-                    Box::new(Viewer::new("keys of a screen of the past", lines.collect())),
-                    Purpose::Look,
+                    Box::new(Viewer::new("keys of a recorded screen", lines.collect())),
+                    Purpose::View,
                 );
             }
             _ => return self.shared_verb(client, id, k),
         };
-        let to = moment::shared()
-            .1
+        let to = self
+            .factories
+            .time()
+            .get()
             .map(|at| Timestamp(at.0.saturating_add(seconds * 1_000_000_000)));
-        moment::set(to.filter(|to| *to <= self.present().at));
+        self.factories.time().set(to.filter(|to| *to <= self.present().at));
     }
 
     fn remember_place(&mut self) {
         let jumps = &mut self.ops.time.jumps;
-        jumps.extend(self.model.focused().map(|pane| (pane, moment::shared().1)));
+        jumps.extend(self.model.focused().map(|pane| (pane, self.factories.time().get())));
         jumps.dedup();
-        jumps.drain(..jumps.len().saturating_sub(JUMPS));
+        jumps.drain(..jumps.len().saturating_sub(MAX_JUMPS));
     }
 
     pub(super) fn go_back(&mut self) -> Result<(), String> {
         self.ops.time.jumps.retain(|(pane, _)| self.slots.contains_key(pane));
-        let (pane, at) = self.ops.time.jumps.pop().ok_or("there was no jump to go back from")?;
-        moment::set(at);
+        let (pane, at) = self.ops.time.jumps.pop().ok_or("there is no jump to go back from")?;
+        self.factories.time().set(at);
         self.perform(None, &Action::FocusPane(pane).into()).map(drop)
     }
 
-    /// Opens the timeline, or takes the one that is open, and prepares it.
+    /// Opens the timeline, replacing an open one.
     pub(super) fn open_timeline(&mut self, filter: &str, prepare: impl FnOnce(&mut Timeline)) -> Result<(), String> {
         let (finished, wake) = (self.ops.finished.0.clone(), self.reactor.waker());
         let redraw = Arc::new(move || {
             let _ = finished.send(Box::new(Self::touch_chrome));
             wake();
         });
-        let mut timeline = Timeline::open(self.recording()?, redraw).map_err(|e| e.to_string())?;
+        let timeline = Timeline::open(self.recording()?, redraw).map_err(|e| e.to_string())?;
+        let mut timeline = timeline.with_time_cursor(self.factories.time().clone());
         timeline.set_filter(filter).map_err(|e| e.render(filter))?;
         match self.top_overlay::<Timeline>() {
             Some(_) => drop(self.overlays.pop()),
@@ -287,11 +307,11 @@ impl Session {
         }
         prepare(&mut timeline);
         self.toasts.clear();
-        self.open_overlay(Box::new(timeline), Purpose::Look);
+        self.open_overlay(Box::new(timeline), Purpose::View);
         Ok(())
     }
 
-    /// Shows what each pane did around a moment, else around the cursor.
+    /// Shows each pane's records around a timestamp, or else around the cursor.
     pub(crate) fn show_around(&mut self, at: Option<Timestamp>) -> Result<(), String> {
         let from_row = at.is_some()
             && self
@@ -299,18 +319,18 @@ impl Session {
                 .focused()
                 .and_then(|id| self.slots.get(&id)?.pane.selected_time())
                 == at;
-        // Going back is to the row, where the jump is from one.
+        // Makes `go-back` return to the row that the jump started from.
         if from_row {
-            moment::set(at);
+            self.factories.time().set(at);
         }
+        let cursor = self.factories.time().clone();
         self.open_timeline("", |timeline| {
-            moment::set(at.or(moment::shared().1));
+            cursor.set(at.or(cursor.get()));
             timeline.show_around();
         })
     }
 
-    /// Does what the timeline asks for.
-    pub(crate) fn hear_timeline(&mut self, client: u32) {
+    pub(crate) fn poll_timeline(&mut self, client: u32) {
         for request in self.top_overlay().map(Timeline::requests).unwrap_or_default() {
             match request {
                 TimelineRequest::Reveal(record) => {
@@ -319,7 +339,7 @@ impl Session {
                     }
                 }
                 TimelineRequest::Range => {
-                    self.ops.time.anchor = moment::shared().1.filter(|_| self.ops.time.anchor.is_none())
+                    self.ops.time.anchor = self.factories.time().get().filter(|_| self.ops.time.anchor.is_none())
                 }
                 TimelineRequest::Export => self.begin_command("export incident.qdb"),
                 TimelineRequest::SaveView => self.ask_text("save the filter as: ", ConsoleOp::SaveView),
@@ -330,7 +350,7 @@ impl Session {
 
     fn reveal(&mut self, record: &Record) -> Result<(), String> {
         self.overlays.pop();
-        moment::set(Some(record.wall()));
+        self.factories.time().set(Some(record.wall()));
         let source = record.source().as_str();
         let Some(id) = self
             .ops
@@ -345,14 +365,14 @@ impl Session {
                 Err(format!("the pane {source} is closed"))
             };
         };
-        // A screen goes on its tape after the record that changed it.
+        // A screen is recorded after the record that changed it.
         if self.options.replay.is_some()
             || self
                 .slots
                 .get(&id)
-                .is_some_and(|s| REWOUND.contains(&s.spec.kind.as_str()))
+                .is_some_and(|s| time_mode(&self.factories, &s.spec) == TimeMode::Recorded)
         {
-            moment::set(Some(
+            self.factories.time().set(Some(
                 record.wall().after(Duration::from_millis(600)).min(self.present().at),
             ));
         }
@@ -366,18 +386,18 @@ impl Session {
     }
 }
 
-/// The time menu of panes that have none of their own: it is its hints.
-pub(super) struct Menu;
+/// The time menu for panes without their own. It draws nothing but its hints.
+pub(super) struct TimeMenu;
 
 const MENU: [(&str, &str, &str); 5] = [
     ("t", "timeline", "timeline"),
-    ("c", "stand still now", "time now"),
+    ("c", "pause here", "time now"),
     (":", "a time", "time-prompt"),
     ("l", "live", "time live"),
     ("b", "back", "go-back"),
 ];
 
-impl Overlay for Menu {
+impl Overlay for TimeMenu {
     fn key(&mut self, e: &KeyEvent) -> Outcome {
         let chosen = MENU.iter().find(|(key, ..)| *key == e.chord().to_string());
         chosen.map_or(Outcome::Close, |(.., line)| {
@@ -396,7 +416,7 @@ impl Overlay for Menu {
         Outcome::Close
     }
 
-    fn draw(&mut self, _: Rect, _: &mut Frame, _: &Look) {}
+    fn draw(&mut self, _: Rect, _: &mut Frame, _: &ResolvedTheme) {}
 
     fn mode(&self) -> &'static str {
         "NAV"

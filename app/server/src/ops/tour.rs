@@ -1,25 +1,24 @@
-//! The tour of the first run: five hints, one after the other. It takes no key, so whoever types on is not disturbed.
+//! The first-run tour: five hints in turn. It takes no keys, so it does not disturb typing.
 
 use std::time::{Duration, Instant};
 
 use qd_ui::Toasts;
 
-use crate::{client::Client, session::Session};
+use crate::{client::Client, messages::Level, session::Session};
 
-/// How long a hint stays.
-const STAY: Duration = Duration::from_secs(12);
+const HINT_DURATION: Duration = Duration::from_secs(12);
 
-/// `{action}` stands for that action's keys.
+/// `{action}` stands for that action's keys. With the default keys, each hint fits on one row of 80 columns.
 const HINTS: [&str; 5] = [
-    "Welcome. {leader} opens the menu; {leader-picker} chooses another key for it.",
-    "{leader} and a digit goes to a tab. In our panes / filters, a lists actions, ? all keys.",
+    "Welcome. {leader} opens the menu (1/5; {tour-skip} ends the tour)",
+    "{leader-picker} picks another menu key. In a table, ? lists keys (2/5)",
     if cfg!(feature = "search") {
-        "{search-everything} searches everything: files, scrollback, logs, requests, keys."
+        "{search-everything} searches files, scrollback, logs, requests and keys (3/5)"
     } else {
-        "{palette} opens the palette of all commands."
+        "{palette} opens the palette of all commands (3/5)"
     },
-    "All panes are recorded on this machine. {timeline} opens the timeline to scrub back.",
-    "{detach} detaches. Everything runs on, and qd comes back to it.",
+    "All panes are recorded on this machine. {timeline} rewinds (4/5)",
+    "{detach} detaches. Everything keeps running; qd reattaches (5/5)",
 ];
 
 pub(crate) struct Tour {
@@ -32,33 +31,31 @@ impl Session {
     pub(crate) fn tour_next(&mut self) {
         let step = self.ops.tour.take().map_or(0, |tour| tour.step + 1);
         self.touch_chrome();
-        let Some(hint) = HINTS.get(step) else { return };
-        let template = format!("{hint} ({}/5; {{tour-next}} next, {{tour-skip}} skip)", step + 1);
+        let Some(template) = HINTS.get(step) else { return };
         let part = |(n, part): (usize, &str)| match (n % 2, part) {
             (0, _) => part.to_owned(),
             (_, "leader") => self
                 .keymap
                 .leader()
                 .map_or("The menu key".to_owned(), |key| key.to_string()),
-            _ => self.way_to(part),
+            _ => self.keys_or_command(part),
         };
+        let text: String = template.split(['{', '}']).enumerate().map(part).collect();
+        self.messages.push_unlogged(Level::Info, &text);
         let mut hint = Toasts::new();
-        hint.push(
-            qd_ui::Level::Info,
-            template.split(['{', '}']).enumerate().map(part).collect::<String>(),
-        );
+        hint.push(qd_ui::Level::Info, text);
         self.ops.tour = Some(Tour {
             step,
-            until: Instant::now() + STAY,
+            until: Instant::now() + HINT_DURATION,
             hint,
         });
     }
 
-    /// Goes on while somebody looks; gives when to come again.
+    /// Advances the tour while a client is attached. Returns the next deadline.
     pub(super) fn tour_due(&mut self, now: Instant) -> Option<Instant> {
         let tour = self.ops.tour.as_mut()?;
         if !self.clients.values().any(Client::is_attached) {
-            tour.until = now + STAY;
+            tour.until = now + HINT_DURATION;
             return None;
         }
         if now >= tour.until {

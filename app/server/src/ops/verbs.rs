@@ -1,5 +1,5 @@
-//! The verbs that a pane leaves to the session ([`qd_mux::VERBS`]), the menu of panes that have none, and saved views: filters
-//! with a name, one file each, which every pane and command line can take.
+//! The verbs that panes leave to the session ([`qd_mux::VERBS`]), the default pane menu, and saved views. A saved view
+//! is a named filter in its own file, usable in every pane and command.
 
 use std::path::{Path, PathBuf};
 
@@ -21,15 +21,15 @@ pub(super) fn hints(list: &[(&str, &str)]) -> Vec<(String, String)> {
 
 fn view_file(state: &Path, name: &str) -> Result<PathBuf, String> {
     if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "-_ ".contains(c)) {
-        return Err("the name of a view has letters, digits, blanks, - and _".to_owned());
+        return Err("invalid view name: use letters, digits, blanks, - and _".to_owned());
     }
     Ok(state.join("views").join(name))
 }
 
-/// The filter that was saved under a name, below the directory of states.
+/// Returns the filter that was saved under a name in the state directory.
 ///
 /// # Errors
-/// A sentence, when there is none.
+/// When the name is invalid or its file cannot be read.
 pub fn saved_view(state: &Path, name: &str) -> Result<String, String> {
     let file = view_file(state, name)?;
     let text = qd_os::input::read_text(&file, crate::settings::MAX_FILE_BYTES)
@@ -38,14 +38,14 @@ pub fn saved_view(state: &Path, name: &str) -> Result<String, String> {
 }
 
 impl Session {
-    /// The keys of an action, or how it is typed where it has none.
-    pub(super) fn way_to(&self, action: &str) -> String {
+    /// Returns an action's keys, or its `:` command if it is unbound.
+    pub(super) fn keys_or_command(&self, action: &str) -> String {
         Some(self.keys_text(action))
             .filter(|keys| !keys.is_empty())
             .unwrap_or_else(|| format!(":{action}"))
     }
 
-    /// Lets the person choose among commands by their labels, see [`Purpose::Offer`].
+    /// Opens a picker of labelled commands. See [`Purpose::Offer`].
     pub(super) fn offer(&mut self, title: &str, offers: Vec<(String, String)>) {
         let item = |(label, line): (String, String)| PickItem {
             detail: line.trim_start_matches(':').to_owned(),
@@ -57,7 +57,7 @@ impl Session {
         self.open_overlay(Box::new(picker), Purpose::Offer);
     }
 
-    /// What can be done with any pane.
+    /// Opens the menu of actions that suit any pane.
     pub(crate) fn open_pane_menu(&mut self) {
         let offers = hints(&[
             ("pipe to\u{2026}", "pipe-picker"),
@@ -71,7 +71,7 @@ impl Session {
         self.offer("actions", offers);
     }
 
-    /// A key that a pane in NAV mode had no use for.
+    /// Handles a key that a pane in NAV mode did not use.
     pub(crate) fn shared_verb(&mut self, client: u32, pane: PaneId, k: &KeyEvent) {
         let Some(verb) = Verb::of(&k.chord()) else { return };
         match (verb.action, verb.key) {
@@ -117,10 +117,10 @@ impl Session {
             filter.ok_or("there is no filter to save")?,
             view_file(&self.options.state_dir, name)?,
         );
-        let said = format!("saved as {name}; @ in a pane takes it\n");
+        let message = format!("saved as {name}; @ in a pane applies it\n");
         self.ops.slow = Some(Box::new(move || {
             let _failure_shows_below = file.parent().map(qd_os::private::create_dir_all);
-            super::export::write_whole(&file, |out| std::io::Write::write_all(out, filter.as_bytes())).map(|()| said)
+            super::export::write_whole(&file, |out| std::io::Write::write_all(out, filter.as_bytes())).map(|()| message)
         }));
         Ok(())
     }

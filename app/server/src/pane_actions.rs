@@ -1,5 +1,5 @@
-//! What actions on panes and layouts need of the world: a pane's text in an editor, pipes out of panes, layout files,
-//! command lines that wait for a pane to end, and the colours a pane was given.
+//! Pane and layout actions that need I/O: editing scrollback, piping output, layout files, waiting for a pane, and
+//! colours.
 
 use std::{
     io::Write,
@@ -9,35 +9,35 @@ use std::{
 };
 
 use qd_mux::{
-    Action, Arrange, Coordinates, Effect, Follow, Format, LayoutSource, LayoutSpec, Opening, PaneId, PaneOp, PaneSpec,
-    Rgb, Spot, TabId, Target, Until,
+    Action, Arrange, Coordinates, Effect, FocusPolicy, Format, LayoutSource, LayoutSpec, OpenRequest, PaneId, PaneOp,
+    PanePosition, PaneSpec, Rgb, TabId, Target, WaitCondition,
 };
 use qd_proto::{ActionReply, ServerMsg};
 use qd_terminal::ExitStatus;
 
 use crate::{session::Session, slots::guarded};
 
-/// Pieces of output that wait for the command of a pipe; what comes when there are more is lost to it.
-const PIPED: usize = 1024;
+/// Output chunks queued for a pipe's command. Further ones are dropped.
+const PIPE_QUEUE_CHUNKS: usize = 1024;
 
-/// A command line that waits for a pane.
+/// A `qd action` request that waits for a pane.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingReply {
     client: u32,
     pane: PaneId,
-    until: Until,
-    /// How its program ended last.
+    until: WaitCondition,
+    /// The program's last exit status.
     status: Option<u8>,
 }
 
-/// An exit status as shells give it.
+/// Returns an exit status as shells report it.
 fn status_of(s: ExitStatus) -> u8 {
     let code = s.code.unwrap_or_else(|| 128 + s.signal.unwrap_or(0));
     u8::try_from(code & 0xff).unwrap_or(1)
 }
 
 impl Session {
-    /// An action on panes that the model handed back.
+    /// Runs a pane action that the model delegated.
     pub(crate) fn operate(&mut self, op: PaneOp, target: Target) -> Result<String, String> {
         match op {
             PaneOp::EditScrollback => self.edit_scrollback(target)?,
@@ -59,20 +59,20 @@ impl Session {
                     self.take_theme(self.config.theme_light.clone(), "theme_light")?;
                 }
             }
-            // The model does the others.
+            // The model handles the others.
             _ => {}
         }
         Ok(String::new())
     }
 
     fn take_theme(&mut self, name: Option<String>, option: &str) -> Result<(), String> {
-        let name = name.ok_or_else(|| format!("the configuration names no {option}"))?;
+        let name = name.ok_or_else(|| format!("{option} is not set in the configuration"))?;
         self.set_theme(&name)?;
         self.config.theme = name;
         Ok(())
     }
 
-    /// The same with arguments.
+    /// Runs a layout action that the model delegated.
     pub(crate) fn arrange(&mut self, a: &Arrange, target: Target) -> Result<String, String> {
         match a {
             Arrange::OverrideLayout { from, surplus, scope } => {
@@ -89,7 +89,7 @@ impl Session {
                 let id = self.model.active_tab().map(|t| t.id).ok_or("there is no tab")?;
                 return Ok(self.tab_info(id, *f));
             }
-            // The model does the others.
+            // The model handles the others.
             _ => {}
         }
         Ok(String::new())
@@ -112,7 +112,7 @@ impl Session {
         }
     }
 
-    /// Reads a layout and says what is left out of it.
+    /// Reads a layout and reports its warnings.
     fn layout_from(&mut self, from: &LayoutSource) -> Result<LayoutSpec, String> {
         let usual = || {
             self.options
@@ -151,18 +151,15 @@ impl Session {
         Ok(output)
     }
 
-    /// Where the text of panes lies while an editor has it.
+    /// Returns the directory for scrollback that is open in an editor.
     fn scrollback_dir(&self) -> PathBuf {
         self.options.state_dir.join("scrollback")
     }
 
-    /// Opens a pane's text in the person's editor, in its place.
+    /// Opens a pane's text in the user's editor, in place of the pane.
     fn edit_scrollback(&mut self, target: Target) -> Result<(), String> {
         let id = target.pane.or(self.model.focused()).ok_or("there is no pane")?;
-        let s = self
-            .slots
-            .get_mut(&id)
-            .ok_or_else(|| format!("there is no pane {id}"))?;
+        let s = self.slots.get_mut(&id).ok_or_else(|| format!("pane {id} not found"))?;
         let text = guarded(s, |p| p.full_text()).ok_or("the pane crashed while its text was read")?;
         let line = s.pane.terminal().map_or(1, |t| {
             let vt = t.engine().vt();
@@ -172,20 +169,20 @@ impl Session {
         let file = dir.join(format!("{}-{id}.txt", self.name));
         qd_os::private::create_dir_all(&dir)
             .and_then(|()| qd_os::private::write(&file, &text))
-            .map_err(|e| format!("{} could not be written: {e}", file.display()))?;
+            .map_err(|e| format!("cannot write {}: {e}", file.display()))?;
         let args = [
             (PaneSpec::EDIT.to_owned(), file.to_string_lossy().into_owned()),
             (PaneSpec::LINE.to_owned(), line.to_string()),
         ];
         let label = self.model.pane(id).map(|p| p.label().to_owned()).unwrap_or_default();
-        let opening = Opening {
+        let opening = OpenRequest {
             spec: PaneSpec {
                 name: Some(format!("text of {label}")),
                 args: args.into(),
                 ..PaneSpec::default()
             },
-            spot: Spot::InPlace { close_replaced: false },
-            follow: Follow::Yes,
+            spot: PanePosition::InPlace { close_replaced: false },
+            follow: FocusPolicy::Yes,
             until: None,
         };
         let open = qd_mux::Invocation {
@@ -198,21 +195,17 @@ impl Session {
         self.perform(None, &open).map(drop)
     }
 
-    /// Gives what a pane's program prints to a command, or to none any more. The command runs on a thread of its own, and a
-    /// slow one holds nothing up.
+    /// Pipes a pane's output to a command, or stops with `None`. A thread feeds it, so a slow command blocks nothing.
     pub(crate) fn pipe(&mut self, id: PaneId, command: Option<String>) -> Result<(), String> {
-        let s = self
-            .slots
-            .get_mut(&id)
-            .ok_or_else(|| format!("there is no pane {id}"))?;
-        let none = "only what a program prints in a terminal can be piped";
+        let s = self.slots.get_mut(&id).ok_or_else(|| format!("pane {id} not found"))?;
+        let none = "only a terminal pane's output can be piped";
         let terminal = s.pane.terminal().ok_or(none)?;
         s.pipe.clone_from(&command);
         let Some(line) = command else {
             s.pane.terminal().into_iter().for_each(|t| t.set_tap(None));
             return Ok(());
         };
-        let (give, take) = sync_channel::<Vec<u8>>(PIPED);
+        let (give, take) = sync_channel::<Vec<u8>>(PIPE_QUEUE_CHUNKS);
         let mut child = Command::new("/bin/sh")
             .args(["-c", &line])
             .env("QD_PANE_ID", id.to_string())
@@ -220,7 +213,7 @@ impl Session {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .map_err(|e| format!("\u{201c}{line}\u{201d} could not be started: {e}"))?;
+            .map_err(|e| format!("cannot start \u{201c}{line}\u{201d}: {e}"))?;
         let spawned = std::thread::Builder::new().name("qd-pipe".into()).spawn(move || {
             if let Some(mut stdin) = child.stdin.take() {
                 while let Ok(piece) = take.recv() {
@@ -232,12 +225,12 @@ impl Session {
             drop(take);
             let _ = child.wait();
         });
-        spawned.map_err(|e| format!("the pipe's thread could not be started: {e}"))?;
+        spawned.map_err(|e| format!("cannot start the pipe's thread: {e}"))?;
         let mut lost = 0_u64;
         terminal.set_tap(Some(Box::new(move |bytes| {
             if let Err(TrySendError::Full(piece)) = give.try_send(bytes.to_vec()) {
                 if lost == 0 {
-                    tracing::warn!("the command of a pane's pipe is too slow; output is lost to it");
+                    tracing::warn!("the command of a pane's pipe is too slow; dropping output");
                 }
                 lost += piece.len() as u64;
             }
@@ -245,7 +238,7 @@ impl Session {
         Ok(())
     }
 
-    /// Takes the colours that a pane was given.
+    /// Applies a pane's colours.
     pub(crate) fn recolored(&mut self, id: PaneId) {
         let Some(look) = self.model.pane(id).map(|p| p.spec.look) else {
             return;
@@ -259,8 +252,8 @@ impl Session {
         }
     }
 
-    /// The panes that hear what is typed into one: itself, and in a tab that types into all the others with a program.
-    pub(crate) fn hearers(&mut self, id: PaneId) -> Vec<PaneId> {
+    /// Returns the panes that receive a pane's input: itself and, in a synchronized tab, the other running terminals.
+    pub(crate) fn input_targets(&mut self, id: PaneId) -> Vec<PaneId> {
         let apart = |s: &Session, p: PaneId| s.model.pane(p).is_none_or(|p| p.spec.look.unsynced);
         let tab = self.model.pane_tab(id).and_then(|t| self.model.tab(t));
         let Some(tab) = tab.filter(|t| t.synced && !apart(self, id)) else {
@@ -275,9 +268,9 @@ impl Session {
         all
     }
 
-    /// Lets a command line wait for the pane that it opened.
-    pub(crate) fn wait_for(&mut self, client: u32, pane: PaneId, until: Until) {
-        self.waiting.push(Waiting {
+    /// Delays a request's reply until the pane that it opened meets the condition.
+    pub(crate) fn wait_for(&mut self, client: u32, pane: PaneId, until: WaitCondition) {
+        self.waiting.push(PendingReply {
             client,
             pane,
             until,
@@ -285,17 +278,17 @@ impl Session {
         });
     }
 
-    /// A pane's program ended: who waited for that is answered.
+    /// Replies to the requests that waited for this exit.
     pub(crate) fn program_ended(&mut self, id: PaneId, status: Option<ExitStatus>) {
         let Some(status) = status.map(status_of) else { return };
         let mut over = Vec::new();
         for w in self.waiting.iter_mut().filter(|w| w.pane == id) {
             w.status = Some(status);
             let done = match w.until {
-                Until::Closed => false,
-                Until::Exit => true,
-                Until::Success => status == 0,
-                Until::Failure => status != 0,
+                WaitCondition::Closed => false,
+                WaitCondition::Exit => true,
+                WaitCondition::Success => status == 0,
+                WaitCondition::Failure => status != 0,
             };
             if done {
                 over.push(w.client);
@@ -304,7 +297,7 @@ impl Session {
         self.answer_waiting(|w| w.pane == id && over.contains(&w.client));
     }
 
-    /// A pane is no more.
+    /// Replies to the requests that waited for a closed pane, and removes its scrollback file.
     pub(crate) fn pane_closed(&mut self, id: PaneId) {
         self.answer_waiting(|w| w.pane == id);
         let file = self.slots.get(&id).and_then(|s| s.spec.args.get(PaneSpec::EDIT));
@@ -313,21 +306,21 @@ impl Session {
         }
     }
 
-    fn answer_waiting(&mut self, over: impl Fn(&Waiting) -> bool) {
+    fn answer_waiting(&mut self, over: impl Fn(&PendingReply) -> bool) {
         let (done, rest) = std::mem::take(&mut self.waiting).into_iter().partition(over);
         self.waiting = rest;
         for w in done {
             let status = match (w.status, w.until) {
                 (Some(status), _) => status,
-                (None, Until::Closed) => 0,
+                (None, WaitCondition::Closed) => 0,
                 (None, _) => 1,
             };
-            let closed = w.status.is_none() && w.until != Until::Closed;
+            let closed = w.status.is_none() && w.until != WaitCondition::Closed;
             let reply = ActionReply {
                 status,
                 output: format!("{}\n", w.pane),
                 error: if closed {
-                    "the pane was closed before".to_owned()
+                    "the pane was closed before its program exited".to_owned()
                 } else {
                     String::new()
                 },
@@ -337,18 +330,18 @@ impl Session {
         }
     }
 
-    /// A floating pane that is opened because there is none begins where the focused one is, as every new pane.
+    /// Turns `toggle-floating-panes` in a tab without any into opening one, so that it inherits the directory.
     pub(crate) fn as_opening(&self, action: &mut Action, target: Target) {
         let tab = target.tab.or(self.model.active_tab().map(|t| t.id));
         let none = tab.and_then(|t| self.model.tab(t)).is_some_and(|t| t.floating() == 0);
         if *action == Action::Op(PaneOp::ToggleFloatingPanes) && none {
-            *action = Action::Arrange(Arrange::Open(Opening {
+            *action = Action::Arrange(Arrange::Open(OpenRequest {
                 spec: PaneSpec::default(),
-                spot: Spot::Floating {
+                spot: PanePosition::Floating {
                     at: Coordinates::default(),
                     pinned: false,
                 },
-                follow: Follow::Yes,
+                follow: FocusPolicy::Yes,
                 until: None,
             }));
         }

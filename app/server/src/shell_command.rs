@@ -1,5 +1,4 @@
-//! Programs that the session starts beside itself (to copy, to open, on events): each with a thread that feeds it and waits
-//! for it, so that a slow one holds nothing up.
+//! Runs commands for copying, opening URLs and hooks. Each has its own thread, so a slow one blocks nothing.
 
 use std::{
     io::Write,
@@ -7,24 +6,24 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// So many at a time; a program that hangs must not collect threads without end.
-const MOST: usize = 32;
+/// Limits the threads that hung commands can accumulate.
+const MAX_RUNNING: usize = 32;
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts a program as running until its thread is through.
-struct Place;
+/// Counts a command as running until it is dropped.
+struct RunningGuard;
 
-impl Drop for Place {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         RUNNING.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Runs a line of shell with `arguments` as `$1` and on, variables set or taken away, and `input` on standard input.
+/// Runs a shell command with `arguments` from `$1` on and `input` on stdin. `None` in `env` unsets a variable.
 pub(crate) fn run(line: &str, arguments: &[&str], env: &[(String, Option<String>)], input: Vec<u8>) {
-    let place = Place;
-    if RUNNING.fetch_add(1, Ordering::Relaxed) >= MOST {
-        tracing::warn!("{MOST} commands run already, this one was left out: {line}");
+    let place = RunningGuard;
+    if RUNNING.fetch_add(1, Ordering::Relaxed) >= MAX_RUNNING {
+        tracing::warn!("skipped a command because {MAX_RUNNING} are already running: {line}");
         return;
     }
     let mut command = Command::new("/bin/sh");
@@ -52,10 +51,10 @@ pub(crate) fn run(line: &str, arguments: &[&str], env: &[(String, Option<String>
                     _ => {}
                 }
             }
-            Err(e) => tracing::warn!("{line}: it could not be started: {e}"),
+            Err(e) => tracing::warn!("cannot start {line}: {e}"),
         }
     });
     if let Err(e) = spawned {
-        tracing::warn!("there is no thread for a command: {e}");
+        tracing::warn!("cannot start a thread for a command: {e}");
     }
 }

@@ -1,5 +1,5 @@
-//! Writing the session to the archive while it lives, and opening it again from there: tabs, panes, directories, what ran,
-//! and the text of terminals where that is wanted. Nothing runs by itself then: commands wait for Enter.
+//! Saves the session to the archive and restores it: tabs, panes, directories, commands and optionally scrollback.
+//! Restored commands wait for Enter.
 
 use std::{
     sync::{
@@ -12,38 +12,38 @@ use std::{
 use qd_mux::{LayoutSpec, PaneId, PaneSpec};
 
 use crate::{
-    archive::{Archive, Past, now},
+    archive::{Archive, SavedSession, now},
     messages::Level,
     session::Session,
 };
 
-/// So long after a change the session is written, at the latest; with the text of its terminals it takes longer.
-const SOON: Duration = Duration::from_secs(2);
-const SOON_WITH_TEXT: Duration = Duration::from_secs(15);
-/// A shell is waited for so long before something is typed at its prompt, and so long after it has printed.
-const START: Duration = Duration::from_secs(3);
-const REST: Duration = Duration::from_millis(250);
-/// The argument of a pane's description that names its text.
+/// The delay from a change to saving. Saving scrollback costs more, so it is done less often.
+const SAVE_DELAY: Duration = Duration::from_secs(2);
+const SAVE_DELAY_WITH_TEXT: Duration = Duration::from_secs(15);
+/// How long to wait before typing at a restored shell's prompt: from its start, and from its last output.
+const SHELL_START_DELAY: Duration = Duration::from_secs(3);
+const SHELL_IDLE_DELAY: Duration = Duration::from_millis(250);
+/// The pane argument that names its saved scrollback.
 const PAST: &str = "past";
 /// The argument that holds the command that ran in a shell.
 const TYPED: &str = "typed";
 
-/// What is known of the writing.
-pub(crate) struct Archiving {
+/// The state of the archive's writer.
+pub(crate) struct ArchiveWriter {
     archive: Archive,
     due: Option<Instant>,
-    last: Past,
+    last: SavedSession,
     busy: Arc<AtomicBool>,
     /// Why the last background write failed.
     error: Arc<Mutex<Option<String>>>,
 }
 
-impl Archiving {
+impl ArchiveWriter {
     pub(crate) fn new(archive: Archive) -> Self {
         Self {
             archive,
             due: None,
-            last: Past::default(),
+            last: SavedSession::default(),
             busy: Arc::default(),
             error: Arc::default(),
         }
@@ -54,19 +54,18 @@ impl Archiving {
         self.error.lock().ok()?.clone()
     }
 
-    /// The archive.
     pub(crate) fn archive(&self) -> &Archive {
         &self.archive
     }
 }
 
-/// When an ended session comes back.
+/// When a saved session is restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Revive {
-    /// When it was lost.
+pub enum RestorePolicy {
+    /// Only if it was lost.
     #[default]
     Lost,
-    /// Also when it was ended on purpose.
+    /// Also if the user ended it.
     Always,
 }
 
@@ -81,37 +80,37 @@ fn arguments(pid: u32) -> Option<Vec<String>> {
 }
 
 impl Session {
-    /// Something changed that the archive is to know of.
+    /// Schedules saving after a change.
     pub(crate) fn archive_soon(&mut self) {
         if self.archiving.due.is_none() && self.config.serialize.is_on() && self.opened && self.options.replay.is_none()
         {
             let wait = if self.config.serialize_lines > 0 {
-                SOON_WITH_TEXT
+                SAVE_DELAY_WITH_TEXT
             } else {
-                SOON
+                SAVE_DELAY
             };
             self.archiving.due = Some(Instant::now() + wait);
         }
     }
 
-    /// How long until the session is to be written, or something is to be typed.
+    /// Returns the time until saving or typing is due.
     pub(crate) fn archive_left(&self) -> Option<Duration> {
         let due = self.typing.iter().map(|(_, _, t)| *t).chain(self.archiving.due).min()?;
         Some(due.saturating_duration_since(Instant::now()))
     }
 
-    /// Writes the session when it is time, beside this thread: disks are slow.
+    /// Saves the session if that is due, on another thread.
     pub(crate) fn archive_due(&mut self) {
         if self.archiving.due.is_none_or(|t| Instant::now() < t) {
             return;
         }
         if self.archiving.busy.load(Ordering::Acquire) {
-            self.archiving.due = Some(Instant::now() + SOON);
+            self.archiving.due = Some(Instant::now() + SAVE_DELAY);
             return;
         }
         self.archiving.due = None;
         let past = self.past(false);
-        let same = Past {
+        let same = SavedSession {
             saved: self.archiving.last.saved,
             ..past.clone()
         } == self.archiving.last;
@@ -149,7 +148,7 @@ impl Session {
             .is_err()
         {
             self.archiving.busy.store(false, Ordering::Release);
-            self.archiving.last = Past::default();
+            self.archiving.last = SavedSession::default();
             self.archive_soon();
         }
     }
@@ -165,7 +164,7 @@ impl Session {
         }
         let past = self.past(false);
         let written = self.archiving.archive.write(&self.name, &past);
-        written.map_err(|e| format!("the session could not be written to the disk: {e}"))?;
+        written.map_err(|e| format!("cannot save the session to disk: {e}"))?;
         self.archiving.last = past;
         Ok(())
     }
@@ -178,7 +177,7 @@ impl Session {
         }
     }
 
-    /// The session ends: what it was stays for who asks for it. One whose last pane was closed leaves nothing.
+    /// Saves an ending session, or deletes its archive if its last pane was closed.
     pub(crate) fn archive_end(&mut self) {
         self.await_archive();
 
@@ -186,14 +185,14 @@ impl Session {
             self.archiving.archive.forget(&self.name);
             return;
         }
-        let past = self.past(!self.comes_back);
+        let past = self.past(!self.was_terminated);
         if let Err(e) = self.archiving.archive.write(&self.name, &past) {
-            tracing::warn!("the session could not be written to the disk: {e}");
+            tracing::warn!("cannot save the session to disk: {e}");
         }
     }
 
-    /// The session as it is.
-    fn past(&mut self, ended: bool) -> Past {
+    /// Returns the session's current state for the archive.
+    fn past(&mut self, ended: bool) -> SavedSession {
         let mut model = self.model.clone();
         let mut texts = std::collections::BTreeMap::new();
         let redactor = self.archive_redactor();
@@ -224,14 +223,14 @@ impl Session {
             }
             model.describe(*id, spec);
         }
-        // No command runs by itself in a session that is opened again, and its terminals have other numbers.
+        // A restored session runs no command by itself, and its terminals get other IDs.
         let begins =
             |rule: &qd_mux::Rule, name, with| rule.settings.get(name).is_some_and(|value| value.starts_with(with));
         model
             .rules_mut()
             .retain(|rule| !begins(rule, "to", "exec:") && !begins(rule, "from", "terminal-"));
         let layout = qd_config::write_layout(&model.dump_layout());
-        Past {
+        SavedSession {
             saved: now(),
             ended,
             layout,
@@ -240,7 +239,7 @@ impl Session {
         }
     }
 
-    /// The session's tabs and panes for people, a line each.
+    /// Describes the session with one line per tab and pane.
     pub(crate) fn summary(&self) -> Vec<String> {
         let mut out = Vec::new();
         for (i, tab) in self.model.tabs().iter().enumerate() {
@@ -255,9 +254,9 @@ impl Session {
         out
     }
 
-    /// The layout of the session that was here before, if it is to come back.
-    pub(crate) fn revived(&mut self) -> Option<LayoutSpec> {
-        let asked = self.options.revive == Revive::Always;
+    /// Returns the layout of the saved session of this name, if it should be restored.
+    pub(crate) fn restored_layout(&mut self) -> Option<LayoutSpec> {
+        let asked = self.options.revive == RestorePolicy::Always;
         if !asked && (self.options.layout.is_some() || !self.config.serialize.is_on()) {
             return None;
         }
@@ -268,23 +267,20 @@ impl Session {
             .filter(|p| asked || !p.ended)?;
         let loaded = qd_config::load_layout(&past.layout, "the session before");
         let Some(layout) = loaded.layout else {
-            self.say(
-                Level::Error,
-                "the session that was here before cannot be opened again: its layout is not understood",
-            );
+            self.report(Level::Error, "cannot restore the saved session: its layout is invalid");
             return None;
         };
         self.past_texts = past.texts;
         let ago = crate::lists::age(now().saturating_sub(past.saved));
-        self.say(
+        self.report(
             Level::Info,
-            &format!("this is the session of {ago} ago; what ran then waits for Enter"),
+            &format!("restored the session from {ago} ago; its commands wait for Enter"),
         );
         Some(layout)
     }
 
-    /// What a pane's description has of the session before, to be shown and typed when its program runs.
-    pub(crate) fn take_past(&mut self, spec: &mut PaneSpec) -> Option<(String, Option<String>)> {
+    /// Takes a pane's saved scrollback and command out of its spec.
+    pub(crate) fn take_saved_terminal(&mut self, spec: &mut PaneSpec) -> Option<(String, Option<String>)> {
         let text = spec
             .args
             .remove(PAST)
@@ -294,25 +290,25 @@ impl Session {
         (typed.is_some() || !text.is_empty()).then_some((text, typed))
     }
 
-    /// Shows what a terminal showed before, and puts what ran in its shell behind the prompt.
-    pub(crate) fn give_past(&mut self, id: PaneId, text: &str, typed: Option<String>) {
+    /// Shows a terminal's saved scrollback, and schedules typing its last command.
+    pub(crate) fn restore_terminal(&mut self, id: PaneId, text: &str, typed: Option<String>) {
         let Some(s) = self.slots.get_mut(&id) else { return };
         if let Some(t) = s.pane.terminal().filter(|_| !text.is_empty()) {
             t.show_past(text);
         }
         if let Some(line) = typed {
-            self.typing.push((id, line, Instant::now() + START));
+            self.typing.push((id, line, Instant::now() + SHELL_START_DELAY));
         }
     }
 
-    /// A shell printed something: what is to be typed there waits until it has come to rest.
-    pub(crate) fn put_off_typing(&mut self, id: PaneId) {
+    /// Delays typing until a shell has stopped printing.
+    pub(crate) fn delay_typing(&mut self, id: PaneId) {
         for (_, _, due) in self.typing.iter_mut().filter(|(p, ..)| *p == id) {
-            *due = Instant::now() + REST;
+            *due = Instant::now() + SHELL_IDLE_DELAY;
         }
     }
 
-    /// Types what ran before behind the prompts of shells that are ready, without Enter.
+    /// Types the saved commands into the shells that are ready, without Enter.
     pub(crate) fn type_due(&mut self) {
         let now = Instant::now();
         let (due, later) = std::mem::take(&mut self.typing)
@@ -320,7 +316,7 @@ impl Session {
             .partition(|(_, _, t)| now >= *t);
         self.typing = later;
         for (id, line, _) in due {
-            // Into that shell only: what others of a synchronized tab ran is typed there by itself.
+            // Bypasses input synchronization, since each shell has its own command.
             self.input_to(id, &qd_tty::InputEvent::Paste(line.into_bytes()));
         }
     }

@@ -1,6 +1,5 @@
-//! What outlives this server: the holder keeps the terminals, and here the rest of the session is written down whenever it
-//! changes, into a file in memory that the holder keeps too. A server that is started after another ended reads it, takes
-//! the terminals over and goes on.
+//! The state that outlives a server. The holder keeps the terminals, and a memory file to which the rest of the session
+//! is written on every change. The next server reads that file and takes the terminals over.
 
 use std::{
     collections::BTreeMap,
@@ -11,28 +10,28 @@ use std::{
 
 use qd_mux::{LayoutSpec, Model, PaneId, PaneSpec, PaneState};
 use qd_panes::{IdlePane, Pane, TerminalPane};
-use qd_terminal::{Adopted, Link, Look, Was};
+use qd_terminal::{InheritedState, InheritedTerminal, Link, RestoreMode};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::{messages::Level, session::Session, slots::Slot};
 
-/// What a server is handed by its holder.
+/// The resources that a server inherits from its holder.
 #[derive(Debug)]
-pub struct Handed {
+pub struct HolderResources {
     /// The connection to the holder.
     pub link: Link,
-    /// Where the session is written down.
+    /// The memory file with the session's state.
     pub state: OwnedFd,
-    /// What there was before.
-    pub was: Was,
-    /// The terminals that are there.
-    pub held: Vec<Adopted>,
+    /// How the previous server ended.
+    pub was: InheritedState,
+    /// The running terminals.
+    pub held: Vec<InheritedTerminal>,
 }
 
-/// A session as it is written down. Fields are only ever added, each with a default.
+/// The saved state. Fields are only ever added, each with a default.
 #[derive(Debug, Serialize, Deserialize)]
-struct Saved {
+struct SavedState {
     created: u64,
     model: Model,
     slots: BTreeMap<u32, SavedSlot>,
@@ -51,29 +50,29 @@ struct Saved {
 #[derive(Debug, Serialize, Deserialize)]
 struct SavedSlot {
     spec: PaneSpec,
-    /// What the holder knows its terminal by.
+    /// The holder's key for its terminal.
     key: Option<u64>,
-    /// The command that hears what its program prints.
+    /// The command that receives its program's output.
     #[serde(default)]
     pipe: Option<String>,
 }
 
-/// Writing the session down.
-pub(crate) struct Keeping {
+/// The writer of the state file.
+pub(crate) struct StateFile {
     pub(crate) link: Link,
     state: OwnedFd,
-    /// Two places are written in turn: the number of the newer, and what it has.
+    /// The sequence number and contents of the newest copy. Two regions are written in turn.
     number: u64,
     last: Vec<u8>,
     chrome: u64,
 }
 
-/// Where the second place begins.
-const SECOND: u64 = 64 << 20;
-/// Length and number, before the bytes.
-const HEAD: u64 = 16;
+/// The offset of the second region.
+const SECOND_OFFSET: u64 = 64 << 20;
+/// The length and sequence number that precede each copy.
+const HEADER_BYTES: u64 = 16;
 
-impl Keeping {
+impl StateFile {
     pub(crate) fn new(link: Link, state: OwnedFd) -> Self {
         Self {
             link,
@@ -84,10 +83,10 @@ impl Keeping {
         }
     }
 
-    /// What was written last.
-    fn load(&mut self) -> Option<Saved> {
+    /// Returns the newest copy.
+    fn load(&mut self) -> Option<SavedState> {
         let mut newest: Option<(u64, u64, u64)> = None;
-        for place in [0, SECOND] {
+        for place in [0, SECOND_OFFSET] {
             let mut head = [0; 16];
             let Ok(16) = rustix::io::pread(&self.state, &mut head, place) else {
                 continue;
@@ -97,7 +96,7 @@ impl Keeping {
                 bytes.map_or(0, u64::from_le_bytes)
             };
             let (len, number) = (word(0), word(8));
-            if len <= SECOND - HEAD && newest.is_none_or(|n| n.0 < number) {
+            if len <= SECOND_OFFSET - HEADER_BYTES && newest.is_none_or(|n| n.0 < number) {
                 newest = Some((number, place, len));
             }
         }
@@ -106,7 +105,7 @@ impl Keeping {
         let mut bytes = vec![0; usize::try_from(len).ok()?];
         let mut at = 0;
         while at < bytes.len() {
-            match rustix::io::pread(&self.state, &mut bytes[at..], place + HEAD + at as u64) {
+            match rustix::io::pread(&self.state, &mut bytes[at..], place + HEADER_BYTES + at as u64) {
                 Ok(0) => return None,
                 Ok(n) => at += n,
                 Err(rustix::io::Errno::INTR) => {}
@@ -116,15 +115,19 @@ impl Keeping {
         match serde_json::from_slice(&bytes) {
             Ok(saved) => Some(saved),
             Err(e) => {
-                warn!("what the server before wrote down is not understood: {e}");
+                warn!("cannot parse the previous server's state: {e}");
                 None
             }
         }
     }
 
     fn store(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let place = if self.number.is_multiple_of(2) { SECOND } else { 0 };
-        write_all(&self.state, bytes, place + HEAD)?;
+        let place = if self.number.is_multiple_of(2) {
+            SECOND_OFFSET
+        } else {
+            0
+        };
+        write_all(&self.state, bytes, place + HEADER_BYTES)?;
         let words = [bytes.len() as u64, self.number + 1];
         let head: Vec<u8> = words.iter().flat_map(|w| w.to_le_bytes()).collect();
         write_all(&self.state, &head, place)?;
@@ -148,10 +151,10 @@ fn write_all(fd: &OwnedFd, mut bytes: &[u8], mut at: u64) -> io::Result<()> {
 }
 
 impl Session {
-    /// Writes the session down if it changed.
-    pub(crate) fn write_down(&mut self) {
+    /// Saves the session's state if it changed.
+    pub(crate) fn save_state(&mut self) {
         let chrome = self.chrome;
-        if self.keeping.as_ref().is_none_or(|k| k.chrome == chrome) || !self.opened {
+        if self.state_file.as_ref().is_none_or(|k| k.chrome == chrome) || !self.opened {
             return;
         }
         let slots = self.slots.iter_mut().map(|(id, s)| {
@@ -160,48 +163,52 @@ impl Session {
             let pipe = s.pipe.clone();
             (id.0, SavedSlot { spec, key, pipe })
         });
-        let saved = Saved {
+        let saved = SavedState {
             created: self.created.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs()),
             slots: slots.collect(),
             model: self.model.clone(),
             last_shell: self.last_shell,
             command_history: self.command_history.clone(),
-            env: self.env.brought(),
+            env: self.env.client_vars(),
             names: self.ops.names.clone(),
             views: self.client_views(),
         };
-        let Some(keeping) = &mut self.keeping else { return };
-        keeping.chrome = chrome;
+        let Some(state_file) = &mut self.state_file else { return };
+        state_file.chrome = chrome;
         self.archive_soon();
-        let Some(keeping) = &mut self.keeping else { return };
+        let Some(state_file) = &mut self.state_file else { return };
         match serde_json::to_vec(&saved) {
-            Ok(bytes) if bytes != keeping.last => match keeping.store(&bytes) {
-                Ok(()) => keeping.last = bytes,
-                Err(e) => warn!("the session could not be written down: {e}"),
+            Ok(bytes) if bytes != state_file.last => match state_file.store(&bytes) {
+                Ok(()) => state_file.last = bytes,
+                Err(e) => warn!("cannot save the session's state: {e}"),
             },
             Ok(_) => {}
-            Err(e) => warn!("the session could not be written down: {e}"),
+            Err(e) => warn!("cannot save the session's state: {e}"),
         }
     }
 
-    /// Goes on where the server before ended.
-    pub(crate) fn resume(&mut self, was: Was, held: Vec<Adopted>) {
-        let Some(keeping) = &mut self.keeping else { return };
-        let link = keeping.link.clone();
-        let saved = keeping.load();
-        // A server that wrote nothing down ended while it opened the layout. That is opened again: to go on with the terminals it
-        // had got to would lose all other panes, and then the archive's memory of them.
-        let was_opening = keeping.number == 0 && !was.blank;
+    /// Restores the previous server's state.
+    pub(crate) fn resume(&mut self, was: InheritedState, held: Vec<InheritedTerminal>) {
+        let Some(state_file) = &mut self.state_file else { return };
+        let link = state_file.link.clone();
+        let saved = state_file.load();
+        // A server that saved nothing died while opening the layout, so open it again. Continuing with the terminals it
+        // had started would lose the other panes, and then overwrite them in the archive.
+        let was_opening = state_file.number == 0 && !was.blank;
         if saved.is_none() && (held.is_empty() || was_opening) {
             held.into_iter().for_each(|a| link.refuse(a));
             return;
         }
-        let look = if was.blank { Look::Nothing } else { Look::Everything };
-        let mut held: BTreeMap<u64, Adopted> = held.into_iter().map(|a| (a.key(), a)).collect();
+        let mode = if was.blank {
+            RestoreMode::Nothing
+        } else {
+            RestoreMode::Everything
+        };
+        let mut held: BTreeMap<u64, InheritedTerminal> = held.into_iter().map(|a| (a.key(), a)).collect();
         let saved = saved.filter(|s| match s.model.check() {
             Ok(()) => true,
             Err(e) => {
-                warn!("what the server before wrote down does not hold together: {e}");
+                warn!("the previous server's state is inconsistent: {e}");
                 false
             }
         });
@@ -217,7 +224,7 @@ impl Session {
                 }
                 self.last_shell = saved.last_shell;
                 self.command_history = saved.command_history;
-                self.env.bring(saved.env);
+                self.env.restore(saved.env);
                 self.ops.names = saved.names;
                 self.previous_views = saved.views;
                 self.sync_rules();
@@ -232,46 +239,45 @@ impl Session {
                 continue;
             }
             let terminal = slot.key.and_then(|k| held.remove(&k));
-            self.take_over(id, slot.spec, terminal, &link, look);
+            self.take_over(id, slot.spec, terminal, &link, mode);
             self.recolored(id);
             if let Some(why) = slot.pipe.and_then(|command| self.pipe(id, Some(command)).err()) {
-                self.say(Level::Warn, &why);
+                self.report(Level::Warn, &why);
             }
         }
-        // What was started in the last moment belongs to no pane.
+        // Terminals started after the last save belong to no pane.
         held.into_values().for_each(|a| link.refuse(a));
-        self.model.set_mode(self.base_mode());
+        self.model.set_mode(self.initial_mode());
         self.relayout();
         self.reap_all();
         let how = match was.before {
             Some(s) if s.signal.is_some() => format!("by signal {}", s.signal.unwrap_or(0)),
             Some(s) => format!("with status {}", s.code.unwrap_or(0)),
-            None => "without a word".to_owned(),
+            None => "with an unknown status".to_owned(),
         };
         let build = env!("CARGO_PKG_VERSION");
         self.announce(
             "resumed",
-            &format!("qd {build} took the session over; the server before ended {how}"),
+            &format!("qd {build} took the session over; the previous server ended {how}"),
         );
         if let Some(exe) = &was.refused {
             self.refused = true;
             let exe = exe.display();
-            let text =
-                format!("{exe} did not begin to serve: qd {build} goes on, with {count} programs; the log says more");
-            self.say(Level::Error, &text);
+            let text = format!("{exe} failed to start: qd {build} continues with {count} programs; see the log");
+            self.report(Level::Error, &text);
         } else if was.upgraded {
-            self.say(
+            self.report(
                 Level::Info,
-                &format!("qd {build} serves the session now; {count} programs went on"),
+                &format!("qd {build} serves the session now; {count} programs kept running"),
             );
         } else {
-            let text = format!("the session's server ended {how} and was started again; {count} programs went on");
-            self.say(Level::Warn, &text);
+            let text = format!("the session's server ended {how} and was started again; {count} programs kept running");
+            self.report(Level::Warn, &text);
         }
     }
 
-    /// A tab for each terminal, when nothing else is known of the session.
-    fn one_tab_each(&mut self, held: &BTreeMap<u64, Adopted>) -> BTreeMap<u32, SavedSlot> {
+    /// Opens a tab for each terminal, when there is no saved state.
+    fn one_tab_each(&mut self, held: &BTreeMap<u64, InheritedTerminal>) -> BTreeMap<u32, SavedSlot> {
         let tab = || LayoutSpec::single(PaneSpec::default()).tabs;
         let spec = LayoutSpec {
             tabs: held.keys().flat_map(|_| tab()).collect(),
@@ -288,10 +294,17 @@ impl Session {
         slots
     }
 
-    fn take_over(&mut self, id: PaneId, spec: PaneSpec, terminal: Option<Adopted>, link: &Link, look: Look) {
+    fn take_over(
+        &mut self,
+        id: PaneId,
+        spec: PaneSpec,
+        terminal: Option<InheritedTerminal>,
+        link: &Link,
+        mode: RestoreMode,
+    ) {
         let options = crate::settings::terminal_options(&self.config);
         let made: Result<Box<dyn Pane>, String> = match terminal {
-            Some(a) => TerminalPane::adopt(link, a, look, options)
+            Some(a) => TerminalPane::adopt(link, a, mode, options)
                 .map(|p| Box::new(p) as Box<dyn Pane>)
                 .map_err(|e| e.to_string()),
             None if spec.kind == PaneSpec::TERMINAL => {
@@ -300,16 +313,16 @@ impl Session {
                 Ok(Box::new(IdlePane::waiting(&spec.kind, &title)))
             }
             None => {
-                // An engine begins anew, from what it keeps itself.
+                // An engine restarts from its own persistent state.
                 self.spawn(id, spec);
                 return;
             }
         };
         let pane = made.unwrap_or_else(|why| {
-            self.say(Level::Error, &why);
+            self.report(Level::Error, &why);
             Box::new(IdlePane::failed(&spec.kind, &why))
         });
-        self.model.set_home(id, pane.home());
+        self.model.set_base_mode(id, pane.home());
         self.connect(id, &spec);
         self.slots.insert(id, Slot::new(pane, spec));
         self.watch(id);
