@@ -1,7 +1,7 @@
 //! Commands that inspect a running proxy: `qd proxy stat`, `top`, `routes`, `endpoints`, `tap` and `har`.
 
 use std::{
-    io::{IsTerminal, Write},
+    io::IsTerminal,
     path::Path,
     time::{Duration, Instant},
 };

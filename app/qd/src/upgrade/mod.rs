@@ -110,19 +110,14 @@ fn upgrade(dir: &SocketDir, name: &str, exe: &str, form: Option<u8>, args: &Upgr
             )));
         }
     }
-    let request = Control::Upgrade {
+    let mut message = Control::Upgrade {
         form,
         exe: exe.to_owned(),
     };
-    request(
-        dir,
-        name,
-        &if args.force && !is_legacy {
-            request.forced()
-        } else {
-            request
-        },
-    )?;
+    if args.force && !is_legacy {
+        message = message.forced();
+    }
+    request(dir, name, &message)?;
     let end = Instant::now() + UPGRADE_TIMEOUT;
     let now = loop {
         match server_info(dir, name) {
