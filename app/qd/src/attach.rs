@@ -8,7 +8,7 @@ use std::{
 };
 
 use qd_client::{ClientError, Exit, Mouse, Options, Probe, Writer};
-use qd_proto::{Attach, AttachMode, Make, ProtoError};
+use qd_proto::{Attach, AttachMode, CreateMode, ProtoError};
 use qd_server::{Archive, SocketDir, SocketError};
 
 use crate::{
@@ -37,7 +37,7 @@ pub(crate) struct Attachment {
     pub(crate) place: SessionLocation,
     pub(crate) name: String,
     /// Whether to create or restore a session that is not running.
-    pub(crate) make: Make,
+    pub(crate) make: CreateMode,
     pub(crate) mode: AttachMode,
     /// Whether to detach all other clients.
     pub(crate) exclusive: bool,
@@ -99,9 +99,9 @@ impl Attachment {
         }
         match connected {
             Err(SocketError::Missing(_)) if lost > 0 => Err(server_exited(&self.name)),
-            Err(SocketError::Missing(_)) if self.make != Make::No || was_lost(&self.name) => {
+            Err(SocketError::Missing(_)) if self.make != CreateMode::No || was_lost(&self.name) => {
                 let args = ServerArgs {
-                    restore: self.make == Make::Past,
+                    restore: self.make == CreateMode::Past,
                     ..ServerArgs::default()
                 };
                 launch(cli, dir, &self.name, &args)?;
@@ -122,7 +122,7 @@ impl Attachment {
         let options = Options {
             escape: Duration::from_millis(config.escape_time_ms.into()),
             mouse: if config.mouse.is_on() { Mouse::On } else { Mouse::Off },
-            probe: if qd_client::probe::may_ask(&lookup) {
+            probe: if qd_client::probe::can_query(&lookup) {
                 Probe::Ask
             } else {
                 Probe::Trust
@@ -176,7 +176,7 @@ impl Attachment {
 }
 
 /// Connects to a remote session. After a lost connection, retries with backoff.
-fn connect_remote(host: &mut Host, name: &str, make: Make, lost: u32) -> Result<UnixStream, Failure> {
+fn connect_remote(host: &mut Host, name: &str, make: CreateMode, lost: u32) -> Result<UnixStream, Failure> {
     let mut rest = Duration::from_millis(200);
     if lost > 0 {
         print(&format!(
@@ -186,7 +186,7 @@ fn connect_remote(host: &mut Host, name: &str, make: Make, lost: u32) -> Result<
     }
     loop {
         // Never create the session on a reconnect.
-        match host.connect(name, if lost > 0 { Make::No } else { make }) {
+        match host.connect(name, if lost > 0 { CreateMode::No } else { make }) {
             Ok(stream) => return Ok(stream),
             Err(ConnectError::Link(_)) if lost > 0 => {
                 std::thread::sleep(rest);

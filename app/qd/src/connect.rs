@@ -7,7 +7,7 @@ use std::{
 };
 
 use qd_config::Paths;
-use qd_proto::{ActionRequest, AttachMode, Make, Purpose, ServerMsg, SessionInfo};
+use qd_proto::{ActionRequest, AttachMode, CreateMode, Purpose, ServerMsg, SessionInfo};
 use qd_server::{SessionLog, SocketDir, SocketError};
 
 use crate::{
@@ -30,7 +30,7 @@ pub(crate) fn paths() -> Result<Paths, Failure> {
 }
 
 /// Loads the configuration, with the options of `qd options`.
-pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::Loaded, Failure> {
+pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::LoadedConfig, Failure> {
     let mut loaded = qd_config::load(cli.config.as_ref().unwrap_or(&paths()?.config_file()));
     if let Some(text) = &cli.options {
         loaded
@@ -155,11 +155,11 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
     attachment.run(cli)
 }
 
-fn create_mode(a: &AttachArgs) -> Make {
+fn create_mode(a: &AttachArgs) -> CreateMode {
     match (a.create, a.restore) {
-        (_, true) => Make::Past,
-        (true, _) => Make::New,
-        _ => Make::No,
+        (_, true) => CreateMode::Past,
+        (true, _) => CreateMode::New,
+        _ => CreateMode::No,
     }
 }
 
@@ -172,7 +172,7 @@ fn attach_remote(
     mode: AttachMode,
 ) -> Result<(), Failure> {
     let make = if session.is_none() && mode == AttachMode::Interactive && !a.restore {
-        Make::New
+        CreateMode::New
     } else {
         create_mode(a)
     };
@@ -209,7 +209,7 @@ pub(crate) fn welcome(cli: &Cli) -> Result<(), Failure> {
 }
 
 pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Failure> {
-    let found = [file.into(), qd_recorder::place(&paths()?.state_dir, file)]
+    let found = [file.into(), qd_recorder::recording_path(&paths()?.state_dir, file)]
         .into_iter()
         .find(|path| path.is_file());
     let path =
@@ -244,7 +244,7 @@ fn attach_temporary(cli: &Cli, what: &str, args: &ServerArgs) -> Result<(), Fail
     let attachment = Attachment {
         place: SessionLocation::Local(dir),
         name,
-        make: Make::No,
+        make: CreateMode::No,
         mode: AttachMode::Interactive,
         exclusive: false,
         successor: None,
@@ -293,7 +293,7 @@ pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<()
     let attachment = Attachment {
         place: SessionLocation::Local(dir),
         name,
-        make: Make::No,
+        make: CreateMode::No,
         mode: AttachMode::ReadOnly,
         exclusive: false,
         successor: None,

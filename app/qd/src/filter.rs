@@ -1,7 +1,7 @@
 //! The `--filter` and `--view` flags of commands that list rows.
 
 use clap::Args;
-use qd_core::{Clock as _, Fields, Filter, Now, RealClock, Schema, ValueRef};
+use qd_core::{Clock as _, Fields, Filter, RealClock, Schema, TimeContext, ValueRef};
 
 use crate::{Failure, connect};
 
@@ -30,7 +30,7 @@ impl FilterArgs {
             }
         };
         let text = all.iter().map(part).collect::<Vec<_>>().join(" ");
-        Filter::new(&text, schema, &Now::local(RealClock::new().now().wall)).map_err(|wrong| {
+        Filter::new(&text, schema, &TimeContext::local(RealClock::new().now().wall)).map_err(|wrong| {
             let shown: Vec<String> = wrong.iter().map(|d| d.render(&text)).collect();
             Failure::usage(format!("invalid filter:\n{}", shown.join("\n")))
         })

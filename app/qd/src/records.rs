@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, path::PathBuf};
 
 use clap::Args;
-use qd_core::{Now, Record, Timestamp, When, clock::Clock, clock::RealClock};
+use qd_core::{Record, TimeContext, TimeSpec, Timestamp, clock::Clock, clock::RealClock};
 use qd_recorder::{Query, Reader, RecordRedactor, Redaction, bundle};
 
 use crate::{Failure, cli::Cli, connect, output, print};
@@ -50,8 +50,8 @@ pub(crate) struct RecordsArgs {
     to: String,
 }
 
-fn parse_time(text: &str, now: &Now) -> Result<When, Failure> {
-    When::parse(text, now).map_err(|e| Failure::usage(format!("invalid time `{text}`: {}", e.message)))
+fn parse_time(text: &str, now: &TimeContext) -> Result<TimeSpec, Failure> {
+    TimeSpec::parse(text, now).map_err(|e| Failure::usage(format!("invalid time `{text}`: {}", e.message)))
 }
 
 pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
@@ -59,7 +59,7 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
         Some(file) => file.clone(),
         None => {
             let name = cli.session.clone().or_else(connect::current_session);
-            qd_recorder::place(&connect::paths()?.state_dir, name.as_deref().unwrap_or("main"))
+            qd_recorder::recording_path(&connect::paths()?.state_dir, name.as_deref().unwrap_or("main"))
         }
     };
     if !path.exists() {
@@ -96,13 +96,13 @@ fn failure(error: qd_recorder::RecorderError) -> Failure {
 /// Prints or exports the readable part of a recording.
 fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Failure> {
     let mut redactor = RecordRedactor::default();
-    let now = Now::local(RealClock::new().now().wall);
+    let now = TimeContext::local(RealClock::new().now().wall);
     if let Some(out) = &args.bundle {
         let (from, to) = (
             parse_time(&args.from, &now)?.start(now.at),
             parse_time(&args.to, &now)?.end(now.at),
         );
-        let extra = bundle::Extra::default();
+        let extra = bundle::Attachments::default();
         let count = bundle::write_redacted(reader, from, to, &extra, rules, out).map_err(failure)?;
         crate::print_stderr(&format!("wrote {}, {}", out.display(), qd_redact::summary(count)));
         return Ok(());

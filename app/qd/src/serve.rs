@@ -13,7 +13,7 @@ use std::{
 };
 
 use qd_os::socket::SocketPin;
-use qd_server::{Handed, Options, Revive, SessionLog, SocketDir, TestPanes, Welcome};
+use qd_server::{HolderResources, Options, RestorePolicy, SessionLog, SocketDir, TestPanes, Welcome};
 use qd_terminal::{Link, LinkError};
 use qd_tty::Size;
 use signal_hook::consts::{SIGHUP, SIGXFSZ};
@@ -49,14 +49,14 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         command.stdin(Stdio::from(link));
         command.spawn()
     };
-    let keep = qd_terminal::Keep {
+    let keep = qd_terminal::SessionFds {
         listener: listener.into(),
         lock,
     };
     match qd_terminal::hold(keep, &mut start) {
-        Ok(qd_terminal::Kept::Ended) => Ok(()),
+        Ok(qd_terminal::HoldOutcome::Ended) => Ok(()),
         // The server has already logged the cause.
-        Ok(qd_terminal::Kept::Never(_)) => Err(Failure::failed("the session's server did not start")),
+        Ok(qd_terminal::HoldOutcome::Never(_)) => Err(Failure::failed("the session's server did not start")),
         Err(e) => Err(Failure::failed(format!("cannot hold the session's terminals: {e}"))),
     }
 }
@@ -164,7 +164,7 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     let dir = address.as_pathname().and_then(Path::parent);
     let sockets = SocketDir::at(dir.unwrap_or(&paths.runtime_dir), &paths);
     let claim = sockets.inherit(&name, listener, File::from(greeting.lock));
-    let handed = Handed {
+    let handed = HolderResources {
         link,
         state: greeting.state,
         was: greeting.was,
@@ -191,7 +191,11 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
             .transpose()
             .map_err(Failure::failed)?,
         test_panes,
-        revive: if a.restore { Revive::Always } else { Revive::Lost },
+        revive: if a.restore {
+            RestorePolicy::Always
+        } else {
+            RestorePolicy::Lost
+        },
         welcome: if a.welcome { Welcome::Yes } else { Welcome::No },
     };
     qd_server::serve(options, claim, Some(handed)).map_err(|e| Failure::from_error(&e))

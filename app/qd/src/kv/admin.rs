@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use qd_kv_client::{Client, ClientError};
 use qd_kv_model::{Space, hex, unhex};
-use qd_kv_serve::{Order, Status};
+use qd_kv_serve::{AdminCommand, Status};
 use qd_kv_wire::rest::{RestError, fetch};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
@@ -30,13 +30,13 @@ pub(super) async fn try_endpoints<T>(
             done => return done.map_err(Failure::failed),
         }
     }
-    if last.starts_with(qd_kv_wire::dial::UNREACHED) {
+    if last.starts_with(qd_kv_wire::dial::CONNECT_ERROR_PREFIX) {
         last += "; start a cluster with qd kv serve, or name one with --pd";
     }
     Err(Failure::failed(last))
 }
 
-fn request(at: &ClusterArgs, path: &str, order: Option<&Order>) -> Result<String, Failure> {
+fn request(at: &ClusterArgs, path: &str, order: Option<&AdminCommand>) -> Result<String, Failure> {
     let body = order.map(|o| json!(o).to_string());
     super::runtime(1)?.block_on(try_endpoints(at, async |channel| {
         fetch(channel, path, body.clone(), COMMAND_TIMEOUT).await
@@ -62,7 +62,7 @@ pub(super) fn print_result(at: &ClusterArgs, json: &Value, message: &str) {
 }
 
 /// Runs an admin command and prints its result.
-pub(super) fn run_command(at: &ClusterArgs, order: &Order) -> Result<(), Failure> {
+pub(super) fn run_command(at: &ClusterArgs, order: &AdminCommand) -> Result<(), Failure> {
     let message = request(at, "/order", Some(order))?;
     print_result(at, &json!({"done": message}), &message);
     Ok(())
@@ -72,7 +72,7 @@ pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
     let kind = KeyspaceArgs { raw: false, hex: a.hex };
     let key = kind.read(&a.key)?;
     let mut rows = Vec::new();
-    for line in request(&a.at, "/order", Some(&Order::Mvcc { key: hex(&key) }))?.lines() {
+    for line in request(&a.at, "/order", Some(&AdminCommand::Mvcc { key: hex(&key) }))?.lines() {
         let mut v: Value = serde_json::from_str(line).map_err(Failure::failed)?;
         let value = v["value"].as_str().and_then(|digits| unhex(digits).ok());
         if a.at.json {
@@ -108,7 +108,7 @@ fn key(digits: &str) -> String {
             format!("0x{}", hex(&k))
         }
     };
-    match (Space::Txn.shown(&stored), Space::Raw.shown(&stored)) {
+    match (Space::Txn.user_key(&stored), Space::Raw.user_key(&stored)) {
         (Some(k), _) => text(k),
         (_, Some(k)) => format!("raw:{}", text(k)),
         _ => format!("0x{digits}"),
@@ -242,7 +242,7 @@ pub(super) fn regions(at: &ClusterArgs) -> Result<(), Failure> {
 
 pub(super) fn split(a: &SplitArgs) -> Result<(), Failure> {
     for k in &a.keys {
-        let o = Order::Split {
+        let o = AdminCommand::Split {
             key: hex(&a.kind.read(k)?),
             raw: a.kind.raw,
         };
@@ -257,7 +257,7 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
         regions.extend(fetch_status(&a.at)?.regions.iter().map(|r| r.region));
     }
     for region in regions {
-        run_command(&a.at, &Order::Check { region })?;
+        run_command(&a.at, &AdminCommand::Check { region })?;
     }
     Ok(())
 }
@@ -265,12 +265,12 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
 pub(super) fn node(a: &NodeArgs) -> Result<(), Failure> {
     let node = a.node;
     let o = match a.act {
-        NodeAction::Pause => Order::Pause { node },
-        NodeAction::Resume => Order::Resume { node },
-        NodeAction::Kill => Order::Kill { node },
-        NodeAction::Start => Order::Start { node },
-        NodeAction::Isolate => Order::Isolate { node },
-        NodeAction::Heal => Order::Heal { node },
+        NodeAction::Pause => AdminCommand::Pause { node },
+        NodeAction::Resume => AdminCommand::Resume { node },
+        NodeAction::Kill => AdminCommand::Kill { node },
+        NodeAction::Start => AdminCommand::Start { node },
+        NodeAction::Isolate => AdminCommand::Isolate { node },
+        NodeAction::Heal => AdminCommand::Heal { node },
     };
     run_command(&a.at, &o)
 }

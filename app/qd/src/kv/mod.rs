@@ -13,7 +13,7 @@ mod watch;
 use admin::run_command;
 pub(crate) use args::KvCommand;
 use args::{MoveArgs, RegionArgs};
-use qd_kv_serve::Order;
+use qd_kv_serve::AdminCommand;
 
 use crate::{Failure, cli::Cli};
 
@@ -34,18 +34,26 @@ pub(crate) fn run(cli: &Cli, mut command: KvCommand) -> Result<(), Failure> {
         KvCommand::Members(w) => admin::members(&w),
         KvCommand::Regions(w) => admin::regions(&w),
         KvCommand::TransferLeader(RegionArgs { region, node, at }) => {
-            run_command(&at, &Order::TransferLeader { region, node })
+            run_command(&at, &AdminCommand::TransferLeader { region, node })
         }
-        KvCommand::AddLearner(RegionArgs { region, node, at }) => run_command(&at, &Order::AddLearner { region, node }),
-        KvCommand::AddPeer(RegionArgs { region, node, at }) => run_command(&at, &Order::AddPeer { region, node }),
-        KvCommand::Promote(RegionArgs { region, node, at }) => run_command(&at, &Order::Promote { region, node }),
-        KvCommand::RemovePeer(RegionArgs { region, node, at }) => run_command(&at, &Order::RemovePeer { region, node }),
+        KvCommand::AddLearner(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::AddLearner { region, node })
+        }
+        KvCommand::AddPeer(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::AddPeer { region, node })
+        }
+        KvCommand::Promote(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::Promote { region, node })
+        }
+        KvCommand::RemovePeer(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::RemovePeer { region, node })
+        }
         KvCommand::MovePeer(MoveArgs { region, from, to, at }) => {
-            run_command(&at, &Order::MovePeer { region, from, to })
+            run_command(&at, &AdminCommand::MovePeer { region, from, to })
         }
-        KvCommand::RemoveNode(a) => run_command(&a.at, &Order::RemoveNode { node: a.node }),
-        KvCommand::Merge(a) => run_command(&a.at, &Order::Merge { region: a.region }),
-        KvCommand::Compact(a) => run_command(&a.at, &Order::Compact { before: a.before }),
+        KvCommand::RemoveNode(a) => run_command(&a.at, &AdminCommand::RemoveNode { node: a.node }),
+        KvCommand::Merge(a) => run_command(&a.at, &AdminCommand::Merge { region: a.region }),
+        KvCommand::Compact(a) => run_command(&a.at, &AdminCommand::Compact { before: a.before }),
         KvCommand::Mvcc(a) => admin::mvcc(&a),
         KvCommand::Export(a) => snapshot::export(&a),
         KvCommand::Import(a) => snapshot::import(&a),

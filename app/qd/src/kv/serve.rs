@@ -10,8 +10,8 @@ use std::{
 };
 
 use qd_core::{Bytes, parse_duration};
-use qd_kv::{Cluster, Disk, Identity, MemberState, Settings, cluster_number};
-use qd_kv_serve::{Listen, RemoteNodes, Secret, Server};
+use qd_kv::{Cluster, Disk, Identity, MemberState, Settings, load_cluster_id};
+use qd_kv_serve::{ListenConfig, RemoteNodes, Secret, Server};
 use qd_kv_wire::tls::{Acceptor, Tls};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -65,7 +65,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
                 Err(why) if !known && !a.join.is_empty() => return Err(Failure::failed(why)),
                 found => found.ok(),
             };
-            let cluster = cluster_number(&root, found).map_err(|e| Failure::from_error(&e))?;
+            let cluster = load_cluster_id(&root, found).map_err(|e| Failure::from_error(&e))?;
             if let Some(other) = found.filter(|n| *n != cluster) {
                 return Err(Failure::failed(format!(
                     "{} belongs to cluster {cluster}, and --join leads to cluster {other}; join with an empty directory",
@@ -80,7 +80,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
             }
         }
         _ => {
-            let cluster = cluster_number(&root, None).map_err(|e| Failure::from_error(&e))?;
+            let cluster = load_cluster_id(&root, None).map_err(|e| Failure::from_error(&e))?;
             Settings::local(root.clone(), cluster, a.nodes)
         }
     };
@@ -96,7 +96,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
             .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
     }
     let cluster = Cluster::start(settings).map_err(|e| Failure::from_error(&e))?;
-    let listen = Listen {
+    let listen = ListenConfig {
         address: a.listen.clone(),
         public: a.public.clone(),
         others,
@@ -158,7 +158,7 @@ pub(super) fn unsafe_recover(a: &RecoverArgs) -> Result<(), Failure> {
             a.data.display()
         )));
     }
-    let cluster = cluster_number(&a.data, None).map_err(|e| Failure::from_error(&e))?;
+    let cluster = load_cluster_id(&a.data, None).map_err(|e| Failure::from_error(&e))?;
     let regions = Disk::unsafe_recover(&dir, Identity { cluster, node }).map_err(|e| Failure::from_error(&e))?;
     print(&format!(
         "node {node} is the only voter of {} regions; delete the directories of all other nodes before any is started\n",

@@ -4,7 +4,7 @@ use qd_core::parse_duration;
 use qd_kv_client::{Client, ClientError, ReadFrom, Txn};
 use qd_kv_etcd::{Config, Session, Step, User};
 use qd_kv_model::{Pair, Space, Ts};
-use qd_kv_view::AskError;
+use qd_kv_view::CommandError;
 use qd_kv_wire::dial::{Dialer, SetupError};
 use qd_kv_wire::tls::Tls;
 
@@ -17,8 +17,8 @@ impl From<ClientError> for Failure {
     }
 }
 
-impl From<AskError> for Failure {
-    fn from(e: AskError) -> Self {
+impl From<CommandError> for Failure {
+    fn from(e: CommandError) -> Self {
         Self::failed(format!("etcd: {e}"))
     }
 }

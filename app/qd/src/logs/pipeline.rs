@@ -70,7 +70,7 @@ fn rendered(files: &Files, errors: &[ConfigError]) -> String {
 pub(super) fn plan(a: &ConfigArgs) -> Result<(Plan, Files, Vec<ConfigError>), Failure> {
     let catalog = facade::full_catalog();
     let loaded = load(&a.paths(), &a.options())
-        .map_err(|e| Failure::failed(rendered(&e.files, &facade::refusals(&e, &catalog))))?;
+        .map_err(|e| Failure::failed(rendered(&e.files, &facade::load_errors(&e, &catalog))))?;
     let plan = Plan::new(&loaded.config, &catalog).map_err(|e| Failure::failed(rendered(&loaded.files, &e)))?;
     let mut warnings = loaded.warnings;
     warnings.extend(plan.warnings.iter().cloned());
@@ -106,7 +106,7 @@ pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
 async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<String> {
     let telemetry = qd_logs_model::Telemetry::new();
     let log = qd_logs_model::InternalLog::new();
-    let context = |common: &qd_logs::Common, kind: &str| qd_logs_model::Context {
+    let context = |common: &qd_logs::ComponentPlan, kind: &str| qd_logs_model::Context {
         id: common.id.clone(),
         globals: plan.globals.clone(),
         telemetry: telemetry.component(&common.id, kind, &common.kind),
@@ -123,7 +123,7 @@ async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<Str
         e.message.starts_with("cannot read VRL program") || !has_tables && e.message.contains("enrichment_table")
     };
     let mut errors = Vec::new();
-    let mut note = |common: &qd_logs::Common, e: &qd_logs_model::BuildError| {
+    let mut note = |common: &qd_logs::ComponentPlan, e: &qd_logs_model::BuildError| {
         errors.push(files.render(&plan.place(&common.id, e)));
     };
     for s in plan.sources.values().filter(|_| has_environment) {
@@ -154,8 +154,8 @@ async fn build_all(plan: &Plan, files: &Files, has_environment: bool) -> Vec<Str
 pub(crate) fn graph(a: &GraphArgs) -> Result<(), Failure> {
     let (plan, ..) = plan(&a.config)?;
     let language = match a.format {
-        GraphFormat::Dot => facade::Drawing::Dot,
-        GraphFormat::Mermaid => facade::Drawing::Mermaid,
+        GraphFormat::Dot => facade::GraphFormat::Dot,
+        GraphFormat::Mermaid => facade::GraphFormat::Mermaid,
     };
     print_data(&facade::graph(&plan, language));
     Ok(())
@@ -312,7 +312,7 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
         ..Options::default()
     };
     let log = options.log.clone();
-    let mut messages = log.listen();
+    let mut messages = log.subscribe();
     let (commands, mut received) = tokio::sync::mpsc::channel(4);
     let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP])
         .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
@@ -401,7 +401,7 @@ async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
     let read = tokio::task::spawn_blocking(move || plan(&a)).await;
     match read {
         Ok(Ok((plan, files, _))) => match pipeline.reload(plan.clone()).await {
-            Ok(changes) => log.say(
+            Ok(changes) => log.emit(
                 Severity::Info,
                 format!(
                     "configuration reloaded: {} added, {} removed, {} changed, {} unchanged",
@@ -412,7 +412,7 @@ async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
                 ),
                 Vec::new(),
             ),
-            Err(e) => log.say(
+            Err(e) => log.emit(
                 Severity::Error,
                 format!(
                     "cannot apply the new configuration; the current one stays active: {}",
@@ -421,7 +421,7 @@ async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
                 Vec::new(),
             ),
         },
-        Ok(Err(f)) => log.say(
+        Ok(Err(f)) => log.emit(
             Severity::Error,
             format!(
                 "cannot load the new configuration; the current one stays active: {}",
@@ -429,7 +429,7 @@ async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
             ),
             Vec::new(),
         ),
-        Err(e) => log.say(
+        Err(e) => log.emit(
             Severity::Error,
             format!("cannot read the configuration: {e}"),
             Vec::new(),

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use qd_core::{Now, Severity, Timestamp, parse_duration};
+use qd_core::{Severity, TimeContext, Timestamp, parse_duration};
 use qd_logs_view::{Aggregate, ExportFormat, FilterKind, SqlLimits, Table, View, plain};
 
 use super::args::{OutputFormat, QueryArgs};
@@ -14,9 +14,9 @@ use crate::{Failure, cli::Cli, output};
 /// The exit status when a part of the input or of the result was left out.
 const EXIT_INCOMPLETE: u8 = 3;
 
-fn now() -> Now {
+fn now() -> TimeContext {
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    Now::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
+    TimeContext::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
 }
 
 /// Returns the `logs` option of the configuration, and warns if it may be invalid.

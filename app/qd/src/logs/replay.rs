@@ -1,7 +1,7 @@
 //! `qd logs replay`: sends dead letters again.
 
 use qd_core::Severity;
-use qd_logs::Replayed;
+use qd_logs::ReplayStats;
 
 use super::{args::ReplayArgs, pipeline};
 use crate::{Failure, output::print_data, print_stderr};
@@ -17,7 +17,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
         )));
     }
     let log = qd_logs_model::InternalLog::new();
-    let mut messages = log.listen();
+    let mut messages = log.subscribe();
     let print_warning = |event: qd_logs_model::InternalEvent| {
         if event.severity >= Severity::Warn {
             pipeline::print_log_event(&event);
@@ -43,7 +43,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
         while let Ok(event) = messages.try_recv() {
             print_warning(event);
         }
-        let Replayed { delivered, rejected } =
+        let ReplayStats { delivered, rejected } =
             result.map_err(|error| Failure::failed(files.redact(&error.to_string())))?;
         print_data(&format!("{id}: {delivered} delivered, {rejected} rejected\n"));
         remaining += rejected;

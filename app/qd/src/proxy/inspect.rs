@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_proxy::{control, control::Ask, export, telemetry::har};
+use qd_proxy::{control, control::ControlRequest, export, telemetry::har};
 use qd_proxy_content::escape;
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ const PROXIES: ControlSockets = ControlSockets {
 };
 
 /// Sends a request to the control socket. The proxy rejects only invalid requests, so that is a usage error.
-fn send(name: Option<&str>, request: &Ask) -> Result<Responses, Failure> {
+fn send(name: Option<&str>, request: &ControlRequest) -> Result<Responses, Failure> {
     PROXIES.request(name, &json!(request), 2)
 }
 
@@ -53,7 +53,7 @@ fn snapshot(a: &TargetArgs) -> Result<Value, Failure> {
     if let Some(address) = &a.admin {
         return fetch_admin_snapshot(address);
     }
-    let mut responses = send(a.name.as_deref(), &Ask::Snapshots { every_ms: 3_600_000 })?;
+    let mut responses = send(a.name.as_deref(), &ControlRequest::Snapshots { every_ms: 3_600_000 })?;
     responses
         .next()?
         .ok_or_else(|| Failure::failed("the proxy closed the connection"))
@@ -162,7 +162,7 @@ pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
     let every_ms = a.interval.max(50);
     let mut responses = match a.which.admin {
         Some(_) => None,
-        None => Some(send(a.which.name.as_deref(), &Ask::Snapshots { every_ms })?),
+        None => Some(send(a.which.name.as_deref(), &ControlRequest::Snapshots { every_ms })?),
     };
     let mut first = true;
     let mut next = || match &mut responses {
@@ -207,7 +207,7 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
             "tap is unsupported with --admin; select a local proxy with --name",
         ));
     }
-    let request = Ask::Tap {
+    let request = ControlRequest::Tap {
         filter: a.filter.clone(),
     };
     let mut responses = send(a.which.name.as_deref(), &request)?;
@@ -284,7 +284,7 @@ pub(super) fn routes(a: &TargetArgs) -> Result<(), Failure> {
 
 pub(super) fn har(a: &HarArgs) -> Result<(), Failure> {
     let follow = a.count.is_some() || a.duration.is_some();
-    let request = Ask::Har {
+    let request = ControlRequest::Har {
         filter: a.filter.clone(),
         follow,
     };

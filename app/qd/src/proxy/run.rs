@@ -15,10 +15,10 @@ use qd_core::{
 };
 use qd_proxy::{
     Options, ProxyEngine, TapRequest,
-    config::{Mode, Short},
+    config::{Mode, ShortConfig},
     control::{Control, ControlError},
     engine::{Command, EngineConfig, Reply},
-    source::{Source, WATCH},
+    source::{self, Source},
 };
 use qd_proxy_content::escape;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -41,7 +41,7 @@ impl ProxyArgs {
             let split = list.iter().flat_map(|l| l.split(','));
             split.map(|p| p.trim().to_owned()).filter(|p| !p.is_empty()).collect()
         };
-        Ok(Source::Short(Short {
+        Ok(Source::Short(ShortConfig {
             listen: parts(&self.listen),
             to: parts(&self.to),
             mode: match self.mode {
@@ -191,7 +191,7 @@ async fn serve(
                     ));
                     lost = dropped;
                 }
-                print(&line(&flow.told()));
+                print(&line(&flow.to_record()));
             }
         });
     }
@@ -209,7 +209,7 @@ async fn serve(
             return Ok(());
         }
         let mut again = got == SIGHUP;
-        if last_check.elapsed() >= WATCH {
+        if last_check.elapsed() >= source::POLL_INTERVAL {
             last_check = tokio::time::Instant::now();
             let reported = std::mem::take(&mut tls_problems);
             for listener in &handle.snapshot().listeners {
@@ -229,7 +229,7 @@ async fn serve(
             print_stderr("cannot reload: the proxy has no configuration file");
         } else if again {
             match source.reload(handle).await {
-                Ok(changes) => print_stderr(&format!("reloaded: {}", changes.words())),
+                Ok(changes) => print_stderr(&format!("reloaded: {}", changes.summary())),
                 Err(e) => print_stderr(&format!("reload failed; the current configuration stays active:\n{e}")),
             }
         }
@@ -238,7 +238,7 @@ async fn serve(
 
 /// Formats a request as one log line.
 pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
-    let zone = qd_core::Now::local(Timestamp(0)).zone;
+    let zone = qd_core::TimeContext::local(Timestamp(0)).zone;
     let status = flow.status.map_or_else(|| "-".to_owned(), |s| s.to_string());
     let took = flow
         .duration

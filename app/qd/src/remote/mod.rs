@@ -12,7 +12,7 @@ use std::{
 };
 
 use qd_os::text::{escape_controls, shell_quote};
-use qd_proto::{Hello, Make, Purpose};
+use qd_proto::{CreateMode, Hello, Purpose};
 use qd_server::{SocketDir, SocketError};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
@@ -97,15 +97,15 @@ impl Host {
     }
 
     /// Connects to a session on the host. ssh may prompt for a password.
-    pub(crate) fn connect(&mut self, session: &str, make: Make) -> Result<UnixStream, ConnectError> {
+    pub(crate) fn connect(&mut self, session: &str, make: CreateMode) -> Result<UnixStream, ConnectError> {
         self.end();
         let failed = |e: std::io::Error| ConnectError::Link(format!("cannot start ssh: {e}"));
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         let theirs_too = theirs.try_clone().map_err(failed)?;
         let how = match make {
-            Make::No => "",
-            Make::New => " --create",
-            Make::Past => " --restore",
+            CreateMode::No => "",
+            CreateMode::New => " --create",
+            CreateMode::Past => " --restore",
         };
         let mut child = self
             .ssh(&format!("bridge{how}"), session)
@@ -130,7 +130,7 @@ impl Host {
         if status == Some(NOT_FOUND) {
             self.install().map_err(ConnectError::Session)?;
             // A host that had no qd has no session to attach to.
-            return self.connect(session, if make == Make::No { Make::New } else { make });
+            return self.connect(session, if make == CreateMode::No { CreateMode::New } else { make });
         }
         // ssh or the remote qd has already printed the cause.
         let why = format!("cannot connect to session {} on {}", session, self.name());
@@ -141,8 +141,8 @@ impl Host {
     }
 
     /// Starts a session on the host without attaching.
-    pub(crate) fn create_background(&mut self, session: &str, make: Make) -> Result<(), Failure> {
-        let restore = if make == Make::Past { " --restore" } else { "" };
+    pub(crate) fn create_background(&mut self, session: &str, make: CreateMode) -> Result<(), Failure> {
+        let restore = if make == CreateMode::Past { " --restore" } else { "" };
         let mut ssh = self.ssh(&format!("attach --create-background{restore}"), session);
         match ssh.stdin(Stdio::null()).status() {
             Ok(status) if status.success() => Ok(()),

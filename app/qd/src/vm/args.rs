@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use qd_vm_host::{OnReboot, Short};
+use qd_vm_host::{OnReboot, QuickConfig};
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum VmCommand {
@@ -117,9 +117,9 @@ pub(crate) struct RunArgs {
 
 impl RunArgs {
     /// Returns the configuration from the flags, if `--kernel` is set.
-    pub(super) fn short(&self) -> Option<Short> {
+    pub(super) fn short(&self) -> Option<QuickConfig> {
         let path = |p: &PathBuf| p.display().to_string();
-        Some(Short {
+        Some(QuickConfig {
             kernel: path(self.kernel.as_ref()?),
             initrd: self.initrd.as_ref().map(path),
             drives: self.drive.clone(),

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use qd_vm_host::{
-    Demo, Instance, Life, OnReboot, Settings,
+    Demo, Instance, LifecycleState, OnReboot, Settings,
     api::{self, Api, Paths},
     linux,
     model::{Action, extras::ConfigFile},
     names, shelf,
-    vm::End,
+    vm::StopReason,
 };
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -208,7 +208,7 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
         signal_hook::flag::register(s, Arc::clone(&stop))
             .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
     }
-    let monitor = tokio::spawn(Arc::clone(instance).attend(|_| ()));
+    let monitor = tokio::spawn(Arc::clone(instance).monitor(|_| ()));
     let is_stopping = Arc::new(AtomicBool::new(false));
     let end = {
         let (instance, is_stopping, stop) = (Arc::clone(instance), Arc::clone(&is_stopping), Arc::clone(&stop));
@@ -252,10 +252,12 @@ pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Fa
         me.life()
     });
     match life.await.map_err(Failure::failed)? {
-        Life::New | Life::Ended(End::Reset | End::PowerOff | End::Stopped) => Ok(()),
+        LifecycleState::New | LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff | StopReason::Stopped) => {
+            Ok(())
+        }
         life => {
-            let why = life.reason().unwrap_or_else(|| life.word().to_owned());
-            print_stderr(&format!("the VM {}: {why}", life.word()));
+            let why = life.reason().unwrap_or_else(|| life.as_str().to_owned());
+            print_stderr(&format!("the VM {}: {why}", life.as_str()));
             Err(Failure::new(1, ""))
         }
     }
