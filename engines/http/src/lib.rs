@@ -20,9 +20,8 @@ use std::{
 };
 
 use http_body_util::BodyExt;
-pub use hyper::Request;
 use hyper::{
-    Response, Version,
+    Request, Response, Version,
     body::{Body, Bytes, Incoming},
     header::{CONNECTION, HeaderValue},
     server::conn::http1,

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+pub use hyper::Request;
 use hyper::{
-    Request, Response,
+    Response,
     body::{Body, Bytes, Incoming},
     header::{CACHE_CONTROL, CONTENT_TYPE, HOST},
     server::conn::http1,

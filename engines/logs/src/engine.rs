@@ -59,7 +59,7 @@ impl Origin {
         }
     }
 
-    /// Returns the modification time and size of each file, including those in directories.
+    /// Returns the modification time and size of each file, including those in directories and glob matches.
     fn stamps(&self) -> Vec<(PathBuf, Option<SystemTime>, u64)> {
         fn stamp(path: &Path, depth: usize, out: &mut Vec<(PathBuf, Option<SystemTime>, u64)>) {
             let meta = std::fs::metadata(path).ok();
@@ -78,8 +78,8 @@ impl Origin {
         }
         let mut out = Vec::new();
         if let Origin::Files(paths) = self {
-            for ConfigPath::File(p, _) | ConfigPath::Dir(p) in paths {
-                stamp(p, 3, &mut out);
+            for path in paths.iter().flat_map(ConfigPath::existing_paths) {
+                stamp(&path, 3, &mut out);
             }
         }
         out
@@ -422,5 +422,24 @@ impl LogsEngine {
                 },
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stamps_follow_the_matches_of_a_glob() {
+        let dir = tempfile::tempdir().unwrap();
+        let origin = Origin::Files(vec![ConfigPath::File(dir.path().join("*.yaml"), None)]);
+        let sizes = || origin.stamps().iter().map(|stamp| stamp.2).collect::<Vec<_>>();
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        write("a.yaml", "1");
+        write("other.txt", "1");
+        assert_eq!(sizes(), [1]);
+        write("a.yaml", "12");
+        write("b.yaml", "123");
+        assert_eq!(sizes(), [2, 3]);
     }
 }

@@ -28,6 +28,9 @@ pub(crate) fn again(sum: &mut RequestSummary, endpoint: &Arc<Endpoint>, fault: O
     if let Some(route_state) = &sum.route_state {
         route_state.stats.again(&ended);
     }
+    if let Some(counted) = &sum.counted {
+        counted.retry();
+    }
 }
 
 /// Records a finished request.

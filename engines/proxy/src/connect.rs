@@ -207,8 +207,12 @@ pub(crate) async fn connect(
                 opened: Some(opened).into(),
                 close: tokio::sync::Notify::new(),
             });
-            tokio::spawn(drive(connection, Arc::clone(&link), slot, cluster.plan.ping));
-            endpoint.add_link(worker, Arc::clone(&link));
+            if cluster.plan.is_shared() {
+                tokio::spawn(drive(connection, Arc::clone(&link), slot, cluster.plan.ping));
+                endpoint.add_link(worker, Arc::clone(&link));
+            } else {
+                tokio::spawn(drive_unshared(connection, slot, cluster.plan.ping));
+            }
             Ok(Connected::H2(link))
         }
         Ok((None, None, ..)) => Err(Fault::Protocol),
@@ -221,24 +225,36 @@ pub(crate) async fn connect(
 
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Drives an HTTP/2 connection and its keep-alive pings.
-async fn drive(mut connection: h2::client::Connection<Io, Bytes>, link: Arc<Link>, slot: Slot, ping: Duration) {
-    let pings = connection.ping_pong();
-    let alive = async {
-        let Some(mut pings) = pings.filter(|_| !ping.is_zero()) else {
-            return std::future::pending().await;
-        };
-        loop {
-            tokio::time::sleep(ping).await;
-            if link.active.load(Ordering::Relaxed) == 0 {
-                continue;
-            }
-            match timeout(PING_TIMEOUT.min(ping), pings.ping(h2::Ping::opaque())).await {
-                Ok(Ok(_)) => {}
-                _ => return,
-            }
-        }
+/// Sends keep-alive pings while `is_active` holds. Returns when one fails.
+async fn keep_alive(pings: Option<h2::PingPong>, ping: Duration, is_active: impl Fn() -> bool) {
+    let Some(mut pings) = pings.filter(|_| !ping.is_zero()) else {
+        return std::future::pending().await;
     };
+    loop {
+        tokio::time::sleep(ping).await;
+        if !is_active() {
+            continue;
+        }
+        match timeout(PING_TIMEOUT.min(ping), pings.ping(h2::Ping::opaque())).await {
+            Ok(Ok(_)) => {}
+            _ => return,
+        }
+    }
+}
+
+/// Drives the HTTP/2 connection of a single request. It closes once its [`Link`] and its stream are dropped.
+async fn drive_unshared(mut connection: h2::client::Connection<Io, Bytes>, slot: Slot, ping: Duration) {
+    let alive = keep_alive(connection.ping_pong(), ping, || true);
+    tokio::select! {
+        _ = connection => {}
+        () = alive => {}
+    }
+    drop(slot);
+}
+
+/// Drives a shared HTTP/2 connection and its keep-alive pings.
+async fn drive(mut connection: h2::client::Connection<Io, Bytes>, link: Arc<Link>, slot: Slot, ping: Duration) {
+    let alive = keep_alive(connection.ping_pong(), ping, || link.active.load(Ordering::Relaxed) > 0);
     let closed = async {
         link.close.notified().await;
         // Wait for active streams.

@@ -446,7 +446,7 @@ pub(crate) async fn acquire(
     {
         return Ok(Ok(conn));
     }
-    let shares = matches!(want, WantedProtocol::Http2 | WantedProtocol::Either);
+    let shares = plan.is_shared() && matches!(want, WantedProtocol::Http2 | WantedProtocol::Either);
     if shares && let Some(link) = endpoint.link(cx.worker) {
         return Ok(Err(link));
     }

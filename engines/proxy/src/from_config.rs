@@ -194,6 +194,7 @@ impl<'c> PlanBuilder<'c> {
             body: l.limits.body_bytes,
         };
         let config = self.config;
+        let mut tcp = None;
         for (_, route) in config.routes_of(name) {
             match route {
                 ConfigRoute::Http(r) => {
@@ -232,13 +233,15 @@ impl<'c> PlanBuilder<'c> {
                         made.routes.extend(self.route(l, &rule));
                     }
                 }
-                ConfigRoute::Tcp(r) => made.opaque = Some(split(r)),
+                // The first one wins. Validation warns about the others.
+                ConfigRoute::Tcp(r) => tcp = tcp.or(Some(r)),
                 ConfigRoute::Tls(r) if r.hostnames.is_empty() => made.passthrough.push(("*".to_owned(), split(r))),
                 ConfigRoute::Tls(r) => made
                     .passthrough
                     .extend(r.hostnames.iter().map(|h| (h.value.to_string(), split(r)))),
             }
         }
+        made.opaque = tcp.map(split).or(made.opaque);
         made.passthrough
             .sort_by_key(|(name, _)| std::cmp::Reverse((!name.starts_with('*'), name.len())));
         // The fallback route.
@@ -446,5 +449,19 @@ mod tests {
         let made = with(own);
         assert_eq!(made.forward, Forward::On);
         assert_eq!(made.intercept.unwrap().except, ["*.bank.example"]);
+    }
+
+    #[test]
+    fn the_first_tcp_route_of_a_listener_wins() {
+        let text = format!(
+            "{BASE}routes:\n\
+             - {{kind: TCPRoute, name: one, parentRefs: [in], rules: [{{backendRefs: [a]}}]}}\n\
+             - {{kind: TCPRoute, name: two, parentRefs: [in], rules: [{{backendRefs: [b]}}]}}\n"
+        );
+        let loaded = config::parse("p.yaml", &text, qd_tree::Format::Yaml).unwrap_or_else(|e| panic!("{e}"));
+        let warnings: Vec<_> = loaded.warnings.iter().map(|w| w.message.as_str()).collect();
+        assert_eq!(warnings, ["TCPRoute `two` is ignored on listener `in`, which already has TCPRoute `one`"]);
+        let listener = plan(&loaded.config).unwrap().listeners.remove(0);
+        assert_eq!(&*listener.opaque.unwrap().name, "one");
     }
 }

@@ -81,6 +81,7 @@ pub use listener::BindError;
 pub use meter::{BUCKETS, Totals};
 pub use plan::Plan;
 pub use proxy::{Changes, Drain, Options, PlanError, Proxy};
+pub use qd_http::pages;
 pub use qd_proxy_config as config;
 pub use qd_proxy_content as content;
 pub use qd_proxy_policy as policy;

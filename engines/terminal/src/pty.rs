@@ -236,15 +236,16 @@ impl Terminal {
         Ok(term)
     }
 
-    /// Takes over a terminal from a previous server.
+    /// Takes over a terminal from a previous server. If its store is invalid, the program continues on an empty screen.
     ///
     /// # Errors
-    /// Fails if its store cannot be opened.
+    /// Fails if the store cannot be reset or mapped. The child then stays with the holder, since releasing it would
+    /// kill it.
     pub fn adopt(link: &Link, adopted: InheritedTerminal, look: RestoreMode) -> Result<Self, TerminalError> {
         let size = size_of(&adopted.spec);
         let limits = adopted.spec.scrollback;
         let (store, left) = match look {
-            RestoreMode::Everything => Store::open(adopted.store).map_err(store_error)?,
+            RestoreMode::Everything => Store::open_or_reset(adopted.store, size).map_err(store_error)?,
             RestoreMode::Nothing => {
                 let store = Store::new(adopted.store, size).map_err(store_error)?;
                 let left = RecoveredState {

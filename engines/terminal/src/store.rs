@@ -205,6 +205,21 @@ impl Store {
         Ok(store)
     }
 
+    /// Like [`Store::open`], but empties a store that cannot be opened. The only step then prints the error.
+    pub(crate) fn open_or_reset(fd: OwnedFd, size: Size) -> io::Result<(Self, RecoveredState)> {
+        let spare = fd.try_clone();
+        Self::open(fd).or_else(|error| {
+            let fd = spare?;
+            rustix::fs::fallocate(&fd, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, BLOCKS)?;
+            let notice = format!("[cannot restore the screen: {error}]\r\n");
+            let state = RecoveredState {
+                checkpoint: None,
+                steps: vec![Step::Printed(notice.into_bytes(), ReplyState::No)],
+            };
+            Ok((Self::new(fd, size)?, state))
+        })
+    }
+
     /// Opens the store of a previous server and recovers its contents. Fails if the file cannot be mapped or is
     /// invalid.
     pub(crate) fn open(fd: OwnedFd) -> io::Result<(Self, RecoveredState)> {
@@ -621,5 +636,16 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn an_invalid_store_is_reset() {
+        let fd = file().unwrap();
+        rustix::io::pwrite(&fd, &[0xff; PAGE], 0).unwrap();
+        let (store, state) = Store::open_or_reset(fd.try_clone().unwrap(), Size::new(80, 24)).unwrap();
+        let notice = b"[cannot restore the screen: invalid terminal store]\r\n";
+        assert_eq!(state.steps, [Step::Printed(notice.to_vec(), ReplyState::No)]);
+        drop(store);
+        assert_eq!(Store::open(fd).unwrap().0.head, 0);
     }
 }

@@ -141,7 +141,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     context
         .outlet
         .bus()
-        .set_inlet(source.as_str(), Some(qd_bus::Inlet::Pipeline));
+        .register_inlet(source.as_str(), Arc::new(qd_core::inlet::ChannelInlet));
     Ok(Box::new(pane))
 }
 

@@ -9,13 +9,9 @@ use std::{
     time::Duration,
 };
 
-use qd_os::access::{Access, INVALID_HOST};
-use qd_proxy::wire::{HeadError, Limits, RequestHead, Scan};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{UnixListener, UnixStream},
-    sync::oneshot,
-};
+use qd_os::access::Access;
+use qd_proxy::pages::{self, PageServer, TextResponse};
+use tokio::{net::UnixListener, sync::oneshot};
 
 use crate::{Console, Page};
 
@@ -55,13 +51,22 @@ impl Service {
         let _guard = runtime.enter();
         let listener = UnixListener::bind(format!("\0{name}"))?;
         let limit = Arc::new(tokio::sync::Semaphore::new(MAX_CONNECTIONS));
+        let server = PageServer {
+            hosts,
+            keep_alive: true,
+            header_timeout: IDLE_TIMEOUT,
+            max_head_bytes: 64 * 1024,
+            max_headers: 128,
+        };
         let task = runtime.spawn(async move {
             while let Ok(permit) = Arc::clone(&limit).acquire_owned().await {
                 match listener.accept().await {
                     Ok((stream, _)) if Access::Owner.admits(&stream) => {
                         let console = Arc::clone(&console);
                         tokio::spawn(async move {
-                            let _ended = serve(stream, hosts, &console).await;
+                            server
+                                .serve(stream, |request| respond(&console, request.map(drop)))
+                                .await;
                             drop(permit);
                         });
                     }
@@ -82,111 +87,36 @@ impl Service {
     }
 }
 
-struct Response {
-    status: &'static str,
-    content_type: &'static str,
-    body: String,
-}
-
-impl Response {
-    fn text(status: &'static str, body: impl Into<String>) -> Response {
-        Response {
-            status,
-            content_type: "text/plain; charset=utf-8",
-            body: body.into(),
-        }
-    }
-}
-
 const INDEX: &str = "/metrics        session metrics in Prometheus' text format\n\
                      /api/session    the session as JSON\n\
                      /api/panes      the panes as JSON\n";
 
-async fn page(console: &Console, path: &[u8]) -> Response {
-    let (page, content_type) = match path {
-        b"/" => return Response::text("200 OK", INDEX),
-        b"/metrics" => (Page::Metrics, "text/plain; version=0.0.4; charset=utf-8"),
-        b"/api/session" => (Page::Session, "application/json"),
-        b"/api/panes" => (Page::Panes, "application/json"),
-        _ => return Response::text("404 Not Found", format!("page not found; available pages:\n{INDEX}")),
+async fn respond(console: &Console, request: pages::Request<()>) -> TextResponse {
+    if !matches!(request.method().as_str(), "GET" | "HEAD") {
+        return TextResponse::text(405, "only GET and HEAD are supported\n");
+    }
+    let (page, content_type) = match request.uri().path() {
+        "/" => return TextResponse::text(200, INDEX),
+        "/metrics" => (Page::Metrics, pages::PROMETHEUS),
+        "/api/session" => (Page::Session, pages::JSON),
+        "/api/panes" => (Page::Panes, pages::JSON),
+        _ => return TextResponse::text(404, format!("page not found; available pages:\n{INDEX}")),
     };
     let (reply, page_body) = oneshot::channel();
     console(page, reply);
     match tokio::time::timeout(PAGE_TIMEOUT, page_body).await {
-        Ok(Ok(body)) => Response {
-            status: "200 OK",
-            content_type,
-            body,
-        },
-        _ => Response::text("503 Service Unavailable", "timed out waiting for the session\n"),
+        Ok(Ok(body)) => TextResponse::ok(content_type, body),
+        _ => TextResponse::text(503, "timed out waiting for the session\n"),
     }
-}
-
-async fn serve(mut stream: UnixStream, hosts: Option<Access>, console: &Console) -> io::Result<()> {
-    let mut buffer = Vec::new();
-    let limits = Limits::default();
-    loop {
-        let mut scan = Scan::default();
-        let end = loop {
-            match scan.find(&buffer, &limits) {
-                Ok(Some(end)) => break end,
-                Ok(None) => {}
-                Err(e) => return refuse(&mut stream, &e).await,
-            }
-            match tokio::time::timeout(IDLE_TIMEOUT, stream.read_buf(&mut buffer)).await {
-                Ok(Ok(0)) | Err(_) => return Ok(()),
-                Ok(got) => got?,
-            };
-        };
-        let mut head = RequestHead::default();
-        let text: Vec<u8> = buffer.drain(..end).collect();
-        if let Err(e) = head.parse(&text, &limits) {
-            return refuse(&mut stream, &e).await;
-        }
-        let only_head = head.method() == b"HEAD";
-        let is_foreign = hosts
-            .zip(head.host())
-            .is_some_and(|(rule, host)| !rule.admits_host(host));
-        let response = match head.method() {
-            _ if is_foreign => Response::text("403 Forbidden", INVALID_HOST),
-            b"GET" | b"HEAD" => page(console, head.path()).await,
-            _ => Response::text("405 Method Not Allowed", "only GET and HEAD are supported\n"),
-        };
-        // Request bodies are not read, so the connection cannot be reused after one.
-        let body = head.fields.get(b"content-length").is_some_and(|n| n != b"0")
-            || head.fields.get(b"transfer-encoding").is_some();
-        let connection = head.fields.get(b"connection").unwrap_or_default();
-        let close =
-            body || connection.eq_ignore_ascii_case(b"close") || head.version != qd_proxy::wire::Version::Http11;
-        let mut out = format!(
-            "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n{}\r\n",
-            response.status,
-            response.content_type,
-            response.body.len(),
-            if close { "Connection: close\r\n" } else { "" },
-        );
-        if !only_head {
-            out.push_str(&response.body);
-        }
-        stream.write_all(out.as_bytes()).await?;
-        if close {
-            return Ok(());
-        }
-    }
-}
-
-async fn refuse(stream: &mut UnixStream, e: &HeadError) -> io::Result<()> {
-    let body = format!("{e}\n");
-    let text = format!(
-        "HTTP/1.1 {} Refused\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        e.status(),
-        body.len()
-    );
-    stream.write_all(text.as_bytes()).await
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::UnixStream,
+    };
+
     use super::*;
 
     #[tokio::test]

@@ -351,7 +351,7 @@ impl Session {
             tape.follow_terminal(terminal, tape.rest);
         }
         let bus = self.factories.bus();
-        bus.set_inlet(tape.outlet.source().as_str(), None);
+        bus.remove_inlet(tape.outlet.source().as_str());
         bus.recorder().inspect(|recorder| recorder.end(tape.track));
     }
 

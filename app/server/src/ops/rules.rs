@@ -3,11 +3,10 @@
 use std::time::{Duration, Instant};
 
 use qd_bus::{
-    Inlet,
     alert::{Alert, Transition},
     pipe::{Pipe, Plan},
 };
-use qd_core::{Severity, Timestamp};
+use qd_core::{Severity, Timestamp, inlet::InletKind};
 use qd_mux::{PaneId, Rule, RuleKind, join_words};
 use serde_json::json;
 
@@ -82,7 +81,7 @@ impl Session {
                 .entry("from".to_owned())
                 .or_insert_with(|| self.source_of(pane).to_owned());
             let to = rule.settings.get("to").map_or("", String::as_str);
-            if !to.starts_with("file:") && !to.starts_with("exec:") && self.factories.bus().inlet(to).is_none() {
+            if !to.starts_with("file:") && !to.starts_with("exec:") && self.factories.bus().find_inlet(to).is_none() {
                 return Err(format!(
                     "no pipeline, store or proxy is called {to}; a pipe also ends in file:PATH or exec:COMMAND"
                 ));
@@ -239,18 +238,19 @@ impl Session {
         let filter = filter
             .map(|f| format!(" --filter {}", join_words(&[f])))
             .unwrap_or_default();
+        let kind = |name: &str| bus.find_inlet(name).map(|inlet| inlet.kind());
         let mut offers = Vec::new();
         for name in self.ops.names.values().filter(|name| *name != from) {
             let to = join_words(std::slice::from_ref(name));
-            offers.extend(match (bus.inlet(from), bus.inlet(name)) {
-                (_, Some(Inlet::Pipeline)) => Some((format!("the pipeline {name}"), format!("add-pipe {to}{filter}"))),
-                #[cfg(feature = "kv")]
-                (_, Some(Inlet::Store(_))) => Some((
+            offers.extend(match (kind(from), kind(name)) {
+                (_, Some(InletKind::Records)) => {
+                    Some((format!("the pipeline {name}"), format!("add-pipe {to}{filter}")))
+                }
+                (_, Some(InletKind::Keys)) => Some((
                     format!("keys of {name}"),
                     format!(":add-pipe {to}{filter} --key {{source}}/{{time}}"),
                 )),
-                #[cfg(all(feature = "kv", feature = "proxy"))]
-                (Some(Inlet::Store(_)), Some(Inlet::Proxy(_))) => Some((
+                (Some(InletKind::Keys), Some(InletKind::Endpoints)) => Some((
                     format!("endpoints of {name}"),
                     format!(":add-pipe {to} --prefix services/"),
                 )),

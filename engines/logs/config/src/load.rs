@@ -37,6 +37,18 @@ pub enum ConfigPath {
     Dir(PathBuf),
 }
 
+impl ConfigPath {
+    /// Returns the existing paths that this names: the path itself, or else its matches as a glob.
+    pub fn existing_paths(&self) -> Vec<PathBuf> {
+        let (ConfigPath::File(pattern, _) | ConfigPath::Dir(pattern)) = self;
+        if pattern.exists() {
+            return vec![pattern.clone()];
+        }
+        let matches = glob::glob(&pattern.to_string_lossy()).into_iter().flatten();
+        matches.filter_map(Result::ok).take(MAX_FILES).collect()
+    }
+}
+
 /// Whether `$VARIABLES` are replaced.
 ///
 /// Off unless `--dangerously-allow-env-var-interpolation` or `VECTOR_DANGEROUSLY_ALLOW_ENV_VAR_INTERPOLATION` is set,

@@ -36,6 +36,17 @@ struct CommandSpec {
     journal: bool,
 }
 
+/// Removes the brackets of an IPv6 address in `[user@]host`, which ssh does not accept. Returns `None` if they
+/// enclose anything else.
+fn ssh_destination(text: &str) -> Option<String> {
+    let Some((user, host)) = text.strip_suffix(']').and_then(|rest| rest.rsplit_once('[')) else {
+        return Some(text.to_owned());
+    };
+    let address = host.split_once('%').map_or(host, |(address, _zone)| address);
+    let is_valid = (user.is_empty() || user.ends_with('@')) && address.parse::<std::net::Ipv6Addr>().is_ok();
+    is_valid.then(|| format!("{user}{host}"))
+}
+
 fn command_spec(location: &str) -> Result<CommandSpec> {
     let error_for = |reason: &str| Error::Location {
         location: location.to_owned(),
@@ -79,7 +90,7 @@ fn command_spec(location: &str) -> Result<CommandSpec> {
             if authority.is_empty() || path.is_empty() {
                 return Err(error_for("expected ssh://host/path or ssh://user@host:port/path"));
             }
-            let (host, port) = match authority.rsplit_once(':') {
+            let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
                 Some((host, port)) if port.parse::<u16>().is_ok() && !host.is_empty() => (host, Some(port)),
                 Some(_) => return Err(error_for("invalid port: expected 0-65535")),
                 None => (authority, None),
@@ -89,7 +100,7 @@ fn command_spec(location: &str) -> Result<CommandSpec> {
             if let Some(port) = port {
                 argv.extend(words(&["-p", port]));
             }
-            argv.push(host.to_owned());
+            argv.push(ssh_destination(host).ok_or_else(|| error_for("invalid IPv6 address"))?);
             argv.push(format!(
                 "exec tail -c +1 -F -- {}",
                 qd_os::text::shell_quote(&format!("/{path}"))
@@ -347,6 +358,7 @@ mod tests {
             "ssh:///x",
             "ssh://-oProxyCommand=x/y",
             "ssh://host:99999/x",
+            "ssh://[-v]/x",
             "ssh://host/a\nb",
             "gopher://x",
         ] {
@@ -354,5 +366,17 @@ mod tests {
             assert!(error.contains(bad.split('\n').next().unwrap()), "{error}");
         }
         assert!(is_location("docker://x") && !is_location("/var/log/x") && !is_location("a/b://x"));
+    }
+
+    #[test]
+    fn an_ipv6_host_is_passed_without_brackets() {
+        for (location, expected) in [
+            ("ssh://[::1]/x", "::1"),
+            ("ssh://ops@[::1]/x", "ops@::1"),
+            ("ssh://[::1]:2222/x", "-p 2222 ::1"),
+        ] {
+            let ssh = argv(location);
+            assert_eq!(ssh[6..ssh.len() - 1].join(" "), expected);
+        }
     }
 }

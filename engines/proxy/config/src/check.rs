@@ -181,6 +181,21 @@ impl<'a> Checker<'a> {
         if l.mode.value == Mode::Opaque && l.backend.is_none() && self.config.routes_of(&l.name).next().is_none() {
             self.error("this mode needs a `backend` or a TCPRoute", l.mode.span);
         }
+        let config = self.config;
+        let mut tcp = config.routes_of(&l.name).filter(|(_, r)| matches!(r, Route::Tcp(_)));
+        if let Some((_, first)) = tcp.next() {
+            for (_, route) in tcp {
+                self.warn(
+                    format!(
+                        "TCPRoute `{}` is ignored on listener `{}`, which already has TCPRoute `{}`",
+                        route.name(),
+                        l.name,
+                        first.name()
+                    ),
+                    route.name().span,
+                );
+            }
+        }
         let open = matches!(l.mode.value, Mode::Forward | Mode::Intercept);
         if open && !l.address.is_local() && l.access.is_none() {
             self.warn(

@@ -312,3 +312,34 @@ async fn grpc_web_is_translated_to_grpc() {
     let flow = tap.next().await.unwrap();
     assert!(flow.end().unwrap().fault.is_none());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_with_a_proxy_header_serves_one_request() {
+    use tokio::{io::AsyncReadExt, time::timeout};
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let to = Address::Tcp("127.0.0.1".to_owned(), listener.local_addr().unwrap().port());
+    let mut plan = Plan::simple(vec![Bind::Tcp("127.0.0.1:0".parse().unwrap())], vec![to]);
+    plan.clusters[0].protocol = UpstreamProtocol::Http2;
+    plan.clusters[0].preamble = qd_proxy::plan::SendPreamble::V2;
+    let front = start(&plan);
+    // Both requests are in flight before either gets its response.
+    let mut open = Vec::new();
+    for _ in 0..2 {
+        let mut wire = front.connect();
+        wire.send("GET / HTTP/1.1\r\nHost: h\r\n\r\n");
+        let (mut stream, _) = timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap();
+        let mut preamble = [0; 28];
+        stream.read_exact(&mut preamble).await.unwrap();
+        assert_eq!(preamble[24..26], wire.stream.local_addr().unwrap().port().to_be_bytes());
+        let mut connection = h2::server::handshake(stream).await.unwrap();
+        let (_, respond) = connection.accept().await.unwrap().unwrap();
+        open.push((wire, connection, respond));
+    }
+    for (mut wire, mut connection, mut respond) in open {
+        respond.send_response(Response::new(()), true).unwrap();
+        let next = timeout(TIMEOUT, connection.accept()).await;
+        assert!(matches!(next, Ok(None | Some(Err(_)))), "the connection stays open");
+        assert_eq!(status(&wire.head()), 200);
+    }
+}

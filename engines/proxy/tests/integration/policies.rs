@@ -340,6 +340,10 @@ fn on_error_selects_the_retried_failures() {
             });
             let route = front.proxy.snapshot().routes[0].clone();
             assert_eq!((route.effective.success, route.actual.success), (Some(1.0), Some(0.5)));
+            let page = front.proxy.metrics();
+            let retries = page.lines().filter(|line| line.starts_with("retry_total{"));
+            let retries = retries.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
+            assert_eq!(retries.sum::<u64>(), 1, "{page}");
         } else {
             assert_eq!(status(&client.head()), 502);
             assert!(!origin.was_asked());

@@ -1,8 +1,8 @@
 //! Firecracker's API on a Unix socket: HTTP/1.1 with keep-alive, chunked bodies and a body size limit.
 //!
 //! The instance handles requests from all clients one at a time. Sockets in the runtime directory also serve `/qd/`,
-//! which `qd vm` uses to inspect and stop an instance and to attach to its console. The server calls hyper directly, since
-//! `qd_http` offers neither connection upgrades nor Firecracker's response headers.
+//! which `qd vm` uses to inspect and stop an instance and to attach to its console. The server calls hyper directly,
+//! since `qd_http` offers neither connection upgrades nor Firecracker's response headers.
 
 use std::convert::Infallible;
 use std::io;

@@ -3,6 +3,7 @@
 mod load;
 
 use std::cmp::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use qd_core::Value;
@@ -26,6 +27,9 @@ const MAX_RESULT_BYTES: usize = 256 << 20;
 
 /// The limit on SQLite's memory, for all connections of the process together.
 const MAX_SQL_HEAP_BYTES: usize = 1 << 30;
+
+/// How often a running statement is checked for cancellation and timeout.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The bounds of an SQL query.
 #[derive(Debug, Clone, Copy)]
@@ -94,7 +98,7 @@ impl View {
         }
         let until = Instant::now() + limits.time;
         // The empty name is a private database in a temporary file, which SQLite deletes.
-        let database = Connection::open("").map_err(sql_error)?;
+        let mut database = Connection::open("").map_err(sql_error)?;
         database
             .execute_batch("pragma journal_mode = off; pragma synchronous = off; pragma cache_size = -16384")
             .map_err(sql_error)?;
@@ -118,21 +122,27 @@ impl View {
         };
         database.execute_batch("pragma query_only = on").map_err(sql_error)?;
         let handle = database.get_interrupt_handle();
-        let (done, ended) = std::sync::mpsc::channel::<()>();
-        let left = until.saturating_duration_since(Instant::now());
-        let guard = std::thread::Builder::new()
-            .name("logs-sql-limit".to_owned())
-            .spawn(move || {
-                if ended.recv_timeout(left) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+        // The statement gets its own thread because `cancelled` can only be called on this one.
+        let result = std::thread::scope(|scope| {
+            let (done, ended) = mpsc::channel::<()>();
+            let database = &mut database;
+            let worker = std::thread::Builder::new()
+                .name("logs-sql-run".to_owned())
+                .stack_size(SQL_STACK_BYTES)
+                .spawn_scoped(scope, move || {
+                    let _done = done;
+                    run(database, statement, limits.results)
+                })
+                .map_err(|error| Error::Sql(format!("cannot start the query: {error}")))?;
+            while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if cancelled() || Instant::now() > until {
                     handle.interrupt();
                 }
-            });
-        let result = stacker::grow(SQL_STACK_BYTES, || run(&database, statement, limits.results));
-        drop(done);
-        if let Ok(guard) = guard {
-            let _ = guard.join();
-        }
+            }
+            Ok::<_, Error>(worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })?;
         let mut table = result.map_err(|error| match error.sqlite_error_code() {
+            Some(rusqlite::ErrorCode::OperationInterrupted) if cancelled() => Error::Cancelled,
             Some(rusqlite::ErrorCode::OperationInterrupted) => {
                 Error::Sql(format!("query timed out after {:?}", limits.time))
             }

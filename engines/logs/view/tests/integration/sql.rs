@@ -63,3 +63,13 @@ fn a_count_of_nothing_is_zero() {
         assert_eq!(table.rows, [[Value::Uint(0)]]);
     }
 }
+
+#[test]
+fn a_running_statement_can_be_cancelled() {
+    let view = Log::new("a=1\n").query("");
+    let endless = "with recursive n(i) as (select 1 union all select i + 1 from n) select count(*) from n";
+    // Loading one line polls far less often than this.
+    let polls = std::cell::Cell::new(0);
+    let result = view.sql(endless, SqlLimits::default(), &|| polls.replace(polls.get() + 1) >= 20);
+    assert!(matches!(result, Err(qd_logs_view::Error::Cancelled)), "{result:?}");
+}

@@ -15,6 +15,8 @@ use super::http::{self, MAX_REQUEST, Step};
 /// The source address of replies.
 const MAC: [u8; 6] = [0x06, 0x01, 0x23, 0x45, 0x67, 0x01];
 const MAX_CONNECTIONS: usize = 30;
+/// Unacknowledged bytes at which a connection's further requests wait. One response may exceed it.
+const MAX_OUTPUT: usize = 64 * 1024;
 /// Retransmission timeout in nanoseconds.
 const RETRANSMIT_TIMEOUT: u64 = 200_000_000;
 /// Retransmissions before a connection is dropped.
@@ -190,18 +192,21 @@ impl Connection {
         if !new || !s.data.is_empty() || s.flags & FIN != 0 {
             self.owes_ack = true;
         }
-        if !new || self.peer_done {
-            return;
-        }
-        let room = MAX_REQUEST.saturating_sub(self.input.len());
-        let data = s.data.get(..room).unwrap_or(s.data);
-        self.input.extend_from_slice(data);
-        self.expected = self.expected.wrapping_add(len32(data.len()));
-        if s.flags & FIN != 0 && data.len() == s.data.len() {
-            self.expected = self.expected.wrapping_add(1);
-            self.peer_done = true;
+        if new && !self.peer_done {
+            let room = MAX_REQUEST.saturating_sub(self.input.len());
+            let data = s.data.get(..room).unwrap_or(s.data);
+            self.input.extend_from_slice(data);
+            self.expected = self.expected.wrapping_add(len32(data.len()));
+            if s.flags & FIN != 0 && data.len() == s.data.len() {
+                self.expected = self.expected.wrapping_add(1);
+                self.peer_done = true;
+            }
         }
         while !self.last && !self.input.is_empty() {
+            if self.output.len() >= MAX_OUTPUT {
+                // The next acknowledgement resumes here. Meanwhile `input` fills and closes the window.
+                return;
+            }
             let Step::Answer { used, bytes, close } = http::answer(mmds, &self.input, now) else {
                 break;
             };
@@ -587,6 +592,29 @@ mod tests {
             s.frame(&sent(ACK, 22, seen, 80, &[]), now);
             now += RETRANSMIT_TIMEOUT;
         }
+    }
+
+    #[test]
+    fn pipelined_requests_wait_for_acknowledgements() {
+        let m = Mmds::new(1 << 20, Box::new(|_| ()));
+        m.put(serde_json::json!({ "x": "~".repeat(20_000) })).unwrap();
+        let mut s = Stack::new(Arc::new(m), IP);
+        s.frame(&sent(SYN, 0, 0, 80, &[]), 0);
+        let mut seen = read(&s.next(0).unwrap()).1.wrapping_add(1);
+        let requests = b"GET /x HTTP/1.1\r\n\r\n".repeat(10);
+        s.frame(&sent(ACK | FIN, 1, seen, 80, &requests), 0);
+        let mut got = String::new();
+        while let Some(connection) = s.connections.first() {
+            assert!(connection.output.len() < MAX_OUTPUT + 21_000);
+            let frames = all(&mut s, 0);
+            assert!(!frames.is_empty());
+            for (flags, _, _, data) in frames.iter().map(|f| read(f)) {
+                seen = seen.wrapping_add(len32(data.len()) + u32::from(flags & FIN != 0));
+                got.push_str(std::str::from_utf8(&data).unwrap());
+            }
+            s.frame(&sent(ACK, len32(requests.len()) + 2, seen, 80, &[]), 0);
+        }
+        assert_eq!(got.matches('~').count(), 10 * 20_000);
     }
 
     #[test]
