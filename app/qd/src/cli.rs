@@ -34,9 +34,11 @@ pub(crate) struct Cli {
     pub(crate) command: Option<Command>,
 }
 
-/// Parses the value of a flag whose unit defaults to seconds.
+/// Parses the value of a flag whose unit defaults to seconds. A bare number is capped at 584 years, the limit of
+/// [`parse_duration`], so that adding it to an `Instant` cannot overflow.
 pub(crate) fn parse_seconds(text: &str) -> Result<Duration, UnitError> {
-    text.parse().map(Duration::from_secs).or_else(|_| parse_duration(text))
+    let capped = |seconds| Duration::from_secs(seconds).min(Duration::from_nanos(u64::MAX));
+    text.parse().map(capped).or_else(|_| parse_duration(text))
 }
 
 /// Parses the value of a flag whose unit defaults to milliseconds, and returns milliseconds.
@@ -464,6 +466,13 @@ mod tests {
         assert_eq!(["500", "500ms", "0.5s"].map(parse_millis), [Ok(500), Ok(500), Ok(500)]);
         assert_eq!(parse_seconds("90"), parse_duration("1m30s"));
         assert!(parse_seconds("1.5").is_err());
+    }
+
+    #[test]
+    fn a_huge_number_of_seconds_is_capped() {
+        let longest = parse_seconds(&u64::MAX.to_string()).unwrap();
+        assert_eq!(longest, Duration::from_nanos(u64::MAX));
+        assert!(std::time::Instant::now().checked_add(longest).is_some());
     }
 
     #[test]

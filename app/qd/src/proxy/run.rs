@@ -31,6 +31,19 @@ const TAP_QUEUE_LEN: usize = 8192;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ProxyArgs {
+    /// Returns a warning about the given flags that a pane does not support.
+    fn pane_warning(&self) -> Option<String> {
+        let flags = match (self.workers, self.deadline) {
+            (None, None) => return None,
+            (Some(_), None) => "--workers is",
+            (None, Some(_)) => "--deadline is",
+            (Some(_), Some(_)) => "--workers and --deadline are",
+        };
+        Some(format!(
+            "warning: {flags} ignored in a pane; add --headless to run in the foreground"
+        ))
+    }
+
     /// Returns the configuration source that the flags describe.
     fn source(&self) -> Result<Source, Failure> {
         if let Some(file) = &self.config {
@@ -87,6 +100,9 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         .iter()
         .for_each(|w| print_stderr(&format!("warning: {w}")));
     if pane::should_open(a.headless) {
+        if let Some(warning) = a.pane_warning() {
+            print_stderr(&warning);
+        }
         return open_pane(cli, a, &source);
     }
     crate::raise_descriptor_limit();
@@ -258,4 +274,25 @@ pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
         flow.endpoint,
     );
     format!("{}\n", escape(&text))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn flags_that_a_pane_ignores_are_reported() {
+        let warning = |line: &str| {
+            let command = ProxyArgs::augment_args(clap::Command::new("proxy"));
+            let matches = command.try_get_matches_from(line.split(' ')).unwrap();
+            ProxyArgs::from_arg_matches(&matches).unwrap().pane_warning()
+        };
+        assert_eq!(warning("proxy --quiet"), None);
+        assert_eq!(
+            warning("proxy --workers 2 --deadline 5").unwrap(),
+            "warning: --workers and --deadline are ignored in a pane; add --headless to run in the foreground"
+        );
+    }
 }
