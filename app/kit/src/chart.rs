@@ -199,6 +199,11 @@ impl Chart {
         let scale = |value: &Option<f64>| (value.unwrap_or(0.0) / max.unwrap_or(1.0) * steps as f64).ceil() as u64;
         let bars = Sparkline::default().data(values.iter().map(scale)).max(steps);
         canvas.widget(plot, bars.style(canvas.theme.rat(self.role)));
+        // A dot distinguishes a second without a sample from one with a value of zero.
+        let baseline = row_at(plot, usize::from(plot.h.saturating_sub(1)));
+        for (column, _) in (0..).zip(&values).filter(|(_, value)| value.is_none()) {
+            canvas.text(indent(baseline, column), canvas.theme.marks().dot, Role::PaneFrame);
+        }
 
         let axis = row_at(area, usize::from(area.h.saturating_sub(1)));
         let rest = canvas.text(axis, &format!("-{seconds}s "), Role::TextDim);

@@ -47,7 +47,7 @@ impl Confirm {
         let Some((name, prompt)) = &mut self.name else {
             return match key.chord().to_string().as_str() {
                 "y" | "Y" => Outcome::Submitted,
-                "n" | "N" | "q" | "Esc" | "Ctrl-c" => Outcome::Cancelled,
+                "n" | "N" | "q" | "Esc" | "Ctrl-c" | "Ctrl-g" => Outcome::Cancelled,
                 _ => Outcome::Pending,
             };
         };

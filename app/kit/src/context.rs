@@ -230,6 +230,12 @@ impl<V: View> Context<V> {
         }
     }
 
+    /// Closes the menu or a page.
+    pub fn close_menu(&mut self) {
+        self.modal
+            .take_if(|modal| matches!(modal, Modal::Menu(_) | Modal::Page(_)));
+    }
+
     /// Opens the action menu.
     pub fn open_menu(&mut self) {
         self.modal = Some(Modal::Menu(ActionMenu::default()));

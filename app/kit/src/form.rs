@@ -39,6 +39,8 @@ pub struct Field {
     pub kind: FieldKind,
     /// Whether an empty value is rejected.
     pub is_required: bool,
+    /// The value that the form starts with.
+    pub initial: &'static str,
 }
 
 impl Field {
@@ -50,6 +52,7 @@ impl Field {
             help,
             kind,
             is_required: false,
+            initial: "",
         }
     }
 
@@ -57,6 +60,13 @@ impl Field {
     #[must_use]
     pub const fn required(mut self) -> Self {
         self.is_required = true;
+        self
+    }
+
+    /// Sets the value that the form starts with.
+    #[must_use]
+    pub const fn initial(mut self, value: &'static str) -> Self {
+        self.initial = value;
         self
     }
 
@@ -93,9 +103,12 @@ impl Form {
     /// The keys of a form, for the hint bar.
     pub const HINTS: [(&str, &str); 3] = [("Enter", "submit"), ("Tab", "complete, next field"), ("Esc", "cancel")];
 
-    /// Creates a form with empty fields. Relative paths start at `base`.
+    /// Creates a form. Relative paths start at `base`.
     pub fn new(title: impl Into<String>, fields: &[Field], base: PathBuf) -> Self {
-        let fields = fields.iter().map(|field| (*field, LineEdit::default())).collect();
+        let fields = fields
+            .iter()
+            .map(|field| (*field, LineEdit::new(field.initial)))
+            .collect();
         Self {
             error: None,
             title: title.into(),
@@ -142,7 +155,7 @@ impl Form {
         self.candidates.clear();
         let count = self.fields.len().max(1);
         match (key.key, key.mods) {
-            (Key::Esc, _) | (Key::Char('c'), Mods::CTRL) => return Outcome::Cancelled,
+            (Key::Esc, _) | (Key::Char('c' | 'g'), Mods::CTRL) => return Outcome::Cancelled,
             (Key::Enter, _) | (Key::Char('s'), Mods::CTRL) => return self.submit(),
             (Key::Up, _) | (Key::Tab, Mods::SHIFT) => self.active = (self.active + count - 1) % count,
             (Key::Tab, _) if self.complete() => self.error = None,

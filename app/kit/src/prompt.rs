@@ -135,8 +135,9 @@ impl Prompt {
         self.choices.clear();
         match key.key {
             Key::Enter => Outcome::Submitted,
+            Key::Esc if count > 0 => Outcome::Pending,
             Key::Esc => Outcome::Cancelled,
-            Key::Char('c') if key.mods == Mods::CTRL => Outcome::Cancelled,
+            Key::Char('c' | 'g') if key.mods == Mods::CTRL => Outcome::Cancelled,
             Key::Tab => Outcome::Complete,
             Key::Up => self.recall(-1),
             Key::Down => self.recall(1),

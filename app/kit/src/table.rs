@@ -22,6 +22,8 @@ pub struct Table {
     /// The number of columns after the first that are scrolled out of view.
     skipped_columns: usize,
     key: Option<String>,
+    /// Whether `key` was set by `select` and is not the row at `index` yet.
+    is_jumping: bool,
     index: usize,
     top: usize,
     /// Where the rows were last drawn.
@@ -37,7 +39,7 @@ impl Table {
 
     /// Selects the row with this key at the next [`Table::sync`], and leaves follow mode.
     pub fn select(&mut self, key: String) {
-        (self.key, self.is_following) = (Some(key), false);
+        (self.key, self.is_following, self.is_jumping) = (Some(key), false, true);
     }
 
     /// Selects the first row at the next [`Table::sync`].
@@ -53,9 +55,13 @@ impl Table {
         } else {
             found.unwrap_or(self.index)
         };
+        if let Some(found) = found.filter(|_| self.top > 0 && !self.is_jumping) {
+            // Rows were added or removed above it. The selection stays at its place on the screen.
+            self.top = (self.top + found).saturating_sub(self.index);
+        }
         self.index = index.min(rows.row_count().saturating_sub(1));
         if let Some(row) = rows.row(self.index) {
-            self.key = Some(row.key.clone());
+            (self.key, self.is_jumping) = (Some(row.key.clone()), false);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use qd_core::{Clock as _, Now, RealClock, Timestamp};
+use qd_core::{Clock as _, RealClock, TimeContext, Timestamp};
 
 /// The timestamp that panes show, or `None` while they are live. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -32,6 +32,6 @@ impl TimeCursor {
 
 /// Returns the current time in the machine's time zone.
 #[must_use]
-pub fn now() -> Now {
-    Now::local(RealClock::new().now().wall)
+pub fn now() -> TimeContext {
+    TimeContext::local(RealClock::new().now().wall)
 }

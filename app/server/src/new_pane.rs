@@ -189,7 +189,22 @@ impl Session {
     }
 
     /// Adds a pane only if it can be opened. Otherwise the layout is unchanged, and no program sees a resize.
-    fn add_pane(&mut self, spec: PaneSpec) -> Result<(), String> {
+    fn add_pane(&mut self, mut spec: PaneSpec) -> Result<(), String> {
+        let is_taken = |name: &str| {
+            self.slots
+                .values()
+                .any(|slot| slot.spec.name.as_ref().unwrap_or(&slot.spec.kind) == name)
+        };
+        if self
+            .factories
+            .kind(&spec.kind)
+            .is_some_and(|kind| kind.needs_unique_name)
+            && is_taken(&spec.kind)
+        {
+            spec.name = (2..)
+                .map(|number| format!("{}-{number}", spec.kind))
+                .find(|name| !is_taken(name));
+        }
         let before = self.model.clone();
         let action = Action::NewPane { spec, direction: None };
         let mut other_effects = Vec::new();

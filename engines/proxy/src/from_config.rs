@@ -460,7 +460,10 @@ mod tests {
         );
         let loaded = config::parse("p.yaml", &text, qd_tree::Format::Yaml).unwrap_or_else(|e| panic!("{e}"));
         let warnings: Vec<_> = loaded.warnings.iter().map(|w| w.message.as_str()).collect();
-        assert_eq!(warnings, ["TCPRoute `two` is ignored on listener `in`, which already has TCPRoute `one`"]);
+        assert_eq!(
+            warnings,
+            ["TCPRoute `two` is ignored on listener `in`, which already has TCPRoute `one`"]
+        );
         let listener = plan(&loaded.config).unwrap().listeners.remove(0);
         assert_eq!(&*listener.opaque.unwrap().name, "one");
     }

@@ -1,6 +1,6 @@
 //! The actions that every pane has, and the help and hints that are generated from the action list.
 
-use qd_core::{Timestamp, When};
+use qd_core::{TimeSpec, Timestamp};
 use qd_mux::ConsoleOp;
 use qd_ui::Role;
 
@@ -72,7 +72,7 @@ impl<V: View> ResourcePane<V> {
     /// Returns the view's actions, followed by the kit's.
     pub(super) fn commands(&self) -> Vec<ActionSpec<Command<V::Action>>> {
         let (spec, cx, tab) = (ActionSpec::new, &self.cx, self.tab());
-        if !self.is_running() {
+        if self.is_engine_down() {
             return vec![spec("r", "restart the engine", Command::Restart).hint("restart")];
         }
         let mut all: Vec<_> = self
@@ -181,6 +181,14 @@ impl<V: View> ResourcePane<V> {
         all
     }
 
+    /// Fills the menu, if it is open, with the current actions.
+    pub(super) fn update_menu(&mut self) {
+        let commands = matches!(self.cx.modal, Some(Modal::Menu(_))).then(|| self.listed_commands());
+        if let (Some(Modal::Menu(menu)), Some(commands)) = (&mut self.cx.modal, commands) {
+            menu.set(&commands);
+        }
+    }
+
     /// Returns all actions, for the palette and for tests.
     #[must_use]
     pub fn actions(&self) -> Vec<ActionSpec<()>> {
@@ -200,7 +208,7 @@ impl<V: View> ResourcePane<V> {
     }
 
     fn has_sections(&self) -> bool {
-        self.is_detail_visible() && !self.cx.detail.content.sections.is_empty()
+        self.cx.is_detail_open() && !self.cx.detail.content.sections.is_empty()
     }
 
     /// Runs a command, or shows why it is unavailable. Returns false if it had no effect.
@@ -286,6 +294,7 @@ impl<V: View> ResourcePane<V> {
     pub fn scroll(&mut self, scroll: Scroll) {
         let (tab, is_table, follows) = (self.cx.tab(), self.tab().is_table(), self.tab().follows);
         let is_in_detail = self.cx.is_detail_focused();
+        self.update_menu();
         match &mut self.cx.modal {
             Some(Modal::Menu(menu)) => menu.scroll(scroll),
             Some(Modal::Page(page)) => page.scroll(scroll),
@@ -330,7 +339,7 @@ impl<V: View> ResourcePane<V> {
 
     pub(super) fn set_time_from(&mut self, text: &str) -> Result<(), InputError> {
         let now = crate::now();
-        let when = When::parse(text.trim(), &now).map_err(|error| error.to_string())?;
+        let when = TimeSpec::parse(text.trim(), &now).map_err(|error| error.to_string())?;
         self.set_time(Some(when.start(now.at)));
         Ok(())
     }

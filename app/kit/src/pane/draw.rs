@@ -141,13 +141,10 @@ impl<V: View> ResourcePane<V> {
     }
 
     fn draw_main(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus) -> Cursor {
-        let commands = matches!(self.cx.modal, Some(Modal::Menu(_))).then(|| self.listed_commands());
+        self.update_menu();
         match &mut self.cx.modal {
             _ if area.is_empty() => {}
-            Some(Modal::Menu(menu)) => {
-                menu.set(&commands.unwrap_or_default());
-                menu.draw(canvas, area);
-            }
+            Some(Modal::Menu(menu)) => menu.draw(canvas, area),
             Some(Modal::Page(page)) => page.draw(canvas, area, Focus::Focused),
             Some(Modal::Form(form, _)) => return form.draw(canvas, area),
             _ => return self.draw_split(canvas, area, focus),
@@ -335,7 +332,7 @@ fn draw_engine_state(canvas: &mut Canvas<'_>, area: Rect, kind: &str, state: &En
             Role::TextError,
         ),
         (EngineState::Stopped(_), _) => (format!("The {kind} engine has stopped; r restarts it."), Role::TextDim),
-        (state, None) => (state.word().to_owned(), Role::TextDim),
+        (state, None) => (state.as_str().to_owned(), Role::TextDim),
     };
     canvas.paragraph(area, &text, role);
     None

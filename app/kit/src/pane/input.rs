@@ -39,7 +39,7 @@ impl<V: View> ResourcePane<V> {
         if matches!(event, InputEvent::Key(key) if key.kind != KeyKind::Release) {
             self.cx.status.clear();
         }
-        let is_for_body = self.is_body_focused() && self.prefix.is_none() && self.is_running();
+        let is_for_body = self.is_body_focused() && self.prefix.is_none() && !self.is_engine_down();
         let is_used = is_for_body && self.view.body_input(event, &mut self.cx)
             || match event {
                 InputEvent::Key(key) if key.kind != KeyKind::Release => {

@@ -6,7 +6,7 @@ mod input;
 
 use std::time::{Duration, Instant};
 
-use qd_core::{Filter, Wake};
+use qd_core::{EngineState, Filter, Wake};
 use qd_frame::Frame;
 use qd_mux::Mode;
 use qd_tty::{Rect, Size};
@@ -67,8 +67,10 @@ impl<V: View> ResourcePane<V> {
         &self.view.tabs()[self.cx.tab()]
     }
 
-    fn is_running(&self) -> bool {
-        self.view.engine().is_none_or(|engine| engine.state().is_running())
+    /// Returns whether the engine has stopped or failed. Keys that are typed while it starts are not lost.
+    fn is_engine_down(&self) -> bool {
+        let is_up = |state: &EngineState| state.is_running() || matches!(state, EngineState::Starting);
+        self.view.engine().is_some_and(|engine| !is_up(&engine.state()))
     }
 
     fn is_detail_visible(&self) -> bool {
@@ -224,8 +226,8 @@ impl<V: View> ResourcePane<V> {
     /// Returns the text at the right end of the pane's frame.
     #[must_use]
     pub fn status(&self) -> String {
-        if let Some(engine) = self.view.engine().filter(|_| !self.is_running()) {
-            return engine.state().word().to_owned();
+        if let Some(engine) = self.view.engine().filter(|engine| !engine.state().is_running()) {
+            return engine.state().as_str().to_owned();
         }
         let state = self.cx.state();
         let filter =

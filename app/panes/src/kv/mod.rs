@@ -37,6 +37,7 @@ use rows::Item;
 
 pub(crate) const KIND: PaneKind = PaneKind {
     templates: options::TEMPLATES,
+    needs_unique_name: true,
     time_mode: TimeMode::Follows,
     has_handover_state: true,
     ..PaneKind::new("kv", "a replicated key-value store: nodes, regions and keys", open)
@@ -122,7 +123,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     context
         .outlet
         .bus()
-        .set_inlet(name, Some(qd_bus::Inlet::Store(cluster)));
+        .register_inlet(name, Arc::new(qd_kv_view::StoreInlet(cluster)));
     Ok(Box::new(pane))
 }
 

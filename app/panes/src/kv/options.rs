@@ -19,7 +19,7 @@ use crate::{
     kind::{OpenContext, base_dir, option, state_dir},
 };
 
-/// The default address, which saved sessions also contain. It does not count as chosen by the user.
+/// The address in the default layout and the form. It does not count as chosen by the user.
 const ANY_PORT: &str = "127.0.0.1:0";
 /// The longest pause between attempts to start the session's store.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(4);
@@ -51,8 +51,9 @@ pub(super) const TEMPLATES: &[PaneTemplate] = &[
             Field::new(
                 "listen",
                 FieldKind::Text,
-                "Client address, for example 127.0.0.1:2379 (default: a free local port)",
-            ),
+                "Client address, for example 127.0.0.1:2379 (port 0 picks a free one)",
+            )
+            .initial(ANY_PORT),
             Field::new(
                 "data",
                 FieldKind::Path,
@@ -177,7 +178,7 @@ fn embedded_config(spec: &PaneSpec, state: Option<&Path>, name: &str) -> Result<
     Ok(EngineConfig {
         data: option(spec, "data").map_or_else(default_dir, |dir| base_dir(spec).join(dir)),
         nodes,
-        listen: option(spec, "listen").unwrap_or(ANY_PORT).to_owned(),
+        listen: option(spec, "listen").unwrap_or("127.0.0.1:2379").to_owned(),
     })
 }
 
@@ -193,23 +194,6 @@ fn access(spec: &PaneSpec) -> Result<(Access, Access), Refused> {
         (None, None | Some(ANY_PORT)) => (Access::Owner, Access::Owner),
         (None, Some(_)) => (Access::Everyone, Access::Owner),
     })
-}
-
-/// Returns the name of a store and its default directory. Further unnamed stores are `kv-2`, `kv-3` and so on.
-fn store_name(context: &OpenContext<'_>, spec: &PaneSpec) -> String {
-    let mut name = spec.name.clone().unwrap_or_else(|| "kv".to_owned());
-    // Without another pane of this name, a store of this name is shutting down and will release its directory.
-    if spec.name.is_none() && context.outlet.source().as_str() != name {
-        let (engines, mut number) = (context.supervisor.handles(), 1);
-        while engines
-            .iter()
-            .any(|engine| engine.downcast::<KvEngine>().is_some() && engine.source().as_str() == name)
-        {
-            number += 1;
-            name = format!("kv-{number}");
-        }
-    }
-    name
 }
 
 /// Attaches to the cluster that the options name, or starts a store in the session.
@@ -251,8 +235,7 @@ pub(super) fn start_engine(context: &OpenContext<'_>, spec: &PaneSpec) -> Result
         (None, None) => {
             let (access, fallback_access) = access(spec)?;
             let session = SessionOptions::new(access, fallback_access);
-            let name = store_name(context, spec);
-            let config = embedded_config(spec, context.session.state.as_deref(), &name)?;
+            let config = embedded_config(spec, context.session.state.as_deref(), name)?;
             // A full or read-only disk may become writable at any time.
             let backoff = Backoff {
                 cap: MAX_RESTART_DELAY,
@@ -264,11 +247,7 @@ pub(super) fn start_engine(context: &OpenContext<'_>, spec: &PaneSpec) -> Result
                 ..Policy::default()
             };
             let run = move |config, cx| KvEngine::run_in_session(config, session.clone(), cx);
-            Arc::new(
-                supervisor
-                    .start_with(SourceId::new(&*name), config, policy, run)
-                    .map_err(refused)?,
-            )
+            Arc::new(supervisor.start_with(source, config, policy, run).map_err(refused)?)
         }
     })
 }
@@ -307,7 +286,10 @@ mod tests {
             Writes::On
         );
         let config = embedded_config(&spec(&[("data", "kv")]), None, "kv").unwrap();
-        assert_eq!((&*config.data, &*config.listen), (Path::new("/etc/kv"), ANY_PORT));
+        assert_eq!(
+            (&*config.data, &*config.listen),
+            (Path::new("/etc/kv"), "127.0.0.1:2379")
+        );
         assert!(embedded_config(&spec(&[("nodes", "0")]), None, "kv").is_err());
         for invalid in [("cert", "c"), ("user", "root"), ("write", "maybe")] {
             assert!(attach_config(&spec(&[invalid]), "a").is_err(), "{invalid:?}");

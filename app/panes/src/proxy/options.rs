@@ -35,8 +35,9 @@ const CONFIG_FIELD: Field = Field::new(
 const MODE_FIELD: Field = Field::new(
     "mode",
     FieldKind::Choice(&["forward"]),
-    "type forward; clients then use the proxy with curl -x or HTTP_PROXY",
-);
+    "clients use the proxy with curl -x or HTTP_PROXY",
+)
+.initial("forward");
 
 pub(super) const TEMPLATES: &[PaneTemplate] = &[
     PaneTemplate {
@@ -52,7 +53,7 @@ pub(super) const TEMPLATES: &[PaneTemplate] = &[
     PaneTemplate {
         name: "forward proxy",
         description: "a proxy for outgoing requests to any host",
-        fields: &[MODE_FIELD.required(), LISTEN_FIELD],
+        fields: &[LISTEN_FIELD, MODE_FIELD.required()],
     },
 ];
 

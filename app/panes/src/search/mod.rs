@@ -267,7 +267,7 @@ impl View for SearchView {
         self.run(action, cx)
     }
 
-    // The kit ignores keys until an engine runs, which would lose the start of a query.
+    // The query is drawn from the start, while the engine is still starting.
     fn engine(&self) -> Option<&dyn Handle> {
         self.has_failed().then_some(&self.handle)
     }

@@ -21,6 +21,7 @@ impl SearchPane {
     pub(crate) fn everything(
         supervisor: &Supervisor,
         wake: Wake,
+        time: TimeCursor,
         sources: Vec<Arc<dyn Source>>,
         root: PathBuf,
     ) -> Result<Self, Refused> {
@@ -30,7 +31,7 @@ impl SearchPane {
         };
         let mut view = SearchView::start(supervisor, Arc::clone(&wake), config, root)?;
         (view.is_picker, view.opens_preview) = (true, true);
-        Ok(Self(ResourcePane::new(view, TimeCursor::default(), wake)))
+        Ok(Self(ResourcePane::new(view, time, wake)))
     }
 
     /// Returns whether the user has finished with the picker.

@@ -51,21 +51,13 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// A longer interval means that the statistics were not visible, so the charts leave it out.
 const MAX_CHART_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The chart of a counter that is only sampled while it is visible.
-#[derive(Debug, Default)]
-struct History {
-    series: Series,
-    /// The sum of the increases that were observed.
-    total: u64,
-}
-
 /// The last two samples of one run of a machine, and the history of its rates.
 #[derive(Debug, Default)]
 pub(super) struct Rates {
     older: Arc<View>,
     newer: Arc<View>,
     /// One for each of [`CHARTS`].
-    history: [History; 3],
+    history: [Series; 3],
 }
 
 /// Returns the average CPU time of the vCPUs in hundredths of a second, so that its rate is a percentage.
@@ -101,12 +93,15 @@ impl Rates {
         } else {
             return;
         }
-        let is_recent = view.uptime <= self.older.uptime.map(|t| t + MAX_CHART_INTERVAL);
-        for (history, (.., counter)) in self.history.iter_mut().zip(CHARTS) {
-            if is_recent {
-                history.total += counter(view).saturating_sub(counter(&self.older));
+        let interval = self
+            .newer
+            .uptime
+            .zip(self.older.uptime)
+            .and_then(|(new, old)| new.checked_sub(old));
+        if interval.is_some_and(|interval| (MIN_INTERVAL..=MAX_CHART_INTERVAL).contains(&interval)) {
+            for (series, (.., counter)) in self.history.iter().zip(CHARTS) {
+                series.record(self.per_second(|view| Some(counter(view))) as f64);
             }
-            history.series.record_total(history.total);
         }
     }
 
@@ -118,7 +113,7 @@ impl Rates {
             .zip(&self.history)
             .zip(is_present)
             .filter(|(_, is_present)| *is_present);
-        all.map(|(((title, unit, _), history), _)| Chart::new(title, *unit, Role::TextInfo, &history.series))
+        all.map(|(((title, unit, _), history), _)| Chart::new(title, *unit, Role::TextInfo, history))
             .collect()
     }
 
@@ -298,18 +293,16 @@ mod tests {
     #[test]
     fn charts_leave_out_the_time_while_the_pane_was_hidden() {
         let mut rates = Rates::default();
-        for (uptime, cpu_millis) in [(0, 0), (1, 500), (60, 30_000), (61, 30_250)] {
+        for (uptime, cpu_millis) in [(0, 0), (60, 30_000), (61, 30_250)] {
             rates.record(&Arc::new(View {
                 uptime: Some(Duration::from_secs(uptime)),
                 vcpus: 2,
                 vcpu_times: vec![Duration::from_millis(cpu_millis); 2],
                 ..View::default()
             }));
+            assert_eq!(rates.history[0].is_active(60), uptime == 61);
         }
-        assert_eq!(
-            (rates.history[0].total, rates.per_second(|v| Some(cpu_time(v)))),
-            (50 + 25, 25)
-        );
+        assert_eq!(rates.per_second(|v| Some(cpu_time(v))), 25);
         assert_eq!(rates.charts().len(), 1);
     }
 }

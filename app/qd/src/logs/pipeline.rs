@@ -44,16 +44,6 @@ impl ConfigArgs {
             ..LoadOptions::default()
         }
     }
-
-    /// Returns the files and directories to watch.
-    fn watched(&self) -> Vec<PathBuf> {
-        self.paths()
-            .into_iter()
-            .map(|p| match p {
-                ConfigPath::File(p, _) | ConfigPath::Dir(p) => p,
-            })
-            .collect()
-    }
 }
 
 /// Returns true if Vector's variable for `--dangerously-allow-env-var-interpolation` is set.
@@ -270,7 +260,7 @@ pub(super) fn print_log_event(e: &qd_logs_model::InternalEvent) {
 }
 
 /// Returns the latest modification time of these paths, including directory entries.
-fn newest(paths: &[PathBuf]) -> Option<SystemTime> {
+fn newest(paths: &[ConfigPath]) -> Option<SystemTime> {
     fn of(path: &Path, depth: u8) -> Option<SystemTime> {
         let meta = std::fs::metadata(path).ok()?;
         let own = meta.modified().ok();
@@ -284,7 +274,11 @@ fn newest(paths: &[PathBuf]) -> Option<SystemTime> {
             .filter_map(|e| of(&e.path(), depth - 1));
         inner.chain(own).max()
     }
-    paths.iter().filter_map(|p| of(p, 3)).max()
+    paths
+        .iter()
+        .flat_map(ConfigPath::existing_paths)
+        .filter_map(|p| of(&p, 3))
+        .max()
 }
 
 /// A command from a signal or the file watcher.
@@ -330,7 +324,7 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
         }
     });
     if a.watch_config {
-        let paths = a.config.watched();
+        let paths = a.config.paths();
         std::thread::spawn(move || {
             let mut seen = newest(&paths);
             loop {

@@ -204,6 +204,10 @@ impl ResolvedTheme {
             (_, Some(rgb)) if self.depth == ColorDepth::Indexed256 => Color::indexed(nearest_indexed(rgb)),
             _ => color,
         };
+        if style.attrs.contains(Attrs::DIM) {
+            // Terminals dim by an unknown amount.
+            (style.fg, style.attrs) = (self.style(TextDim).fg, style.attrs - Attrs::DIM);
+        }
         style.bg = convert(style.bg);
         style.fg = readable(convert(style.fg), style.bg);
         style

@@ -5,15 +5,15 @@ use proptest::prelude::*;
 use qd_frame::{ColorDepth, Frame};
 use qd_tty::{Cell, Key, KeyEvent, Mods, MouseButton, MouseEvent, MouseKind, Rect, Size, Sym};
 use qd_ui::{
-    Completion, Confirm, ConfirmKind, Feed, Glyphs, Level, Look, Multi, Outcome, Overlay, PickItem, Picker, Prompt,
-    Role, Submit, Theme, Toasts, Viewer, ViewerLine,
+    Completion, Confirm, ConfirmKind, Feed, Glyphs, Level, Multi, Outcome, Overlay, PickItem, Picker, Prompt,
+    ResolvedTheme, Role, Submit, Theme, Toasts, Viewer, ViewerLine,
     bars::{Hint, HintBar, StatusItem, TabBar, TabItem},
     edit::LineEdit,
     pane_frame::{FrameState, PaneFrame, Scroll, Tick},
 };
 
-fn look(glyphs: Glyphs) -> Look {
-    Look::new(&Theme::builtin("nord").unwrap(), ColorDepth::True, glyphs)
+fn look(glyphs: Glyphs) -> ResolvedTheme {
+    ResolvedTheme::new(&Theme::builtin("nord").unwrap(), ColorDepth::True, glyphs)
 }
 
 fn glyphs() -> impl Strategy<Value = Glyphs> {
@@ -85,7 +85,7 @@ fn input() -> impl Strategy<Value = Input> {
 }
 
 /// Draws on a frame with a margin around `at`; fails if a cell of the margin changed, or ASCII is not ASCII.
-fn check(size: Size, glyphs: Glyphs, draw: impl FnOnce(Rect, &mut Frame, &Look)) -> Result<(), TestCaseError> {
+fn check(size: Size, glyphs: Glyphs, draw: impl FnOnce(Rect, &mut Frame, &ResolvedTheme)) -> Result<(), TestCaseError> {
     let mut frame = Frame::new(Size::new(size.cols + 4, size.rows + 4));
     let sand = Cell {
         sym: Sym::from_char('~'),

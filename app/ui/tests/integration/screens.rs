@@ -4,10 +4,10 @@
 use crate::scenes::{SCENES, SIZES};
 use qd_frame::{ColorDepth, Frame};
 use qd_tty::{Attrs, Underline};
-use qd_ui::{Glyphs, Look, Theme};
+use qd_ui::{Glyphs, ResolvedTheme, Theme};
 
-fn look(depth: ColorDepth, glyphs: Glyphs) -> Look {
-    Look::new(&Theme::builtin("catppuccin-mocha").unwrap(), depth, glyphs)
+fn look(depth: ColorDepth, glyphs: Glyphs) -> ResolvedTheme {
+    ResolvedTheme::new(&Theme::builtin("catppuccin-mocha").unwrap(), depth, glyphs)
 }
 
 /// The screen's text between rulers, with the cursor's place.

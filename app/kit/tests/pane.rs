@@ -1,0 +1,270 @@
+//! Drives a small table pane by keys and checks what is drawn.
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
+use std::sync::Arc;
+
+use qd_core::{Timestamp, filter::FieldType};
+use qd_frame::{ColorDepth, Frame};
+use qd_kit::{
+    ActionSpec, Column, Confirm, Context, Field, FieldKind, Focus, Form, InputError, Prompt, ResourcePane, Row, Tab,
+    TimeCursor, View,
+};
+use qd_mux::Mode;
+use qd_tty::{Chord, InputEvent, KeyEvent, Size};
+use qd_ui::{Glyphs, ResolvedTheme, Theme};
+
+const COLUMNS: &[Column] = &[
+    Column::new("name", 12, FieldType::Keyword, "the file's name"),
+    Column::new("owner", 8, FieldType::Keyword, "its owner"),
+    Column::new("size", 9, FieldType::Bytes, "its size").alias("bytes"),
+];
+const TABS: &[Tab] = &[Tab::table("Files", COLUMNS), Tab::table("Recent", COLUMNS).following()];
+const FIELDS: &[Field] = &[
+    Field::new("name", FieldKind::Text, "the new file").required(),
+    Field::new("owner", FieldKind::Choice(&["root", "alice"]), "its owner"),
+];
+
+type File = (String, &'static str, u64);
+
+#[derive(Default)]
+struct Files {
+    files: Vec<File>,
+    followed: Vec<Option<Timestamp>>,
+}
+
+#[derive(Clone)]
+enum Action {
+    AskDelete,
+    Delete(String),
+    AskRename,
+    Rename(String),
+    New,
+}
+
+impl View for Files {
+    type Item = File;
+    type Action = Action;
+    const KIND: &'static str = "files";
+
+    fn title(&self, _: &Context<Self>) -> String {
+        "files".to_owned()
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        TABS
+    }
+
+    fn rows(&self, _: usize) -> Vec<Row<File>> {
+        let row = |file: &File| Row::new(&file.0, file.clone()).text(&file.0).text(file.1).bytes(file.2);
+        self.files.iter().map(row).collect()
+    }
+
+    fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
+        let is_own = cx.selected().is_some_and(|file| file.1 != "root");
+        vec![
+            ActionSpec::new("D", "delete the file", Action::AskDelete)
+                .hint("delete")
+                .require(is_own, "it is root's"),
+            ActionSpec::new("g r", "rename the file", Action::AskRename).short("rename"),
+            ActionSpec::new("+", "create a file", Action::New),
+        ]
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
+        let name = cx.selected().map(|file| file.0.clone()).unwrap_or_default();
+        match action {
+            Action::AskDelete => cx.confirm(Confirm::new(format!("delete {name}?")), Action::Delete(name)),
+            Action::Delete(name) => self.files.retain(|file| file.0 != name),
+            Action::AskRename => cx.prompt(Prompt::new("name: ", "", ""), Action::Rename(name)),
+            _ => cx.form(Form::new("new file", FIELDS, "/".into()), Action::New),
+        }
+        Ok(())
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        let file = self
+            .files
+            .iter_mut()
+            .find(|file| matches!(action, Action::Rename(name) if *name == file.0));
+        file.filter(|_| !text.is_empty()).ok_or("the name is empty")?.0 = text.to_owned();
+        Ok(())
+    }
+
+    fn submit_form(&mut self, _: &Action, form: &Form, _: &mut Context<Self>) -> Result<(), String> {
+        self.files.push((form.value("name").unwrap().to_owned(), "alice", 0));
+        Ok(())
+    }
+
+    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context<Self>) {
+        self.followed.push(at);
+    }
+}
+
+type Pane = ResourcePane<Files>;
+
+fn pane_at(time: TimeCursor) -> Pane {
+    let files = [
+        ("a.log", "root", 10),
+        ("b.log", "alice", 5000),
+        ("c\x1b[2J", "alice", 300),
+    ];
+    let files = files.map(|(name, owner, size)| (name.to_owned(), owner, size)).into();
+    let mut pane = ResourcePane::new(
+        Files {
+            files,
+            ..Files::default()
+        },
+        time,
+        Arc::new(|| {}),
+    );
+    draw(&mut pane);
+    pane
+}
+
+fn pane() -> Pane {
+    pane_at(TimeCursor::default())
+}
+
+fn draw_at(pane: &mut Pane, size: Size, theme: &ResolvedTheme) -> String {
+    let mut frame = Frame::new(size);
+    let area = frame.area();
+    pane.draw(&mut frame, area, theme, Focus::Focused);
+    assert_eq!(pane.screen_text(), frame.to_text());
+    frame.to_text()
+}
+
+fn theme() -> ResolvedTheme {
+    ResolvedTheme::new(&Theme::builtin("nord").unwrap(), ColorDepth::True, Glyphs::Unicode)
+}
+
+fn draw(pane: &mut Pane) -> String {
+    draw_at(pane, Size::new(60, 20), &theme())
+}
+
+/// Presses keys, separated by blanks. A word that is not a key is typed. Returns the screen.
+fn press(pane: &mut Pane, keys: &str) -> String {
+    for word in keys.split(' ') {
+        pane.input(&match word.parse::<Chord>() {
+            Ok(chord) => InputEvent::Key(KeyEvent::new(chord.key, chord.mods)),
+            Err(_) => InputEvent::Paste(word.as_bytes().to_vec()),
+        });
+    }
+    draw(pane)
+}
+
+fn names(pane: &Pane) -> String {
+    pane.cx.rows().iter().map(|row| &row.key[..1]).collect()
+}
+
+fn selected(pane: &Pane) -> &str {
+    &pane.cx.selected().unwrap().0
+}
+
+#[test]
+fn filters_use_typed_values_and_can_be_inverted_and_cancelled() {
+    let mut pane = pane();
+    for (keys, expected) in [
+        ("/ bytes:>1K Enter", "b"),
+        ("!", "ac"),
+        ("!", "b"),
+        ("/ Ctrl-u own Tab al Tab", "bc"),
+        ("Esc", "b"),
+        ("Esc g g *", "a"),
+        ("\\ / sort:-size Space limit:2 Enter", "bc"),
+    ] {
+        press(&mut pane, keys);
+        assert_eq!(names(&pane), expected, "{keys}");
+    }
+    assert_eq!(pane.status(), "[sort:-size limit:2] 2/3");
+    assert!(press(&mut pane, "\\ / none Enter").contains("0 of 3 match the filter"));
+    assert!(press(&mut pane, "\\ / size:>big Enter").contains("big"));
+    assert_eq!(pane.mode(), Mode::Input, "an invalid filter stays open");
+}
+
+#[test]
+fn the_selection_stays_on_its_row_when_rows_move() {
+    let mut pane = pane();
+    assert!(press(&mut pane, "j S S").contains("sorted by size"));
+    assert_eq!((names(&pane).as_str(), selected(&pane)), ("bca", "b.log"));
+    pane.view.files.insert(0, ("z".to_owned(), "root", 1 << 20));
+    draw(&mut pane);
+    assert_eq!((names(&pane).as_str(), selected(&pane)), ("zbca", "b.log"));
+}
+
+#[test]
+fn a_following_tab_stops_when_the_user_moves_up() {
+    let mut pane = pane();
+    for (keys, name, expected) in [
+        ("2", "d", "d"),
+        ("k", "e", "c\x1b[2J"),
+        ("G", "f", "f"),
+        ("d", "g", "f"),
+    ] {
+        press(&mut pane, keys);
+        pane.view.files.push((name.to_owned(), "root", 0));
+        draw(&mut pane);
+        assert_eq!(selected(&pane), expected, "{keys}");
+    }
+}
+
+#[test]
+fn one_action_list_drives_keys_menu_help_and_hints() {
+    let mut pane = pane();
+    let has_hint = |pane: &Pane, label: &str| pane.hints().iter().any(|hint| hint.1 == label);
+    assert!(press(&mut pane, "D").contains("unavailable: it is root's") && !has_hint(&pane, "delete"));
+    assert!(press(&mut pane, "?").contains("g r               rename the file"));
+    assert!(press(&mut pane, "Esc j a").contains("delete the file"));
+    assert!(press(&mut pane, "Enter").contains("delete b.log?"));
+    assert!(press(&mut pane, "Enter Esc").contains("cancelled") && has_hint(&pane, "delete"));
+    press(&mut pane, "g");
+    assert!(has_hint(&pane, "rename"));
+    press(&mut pane, "Esc");
+    assert!(pane.run_action("delete the file") && !pane.run_action("fly"));
+    press(&mut pane, "y");
+    assert_eq!(names(&pane), "ac");
+}
+
+#[test]
+fn prompts_and_forms_keep_their_input_after_an_error() {
+    let mut pane = pane();
+    assert!(press(&mut pane, "g r Enter").contains("the name is empty"));
+    assert!(press(&mut pane, "x.log Enter g r Up").contains("name: x.log"));
+    assert!(press(&mut pane, "Esc + Enter").contains("`name` is required"));
+    assert!(press(&mut pane, "new.log Tab bob Enter").contains("invalid owner `bob`: expected root, alice"));
+    press(&mut pane, "Ctrl-u al Tab Enter");
+    assert_eq!(names(&pane), "xbcn");
+}
+
+#[test]
+fn only_panes_with_the_same_time_cursor_move_together() {
+    let time = TimeCursor::default();
+    let mut panes = [pane_at(time.clone()), pane_at(time.clone()), pane()];
+    press(&mut panes[0], "t : 2026-01-31T12:00:00Z Enter");
+    let followed = panes.each_mut().map(|pane| (draw(pane), pane.view.followed.clone()).1);
+    assert_eq!(time.get(), Some(Timestamp(1_769_860_800_000_000_000)));
+    assert_eq!(followed, [vec![time.get()], vec![time.get()], Vec::new()]);
+}
+
+#[test]
+fn every_state_draws_at_every_size_without_control_characters() {
+    let theme = theme();
+    for keys in [
+        "G",
+        "Enter w",
+        "a",
+        "?",
+        "/ own Tab",
+        "j D",
+        "g r Enter",
+        "+",
+        "Right Right",
+    ] {
+        let mut pane = pane();
+        assert!(!press(&mut pane, keys).contains('\x1b'));
+        for cols in (0..24).chain([61, 141]) {
+            for rows in 0..20 {
+                draw_at(&mut pane, Size::new(cols, rows), &theme);
+            }
+        }
+    }
+}

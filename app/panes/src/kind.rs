@@ -1,0 +1,159 @@
+//! The descriptor of a kind of pane, and what a pane gets from its session. Panes import this, never the registry.
+
+use std::{path::PathBuf, sync::Arc};
+
+use qd_bus::Outlet;
+use qd_core::{Handle, Supervisor, Wake};
+use qd_kit::{Field, ResourcePane, TimeCursor, View};
+use qd_mux::PaneSpec;
+use qd_tty::Size;
+
+use crate::{Pane, Refused};
+
+/// How a pane behaves when the time cursor is in the past.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeMode {
+    /// It moves to that time in its own data.
+    Follows,
+    /// The session shows its recorded screen.
+    Recorded,
+    /// It stays live.
+    LiveOnly,
+}
+
+/// An entry of the "New pane" list. Its form's values become the pane's options.
+#[derive(Debug, Clone, Copy)]
+pub struct PaneTemplate {
+    /// The name in the list and the palette.
+    pub name: &'static str,
+    /// What the pane will do.
+    pub description: &'static str,
+    /// The options to ask for. Empty values are left out.
+    pub fields: &'static [Field],
+}
+
+/// Opens a pane.
+pub(crate) type OpenPane = fn(&OpenContext<'_>, &PaneSpec) -> Result<Box<dyn Pane>, Refused>;
+
+/// A kind of pane.
+#[derive(Debug, Clone, Copy)]
+pub struct PaneKind {
+    /// The name in layouts and commands.
+    pub name: &'static str,
+    /// What it shows.
+    pub description: &'static str,
+    /// The ways to create one interactively.
+    pub templates: &'static [PaneTemplate],
+    /// Its behaviour in the past.
+    pub time_mode: TimeMode,
+    /// Whether its engine has listeners or guests that an upgrade must hand over.
+    pub has_handover_state: bool,
+    /// Whether it creates a control socket in the session's socket directory.
+    pub has_control_socket: bool,
+    /// Whether it stores data under the pane's name, so that two such panes need different names.
+    pub needs_unique_name: bool,
+    /// Engines with a lower number drain first during an upgrade. With `None` the engine keeps running.
+    pub drain_order: Option<u8>,
+    pub(crate) open: OpenPane,
+}
+
+impl PaneKind {
+    /// Creates a kind that is always live and has no state to hand over.
+    pub(crate) const fn new(name: &'static str, description: &'static str, open: OpenPane) -> Self {
+        Self {
+            name,
+            description,
+            templates: &[],
+            time_mode: TimeMode::LiveOnly,
+            has_handover_state: false,
+            has_control_socket: false,
+            needs_unique_name: false,
+            drain_order: Some(1),
+            open,
+        }
+    }
+}
+
+/// A page of the session's HTTP service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Page {
+    /// Metrics in Prometheus' text format.
+    Metrics,
+    /// The session as JSON.
+    Session,
+    /// The panes as JSON.
+    Panes,
+}
+
+/// Requests a page from the session, which responds on its own thread.
+pub type Console = Arc<dyn Fn(Page, tokio::sync::oneshot::Sender<String>) + Send + Sync>;
+
+/// The session's directories, services and settings that panes may use.
+#[derive(Clone, Default)]
+pub struct PaneContext {
+    /// A directory for sockets, private to the user.
+    pub sockets: Option<PathBuf>,
+    /// The session's HTTP pages.
+    pub console: Option<Console>,
+    /// The session's own log file.
+    pub log: Option<PathBuf>,
+    /// A directory for the data of this session's engines.
+    pub state: Option<PathBuf>,
+    /// The settings for reading logs.
+    pub logs: qd_config::LogConfig,
+}
+
+/// Everything that opening a pane needs.
+pub(crate) struct OpenContext<'a> {
+    pub(crate) runtime: &'a tokio::runtime::Handle,
+    pub(crate) supervisor: &'a Supervisor,
+    pub(crate) session: &'a PaneContext,
+    pub(crate) wake: Wake,
+    pub(crate) time: TimeCursor,
+    pub(crate) size: Size,
+    /// Where the pane publishes its records.
+    pub(crate) outlet: &'a Arc<Outlet>,
+}
+
+impl OpenContext<'_> {
+    /// Forwards an engine's records to the bus.
+    pub(crate) fn publish(&self, engine: &dyn Handle) {
+        self.outlet.forward(engine, self.runtime);
+    }
+
+    /// Wraps a view in a pane and applies the `view` and `filter` options.
+    pub(crate) fn pane<V: View>(&self, view: V, spec: &PaneSpec) -> Result<ResourcePane<V>, Refused> {
+        let mut pane = ResourcePane::new(view, self.time.clone(), Arc::clone(&self.wake));
+        if let Some(name) = option(spec, "view") {
+            pane.show_tab_named(name).map_err(Refused)?;
+        }
+        if let Some(filter) = option(spec, "filter") {
+            pane.set_filter(filter)
+                .map_err(|error| Refused(format!("invalid `filter` option: {error}")))?;
+        }
+        Ok(pane)
+    }
+}
+
+/// Returns a pane's trimmed option, unless it is absent or empty.
+pub(crate) fn option<'s>(spec: &'s PaneSpec, key: &str) -> Option<&'s str> {
+    spec.args
+        .get(key)
+        .map(|value| value.trim())
+        .filter(|value| !value.is_empty())
+}
+
+/// Returns the directory that a pane's relative paths start at.
+pub(crate) fn base_dir(spec: &PaneSpec) -> PathBuf {
+    spec.cwd.as_deref().map(PathBuf::from).unwrap_or_default()
+}
+
+/// Returns a pane's `state` option, or else the kind's directory below the user's state directory.
+pub(crate) fn state_dir(spec: &PaneSpec, kind: &str) -> PathBuf {
+    let default = || {
+        qd_config::Paths::resolve(&|name| std::env::var(name).ok())
+            .state_dir
+            .join(kind)
+    };
+    spec.args.get("state").map_or_else(default, PathBuf::from)
+}

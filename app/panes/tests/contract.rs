@@ -1,0 +1,304 @@
+//! The contract of every registered kind of pane: readable cells in every theme, and one meaning for each verb's key.
+#![cfg(all(
+    feature = "kv",
+    feature = "logs",
+    feature = "proxy",
+    feature = "search",
+    feature = "vm"
+))]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers")]
+
+use std::{
+    collections::BTreeSet,
+    io::{Read, Write},
+    net::TcpStream,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_frame::{ColorDepth, Frame};
+use qd_mux::{Action, PaneSpec, VERBS};
+use qd_panes::{Factories, Focus, Pane, PaneContext, PaneEvent, TestKinds, TimeCursor};
+use qd_tty::{Attrs, Cell, Chord, InputEvent, KeyEvent, Size};
+use qd_ui::{Glyphs, ResolvedTheme, Role, Theme, contrast_ratio, theme::rgb_of};
+
+const MIN_CONTRAST: f64 = 4.5;
+const BLACK: (u8, u8, u8) = (0, 0, 0);
+const WHITE: (u8, u8, u8) = (255, 255, 255);
+const SIZES: [Size; 2] = [Size::new(78, 20), Size::new(158, 41)];
+/// Every level, and colours that are unreadable on either a dark or a light background.
+const LOG: &str = "2026-01-31T12:00:00Z DEBUG starting\n\
+    2026-01-31T12:00:01Z INFO \x1b[30mblack\x1b[34mblue\x1b[97mwhite\x1b[38;5;232mgrey\x1b[38;2;255;255;200mpale\x1b[0m\n\
+    2026-01-31T12:00:02Z WARN \x1b[41;35mon red\x1b[0m \x1b[2mdim\x1b[0m\n2026-01-31T12:00:03Z ERROR needle\n";
+const PIPELINE: &str = "sources: {demo: {type: demo_logs, format: json, interval: 0.05}}\n\
+    sinks: {out: {type: blackhole, inputs: [demo]}}\n";
+
+/// A kind's options, the text that shows that it has data, and keys that lead to its states beyond the common ones.
+type Fixture = (
+    &'static [(&'static str, &'static str)],
+    &'static str,
+    &'static [&'static str],
+);
+
+fn fixture(kind: &str) -> Fixture {
+    match kind {
+        "kv" => (
+            &[("listen", "127.0.0.1:0")],
+            "follower",
+            &["2 + a/b=1 Enter", "2 Enter", "2 D"],
+        ),
+        "logs" => (
+            &[("path", "a.log")],
+            "needle",
+            &["k", "k k", "k k k", "t h", "x", "c", "/ Ctrl-t needle Enter"],
+        ),
+        "pipeline" => (&[("config", "pipeline.yaml")], "blackhole", &["x", "l", "Tab"]),
+        "proxy" => (
+            &[("to", "127.0.0.1:1"), ("listen", "127.0.0.1:0")],
+            "/contract",
+            &["Enter Right", "Space", "3 D"],
+        ),
+        "search" => (&[("path", "."), ("query", "needle")], "a.log", &["p", "x"]),
+        "vm" => (&[("config", "none.json")], "", &["M", "x", "+"]),
+        other => panic!("add a fixture for the kind {other}"),
+    }
+}
+
+fn theme(name: &str, depth: ColorDepth) -> ResolvedTheme {
+    ResolvedTheme::new(&Theme::builtin(name).unwrap(), depth, Glyphs::Unicode)
+}
+
+fn draw(pane: &mut dyn Pane, size: Size, theme: &ResolvedTheme) -> Frame {
+    let mut frame = Frame::new(size);
+    let area = frame.area();
+    pane.resize(size);
+    pane.draw(&mut frame, area, theme, Focus::Focused);
+    frame
+}
+
+/// Presses keys, separated by blanks. A word that is not a key is pasted.
+fn press(pane: &mut dyn Pane, keys: &str) {
+    for word in keys.split(' ').filter(|word| !word.is_empty()) {
+        pane.input(&match word.parse::<Chord>() {
+            Ok(chord) => InputEvent::Key(KeyEvent::new(chord.key, chord.mods)),
+            Err(_) => InputEvent::Paste(word.as_bytes().to_vec()),
+        });
+    }
+}
+
+/// Sends a request through a proxy pane whose title names its listener.
+fn send_request(pane: &mut dyn Pane) {
+    for event in pane.events() {
+        let PaneEvent::Title(title) = event else { continue };
+        if let Some(mut stream) = title
+            .split(' ')
+            .nth(2)
+            .filter(|at| *at != "127.0.0.1:1")
+            .and_then(|at| TcpStream::connect(at).ok())
+        {
+            stream
+                .write_all(b"GET /contract HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+                .unwrap();
+            stream.read_to_end(&mut Vec::new()).unwrap();
+        }
+    }
+}
+
+fn open(factories: &Factories, kind: &str, dir: &Path) -> Box<dyn Pane> {
+    let (options, ready, _) = fixture(kind);
+    let dir = dir.to_str().unwrap();
+    let args = options
+        .iter()
+        .chain(&[("state", dir)])
+        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+        .collect();
+    let spec = PaneSpec {
+        kind: kind.to_owned(),
+        cwd: Some(dir.to_owned()),
+        args,
+        ..PaneSpec::default()
+    };
+    let mut pane = factories.make(&spec, SIZES[1], &factories.bus().outlet(kind)).unwrap();
+    let (deadline, theme) = (
+        Instant::now() + Duration::from_secs(60),
+        theme("nord", ColorDepth::True),
+    );
+    loop {
+        let screen = draw(&mut *pane, SIZES[1], &theme).to_text();
+        if screen.contains(ready) {
+            return pane;
+        }
+        assert!(Instant::now() < deadline, "{kind} shows no {ready}:\n{screen}");
+        if kind == "proxy" {
+            // Flows before the pane's tap is attached are not listed.
+            press(&mut *pane, "a Esc");
+            send_request(&mut *pane);
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Runs a check on each kind of pane, and fails with the problems that it returns.
+fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String>)) {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("a.log"), LOG).unwrap();
+    std::fs::write(dir.path().join("pipeline.yaml"), PIPELINE).unwrap();
+    let context = PaneContext {
+        state: Some(dir.path().to_owned()),
+        ..PaneContext::default()
+    };
+    let factories = Factories::with_time_cursor(Arc::new(|| {}), TestKinds::Hidden, context, TimeCursor::default());
+    let mut problems = BTreeSet::new();
+    for kind in factories.pane_kinds() {
+        assert!(
+            !kind.templates.is_empty(),
+            "{} is missing from the New pane list",
+            kind.name
+        );
+        check(kind.name, &mut *open(&factories, kind.name, dir.path()), &mut problems);
+    }
+    factories.shut_down(Duration::from_secs(10));
+    assert!(
+        problems.is_empty(),
+        "{}",
+        Vec::from_iter(problems.into_iter().take(40)).join("\n")
+    );
+}
+
+/// Returns what is wrong with a cell on a terminal with these default colours.
+fn problem(
+    cell: &Cell,
+    theme: &ResolvedTheme,
+    (default_fg, default_bg): ((u8, u8, u8), (u8, u8, u8)),
+) -> Option<String> {
+    let mut text = String::new();
+    cell.sym.push_to(&mut text);
+    let is_text = text.chars().any(|c| c.is_alphanumeric() || c.is_ascii_punctuation());
+    if theme.style(Role::Background).bg.is_default() {
+        // The sixteen colours are the terminal's choice, so only colours that cancel each other can be detected.
+        let is_hidden = cell.fg == cell.bg && !cell.fg.is_default() || cell.attrs.contains(Attrs::REVERSE | Attrs::DIM);
+        return (is_text && is_hidden).then(|| "hidden text".to_owned());
+    }
+    if cell.bg.is_default() && !cell.fg.is_default() {
+        return Some("the terminal's background".to_owned());
+    }
+    let color = |color: qd_tty::Color, default| {
+        if color.is_default() {
+            Some(default)
+        } else {
+            rgb_of(color)
+        }
+    };
+    let ratio = color(cell.fg, default_fg)
+        .zip(color(cell.bg, default_bg))
+        .map_or(0.0, |(fg, bg)| contrast_ratio(fg, bg));
+    (is_text && (ratio < MIN_CONTRAST || cell.attrs.contains(Attrs::DIM))).then(|| format!("contrast {ratio:.2}"))
+}
+
+#[test]
+fn text_is_readable_in_every_theme_on_dark_and_light_terminals() {
+    let depths = [
+        ColorDepth::True,
+        ColorDepth::Indexed256,
+        ColorDepth::Ansi16,
+        ColorDepth::Mono,
+    ];
+    let names = Theme::builtin_names().iter();
+    let themes: Vec<_> = names
+        .flat_map(|name| depths.map(|depth| (name, theme(name, depth))))
+        .collect();
+    for_each_kind(|kind, pane, problems| {
+        let common = ["", "2", "3", "4", "5", "Enter", "d", "a", "?", "/ (", "Esc Esc Esc"];
+        let mut highlighted_states = 0;
+        for keys in common.iter().chain(fixture(kind).2) {
+            press(pane, "Esc Esc Esc Esc");
+            if kind == "vm" {
+                pane.act(&Action::PaneMenu).unwrap();
+                press(pane, if keys.is_empty() { "" } else { "Esc" });
+            }
+            press(pane, keys);
+            for ((name, theme), size) in themes.iter().flat_map(|theme| SIZES.map(|size| (theme, size))) {
+                let frame = draw(pane, size, theme);
+                let selected = theme.style(Role::ListSelected).bg;
+                for y in 0..size.rows {
+                    highlighted_states += usize::from(!selected.is_default() && frame.row(y)[4].bg == selected);
+                    for cell in frame.row(y) {
+                        let found = [(WHITE, BLACK), (BLACK, WHITE)]
+                            .into_iter()
+                            .find_map(|terminal| problem(cell, theme, terminal));
+                        problems.extend(found.map(|found| {
+                            format!(
+                                "{kind} after `{keys}`, {name} {:?}: {found} in {:.70}",
+                                theme.depth(),
+                                frame.text(y)
+                            )
+                        }));
+                    }
+                }
+            }
+        }
+        assert!(highlighted_states > 0, "{kind} never drew a selected row");
+    });
+}
+
+/// Words that may stand for a verb in a label, besides its name.
+fn synonyms(key: &str) -> &'static [&'static str] {
+    match key {
+        "g" | "G" => &["go to"],
+        _ => &[],
+    }
+}
+
+#[test]
+fn a_key_means_the_same_in_every_kind() {
+    for_each_kind(|kind, pane, problems| {
+        for tab in ["1", "2", "3", "4", "5"] {
+            press(pane, "Esc");
+            press(pane, tab);
+            let actions = pane.actions();
+            assert!(!actions.is_empty(), "{kind} has no actions");
+            for (spec, binding) in actions
+                .iter()
+                .flat_map(|spec| spec.bindings().map(move |keys| (spec, keys)))
+            {
+                if binding
+                    .split(' ')
+                    .any(|key| key.parse::<Chord>().map(|chord| chord.to_string()).as_deref() != Ok(key))
+                {
+                    problems.insert(format!("{kind}: `{binding}` can never be pressed"));
+                }
+                let Some(verb) = VERBS.iter().find(|verb| verb.key == binding) else {
+                    continue;
+                };
+                if !synonyms(verb.key)
+                    .iter()
+                    .chain([&verb.name])
+                    .any(|word| spec.label.contains(word))
+                {
+                    problems.insert(format!("{kind}: {} is `{}`, not `{}`", verb.key, verb.name, spec.label));
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn no_pane_imports_the_registry() {
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+    while let Some(path) = paths.pop() {
+        if let Ok(entries) = path.read_dir() {
+            paths.extend(entries.map(|entry| entry.unwrap().path()));
+        } else if !["src/lib.rs", "src/registry.rs", "src/compat.rs"]
+            .iter()
+            .any(|own| path.ends_with(own))
+        {
+            let text = std::fs::read_to_string(&path).unwrap();
+            assert!(
+                !text.contains("registry::") && !text.contains("Factories"),
+                "{}",
+                path.display()
+            );
+        }
+    }
+}
