@@ -38,6 +38,7 @@ mod logs_cli;
 mod logs_delivery;
 mod logs_reading;
 mod mirror;
+mod new_pane;
 mod panes;
 #[path = "../peers/etcd.rs"]
 mod peers;
