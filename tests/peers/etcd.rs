@@ -40,13 +40,13 @@ impl Etcd {
         etcd
     }
 
-    /// Where its files are.
+    /// Returns the data directory.
     #[allow(dead_code, reason = "not every test looks there")]
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Where clients reach a member.
+    /// Returns a member's client URL.
     pub(crate) fn url(&self, i: usize) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://127.0.0.1:{}", self.members[i].0)
@@ -95,7 +95,7 @@ impl Etcd {
         child.wait().unwrap();
     }
 
-    /// What the members said last.
+    /// Returns the members' logs.
     #[allow(dead_code, reason = "not every test asks")]
     pub(crate) fn logs(&self) -> String {
         let read = |i| std::fs::read_to_string(self.dir.path().join(format!("{i}.log"))).unwrap_or_default();

@@ -223,7 +223,7 @@ def check_losses():
 
 def check_replay():
     def insides(screen):
-        return [line for line in screen.splitlines() if line.startswith("│") and "timestamps at" not in line]  # a running clock
+        return [line for line in screen.splitlines() if line.startswith("│") and "timestamp " not in line]  # a running clock
 
     home.write("still", "")
     time.sleep(10)  # until the toasts are gone

@@ -209,7 +209,7 @@ def s3(bench):
 
     write_lines("in.log", ROWS)
     denied = write("wrong")
-    assert until(lambda: re.search("sent again.*403", Path("logs.err").read_text())), "a wrong key must block"
+    assert until(lambda: re.search("retrying.*403", Path("logs.err").read_text())), "a wrong key must block"
     denied.kill()
     denied.wait()
     write("right")

@@ -226,7 +226,7 @@ for i in range(3):
     time.sleep(0.3)
     start, began = len(t.seen), time.monotonic()
     relay.cut()
-    t.wait("trying again", start)
+    t.wait("reconnecting", start)
     t.wait(r"\$ ", start)
     t.send(f"echo $kept$(({i}+40))\r")
     cuts.append(t.wait(f"yes{i + 40}", start) - began)

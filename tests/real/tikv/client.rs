@@ -1,7 +1,7 @@
 //! The unmodified `tikv-client` against `qd kv serve`: `qd-real-tikv PATH_OF_QD [--short]`.
 //!
-//! It starts a cluster of its own, does with TiKV's client what its users do, while leaders move and regions split, and reads
-//! back with `qd kv`, since that client says "committed" in cases in which it has written nothing.
+//! Starts a cluster and uses the client while leaders move and regions split. Results are read back with `qd kv`, since
+//! that client can report a commit without having written anything.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -48,7 +48,11 @@ impl Cluster {
 
     /// `qd kv …`: whether it succeeded, and what it printed.
     fn qd(&self, args: &[&str]) -> Result<(bool, String), Any> {
-        let out = Command::new(&self.qd).arg("kv").args(args).args(["--pd", &self.pd]).output()?;
+        let out = Command::new(&self.qd)
+            .arg("kv")
+            .args(args)
+            .args(["--pd", &self.pd])
+            .output()?;
         Ok((out.status.success(), String::from_utf8_lossy(&out.stdout).into_owned()))
     }
 
@@ -85,7 +89,7 @@ fn quiet(o: TransactionOptions) -> TransactionOptions {
     o.drop_check(CheckLevel::None)
 }
 
-/// The program of somebody who tries TiKV for the first time.
+/// A new user's first TiKV program.
 async fn two_keys(c: &Cluster) -> Result<(), Any> {
     let before = (c.calls("KvPrewrite")?, c.calls("KvCommit")?);
     let client = TransactionClient::new(vec![c.pd.clone()]).await?;
@@ -93,7 +97,10 @@ async fn two_keys(c: &Cluster) -> Result<(), Any> {
     txn.put("k1".to_owned(), "v1".to_owned()).await?;
     txn.put("k2".to_owned(), "v2".to_owned()).await?;
     txn.commit().await?.ok_or("no commit timestamp")?;
-    check!(c.calls("KvPrewrite")? > before.0 && c.calls("KvCommit")? > before.1, "the server was not asked");
+    check!(
+        c.calls("KvPrewrite")? > before.0 && c.calls("KvCommit")? > before.1,
+        "the server was not asked"
+    );
     for (k, v) in [("k1", "v1"), ("k2", "v2")] {
         let found = c.reads(k, false)?;
         check!(found.as_deref() == Some(v), "{k} is {found:?}");
@@ -113,7 +120,9 @@ async fn pessimistic(c: &Cluster) -> Result<(), Any> {
         all.push(tokio::spawn(async move {
             let mut done = 0;
             while done < 10 {
-                let mut txn = client.begin_with_options(quiet(TransactionOptions::new_pessimistic())).await?;
+                let mut txn = client
+                    .begin_with_options(quiet(TransactionOptions::new_pessimistic()))
+                    .await?;
                 let step = async {
                     let v = txn.get_for_update("count".to_owned()).await?.unwrap_or_default();
                     let n: u64 = String::from_utf8_lossy(&v).parse().unwrap_or(0);
@@ -177,7 +186,9 @@ async fn many(c: &Cluster) -> Result<(), Any> {
         }
         txn.commit().await?;
     }
-    let mut txn = client.begin_with_options(quiet(TransactionOptions::new_optimistic())).await?;
+    let mut txn = client
+        .begin_with_options(quiet(TransactionOptions::new_optimistic()))
+        .await?;
     let found: Vec<KvPair> = txn.scan(key(0)..="row~".to_owned(), MANY as u32 + 1).await?.collect();
     check!(found.len() == MANY, "{} keys of {MANY} were scanned", found.len());
     for (n, p) in found.iter().enumerate() {
@@ -189,7 +200,11 @@ async fn many(c: &Cluster) -> Result<(), Any> {
     check!(got == some.len(), "a batch of {} came to {got}", some.len());
     let (_, text) = c.qd(&["scan", "--prefix", "row", "--keys-only", "--limit", "20000"])?;
     let own: Vec<&str> = text.lines().collect();
-    check!(own.len() == MANY && own.is_sorted(), "our own client sees {} keys", own.len());
+    check!(
+        own.len() == MANY && own.is_sorted(),
+        "our own client sees {} keys",
+        own.len()
+    );
     Ok(())
 }
 
@@ -201,21 +216,39 @@ async fn raw(c: &Cluster) -> Result<(), Any> {
     client.batch_put(pairs.clone()).await?;
     let got = client.batch_get(pairs.iter().map(|(k, _)| k.clone())).await?;
     check!(got.len() == 1000, "a batch of 1000 came to {}", got.len());
-    check!(c.reads("r999", true)?.as_deref() == Some("999"), "our own client does not see r999");
+    check!(
+        c.reads("r999", true)?.as_deref() == Some("999"),
+        "our own client does not see r999"
+    );
     client.delete_range("r2".to_owned().."r6".to_owned()).await?;
     let left = client.batch_get(pairs.iter().map(|(k, _)| k.clone())).await?.len();
-    let due = pairs.iter().filter(|(k, _)| !("r2".."r6").contains(&k.as_str())).count();
+    let due = pairs
+        .iter()
+        .filter(|(k, _)| !("r2".."r6").contains(&k.as_str()))
+        .count();
     check!(left == due, "{left} keys are left, not {due}");
     let (_, own) = c.qd(&["scan", "--raw", "--keys-only", "--limit", "20000", "--prefix", "r"])?;
-    check!(own.lines().count() == due, "our own client sees {} keys, not {due}", own.lines().count());
+    check!(
+        own.lines().count() == due,
+        "our own client sees {} keys, not {due}",
+        own.lines().count()
+    );
     let swap = client.with_atomic_for_cas();
     let (before, done) = swap.compare_and_swap("lock".to_owned(), None, "a".to_owned()).await?;
     check!(done && before.is_none(), "a new key was not swapped in");
     let (before, done) = swap.compare_and_swap("lock".to_owned(), None, "b".to_owned()).await?;
-    check!(!done && before == Some(b"a".to_vec()), "it was swapped though it was there");
-    let (_, done) = swap.compare_and_swap("lock".to_owned(), Some(b"a".to_vec()), "b".to_owned()).await?;
+    check!(
+        !done && before == Some(b"a".to_vec()),
+        "it was swapped though it was there"
+    );
+    let (_, done) = swap
+        .compare_and_swap("lock".to_owned(), Some(b"a".to_vec()), "b".to_owned())
+        .await?;
     check!(done, "it was not swapped");
-    check!(c.reads("lock", true)?.as_deref() == Some("b"), "our own client does not see what was swapped in");
+    check!(
+        c.reads("lock", true)?.as_deref() == Some("b"),
+        "our own client does not see what was swapped in"
+    );
     Ok(())
 }
 
@@ -234,8 +267,10 @@ async fn killed(c: &Cluster) -> Result<(), Any> {
         tokio::time::sleep(Duration::from_millis(after)).await;
         child.kill()?;
         child.wait()?;
-        // What it has left is resolved by whoever comes: all of it is there, or nothing.
-        let mut txn = client.begin_with_options(quiet(TransactionOptions::new_optimistic())).await?;
+        // The next client resolves the leftover locks, and sees either all writes or none.
+        let mut txn = client
+            .begin_with_options(quiet(TransactionOptions::new_optimistic()))
+            .await?;
         let mine = format!("dying{round}-");
         let begun = Instant::now();
         let found = loop {
@@ -250,7 +285,10 @@ async fn killed(c: &Cluster) -> Result<(), Any> {
         check!(found == 0 || found == 2000, "{found} keys of 2000 are there");
         cut += usize::from(found == 0);
     }
-    println!("   8 clients killed while they committed: {cut} had written nothing, {} everything", 8 - cut);
+    println!(
+        "   8 clients killed while they committed: {cut} had written nothing, {} everything",
+        8 - cut
+    );
     let mut child = Command::new(&me)
         .args(["--die-locking", &c.pd])
         .stdout(Stdio::piped())
@@ -262,7 +300,9 @@ async fn killed(c: &Cluster) -> Result<(), Any> {
     child.wait()?;
     let begun = Instant::now();
     loop {
-        let mut txn = client.begin_with_options(quiet(TransactionOptions::new_pessimistic())).await?;
+        let mut txn = client
+            .begin_with_options(quiet(TransactionOptions::new_pessimistic()))
+            .await?;
         let step = async {
             txn.get_for_update("held".to_owned()).await?;
             txn.put("held".to_owned(), "free".to_owned()).await?;
@@ -277,7 +317,10 @@ async fn killed(c: &Cluster) -> Result<(), Any> {
             }
         }
     }
-    check!(c.reads("held", false)?.as_deref() == Some("free"), "the key is not free");
+    check!(
+        c.reads("held", false)?.as_deref() == Some("free"),
+        "the key is not free"
+    );
     Ok(())
 }
 
@@ -311,7 +354,9 @@ async fn moving(c: Arc<Cluster>) -> Result<(), Any> {
                     .filter_map(|l| l.split("\"region\":").nth(1)?.split([',', '}']).next())
                     .collect();
                 let id = ids[n % ids.len().max(1)];
-                if c.qd(&["transfer-leader", id, &(n % 3 + 1).to_string()]).is_ok_and(|d| d.0) {
+                if c.qd(&["transfer-leader", id, &(n % 3 + 1).to_string()])
+                    .is_ok_and(|d| d.0)
+                {
                     moves.fetch_add(1, Ordering::Relaxed);
                 }
             }
@@ -329,13 +374,18 @@ async fn moving(c: Arc<Cluster>) -> Result<(), Any> {
                 if from == to {
                     continue;
                 }
-                let Ok(mut txn) = client.begin_with_options(quiet(TransactionOptions::new_optimistic())).await else {
+                let Ok(mut txn) = client
+                    .begin_with_options(quiet(TransactionOptions::new_optimistic()))
+                    .await
+                else {
                     refused += 1;
                     continue;
                 };
                 let step = async {
                     let read = |v: Option<Value>| -> i64 {
-                        String::from_utf8_lossy(&v.unwrap_or_default()).parse().unwrap_or(i64::MIN / 4)
+                        String::from_utf8_lossy(&v.unwrap_or_default())
+                            .parse()
+                            .unwrap_or(i64::MIN / 4)
                     };
                     let a = read(txn.get(from.clone()).await?);
                     let b = read(txn.get(to.clone()).await?);
@@ -360,9 +410,15 @@ async fn moving(c: Arc<Cluster>) -> Result<(), Any> {
     over.store(true, Ordering::Relaxed);
     let _ = trouble.join();
     let (_, text) = c.qd(&["scan", "--prefix", "bank"])?;
-    let sum: i64 = text.lines().filter_map(|l| l.split('\t').nth(1)?.parse::<i64>().ok()).sum();
+    let sum: i64 = text
+        .lines()
+        .filter_map(|l| l.split('\t').nth(1)?.parse::<i64>().ok())
+        .sum();
     check!(sum == 100 * ACCOUNTS as i64, "{sum} is left of {}", 100 * ACCOUNTS);
-    check!(done > 0 && moves.load(Ordering::Relaxed) > 0, "nothing moved: {done} transfers");
+    check!(
+        done > 0 && moves.load(Ordering::Relaxed) > 0,
+        "nothing moved: {done} transfers"
+    );
     println!(
         "   {done} transfers, {refused} refused or lost to others, {} leaders moved",
         moves.load(Ordering::Relaxed)
@@ -426,7 +482,10 @@ async fn main() -> Result<(), Any> {
         run!("locks of killed clients", killed(&c));
     }
     run!("money while leaders move and regions split", moving(Arc::clone(&c)));
-    let now = TransactionClient::new(vec![c.pd.clone()]).await?.current_timestamp().await?;
+    let now = TransactionClient::new(vec![c.pd.clone()])
+        .await?
+        .current_timestamp()
+        .await?;
     println!("     the cluster's time is {}", Timestamp::version(&now));
     if wrong > 0 {
         return Err(format!("{wrong} failed").into());

@@ -57,7 +57,7 @@ pub fn installed(program: &str) -> bool {
     is_found
 }
 
-/// Returns the directory that `variable` names, or reports a skip. `contents` says which files of another project it holds.
+/// Returns the directory that `variable` names, or reports a skip. `contents` describes the external files in it.
 #[must_use]
 pub fn external_files(variable: &str, contents: &str) -> Option<PathBuf> {
     let dir = env::var_os(variable).map(PathBuf::from);
