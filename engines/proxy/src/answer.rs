@@ -6,12 +6,13 @@ use bytes::Bytes;
 use qd_proxy_wire::{Framing, KnownHeader, RequestHead, ResponseHead, Version, head::reason};
 
 use crate::{
+    client::BufferedBody,
     exchange::{Down, Outgoing},
     fault::{CAUSE, Fault},
     forward::{ConnAction, is_value},
     plan::Action,
     router,
-    side::{Filled, Sink, Source, TransferError},
+    side::Sink,
 };
 
 /// The request properties that shape a local response.
@@ -31,26 +32,6 @@ impl Kind {
             version: head.version,
             keep,
         }
-    }
-}
-
-struct Text(Bytes);
-
-impl Source for Text {
-    fn poll_fill(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<Filled, TransferError>> {
-        std::task::Poll::Ready(Ok(match self.0.len() {
-            0 => Filled::End(None),
-            n => Filled::Data(n),
-        }))
-    }
-    fn front(&self) -> &[u8] {
-        &self.0
-    }
-    fn consume(&mut self, n: usize) {
-        let _ = self.take(n);
-    }
-    fn take(&mut self, n: usize) -> Bytes {
-        self.0.split_to(n.min(self.0.len()))
     }
 }
 
@@ -80,7 +61,7 @@ pub(crate) async fn send(down: &mut Down<'_>, head: &mut ResponseHead, body: Byt
     if down.send_head(head, out).is_err() {
         return ConnAction::Close;
     }
-    let mut text = Text(if out.framing == Framing::None {
+    let mut text = BufferedBody(if out.framing == Framing::None {
         Bytes::new()
     } else {
         body

@@ -29,7 +29,7 @@ const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of 1xx responses.
 const MAX_INTERIM_RESPONSES: usize = 16;
 
-struct BufferedBody(Bytes);
+pub(crate) struct BufferedBody(pub(crate) Bytes);
 
 impl Source for BufferedBody {
     fn poll_fill(&mut self, _: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {

@@ -16,6 +16,10 @@ mod wire;
 
 use qd_logs_model::Catalog;
 
+fn default_true() -> bool {
+    true
+}
+
 /// Returns the catalog of this crate's components.
 pub fn catalog() -> Catalog {
     Catalog {

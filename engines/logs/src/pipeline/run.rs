@@ -3,6 +3,7 @@
 use std::{
     panic::AssertUnwindSafe,
     sync::{Arc, atomic::Ordering},
+    thread,
 };
 
 use futures::FutureExt;
@@ -24,6 +25,21 @@ use crate::{
     sink::{SinkControl, SinkInlet},
     snapshot::State,
 };
+
+/// Fails the component and the pipeline if the task returned an error or panicked.
+fn report_exit(core: &Arc<Core>, id: &str, state: &Mutex<State>, result: thread::Result<Result<(), ComponentError>>) {
+    let component = id.to_owned();
+    let error = match result {
+        Ok(Ok(())) => return,
+        Ok(Err(ComponentError(reason))) => Error::Failed { component, reason },
+        Err(payload) => Error::Panicked {
+            component,
+            reason: panic_text(&*payload),
+        },
+    };
+    *state.lock() = State::Failed;
+    core.fail(error);
+}
 
 /// Counts a task or delivery as unfinished until dropped.
 pub(super) struct TaskGuard(Arc<Core>);
@@ -175,21 +191,8 @@ impl Core {
                 run,
             }));
             let work = async { source.run(out, Shutdown::new(signalled)).await };
-            let error = match AssertUnwindSafe(work).catch_unwind().await {
-                Ok(Ok(())) => None,
-                Ok(Err(ComponentError(reason))) => Some(Error::Failed {
-                    component: task_id.to_string(),
-                    reason,
-                }),
-                Err(payload) => Some(Error::Panicked {
-                    component: task_id.to_string(),
-                    reason: panic_text(&*payload),
-                }),
-            };
-            if let Some(error) = error {
-                *task_state.lock() = State::Failed;
-                core.fail(error);
-            }
+            let result = AssertUnwindSafe(work).catch_unwind().await;
+            report_exit(&core, &task_id, &task_state, result);
             drop(last);
         });
         RunningSource {
@@ -235,25 +238,11 @@ impl Core {
             let work = async { sink.run(input).await };
             let result = AssertUnwindSafe(work).catch_unwind().await;
             let early = !task_control.input_ended.load(Ordering::Acquire) && !task_control.is_detached();
-            let error = match result {
-                Ok(Ok(())) if early => Some(Error::Failed {
-                    component: task_id.to_string(),
-                    reason: "the sink exited before its input ended".to_owned(),
-                }),
-                Ok(Ok(())) => None,
-                Ok(Err(ComponentError(reason))) => Some(Error::Failed {
-                    component: task_id.to_string(),
-                    reason,
-                }),
-                Err(payload) => Some(Error::Panicked {
-                    component: task_id.to_string(),
-                    reason: panic_text(&*payload),
-                }),
+            let result = match result {
+                Ok(Ok(())) if early => Ok(Err(ComponentError("the sink exited before its input ended".to_owned()))),
+                other => other,
             };
-            if let Some(error) = error {
-                *task_state.lock() = State::Failed;
-                core.fail(error);
-            }
+            report_exit(&core, &task_id, &task_state, result);
             drop(last);
         });
         RunningSink {

@@ -3,15 +3,10 @@
 use crate::kit;
 use std::{sync::Arc, time::Duration};
 
-use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, plan, until};
+use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, checked, plan, until};
 use proptest::prelude::*;
 use qd_logs::{Error, Options, Pipeline, Plan, TapRequest};
 use qd_logs_model::{Delivery, Resource};
-
-fn checked(mut plan: Plan) -> Plan {
-    plan.check().unwrap();
-    plan
-}
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread()

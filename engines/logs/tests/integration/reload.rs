@@ -3,15 +3,10 @@
 use crate::kit;
 use std::sync::{Arc, atomic::Ordering};
 
-use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, plan, until};
+use crate::kit::{Behavior, Build, Collector, Feed, Verdicts, batch, checked, plan, until};
 use proptest::prelude::*;
-use qd_logs::{Error, Options, Pipeline, Plan};
+use qd_logs::{Error, Options, Pipeline};
 use qd_logs_model::{Delivery, Resource};
-
-fn checked(mut plan: Plan) -> Plan {
-    plan.check().unwrap();
-    plan
-}
 
 /// One random configuration: the transforms between source and sink, and the extra sinks.
 #[derive(Debug, Clone)]

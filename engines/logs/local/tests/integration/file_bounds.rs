@@ -9,7 +9,7 @@ use std::{
     process::Command,
 };
 
-use crate::support::{Numbers, Running, message};
+use crate::support::{Numbers, Running, append, gzip, message};
 use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
 
@@ -49,17 +49,6 @@ impl Fixture {
         }
         Running::start("file", config, &self.dir.join("data"))
     }
-}
-
-fn append(path: &Path, text: &[u8]) {
-    let mut f = OpenOptions::new().create(true).append(true).open(path).expect("a log");
-    f.write_all(text).expect("room");
-}
-
-fn gzip(text: &[u8]) -> Vec<u8> {
-    let mut e = GzEncoder::new(Vec::new(), Compression::fast());
-    e.write_all(text).expect("memory");
-    e.finish().expect("memory")
 }
 
 /// The directory of a test that runs in a process of its own; `None` in the process that starts it.

@@ -2,11 +2,10 @@
 
 use std::{
     fs::{self, OpenOptions},
-    io::Write,
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
-use crate::support::{Numbers, Running, message};
+use crate::support::{Numbers, Running, append, message};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -35,11 +34,6 @@ impl Fixture {
         }
         Running::start("file", config, self.1.path())
     }
-}
-
-fn append(path: &Path, text: &str) {
-    let mut f = OpenOptions::new().create(true).append(true).open(path).expect("a log");
-    f.write_all(text.as_bytes()).expect("room");
 }
 
 #[test]

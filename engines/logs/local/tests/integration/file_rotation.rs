@@ -5,11 +5,10 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{Seek, Write},
     os::unix::fs::{MetadataExt, symlink},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
-use crate::support::{Numbers, Running};
-use flate2::{Compression, write::GzEncoder};
+use crate::support::{Numbers, Running, append, gzip};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -37,17 +36,6 @@ impl Fixture {
         }
         Running::start("file", config, self.data.path())
     }
-}
-
-fn append(path: &Path, text: &str) {
-    let mut f = OpenOptions::new().create(true).append(true).open(path).expect("a log");
-    f.write_all(text.as_bytes()).expect("room");
-}
-
-fn gzip(text: &[u8]) -> Vec<u8> {
-    let mut e = GzEncoder::new(Vec::new(), Compression::fast());
-    e.write_all(text).expect("memory");
-    e.finish().expect("memory")
 }
 
 #[test]

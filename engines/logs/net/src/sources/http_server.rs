@@ -31,7 +31,6 @@ use crate::{
     },
 };
 
-/// The accepted HTTP method.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 enum HttpMethod {
@@ -114,7 +113,7 @@ pub(super) struct HttpServerConfig {
     #[serde(default)]
     query_parameters: Vec<String>,
     auth: Option<ServerAuth>,
-    #[serde(default = "yes")]
+    #[serde(default = "crate::default_true")]
     strict_path: bool,
     #[serde(default = "root")]
     path: String,
@@ -180,10 +179,6 @@ struct HttpKeepalive {
     _max_connection_age_secs: Option<u64>,
     #[serde(rename = "max_connection_age_jitter_factor")]
     _max_connection_age_jitter_factor: Option<f64>,
-}
-
-fn yes() -> bool {
-    true
 }
 
 fn root() -> String {

@@ -66,7 +66,6 @@ pub struct Feed {
     pub exclusive: Option<Arc<AtomicBool>>,
 }
 
-/// A running feed.
 struct RunningFeed(Feed);
 
 impl Drop for RunningFeed {
@@ -401,4 +400,9 @@ pub async fn until(mut holds: impl FnMut() -> bool) {
     while !holds() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+}
+
+pub(crate) fn checked(mut plan: Plan) -> Plan {
+    plan.check().unwrap();
+    plan
 }

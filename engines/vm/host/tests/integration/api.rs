@@ -96,7 +96,7 @@ impl Rig {
     }
 }
 
-fn until(what: &str, mut cond: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut cond: impl FnMut() -> bool) {
     let end = Instant::now() + LIMIT;
     while !cond() {
         assert!(Instant::now() < end, "never came: {what}");

@@ -1,22 +1,14 @@
 //! Tests the engine: supervision, commands, console records and cleanup.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use qd_core::{EngineHandle, Handle, Overflow, RealClock, Severity, SourceId, Supervisor, supervise::Policy};
 use qd_vm_host::{
     Command, Demo, EngineConfig, LifecycleState, Source, VmAction, VmEngine, VmSpec, names, snapshots::SnapshotStore,
 };
 
-const LIMIT: Duration = Duration::from_secs(120);
-
-fn until(what: &str, mut cond: impl FnMut() -> bool) {
-    let end = Instant::now() + LIMIT;
-    while !cond() {
-        assert!(Instant::now() < end, "never came: {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
+use crate::api::until;
 
 fn ask(h: &EngineHandle<VmEngine>, c: Command) -> Result<String, String> {
     h.call(c).unwrap().wait().unwrap()

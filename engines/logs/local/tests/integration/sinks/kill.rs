@@ -34,10 +34,9 @@ fn child() {
     });
 }
 
-/// Kills the child after it has acknowledged `batches`. Returns the highest acknowledged number.
-fn run(ty: &str, config: &serde_json::Value, first: u64, batches: usize) -> u64 {
-    let arguments = json!({"type": ty, "config": config, "first": first});
-    let mut child = Command::new(std::env::current_exe().unwrap())
+fn child_command(arguments: &serde_json::Value) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command
         .args([
             "sinks::kill::child",
             "--ignored",
@@ -45,7 +44,14 @@ fn run(ty: &str, config: &serde_json::Value, first: u64, batches: usize) -> u64 
             "--nocapture",
             "--test-threads=1",
         ])
-        .env(ENV, arguments.to_string())
+        .env(ENV, arguments.to_string());
+    command
+}
+
+/// Kills the child after it has acknowledged `batches`. Returns the highest acknowledged number.
+fn run(ty: &str, config: &serde_json::Value, first: u64, batches: usize) -> u64 {
+    let arguments = json!({"type": ty, "config": config, "first": first});
+    let mut child = child_command(&arguments)
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
@@ -144,15 +150,7 @@ fn databases_keep_what_was_acknowledged() {
 fn the_console_is_written() {
     // Standard output of a child whose console sink is the only writer: the harness prints around it.
     let arguments = json!({"type": "console", "config": {"encoding": {"codec": "json"}}, "first": 0});
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "sinks::kill::child",
-            "--ignored",
-            "--exact",
-            "--nocapture",
-            "--test-threads=1",
-        ])
-        .env(ENV, arguments.to_string())
+    let mut child = child_command(&arguments)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()

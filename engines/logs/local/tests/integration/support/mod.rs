@@ -1,6 +1,8 @@
 //! Drives sources through their traits, with an outlet that keeps what comes.
 
 use std::{
+    fs::OpenOptions,
+    io::Write,
     path::Path,
     sync::{
         Arc,
@@ -9,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use flate2::{Compression, write::GzEncoder};
 use parking_lot::{Condvar, Mutex};
 use qd_logs_config::Node;
 use qd_logs_model::{
@@ -321,4 +324,15 @@ impl Numbers {
 /// Returns the value at a path of an event.
 pub fn at<'a>(event: &'a Value, path: &str) -> Option<&'a Value> {
     event.get(&vrl::path::parse_value_path(path).expect("a path"))
+}
+
+pub(crate) fn append(path: &Path, text: &(impl AsRef<[u8]> + ?Sized)) {
+    let mut f = OpenOptions::new().create(true).append(true).open(path).expect("a log");
+    f.write_all(text.as_ref()).expect("room");
+}
+
+pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
+    let mut e = GzEncoder::new(Vec::new(), Compression::fast());
+    e.write_all(text).expect("memory");
+    e.finish().expect("memory")
 }

@@ -46,7 +46,7 @@ pub(super) struct S3Config {
     key_prefix: String,
     #[serde(default = "filename_time_format")]
     filename_time_format: String,
-    #[serde(default = "yes")]
+    #[serde(default = "crate::default_true")]
     filename_append_uuid: bool,
     filename_extension: Option<String>,
     acl: Option<CannedAcl>,
@@ -77,7 +77,7 @@ pub(super) struct S3Config {
     #[serde(default)]
     auth: AwsAuth,
     timezone: Option<String>,
-    #[serde(default = "yes")]
+    #[serde(default = "crate::default_true")]
     force_path_style: bool,
     #[serde(default)]
     retry_strategy: RetryStrategy,
@@ -91,10 +91,6 @@ fn key_prefix() -> String {
 
 fn filename_time_format() -> String {
     "%s".to_owned()
-}
-
-fn yes() -> bool {
-    true
 }
 
 fn gzip() -> Compression {
@@ -307,7 +303,6 @@ struct S3Service {
     has_many_kms_keys: bool,
 }
 
-/// An object to be stored.
 struct Object {
     url: Url,
     headers: HeaderMap,

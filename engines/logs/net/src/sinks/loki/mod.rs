@@ -74,7 +74,7 @@ pub(super) struct LokiConfig {
     structured_metadata: IndexMap<String, Template>,
     #[serde(default)]
     remove_structured_metadata_fields: bool,
-    #[serde(default = "yes")]
+    #[serde(default = "crate::default_true")]
     remove_timestamp: bool,
     #[serde(default = "snappy")]
     compression: Compression,
@@ -94,10 +94,6 @@ pub(super) struct LokiConfig {
 
 fn push_path() -> String {
     "/loki/api/v1/push".to_owned()
-}
-
-fn yes() -> bool {
-    true
 }
 
 fn snappy() -> Compression {

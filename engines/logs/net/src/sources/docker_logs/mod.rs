@@ -42,7 +42,7 @@ pub(super) struct DockerConfig {
     include_images: Option<Vec<String>>,
     #[serde(default = "partial_marker")]
     partial_event_marker_field: Option<String>,
-    #[serde(default = "yes")]
+    #[serde(default = "crate::default_true")]
     auto_partial_merge: bool,
     #[serde(default = "two")]
     retry_backoff_secs: u64,
@@ -54,10 +54,6 @@ pub(super) struct DockerConfig {
 
 fn partial_marker() -> Option<String> {
     Some("_partial".to_owned())
-}
-
-fn yes() -> bool {
-    true
 }
 
 fn two() -> u64 {
