@@ -62,7 +62,6 @@ fn sub(field: &[u8], i: usize) -> Option<u32> {
         .ok()
 }
 
-/// A typed character.
 pub(crate) const fn typed(c: char) -> (Key, Mods) {
     match c {
         '\0' => (Key::Char(' '), Mods::CTRL),

@@ -181,9 +181,6 @@ impl Shared {
 
 /// Attaches the terminal on standard input and output to the session on `stream`, until either ends. The terminal is
 /// set up only after the handshake, and is restored on every exit path.
-///
-/// # Errors
-/// Fails if the handshake or the terminal setup fails.
 pub fn run(stream: UnixStream, attach: Attach, options: Options) -> Result<Exit, ClientError> {
     let own = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map_err(ClientError::Terminal);
     run_on(
@@ -196,9 +193,6 @@ pub fn run(stream: UnixStream, attach: Attach, options: Options) -> Result<Exit,
 }
 
 /// Like [`run`], on a terminal given by its descriptors.
-///
-/// # Errors
-/// As [`run`].
 pub fn run_on(
     input: OwnedFd,
     output: OwnedFd,

@@ -6,7 +6,6 @@ use crate::{
     tree::{Entry, Node, Value},
 };
 
-/// The translation of an action node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Translation {
     /// An action's name and arguments.
@@ -17,10 +16,7 @@ pub(crate) enum Translation {
     Missing(String),
 }
 
-/// Translates an action node.
-///
-/// # Errors
-/// Fails if a value is null.
+/// Translates an action node. Fails if a value is null.
 pub(crate) fn translate(node: &Node) -> Result<Translation, NodeError> {
     if node.name.starts_with(|c: char| c.is_ascii_uppercase()) {
         return zellij(node);
@@ -140,7 +136,6 @@ const PROMPTS: &[&str] = &[
     "NoOp",
 ];
 
-/// Unsupported zellij actions.
 const UNSUPPORTED: &[&str] = &[
     "FocusGuestSession",
     "FocusHostSession",

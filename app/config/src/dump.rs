@@ -58,7 +58,6 @@ fn bind_line(keys: &str, binding: &Binding) -> String {
     format!("        bind {keys} label={} {{ {actions}}}\n", quote(&binding.label))
 }
 
-/// An action as a node.
 fn action(action: &Action) -> String {
     let words = action.words();
     let spelled: Vec<String> = words

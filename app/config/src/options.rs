@@ -183,7 +183,6 @@ impl Default for Config {
     }
 }
 
-/// An error in part of a node.
 #[derive(Debug)]
 pub(crate) struct NodeError {
     pub(crate) span: Range<usize>,
@@ -216,7 +215,6 @@ impl NodeError {
     }
 }
 
-/// One option.
 pub(crate) struct OptionDef {
     pub(crate) name: &'static str,
     pub(crate) doc: &'static str,

@@ -54,8 +54,6 @@ pub enum PathsError {
 impl Paths {
     /// Reads `XDG_CONFIG_HOME`, `XDG_STATE_HOME`, `XDG_RUNTIME_DIR` and `HOME` with `lookup`. Empty and relative values
     /// count as unset, as the XDG specification requires.
-    ///
-    /// # Errors
     /// Fails if the configuration or state directory cannot be determined.
     pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, PathsError> {
         for (variable, what) in [("XDG_CONFIG_HOME", "configuration"), ("XDG_STATE_HOME", "state")] {

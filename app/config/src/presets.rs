@@ -14,7 +14,6 @@ use qd_tty::Chord;
 
 /// The preset used when none is configured.
 pub(crate) const DEFAULT: &str = "default";
-/// All presets' names.
 pub(crate) const NAMES: &[&str] = &["default", "zellij", "tmux", "unlock-first"];
 
 /// One binding in a generated table.
@@ -24,7 +23,6 @@ pub(crate) struct Row {
     pub(crate) actions: &'static [&'static [&'static str]],
 }
 
-/// A preset's generated table.
 pub(crate) struct Table {
     pub(crate) leader: Option<&'static str>,
     pub(crate) modes: &'static [(&'static str, &'static [Row])],
@@ -46,7 +44,6 @@ fn table(name: &str) -> Option<&'static Table> {
     }
 }
 
-/// The text of a preset's file.
 pub(crate) fn text(name: &str) -> Option<&'static str> {
     match name {
         "default" => Some(include_str!("../../../assets/keymaps/default.kdl")),

@@ -28,7 +28,6 @@ pub(crate) struct Scanner<'a> {
     from: usize,
 }
 
-/// The kind of a token.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Token {
     End,
@@ -45,7 +44,6 @@ pub(crate) enum Token {
 }
 
 impl<'a> Scanner<'a> {
-    /// Returns a scanner over one range of `text`.
     pub(crate) fn new(text: &'a str, range: Range<usize>) -> Self {
         Self {
             text: &text[..range.end],
@@ -54,7 +52,6 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Returns the span of the last token.
     pub(crate) const fn span(&self) -> Range<usize> {
         self.from..self.at
     }

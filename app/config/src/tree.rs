@@ -28,7 +28,6 @@ const MAX_HASHES: usize = 255;
 /// The limit on entries of one node that `/-` comments out. The `kdl` crate backtracks over them.
 const MAX_COMMENTED_ENTRIES: usize = 64;
 
-/// A value.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Value {
     Text(String),
@@ -63,7 +62,6 @@ pub(crate) struct Entry {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
     pub(crate) name: String,
-    /// The span of the name.
     pub(crate) name_span: Range<usize>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) children: Vec<Node>,
@@ -236,7 +234,6 @@ fn syntax_error(at: Range<usize>, message: &str) -> Vec<SyntaxError> {
     }]
 }
 
-/// A syntax error in a statement.
 struct SyntaxError {
     at: Range<usize>,
     message: String,

@@ -1,6 +1,5 @@
 //! Quotes strings and names so that both KDL v1 and v2 parse them back unchanged.
 
-/// `text` as a quoted KDL string.
 pub(crate) fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');

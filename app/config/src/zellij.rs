@@ -11,7 +11,6 @@ use crate::{
 
 const DEFAULTS: &str = include_str!("../../../assets/keymaps/zellij-defaults.kdl");
 
-/// Mode names that only zellij has.
 const ZELLIJ_MODES: &[&str] = &[
     "normal",
     "locked",

@@ -211,7 +211,6 @@ impl Tree {
 }
 
 impl Layout {
-    /// Creates a layout with one pane.
     pub(crate) const fn new(pane: PaneId) -> Self {
         Self { root: Tree::Pane(pane) }
     }
@@ -245,7 +244,6 @@ impl Layout {
         Some(tile.folded.unwrap_or(tile.rect))
     }
 
-    /// Checks the tree's invariants.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.root.check()
     }

@@ -504,7 +504,6 @@ impl Model {
         })
     }
 
-    /// Makes a tab the active one.
     fn activate(&mut self, tab: TabId) {
         self.recent_tabs.retain(|t| *t != tab);
         self.recent_tabs.push(tab);
@@ -553,7 +552,6 @@ impl Model {
         }
     }
 
-    /// Returns the active tab's index.
     fn need_active(&self) -> Result<usize, ApplyError> {
         self.active_index().ok_or(ApplyError::NoTab)
     }

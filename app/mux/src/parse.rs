@@ -268,10 +268,7 @@ impl Action {
 
 impl Invocation {
     /// Parses a whole command line. `--pane-id N` and `--tab-id N` may appear anywhere before `--`. IDs may also use
-    /// zellij's form, `terminal_3`.
-    ///
-    /// # Errors
-    /// As [`Action::parse`], and if an ID is not a number.
+    /// zellij's form, `terminal_3`. Fails like [`Action::parse`], and if an ID is not a number.
     pub fn parse<S: AsRef<str>>(words: &[S]) -> Result<Self, ActionError> {
         let mut target = Target::default();
         let mut kept: Vec<String> = Vec::with_capacity(words.len());

@@ -4,10 +4,7 @@
 use crate::error::WordsError;
 
 /// Splits a line into words. Within `'…'` every character is itself; within `"…"` a backslash escapes `"` and `\`;
-/// outside, it escapes anything.
-///
-/// # Errors
-/// When a quote is never closed, or the line ends in a backslash.
+/// outside, it escapes anything. Fails if a quote is never closed, or the line ends in a backslash.
 pub fn split_words(line: &str) -> Result<Vec<String>, WordsError> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -84,9 +84,7 @@ impl Hello {
     }
 
     /// Parses a handshake at the start of `buf`. Returns it with its length, or `None` if it is incomplete.
-    ///
-    /// # Errors
-    /// [`ProtoError::NotOurs`] if the magic is wrong.
+    /// Fails with [`ProtoError::NotOurs`] if the magic is wrong.
     pub fn parse(buf: &[u8]) -> Result<Option<(Self, usize)>, ProtoError> {
         let n = buf.len().min(4);
         if buf[..n] != MAGIC[..n] {
@@ -111,9 +109,7 @@ impl Hello {
     }
 
     /// Checks that the peer's protocol version equals ours.
-    ///
-    /// # Errors
-    /// [`ProtoError::Version`], with both versions, if it does not.
+    /// Fails with [`ProtoError::Version`], which has both versions.
     pub fn check(&self) -> Result<(), ProtoError> {
         if self.protocol == protocol() {
             return Ok(());
@@ -127,9 +123,6 @@ impl Hello {
 }
 
 /// Reads and checks the peer's handshake on a blocking stream.
-///
-/// # Errors
-/// Fails on an I/O error or an incompatible handshake.
 pub fn read_hello(r: &mut impl Read) -> Result<Hello, ProtoError> {
     let mut head = [0; 7];
     r.read_exact(&mut head)?;
@@ -145,10 +138,7 @@ pub fn read_hello(r: &mut impl Read) -> Result<Hello, ProtoError> {
     Ok(hello)
 }
 
-/// Appends a message, framed, to `out`.
-///
-/// # Errors
-/// When the message is over [`MAX_FRAME`].
+/// Appends a message, framed, to `out`. Fails if the message is over [`MAX_FRAME`].
 pub fn encode<T: Serialize>(msg: &T, out: &mut Vec<u8>) -> Result<(), ProtoError> {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -165,10 +155,7 @@ pub fn encode<T: Serialize>(msg: &T, out: &mut Vec<u8>) -> Result<(), ProtoError
     Ok(())
 }
 
-/// Writes one message to a blocking stream, in one write.
-///
-/// # Errors
-/// When the stream fails or the message is too long.
+/// Writes one message to a blocking stream, in one write. Fails if the stream fails or the message is too long.
 pub fn write_msg<T: Serialize>(w: &mut impl Write, msg: &T) -> Result<(), ProtoError> {
     let mut out = Vec::with_capacity(64);
     encode(msg, &mut out)?;
@@ -177,9 +164,6 @@ pub fn write_msg<T: Serialize>(w: &mut impl Write, msg: &T) -> Result<(), ProtoE
 }
 
 /// Reads one message from a blocking stream. Returns `None` at end of stream.
-///
-/// # Errors
-/// Fails on an I/O error or an invalid message.
 pub fn read_msg<T: DeserializeOwned>(r: &mut impl Read) -> Result<Option<T>, ProtoError> {
     let mut head = [0; 4];
     match r.read_exact(&mut head) {

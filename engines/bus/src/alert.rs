@@ -58,10 +58,7 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Creates an alert that starts counting at `since`.
-    ///
-    /// # Errors
-    /// A setting is invalid or missing.
+    /// Creates an alert that starts counting at `since`. Fails if a setting is invalid or missing.
     pub fn new(settings: &Settings, now: &TimeContext, since: Mono) -> Result<Self, RuleError> {
         let get = |name| settings.get(name).map(String::as_str);
         get("filter").ok_or_else(|| invalid("filter", "required for an alert, for example status:>=500"))?;

@@ -63,9 +63,7 @@ pub struct Plan {
 
 impl Plan {
     /// Validates settings. Files are relative to `cwd`, and commands run there.
-    ///
-    /// # Errors
-    /// A setting is invalid or missing, or the pipe would form a cycle with `others`.
+    /// Fails if a setting is invalid or missing, or the pipe would form a cycle with `others`.
     pub fn new(settings: &Settings, cwd: &Path, now: &TimeContext, others: &[Pipe]) -> Result<Self, RuleError> {
         let need = |name| {
             settings

@@ -68,8 +68,6 @@ impl Cluster {
     }
 
     /// Returns up to `limit` pairs of a range in key order. Transactional keys are read at `ts`.
-    ///
-    /// # Errors
     /// Fails if waiting for a leader or a lock times out.
     pub async fn pairs(
         &self,
@@ -147,9 +145,7 @@ impl Cluster {
     }
 
     /// Returns a transactional key's versions up to `ts`, newest first. With `data`, only puts and deletions.
-    ///
-    /// # Errors
-    /// As [`Cluster::pairs`].
+    /// Fails like [`Cluster::pairs`].
     pub async fn versions(&self, key: &[u8], ts: Ts, limit: usize, data: bool) -> Result<Vec<Version>, ServiceError> {
         let begun = Instant::now();
         loop {
@@ -162,9 +158,7 @@ impl Cluster {
     }
 
     /// Writes or deletes a key. If `expected` is set, the key must have that value.
-    ///
-    /// # Errors
-    /// As [`Cluster::pairs`]. After [`Refusal::Timeout`] the outcome is unknown.
+    /// Fails like [`Cluster::pairs`]. After [`Refusal::Timeout`] the outcome is unknown.
     pub async fn write(
         &self,
         space: Space,

@@ -47,8 +47,6 @@ impl Cluster {
     }
 
     /// Splits a region at a stored key. Returns the resulting regions, or none if a region already starts there.
-    ///
-    /// # Errors
     /// Fails if the leader is not in this process or the region has just changed.
     pub async fn split(&self, key: Vec<u8>) -> Result<Vec<Region>, ServiceError> {
         let no_region = || ServiceError::Bad("no region found for the key".to_owned());
@@ -71,8 +69,6 @@ impl Cluster {
     }
 
     /// Transfers a region's leadership to its peer on a node.
-    ///
-    /// # Errors
     /// Fails if the leader is not in this process or the node has no voter.
     pub async fn transfer_leader(&self, region: RegionId, node: NodeId) -> Result<(), ServiceError> {
         let service = self.lead(region)?;
@@ -85,8 +81,6 @@ impl Cluster {
     }
 
     /// Adds a non-voting replica on a node.
-    ///
-    /// # Errors
     /// Fails if the leader is not in this process or the node already has a replica.
     pub async fn add_learner(&self, region: RegionId, node: NodeId) -> Result<Region, ServiceError> {
         if !self.nodes().contains(&node) {
@@ -96,18 +90,13 @@ impl Cluster {
         self.change(region, vec![PeerChange::Learner { id, node }]).await
     }
 
-    /// Promotes a learner to voter.
-    ///
-    /// # Errors
-    /// Fails if the leader is not in this process or the node has no learner.
+    /// Promotes a learner to voter. Fails if the leader is not in this process or the node has no learner.
     pub async fn promote(&self, region: RegionId, node: NodeId) -> Result<Region, ServiceError> {
         let id = self.peer_on(region, node)?;
         self.change(region, vec![PeerChange::Voter { id, node }]).await
     }
 
     /// Removes a region's replica from a node. A leader must transfer leadership first.
-    ///
-    /// # Errors
     /// Fails if the leader is not in this process or the node has no replica.
     pub async fn remove_peer(&self, region: RegionId, node: NodeId) -> Result<Region, ServiceError> {
         let id = self.peer_on(region, node)?;
@@ -171,10 +160,7 @@ impl Cluster {
     }
 
     /// Moves a non-leader voter to another node. Joint consensus swaps the roles in one step, so fault tolerance never
-    /// drops.
-    ///
-    /// # Errors
-    /// As [`Cluster::add_peer`], and when `from` has no voter.
+    /// drops. Fails like [`Cluster::add_peer`], and if `from` has no voter.
     pub async fn move_peer(&self, region: RegionId, from: NodeId, to: NodeId) -> Result<Region, ServiceError> {
         let old = self.peer_on(region, from)?;
         let new = self.catch_up(region, to).await?;
@@ -198,8 +184,6 @@ impl Cluster {
     }
 
     /// Transfers leadership to any other live voter and waits for the transfer.
-    ///
-    /// # Errors
     /// Fails if the leader is not in this process or no voter takes over.
     pub async fn step_down(&self, region: RegionId) -> Result<(), ServiceError> {
         let service = self.lead(region)?;

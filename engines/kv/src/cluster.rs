@@ -319,10 +319,7 @@ impl Cluster {
         Member::start(node, core, disk, s.tick, wires).map_err(|source| StartError::Thread { node, source })
     }
 
-    /// Stops all members with [`Member::shut_down`]. Blocks the thread.
-    ///
-    /// # Errors
-    /// Returns the first member's error.
+    /// Stops all members with [`Member::shut_down`]. Blocks the thread. Fails with the first member's error.
     pub fn shut_down(&self) -> Result<(), DiskError> {
         let _changing = self.0.changing.lock();
         let all: Vec<Member> = self
@@ -335,10 +332,7 @@ impl Cluster {
         all.into_iter().try_for_each(Member::shut_down)
     }
 
-    /// Stops a member, blocking until its current write finishes.
-    ///
-    /// # Errors
-    /// Fails if the node is not in this process.
+    /// Stops a member, blocking until its current write finishes. Fails if the node is not in this process.
     pub fn stop_member(&self, node: NodeId) -> Result<(), StartError> {
         if !self.0.settings.members.contains(&node) {
             return Err(StartError::Unknown(node));
@@ -348,10 +342,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Pauses or resumes a member.
-    ///
-    /// # Errors
-    /// Fails if the node is down or not in this process.
+    /// Pauses or resumes a member. Fails if the node is down or not in this process.
     pub fn pause_member(&self, node: NodeId, paused: bool) -> Result<(), StartError> {
         let member = self.member(node).ok_or(StartError::Unknown(node))?;
         member.pause(paused);

@@ -27,8 +27,6 @@ pub enum ClusterDirError {
 }
 
 /// Returns the cluster ID stored in a directory. A new directory gets `wanted`, or a random ID.
-///
-/// # Errors
 /// Fails if the file cannot be read or written, or is invalid.
 pub fn load_cluster_id(root: &Path, wanted: Option<u64>) -> Result<u64, ClusterDirError> {
     let path = root.join("cluster");

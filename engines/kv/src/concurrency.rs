@@ -15,7 +15,6 @@ const SLOTS: usize = 4096;
 
 type Keys = Arc<[Vec<u8>]>;
 
-/// A node's key latches.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyLatches(Arc<Mutex<Queue>>);
 

@@ -77,8 +77,6 @@ pub struct Flusher {
 
 impl Flusher {
     /// Makes everything applied so far durable, and returns each region's durable index.
-    ///
-    /// # Errors
     /// Fails on a write error. The node must stop.
     pub fn checkpoint(&self) -> Result<Vec<(RegionId, u64)>, DiskError> {
         self.memtable.flush(&mut self.kv.lock())?;
@@ -105,8 +103,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 impl Disk {
     /// Opens a node's directory. A new one is initialized with `first`, if given.
-    ///
-    /// # Errors
     /// Fails if it cannot be opened, belongs to another node, or is damaged.
     pub fn open(
         path: &std::path::Path,
@@ -170,9 +166,7 @@ impl Disk {
 
     /// Makes a stopped node the only voter of all its regions, after the majority is permanently lost. Its whole log
     /// counts as committed, and entries that only other nodes had are lost. Returns the regions.
-    ///
-    /// # Errors
-    /// As [`Disk::open`].
+    /// Fails like [`Disk::open`].
     pub fn unsafe_recover(path: &std::path::Path, identity: Identity) -> Result<Vec<RegionState>, DiskError> {
         /// Added to the epoch, to overtake whatever the lost replicas had reached.
         const EPOCH_JUMP: u64 = 1 << 20;
@@ -220,8 +214,6 @@ impl Disk {
     }
 
     /// Installs snapshots durably, then writes the log. The work is persisted when this returns.
-    ///
-    /// # Errors
     /// Fails on a write error. The node must stop.
     pub fn persist(&mut self, installs: &[SnapshotInstall], writes: &[LogWrite]) -> Result<CommitStats, DiskError> {
         self.data.install(installs)?;
@@ -244,8 +236,6 @@ impl Disk {
     }
 
     /// Makes the data durable and returns each region's durable index. Also folds the oldest log segment.
-    ///
-    /// # Errors
     /// Fails on a write error. The node must stop.
     pub fn checkpoint(&mut self) -> Result<Vec<(RegionId, u64)>, DiskError> {
         self.log.log.checkpoint()?;
@@ -254,18 +244,12 @@ impl Disk {
 }
 
 impl LogDisk {
-    /// Writes a batch in one commit, which is durable when this returns.
-    ///
-    /// # Errors
-    /// Fails on a write error. The node must stop.
+    /// Writes a batch in one commit, which is durable when this returns. Fails on a write error. The node must stop.
     pub fn commit(&mut self, writes: &[LogWrite]) -> Result<CommitStats, DiskError> {
         Ok(self.log.commit(writes)?)
     }
 
-    /// Compacts the log files incrementally.
-    ///
-    /// # Errors
-    /// Fails on a write error. The node must stop.
+    /// Compacts the log files incrementally. Fails on a write error. The node must stop.
     pub fn compact(&mut self) -> Result<(), DiskError> {
         Ok(self.log.compact()?)
     }
@@ -293,8 +277,6 @@ impl DataDisk {
     }
 
     /// Replaces regions' data with snapshots, which are durable when this returns.
-    ///
-    /// # Errors
     /// Fails if a snapshot is damaged or cannot be written. The node must stop.
     pub fn install(&mut self, installs: &[SnapshotInstall]) -> Result<(), DiskError> {
         if installs.is_empty() {
@@ -322,10 +304,7 @@ impl DataDisk {
         Ok(())
     }
 
-    /// Applies entries as one atomic batch.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read or written. The node must stop.
+    /// Applies entries as one atomic batch. Fails if the data cannot be read or written. The node must stop.
     pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<ApplyResult>, DiskError> {
         if tasks.is_empty() {
             return Ok(Vec::new());
@@ -339,10 +318,7 @@ impl DataDisk {
         Ok(done)
     }
 
-    /// Deletes the data of removed replicas.
-    ///
-    /// # Errors
-    /// Fails on a write error. The node must stop.
+    /// Deletes the data of removed replicas. Fails on a write error. The node must stop.
     pub fn destroy(&mut self, regions: &[RegionState]) -> Result<(), DiskError> {
         if regions.is_empty() {
             return Ok(());

@@ -199,8 +199,6 @@ impl Member {
     }
 
     /// Stops the member and flushes its memtable, so that the next start replays nothing.
-    ///
-    /// # Errors
     /// Fails if the flush fails. The writes are still in the log.
     pub fn shut_down(self) -> Result<(), DiskError> {
         let flusher = self.handle.failure().is_none().then(|| self.flusher.clone());
@@ -323,10 +321,7 @@ impl MemberHandle {
     }
 
     /// Writes, blocking until the entry is durable on a majority and applied here. With `term`, this node must still
-    /// lead in that term.
-    ///
-    /// # Errors
-    /// As [`Node::propose`]. After [`Refusal::Timeout`] the outcome is unknown.
+    /// lead in that term. Fails like [`Node::propose`]. After [`Refusal::Timeout`] the outcome is unknown.
     pub fn write(&self, region: RegionId, term: Option<u64>, writes: Vec<Modify>) -> Result<Outcome, Refusal> {
         self.call(region, |r| {
             Input::Write(region, Fence { term, version: None }, writes, r)
@@ -340,9 +335,7 @@ impl MemberHandle {
     }
 
     /// Returns the term if this node is the region's leader and is ready. Blocks the thread.
-    ///
-    /// # Errors
-    /// As [`Node::leads`].
+    /// Fails like [`Node::leads`].
     pub fn leads(&self, region: RegionId) -> Result<u64, Refusal> {
         self.call(region, |r| Input::Leads(region, r))
     }

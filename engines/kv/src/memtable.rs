@@ -144,8 +144,6 @@ impl Memtable {
     }
 
     /// Writes everything applied so far to the database, durably. Concurrent writes wait for the next flush.
-    ///
-    /// # Errors
     /// Fails on a write error. The node must stop.
     pub(crate) fn flush(&self, kv: &mut KvDb) -> Result<(), StoreError> {
         let flushing = {

@@ -211,10 +211,7 @@ impl Placement {
     }
 
     /// Allocates `count` consecutive timestamps and returns the last. They exceed all timestamps returned before the
-    /// call, on any node and whatever its clock.
-    ///
-    /// # Errors
-    /// Fails if the root region has no reachable leader.
+    /// call, on any node and whatever its clock. Fails if the root region has no reachable leader.
     pub async fn timestamps(&self, count: u64) -> Result<Ts, Refusal> {
         if let Some(remote) = self.elsewhere() {
             return remote.timestamps(count).await;
@@ -275,9 +272,7 @@ impl Placement {
     }
 
     /// Advances the safe point, which never moves back, and returns its new value.
-    ///
-    /// # Errors
-    /// As [`Placement::timestamps`].
+    /// Fails like [`Placement::timestamps`].
     pub async fn raise_safe_point(&self, to: Ts) -> Result<Ts, Refusal> {
         if let Some(remote) = self.elsewhere() {
             return remote.raise_safe_point(to).await;

@@ -85,10 +85,7 @@ impl Cluster {
     }
 
     /// Commits or rolls back a lock according to its transaction, rolling back an expired one. Returns whether the lock
-    /// is gone.
-    ///
-    /// # Errors
-    /// Fails if an affected region has no leader in this process.
+    /// is gone. Fails if an affected region has no leader in this process.
     pub async fn resolve(&self, locked: &KeyLock) -> Result<bool, ServiceError> {
         let now = self.placement().now().await?;
         let TxnStatus::Decided(commit) = self.txn_status(locked, now, false).await? else {

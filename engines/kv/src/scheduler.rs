@@ -197,10 +197,7 @@ impl Cluster {
     }
 
     /// Garbage-collects versions before `to`, or before the oldest live transaction if that is earlier. Returns the
-    /// number of records deleted.
-    ///
-    /// # Errors
-    /// Fails if no timestamp is available or a region cannot be read.
+    /// number of records deleted. Fails if no timestamp is available or a region cannot be read.
     pub async fn compact(&self, mut to: Ts) -> Result<usize, ServiceError> {
         let led = self.led();
         if led.len() == self.routes().len() {

@@ -12,7 +12,6 @@ use tokio::time::{Instant, timeout};
 use crate::feed::{Change, Update, committed};
 use crate::{Cluster, MemberHandle, MemberState, Route, ServiceError};
 
-/// The interval between resolved timestamps.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An event from a watch.

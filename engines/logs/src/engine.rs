@@ -24,7 +24,6 @@ use crate::{
     facade::{explain, full_catalog, load_errors},
 };
 
-/// The interval between snapshots.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which configuration files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -302,9 +301,7 @@ impl Engine for LogsEngine {
 
 impl LogsEngine {
     /// Runs a pipeline whose relative paths start in `directory`, or else in the process's working directory.
-    ///
-    /// # Errors
-    /// If the configuration is invalid or the pipeline fails.
+    /// Fails if the configuration is invalid or the pipeline fails.
     pub async fn run_in(directory: Option<PathBuf>, config: EngineConfig, mut cx: Context<Self>) -> Result<(), Error> {
         let mut stamps = config.origin.stamps();
         let LoadedPlan {

@@ -46,9 +46,6 @@ impl Report {
 }
 
 /// Loads files and builds a plan.
-///
-/// # Errors
-/// All configuration errors.
 pub fn plan(paths: &[ConfigPath], options: &LoadOptions, catalog: &Catalog) -> Result<(Plan, LoadedConfig), Report> {
     let loaded = load(paths, options).map_err(|e| Report::new(&e.files, &load_errors(&e, catalog)))?;
     let plan = Plan::new(&loaded.config, catalog).map_err(|e| Report::new(&loaded.files, &e))?;
@@ -109,9 +106,6 @@ pub async fn run(
 }
 
 /// Runs the unit tests in configuration files.
-///
-/// # Errors
-/// Configuration errors.
 pub fn test(paths: &[ConfigPath], options: &LoadOptions, catalog: &Catalog) -> Result<Vec<TestResult>, Report> {
     let options = LoadOptions {
         allow_empty: true,

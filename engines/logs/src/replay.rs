@@ -24,9 +24,7 @@ pub struct ReplayError {
 }
 
 /// Sends the dead letters of one of the plan's sinks through a new instance of it. The pipeline may be running meanwhile.
-///
-/// # Errors
-/// If the letters cannot be read, the sink cannot be built, or its retries run out.
+/// Fails if the letters cannot be read, the sink cannot be built, or its retries run out.
 pub fn replay<'a>(
     plan: &'a Plan,
     sink: &'a SinkPlan,

@@ -75,7 +75,6 @@ pub(crate) struct Ring {
 }
 
 impl Ring {
-    /// The maximum of [`TapRequest::limit`].
     const MAX_LIMIT: usize = 100_000;
 
     pub(crate) fn new(mut request: TapRequest) -> Arc<Ring> {

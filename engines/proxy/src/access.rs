@@ -27,7 +27,6 @@ use crate::{
 /// Queue capacity in lines.
 const QUEUE_CAPACITY: usize = 8_192;
 const BATCH_BYTES: usize = 64 * 1024;
-/// Interval between checks for rotation.
 const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum characters logged per client-supplied value.
 const MAX_FIELD_CHARS: usize = 4_096;

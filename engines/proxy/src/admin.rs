@@ -40,9 +40,6 @@ pub trait LogLevel: Send + Sync {
     fn get(&self) -> String;
 
     /// Sets the filter.
-    ///
-    /// # Errors
-    /// Returns a message if the filter is invalid.
     fn set(&self, filter: &str) -> Result<(), String>;
 }
 

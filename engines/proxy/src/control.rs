@@ -93,9 +93,6 @@ impl Drop for Control {
 }
 
 /// Returns the socket path for a proxy name.
-///
-/// # Errors
-/// [`ControlError::Name`].
 pub fn socket(dir: &Path, name: &str) -> Result<PathBuf, ControlError> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if name.is_empty() || name.len() > 64 || name.starts_with('.') || !name.chars().all(fits) {
@@ -118,8 +115,6 @@ pub fn names(dir: &Path) -> Vec<String> {
 
 impl Control {
     /// Listens under `name`, in a directory private to the user.
-    ///
-    /// # Errors
     /// Fails if the name is invalid or in use, or on an I/O error.
     pub fn listen(
         runtime: &tokio::runtime::Handle,

@@ -314,9 +314,7 @@ impl Engine for ProxyEngine {
 
 impl ProxyEngine {
     /// Runs the engine with restricted access and with listeners that survive an upgrade.
-    ///
-    /// # Errors
-    /// When the first plan cannot be applied.
+    /// Fails if the first plan cannot be applied.
     pub async fn run_in_session(
         config: EngineConfig,
         session: SessionOptions,

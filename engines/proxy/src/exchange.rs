@@ -141,9 +141,7 @@ impl Sink for Up {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Outgoing<'a> {
     pub(crate) framing: Framing,
-    /// The client's HTTP version.
     pub(crate) version: Version,
-    /// Whether to keep the connection alive.
     pub(crate) keep: bool,
     pub(crate) is_head: bool,
     pub(crate) upgrade: Option<&'a [u8]>,
@@ -172,7 +170,6 @@ impl Down<'_> {
         }
     }
 
-    /// Forwards a 1xx response.
     pub(crate) fn send_interim(&mut self, head: &ResponseHead, version: Version) {
         match self {
             Down::H1(side) if version == Version::Http11 => {

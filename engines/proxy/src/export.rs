@@ -137,9 +137,7 @@ pub fn har_entry(flow: &Flow) -> Redacted<Entry> {
 }
 
 /// Returns the text of a HAR file, free of control characters other than newlines.
-///
-/// # Errors
-/// If an entry cannot be serialized.
+/// Fails if an entry cannot be serialized.
 pub fn har_file(entries: impl IntoIterator<Item = Redacted<Entry>>) -> serde_json::Result<Redacted<String>> {
     let mut log = Redacted {
         value: Har::of([]).log,

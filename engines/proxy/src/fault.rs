@@ -192,7 +192,6 @@ impl Fault {
             )
     }
 
-    /// Converts an error on the upstream side.
     pub(crate) fn upstream(broken: TransferError) -> Fault {
         match broken {
             TransferError::Body(e) => Fault::BadBody(e),
@@ -215,7 +214,6 @@ impl Fault {
         }
     }
 
-    /// Converts an error on the client side.
     pub(crate) fn client(broken: TransferError) -> Fault {
         match broken {
             TransferError::Body(BodyError::Cut) => Fault::ClientGone,

@@ -218,7 +218,6 @@ pub(crate) fn begin(cx: &ConnCx, head: &RequestHead, begun: Instant, version: &'
     Some(capture)
 }
 
-/// A request's hop-by-hop options.
 pub(crate) struct HopOptions {
     pub(crate) hop: Hop,
     pub(crate) upgrade: Option<Vec<u8>>,

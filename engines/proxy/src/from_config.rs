@@ -28,10 +28,7 @@ impl fmt::Display for UnsupportedConfig {
     }
 }
 
-/// Builds a plan from a validated configuration.
-///
-/// # Errors
-/// Returns all unsupported settings.
+/// Builds a plan from a validated configuration. Fails with all unsupported settings.
 pub fn plan(config: &Config) -> Result<Plan, UnsupportedConfig> {
     let mut made = PlanBuilder {
         config,

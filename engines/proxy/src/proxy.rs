@@ -184,18 +184,13 @@ fn work(shared: Arc<Shared>, worker: usize, mut commands: mpsc::UnboundedReceive
 }
 
 impl Proxy {
-    /// Starts the workers and applies the first plan.
-    ///
-    /// # Errors
-    /// As [`Proxy::apply`], or if a thread cannot start.
+    /// Starts the workers and applies the first plan. Fails like [`Proxy::apply`], and if a thread cannot start.
     pub fn start(plan: &Plan, options: Options) -> Result<Proxy, PlanError> {
         Proxy::start_by(plan, options, Arc::new(RealClock::new()))
     }
 
     /// Starts with a custom clock for balancing, budgets, limits, breakers and checks. Timeouts use the system clock.
-    ///
-    /// # Errors
-    /// As [`Proxy::start`].
+    /// Fails like [`Proxy::start`].
     pub fn start_by(plan: &Plan, options: Options, clock: Arc<dyn Clock>) -> Result<Proxy, PlanError> {
         let proxy = Proxy::idle(options, clock, &SessionOptions::default())?;
         proxy.apply(plan)?;
@@ -230,8 +225,6 @@ impl Proxy {
     }
 
     /// Applies a plan atomically. Requests in flight finish on the old plan.
-    ///
-    /// # Errors
     /// Fails if the plan is invalid or a socket or file cannot be opened.
     pub fn apply(&self, plan: &Plan) -> Result<Changes, PlanError> {
         let shared = &self.0.shared;
@@ -480,10 +473,7 @@ impl Proxy {
         self.0.shared.taps.redact(rules);
     }
 
-    /// Adds a hold rule and returns its ID.
-    ///
-    /// # Errors
-    /// Fails if the rule is invalid or there are too many.
+    /// Adds a hold rule and returns its ID. Fails if the rule is invalid or there are too many.
     pub fn hold(&self, hold: Hold) -> Result<u64, HoldError> {
         self.0.shared.holds.add(hold)
     }
@@ -499,17 +489,12 @@ impl Proxy {
     }
 
     /// Resumes, edits or kills a held flow.
-    ///
-    /// # Errors
     /// Fails if the flow is not held or the edit is invalid. A held flow then stays held.
     pub fn release(&self, id: u64, release: Release) -> Result<(), ReleaseError> {
         self.0.shared.holds.release(id, release)
     }
 
-    /// Replays a request and returns the finished flow.
-    ///
-    /// # Errors
-    /// Fails if the request cannot be replayed.
+    /// Replays a request and returns the finished flow. Fails if the request cannot be replayed.
     pub async fn replay(&self, request: ReplayRequest) -> Result<Arc<Flow>, ReplayError> {
         let (done, receiver) = oneshot::channel();
         let slot = self.0.shared.slots.lock().get(&*request.flow.listener).cloned();
@@ -528,10 +513,7 @@ impl Proxy {
         receiver.await.unwrap_or(Err(ReplayError::Stopped))
     }
 
-    /// Injects a fault until it expires, and returns its ID.
-    ///
-    /// # Errors
-    /// Fails if the fault is invalid or there are too many.
+    /// Injects a fault until it expires, and returns its ID. Fails if the fault is invalid or there are too many.
     pub fn inject(&self, fault: qd_proxy_policy::Fault) -> Result<u64, FaultError> {
         let shared = &self.0.shared;
         let id = shared.faults.lock().add(fault, shared.clock.now().mono)?;

@@ -147,7 +147,6 @@ fn key(cx: &ConnCx, cluster: &Cluster, head: &RequestHead) -> Option<u32> {
     }
 }
 
-/// The inputs of a retry decision.
 pub(crate) struct RetryContext<'a> {
     pub(crate) cx: &'a ConnCx,
     pub(crate) route_state: &'a RouteState,

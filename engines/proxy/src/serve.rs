@@ -203,7 +203,6 @@ pub(crate) async fn secure(
     }
 }
 
-/// Detects the protocol and serves it.
 async fn detect_and_serve(mut cx: ConnCx, state: &ListenerState, mut conn: Conn) {
     let target = fork(&cx, state, state.opaque.as_ref());
     if state.plan.protocol == Protocol::Opaque {
@@ -496,7 +495,6 @@ async fn read_head(
     .await
 }
 
-/// Validates the `Host` header.
 fn check_host(scratch: &RequestScratch) -> Option<Fault> {
     let head = &scratch.head;
     let hosts = head.fields.all(KnownHeader::Host).count();

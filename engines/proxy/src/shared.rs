@@ -181,7 +181,6 @@ impl Shared {
         all
     }
 
-    /// Calls `with` on a worker's RNG.
     pub(crate) fn with_rng<T>(&self, worker: usize, with: impl FnOnce(&mut Rng) -> T) -> T {
         match self.rng.get(worker).or(self.rng.first()) {
             Some(rng) => with(&mut rng.lock()),

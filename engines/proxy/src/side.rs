@@ -206,7 +206,6 @@ impl H2 {
         }
     }
 
-    /// Replaces the receiving stream.
     pub(crate) fn receive(&mut self, recv: Option<RecvStream>) {
         self.ended = recv.is_none();
         self.recv = recv;

@@ -17,7 +17,6 @@ use crate::{
 
 /// The polling interval for configuration files.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The default shutdown timeout.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The origin of a plan.
@@ -44,10 +43,7 @@ pub struct LoadedPlan {
 pub type Stamp = Option<(u64, SystemTime)>;
 
 impl Source {
-    /// Loads the plan.
-    ///
-    /// # Errors
-    /// Returns all errors as text, with file positions.
+    /// Loads the plan. Fails with all errors as text, with file positions.
     pub fn read(&self) -> Result<LoadedPlan, String> {
         let (config, warnings) = match self {
             Source::Short(short) => (short.config().map_err(|e| e.to_string())?, Vec::new()),
@@ -88,10 +84,7 @@ impl Source {
         Some(stamps.fold(stamp(self.path()?)?, |all, one| (all.0 + one.0, all.1.max(one.1))))
     }
 
-    /// Reloads the plan and applies it.
-    ///
-    /// # Errors
-    /// Fails if the plan is rejected. The current one stays active.
+    /// Reloads the plan and applies it. Fails if the plan is rejected. The current one stays active.
     pub async fn reload(&self, handle: &EngineHandle<ProxyEngine>) -> Result<Changes, String> {
         let read = self.read()?;
         match handle.ask(Command::Apply(Box::new(read.plan))).await {

@@ -205,7 +205,6 @@ impl RouteStats {
         self.again.record(ended.took, ended.class());
     }
 
-    /// Records a skipped retry.
     pub(crate) fn not_again(&self, why: RetryRefusal) {
         // A response that needs no retry is not a skipped retry.
         if why != RetryRefusal::Final {

@@ -29,7 +29,6 @@ use crate::{
 
 const ESTABLISHED: &[u8] = b"HTTP/1.1 200 Connection established\r\n\r\n";
 
-/// Serves a CONNECT request.
 pub(crate) async fn connect(
     cx: &ConnCx,
     state: &ListenerState,

@@ -37,18 +37,12 @@ pub fn json(record: &Record) -> serde_json::Value {
 }
 
 /// Writes the matching records as JSON lines, oldest first.
-///
-/// # Errors
-/// Fails if the recording cannot be read or `out` cannot be written.
 pub fn json_lines(reader: &Reader, query: &Query, out: &mut impl Write) -> io::Result<()> {
     redacted_json_lines(reader, query, &Redaction::default(), out)?;
     reader.check_damage().map_err(io::Error::other)
 }
 
 /// Like [`json_lines`], with custom rules. Returns the number of redacted secrets, and leaves damage to [`Reader::damage`].
-///
-/// # Errors
-/// When the recording cannot be read or `out` cannot be written.
 pub fn redacted_json_lines(reader: &Reader, query: &Query, rules: &Redaction, out: &mut impl Write) -> io::Result<u64> {
     let (mut redactor, mut count) = (RecordRedactor::default(), 0);
     let mut written = Ok(());
@@ -168,9 +162,6 @@ impl Cast {
 
 /// Returns the newest lines of a recording, oldest first, each with its timestamp and prefixed by its source. Includes
 /// about `most` bytes of the records before `to`, and as many bytes of the tapes that `wanted` selects.
-///
-/// # Errors
-/// Fails if the recording cannot be read.
 pub fn text(
     reader: &Reader,
     to: Timestamp,

@@ -158,10 +158,7 @@ impl Reader {
     }
 
     /// Checks the whole file; [`Reader::damage`] has the result. A session's recording of more than 64 MiB is left to
-    /// be checked as it is read.
-    ///
-    /// # Errors
-    /// If the file cannot be read at all.
+    /// be checked as it is read. Fails if the file cannot be read at all.
     pub fn verify(&self) -> Result<(), RecorderError> {
         let about = self.about()?;
         if about.is_empty() && self.path.metadata().is_ok_and(|m| m.len() > MAX_VERIFIED_RECORDING) {

@@ -114,10 +114,7 @@ pub struct TrackInfo {
 }
 
 impl Reader {
-    /// Opens a recording or a bundle.
-    ///
-    /// # Errors
-    /// Fails if the file is missing, unreadable or in an unsupported format.
+    /// Opens a recording or a bundle. Fails if the file is missing, unreadable or in an unsupported format.
     pub fn open(path: &Path) -> Result<Self, RecorderError> {
         let failed = |source| RecorderError::Database {
             path: path.to_owned(),
@@ -176,9 +173,6 @@ impl Reader {
     }
 
     /// Returns a page of the newest matching records.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn records(&self, query: &Query) -> Result<Page, RecorderError> {
         self.recovering(|| self.page(query))
     }
@@ -222,9 +216,6 @@ impl Reader {
 
     /// Returns record counts for `stretches` buckets of `length`, starting at `from`. Counts are stored per second, and
     /// per minute for buckets of a minute or more. Each stored count goes to the bucket in which it starts.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn tally(
         &self,
         from: Timestamp,
@@ -266,9 +257,6 @@ impl Reader {
     }
 
     /// Returns the names of all record sources.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn sources(&self) -> Result<Vec<String>, RecorderError> {
         let query = "SELECT DISTINCT source FROM tally WHERE span = ? ORDER BY 1";
         let read = || -> rusqlite::Result<_> {
@@ -281,9 +269,6 @@ impl Reader {
     }
 
     /// Returns the earliest and latest timestamps, or `None` if the recording is empty.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn extent(&self) -> Result<Option<(Timestamp, Timestamp)>, RecorderError> {
         let ends = |r: &rusqlite::Row<'_>| Ok(r.get::<_, Option<i64>>(0)?.zip(r.get::<_, Option<i64>>(1)?));
         let found = self.recovering(|| self.db.query_row("SELECT min(first), max(last) FROM pack", [], ends))?;
@@ -292,9 +277,6 @@ impl Reader {
 
     /// Calls `each` with every matching record, oldest first, until it returns false or the time budget runs out.
     /// Ignores the query's `limit`, and holds one pack in memory at a time.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn scan(&self, query: &Query, mut each: impl FnMut(Record) -> bool) -> Result<(), RecorderError> {
         let began = Instant::now();
         let need = Requirement::from_expr(&query.filter.query().expr, &query.schema);
@@ -335,9 +317,6 @@ impl Reader {
 
     /// Returns the context of `at` for each source: its last `each` records up to `at` and its first within the next
     /// second, oldest first. Long-idle sources are included, since a cause may be much older than its effect.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn around(&self, at: Timestamp, each: usize) -> Result<Vec<Vec<Record>>, RecorderError> {
         let mut groups = Vec::new();
         for source in self.sources()? {
@@ -360,9 +339,6 @@ impl Reader {
     }
 
     /// Lists the recorded terminals.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn tracks(&self) -> Result<Vec<TrackInfo>, RecorderError> {
         let read = || -> rusqlite::Result<Vec<TrackInfo>> {
             self.db
@@ -384,9 +360,6 @@ impl Reader {
     }
 
     /// Returns the data to rebuild a terminal's screen at `at`, or `None` if its tape starts later.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn moment(&self, track: Track, at: Timestamp) -> Result<Option<ScreenReplay>, RecorderError> {
         let Some(start) = self.keyframe_before(track, at)? else {
             return Ok(None);
@@ -420,9 +393,6 @@ impl Reader {
     }
 
     /// Visits a tape's entries in order, from the last keyframe before `from` until `to`.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn tape(
         &self,
         track: Track,
@@ -472,9 +442,6 @@ impl Reader {
     }
 
     /// Returns a bundle's metadata as name-value pairs.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn about(&self) -> Result<Vec<(String, String)>, RecorderError> {
         let read = || -> rusqlite::Result<Vec<(String, String)>> {
             self.db
@@ -486,9 +453,6 @@ impl Reader {
     }
 
     /// Returns a file attached to a bundle.
-    ///
-    /// # Errors
-    /// When the bundle cannot be read.
     pub fn file(&self, name: &str) -> Result<Option<Vec<u8>>, RecorderError> {
         let read = || {
             self.db

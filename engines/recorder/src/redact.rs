@@ -26,10 +26,7 @@ pub struct Redaction {
 
 impl Redaction {
     /// Adds regular expressions to the built-in rules. A rule redacts its whole match, or only its groups if it has
-    /// any.
-    ///
-    /// # Errors
-    /// Fails on the first invalid regular expression.
+    /// any. Fails on the first invalid regular expression.
     pub fn with<'a>(rules: impl IntoIterator<Item = &'a str>) -> Result<Self, RuleError> {
         let mut all = Self::default();
         for rule in rules {

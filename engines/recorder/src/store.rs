@@ -281,7 +281,6 @@ impl Store {
         used(&self.db).unwrap_or(0)
     }
 
-    /// Runs `work` in a transaction.
     pub(crate) fn transaction<T>(
         &mut self,
         work: impl FnOnce(&mut Changes<'_>) -> rusqlite::Result<T>,

@@ -158,7 +158,6 @@ impl Tape {
         self.raw.first() == Some(&KEYFRAME)
     }
 
-    /// Appends another tape.
     pub(crate) fn append(&mut self, other: &Tape) {
         if self.count == 0 {
             self.clone_from(other);

@@ -13,7 +13,6 @@ use crate::words::{self, EDGE, WordFilter};
 /// Size of the trigram bitmap. A pack has about ten thousand trigrams, which set a seventh of the 2^16 bits.
 pub(crate) const BITMAP_BYTES: usize = 8192;
 
-/// The index of one pack.
 pub(crate) struct Index {
     trigrams: Vec<u8>,
     summary: Summary,

@@ -120,10 +120,7 @@ impl std::fmt::Debug for Recorder {
 
 impl Recorder {
     /// Continues the recording at `path`, or creates one that only its owner can read. File errors are reported later,
-    /// by [`Recorder::stats`] and [`Recorder::flush`].
-    ///
-    /// # Errors
-    /// Fails if the writer thread cannot be started.
+    /// by [`Recorder::stats`] and [`Recorder::flush`]. Fails if the writer thread cannot be started.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, RecorderError> {
         let shared = Arc::<Shared>::default();
         let writer = Writer::new(path, settings);
@@ -261,9 +258,7 @@ impl Recorder {
     }
 
     /// Waits until all queued data is committed, so that readers see it and it survives this process.
-    ///
-    /// # Errors
-    /// Returns the message of the write error.
+    /// Fails with the message of the write error.
     pub fn flush(&self) -> Result<(), String> {
         let mut inbox = self.shared.inbox.lock();
         let wanted = inbox.taken + u64::from(inbox.fresh);

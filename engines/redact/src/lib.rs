@@ -72,9 +72,7 @@ impl Redactor {
     }
 
     /// Adds a regular expression. Its matches are redacted, or only its groups if it has any.
-    ///
-    /// # Errors
-    /// If the expression is invalid or compiles to more than 1 MiB.
+    /// Fails if the expression is invalid or compiles to more than 1 MiB.
     pub fn add_rule(&mut self, rule: &str) -> Result<(), regex::Error> {
         self.rules
             .push(RegexBuilder::new(rule).size_limit(MAX_RULE_SIZE).build()?);

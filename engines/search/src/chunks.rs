@@ -269,7 +269,6 @@ impl<'a> ChunkedSearch<'a> {
         }))
     }
 
-    /// Counts the matches and prints the result.
     fn count<M: Matcher + Clone + Send>(
         &self,
         matcher: &M,

@@ -194,7 +194,6 @@ impl Plan {
         }
     }
 
-    /// Returns whether output must be flushed immediately.
     pub(crate) fn flushes_immediately(&self) -> bool {
         self.low.buffer == Buffering::Line || (self.terminal && self.low.buffer == Buffering::Auto)
     }

@@ -164,7 +164,6 @@ fn function(form: &Form, mods: Mods, app_cursor: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Returns xterm's modifier parameter.
 fn xterm_mods(mods: Mods) -> u8 {
     let meta = if mods.contains(Mods::META) { 8 } else { 0 };
     1 + (mods & (Mods::SHIFT | Mods::ALT | Mods::CTRL)).bits() + meta

@@ -210,8 +210,6 @@ pub struct Terminal {
 
 impl Terminal {
     /// Starts a child on a new PTY, as a session leader with the PTY as its controlling terminal.
-    ///
-    /// # Errors
     /// Fails if no PTY is available or the program cannot be run.
     pub fn spawn(spec: &SpawnSpec) -> Result<Self, TerminalError> {
         let (master, pid) = open(spec)?;
@@ -220,8 +218,6 @@ impl Terminal {
 
     /// Like [`Terminal::spawn`], but through the holder, so that the child and its output outlive this process. `meta`
     /// is returned later in [`crate::InheritedTerminal`].
-    ///
-    /// # Errors
     /// Fails if no PTY is available, the program cannot be run, or the holder is gone.
     pub fn spawn_held(link: &Link, meta: u32, spec: &SpawnSpec) -> Result<Self, TerminalError> {
         let (key, pid, master, store) = link.spawn(meta, spec)?;
@@ -321,16 +317,12 @@ impl Terminal {
     }
 
     /// Reads and parses output until the PTY is drained or `budget` bytes are read. Sends the replies to any queries.
-    ///
-    /// # Errors
     /// Fails on a read error other than EOF.
     pub fn read_turn(&mut self, budget: usize) -> Result<ReadOutcome, TerminalError> {
         self.read_turn_with(budget, &mut |_| {})
     }
 
     /// Like [`Terminal::read_turn`], but also passes the output to `on_output` after the emulator has processed it.
-    ///
-    /// # Errors
     /// Fails on a read error other than EOF.
     pub fn read_turn_with(
         &mut self,
@@ -475,10 +467,7 @@ impl Terminal {
         !self.queue.is_empty()
     }
 
-    /// Writes as much queued input as the child accepts.
-    ///
-    /// # Errors
-    /// Fails on a write error, which also discards the queue.
+    /// Writes as much queued input as the child accepts. Fails on a write error, which also discards the queue.
     pub fn flush(&mut self) -> io::Result<()> {
         let Some(master) = self.master.as_ref() else {
             return Ok(());
@@ -512,7 +501,6 @@ impl Terminal {
         self.dropped
     }
 
-    /// Encodes with `f` and sends.
     fn send(&mut self, f: impl FnOnce(&Vt, &mut Vec<u8>)) {
         let mut out = std::mem::take(&mut self.scratch);
         out.clear();

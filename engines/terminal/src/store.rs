@@ -152,7 +152,6 @@ pub(crate) enum ReplyState {
     No,
 }
 
-/// The state recovered from a store.
 #[derive(Debug)]
 pub(crate) struct RecoveredState {
     /// The latest checkpoint and its blocks. Without one, the replay starts from an empty screen.
@@ -186,7 +185,6 @@ fn number(n: u64) -> usize {
 }
 
 impl Store {
-    /// Creates a store in a new file.
     pub(crate) fn new(fd: OwnedFd, size: Size) -> io::Result<Self> {
         let map = Map::new(&fd, PAGE + number(RING))?;
         map.word(AT_CLEAN).store(RING, Ordering::Release);

@@ -1,6 +1,5 @@
 //! Masks secret values in lines of configuration files. Each character becomes one `*`, so carets stay aligned.
 
-/// Words that mark a key as secret.
 const SECRET_WORDS: [&str; 13] = [
     "password",
     "passwd",

@@ -43,7 +43,6 @@ pub(crate) fn named(host: &Kvm, name: Option<CpuTemplate>) -> Result<Option<CpuC
     Ok(Some(config))
 }
 
-/// Checks that KVM has the capabilities that a template requires.
 pub(crate) fn capabilities(host: &Kvm, template: Option<&CpuConfig>) -> Result<(), VmError> {
     for c in template.into_iter().flat_map(|t| &t.kvm_capabilities) {
         if let Capability::Needed(n) = c

@@ -203,10 +203,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Resumes the vCPUs.
-    ///
-    /// # Errors
-    /// The machine has stopped.
+    /// Resumes the vCPUs. Fails if the machine has stopped.
     pub fn resume(&self) -> Result<(), VmError> {
         let start = Instant::now();
         let mut wanted = self.shared.wanted.lock();
@@ -220,10 +217,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Pauses the vCPUs and devices, and waits until they are idle.
-    ///
-    /// # Errors
-    /// The machine has stopped.
+    /// Pauses the vCPUs and devices, and waits until they are idle. Fails if the machine has stopped.
     pub fn pause(&self) -> Result<(), VmError> {
         let start = Instant::now();
         {

@@ -54,10 +54,7 @@ const NEEDED: [(Cap, &str); 12] = [
     (Cap::AdjustClock, "KVM_CAP_ADJUST_CLOCK"),
 ];
 
-/// Opens KVM and checks the required capabilities.
-///
-/// # Errors
-/// KVM is missing, inaccessible or too old.
+/// Opens KVM and checks the required capabilities. Fails if KVM is missing, inaccessible or too old.
 pub fn host() -> Result<Host, ProbeError> {
     let kvm = Kvm::new().map_err(|e| match e.errno() {
         libc::ENOENT | libc::ENXIO | libc::ENODEV => ProbeError::Device,
@@ -77,9 +74,7 @@ pub fn host() -> Result<Host, ProbeError> {
 impl Host {
     /// Returns whether KVM runs a guest's kernel in its instruction emulator, as some nested virtualisation does.
     /// A stock Linux kernel crashes there, because the emulator lacks `popcnt`, `int3` and others.
-    ///
-    /// # Errors
-    /// The test guest cannot be run.
+    /// Fails if the test guest cannot be run.
     pub fn emulates_guest_kernel(&self) -> Result<bool, VmError> {
         /// `popcnt ax, ax` and `hlt`.
         const CODE: [u8; 5] = [0xf3, 0x0f, 0xb8, 0xc0, 0xf4];

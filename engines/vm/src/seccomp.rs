@@ -102,10 +102,7 @@ fn program(role: Role) -> Result<BpfProgram, seccompiler::BackendError> {
     SeccompFilter::new(rules, no, SeccompAction::Allow, TargetArch::x86_64)?.try_into()
 }
 
-/// Installs the filter on the calling thread.
-///
-/// # Errors
-/// Seccomp is unavailable, as in some sandboxes.
+/// Installs the filter on the calling thread. Fails if seccomp is unavailable, as in some sandboxes.
 pub(crate) fn restrict(role: Role) -> Result<(), String> {
     let program = program(role).map_err(|e| e.to_string())?;
     seccompiler::apply_filter(&program).map_err(|e| e.to_string())

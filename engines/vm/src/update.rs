@@ -100,9 +100,7 @@ impl Machine {
     }
 
     /// Replaces a drive's backing file or rate limits.
-    ///
-    /// # Errors
-    /// The drive is not found or the file cannot be opened. The drive is unchanged.
+    /// Fails if the drive is not found or the file cannot be opened. The drive is unchanged.
     pub fn update_drive(&self, update: &DriveUpdate) -> Result<(), VmError> {
         let id = &update.drive_id;
         if let Some(path) = &update.path_on_host {
@@ -135,10 +133,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Updates a network interface's rate limits.
-    ///
-    /// # Errors
-    /// There is no such interface.
+    /// Updates a network interface's rate limits. Fails if there is no such interface.
     pub fn update_network(&self, update: &NetworkUpdate) -> Result<(), VmError> {
         let id = &update.iface_id;
         self.with(Kind::Network, id, Notify::Skip, |n: &mut Net| {
@@ -161,10 +156,7 @@ impl Machine {
         self.with(Kind::Balloon, "balloon", notify, work)
     }
 
-    /// Sets the balloon's target size.
-    ///
-    /// # Errors
-    /// There is no balloon.
+    /// Sets the balloon's target size. Fails if there is no balloon.
     pub fn update_balloon(&self, update: &BalloonUpdate) -> Result<(), VmError> {
         self.balloon(Notify::Driver, |b| b.resize(update.amount_mib))?;
         self.note(|c| {
@@ -175,10 +167,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Sets the balloon's statistics interval.
-    ///
-    /// # Errors
-    /// There is no balloon.
+    /// Sets the balloon's statistics interval. Fails if there is no balloon.
     pub fn update_balloon_statistics(&self, update: &BalloonStatsUpdate) -> Result<(), VmError> {
         self.balloon(Notify::Skip, |b| b.poll(update.stats_polling_interval_s))?;
         self.note(|c| {
@@ -189,34 +178,22 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns the guest's latest memory statistics.
-    ///
-    /// # Errors
-    /// There is no balloon.
+    /// Returns the guest's latest memory statistics. Fails if there is no balloon.
     pub fn balloon_statistics(&self) -> Result<Statistics, VmError> {
         self.balloon(Notify::Skip, |b| b.statistics())
     }
 
-    /// Starts free page hinting.
-    ///
-    /// # Errors
-    /// There is no balloon.
+    /// Starts free page hinting. Fails if there is no balloon.
     pub fn start_hinting(&self, start: &HintingStart) -> Result<(), VmError> {
         self.balloon(Notify::Driver, |b| b.start_hinting(start.acknowledge_on_stop))
     }
 
-    /// Stops free page hinting and lets the guest reuse the pages.
-    ///
-    /// # Errors
-    /// There is no balloon.
+    /// Stops free page hinting and lets the guest reuse the pages. Fails if there is no balloon.
     pub fn stop_hinting(&self) -> Result<(), VmError> {
         self.balloon(Notify::Driver, Balloon::stop_hinting)
     }
 
-    /// Returns the free page hinting status.
-    ///
-    /// # Errors
-    /// There is no balloon.
+    /// Returns the free page hinting status. Fails if there is no balloon.
     pub fn hinting(&self) -> Result<Hinting, VmError> {
         self.balloon(Notify::Skip, |b| b.hinting())
     }

@@ -33,10 +33,7 @@ pub fn load_layout(text: &str, file: &str) -> LoadedLayout {
     }
 }
 
-/// Like [`load_layout`], but drops the warnings on success.
-///
-/// # Errors
-/// All diagnostics, if any is an error.
+/// Like [`load_layout`], but drops the warnings on success. Fails with all diagnostics if any is an error.
 pub fn parse_layout(text: &str, file: &str) -> Result<LayoutSpec, Vec<Diagnostic>> {
     let loaded = load_layout(text, file);
     loaded.layout.ok_or(loaded.diagnostics)

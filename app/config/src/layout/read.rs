@@ -59,7 +59,6 @@ const LAYOUT_NODES: &[&str] = &[
     "alert",
 ];
 
-/// Maximum tabs in a layout.
 const MAX_TABS: usize = 256;
 
 pub(super) fn is_setting(name: &str) -> bool {

@@ -15,7 +15,6 @@ const MAX_DEPTH: usize = 16;
 /// The limit on template text copied for all tabs together.
 const MAX_EXPANDED_BYTES: usize = 2 << 20;
 
-/// The templates a layout defines.
 #[derive(Debug, Default)]
 pub(super) struct Templates {
     panes: BTreeMap<String, Node>,

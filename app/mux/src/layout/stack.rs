@@ -72,7 +72,6 @@ impl Layout {
         }
     }
 
-    /// Expands a stacked pane.
     pub(crate) fn unfold(&mut self, pane: PaneId) {
         if let Some(Tree::Stack(panes, open)) = find(&mut self.root, pane, &|t| matches!(t, Tree::Stack(..)))
             && let Some(at) = panes.iter().position(|p| *p == pane)

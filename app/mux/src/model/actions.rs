@@ -19,10 +19,7 @@ type Outcome = Result<(), ApplyError>;
 
 impl Model {
     /// Applies an action. One that the model does not handle is returned as [`Effect::Delegate`], after its target has
-    /// been checked.
-    ///
-    /// # Errors
-    /// Fails, changing nothing, if the action is not possible in the current state.
+    /// been checked. Fails, changing nothing, if the action is not possible in the current state.
     pub fn apply(&mut self, invocation: &Invocation) -> Result<Vec<Effect>, ApplyError> {
         let target = invocation.target;
         if let Some(pane) = target.pane.filter(|p| !self.panes.contains_key(p)) {
@@ -219,7 +216,6 @@ impl Model {
         }
     }
 
-    /// Returns the target tab's index.
     pub(super) fn target_tab(&self, target: Target) -> Result<usize, ApplyError> {
         match target {
             Target { tab: Some(id), .. } => self

@@ -10,10 +10,7 @@ fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
 
 impl Model {
     /// Checks the invariants: panes cover their tab's area exactly and without overlap, IDs are unique and known, every
-    /// focused pane exists, and names are bounded.
-    ///
-    /// # Errors
-    /// Describes the first violation.
+    /// focused pane exists, and names are bounded. The error describes the first violation.
     pub fn check(&self) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         for tab in &self.tabs {

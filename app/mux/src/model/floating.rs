@@ -72,7 +72,6 @@ impl Model {
             .map(|(_, p)| p)
     }
 
-    /// Moves a floating pane to `rect`.
     pub(super) fn put_float(&mut self, index: usize, pane: PaneId, rect: Rect) -> Vec<Effect> {
         let area = self.area_of(&self.tabs[index]);
         let tab = &mut self.tabs[index];

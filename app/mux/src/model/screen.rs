@@ -12,7 +12,6 @@ use crate::{
 const MIN_FRAMED_SIZE: Size = Size::new(3, 3);
 
 impl Model {
-    /// Whether the focused pane of a tab covers the bars.
     const fn covers_bars(tab: &Tab) -> bool {
         tab.fullscreen && tab.whole_screen
     }

@@ -6,7 +6,6 @@ use qd_tty::Rect;
 use super::PaneId;
 use crate::{ids::TabId, layout::Layout, place::Coordinates};
 
-/// A floating pane.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Float {
     pub(crate) pane: PaneId,
@@ -43,7 +42,6 @@ pub struct Tab {
     /// The arrangement of the tiled panes. Cleared by a manual change.
     #[serde(default)]
     pub(super) arranged: Option<String>,
-    /// The arrangement of the floating panes.
     #[serde(default)]
     pub(super) floats_arranged: Option<String>,
 }

@@ -43,8 +43,6 @@ fn checksum(before: Option<u64>, line: &str) -> u64 {
 }
 
 /// Saves an online backup, renaming the file into place once it is complete. Returns the key count and timestamp.
-///
-/// # Errors
 /// Fails if the cluster is unreachable or the file cannot be written.
 pub async fn save(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
     let partial = path.with_added_extension("partial");

@@ -59,10 +59,7 @@ impl Client {
         Ok((!r.not_found).then_some(r.ttl))
     }
 
-    /// Writes raw keys in batches, one region at a time.
-    ///
-    /// # Errors
-    /// Fails on a timeout. Some keys may have been written by then.
+    /// Writes raw keys in batches, one region at a time. Fails on a timeout. Some keys may have been written by then.
     pub async fn raw_put_all(&self, pairs: &[(Vec<u8>, Vec<u8>)]) -> Result<(), ClientError> {
         let mut left = pairs;
         while let Some((first, _)) = left.first() {
@@ -146,8 +143,6 @@ impl Client {
     }
 
     /// Compares and swaps a raw key (`None` expects no value). Returns whether it swapped, and the previous value.
-    ///
-    /// # Errors
     /// Fails if the outcome is unknown or the cluster is unreachable.
     pub async fn raw_swap(
         &self,

@@ -14,7 +14,6 @@ use tonic::transport::Channel;
 
 use crate::ClientError;
 
-/// Timeout of a single RPC.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Total time allowed for retries.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -122,7 +121,6 @@ impl Backoff {
     }
 }
 
-/// Returns whether an error is transient.
 pub(crate) fn is_transient(s: &tonic::Status) -> bool {
     matches!(
         s.code(),
@@ -131,10 +129,7 @@ pub(crate) fn is_transient(s: &tonic::Status) -> bool {
 }
 
 impl Client {
-    /// Connects to a cluster through its PD endpoints.
-    ///
-    /// # Errors
-    /// Fails if no endpoint is reachable.
+    /// Connects to a cluster through its PD endpoints. Fails if no endpoint is reachable.
     pub async fn connect(endpoints: &[String], dialer: Dialer) -> Result<Self, ClientError> {
         let pd = find(endpoints, &dialer).await?;
         Ok(Self(

@@ -43,8 +43,6 @@ impl Client {
     }
 
     /// Begins a transaction that reads at an earlier timestamp.
-    ///
-    /// # Errors
     /// Fails if the timestamp is before the GC safe point or in the future.
     pub async fn begin_at(&self, start: Ts) -> Result<Txn, ClientError> {
         let (oldest, now) = (self.safe_point().await?, self.begin().await?);

@@ -206,7 +206,6 @@ pub(crate) async fn write(pool: &MemberPool, key: Vec<u8>, write: Write, expect:
     }
 }
 
-/// Timeout for reading a key's history.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The history of a deleted key is considered complete after this long without an event.
 const HISTORY_IDLE_TIMEOUT: Duration = Duration::from_millis(400);

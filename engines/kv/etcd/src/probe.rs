@@ -30,7 +30,6 @@ const POLLS_PER_SCRAPE: u64 = 12;
 /// The number of leases whose details are requested at a time.
 const LEASE_REQUESTS: usize = 16;
 
-/// A probe result.
 pub(crate) enum ProbeEvent {
     Status {
         /// The index of the endpoint.

@@ -228,7 +228,6 @@ pub(crate) enum CompareTarget {
     Modified(i64),
 }
 
-/// A request on a watch stream.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum WatchOp {
     #[prost(message, tag = "1")]

@@ -15,10 +15,8 @@ use crate::{
     proto::{AuthenticateRequest, AuthenticateResponse},
 };
 
-/// Maximum response size in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// An RPC failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RpcError {
     /// There was no connection, so nothing was sent.
@@ -187,7 +185,6 @@ impl Client {
         }
     }
 
-    /// Opens a response stream.
     pub(crate) async fn stream<A, B>(
         &self,
         path: &'static str,

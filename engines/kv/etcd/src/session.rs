@@ -43,8 +43,6 @@ fn first(key: &[u8]) -> Vec<u8> {
 
 impl Session {
     /// Creates a client that connects on first use. Must be called within a Tokio runtime.
-    ///
-    /// # Errors
     /// Fails if an endpoint or a certificate is invalid.
     pub fn new(config: Config) -> Result<Self, SetupError> {
         let (dialer, login) = (Dialer::new(&config.tls)?, Arc::new(Login::new(config.user)));

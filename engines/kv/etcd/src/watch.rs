@@ -17,7 +17,6 @@ use crate::{
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// Maximum changes queued for the pane.
 const QUEUE_LEN: usize = 4096;
-/// Delay before reconnecting.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
 /// Opens a watch on a key or range from a revision (0 for now).
@@ -47,7 +46,6 @@ pub(crate) async fn open(
     Err(last)
 }
 
-/// An update from a [`Watcher`].
 pub(crate) enum Update {
     Changes(Vec<Event>),
     /// Changes before this revision were compacted before they could be read. The watch continues from it.

@@ -104,10 +104,7 @@ impl<'a> Reader<'a> {
         Ok(b)
     }
 
-    /// Reads a varint.
-    ///
-    /// # Errors
-    /// Fails if it is truncated or exceeds 64 bits.
+    /// Reads a varint. Fails if it is truncated or exceeds 64 bits.
     pub fn num(&mut self) -> Result<u64, CodecError> {
         let begin = self.at;
         let mut n = 0u64;
@@ -139,10 +136,7 @@ impl<'a> Reader<'a> {
         Ok(b)
     }
 
-    /// Reads an element count.
-    ///
-    /// # Errors
-    /// Fails if it exceeds the remaining bytes, since each element takes at least one.
+    /// Reads an element count. Fails if it exceeds the remaining bytes, since each element takes at least one.
     pub fn count(&mut self) -> Result<usize, CodecError> {
         let n = self.num()?;
         if n > self.left() as u64 {

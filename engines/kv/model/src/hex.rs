@@ -11,9 +11,6 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 /// Decodes a hex string.
-///
-/// # Errors
-/// Returns a message if the text is not valid hex.
 pub fn unhex(text: &str) -> Result<Vec<u8>, String> {
     let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
     digits

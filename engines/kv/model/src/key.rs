@@ -79,10 +79,7 @@ fn decode_prefix(encoded: &[u8]) -> Result<(Vec<u8>, usize), KeyError> {
     }
 }
 
-/// Decodes a key.
-///
-/// # Errors
-/// Fails unless the input is exactly one encoded key.
+/// Decodes a key. Fails unless the input is exactly one encoded key.
 pub fn decode_bytes(encoded: &[u8]) -> Result<Vec<u8>, KeyError> {
     let (key, end) = decode_prefix(encoded)?;
     match encoded.len() - end {
@@ -99,10 +96,7 @@ pub fn join_ts(encoded: &[u8], ts: Ts) -> Vec<u8> {
     out
 }
 
-/// Splits a stored key into the encoded key and its timestamp.
-///
-/// # Errors
-/// Fails if it is too short to contain a timestamp.
+/// Splits a stored key into the encoded key and its timestamp. Fails if it is too short to contain a timestamp.
 pub fn split_ts(stored: &[u8]) -> Result<(&[u8], Ts), KeyError> {
     let (key, ts) = stored
         .split_last_chunk::<8>()

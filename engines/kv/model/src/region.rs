@@ -156,8 +156,6 @@ impl Region {
     }
 
     /// Returns the region after a membership change. Several changes at once enter a joint configuration.
-    ///
-    /// # Errors
     /// Fails if the change is invalid; see [`ConfError`].
     pub fn changed(&self, changes: &[PeerChange]) -> Result<Self, ConfError> {
         if self.is_joint() {

@@ -14,16 +14,10 @@ pub trait Target: Snapshot {
     /// The storage error.
     type Error: From<ReadError> + From<CodecError>;
 
-    /// Applies one write.
-    ///
-    /// # Errors
-    /// Any error aborts the transaction.
+    /// Applies one write. Any error aborts the transaction.
     fn modify(&mut self, m: &Modify) -> Result<(), Self::Error>;
 
-    /// Writes a region's state.
-    ///
-    /// # Errors
-    /// Any error aborts the transaction.
+    /// Writes a region's state. Any error aborts the transaction.
     fn put_region(&mut self, state: &RegionState) -> Result<(), Self::Error>;
 
     /// Reads a region's state.
@@ -67,8 +61,6 @@ pub struct ApplyResult {
 }
 
 /// Applies a region's entries in order.
-///
-/// # Errors
 /// Fails on a storage error or an undecodable entry. Both are fatal for the replica.
 pub fn apply<T: Target>(
     target: &mut T,

@@ -8,10 +8,7 @@ use crate::node::Node;
 use crate::work::{Event, NodeError, Refusal};
 
 impl Node {
-    /// Reports that the work with sequence number `seq`, and all earlier work, is on disk.
-    ///
-    /// # Errors
-    /// Fails on a fatal Raft error.
+    /// Reports that the work with sequence number `seq`, and all earlier work, is on disk. Fails on a fatal Raft error.
     pub fn persisted(&mut self, seq: u64) -> Result<(), NodeError> {
         while let Some(first) = self.pending.front() {
             if first.seq > seq {
@@ -68,10 +65,7 @@ impl Node {
         });
     }
 
-    /// Reports that entries were applied.
-    ///
-    /// # Errors
-    /// Fails on a fatal Raft error.
+    /// Reports that entries were applied. Fails on a fatal Raft error.
     pub fn applied(&mut self, done: ApplyResult) -> Result<(), NodeError> {
         let region = done.state.region.id;
         let config = self.config.clone();

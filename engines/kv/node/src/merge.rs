@@ -87,9 +87,7 @@ pub(crate) fn tombstone(source: &RegionState) -> RegionState {
 impl Node {
     /// Starts merging a region into its left neighbour. The outcome for `id` only confirms the freeze. Afterwards the
     /// region either disappears or resumes at a later epoch.
-    ///
-    /// # Errors
-    /// As [`Node::propose`], and when no neighbour [can absorb](Region::can_absorb) it.
+    /// Fails like [`Node::propose`], and if no neighbour [can absorb](Region::can_absorb) it.
     pub fn propose_merge(&mut self, source: RegionId, id: u64) -> Result<(), Refusal> {
         let region = self.region(source).ok_or(Refusal::NoRegion(source))?;
         let mut states = self.peers.values().map(|p| &p.state);

@@ -24,10 +24,7 @@ pub enum MessageError {
 }
 
 impl Envelope {
-    /// Encodes the message.
-    ///
-    /// # Errors
-    /// Fails if the Raft message is larger than 2 GiB.
+    /// Encodes the message. Fails if the Raft message is larger than 2 GiB.
     pub fn encode(&self) -> Result<Vec<u8>, MessageError> {
         let mut w = Writer::with_capacity(256);
         for n in [self.from, self.to, self.region, self.from_peer, self.to_peer] {

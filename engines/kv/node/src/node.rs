@@ -88,10 +88,7 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// Creates a node from the region states and logs on disk.
-    ///
-    /// # Errors
-    /// Fails if the logs and the data are inconsistent.
+    /// Creates a node from the region states and logs on disk. Fails if the logs and the data are inconsistent.
     pub fn new(config: Config, regions: Vec<RegionState>, logs: Vec<RegionLog>) -> Result<Self, NodeError> {
         let mut node = Self {
             config,
@@ -232,8 +229,6 @@ impl Node {
 
     /// Proposes a command. A later [`Work`] carries the outcome under `id`. With `term`, it is only accepted if this
     /// node still leads in that term ([`Node::leads`]), so data read in that term is still current.
-    ///
-    /// # Errors
     /// Fails if this node is not the leader or is busy. No outcome follows then.
     pub fn propose(&mut self, region: RegionId, id: u64, term: Option<u64>, payload: Payload) -> Result<(), Refusal> {
         let peer = self.peer(region)?;
@@ -252,10 +247,7 @@ impl Node {
         self.propose(region, id, None, Payload::Admin(Admin::Split(new)))
     }
 
-    /// Proposes a membership change.
-    ///
-    /// # Errors
-    /// As [`Node::propose`], and if the change is invalid.
+    /// Proposes a membership change. Fails like [`Node::propose`], and if the change is invalid.
     pub fn propose_peers(&mut self, region: RegionId, id: u64, changes: Vec<PeerChange>) -> Result<(), Refusal> {
         let peer = self.peer(region)?;
         if !peer.is_leader() {
@@ -285,8 +277,6 @@ impl Node {
 
     /// Starts a ReadIndex request. A later [`Work`] reports `id` once all previously acknowledged writes are applied
     /// here. A follower forwards the request to its leader.
-    ///
-    /// # Errors
     /// Fails if there is no ready leader or the region is busy. No result follows then.
     pub fn read(&mut self, region: RegionId, id: u64) -> Result<(), Refusal> {
         self.peer(region)?.read(id)
@@ -294,8 +284,6 @@ impl Node {
 
     /// Returns the current term if this node leads the region and has applied all entries of earlier terms. Local reads
     /// are then current, provided that a proposal with this term succeeds.
-    ///
-    /// # Errors
     /// Fails if this node is not the leader or is not ready.
     pub fn leads(&self, region: RegionId) -> Result<u64, Refusal> {
         let peer = self
@@ -313,8 +301,6 @@ impl Node {
     }
 
     /// Transfers leadership to another peer once it has caught up.
-    ///
-    /// # Errors
     /// Fails if this node is not the leader or the peer is not a voter.
     pub fn transfer_leader(&mut self, region: RegionId, to: PeerId) -> Result<(), Refusal> {
         let peer = self.peer(region)?;
@@ -328,10 +314,7 @@ impl Node {
         Ok(())
     }
 
-    /// Starts an election immediately.
-    ///
-    /// # Errors
-    /// Fails if the region is not on this node or is installing a snapshot.
+    /// Starts an election immediately. Fails if the region is not on this node or is installing a snapshot.
     pub fn campaign(&mut self, region: RegionId) -> Result<(), Refusal> {
         let config = self.config.clone();
         let peer = self.peer(region)?;
@@ -429,8 +412,6 @@ impl Node {
     }
 
     /// Returns the pending work. Call it after each batch of inputs, until the result is empty.
-    ///
-    /// # Errors
     /// Fails on a fatal Raft or decoding error. The node must stop.
     pub fn work(&mut self) -> Result<Work, NodeError> {
         if let Some(e) = self.fatal.take() {

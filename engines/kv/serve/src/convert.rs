@@ -212,7 +212,6 @@ fn wait((txn, wait_for_txn, key): (Ts, Ts, Vec<u8>)) -> kv::WaitForEntry {
     }
 }
 
-/// A response that can carry an error.
 pub(crate) trait ErrorResponse: Default {
     fn from_error(error: ResponseError) -> Result<Self, Status>;
 }

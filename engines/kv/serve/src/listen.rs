@@ -72,7 +72,6 @@ impl Server {
         Ok(Self::start_on(socket, cluster, listen))
     }
 
-    /// Serves on a socket that is already listening.
     pub(crate) fn start_on(socket: Socket, cluster: Cluster, listen: ListenConfig) -> Self {
         let address = socket.address;
         let mut builder = auto::Builder::new(TokioExecutor::new());

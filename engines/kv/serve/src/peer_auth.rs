@@ -29,10 +29,7 @@ fn parts<'p>(all: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
 }
 
 impl Secret {
-    /// Creates a secret from a file's content, ignoring surrounding whitespace.
-    ///
-    /// # Errors
-    /// Fails if it is too short.
+    /// Creates a secret from a file's content, ignoring surrounding whitespace. Fails if it is too short.
     pub fn new(text: &[u8]) -> Result<Self, String> {
         let text = text.trim_ascii();
         if text.len() < MIN_SECRET_LEN {

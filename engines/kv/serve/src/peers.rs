@@ -22,7 +22,6 @@ use crate::peer_auth::{Secret, nonce};
 
 /// Maximum messages queued per process.
 const QUEUE_LEN: usize = 4096;
-/// Delay before reconnecting.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Pings detect a partitioned connection, and reconnecting is faster than waiting for TCP to retransmit.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -168,9 +167,7 @@ impl RemoteNodes {
     }
 
     /// Returns the cluster ID from the first address that completes the handshake.
-    ///
-    /// # Errors
-    /// Returns the last error if none does.
+    /// Fails with the last error if none does.
     pub async fn find(&self, addresses: &[String]) -> Result<u64, String> {
         let mut why = "no address given".to_owned();
         for a in addresses {

@@ -11,7 +11,6 @@ use qd_kv_node::{SnapshotInstall, Target};
 use crate::rng::SimRng;
 use crate::run::Violation;
 
-/// A node's data.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Data {
     pub(crate) pairs: MemData,

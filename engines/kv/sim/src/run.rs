@@ -168,10 +168,7 @@ struct Sim {
     report: Report,
 }
 
-/// Simulates a cluster until its clients finish, then checks their histories.
-///
-/// # Errors
-/// Returns the first violated invariant.
+/// Simulates a cluster until its clients finish, then checks their histories. Fails with the first violated invariant.
 pub fn run(seed: u64, plan: Plan) -> Result<Report, Violation> {
     let mut sim = Sim::new(seed, plan)?;
     sim.go()?;

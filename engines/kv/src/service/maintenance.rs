@@ -9,9 +9,7 @@ use crate::placement::now_ms;
 
 impl Service {
     /// Garbage-collects a region's versions up to a safe point. Returns the number of records deleted.
-    ///
-    /// # Errors
-    /// As [`Service::raw_put`].
+    /// Fails like [`Service::raw_put`].
     pub async fn collect(&self, region: RegionId, safe_point: Ts) -> Result<usize, ServiceError> {
         let at = RegionRef { region, epoch: None };
         let (mut from, mut gone) = (None::<Vec<u8>>, 0);

@@ -291,8 +291,6 @@ impl Service {
     }
 
     /// Reads keys at `ts`, ignoring the locks of the transactions in `known`. Each key has its own result.
-    ///
-    /// # Errors
     /// Fails on a region error, or if the data cannot be read.
     #[allow(clippy::type_complexity, reason = "an answer for each key")]
     pub async fn get(
@@ -360,9 +358,7 @@ impl Service {
     }
 
     /// Returns a key's versions up to `ts`, newest first. With `data`, only puts and deletions.
-    ///
-    /// # Errors
-    /// As [`Service::get`].
+    /// Fails like [`Service::get`].
     pub async fn versions(
         &self,
         at: RegionRef,
@@ -510,9 +506,7 @@ impl Service {
     }
 
     /// Commits all of a transaction's locks in the region at `commit`, or rolls them back if it is zero.
-    ///
-    /// # Errors
-    /// As [`Service::step`].
+    /// Fails like [`Service::step`].
     pub async fn resolve(&self, at: RegionRef, txn: Ts, commit: Ts) -> Result<(), ServiceError> {
         loop {
             self.lead(at, &[])?;

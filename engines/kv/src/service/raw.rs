@@ -30,8 +30,6 @@ impl Service {
     }
 
     /// Reads raw keys. Returns those that exist, with their values and expiry times.
-    ///
-    /// # Errors
     /// Fails on a region error, or if the data cannot be read.
     pub async fn raw_get(&self, at: RegionRef, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, RawValue)>, ServiceError> {
         let stored: Vec<Vec<u8>> = keys.iter().map(|k| Space::Raw.stored(k)).collect();
@@ -97,9 +95,7 @@ impl Service {
     }
 
     /// Writes raw keys atomically. Set `exclusive` if other clients use compare-and-swap on them.
-    ///
-    /// # Errors
-    /// As [`Service::raw_get`]. After [`Refusal::Timeout`] the outcome is unknown.
+    /// Fails like [`Service::raw_get`]. After [`Refusal::Timeout`] the outcome is unknown.
     pub async fn raw_put(&self, at: RegionRef, pairs: Vec<RawPair>, exclusive: bool) -> Result<(), ServiceError> {
         let now = now_ms() / 1000;
         let put = |(k, v, ttl): RawPair| {

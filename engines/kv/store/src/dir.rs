@@ -26,8 +26,6 @@ pub struct StoreDir {
 
 impl StoreDir {
     /// Creates the directory if needed, accessible only to its owner, and locks it.
-    ///
-    /// # Errors
     /// Fails if it cannot be created or another process has locked it.
     pub fn open(path: &Path, identity: Identity) -> Result<Self, StoreError> {
         let err = |what| StoreError::io(what, path);

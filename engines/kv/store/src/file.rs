@@ -12,22 +12,13 @@ use crate::StoreError;
 
 /// A fault injection hook for the store's own files, like a VFS for SQLite's.
 pub trait FileShim: Sync {
-    /// Called before `len` bytes are written at `offset`.
-    ///
-    /// # Errors
-    /// An error fails the write.
+    /// Called before `len` bytes are written at `offset`. An error fails the write.
     fn before_write(&self, path: &Path, file: &File, offset: u64, len: usize) -> io::Result<()>;
 
-    /// Replaces `fdatasync`.
-    ///
-    /// # Errors
-    /// An error fails the sync.
+    /// Replaces `fdatasync`. An error fails the sync.
     fn sync(&self, path: &Path) -> io::Result<()>;
 
-    /// Called before a file is removed.
-    ///
-    /// # Errors
-    /// An error fails the removal.
+    /// Called before a file is removed. An error fails the removal.
     fn before_remove(&self, path: &Path) -> io::Result<()>;
 }
 

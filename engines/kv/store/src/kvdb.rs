@@ -34,8 +34,6 @@ impl Drop for KvDb {
 
 impl KvDb {
     /// Opens or creates the database, and checkpoints it so that `durable` is accurate from the start.
-    ///
-    /// # Errors
     /// Fails if it cannot be opened, belongs to another node, or is damaged.
     pub fn open(dir: &StoreDir, durable: DurableIndexes) -> Result<(Self, Vec<RegionState>), StoreError> {
         let path = dir.file("kv.db");
@@ -101,8 +99,6 @@ impl KvDb {
     }
 
     /// Begins a transaction. It reads its own writes, and rolls back unless it is committed.
-    ///
-    /// # Errors
     /// Fails if an earlier write failed.
     pub fn begin(&mut self) -> Result<KvBatch<'_>, StoreError> {
         if self.failed {
@@ -128,10 +124,7 @@ impl KvDb {
     }
 
     /// Makes commits durable and updates the durable indexes. An older reader can make it incomplete, which leaves the
-    /// indexes unchanged.
-    ///
-    /// # Errors
-    /// Fails on a write error, which disables further writes.
+    /// indexes unchanged. Fails on a write error, which disables further writes.
     pub fn checkpoint(&mut self) -> Result<Checkpoint, StoreError> {
         if self.failed {
             return Err(StoreError::Stopped {
@@ -147,9 +140,7 @@ impl KvDb {
     }
 
     /// Returns the space of data that was deleted before the last checkpoint to the file system.
-    ///
-    /// # Errors
-    /// As [`KvDb::checkpoint`].
+    /// Fails like [`KvDb::checkpoint`].
     pub fn reclaim(&mut self) -> Result<(), StoreError> {
         self.checkpoint()?;
         let done = self
@@ -160,9 +151,7 @@ impl KvDb {
     }
 
     /// Verifies the file's structure and every row's checksum. Reads the whole file.
-    ///
-    /// # Errors
-    /// Returns the first damage found, or a read error.
+    /// Fails with the first damage found, or a read error.
     pub fn check(&self) -> Result<(), StoreError> {
         pragma::check(&self.db, &self.path)?;
         self.rows().verify().map(drop)
@@ -222,10 +211,7 @@ impl KvBatch<'_> {
         self.run(|rows| rows.delete(cf, key))
     }
 
-    /// Applies one write.
-    ///
-    /// # Errors
-    /// Fails on a write error, which disables further writes.
+    /// Applies one write. Fails on a write error, which disables further writes.
     pub fn modify(&mut self, m: &Modify) -> Result<(), StoreError> {
         match m {
             Modify::Put(cf, key, value) => self.put(*cf, key, value),
@@ -255,8 +241,6 @@ impl KvBatch<'_> {
     }
 
     /// Commits. The writes now survive a process crash, and survive a power loss after the next checkpoint.
-    ///
-    /// # Errors
     /// Fails on a write error, which disables further writes.
     pub fn commit(mut self) -> Result<(), StoreError> {
         self.run(|rows| rows.values.commit())?;

@@ -125,8 +125,6 @@ impl Drop for LogDb {
 
 impl LogDb {
     /// Opens or creates the database and loads all logs.
-    ///
-    /// # Errors
     /// Fails if it cannot be opened, belongs to another node, or is damaged.
     pub fn open(dir: &StoreDir, durable: DurableIndexes) -> Result<(Self, Vec<RegionLog>), StoreError> {
         let path = dir.file("raft.db");
@@ -401,8 +399,6 @@ impl LogDb {
     }
 
     /// Folds the oldest segment if it is due, which takes milliseconds. Call it periodically to bound the files' size.
-    ///
-    /// # Errors
     /// Fails on an I/O error, which disables further writes.
     pub fn compact(&mut self) -> Result<(), StoreError> {
         let spent = |oldest: &Segment| {

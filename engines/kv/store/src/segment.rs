@@ -11,7 +11,6 @@ use qd_kv_model::{CodecError, HardState, LogEntry, LogWrite, Reader, RegionId, W
 use crate::StoreError;
 use crate::file::{StoreFile, sync_dir};
 
-/// A decoded commit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
     /// The log's sequence number before it.

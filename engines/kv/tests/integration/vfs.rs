@@ -21,7 +21,6 @@ use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_v
 
 const SECTOR: usize = 512;
 
-/// A disk fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// All writes fail, as with `EIO` or a power loss.

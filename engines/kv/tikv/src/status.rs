@@ -14,7 +14,6 @@ use tokio::time::timeout;
 
 const PD_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The result of one poll.
 pub(crate) struct PollResult {
     client: Client,
     nodes: Vec<Node>,

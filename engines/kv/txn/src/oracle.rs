@@ -56,8 +56,6 @@ impl Oracle {
     }
 
     /// Allocates `count` consecutive timestamps and returns the last. Ignores a clock that went back.
-    ///
-    /// # Errors
     /// Fails if the persisted bound is reached, or `count` does not fit one millisecond.
     pub fn next(&mut self, now_ms: u64, count: u64) -> Result<Ts, OracleError> {
         const LOGICAL_LIMIT: u64 = 1 << LOGICAL_BITS;

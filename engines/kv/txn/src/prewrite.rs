@@ -110,10 +110,7 @@ enum Key {
 }
 
 impl Prewrite {
-    /// Runs the prewrite.
-    ///
-    /// # Errors
-    /// Fails if the data cannot be read. Transaction errors are returned in the result.
+    /// Runs the prewrite. Fails if the data cannot be read. Transaction errors are returned in the result.
     pub fn run<S: Snapshot>(
         &self,
         reader: &Reader<S>,

@@ -12,10 +12,7 @@ use crate::{ClusterStatus, Command, Reply};
 /// A handle to a cluster engine. Implemented for every [`EngineHandle`] with this crate's command, reply and snapshot
 /// types.
 pub trait Cluster: Handle {
-    /// Sends a command without blocking.
-    ///
-    /// # Errors
-    /// Fails if the engine is not accepting commands.
+    /// Sends a command without blocking. Fails if the engine is not accepting commands.
     fn ask(&self, command: Command) -> Result<PendingReply<Reply>, CallError>;
 
     /// Returns the latest status.

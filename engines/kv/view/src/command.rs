@@ -127,8 +127,6 @@ pub enum Expect {
 
 impl Expect {
     /// Returns the value to compare with: `None` for no comparison, `Some(None)` if the key must not exist.
-    ///
-    /// # Errors
     /// Fails if the entry's value is truncated.
     pub fn value(self) -> Result<Option<Option<Vec<u8>>>, CommandError> {
         match self {

@@ -126,10 +126,7 @@ async fn ready(channel: &Channel) -> Result<Grpc<Channel>, Status> {
     Ok(grpc)
 }
 
-/// Makes a unary call.
-///
-/// # Errors
-/// Fails if the request cannot be sent, is rejected or times out.
+/// Makes a unary call. Fails if the request cannot be sent, is rejected or times out.
 pub async fn call<C: Call>(channel: &Channel, request: C, timeout: Duration) -> Result<C::Reply, Status> {
     let work = async {
         let mut request = Request::new(request);

@@ -149,10 +149,7 @@ impl Dialer {
         self.channel(&Address::parse(address)?)
     }
 
-    /// Returns a channel that connects on first use.
-    ///
-    /// # Errors
-    /// Fails if the address does not form a valid URL.
+    /// Returns a channel that connects on first use. Fails if the address does not form a valid URL.
     pub fn channel(&self, address: &Address) -> Result<Channel, SetupError> {
         // The connector handles TLS, so the channel always uses `http`.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))

@@ -59,10 +59,7 @@ impl Chunks {
     }
 }
 
-/// Sends a GET request, or a POST if there is a body.
-///
-/// # Errors
-/// Fails on any status other than 200.
+/// Sends a GET request, or a POST if there is a body. Fails on any status other than 200.
 pub async fn open(channel: &Channel, path: &str, body: Option<String>) -> Result<Chunks, RestError> {
     let request = match body {
         Some(text) => Request::post(path).body(Body::new(Full::from(text))),

@@ -115,8 +115,6 @@ pub struct Acceptor(Reloading<ServerConfig>);
 
 impl Acceptor {
     /// Loads the files. A new connection reloads them if they have changed.
-    ///
-    /// # Errors
     /// Fails if a file is unusable or there is no certificate.
     pub fn new(tls: &Tls) -> Result<Self, SetupError> {
         let config = Reloading::new(tls.clone(), server_config);
@@ -124,10 +122,7 @@ impl Acceptor {
         Ok(Self(config))
     }
 
-    /// Runs the TLS handshake.
-    ///
-    /// # Errors
-    /// Fails if the client is rejected or takes more than ten seconds.
+    /// Runs the TLS handshake. Fails if the client is rejected or takes more than ten seconds.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
         let acceptor = TlsAcceptor::from(self.0.get().map_err(io::Error::other)?);
         Ok(Box::new(

@@ -98,9 +98,7 @@ pub enum Confinement {
 
 impl Confinement {
     /// Derives the confinement of a template, or `None` if it has no fields.
-    ///
-    /// # Errors
-    /// [`ConfinementError`] if its literal prefix does not restrict the output.
+    /// Fails with [`ConfinementError`] if its literal prefix does not restrict the output.
     pub fn from_template(template: &Template) -> Result<Option<Confinement>, ConfinementError> {
         if !template.has_fields() {
             return Ok(None);
@@ -133,10 +131,7 @@ impl Confinement {
         }))
     }
 
-    /// Checks a rendered template.
-    ///
-    /// # Errors
-    /// [`ConfineError`] if it violates the confinement.
+    /// Checks a rendered template. Fails with [`ConfineError`] if it violates the confinement.
     pub fn check(&self, rendered: &str) -> Result<(), ConfineError> {
         if rendered.contains('\0') {
             return Err(ConfineError::Nul);
@@ -251,9 +246,7 @@ impl PathConfinement {
     }
 
     /// Normalizes a rendered path without touching the file system.
-    ///
-    /// # Errors
-    /// [`ConfineError`] if it is outside the base directory.
+    /// Fails with [`ConfineError`] if it is outside the base directory.
     pub fn check(&self, rendered: &str) -> Result<PathBuf, ConfineError> {
         if rendered.contains('\0') {
             return Err(ConfineError::Nul);
@@ -273,9 +266,7 @@ impl PathConfinement {
 
     /// Creates the parent directories of a path from [`PathConfinement::check`], refusing symbolic links, and returns
     /// the path to open. The last component may still be a link: open it with `O_NOFOLLOW`.
-    ///
-    /// # Errors
-    /// [`ConfineError::Folder`] if a directory cannot be created or is a link.
+    /// Fails with [`ConfineError::Folder`] if a directory cannot be created or is a link.
     pub fn prepare(&mut self, path: &Path) -> Result<PathBuf, ConfineError> {
         let bad = |p: &Path, e: io::Error| ConfineError::Folder(p.display().to_string(), e.to_string());
         let canonical = match &self.canonical {

@@ -49,9 +49,7 @@ pub struct ValidPrefix {
 const MAX_RESCUED: u64 = 64 * 1024 * 1024;
 
 /// Finds the end of the last complete member. An uncompressed file is valid in full.
-///
-/// # Errors
-/// The file cannot be read or is in another format. Do not append to such a file.
+/// Fails if the file cannot be read or is in another format. Do not append to such a file.
 pub fn valid_prefix(file: &File, compression: StreamCompression) -> io::Result<ValidPrefix> {
     let end = file.metadata()?.len();
     match compression {

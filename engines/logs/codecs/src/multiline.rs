@@ -58,10 +58,7 @@ pub struct Group<T> {
 }
 
 impl Rules {
-    /// Compiles the patterns.
-    ///
-    /// # Errors
-    /// An invalid pattern, with its key under `multiline`.
+    /// Compiles the patterns. Fails on an invalid pattern, with its key under `multiline`.
     pub fn new(config: &MultilineConfig) -> Result<Rules, BuildError> {
         let compile = |key: &str, pattern: &str| {
             Regex::new(pattern)

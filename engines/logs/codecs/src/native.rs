@@ -274,9 +274,7 @@ struct SummaryInput {
 }
 
 /// Parses a metric from its JSON object, the inverse of [`MetricJson`].
-///
-/// # Errors
-/// An invalid object, or a sketch, which is not supported.
+/// Fails on an invalid object, or a sketch, which is not supported.
 pub fn metric_from_json(json: serde_json::Value) -> Result<Metric, String> {
     let sketch = json.get("sketch").is_some();
     let m: MetricInput = serde_json::from_value(json).map_err(|e| e.to_string())?;

@@ -309,10 +309,7 @@ impl Template {
     }
 
     /// Confines the output to the literal prefix: no other prefix, no other host and no `..`. A template without fields
-    /// is not confined.
-    ///
-    /// # Errors
-    /// If there is no usable literal prefix.
+    /// is not confined. Fails if there is no usable literal prefix.
     pub fn confined(mut self) -> Result<Template, ConfinementError> {
         self.confinement = Confinement::from_template(&self)?;
         Ok(self)

@@ -24,10 +24,7 @@ pub fn program(text: &str) -> Option<(usize, &str)> {
     Some((blanks + VRL.len(), rest))
 }
 
-/// Compiles a filter and returns it with any warnings.
-///
-/// # Errors
-/// Diagnostics with their spans.
+/// Compiles a filter and returns it with any warnings. Fails with diagnostics and their spans.
 pub fn compile(text: &str, now: &TimeContext) -> Result<(SharedPredicate, Vec<Diagnostic>), Vec<Diagnostic>> {
     if let Some((at, source)) = program(text) {
         return match condition(source) {
@@ -40,10 +37,7 @@ pub fn compile(text: &str, now: &TimeContext) -> Result<(SharedPredicate, Vec<Di
     Ok((from_filter(filter), warnings))
 }
 
-/// Compiles a filter for callers that cannot display spans.
-///
-/// # Errors
-/// The first diagnostic as a message.
+/// Compiles a filter for callers that cannot display spans. Fails with the first diagnostic as a message.
 pub fn predicate(text: &str, now: &TimeContext) -> Result<SharedPredicate, String> {
     compile(text, now).map(|(found, _)| found).map_err(|faults| {
         let first = faults.first().map(ToString::to_string).unwrap_or_default();

@@ -298,10 +298,7 @@ pub(crate) fn secret_names(text: &str) -> Vec<(std::ops::Range<usize>, SecretNam
     names
 }
 
-/// Replaces secrets by their values, which are kept under `backend.key`.
-///
-/// # Errors
-/// A secret that was not retrieved.
+/// Replaces secrets by their values, which are kept under `backend.key`. Fails on a secret that was not retrieved.
 pub(crate) fn secrets(
     text: &str,
     file: FileId,

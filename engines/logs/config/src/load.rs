@@ -22,7 +22,6 @@ pub const DEFAULT_PATH: &str = "/etc/vector/vector.yaml";
 /// The default directory for checkpoints and disk buffers.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/vector/";
 
-/// The limit on files in one configuration.
 const MAX_FILES: usize = 4096;
 
 /// The nesting limit of transform directories.
@@ -147,9 +146,6 @@ pub fn load(paths: &[ConfigPath], options: &LoadOptions) -> Result<LoadedConfig,
 }
 
 /// Reads a configuration from a text; the name is for messages.
-///
-/// # Errors
-/// As [`load`]'s.
 pub fn load_text(name: &str, text: &str, format: Format, options: &LoadOptions) -> Result<LoadedConfig, LoadError> {
     let mut loader = Loader::new(options);
     if let Some(file) = loader.add(name.to_owned(), text.to_owned(), format) {

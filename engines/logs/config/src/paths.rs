@@ -52,9 +52,7 @@ fn syntax(role: Role, kind: &str, key: &str) -> Option<Syntax> {
 
 impl Config {
     /// Makes relative paths start in `directory`, and runs the commands of `exec` sources there.
-    ///
-    /// # Errors
-    /// If the directory's name would be read as a part of a template.
+    /// Fails if the directory's name would be read as a part of a template.
     pub fn resolve_paths(&mut self, directory: &Path) -> Result<(), ConfigError> {
         self.globals.data_dir = directory.join(&self.globals.data_dir);
         let directory = directory.to_string_lossy();

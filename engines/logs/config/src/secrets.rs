@@ -50,10 +50,7 @@ pub enum SecretBackend {
 }
 
 impl SecretBackend {
-    /// Parses a backend's configuration.
-    ///
-    /// # Errors
-    /// An unsupported or unknown backend type, or invalid options.
+    /// Parses a backend's configuration. Fails on an unsupported or unknown backend type, or invalid options.
     pub fn read(node: &Node) -> Result<SecretBackend, Vec<ConfigError>> {
         #[derive(Deserialize)]
         struct FileOptions {
@@ -132,10 +129,7 @@ impl SecretBackend {
         }
     }
 
-    /// Fetches secrets by their keys.
-    ///
-    /// # Errors
-    /// The backend fails, or a secret is missing or empty.
+    /// Fetches secrets by their keys. Fails if the backend fails, or a secret is missing or empty.
     pub fn fetch(&self, keys: &BTreeSet<String>) -> Result<HashMap<String, String>, ConfigError> {
         match self {
             SecretBackend::File { path } => {

@@ -57,9 +57,7 @@ pub enum PathError {
 }
 
 /// Parses a path at which values will be inserted.
-///
-/// # Errors
-/// Invalid syntax, more than [`MAX_DEPTH`] segments, or an index out of range.
+/// Fails on invalid syntax, more than [`MAX_DEPTH`] segments, or an index out of range.
 pub fn parse_value_path(text: &str) -> Result<OwnedValuePath, PathError> {
     let path = vrl::path::parse_value_path(text).map_err(|_| PathError::Syntax)?;
     check_path(&path)?;

@@ -50,9 +50,7 @@ pub fn with_compiler_stack<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Compiles a program with guards. It may exceed a limit at run time even if VRL considers it infallible.
-///
-/// # Errors
-/// Invalid VRL, or a source that exceeds a limit.
+/// Fails on invalid VRL, or a source that exceeds a limit.
 pub fn compile(
     source: &str,
     mut functions: Vec<Box<dyn Function>>,

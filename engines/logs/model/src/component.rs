@@ -262,17 +262,13 @@ impl SourceOut {
     }
 
     /// Sends a batch on the default (first) port. Transforms up to the next buffer run within this call.
-    ///
-    /// # Errors
-    /// [`PipelineClosed`] if the pipeline is stopping. The source should return.
+    /// Fails with [`PipelineClosed`] if the pipeline is stopping. The source should return.
     pub async fn send(&self, batch: Batch) -> Result<(), PipelineClosed> {
         self.send_to(0, batch).await
     }
 
     /// Sends a batch on `port`, an index into the source's outputs.
-    ///
-    /// # Errors
-    /// [`PipelineClosed`] if the pipeline is stopping. The source should return.
+    /// Fails with [`PipelineClosed`] if the pipeline is stopping. The source should return.
     pub async fn send_to(&self, port: usize, batch: Batch) -> Result<(), PipelineClosed> {
         if batch.is_empty() {
             return Ok(());
@@ -281,9 +277,7 @@ impl SourceOut {
     }
 
     /// Sends a batch, blocking while the pipeline is full. Call this from a dedicated thread, never from a task.
-    ///
-    /// # Errors
-    /// [`PipelineClosed`] if the pipeline is stopping. The source should return.
+    /// Fails with [`PipelineClosed`] if the pipeline is stopping. The source should return.
     pub fn send_blocking(&self, batch: Batch) -> Result<(), PipelineClosed> {
         futures::executor::block_on(self.send(batch))
     }
@@ -329,10 +323,7 @@ pub trait TransformConfig: Debug + Send + Sync {
     /// Returns the outputs, the default one first if there is one.
     fn outputs(&self) -> Vec<OutputPort>;
 
-    /// Builds the transform.
-    ///
-    /// # Errors
-    /// An invalid program or pattern, with its key.
+    /// Builds the transform. Fails on an invalid program or pattern, with its key.
     fn build(&self, cx: Context) -> Result<Box<dyn Transform>, BuildError>;
 }
 

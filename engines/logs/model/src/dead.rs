@@ -120,9 +120,6 @@ pub struct ClaimedLetters {
 
 impl ClaimedLetters {
     /// Deletes the files.
-    ///
-    /// # Errors
-    /// If one cannot be deleted.
     pub fn remove(self) -> io::Result<()> {
         self.paths.iter().try_for_each(fs::remove_file)
     }

@@ -267,9 +267,7 @@ impl DocsBuilder {
 
     /// Appends the field at `at..at + len` of the block, whose first `key` bytes are the quoted key. Fields must be
     /// pushed as [`Docs::spans`] returned them, in the same order.
-    ///
-    /// # Errors
-    /// [`NeedsValues`] if the block has no such field, or the keys are out of order.
+    /// Fails with [`NeedsValues`] if the block has no such field, or the keys are out of order.
     pub fn push(&mut self, at: u32, len: u32, key: u16, kind: FieldKind) -> Result<(), NeedsValues> {
         let field = Field { at, len, key, kind };
         let block = &self.docs.block;
@@ -329,9 +327,7 @@ impl DocsBuilder {
     }
 
     /// Replaces the row with the JSON object held in its string field `key`.
-    ///
-    /// # Errors
-    /// As [`DocsBuilder::parse`], and if the field is missing or not a string.
+    /// Fails like [`DocsBuilder::parse`], and if the field is missing or not a string.
     pub fn parse_field(&mut self, key: &str) -> Result<(), NeedsValues> {
         let (text, kind) = self.get(key).ok_or(NeedsValues)?;
         if kind != FieldKind::Json || text.first() != Some(&b'"') {
@@ -355,9 +351,7 @@ impl DocsBuilder {
     }
 
     /// Merges the JSON object at `start..end` of the block into the row, overwriting existing fields.
-    ///
-    /// # Errors
-    /// As [`DocsBuilder::parse`].
+    /// Fails like [`DocsBuilder::parse`].
     pub fn merge(&mut self, start: u32, end: u32) -> Result<(), NeedsValues> {
         let before = std::mem::take(&mut self.row);
         self.parse(start, end)?;

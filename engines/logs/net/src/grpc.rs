@@ -22,7 +22,6 @@ const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// A gRPC status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Status {
     /// The code: 3 invalid argument, 8 exhausted, 12 unimplemented, 13 internal, 14 unavailable, 15 data loss.
@@ -145,7 +144,6 @@ pub(crate) async fn receive<T: Message + Default>(request: Request<Incoming>) ->
     T::decode(bytes).map_err(|e| Status::new(3, format!("cannot decode message: {e}")))
 }
 
-/// Builds the response to a call.
 pub(crate) fn respond<T: Message>(result: Result<T, Status>) -> Response<Body> {
     let mut trailers = HeaderMap::new();
     let (body, status) = match result {

@@ -171,9 +171,7 @@ impl Pipeline {
     }
 
     /// Waits until the pipeline ends: all sources finish, it is stopped, or a component fails.
-    ///
-    /// # Errors
-    /// The failure of a component, with its ID.
+    /// Fails if a component does, with its ID.
     pub async fn wait(&self) -> Result<StopReport, Arc<Error>> {
         let mut status = self.core.status.subscribe();
         let result = match status.wait_for(|s| matches!(s, Status::Ended(..))).await {

@@ -250,9 +250,7 @@ impl Plan {
     }
 
     /// Loads the enrichment tables. Blocks while their files are read.
-    ///
-    /// # Errors
-    /// A file that cannot be read, or a cell that is not of its column's type.
+    /// Fails on a file that cannot be read, or a cell that is not of its column's type.
     pub fn load_tables(&self) -> Result<LoadedTables, Error> {
         LoadedTables::load(&self.tables, &self.globals)
     }

@@ -57,9 +57,7 @@ pub fn client(options: Option<&TlsConfig>, alpn: &[&str]) -> Result<ClientConfig
 }
 
 /// Returns the server name for a client connection: `server_name` if set, otherwise `host`.
-///
-/// # Errors
-/// The name is neither a DNS name nor an IP address.
+/// Fails if the name is neither a DNS name nor an IP address.
 pub fn server_name(options: &TlsConfig, host: &str) -> Result<ServerName<'static>, BuildError> {
     match &options.server_name {
         Some(name) => named(name, "tls.server_name"),

@@ -14,10 +14,7 @@ pub struct ClientPem {
 }
 
 impl ClientPem {
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// As [`crate::client`].
+    /// Reads the files. Fails like [`crate::client`].
     pub fn load(options: &TlsConfig) -> Result<ClientPem, BuildError> {
         let roots = options
             .ca_file

@@ -21,7 +21,6 @@ const EMPTY_FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// The next listing waits this many times as long as the last one took, so a large, busy directory uses 5% of a core.
 const LISTING_PAUSE_FACTOR: u32 = 20;
 
-/// A watched directory.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,

@@ -265,7 +265,6 @@ impl FilterSet {
         self.enabled_matchers().chain(off)
     }
 
-    /// Returns the enabled matchers.
     pub(crate) fn enabled_matchers(&self) -> impl Iterator<Item = &Arc<Matcher>> {
         let on = self.filters.iter().filter(|f| f.enabled).map(|f| &f.matcher);
         self.level.iter().map(|(_, matcher)| matcher).chain(on)

@@ -16,7 +16,6 @@ use crate::store::Store;
 pub(crate) const BLOCK_SHIFT: u32 = 16;
 /// The block size in bytes.
 pub(crate) const BLOCK: u64 = 1 << BLOCK_SHIFT;
-/// Blocks per chunk.
 pub(crate) const CHUNK_BLOCKS: u64 = 64;
 /// The chunk size in bytes.
 pub(crate) const CHUNK: u64 = BLOCK * CHUNK_BLOCKS;
@@ -94,7 +93,6 @@ impl Block {
     }
 }
 
-/// The index of one chunk.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chunk {
     pub blocks: Vec<Block>,
@@ -130,7 +128,6 @@ impl TruncatedLines {
 }
 
 impl Chunk {
-    /// Builds a chunk from its block summaries.
     pub(crate) fn seal(blocks: Vec<Block>, last: i64) -> Chunk {
         let mut chunk = Chunk {
             lines: blocks.iter().map(|b| u64::from(b.lines)).sum(),

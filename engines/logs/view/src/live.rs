@@ -12,7 +12,6 @@ use crate::index::{Block, CHUNK_BLOCKS, Chunk, Index};
 use crate::split::MAX_LINE;
 use crate::stamp::NONE;
 
-/// Records per block.
 pub(crate) const BLOCK_RECORDS: u64 = 256;
 
 /// The memory limit of a ring, which may be exceeded by one block.

@@ -140,7 +140,6 @@ impl ChildProcess {
         self.ended.lock().clone()
     }
 
-    /// Kills the process group.
     pub(crate) fn kill(&self) {
         // The PID cannot be reused until the child is taken and reaped.
         let child = self.child.lock();

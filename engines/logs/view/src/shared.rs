@@ -489,7 +489,6 @@ impl Shared {
         programs.retain(|(id, _)| !gone(*id));
     }
 
-    /// Wakes the workers.
     pub(crate) fn wake_workers(&self) {
         *self.version.lock() += 1;
         self.work.notify_all();

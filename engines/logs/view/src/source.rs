@@ -66,7 +66,6 @@ pub(crate) enum Kind {
     Live(Mutex<Ring>),
 }
 
-/// One source of a view.
 #[derive(Debug)]
 pub(crate) struct Source {
     pub id: u32,

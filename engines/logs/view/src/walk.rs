@@ -372,7 +372,6 @@ impl<'v> Walk<'v> {
         if forward { keyed.min() } else { keyed.max() }.map(|(_, n)| n)
     }
 
-    /// Advances cursor `n`.
     pub(crate) fn advance(&mut self, n: usize, forward: bool) -> Result<()> {
         self.streams[n].step(self.view, forward, &self.budget)
     }

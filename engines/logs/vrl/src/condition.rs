@@ -97,10 +97,7 @@ impl Condition {
         self.try_check(event, EventKind::Log).unwrap_or(false)
     }
 
-    /// Returns whether a log event or trace matches.
-    ///
-    /// # Errors
-    /// The program's run-time error.
+    /// Returns whether a log event or trace matches. Fails with the program's run-time error.
     pub fn try_check(&self, event: &LogEvent, kind: EventKind) -> Result<bool, RunError> {
         self.try_value(&event.value, &event.metadata, kind)
     }
@@ -117,10 +114,7 @@ impl Condition {
         }
     }
 
-    /// Returns whether a metric matches.
-    ///
-    /// # Errors
-    /// The program's run-time error.
+    /// Returns whether a metric matches. Fails with the program's run-time error.
     pub fn try_check_metric(&self, metric: &Metric) -> Result<bool, RunError> {
         match &*self.0 {
             Kind::IsLog | Kind::IsTrace => Ok(false),

@@ -99,9 +99,6 @@ fn render(source: &str, diagnostics: DiagnosticList) -> String {
 }
 
 /// Parses a time zone name as VRL does: a tz database name or `local`.
-///
-/// # Errors
-/// An unknown name.
 pub fn timezone(name: Option<&str>) -> Result<TimeZone, String> {
     qd_logs_model::zone::parse(name).ok_or_else(|| {
         let name = name.unwrap_or_default();
@@ -213,17 +210,13 @@ impl Program {
     }
 
     /// Runs on a log event; the result is that of the last expression. The event keeps what was written before an error.
-    ///
-    /// # Errors
-    /// An `abort`, or a failure that the program did not handle.
+    /// Fails on an `abort` or an unhandled failure.
     pub fn run(&self, event: &mut LogEvent) -> Result<Value, RunError> {
         self.resolve(&mut Runtime::default(), &mut LogTarget(event))
     }
 
     /// Runs on a metric. The metric keeps what was written before an error.
-    ///
-    /// # Errors
-    /// An `abort`, or a failure that the program did not handle.
+    /// Fails on an `abort` or an unhandled failure.
     pub fn run_metric(&self, metric: &mut Metric, mode: TagMode) -> Result<Value, RunError> {
         self.resolve(&mut Runtime::default(), &mut MetricTarget::new(metric, mode))
     }
@@ -261,9 +254,7 @@ pub(crate) fn split_root(event: LogEvent, message: &vrl::path::OwnedValuePath, o
 }
 
 /// Compiles a program and returns its output or error for each event. Used by non-interactive `qd logs vrl`.
-///
-/// # Errors
-/// A program that does not compile.
+/// Fails on a program that does not compile.
 pub fn run_program(
     source: &str,
     timezone: Option<&str>,

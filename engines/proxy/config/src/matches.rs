@@ -36,10 +36,7 @@ impl PartialEq for Matcher {
 }
 
 impl Matcher {
-    /// Compiles a regular expression that must match the whole text.
-    ///
-    /// # Errors
-    /// Fails if the expression is invalid or too large.
+    /// Compiles a regular expression that must match the whole text. Fails if the expression is invalid or too large.
     pub fn regex(text: &str) -> Result<Matcher, String> {
         let build = |pattern: &str| {
             RegexBuilder::new(pattern)

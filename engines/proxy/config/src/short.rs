@@ -107,10 +107,7 @@ fn scheme(text: &str) -> (Scheme, &str) {
 }
 
 impl ShortConfig {
-    /// Builds the equivalent configuration.
-    ///
-    /// # Errors
-    /// Fails if an option is missing or invalid.
+    /// Builds the equivalent configuration. Fails if an option is missing or invalid.
     pub fn config(&self) -> Result<Config, ShortError> {
         let address = |option, text: &str, error| ShortError::Address {
             option,

@@ -135,8 +135,6 @@ enum Next {
 }
 
 /// Pretty-prints one or more JSON values. The whole value of a secret key is redacted.
-///
-/// # Errors
 /// Fails on invalid JSON, possibly after writing some lines.
 pub(crate) fn show(text: &str, out: &mut LineWriter<'_>) -> Result<(), NotJson> {
     let mut tokens = Tokens { text, at: 0 };

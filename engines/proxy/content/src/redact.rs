@@ -111,10 +111,7 @@ impl Rules {
         self
     }
 
-    /// Adds a regular expression whose matches are redacted.
-    ///
-    /// # Errors
-    /// Fails if the pattern is invalid or there are too many.
+    /// Adds a regular expression whose matches are redacted. Fails if the pattern is invalid or there are too many.
     pub fn with_pattern(mut self, pattern: &str) -> Result<Rules, String> {
         if self.patterns.len() >= MAX_PATTERNS {
             return Err(format!("too many redaction patterns: the limit is {MAX_PATTERNS}"));

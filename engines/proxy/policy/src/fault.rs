@@ -95,10 +95,7 @@ pub struct FaultSet {
 }
 
 impl FaultSet {
-    /// Activates a fault and returns its ID.
-    ///
-    /// # Errors
-    /// Fails if the fault is invalid or there are too many.
+    /// Activates a fault and returns its ID. Fails if the fault is invalid or there are too many.
     pub fn add(&mut self, fault: Fault, now: Mono) -> Result<u64, FaultError> {
         self.expire(now);
         if fault.life.is_zero() || fault.life > MAX_LIFE {

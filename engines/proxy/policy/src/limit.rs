@@ -94,8 +94,6 @@ impl<K: Hash + Eq + Clone> Limiter<K> {
     }
 
     /// Charges one request to the client's limit and the total limit.
-    ///
-    /// # Errors
     /// Fails if either is exhausted. Neither is charged then.
     pub fn take(&mut self, client: &K, now: Mono) -> Result<(), RateLimitError> {
         let mut own = None;

@@ -170,10 +170,7 @@ impl RetryPolicy {
         Duration::from_nanos(base + (rng.unit() * base as f64 / 2.0) as u64)
     }
 
-    /// Returns the backoff before a retry, and charges the budget.
-    ///
-    /// # Errors
-    /// The reason not to retry.
+    /// Returns the backoff before a retry, and charges the budget. Fails with the reason not to retry.
     pub fn decide(
         &self,
         ended: AttemptOutcome,

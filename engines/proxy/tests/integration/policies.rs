@@ -452,7 +452,7 @@ fn checks_take_an_endpoint_out_and_bring_it_back() {
     eventually("it is checked", || state().health == "up");
     well.store(500, Ordering::SeqCst);
     eventually("it is found sick", || state().health == "down");
-    assert_eq!(state().health_error.as_deref(), Some("GET /health gave 500"));
+    assert_eq!(state().health_error.as_deref(), Some("GET /health returned 500"));
     let before = state().requests;
     let mut client = front.connect();
     for _ in 0..20 {

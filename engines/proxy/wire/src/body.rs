@@ -120,10 +120,7 @@ fn chunked(fields: &Fields) -> Result<bool, BodyError> {
     }
 }
 
-/// Returns the framing of an HTTP/1 request.
-///
-/// # Errors
-/// Fails if the framing is invalid or ambiguous.
+/// Returns the framing of an HTTP/1 request. Fails if the framing is invalid or ambiguous.
 pub fn request_framing(head: &RequestHead) -> Result<Framing, BodyError> {
     if head.fields.has(KnownHeader::TransferEncoding) {
         if head.version == Version::Http10 {
@@ -141,10 +138,7 @@ pub fn request_framing(head: &RequestHead) -> Result<Framing, BodyError> {
     })
 }
 
-/// Returns the framing of an HTTP/1 response to `method`.
-///
-/// # Errors
-/// Fails on an unknown coding or conflicting lengths.
+/// Returns the framing of an HTTP/1 response to `method`. Fails on an unknown coding or conflicting lengths.
 pub fn response_framing(head: &ResponseHead, method: &[u8]) -> Result<Framing, BodyError> {
     if method == b"HEAD" || head.status < 200 || matches!(head.status, 204 | 304) {
         return Ok(Framing::None);
@@ -224,8 +218,6 @@ impl Decoder {
     }
 
     /// Consumes framing, but no data, from the front of the buffer.
-    ///
-    /// # Errors
     /// Fails on invalid framing. The connection is then unusable.
     pub fn decode(&mut self, buffer: &mut BytesMut, limits: &Limits) -> Result<DecodeStep, BodyError> {
         loop {
@@ -299,10 +291,7 @@ impl Decoder {
         }
     }
 
-    /// The connection ended.
-    ///
-    /// # Errors
-    /// The body was not over.
+    /// The connection ended. Fails if the body was not over.
     pub fn finish(&mut self) -> Result<(), BodyError> {
         match (self.state, self.framing) {
             (State::Over, _) => Ok(()),

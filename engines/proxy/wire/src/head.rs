@@ -114,8 +114,6 @@ pub struct Scan {
 impl Scan {
     /// Resumes the search; `buffer` must extend the previous one. Returns the offset after the head's empty line, or
     /// `None` if it is incomplete. One leading empty line is allowed.
-    ///
-    /// # Errors
     /// Fails on a bare line feed or if `limits` are exceeded.
     pub fn find(&mut self, buffer: &[u8], limits: &Limits) -> Result<Option<usize>, HeadError> {
         while let Some(found) = buffer.get(self.at..).and_then(|rest| memchr(b'\n', rest)) {
@@ -232,10 +230,7 @@ fn lines(fields: &mut Fields, mut at: usize, limits: &Limits) -> Result<(), Head
     }
 }
 
-/// Reads field lines alone, as trailers are.
-///
-/// # Errors
-/// As for a head.
+/// Reads field lines alone, as trailers are. Fails in the same cases as a head.
 pub fn parse_trailers(text: &[u8], limits: &Limits) -> Result<Fields, HeadError> {
     let mut fields = Fields::new();
     fields.take_text(text);
@@ -253,10 +248,7 @@ impl RequestHead {
         self.scheme = Scheme::default();
     }
 
-    /// Parses a complete head found by [`Scan`].
-    ///
-    /// # Errors
-    /// Fails if it is invalid or ambiguous.
+    /// Parses a complete head found by [`Scan`]. Fails if it is invalid or ambiguous.
     pub fn parse(&mut self, text: &[u8], limits: &Limits) -> Result<(), HeadError> {
         let text = text.strip_prefix(b"\r\n").unwrap_or(text);
         self.fields.take_text(text);
@@ -363,10 +355,7 @@ impl ResponseHead {
         self.version = Version::default();
     }
 
-    /// Parses a complete head found by [`Scan`].
-    ///
-    /// # Errors
-    /// Fails if it is invalid or ambiguous.
+    /// Parses a complete head found by [`Scan`]. Fails if it is invalid or ambiguous.
     pub fn parse(&mut self, text: &[u8], limits: &Limits) -> Result<(), HeadError> {
         self.fields.take_text(text);
         let end = memchr(b'\n', text).ok_or(HeadError::StatusLine)?;

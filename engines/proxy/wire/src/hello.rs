@@ -92,10 +92,7 @@ fn complete(out: &[u8]) -> bool {
     }
 }
 
-/// Reads it from the first bytes of a connection.
-///
-/// # Errors
-/// [`HelloError::More`] until all of it is there.
+/// Reads it from the first bytes of a connection. Fails with [`HelloError::More`] until all of it is there.
 pub fn parse(bytes: &[u8]) -> Result<Hello, HelloError> {
     let message = message(bytes)?;
     let mut r = Reader(&message);

@@ -31,10 +31,7 @@ const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Maximum length of the addresses and TLVs.
 const MAX_LENGTH: usize = 16 * 1024;
 
-/// Reads it from the first bytes of a connection.
-///
-/// # Errors
-/// [`PreambleError::More`] until all of it is there.
+/// Reads it from the first bytes of a connection. Fails with [`PreambleError::More`] until all of it is there.
 pub fn parse(bytes: &[u8]) -> Result<Preamble, PreambleError> {
     let begins = |with: &[u8]| match bytes.len() < with.len() {
         true => with.starts_with(bytes).then_some(PreambleError::More),

@@ -46,9 +46,7 @@ impl DirectoryIndex {
     }
 
     /// Returns the files to search, relative to the directory.
-    ///
-    /// # Errors
-    /// As [`Index::ask`]. A corrupt index is reported to its watcher.
+    /// Fails like [`Index::ask`]. A corrupt index is reported to its watcher.
     pub fn ask(&self, query: &Query, scope: Scope, wanted: CancelToken<'_>) -> Result<QueryResult, Error> {
         let answer = self.index.ask(QueryRequest {
             query,

@@ -322,7 +322,6 @@ pub(crate) fn entry(bytes: &mut &[u8], lists: &mut u64) -> Result<(u8, Postings)
     Ok((last, postings))
 }
 
-/// Appends a file after `before`.
 pub(crate) fn put_file(entry: &Entry, before: &[u8], to: &mut Vec<u8>) {
     let same = entry.path.iter().zip(before).take_while(|(a, b)| a == b).count();
     codec::put(same as u64, to);

@@ -35,9 +35,7 @@ pub struct IndexHome(PathBuf);
 
 impl IndexHome {
     /// `$XDG_STATE_HOME/quarterdeck/index`, or the same below `~/.local/state`.
-    ///
-    /// # Errors
-    /// [`Error::NoHome`] when neither variable is an absolute path.
+    /// Fails with [`Error::NoHome`] when neither variable is an absolute path.
     pub fn from_env() -> Result<IndexHome, Error> {
         let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
         absolute("XDG_STATE_HOME")
@@ -53,9 +51,7 @@ impl IndexHome {
     }
 
     /// Returns the location of the index for `root`, whether or not it exists.
-    ///
-    /// # Errors
-    /// `root` is not an accessible directory.
+    /// Fails if `root` is not an accessible directory.
     pub fn place(&self, root: &Path) -> Result<IndexLocation, Error> {
         let root = root.canonicalize().map_err(at(root, "cannot resolve"))?;
         if !root.is_dir() {
@@ -257,18 +253,12 @@ impl Index {
         &self.place
     }
 
-    /// Verifies all checksums.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] at the first mismatch.
+    /// Verifies all checksums. Fails with [`Error::Corrupt`] at the first mismatch.
     pub fn verify(&self) -> Result<(), Error> {
         self.segments.iter().try_for_each(Segment::verify)
     }
 
     /// Returns the index's statistics.
-    ///
-    /// # Errors
-    /// The index cannot be read.
     pub fn summary(&self) -> Result<Summary, Error> {
         let entries = self.entries()?;
         let mut summary = Summary {

@@ -311,7 +311,6 @@ impl Watcher {
         Ok(())
     }
 
-    /// Applies the result of a finished update.
     fn end_update(&mut self) -> Result<(), Error> {
         let Some(result) = self.update.as_ref().map(|u| u.result.try_recv()) else {
             return Ok(());

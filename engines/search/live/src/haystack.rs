@@ -49,9 +49,7 @@ pub trait Haystack: Send + Sync {
     fn id(&self) -> &[u8];
 
     /// Opens it at a byte offset. An offset past the end gives an empty reader.
-    ///
-    /// # Errors
-    /// It no longer exists or is unreadable.
+    /// Fails if it no longer exists or is unreadable.
     fn open(&self, at: u64) -> io::Result<Box<dyn Read + Send>>;
 }
 

@@ -159,9 +159,6 @@ impl<'a> TextReader<'a> {
 }
 
 /// Returns up to `bound` bytes of a haystack's decoded text, and whether there is more.
-///
-/// # Errors
-/// The haystack cannot be read.
 pub fn whole(hay: &dyn Haystack, bound: u64) -> io::Result<(Vec<u8>, bool)> {
     let mut bytes = TextReader::new(hay)?.read(0, bound + 1)?;
     let more = bytes.len() as u64 > bound;

@@ -142,10 +142,7 @@ impl Query {
         self.text.contains('\r') || self.regex && escapes.iter().any(|escape| self.text.contains(escape))
     }
 
-    /// Compiles the query.
-    ///
-    /// # Errors
-    /// The expression, a glob or a type is invalid. The error includes its position.
+    /// Compiles the query. Fails if the expression, a glob or a type is invalid. The error includes its position.
     pub fn compile(&self) -> Result<CompiledQuery, QueryError> {
         let wrong = |message: String, span: Range<usize>| QueryError {
             field: Field::Text,

@@ -67,9 +67,6 @@ impl SearchStore {
     }
 
     /// Adds a search to the history, without duplicates.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn remember(&self, query: &Query) -> io::Result<()> {
         let mut all = self.history();
         if all.last() == Some(query) {
@@ -87,10 +84,7 @@ impl SearchStore {
         self.read("saved.json")
     }
 
-    /// Saves a search, replacing any with the same name.
-    ///
-    /// # Errors
-    /// There are too many, or the file cannot be written.
+    /// Saves a search, replacing any with the same name. Fails if there are too many, or the file cannot be written.
     pub fn save(&self, name: &str, query: &Query) -> io::Result<()> {
         let mut all = self.saved();
         all.retain(|s| s.name != name);
@@ -108,9 +102,6 @@ impl SearchStore {
     }
 
     /// Deletes a saved search.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn forget(&self, name: &str) -> io::Result<()> {
         let mut all = self.saved();
         all.retain(|s| s.name != name);

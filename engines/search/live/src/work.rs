@@ -255,7 +255,6 @@ impl Read for CancellableReader<'_> {
     }
 }
 
-/// A sink that collects the matches of one haystack.
 struct MatchSink<'a> {
     work: &'a Work<'a>,
     matcher: &'a RegexMatcher,

@@ -128,7 +128,6 @@ pub(crate) enum OutputMode {
     Json,
 }
 
-/// The output of `--generate`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Generate {
     Man,

@@ -100,8 +100,6 @@ struct Exits {
 
 impl Link {
     /// Performs the handshake on the socket inherited from the holder.
-    ///
-    /// # Errors
     /// Fails if the peer is not a holder or disconnects.
     pub fn greet(socket: OwnedFd) -> Result<(Self, Handshake), LinkError> {
         let strange = |what: &str| LinkError::Strange(what.to_owned());

@@ -36,7 +36,6 @@ pub(super) enum ToHolder {
     Upgrade { exe: PathBuf },
 }
 
-/// A message from the holder.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FromHolder {
     /// The handshake. The listening socket, the lock and the session state are attached.
@@ -102,7 +101,6 @@ pub(super) fn send(to: impl AsFd, message: &impl Serialize, fds: &[BorrowedFd<'_
     }
 }
 
-/// Whether to wait for a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
     /// Until there is one.

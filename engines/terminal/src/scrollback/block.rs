@@ -158,7 +158,6 @@ impl Block {
         self.first + u64::from(self.rows())
     }
 
-    /// Returns the number of rows before piece `i`.
     pub(super) fn rows_before(&self, i: usize) -> u32 {
         i.checked_sub(1)
             .and_then(|j| self.pieces.get(j))

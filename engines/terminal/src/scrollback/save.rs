@@ -98,7 +98,6 @@ fn color(r: &mut Reader<'_>) -> Result<Color, RestoreError> {
 }
 
 impl Block {
-    /// Serializes the block.
     fn save(&self, out: &mut Vec<u8>) {
         out.reserve(self.text.len() + self.runs.len() * 4 + self.pieces.len() * 4 + self.styles.len() * 8);
         let mut links: Vec<LinkId> = Vec::new();
@@ -258,7 +257,6 @@ fn word(b: &[u8]) -> u64 {
     b.first_chunk::<8>().map_or(0, |b| u64::from_le_bytes(*b))
 }
 
-/// A checkpoint's entry for a closed block.
 struct BlockEntry {
     number: u64,
     sum: u32,

@@ -201,7 +201,6 @@ impl RowWriter<'_> {
         self.run.cells = 0;
     }
 
-    /// Ends the row.
     #[inline]
     pub(crate) fn finish(mut self, wrapped: bool) {
         self.begins(false);

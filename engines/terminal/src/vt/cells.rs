@@ -250,7 +250,6 @@ impl RowHint {
     }
 }
 
-/// Packs a row into the scrollback.
 pub(super) fn pack(cells: &[Src], hint: RowHint, store: &mut Scrollback) {
     let wrapped = hint.width() >= cells.len() && wraps(cells);
     let mut w = store.push();

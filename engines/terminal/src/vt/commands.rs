@@ -20,7 +20,6 @@ const ROWS_MAX: u64 = 100;
 /// Minimum gap between the input and a right-aligned prompt.
 const GAP: &str = "    ";
 
-/// A terminal's command history.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
     /// Start of the command being typed, on the main screen.

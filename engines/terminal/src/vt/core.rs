@@ -188,7 +188,6 @@ impl Core {
         }
     }
 
-    /// Returns the number of the screen's top line.
     pub(super) fn screen_top(&self) -> u64 {
         self.store.next() + self.hot() as u64
     }

@@ -359,7 +359,6 @@ impl Core {
         }
     }
 
-    /// Returns the active kitty keyboard flags.
     pub(super) fn kitty_flags(&self) -> u8 {
         self.kitty[usize::from(self.alt())].last().copied().unwrap_or(0)
     }

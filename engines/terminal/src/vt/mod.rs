@@ -344,24 +344,17 @@ impl Vt {
     }
 
     /// Returns the first match that starts at or after `from`, or the last at or before it. Does not wrap around.
-    ///
-    /// # Errors
     /// Fails if the query is empty or an invalid regular expression.
     pub fn search(&self, query: &Query, from: Pos, dir: Direction) -> Result<Option<Match>, SearchError> {
         self.core.search(query, from, dir)
     }
 
-    /// Counts the matches, up to `cap`.
-    ///
-    /// # Errors
-    /// Fails if the query is empty or an invalid regular expression.
+    /// Counts the matches, up to `cap`. Fails if the query is empty or an invalid regular expression.
     pub fn count_matches(&self, query: &Query, cap: usize) -> Result<MatchCount, SearchError> {
         self.core.count_matches(query, cap)
     }
 
     /// Returns the matches that overlap a range of lines, for highlighting.
-    ///
-    /// # Errors
     /// Fails if the query is empty or an invalid regular expression.
     pub fn matches_in(&self, query: &Query, lines: std::ops::Range<u64>) -> Result<Vec<Match>, SearchError> {
         self.core.matches_in(query, lines)

@@ -394,7 +394,6 @@ impl Core {
         out
     }
 
-    /// Answers a clipboard query.
     pub(super) fn answer_clipboard(&mut self, data: &[u8]) {
         let text = format!("\x1b]52;c;{}\x1b\\", BASE64.encode(data));
         self.reply(text.as_bytes());

@@ -36,7 +36,6 @@ pub(super) trait Perform {
     fn dcs(&mut self, params: &Params, inter: &[u8], last: u8, data: &[u8]);
 }
 
-/// The numeric parameters of a sequence.
 #[derive(Debug)]
 pub(super) struct Params {
     pub(super) values: [u16; PARAMS_MAX],
@@ -62,7 +61,6 @@ impl Params {
         }
     }
 
-    /// Returns the parameters, each with its sub-parameters.
     pub(super) fn iter(&self) -> ParamsIter<'_> {
         ParamsIter { params: self, at: 0 }
     }
@@ -511,7 +509,6 @@ impl Parser {
     }
 }
 
-/// Returns the length of the printable ASCII prefix.
 #[inline]
 pub(super) fn ascii_prefix(bytes: &[u8]) -> usize {
     const ONES: u64 = 0x0101_0101_0101_0101;

@@ -127,7 +127,6 @@ impl Core {
         Some(&row[Column(0)..Column(row.len())])
     }
 
-    /// Returns the row of a line.
     pub(super) fn line(&self, line: u64) -> Option<RowRef<'_>> {
         if line < self.first_line() {
             return None;
@@ -148,7 +147,6 @@ impl Core {
         }
     }
 
-    /// Returns the view's top line.
     pub(super) fn view_top(&self) -> u64 {
         let top = self.screen_top();
         match self.view {

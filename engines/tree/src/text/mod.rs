@@ -80,9 +80,6 @@ pub fn parse(text: &str, format: Format, file: FileId) -> Result<Node, Vec<Confi
 }
 
 /// Like [`parse`], but a YAML text may have several documents, as Kubernetes manifests do.
-///
-/// # Errors
-/// The same as [`parse`].
 pub fn parse_documents(text: &str, format: Format, file: FileId) -> Result<Vec<Node>, Vec<ConfigError>> {
     match format {
         Format::Yaml if text.len() <= MAX_FILE_BYTES => {

@@ -120,9 +120,7 @@ pub fn add_parameter(cmdline: &mut String, parameter: &str) {
 }
 
 /// Loads the images and boot tables into guest memory.
-///
-/// # Errors
-/// A file is unreadable or invalid, or memory is too small.
+/// Fails if a file is unreadable or invalid, or memory is too small.
 pub fn load(memory: &Memory, request: &Request<'_>) -> Result<Entry, BootError> {
     let end = low_end(memory);
     if end < layout::HIGH + 4096 {

@@ -92,17 +92,13 @@ pub enum Backing<'a> {
 }
 
 /// Allocates guest memory. Pages are populated on first access.
-///
-/// # Errors
-/// The size is zero, or the host refuses the mapping.
+/// Fails if the size is zero, or the host refuses the mapping.
 pub fn allocate(bytes: u64) -> Result<Memory, String> {
     allocate_on(bytes, Backing::Pages)
 }
 
 /// Allocates guest memory with the given backing.
-///
-/// # Errors
-/// As [`allocate`]. The caller checks that a file is long enough.
+/// Fails like [`allocate`]. The caller checks that a file is long enough.
 pub fn allocate_on(bytes: u64, backing: Backing<'_>) -> Result<Memory, String> {
     let mut offset = 0;
     let mut all = Vec::new();

@@ -57,17 +57,13 @@ impl Api {
     }
 
     /// Listens at `path`. Must be called within a Tokio runtime.
-    ///
-    /// # Errors
-    /// The path is already in use or cannot be bound.
+    /// Fails if the path is already in use or cannot be bound.
     pub fn listen(path: &Path, instance: &Arc<Instance>, paths: Paths, payload: usize) -> io::Result<Api> {
         Api::serve(path, names::listen(path)?, instance, paths, payload)
     }
 
     /// Serves on an existing listener. Must be called within a Tokio runtime.
-    ///
-    /// # Errors
-    /// The listener cannot be registered with the runtime.
+    /// Fails if the listener cannot be registered with the runtime.
     pub fn serve(
         path: &Path,
         listener: UnixListener,

@@ -133,9 +133,7 @@ fn check_memory(machine: &qd_vm::Machine) -> Result<(), CarryError> {
 
 impl SuspendedVm {
     /// Suspends an instance, leaves its files in `scope`, and releases its memory, taps and drives.
-    ///
-    /// # Errors
-    /// When it cannot be copied. The guest can then still be shut down in order.
+    /// Fails if it cannot be copied. The guest can then still be shut down in order.
     pub fn suspend(instance: &Instance, scope: &str) -> Result<Self, CarryError> {
         let id = instance.id().to_owned();
         let save = |name: &str, file| save_file(scope, &format!("{id} {name}"), file);
@@ -227,9 +225,7 @@ impl SuspendedVm {
     }
 
     /// Continues in an empty instance. On failure the instance shows the error, and can be restarted from its source.
-    ///
-    /// # Errors
-    /// When a file, tap or socket of the machine cannot be opened.
+    /// Fails if a file, tap or socket of the machine cannot be opened.
     pub fn resume(self, instance: &Instance, scope: &str) -> Result<(), CarryError> {
         self.load(instance, scope)
             .inspect_err(|e| instance.refuse(format!("cannot resume after the upgrade: {e}")))

@@ -54,9 +54,7 @@ fn request(method: &str, target: &str, body: Option<&Value>) -> Request<Full<Byt
 }
 
 /// Sends one request and returns the JSON response, or null if there is no body.
-///
-/// # Errors
-/// The connection fails or the server rejects the request.
+/// Fails if the connection fails or the server rejects the request.
 pub async fn ask(path: &Path, method: &str, target: &str, body: Option<&Value>) -> Result<Value, ClientError> {
     let response = connect(path).await?.send_request(request(method, target, body)).await?;
     let status = response.status();
@@ -73,9 +71,7 @@ pub async fn ask(path: &Path, method: &str, target: &str, body: Option<&Value>) 
 }
 
 /// Attaches to the console. Reads return guest output, and writes are guest input.
-///
-/// # Errors
-/// The connection fails or the socket does not serve a console.
+/// Fails if the connection fails or the socket does not serve a console.
 pub async fn console(path: &Path) -> Result<TokioIo<hyper::upgrade::Upgraded>, ClientError> {
     let mut request = request("GET", "/qd/console", None);
     let headers = request.headers_mut();

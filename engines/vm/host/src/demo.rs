@@ -29,10 +29,7 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Creates the in-memory files.
-    ///
-    /// # Errors
-    /// This build has no demo guest, or memory is exhausted.
+    /// Creates the in-memory files. Fails if this build has no demo guest, or memory is exhausted.
     pub fn new() -> Result<Demo, DemoError> {
         let image = qd_vm_guest::demo().ok_or(DemoError::NotBuilt)?;
         let file = |name| rustix::fs::memfd_create(name, MemfdFlags::CLOEXEC).map(File::from);

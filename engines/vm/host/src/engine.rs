@@ -186,7 +186,6 @@ struct VmRegistry {
     all: Mutex<Vec<Entry>>,
 }
 
-/// Returns the severity of the record for a state change.
 fn severity(life: &LifecycleState) -> Severity {
     match life {
         LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff | StopReason::Stopped)

@@ -214,17 +214,12 @@ impl Instance {
     }
 
     /// Reads a `--config-file` file and any CPU template that it names.
-    ///
-    /// # Errors
-    /// A file is unreadable or invalid. The error includes the path and position.
+    /// Fails if a file is unreadable or invalid. The error includes the path and position.
     pub fn read_config(path: &str) -> Result<VmConfig, Fault> {
         Instance::read_config_file(path).map(|file| file.config)
     }
 
     /// Like [`Instance::read_config`], but also returns the metrics labels and unknown keys.
-    ///
-    /// # Errors
-    /// The same.
     pub fn read_config_file(path: &str) -> Result<ConfigFile, Fault> {
         Instance::read_config_in(Path::new(""), path)
     }
@@ -271,17 +266,11 @@ impl Instance {
     }
 
     /// Applies a whole configuration without starting the machine.
-    ///
-    /// # Errors
-    /// The configuration is invalid.
     pub fn configure(&self, config: VmConfig) -> Result<(), Fault> {
         self.configure_from(config.into())
     }
 
     /// Like [`Instance::configure`], for a file.
-    ///
-    /// # Errors
-    /// The same.
     pub fn configure_from(&self, file: ConfigFile) -> Result<(), Fault> {
         let mut requests = self.requests.lock();
         let requests = &mut *requests;
@@ -292,9 +281,7 @@ impl Instance {
     }
 
     /// Performs an action like the equivalent API request. May block.
-    ///
-    /// # Errors
-    /// The action is invalid in this state, or fails.
+    /// Fails if the action is invalid in this state, or fails.
     pub fn act(&self, action: Action) -> Result<Outcome, Fault> {
         self.act_with(action, Extras::default())
     }
@@ -377,10 +364,7 @@ impl Instance {
         answer
     }
 
-    /// Starts the machine, killing it first if it is running. May block.
-    ///
-    /// # Errors
-    /// The machine cannot be started.
+    /// Starts the machine, killing it first if it is running. May block. Fails if the machine cannot be started.
     pub fn restart(&self) -> Result<(), Fault> {
         self.kill();
         self.act(Action::Start).map(drop)

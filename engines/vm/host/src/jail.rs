@@ -124,9 +124,7 @@ impl Jail {
     }
 
     /// Creates the jail and runs `command` as its first process. `wait` waits for it and may forward signals.
-    ///
-    /// # Errors
-    /// The caller is not root, the name is in use, or a system call fails.
+    /// Fails if the caller is not root, the name is in use, or a system call fails.
     pub fn run<T>(&self, mut command: Command, wait: impl FnOnce(&mut Child) -> T) -> Result<T, JailError> {
         if !rustix::process::geteuid().is_root() {
             return Err(JailError::NotRoot);
@@ -173,9 +171,6 @@ impl Jail {
     }
 
     /// Enters the jail permanently. Must be called before any thread is started.
-    ///
-    /// # Errors
-    /// A system call fails.
     pub fn enter(&self, config: &VmConfig) -> Result<(), JailError> {
         if !self.limits.is_empty() {
             let procs = self.group().join("cgroup.procs");

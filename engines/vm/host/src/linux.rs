@@ -43,9 +43,7 @@ pub enum LinuxError {
 }
 
 /// Returns `chosen`, or else the kernel in `/boot` that was installed last.
-///
-/// # Errors
-/// There is none, or it is not readable.
+/// Fails if there is none, or it is not readable.
 pub fn find_kernel(chosen: Option<&Path>) -> Result<PathBuf, LinuxError> {
     let newest = || {
         let entries = std::fs::read_dir("/boot").ok()?.flatten();
@@ -106,9 +104,7 @@ fn add_entry(archive: &mut Vec<u8>, name: &str, mode: usize, device: (usize, usi
 }
 
 /// Returns an initrd that starts a shell of `busybox`, or else of the first static one on `PATH`.
-///
-/// # Errors
-/// The file is not readable or not statically linked.
+/// Fails if the file is not readable or not statically linked.
 pub fn busybox_initrd(busybox: Option<&Path>) -> Result<Vec<u8>, LinuxError> {
     let program = match busybox {
         Some(path) => Some(std::fs::read(path).map_err(|source| LinuxError::Unreadable {

@@ -9,10 +9,7 @@ use std::path::{Path, PathBuf};
 /// Maximum name length, as in Firecracker.
 const MAX_NAME_LEN: usize = 64;
 
-/// Validates an instance name.
-///
-/// # Errors
-/// The name is not 1 to 64 letters, digits or hyphens.
+/// Validates an instance name. Fails if the name is not 1 to 64 letters, digits or hyphens.
 pub fn check(id: &str) -> Result<(), String> {
     let plain = id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
     if plain && (1..=MAX_NAME_LEN).contains(&id.len()) {
@@ -54,10 +51,7 @@ pub fn alive(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Listens at `path`, replacing a stale socket.
-///
-/// # Errors
-/// The path is already in use or cannot be bound.
+/// Listens at `path`, replacing a stale socket. Fails if the path is already in use or cannot be bound.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
     if !clean(path) {
         return Err(io::ErrorKind::AddrInUse.into());
@@ -68,9 +62,7 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Listens under `id` in `dir`, appending the first free number if the name is in use.
-///
-/// # Errors
-/// The directory or socket cannot be created.
+/// Fails if the directory or socket cannot be created.
 pub fn enter(dir: &Path, id: &str) -> io::Result<(String, PathBuf, UnixListener)> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let names = std::iter::once(id.to_owned()).chain((2..1000).map(|n| format!("{id}-{n}")));

@@ -41,10 +41,7 @@ fn mebibytes(text: &str) -> Result<u64, String> {
 }
 
 impl QuickConfig {
-    /// Builds the full configuration.
-    ///
-    /// # Errors
-    /// The kernel is missing, or a number or size is invalid.
+    /// Builds the full configuration. Fails if the kernel is missing, or a number or size is invalid.
     pub fn config(&self) -> Result<VmConfig, String> {
         if self.kernel.trim().is_empty() {
             return Err("a kernel is required: an ELF `vmlinux` or a bzImage".to_owned());

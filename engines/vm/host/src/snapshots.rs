@@ -71,9 +71,7 @@ pub(crate) fn path_of(file: &File) -> String {
 
 /// Restores the snapshot in `dir` into a stopped instance and resumes it. `taps` replace those of the network
 /// interfaces, in order. Under another name the machine gets its own vsock socket, `PATH-NAME`.
-///
-/// # Errors
-/// The files are missing or corrupt, a drive cannot be copied, or a tap is in use.
+/// Fails if the files are missing or corrupt, a drive cannot be copied, or a tap is in use.
 pub fn restore(dir: &Path, taps: &[String], instance: &Instance) -> Result<(), String> {
     instance.forget();
     let (about, id) = (about(dir), instance.id());
@@ -251,9 +249,6 @@ impl SnapshotStore {
     }
 
     /// Takes a snapshot of an instance and returns its name.
-    ///
-    /// # Errors
-    /// The snapshot cannot be written.
     pub fn take(&self, instance: &Instance) -> Result<String, String> {
         let mut names = (1..100_000).map(|n| format!("{}-s{n}", instance.id()));
         let name = names.find(|n| !self.dir(n).exists()).ok_or("too many snapshots")?;
@@ -263,9 +258,7 @@ impl SnapshotStore {
     }
 
     /// Summarizes how much of the memory and of each drive differs between a snapshot and its parent.
-    ///
-    /// # Errors
-    /// It has no parent, or a file cannot be read.
+    /// Fails if it has no parent, or a file cannot be read.
     pub fn diff(&self, name: &str) -> Result<String, String> {
         let about = about(&self.dir(name));
         let parent = about["parent"].as_str().filter(|p| self.dir(p).exists());
@@ -287,9 +280,7 @@ impl SnapshotStore {
     }
 
     /// Deletes a snapshot. Machines restored from it keep running.
-    ///
-    /// # Errors
-    /// The name is invalid or the directory cannot be removed.
+    /// Fails if the name is invalid or the directory cannot be removed.
     pub fn remove(&self, name: &str) -> Result<(), String> {
         names::check(name)?;
         fs::remove_dir_all(self.dir(name)).map_err(|e| format!("cannot delete snapshot {name}: {e}"))

@@ -25,9 +25,6 @@ pub const DEFAULT_BOOT_ARGS: &str =
 pub const ID_MAX: usize = 64;
 
 /// Validates an ID: one or more letters, digits or underscores.
-///
-/// # Errors
-/// [`Fault::EmptyId`] or [`Fault::BadId`].
 pub fn check_id(id: &str) -> Result<(), Fault> {
     if id.is_empty() {
         return Err(Fault::EmptyId);
@@ -63,10 +60,7 @@ impl BootSource {
         self.boot_args.as_deref().unwrap_or(DEFAULT_BOOT_ARGS)
     }
 
-    /// Validates the command line.
-    ///
-    /// # Errors
-    /// It is longer than [`CMDLINE_MAX`] or is not printable ASCII.
+    /// Validates the command line. Fails if it is longer than [`CMDLINE_MAX`] or is not printable ASCII.
     pub fn check(&self) -> Result<(), Fault> {
         let bad = |why: &str| Err(Fault::BootSource(format!("The kernel command line is invalid: {why}")));
         let args = self.args();
@@ -413,9 +407,7 @@ pub struct Vsock {
 
 impl Vsock {
     /// Validates the CID and socket path.
-    ///
-    /// # Errors
-    /// The CID is reserved, or the path is empty or too long for a Unix socket.
+    /// Fails if the CID is reserved, or the path is empty or too long for a Unix socket.
     pub fn check(&self) -> Result<(), Fault> {
         if self.guest_cid < 3 || self.guest_cid == u32::MAX {
             return Err(Fault::Vsock(format!(
@@ -519,9 +511,7 @@ impl Mmds {
     }
 
     /// Validates the configuration against the machine's interfaces.
-    ///
-    /// # Errors
-    /// The interface list is empty or has an unknown ID, or the address is not link-local.
+    /// Fails if the interface list is empty or has an unknown ID, or the address is not link-local.
     pub fn check(&self, interfaces: &[NetworkInterface]) -> Result<(), Fault> {
         let bad = |why: &str| Err(Fault::MmdsConfig(why.to_owned()));
         if self.network_interfaces.is_empty() {

@@ -115,10 +115,7 @@ pub enum Outcome {
 
 /// The side effects that requests need.
 pub trait Host {
-    /// Checks that a file can be opened.
-    ///
-    /// # Errors
-    /// Returns the reason, without the path.
+    /// Checks that a file can be opened. The error is the reason, without the path.
     fn look(&mut self, path: &str, access: Access) -> Result<(), String>;
 
     /// Performs a side effect.
@@ -184,9 +181,7 @@ impl Controller {
     }
 
     /// Applies a whole configuration, as `--config-file` does, without starting the machine.
-    ///
-    /// # Errors
-    /// As for the equivalent requests.
+    /// Fails like the equivalent requests.
     pub fn load(&mut self, file: VmConfig, host: &mut dyn Host) -> Result<(), Fault> {
         if !file.pmem.is_empty() {
             return Err(Fault::NotSupported("persistent memory (pmem)".to_owned()));
@@ -234,9 +229,7 @@ impl Controller {
     }
 
     /// Handles one request.
-    ///
-    /// # Errors
-    /// The request is invalid, is not allowed in this phase, or failed. Nothing is changed.
+    /// Fails if the request is invalid, is not allowed in this phase, or failed. Nothing is changed.
     pub fn request(&mut self, mut action: Action, host: &mut dyn Host) -> Result<Outcome, Fault> {
         action.resolve_paths(&self.cwd);
         let started = self.phase != Phase::NotStarted;

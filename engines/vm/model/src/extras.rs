@@ -83,9 +83,7 @@ fn take<T: DeserializeOwned>(object: &mut Value, keys: [&str; 2]) -> Result<Opti
 
 impl Extras {
     /// Returns the options in a request's body, and the rest of the body if there were any.
-    ///
-    /// # Errors
-    /// An option has an invalid value.
+    /// Fails if an option has an invalid value.
     pub fn split(path: &str, body: &[u8]) -> Result<(Extras, Option<Vec<u8>>), Fault> {
         let (mut extras, mut rest) = (Extras::default(), Value::Null);
         let parse = || serde_json::from_slice(body).unwrap_or_default();
@@ -126,10 +124,7 @@ impl From<VmConfig> for ConfigFile {
 }
 
 impl ConfigFile {
-    /// Parses the text of a file.
-    ///
-    /// # Errors
-    /// Invalid JSON, or an unknown or missing key below the top level.
+    /// Parses the text of a file. Fails on invalid JSON, or an unknown or missing key below the top level.
     pub fn read(text: &str) -> Result<ConfigFile, Fault> {
         let Ok(Value::Object(mut root)) = serde_json::from_str(text) else {
             return VmConfig::read(text).map(ConfigFile::from);

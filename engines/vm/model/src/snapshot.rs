@@ -98,10 +98,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Returns the memory backend from `mem_backend` or `mem_file_path`.
-    ///
-    /// # Errors
-    /// Neither or both are set.
+    /// Returns the memory backend from `mem_backend` or `mem_file_path`. Fails if neither or both are set.
     pub fn memory(&self) -> Result<MemBackend, Fault> {
         match (&self.mem_backend, &self.mem_file_path) {
             (Some(b), None) => Ok(b.clone()),

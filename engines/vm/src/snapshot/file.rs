@@ -35,7 +35,6 @@ pub(super) fn bytes<T: Serialize>(state: &T) -> Result<Vec<u8>, VmError> {
     Ok(out)
 }
 
-/// Returns the version in a file's header.
 pub(super) fn version(path: &str) -> Result<u32, VmError> {
     let mut head = [0; 12];
     File::open(path)

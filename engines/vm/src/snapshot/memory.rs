@@ -58,9 +58,7 @@ impl DirtyPages {
 }
 
 /// Copies a file into an empty one: by reflink where the file system can, otherwise preserving holes.
-///
-/// # Errors
-/// Reading or writing fails, for example on a full disk.
+/// Fails if reading or writing fails, for example on a full disk.
 pub fn copy_sparse(mut from: &File, mut to: &File) -> io::Result<()> {
     if rustix::fs::ioctl_ficlone(to, from).is_ok() {
         return Ok(());

@@ -33,7 +33,6 @@ pub use memory::copy_sparse;
 pub use suspend::MachineImage;
 pub(crate) use uffd::Handler;
 
-/// The body of a state file.
 #[derive(Debug, Serialize, Deserialize)]
 struct SavedState {
     /// The configuration, as JSON.
@@ -213,10 +212,7 @@ fn advise_huge_pages(memory: &qd_vm_devices::Memory) {
 }
 
 /// Returns the format version of a state file, as Firecracker prints one. Without a file, returns the one that is
-/// written.
-///
-/// # Errors
-/// The file cannot be read or is not a state file.
+/// written. Fails if the file cannot be read or is not a state file.
 pub fn snapshot_version(path: Option<&str>) -> Result<String, VmError> {
     Ok(format!("v{}.0.0", path.map_or(Ok(file::VERSION), file::version)?))
 }

@@ -49,9 +49,7 @@ impl Machine {
     }
 
     /// Builds a paused machine from an image. `config` is the machine's, with paths that are valid in this process.
-    ///
-    /// # Errors
-    /// As [`Machine::restore`].
+    /// Fails like [`Machine::restore`].
     pub fn from_image(image: &MachineImage, config: VmConfig, options: Options) -> Result<Machine, VmError> {
         let start = Instant::now();
         let state = read_whole(&image.state).map_err(failed("state file", IN_MEMORY))?;

@@ -21,7 +21,6 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(100);
 /// The interval between lock scans, and the maximum number of locks listed.
 const LOCK_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOCKS: usize = 1000;
-/// The window for rates.
 const RATE_WINDOW: Duration = Duration::from_secs(2);
 
 /// Minimum requests per window for a hot key.

@@ -69,7 +69,6 @@ fn stored(key: &[u8]) -> String {
     }
 }
 
-/// Describes a log entry.
 fn describe(e: &LogEntry) -> String {
     let bytes = if e.kind == 0 { &e.data } else { &e.context };
     if bytes.is_empty() {
@@ -164,7 +163,6 @@ impl CommandHandler {
         }
     }
 
-    /// Returns the timestamp to read at.
     async fn read_ts(&self, of: Space, at: Option<u64>) -> Result<Ts, CommandError> {
         match (of, at) {
             (Space::Raw, _) => Ok(Ts::ZERO),

@@ -145,8 +145,6 @@ impl Engine for KvEngine {
 
 impl KvEngine {
     /// Runs the engine with restricted access and with a listener that survives an upgrade.
-    ///
-    /// # Errors
     /// Fails if the data directory cannot be used or no socket can be opened.
     pub async fn run_in_session(
         config: EngineConfig,

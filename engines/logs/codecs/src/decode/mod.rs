@@ -404,10 +404,7 @@ fn text(frame: &[u8], lossy: bool) -> Result<std::borrow::Cow<'_, str>, String> 
 }
 
 impl DecodingConfig {
-    /// Builds the deserializer.
-    ///
-    /// # Errors
-    /// An unreadable descriptor file, or a program that does not compile.
+    /// Builds the deserializer. Fails on an unreadable descriptor file, or a program that does not compile.
     pub fn build(&self, schema: &LogSchema) -> Result<Deserializer, BuildError> {
         let codec = match self {
             DecodingConfig::Bytes => Codec::Bytes,

@@ -119,10 +119,7 @@ impl EncodingConfig {
         }
     }
 
-    /// Builds the encoder.
-    ///
-    /// # Errors
-    /// CSV without fields, or an unreadable descriptor file.
+    /// Builds the encoder. Fails on CSV without fields, or an unreadable descriptor file.
     pub fn build(
         &self,
         framing: Option<&FramingEncoderConfig>,
@@ -253,9 +250,7 @@ impl Encoder {
     }
 
     /// Joins unframed events into one message, with delimiters between them and brackets around a JSON array.
-    ///
-    /// # Errors
-    /// An event that is too long for its framing; `out` is then unchanged.
+    /// Fails on an event that is too long for its framing; `out` is then unchanged.
     pub fn join<'e>(&self, events: impl IntoIterator<Item = &'e [u8]>, out: &mut Vec<u8>) -> Result<(), FramingError> {
         let start = out.len();
         out.extend_from_slice(self.prefix());

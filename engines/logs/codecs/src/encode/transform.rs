@@ -42,9 +42,7 @@ impl Transformer {
     pub(super) const KEYS: [&'static str; 3] = ["only_fields", "except_fields", "timestamp_format"];
 
     /// Reads `only_fields`, `except_fields` and `timestamp_format` from a table, ignoring other keys.
-    ///
-    /// # Errors
-    /// An invalid path, an unknown format, or a field that is in both lists.
+    /// Fails on an invalid path, an unknown format, or a field that is in both lists.
     pub fn read(node: &Node) -> Result<Transformer, ConfigError> {
         let t = Transformer {
             only_fields: paths(node, "only_fields")?,

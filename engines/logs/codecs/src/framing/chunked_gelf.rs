@@ -191,9 +191,7 @@ impl ChunkedGelf {
 }
 
 /// Splits a message into datagrams of at most `max` bytes (13 or more), unless it fits in one. `id` should be random.
-///
-/// # Errors
-/// [`FramingError::Frame`] if more than 128 chunks are needed.
+/// Fails with [`FramingError::Frame`] if more than 128 chunks are needed.
 pub fn gelf_chunks(message: &[u8], max: usize, id: u64) -> Result<Vec<Vec<u8>>, FramingError> {
     if message.len() <= max {
         return Ok(vec![message.to_vec()]);

@@ -35,9 +35,7 @@ impl FramingEncoder {
     }
 
     /// Frames the bytes in `out[start..]`.
-    ///
-    /// # Errors
-    /// [`FramingError::Frame`] if they are too long; `out` is then unchanged.
+    /// Fails with [`FramingError::Frame`] if they are too long; `out` is then unchanged.
     pub fn frame(&self, out: &mut Vec<u8>, start: usize) -> Result<(), FramingError> {
         match &self.0 {
             FramingEncoderConfig::Bytes => {}

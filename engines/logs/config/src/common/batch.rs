@@ -82,10 +82,7 @@ impl<D: BatchDefaults> BatchConfig<D> {
         }
     }
 
-    /// Validates `max_bytes` against the receiving service's limit.
-    ///
-    /// # Errors
-    /// If it exceeds `limit`.
+    /// Validates `max_bytes` against the receiving service's limit. Fails if it exceeds `limit`.
     pub fn limit_max_bytes(self, limit: usize) -> Result<Self, ConfigError> {
         match self.max_bytes {
             Some(n) if n.get() > limit => Err(ConfigError::new(format!(
@@ -95,10 +92,7 @@ impl<D: BatchDefaults> BatchConfig<D> {
         }
     }
 
-    /// Validates `max_events` against the receiving service's limit.
-    ///
-    /// # Errors
-    /// If it exceeds `limit`.
+    /// Validates `max_events` against the receiving service's limit. Fails if it exceeds `limit`.
     pub fn limit_max_events(self, limit: usize) -> Result<Self, ConfigError> {
         match self.max_events {
             Some(n) if n.get() > limit => Err(ConfigError::new(format!(

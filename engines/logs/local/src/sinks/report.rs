@@ -35,7 +35,6 @@ impl Reporter {
         }
     }
 
-    /// Counts events that were sent.
     pub(super) fn sent(&self, events: usize, bytes: usize) {
         self.events.add(events as u64);
         self.bytes.add(bytes as u64);
@@ -130,7 +129,6 @@ impl Reporter {
     }
 }
 
-/// Warns about encoding keys that the codec ignores.
 pub(super) fn warn_ignored(cx: &Context, encoding: &qd_logs_codecs::EncodingConfig) {
     for key in &encoding.ignored {
         let message = format!("`encoding.{key}` does not apply to this codec and is ignored");

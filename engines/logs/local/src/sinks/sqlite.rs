@@ -310,7 +310,6 @@ impl Sqlite {
     }
 }
 
-/// The result of a transaction.
 struct TransactionResult<'a> {
     bytes: usize,
     /// The events that the table does not accept, by batch and index.

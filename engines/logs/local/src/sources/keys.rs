@@ -50,7 +50,6 @@ pub(crate) fn legacy_namespace(given: Option<bool>) -> Result<(), BuildError> {
     }
 }
 
-/// The machine's name as a value.
 pub(crate) fn hostname(cx: &Context) -> Option<Value> {
     let name: &Arc<str> = &cx.globals.hostname;
     (!name.is_empty()).then(|| Value::from(&**name))

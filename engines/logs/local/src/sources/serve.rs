@@ -39,12 +39,10 @@ use super::{
     stream::{Codec, SourceReporter, StopReason, message, origin},
 };
 
-/// The default TLS handshake timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay after a failed accept or receive, for example when descriptors run out.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A peer's address.
 #[derive(Debug, Clone)]
 enum Peer {
     Net(SocketAddr),
@@ -105,20 +103,17 @@ impl Peer {
     }
 }
 
-/// Options of a TCP server.
 #[derive(Debug)]
 pub(crate) struct TcpOptions {
     pub(crate) keepalive: Option<Keepalive>,
     pub(crate) permit_origin: Option<Vec<Network>>,
     pub(crate) tls: Option<TlsConfig>,
     pub(crate) receive_buffer: Option<usize>,
-    /// The maximum lifetime of a connection.
     pub(crate) max_lifetime: Option<Duration>,
     pub(crate) handshake: Option<Duration>,
     pub(crate) limit: Option<u32>,
 }
 
-/// Options of a UDP server.
 #[derive(Debug)]
 pub(crate) struct UdpOptions {
     pub(crate) groups: Vec<Ipv4Addr>,
@@ -127,7 +122,6 @@ pub(crate) struct UdpOptions {
     pub(crate) max_length: usize,
 }
 
-/// A stream socket listener.
 pub(crate) enum Streams {
     Tcp {
         listener: TcpListener,
@@ -197,7 +191,6 @@ enum Socket {
     ),
 }
 
-/// A receiver of datagrams.
 pub(crate) struct Datagrams {
     socket: Socket,
     _registration: Registration,

@@ -2,7 +2,6 @@
 
 use prost::{Enumeration, Message};
 
-/// The label that holds a metric's name.
 pub(crate) const NAME_LABEL: &str = "__name__";
 
 #[derive(Clone, PartialEq, Message)]

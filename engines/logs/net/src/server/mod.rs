@@ -21,7 +21,6 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// A response body.
 pub(crate) type Body = UnsyncBoxBody<Bytes, Infallible>;
 /// Handles a request, given the client's address.
 pub(crate) type Handler =
@@ -42,7 +41,6 @@ pub(crate) struct Server {
     log: InternalLog,
 }
 
-/// Builds a plain text response.
 pub(crate) fn text(status: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Full::new(body.into()).boxed_unsync());
     *response.status_mut() = status;

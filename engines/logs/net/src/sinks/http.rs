@@ -21,7 +21,6 @@ use crate::{
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
 };
 
-/// The method of a request.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum HttpMethod {
@@ -390,7 +389,6 @@ impl Service for HttpService {
     }
 }
 
-/// Compresses a request body.
 pub(super) fn compressed(compression: Compression, plain: Vec<u8>) -> Result<Bytes, String> {
     if compression == Compression::None {
         return Ok(plain.into());

@@ -31,7 +31,6 @@ fn read<T: SinkConfig + serde::de::DeserializeOwned + 'static>(
     Ok(Box::new(qd_logs_config::decode::<T>(node)?))
 }
 
-/// Returns the catalog entries of this crate's sinks.
 pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
     vec![
         Entry {

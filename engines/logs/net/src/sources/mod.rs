@@ -29,7 +29,6 @@ fn read<T: SourceConfig + serde::de::DeserializeOwned + 'static>(
     Ok(Box::new(qd_logs_config::decode::<T>(node)?))
 }
 
-/// Returns the catalog entries of this crate's sources.
 pub(crate) fn entries() -> Vec<Entry<dyn SourceConfig>> {
     vec![
         Entry {

@@ -24,7 +24,6 @@ pub(crate) struct HealthCheckResponse {
     pub(crate) status: i32,
 }
 
-/// One event.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct EventWrapper {
     #[prost(oneof = "Event", tags = "1, 2, 3")]
@@ -54,7 +53,6 @@ pub(crate) struct Log {
     pub(crate) metadata_full: Option<Metadata>,
 }
 
-/// A trace.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Trace {
     #[prost(btree_map = "string, message", tag = "1")]
@@ -72,14 +70,12 @@ pub(crate) struct ValueMap {
     pub(crate) fields: BTreeMap<String, Value>,
 }
 
-/// An array.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ValueArray {
     #[prost(message, repeated, tag = "1")]
     pub(crate) items: Vec<Value>,
 }
 
-/// A value.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Value {
     #[prost(oneof = "Kind", tags = "1, 2, 4, 5, 6, 7, 8, 9")]
@@ -113,7 +109,6 @@ pub(crate) struct Secrets {
     pub(crate) entries: BTreeMap<String, String>,
 }
 
-/// Event metadata.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Metadata {
     #[prost(message, optional, tag = "1")]
@@ -126,7 +121,6 @@ pub(crate) struct Metadata {
     pub(crate) secrets: Option<Secrets>,
 }
 
-/// A metric.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Metric {
     #[prost(string, tag = "1")]
@@ -284,7 +278,6 @@ pub(crate) struct Bucket2 {
     pub(crate) count: u32,
 }
 
-/// A bucket.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Bucket3 {
     #[prost(double, tag = "1")]
@@ -328,7 +321,6 @@ pub(crate) struct AggregatedSummary3 {
     pub(crate) sum: f64,
 }
 
-/// A quantile.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Quantile {
     #[prost(double, tag = "1")]

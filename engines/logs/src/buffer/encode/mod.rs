@@ -25,7 +25,6 @@ mod form {
     pub(super) const LINES: u8 = 0;
     /// Values with metadata.
     pub(super) const EVENTS: u8 = 1;
-    /// Metrics.
     pub(super) const METRICS: u8 = 2;
     /// Documents as text.
     pub(super) const DOCS: u8 = 3;

@@ -57,7 +57,6 @@ pub(super) fn quick(b: &[u8]) -> Option<Quick> {
     Some(Quick::new(stamp, level))
 }
 
-/// All fields of a CEF line.
 pub(super) fn fields(line: &str) -> Option<Parsed<'_>> {
     let at = line.find("CEF:")?;
     let b = line.as_bytes();

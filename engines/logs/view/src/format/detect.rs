@@ -22,7 +22,6 @@ const MAIN_PERCENT: usize = 30;
 /// The number of lines that are matched against the patterns of well-known formats.
 const MAX_PATTERN_LINES: usize = 64;
 
-/// A line of a sample.
 pub(crate) struct SampleLine<'a> {
     pub text: &'a [u8],
     /// The start of the next lines.

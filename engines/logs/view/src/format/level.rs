@@ -16,7 +16,6 @@ pub(crate) const WARN: Level = 3;
 pub(crate) const ERROR: Level = 4;
 pub(crate) const FATAL: Level = 5;
 
-/// The severity of a level number.
 pub(crate) fn severity(level: Level) -> Option<Severity> {
     Severity::ALL.get(usize::from(level)).copied()
 }

@@ -14,7 +14,6 @@ pub(crate) use zone::{Abbreviation, Zone};
 
 /// Nanoseconds in a second.
 pub(crate) const SECOND: i64 = 1_000_000_000;
-/// Seconds in a day.
 pub(crate) const DAY: i64 = 86_400;
 /// The value of a time that is not known.
 pub(crate) const NONE: i64 = i64::MIN;

@@ -67,7 +67,6 @@ fn set_text(row: &mut DocsBuilder, key: &str, text: &[u8], scratch: &mut Vec<u8>
     Ok(row.set(key, scratch, FieldKind::Json)?)
 }
 
-/// The limit on keys in a line.
 const MAX_KEYS: usize = 64;
 
 /// `key=value key="a value"` with single spaces, no key twice.

@@ -122,7 +122,6 @@ impl LabelSelector {
     }
 }
 
-/// A listener of a Gateway.
 pub(super) struct GatewayListener<'a> {
     pub(super) gateway: &'a Manifest,
     pub(super) spec: ListenerSpec,

@@ -234,7 +234,6 @@ impl EngineState {
         self.looking = Some((number, task));
     }
 
-    /// Publishes a loaded page.
     pub(super) fn publish_page(&mut self, number: u64, page: Page) {
         if self.next.as_ref().is_some_and(|r| r.token.number() == number) {
             self.switch();

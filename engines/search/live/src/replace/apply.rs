@@ -87,9 +87,7 @@ impl Replacer {
 
     /// Applies the plan, except for the (file index, hunk index) pairs in `off`. Files that changed since the plan was
     /// made, or that have hard links, are skipped and reported.
-    ///
-    /// # Errors
-    /// The journal cannot be written. No file is changed.
+    /// Fails if the journal cannot be written. No file is changed.
     pub fn apply(&self, plan: &Plan, off: &BTreeSet<(u32, u32)>) -> Result<Report, ReplaceError> {
         let mut report = Report::default();
         let mut journal = Journal::begin(&self.state)?;
@@ -170,10 +168,7 @@ impl Replacer {
     }
 
     /// Undoes the latest replacement, even a partial one. A file that has changed since is skipped, reported and kept
-    /// in the journal.
-    ///
-    /// # Errors
-    /// There is nothing to undo, or the journal is unreadable.
+    /// in the journal. Fails if there is nothing to undo, or the journal is unreadable.
     pub fn undo(&self) -> Result<Report, ReplaceError> {
         let mut journal = Journal::newest(&self.state)?;
         let mut report = Report::default();

@@ -56,9 +56,7 @@ pub struct Plan {
 impl Plan {
     /// Plans the replacement of all matches in files. For a regular expression, `$1`, `$name` and `${name}` in the
     /// template expand to capture groups, and `$$` to a dollar sign. For a literal query the template is literal too.
-    ///
-    /// # Errors
-    /// The plan is too large, or the expression matches the empty string.
+    /// Fails if the plan is too large, or the expression matches the empty string.
     pub fn make(
         results: &Results,
         sources: &[Arc<dyn Source>],

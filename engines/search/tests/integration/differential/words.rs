@@ -61,7 +61,6 @@ pub(crate) const PATTERNS: &[&str] = &[
     "*",
 ];
 
-/// Flags without a value.
 pub(crate) const FLAGS: &[&str] = &[
     "-i",
     "-s",

@@ -161,10 +161,7 @@ impl Mmds {
         self.inner.lock().document.clone().unwrap_or(Value::Null)
     }
 
-    /// Replaces the document.
-    ///
-    /// # Errors
-    /// The new one is too large or not an object. The old one is kept.
+    /// Replaces the document. Fails if the new one is too large or not an object. The old one is kept.
     pub fn put(&self, document: Value) -> Result<(), StoreError> {
         if !document.is_object() {
             return Err(StoreError::Shape);

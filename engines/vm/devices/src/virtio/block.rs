@@ -73,9 +73,7 @@ impl Block {
     }
 
     /// Creates a drive on a file or block device. A partial last sector is ignored.
-    ///
-    /// # Errors
-    /// The size cannot be determined.
+    /// Fails if the size cannot be determined.
     pub fn new(file: File, name: &str, options: Options, limiter: Limiter) -> io::Result<Block> {
         let mut id = [0; 20];
         id.iter_mut().zip(name.bytes()).for_each(|(d, s)| *d = s);
@@ -99,10 +97,7 @@ impl Block {
         self.sectors
     }
 
-    /// Replaces the backing file.
-    ///
-    /// # Errors
-    /// The size cannot be determined. The old file is kept.
+    /// Replaces the backing file. Fails if the size cannot be determined. The old file is kept.
     pub fn swap(&mut self, file: File) -> io::Result<()> {
         self.sectors = size(&file)? / SECTOR;
         self.file = file;

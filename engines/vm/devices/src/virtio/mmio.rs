@@ -293,9 +293,7 @@ impl Mmio {
     }
 
     /// Restores a snapshot state and raises any unacknowledged interrupt again.
-    ///
-    /// # Errors
-    /// The state is from a different device, or its rings are invalid for this memory.
+    /// Fails if the state is from a different device, or its rings are invalid for this memory.
     pub fn restore(&self, state: &State, memory: &Memory, now: u64) -> Result<(), RestoreError> {
         let mut inner = self.inner.lock();
         let kinds: Vec<u16> = inner.device.queues().to_vec();

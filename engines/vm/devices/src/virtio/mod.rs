@@ -62,10 +62,7 @@ pub trait Device: Send {
     }
     /// Serializes the device's own state, without queues and registers.
     fn save(&self) -> Vec<u8>;
-    /// Restores a saved state. Called before [`Device::activate`].
-    ///
-    /// # Errors
-    /// The state is not from this kind of device.
+    /// Restores a saved state. Called before [`Device::activate`]. Fails if the state is not from this kind of device.
     fn restore(&mut self, state: &[u8], now: u64) -> Result<(), String>;
     /// Processes one queue. `now` is in monotonic nanoseconds.
     ///

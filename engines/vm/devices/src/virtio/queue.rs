@@ -171,9 +171,7 @@ impl Queue {
     }
 
     /// Validates the queue size and ring addresses.
-    ///
-    /// # Errors
-    /// The size is invalid, or a ring is misaligned or outside guest memory.
+    /// Fails if the size is invalid, or a ring is misaligned or outside guest memory.
     pub fn check(&self, memory: &Memory) -> Result<(), QueueError> {
         if !self.size.is_power_of_two() || self.size > self.max {
             return Err(QueueError::Size(self.size));
@@ -207,10 +205,7 @@ impl Queue {
         Self::load16(memory, self.available.wrapping_add(2), "available ring").map(u16::from_le)
     }
 
-    /// Pops the next available chain, if any.
-    ///
-    /// # Errors
-    /// The driver violated the protocol.
+    /// Pops the next available chain, if any. Fails if the driver violated the protocol.
     pub fn pop(&mut self, memory: &Memory) -> Result<Option<Chain>, QueueError> {
         let index = self.available_index(memory)?;
         let waiting = index.wrapping_sub(self.next_available);
@@ -305,9 +300,7 @@ impl Queue {
     }
 
     /// Adds a chain to the used ring, with the number of bytes written into it.
-    ///
-    /// # Errors
-    /// The ring is outside guest memory, which means that the queue was never validated.
+    /// Fails if the ring is outside guest memory, which means that the queue was never validated.
     pub fn push(&mut self, memory: &Memory, head: u16, written: u32) -> Result<(), QueueError> {
         let place = |_| QueueError::Place("used ring");
         let at = self.used.wrapping_add(4 + 8 * self.entry(self.next_used));
@@ -324,9 +317,7 @@ impl Queue {
     }
 
     /// Returns whether the driver wants an interrupt for the chains used since the last call.
-    ///
-    /// # Errors
-    /// As [`Queue::push`].
+    /// Fails like [`Queue::push`].
     pub fn wants_interrupt(&mut self, memory: &Memory) -> Result<bool, QueueError> {
         // The used index must be visible before the driver's suppression state is read.
         fence(Ordering::SeqCst);
@@ -340,10 +331,7 @@ impl Queue {
         Ok(self.next_used.wrapping_sub(event).wrapping_sub(1) < self.next_used.wrapping_sub(old))
     }
 
-    /// Requests a notification for the next chain. Returns whether one has already arrived.
-    ///
-    /// # Errors
-    /// As [`Queue::push`].
+    /// Requests a notification for the next chain. Returns whether one has already arrived. Fails like [`Queue::push`].
     pub fn listen(&mut self, memory: &Memory) -> Result<bool, QueueError> {
         if self.event_index {
             let at = GuestAddress(self.used.wrapping_add(4 + 8 * u64::from(self.size)));

@@ -85,10 +85,7 @@ fn address<T>(value: *const T) -> libc::c_ulong {
 }
 
 impl Tap {
-    /// Opens a tap that exists.
-    ///
-    /// # Errors
-    /// It does not exist, is in use, or may not be opened.
+    /// Opens a tap that exists. Fails if it does not exist, is in use, or may not be opened.
     pub fn open(name: &str) -> Result<Tap, TapError> {
         let own = || name.to_owned();
         let text = CString::new(name).map_err(|_| TapError::Missing(own()))?;
@@ -133,9 +130,7 @@ impl Tap {
     }
 
     /// Sets the offloads that the guest supports. The host kernel does the others.
-    ///
-    /// # Errors
-    /// The descriptor is not a tap.
+    /// Fails if the descriptor is not a tap.
     pub fn offload(&self, o: Offload) -> io::Result<()> {
         let all = [(1, o.checksum), (2, o.tcp4), (4, o.tcp6), (8, o.ecn)];
         // Segmentation offloads require checksum offload.

@@ -35,8 +35,6 @@ pub(super) struct OutFile {
 impl OutFile {
     /// Opens a file for appending, truncating it if `empty`. If the file does not end with `delimiter`, one is written
     /// first, so that a partial event left by a killed process does not corrupt the next.
-    ///
-    /// # Errors
     /// Fails on I/O errors, or if the file has a different format.
     pub(super) fn open(
         path: &Path,

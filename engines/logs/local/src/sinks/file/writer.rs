@@ -35,7 +35,6 @@ pub(super) struct Settings {
     pub(super) file_tag: bool,
 }
 
-/// The state of the writer thread.
 pub(super) struct Writer {
     settings: Settings,
     encoder: Encoder,

@@ -31,7 +31,6 @@ impl std::fmt::Display for Connector {
     }
 }
 
-/// A connected datagram socket.
 pub(super) enum Socket {
     Udp(UdpSocket),
     Unix(UnixDatagram),

@@ -23,7 +23,6 @@ impl Client {
         })
     }
 
-    /// Performs the TLS handshake.
     pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         self.connector.connect(self.name.clone(), stream).await
     }

@@ -355,7 +355,6 @@ impl Store {
         File::open(&self.dir)?.sync_all()
     }
 
-    /// Takes the last write error.
     pub(crate) fn take_failure(&self) -> Option<io::Error> {
         self.failure.lock().take()
     }

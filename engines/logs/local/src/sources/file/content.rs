@@ -20,7 +20,6 @@ const MAGIC: [u8; 3] = [0x1f, 0x8b, 0x08];
 /// can take.
 const FEED: usize = 1024;
 
-/// An open file and its metadata.
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     pub(crate) file: File,

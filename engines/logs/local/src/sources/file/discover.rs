@@ -46,7 +46,6 @@ fn state(meta: &Metadata) -> (u64, i64, i64) {
 }
 
 impl Server {
-    /// Searches all globs for files.
     pub(super) fn search(&mut self, startup: bool) -> Result<(), PipelineClosed> {
         self.seen = HashSet::new();
         self.crowded = false;
@@ -303,7 +302,6 @@ impl Server {
         true
     }
 
-    /// Classifies all candidates.
     pub(super) fn classify_all(&mut self) -> Result<(), PipelineClosed> {
         let ids: Vec<Id> = self.candidates.keys().copied().collect();
         for id in ids {

@@ -72,7 +72,6 @@ impl Finder {
         self.exclude.iter().any(|p| p.matches_path(path))
     }
 
-    /// Whether this path is to be read.
     pub(crate) fn matches(&self, path: &Path) -> bool {
         self.include
             .iter()

@@ -13,7 +13,6 @@ use std::{
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-/// A file system event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FsEvent {
     /// A file was written to, or its metadata changed.

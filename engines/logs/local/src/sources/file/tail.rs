@@ -242,7 +242,6 @@ impl Tail {
         !self.partial.is_empty() && !self.skipping
     }
 
-    /// Takes the decompression error, if any.
     pub(crate) fn take_damage(&mut self) -> Option<io::Error> {
         match &mut self.content {
             Content::Gzip { reader, .. } => reader.damage.take(),

@@ -2,7 +2,6 @@
 
 use serde::Deserialize;
 
-/// A canned ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum CannedAcl {

@@ -49,7 +49,6 @@ enum ModeName {
     DataStream,
 }
 
-/// The Elasticsearch API version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ApiVersion {

@@ -43,7 +43,6 @@ impl AxiomConfig {
     }
 }
 
-/// Reads the configuration.
 pub(crate) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
     let config: AxiomConfig = decode(node)?;
     let http = json!({

@@ -48,7 +48,6 @@ fn join_tags(event: &mut Value) {
     }
 }
 
-/// Reads the configuration.
 pub(crate) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
     let config: DatadogConfig = decode(node)?;
     if config.conforms_as_agent {

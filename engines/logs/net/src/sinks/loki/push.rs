@@ -13,7 +13,6 @@ pub(super) struct Entry {
     /// Nanoseconds since the epoch.
     pub(super) time: i64,
     pub(super) line: Bytes,
-    /// Structured metadata.
     pub(super) metadata: Vec<(String, String)>,
 }
 
@@ -40,7 +39,6 @@ fn streams(entries: &[Entry]) -> Vec<StreamEntries<'_>> {
     streams.into_iter().collect()
 }
 
-/// The body as JSON.
 pub(super) fn json(entries: &[Entry]) -> Vec<u8> {
     let object = |pairs: &[(String, String)]| -> serde_json::Map<String, serde_json::Value> {
         pairs.iter().map(|(k, v)| (k.clone(), v.as_str().into())).collect()
@@ -96,7 +94,6 @@ struct Pair {
     value: String,
 }
 
-/// The body as protobuf.
 pub(super) fn protobuf(entries: &[Entry]) -> Vec<u8> {
     let entry = |e: &Entry| StreamEntry {
         timestamp: Some(crate::wire::Timestamp::from_nanos(e.time)),

@@ -20,7 +20,6 @@ pub(super) enum Shape {
     Sketch,
 }
 
-/// The identity of a series.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Series {
     pub(super) namespace: Option<String>,

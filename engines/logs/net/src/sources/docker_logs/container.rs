@@ -37,7 +37,6 @@ pub(super) struct Shared {
     pub(super) cx: Context,
 }
 
-/// The reason that reading stopped.
 enum StopReason {
     /// The pipeline closed.
     Pipeline,

@@ -93,7 +93,6 @@ fn insert_flat(v: Value, list: &mut Vec<Value>, known: &mut HashSet<Value>) {
 }
 
 impl Strategy {
-    /// Creates a merger from a field's first value.
     pub(super) fn begin(self, v: Value) -> Result<Merger, String> {
         let array = |v: Value| match v {
             Value::Array(a) => Ok(a),

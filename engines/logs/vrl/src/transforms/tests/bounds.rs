@@ -2,7 +2,6 @@
 
 use super::*;
 
-/// The key limit of these transforms.
 const KEY_LIMIT: usize = 100_000;
 
 fn keys(range: std::ops::Range<usize>) -> Vec<Batch> {

@@ -113,9 +113,7 @@ fn connect(path: &Path) -> io::Result<UnixStream> {
 
 impl Vsock {
     /// Creates the device for a guest CID and binds its Unix socket.
-    ///
-    /// # Errors
-    /// The socket is in use by another machine, or its directory is missing.
+    /// Fails if the socket is in use by another machine, or its directory is missing.
     pub fn new(cid: u32, path: &Path) -> io::Result<Vsock> {
         let listener = bind(path)?;
         listener.set_nonblocking(true)?;

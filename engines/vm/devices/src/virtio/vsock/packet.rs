@@ -5,7 +5,6 @@ use crate::Memory;
 
 /// Header size in bytes.
 pub(super) const SIZE: usize = 44;
-/// The host's CID.
 pub(super) const HOST: u64 = 2;
 /// `VIRTIO_VSOCK_TYPE_STREAM`.
 const STREAM: u16 = 1;

@@ -138,7 +138,6 @@ impl Tail {
         out
     }
 
-    /// Flushes the unfinished multiline group.
     pub(crate) fn flush_group(&mut self) -> Vec<LineChunk> {
         let Some(group) = self.group.take() else {
             return Vec::new();
