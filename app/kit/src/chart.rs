@@ -187,11 +187,7 @@ impl Chart {
         let text = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| self.unit.format(value));
         let rest = canvas.text(area, &format!("{} ", self.title), Role::TextDim);
         let rest = canvas.text(rest, &text(values.last().copied().flatten()), Role::Text);
-        canvas.text_right(
-            Rect { w: rest.w + 1, ..rest },
-            &format!("max {}", text(max)),
-            Role::TextDim,
-        );
+        canvas.text(rest, &format!(" (max {})", text(max)), Role::TextDim);
 
         let plot = Rect::new(area.x, area.y + 1, area.w, area.h.saturating_sub(2));
         let (plot, steps) = (indent(plot, area.w - seconds), u64::from(plot.h) * 8);

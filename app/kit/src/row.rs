@@ -12,7 +12,7 @@ use crate::format;
 pub struct Column {
     pub(crate) name: Cow<'static, str>,
     pub(crate) width: u16,
-    kind: FieldType,
+    pub(crate) kind: FieldType,
     doc: &'static str,
     alias: Option<&'static str>,
 }

@@ -2,6 +2,7 @@
 //!
 //! Cells are written straight to the frame: a ratatui buffer would have to be copied for every frame of a busy list.
 
+use qd_core::filter::FieldType;
 use qd_tty::Rect;
 use qd_ui::{Role, width};
 
@@ -105,7 +106,13 @@ impl Table {
             fitted.push((index, column.width.min(available)));
             rest -= column.width.min(available);
         }
-        fitted[0].1 = rest;
+        // Free text can use any width. A name would only drift away from its figures.
+        let is_name = first.kind == FieldType::Keyword;
+        fitted[0].1 = if is_name {
+            rest.min(first.width.saturating_mul(4))
+        } else {
+            rest
+        };
         fitted
     }
 

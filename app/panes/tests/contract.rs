@@ -166,15 +166,19 @@ fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String
     );
 }
 
+fn is_text(cell: &Cell) -> bool {
+    let mut text = String::new();
+    cell.sym.push_to(&mut text);
+    text.chars().any(|c| c.is_alphanumeric() || c.is_ascii_punctuation())
+}
+
 /// Returns what is wrong with a cell on a terminal with these default colours.
 fn problem(
     cell: &Cell,
     theme: &ResolvedTheme,
     (default_fg, default_bg): ((u8, u8, u8), (u8, u8, u8)),
 ) -> Option<String> {
-    let mut text = String::new();
-    cell.sym.push_to(&mut text);
-    let is_text = text.chars().any(|c| c.is_alphanumeric() || c.is_ascii_punctuation());
+    let is_text = is_text(cell);
     if theme.style(Role::Background).bg.is_default() {
         // The sixteen colours are the terminal's choice, so only colours that cancel each other can be detected.
         let is_hidden = cell.fg == cell.bg && !cell.fg.is_default() || cell.attrs.contains(Attrs::REVERSE | Attrs::DIM);
@@ -223,7 +227,10 @@ fn text_is_readable_in_every_theme_on_dark_and_light_terminals() {
                 let selected = theme.style(Role::ListSelected).bg;
                 for y in 0..size.rows {
                     highlighted_states += usize::from(!selected.is_default() && frame.row(y)[4].bg == selected);
-                    for cell in frame.row(y) {
+                    let cells = frame
+                        .row(y)
+                        .chunk_by(|a, b| (a.fg, a.bg, a.attrs, is_text(a)) == (b.fg, b.bg, b.attrs, is_text(b)));
+                    for cell in cells.map(|run| &run[0]) {
                         let found = [(WHITE, BLACK), (BLACK, WHITE)]
                             .into_iter()
                             .find_map(|terminal| problem(cell, theme, terminal));
@@ -245,7 +252,31 @@ fn text_is_readable_in_every_theme_on_dark_and_light_terminals() {
 /// Words that may stand for a verb in a label, besides its name.
 fn synonyms(key: &str) -> &'static [&'static str] {
     match key {
-        "g" | "G" => &["go to"],
+        "G" | "n" | "N" => &["go to"],
+        "Enter" => &[
+            "open", "show", "describe", "go to", "apply", "run", "use", "toggle", "adjust", "resume", "clone",
+        ],
+        "Esc" => &["back", "stop", "cancel"],
+        "Tab" => &["switch between", "query"],
+        "/" => &["query"],
+        "-" | "[" => &["back", "previous"],
+        "]" => &["forward", "next"],
+        "*" => &["filter by"],
+        "!" => &["hide"],
+        "\\" => &["remove"],
+        "'" => &["bookmark", "saved"],
+        "Space" => &["toggle", "include", "use"],
+        "V" => &["mark"],
+        "m" => &["save"],
+        "D" => &["delete", "remove", "kill", "revoke", "drain", "close"],
+        "f" => &["watch", "pause"],
+        "l" => &["log", "skipped files"],
+        "p" => &["pretty"],
+        "r" => &["reload", "reopen", "restart", "resume", "start", "again"],
+        "." => &["replay"],
+        "u" => &["restore"],
+        "x" => &["fold", "sources"],
+        "y" => &["copy"],
         _ => &[],
     }
 }

@@ -59,7 +59,6 @@ fn chunk_style(chunk: &StyledText, mut style: Style, theme: &ResolvedTheme) -> S
             Colour::Rgb(r, g, b) => Color::rgb(r, g, b),
         };
         (style.fg, style.bg) = (own.fg.map_or(style.fg, color), own.bg.map_or(style.bg, color));
-        style = theme.adapt(style);
     }
     let attrs = [
         (own.bold, Attrs::BOLD),
@@ -72,7 +71,11 @@ fn chunk_style(chunk: &StyledText, mut style: Style, theme: &ResolvedTheme) -> S
         .into_iter()
         .filter(|(is_set, _)| *is_set)
         .for_each(|(_, attr)| style.attrs |= attr);
-    style
+    if own.fg.is_some() || own.bg.is_some() || own.dim {
+        theme.adapt(style)
+    } else {
+        style
+    }
 }
 
 /// The columns before each line's text: source colour, mark, level and time.

@@ -121,7 +121,10 @@ impl PipelineView {
         }
         self.version += 1;
         self.tap = point.and_then(|point| {
-            let mut request = TapRequest::default();
+            let mut request = TapRequest {
+                outputs_of: Vec::new(),
+                ..TapRequest::default()
+            };
             match point {
                 TapPoint::Output(name) => request.outputs_of.push(name.clone()),
                 TapPoint::Input(name) => request.inputs_of.push(name.clone()),

@@ -129,11 +129,9 @@ impl ProxyView {
             .iter()
             .filter(|endpoint| endpoint.breaker != "closed")
             .count() as u64;
-        let (requests, connections) = (count(snapshot.totals.requests), snapshot.connection_count);
-        let mut text = format!(
-            "{}: {requests} requests, {connections} connections",
-            addresses(&snapshot)
-        );
+        let requests = plural(snapshot.totals.requests, "request");
+        let connections = plural(snapshot.connection_count as u64, "connection");
+        let mut text = format!("{}: {requests}, {connections}", addresses(&snapshot));
         let counts = [
             (snapshot.totals.classes[5], "with status 5xx"),
             (ejected, &format!("of {} endpoints ejected", snapshot.endpoints.len())),

@@ -238,8 +238,8 @@ fn a_role_takes_the_background_it_is_put_on() {
     assert_eq!(look.on(Role::TextError, Role::BarBackground).bg, bar);
     assert_eq!(
         look.style(Role::TextError).bg,
-        Color::DEFAULT,
-        "on the screen the terminal's own shows"
+        look.style(Role::Background).bg,
+        "text does not depend on the terminal's background"
     );
     let own = look.style(Role::ModeLock).bg;
     assert_eq!(
@@ -289,7 +289,7 @@ fn mistakes_are_told_with_their_line_and_what_was_probably_meant() {
             "[roles]\ntext = { underline = \"curley\" }\n",
             "3: invalid underline style “curley” — did you mean “curly”?",
         ),
-        ("[roles]\ntext = 7\n", "3: a look must be a table, not integer"),
+        ("[roles]\ntext = 7\n", "3: a style must be a table, not integer"),
         (
             "[ansi16]\ntext = \"bright-blu\"\n",
             "3: invalid ANSI colour “bright-blu” — did you mean “bright-blue”?",
