@@ -159,6 +159,14 @@ fn create_private(path: &Path) -> io::Result<File> {
 }
 
 impl LogView {
+    /// Fails during an export. Replacing that job would leave a truncated file.
+    pub(super) fn check_not_exporting(&self) -> Fallible {
+        if matches!(self.job, Some(RunningJob::Export { .. })) {
+            return Err("an export is running; Esc stops it".into());
+        }
+        Ok(())
+    }
+
     /// Starts a jump. The cursor moves when the line is found.
     pub(super) fn jump(&mut self, jump: Jump, cx: &mut Context) -> Fallible {
         self.nav.last_jump = Some(jump);
@@ -180,6 +188,7 @@ impl LogView {
     }
 
     fn find(&mut self, jump: Jump, from: Anchor, repeats: u32) -> Fallible {
+        self.check_not_exporting()?;
         let target = if let JumpTarget::Level(level) = jump.target {
             Target::Level(level)
         } else {
@@ -224,6 +233,7 @@ impl LogView {
             .iter()
             .any(|state| state.id == source && !state.complete)
         {
+            self.check_not_exporting()?;
             self.job = Some(RunningJob::GoToLine { source, number });
         } else {
             self.visit(

@@ -142,6 +142,7 @@ impl LogView {
 
     /// Opens all sources again, with the same filters, level and search.
     pub(super) fn reopen(&mut self, cx: &mut Context) -> Fallible {
+        self.check_not_exporting()?;
         let before = self.snapshot();
         let (logs, feeds) = open_all(&self.locations, &self.options, &self.runtime)?;
         self.wake_guard = logs.published().on_change(Arc::clone(&self.wake));

@@ -25,7 +25,7 @@ const EIGHTHS: [&str; 9] = [
 const HELP: &str = "\
 Left Right  move all panes by one bar       < >    longer, shorter bars
 j k         move them to another record     n N    next warning, mark, pane
-Enter 1-9   go to the record in its pane    l      each pane around that time
+Enter 1-9   go to the record in its pane    l      each pane at that time
 / * ! \\     filter, by pane, invert, clear  m @    save, load a filter
 d y         describe, copy as JSON          p      show only the histogram
 V E         mark a range, export a bundle   t G    time menu, live
