@@ -50,6 +50,7 @@ impl Session {
             .map(|(id, _)| *id)
             .collect();
         let attached = !ids.is_empty();
+        let mut drawn = Vec::new();
         for id in ids {
             self.select_client(id);
             if self.toasts.expire(self.millis(now)) == qd_ui::Turnover::Gone {
@@ -74,6 +75,12 @@ impl Session {
                 continue;
             }
             self.compose(id, boost, now);
+            let is_native = |slot: &Slot| slot.pane.fd().is_none() && slot.crashed.is_none();
+            drawn.extend(
+                self.model
+                    .focused()
+                    .filter(|pane| self.slots.get(pane).is_some_and(is_native)),
+            );
             if let Some(c) = self.clients.get_mut(&id) {
                 let gone = c.send_frame() == Connection::Closed;
                 self.after_client(id, gone);
@@ -86,6 +93,14 @@ impl Session {
                 .for_each(|(_, t)| sooner(t.saturating_duration_since(now).max(SHORTEST_DUE)));
         }
         self.select_last_typist();
+        // A native pane collects its data while it draws, which can change its title and hints.
+        let chrome = self.chrome;
+        for pane in drawn {
+            self.after_pane(pane);
+        }
+        if self.chrome != chrome {
+            sooner(SHORTEST_DUE);
+        }
         wait
     }
 

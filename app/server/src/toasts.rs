@@ -110,7 +110,11 @@ fn summary(text: &str) -> String {
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let first = lines.next().unwrap_or_default();
     match lines.next() {
-        Some(location) => format!("{first} ({}; :messages)", location.trim_start_matches("--> ")),
+        Some(second) => {
+            // Without its directory, the location leaves space for the line number.
+            let file = second.strip_prefix("--> ").and_then(|path| path.rsplit('/').next());
+            format!("{first} ({}; :messages)", file.unwrap_or(second))
+        }
         None => first.to_owned(),
     }
 }
