@@ -163,7 +163,13 @@ impl View for ProxyView {
     }
 
     fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context) {
-        let Some(at) = at else { return cx.follow(LIVE) };
+        let Some(at) = at else {
+            // Open details keep their flow.
+            if !cx.is_detail_open() {
+                cx.follow(LIVE);
+            }
+            return;
+        };
         let flows = &self.lists.live.finished;
         let flow = flows
             .iter()
