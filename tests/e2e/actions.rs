@@ -1,4 +1,4 @@
-//! Scripts of `qd action`: a long one whose end is a picture of the session, and what waits, prints and fails.
+//! Scripts of `qd action`: a long one that ends in a snapshot of the session, and actions that wait, print or fail.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -176,8 +176,8 @@ fn what_is_asked_is_printed_and_what_fails_says_why() {
     let info: serde_json::Value = serde_json::from_str(&house.act("current-tab-info --json")).expect("JSON");
     assert_eq!((&info["floating_panes"], &info["id"]), (&1.into(), &1.into()));
     for (words, why) in [
-        ("show-floating-panes", "shown already"),
-        ("close-tab-by-id 9", "no tab with the id 9"),
+        ("show-floating-panes", "already visible"),
+        ("close-tab-by-id 9", "tab with ID 9 not found"),
         ("select-layout no", "no layout"),
         ("swap-pane 2", "the same pane"),
         ("override-layout /no/such/layout.kdl", "/no/such/layout.kdl"),

@@ -283,8 +283,8 @@ fn every_crate_takes_the_workspace_lints() {
     ] {
         for entry in std::fs::read_dir(format!("{root}/{group}")).expect("readable") {
             let manifest = entry.expect("an entry").path().join("Cargo.toml");
-            if group.contains('/') && !manifest.exists() {
-                // The engine's own sources, tests and the like.
+            if manifest.parent().is_some_and(std::path::Path::is_file) || group.contains('/') && !manifest.exists() {
+                // A README, or an engine's own sources and tests.
                 continue;
             }
             let text = std::fs::read_to_string(&manifest).expect("a manifest");

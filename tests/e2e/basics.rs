@@ -1,4 +1,4 @@
-//! What everybody does every day: open, type, split, leave, come back.
+//! Everyday use: open, type, split, detach and reattach.
 
 use crate::harness::House;
 

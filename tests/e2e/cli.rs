@@ -12,7 +12,7 @@ fn without_a_terminal_there_is_a_sentence_and_no_escape() {
     let house = House::new();
     for args in [&[][..], &["attach", "-c"], &["attach", "-c", "x"], &["watch", "x"]] {
         let said = house.fails(args, 2);
-        assert!(said.starts_with("qd: this needs a terminal"), "{said}");
+        assert!(said.starts_with("qd: this command needs a terminal"), "{said}");
     }
     assert_eq!(house.ok(&["ls", "-q"]), "", "nothing was started");
 }
@@ -38,11 +38,11 @@ fn a_wrong_request_is_told_what_was_meant() {
         let said = house.fails(&["attach", "-b", name], 2);
         assert!(said.contains("cannot name a session"), "{name:?}: {said}");
     }
-    assert!(house.fails(&["attach"], 1).contains("there is no session"));
+    assert!(house.fails(&["attach"], 1).contains("no session is running"));
     assert!(
         house
             .fails(&["action", "list-panes"], 1)
-            .contains("there is no session")
+            .contains("no session is running")
     );
     assert!(
         house
@@ -238,7 +238,7 @@ fn no_action_of_the_registry_harms_the_server() {
 #[test]
 fn setup_tells_what_is_right_and_what_is_wrong() {
     let house = House::new();
-    assert!(house.ok(&["setup", "--check"]).contains("the configuration is well"));
+    assert!(house.ok(&["setup", "--check"]).contains("the configuration is valid"));
     let house = house.config("theme \"nord\"\nscroll_buffer_size \"many\"\nthem \"x\"\n");
     let said = house.fails(&["setup", "--check"], 1);
     let file = house.config_file().to_string_lossy().into_owned();
@@ -301,7 +301,7 @@ fn a_stranger_at_the_socket_is_shown_out() {
     s.write_all(&hello(number, "x")).expect("it is heard");
     s.write_all(&[0xff; 64]).expect("it is heard");
     let _ = s.read_to_end(&mut Vec::new());
-    // Who connects and says nothing stops nobody.
+    // A silent connection does not block other clients.
     let _silent = UnixStream::connect(house.socket("main")).expect("it listens");
     assert_eq!(house.list("list-panes").len(), 1);
 }
@@ -351,7 +351,11 @@ fn a_search_is_a_command_and_a_name() {
     assert_eq!(house.ok(&["search", "-n", "needle", "a.txt"]), "2:a needle\n");
     assert_eq!(house.fails(&["search", "-s", "Needle", "a.txt"], 1), "");
     assert!(house.fails(&["search", "(", "a.txt"], 2).starts_with("qd search: "));
-    assert!(house.fails(&["--ascii", "search", "x"], 2).contains("comes first"));
+    assert!(
+        house
+            .fails(&["--ascii", "search", "x"], 2)
+            .contains("must be the first argument")
+    );
     let rg = house.path().join("rg");
     std::os::unix::fs::symlink(crate::harness::qd(), &rg).expect("a link");
     let call = |args: &[&str]| {

@@ -22,7 +22,7 @@ pub(crate) fn status(house: &House) -> Value {
     json(&house.act("console-status"))
 }
 
-/// The records that match; none while there is no recording yet.
+/// Returns the matching records, or none if there is no recording yet.
 pub(crate) fn records(house: &House, filter: &str) -> Vec<Value> {
     String::from_utf8_lossy(&house.run(&["records", "-j", "-n0", "--filter", filter]).stdout)
         .lines()
@@ -90,7 +90,7 @@ fn a_terminal_shows_its_screen_of_a_moment_to_the_one_who_asks_and_takes_no_keys
     assert!(
         house
             .fails(&["action", "export", "pane.cast"], 1)
-            .contains("is there already")
+            .contains("already exists")
     );
 }
 
@@ -230,7 +230,12 @@ fn keys_and_past_sessions_are_searched() {
     t.wait_text("yester42day");
 }
 
-/// Compares the screen with a golden one but for numbers, and for the room that they take. `QD_BLESS=1` writes it.
+/// Returns whether a word depends on timing: a number, a chart's bars or baseline, or the dash that stands for no value.
+fn is_measurement(word: &str) -> bool {
+    matches!(word, "-" | "-)") || word.contains(|c| matches!(c, '0'..='9' | '\u{b7}' | '\u{2581}'..='\u{2588}'))
+}
+
+/// Compares the screen with a golden one, ignoring measurements and spacing. `QD_BLESS=1` rewrites the golden screen.
 fn golden(name: &str, t: &Term) {
     let path = format!(
         "{}/../../tests/e2e/snapshots/pane_{name}_80x24.txt",
@@ -248,7 +253,7 @@ fn golden(name: &str, t: &Term) {
     let words = |text: &str| -> Vec<String> {
         let all = text
             .split([' ', '\u{2500}'])
-            .filter(|word| !word.is_empty() && !word.contains(|c: char| c.is_ascii_digit()));
+            .filter(|word| !word.is_empty() && !is_measurement(word));
         all.map(str::to_owned).collect()
     };
     let want = words(&std::fs::read_to_string(&path).expect("the golden screen"));
@@ -257,7 +262,8 @@ fn golden(name: &str, t: &Term) {
 
 /// The verbs that need no row do the same in a pane of this kind, which is in NAV mode.
 fn verbs(house: &House, t: &Term) {
-    t.resize(100, 50);
+    // Tall enough for the longest action menu.
+    t.resize(100, 120);
     for (keys, shown) in [
         ("a", "pipe to\u{2026}"),
         ("|", "a command"),
@@ -428,7 +434,7 @@ fn the_doctor_says_the_fix_and_a_wrong_bundle_is_refused() {
     assert!(
         house
             .fails(&["replay", "nix"], 1)
-            .contains("neither a file nor a session")
+            .contains("file or recorded session not found")
     );
     let out = house
         .env("XDG_STATE_HOME", file.to_str().expect("a path"))

@@ -4,7 +4,7 @@ use base64::Engine as _;
 
 use crate::{harness::House, term::Term};
 
-/// What the session put on the terminal's clipboard (OSC 52) since a place in its bytes.
+/// Returns the text sent to the terminal's clipboard (OSC 52) since byte offset `from`.
 pub(crate) fn clipboard(t: &Term, from: usize) -> String {
     t.wait_wire(from, b"\x1b]52;c;");
     let begin = b"\x1b]52;c;";
@@ -46,7 +46,7 @@ fn keys_counts_marks_and_hints_copy() {
     assert_eq!(copies(&t, "A"), "src/main.rs");
     t.leader("u");
     t.wait_text("2 links");
-    // There is no browser here.
+    // The test environment has no browser.
     assert_eq!(copies(&t, "s"), "http://x.y/z");
 }
 

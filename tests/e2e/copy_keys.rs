@@ -20,8 +20,7 @@ beta     340   www
 
 const FIRST: &str = "fn main() { let x = add(1, two); }";
 
-/// What a terminal sends for a key, in the kitty encoding where the legacy one depends on timing. `=text` is the answer
-/// to a search prompt.
+/// Encodes a key, with the kitty protocol where the legacy encoding depends on timing. `=text` fills a search prompt.
 fn encode(key: &str) -> String {
     if let Some(text) = key.strip_prefix('=') {
         return format!("{text}\r");

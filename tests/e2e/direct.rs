@@ -1,5 +1,5 @@
-//! Who writes to the terminal: the server by itself where it can, and the client where that cannot be. A person must not
-//! see which of the two it is, least of all when the terminal is given back.
+//! The server writes to the terminal directly where it can, and through the client otherwise. Both must look the same,
+//! especially when the terminal is restored.
 
 use std::{os::fd::AsFd, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
     term::{Outer, Term},
 };
 
-/// A way to write frames: the house for it, and what the list of clients says.
+/// Returns an environment for each output path, and whether `list-clients` reports it as direct.
 fn ways() -> [(House, bool); 2] {
     [(House::new(), true), (House::new().env("QD_NO_DIRECT_TTY", "1"), false)]
 }
@@ -32,7 +32,7 @@ fn is_given_back(t: &Term) {
     });
 }
 
-/// What came after the terminal was given back.
+/// Returns the output that followed the restoring of the terminal.
 fn after_the_end(t: &Term) -> String {
     let wire = t.wire(0);
     let mark = b"\x1b[?1049l\x1b[23;0t";
@@ -40,7 +40,7 @@ fn after_the_end(t: &Term) -> String {
     String::from_utf8_lossy(&wire[at.expect("it was given back") + mark.len()..]).into_owned()
 }
 
-const LEFT: &str = "[main: detached: qd attach main comes back]\r\n";
+const LEFT: &str = "[main: detached: qd attach main reattaches]\r\n";
 
 #[test]
 fn both_ways_show_the_same_and_give_the_terminal_back() {
@@ -120,7 +120,7 @@ fn a_slow_terminal_gets_its_frame_to_the_end_before_it_is_given_back() {
         let said = after_the_end(&t);
         assert_eq!(
             said,
-            "[main: detached from the command line: qd attach main comes back]\r\n"
+            "[main: detached from the command line: qd attach main reattaches]\r\n"
         );
     }
 }
@@ -178,7 +178,7 @@ fn a_killed_client_has_its_terminal_left_alone() {
     t.wait_text("00");
     t.signal(Signal::KILL);
     until("the server let go", || (!holds()).then_some(()));
-    // Nobody holds it any more: the terminal is at its end.
+    // The terminal reaches EOF once no process has it open.
     t.wait_end();
 }
 

@@ -1,4 +1,4 @@
-//! What a person meets first: the greeting, the keys of a preset that keeps out of the way, and a program full of menus.
+//! First use: the greeting, an unobtrusive key preset, and a menu-driven program.
 
 use crate::{
     harness::{House, installed, until},
@@ -12,7 +12,7 @@ fn the_first_run_says_hello_once_and_asks_nothing() {
     std::fs::remove_file(&marker).expect("it is there");
     let mut t = house.term(&[], 100, 30);
     t.wait_text("Welcome. Ctrl-Space opens the menu");
-    // Whoever types on is not disturbed.
+    // The greeting does not take typed keys.
     t.line("echo typed$((1+1))");
     t.wait_text("typed2");
     assert!(marker.exists());

@@ -1,4 +1,4 @@
-//! What users of zellij and tmux bring along: configurations, commands and keys.
+//! Configurations, commands and keys from zellij and tmux.
 
 use crate::harness::{House, until};
 

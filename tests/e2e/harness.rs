@@ -1,5 +1,5 @@
-//! A house of its own for every test (configuration, state, sockets), and the binary run in it without a terminal. The
-//! terminal is [`crate::term`]'s business.
+//! An isolated home for each test, and helpers that run the binary without a terminal. See [`crate::term`] for
+//! terminals.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,9 +11,9 @@ pub(crate) use qd_test_support::installed;
 
 use crate::term::{Outer, Term};
 
-/// How long a condition may take before the test fails.
+/// The timeout of every wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
-/// How long to rest between two looks at something that cannot be waited for.
+/// The polling interval of [`until`].
 const LOOK: Duration = Duration::from_millis(5);
 
 /// The binary under test.
@@ -33,7 +33,7 @@ pub(crate) fn until<T>(what: &str, mut cond: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// A home of its own for one test: nothing of the machine's person leaks in, and its sessions end with it.
+/// An isolated home for one test. Dropping it kills its sessions.
 pub(crate) struct House {
     dir: tempfile::TempDir,
     env: Vec<(String, String)>,
@@ -46,7 +46,7 @@ impl House {
             std::fs::create_dir_all(dir.path().join(d)).expect("a directory");
         }
         let house = Self { dir, env: Vec::new() };
-        // This person has been welcomed before.
+        // Skips the first-run tour.
         house.file("state/quarterdeck/greeted", "");
         // One shell, so that tests count panes and tabs from one; `logs.rs` opens the layout that people get.
         house.file("config/quarterdeck/layouts/default.kdl", "layout { tab { pane; }; }\n");
@@ -100,7 +100,7 @@ impl House {
         self.path().join(format!("run/quarterdeck/{name}.sock"))
     }
 
-    /// What a session's server wrote to its log.
+    /// Returns a session's server log.
     pub(crate) fn log(&self, name: &str) -> String {
         let path = self.path().join(format!("state/quarterdeck/logs/{name}.log"));
         std::fs::read_to_string(path).unwrap_or_default()
@@ -162,7 +162,7 @@ impl House {
         String::from_utf8_lossy(&out.stdout).into_owned()
     }
 
-    /// Runs it and expects this exit status; gives what it said on standard error.
+    /// Runs the binary, asserts its exit status and returns its standard error.
     pub(crate) fn fails(&self, args: &[&str], status: i32) -> String {
         let out = self.run(args);
         let said = String::from_utf8_lossy(&out.stderr).into_owned();

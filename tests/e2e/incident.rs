@@ -103,7 +103,7 @@ fn an_alert_leads_to_the_request_its_log_line_and_the_key_and_the_bundle_replays
     t.wait_text("rolled out");
     t.send("tb");
     t.wait_text("X-Odd");
-    // The digit is on a pane's newest record, and the election after the kill may be told later than this change.
+    // The digit marks a pane's newest record, and the election after the kill may be recorded after this change.
     let rows = around();
     let [from, to] =
         ["GET /orders/2 500", &change].map(|text| rows.iter().rposition(|row| row.contains(text)).expect(text));

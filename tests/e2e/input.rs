@@ -89,7 +89,7 @@ fn several_lines_for_a_shell_are_confirmed() {
     t.wait_prompt();
     t.send("\x1b[200~echo a$((1+1))\necho b$((1+1))\n\x1b[201~");
     t.wait_text("Paste 2 lines?");
-    t.wait_text("It begins: echo a$((1+1))");
+    t.wait_text("First line: echo a$((1+1))");
     t.send("n");
     t.wait_gone("Paste 2 lines?");
     t.line("echo c$((1+1))");

@@ -174,7 +174,7 @@ fn a_server_that_is_told_to_stop_tells_its_clients() {
     t.wait_prompt();
     kill_server(&house, "main", Signal::TERM);
     assert_eq!(t.wait_end(), 0);
-    assert!(t.text().contains("told to stop"), "{}", t.text());
+    assert!(t.text().contains("received a signal to stop"), "{}", t.text());
     until("its socket is gone", || (!house.socket("main").exists()).then_some(()));
 }
 
@@ -187,7 +187,7 @@ fn what_a_killed_server_leaves_is_cleared_away() {
     kill_process(house.holder("main"), Signal::KILL).expect("the holder is there");
     kill_server(&house, "main", Signal::KILL);
     assert_eq!(t.wait_end(), 1);
-    assert!(t.text().contains("went away"), "{}", t.text());
+    assert!(t.text().contains("exited unexpectedly"), "{}", t.text());
     assert!(!t.screen(vt100::Screen::alternate_screen));
     let mut t = house.term(&["attach", "main"], 80, 24);
     assert_eq!(t.wait_end(), 1);
@@ -262,7 +262,7 @@ fn a_slow_client_holds_nobody_up_and_sees_the_end() {
     house.ok(&["run", "--direction", "right", "--", &script.to_string_lossy()]);
     house.wait_panes("two panes", |l| l.len() == 2);
     house.act("move-focus left");
-    // The flood goes on until it is told to stop: whoever waited for it would never see these.
+    // The flood runs until it is stopped, so these lines appear only if nothing waits for its end.
     for i in 0..5 {
         t.line(&format!("echo quick$(({i}+10))"));
         t.wait_text(&format!("quick{}", i + 10));

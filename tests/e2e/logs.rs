@@ -47,7 +47,7 @@ fn append(house: &House, text: &str) {
     file.write_all(text.as_bytes()).expect("it takes more");
 }
 
-/// How many rows show an entry.
+/// Counts the rows that show an entry.
 fn shown(t: &Term) -> usize {
     t.text().matches("time=2026").count()
 }
@@ -272,7 +272,7 @@ fn logs_of_containers_the_journal_and_other_hosts_are_opened() {
     let bin = house.path().join("bin");
     std::fs::create_dir(&bin).expect("a directory for programs");
     let noted = |name: &str| house.path().join(name).display().to_string();
-    // A program that goes on, one that goes on with a child of its own, and one that fails.
+    // A program that keeps running, one that also has a child, and one that fails.
     house.script(
         "bin/journalctl",
         &format!(

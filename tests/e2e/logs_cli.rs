@@ -1,4 +1,4 @@
-//! `qd logs` without a screen: pipelines that run, are loaded again and end; what is said of configurations; queries.
+//! Headless `qd logs`: running, reloading and stopping pipelines, validating configurations, and queries.
 
 use std::{
     collections::BTreeMap,
@@ -149,7 +149,7 @@ fn a_pipeline_is_loaded_again_and_the_old_one_stays_where_the_new_one_is_wrong()
         until("both", || {
             (lines(&house, "two.txt").len() == 100 && lines(&house, "one.txt").len() == 200).then_some(())
         });
-        // A mistake is said with its place, and nothing changes.
+        // An error is reported with its location, and the old configuration stays active.
         load(&run, &to_files(&house, &["one", "two"]).replace("include:", "inclued:"));
         run.wait_said("the current one stays active");
         run.wait_said("v.yaml:3:");
@@ -256,7 +256,7 @@ fn mistakes_in_a_configuration_have_a_place_and_a_proposal() {
     let out = house.run(&["logs", "validate", "-c", "/nowhere.yaml"]);
     assert!(out.status.code() == Some(2) && text(&out.stderr).contains("/nowhere.yaml"));
     assert_eq!(house.run(&["logs", "validate", "--nonsense"]).status.code(), Some(2));
-    // A warning is no mistake unless it is denied.
+    // A warning fails only if warnings are denied.
     let unused = good.clone()
         + "\n"
         + "  other: {type: blackhole, inputs: [in]}\n"
@@ -329,7 +329,7 @@ fn secrets_are_not_shown() {
         assert_eq!(out.status.code(), Some(1), "{name}");
         all.push((name, text(&out.stdout) + &text(&out.stderr)));
     }
-    // Nor by one that runs, says all it can, and reaches nobody.
+    // Nor does a running pipeline with verbose logging and unreachable sinks print it.
     let sinks = "sinks:\n  h: {type: http, inputs: [in], uri: 'http://127.0.0.1:1/?api_key=hunter2hunter2', encoding: {codec: json}, auth: {strategy: bearer, token: hunter2hunter2}, request: {headers: {X-Key: hunter2hunter2}}}\n  l: {type: loki, inputs: [in], endpoint: 'http://127.0.0.1:1', labels: {a: b}, encoding: {codec: json}, auth: {strategy: basic, user: u, password: hunter2hunter2}}\n";
     let file = house.file("run.yaml", &format!("{head}{sinks}"));
     let file = file.to_str().expect("a path");
@@ -534,7 +534,7 @@ fn files_are_queried() {
         assert!(!out.status.success() && !out.stderr.is_empty(), "{args:?}");
         assert!(text(&out.stderr).contains(word), "{args:?}: {}", text(&out.stderr));
     }
-    // A pipe that closes early is no failure.
+    // A pipe that closes early is not an error.
     let out = Command::new("sh")
         .args(["-c", "\"$0\" logs query a.log | head -n 1"])
         .arg(qd())

@@ -1,5 +1,5 @@
-//! End to end: the release binary in a PTY, its screen read through a terminal emulator. Every wait is for a condition on
-//! what a person sees; nothing sleeps and hopes.
+//! End-to-end tests. The binary runs in a PTY, and a terminal emulator reads its screen. Tests wait for conditions and
+//! never sleep for a fixed time.
 
 #![allow(
     clippy::expect_used,

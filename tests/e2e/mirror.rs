@@ -68,7 +68,7 @@ impl Mirror {
                 let mut text = if blank { String::new() } else { b.c.to_string() };
                 text.extend(b.zerowidth().unwrap_or_default());
                 let ours = a.contents().trim_end_matches(' ');
-                // Where nothing is written, the colour and the weight of writing say nothing.
+                // The foreground colour and weight of an empty cell are invisible.
                 let empty = text.is_empty() && !a.inverse();
                 let fg = |c: Plain| if empty { None } else { c };
                 let look_a = (

@@ -1,4 +1,4 @@
-//! What the binary must not expect of a machine, and how it is linked. `tests/real/archive.py` covers the static build.
+//! The binary's linkage and its assumptions about the host. `tests/real/archive.py` covers the static build.
 
 use std::io::Read;
 

@@ -39,7 +39,7 @@ fn vim_edits_a_file() {
     t.wait("the line twice", |s| {
         s.contents().matches("hello from vim").count() == 2
     });
-    // It hears of a new size.
+    // The program is notified of a resize.
     t.leader("nr");
     house.wait_panes("two panes", |l| l.len() == 2);
     t.leader("h");
@@ -187,7 +187,7 @@ fn emacs_opens_a_buffer() {
     assert!(text.starts_with("written in emacs"));
 }
 
-/// A shell of its own in a pane: it prints, edits its line, finds a command of before, and leaves.
+/// Runs a shell in a pane and checks output, line editing, history search and exit.
 fn as_shell(program: &str, args: &[&str], prompt: &str) {
     if !installed(program) {
         return;

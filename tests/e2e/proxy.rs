@@ -238,6 +238,7 @@ fn flows_are_seen_filtered_and_opened() {
     t.send("G\x1b[B\r");
     t.wait_text("no response yet");
     t.send("\x1b");
+    t.wait_gone("no response yet");
     origin.wait.store(0, Ordering::SeqCst);
     assert_eq!(long.join().expect("it ends"), 200);
     shows("200");

@@ -1,5 +1,5 @@
-//! What must not bring a session down: panics in panes, storms of sizes beside floods, hundreds of panes, noise, huge
-//! pastes, programs that will not go, programs that are not there.
+//! A session survives pane panics, resize storms during floods, hundreds of panes, random output, huge pastes, programs
+//! that ignore signals and missing programs.
 
 use crate::{
     harness::{House, until},
@@ -22,15 +22,15 @@ fn a_panicking_pane_says_so_and_restarts_while_others_work() {
     };
     // The engine.
     t.send("p");
-    t.wait_text("the test engine was told to panic");
+    t.wait_text("requested panic in the test engine");
     works("beside-a-dead-engine");
     t.send("r");
-    t.wait_gone("told to panic");
+    t.wait_gone("requested panic");
     t.wait_text("count ");
     // The drawing.
     t.send("d");
     t.wait_text("This pane crashed:");
-    t.wait_text("the test pane was told to");
+    t.wait_text("requested panic while");
     works("beside-a-crash");
     t.send("r");
     t.wait_gone("This pane crashed:");
@@ -49,7 +49,7 @@ fn a_kind_that_is_not_offered_is_refused() {
     let t = house.term(&[], 100, 30);
     t.wait_prompt();
     house.act("new-pane --kind test --direction right");
-    t.wait_text("there is no pane of kind");
+    t.wait_text("unknown pane kind `test`");
 }
 
 /// Numbers that look random and are the same in every run.
@@ -208,8 +208,8 @@ fn noise_is_survived_and_reset_helps() {
     t.wait_prompt();
     t.line("head -c 40000000 /dev/urandom; touch over");
     until("the noise is over", || house.path().join("over").exists().then_some(()));
-    // What the noise asked for was answered; the answers are not to be run.
-    // An interrupt throws away what was typed close to it: a person would try again.
+    // The terminal answered queries in the random output, and the shell must not run those answers. An interrupt
+    // discards input typed near it, so this retries.
     let done = house.path().join("reset-done");
     until("reset has run", || {
         t.send("\x03");
@@ -218,9 +218,8 @@ fn noise_is_survived_and_reset_helps() {
     });
     t.line("clear; echo usable$((1+1)) again");
     t.wait_text("usable2 again");
-    // What stands for bytes that are no text, vt100 does not draw at all (`vt100_leaves_replacement_characters_out` in the
-    // painter's tests): in such a row it shows everything after them too far left, until the row is drawn anew. To an
-    // emulator that draws something there, nothing of the noise is left.
+    // vt100 does not draw replacement characters (see `vt100_leaves_replacement_characters_out`), which shifts the rest
+    // of the row left until it is redrawn. They are replaced here so that the emulators can be compared.
     until("two emulators agree that nothing is left", || {
         let wire = String::from_utf8_lossy(&t.wire(0)).replace('\u{fffd}', "?");
         let (mut vt, mut mirror) = (vt100::Parser::new(30, 100, 0), Mirror::new(100, 30));
@@ -293,7 +292,7 @@ fn a_program_that_ignores_the_hang_up_holds_nothing_up() {
         !stat.is_empty() && !stat.contains(") Z ")
     };
     let pids = [start(), start()];
-    // Its pane goes at once; the program may go on, as one that was started with nohup is meant to.
+    // The pane closes at once. The program may keep running, as under nohup.
     house.act("close-pane");
     house.wait_panes("closed", |l| l.len() == 2);
     t.wait_text("staying");
@@ -348,7 +347,7 @@ fn closing_the_last_pane_ends_the_session() {
 
 #[test]
 fn a_layout_is_written_even_into_a_full_pipe() {
-    // A reader that goes away early is no crash of the writer.
+    // A reader that exits early does not crash the writer.
     let house = House::new();
     house.ok(&["attach", "-b", "main"]);
     let script = house.script(

@@ -1,12 +1,11 @@
-//! Golden screens: what a person sees, kept as text. The shells' prompt is fixed, and nothing on these screens tells the
-//! time or the place.
+//! Golden screens. The shell prompt is fixed, and the screens contain no times or paths.
 
 use crate::{
     harness::{House, until},
     term::{Outer, Term},
 };
 
-/// Where the golden ones are.
+/// The directory of the golden screens.
 pub(crate) const SNAPSHOTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/e2e/snapshots");
 
 /// Waits until the screen is the golden one; when it never is, the difference is shown.
@@ -20,7 +19,7 @@ pub(crate) fn golden(name: &str, t: &Term) {
         rows.join("\n").trim_end().to_owned()
     };
     if want.is_empty() {
-        // There is none yet: whoever makes one looks at it.
+        // There is no golden screen yet. Review the new one by eye.
         t.settle();
     } else {
         let _ = t.look_for(|s| show(s) == want);
@@ -114,8 +113,9 @@ fn overlays_on_80x24() {
     t.send("zzz");
     golden("palette-nothing", &t);
     t.send("\x1b");
-    // All but the palette itself.
-    let all = house.list("list-commands").len() - 1;
+    // Every command but the palette itself, and the templates for new panes.
+    let templates = 11;
+    let all = house.list("list-commands").len() - 1 + templates;
     t.wait_text(&format!("{all}/{all}"));
     t.send("\x1b");
     t.wait_mode("RAW");

@@ -93,11 +93,11 @@ fn the_value_of_a_secret_key_is_masked_in_the_recorded_store_pane() {
     let t = house.term(&["--layout", layout.to_str().unwrap()], 100, 30);
     t.wait_text("3/3 up");
     t.send("2");
-    t.wait_text("there is no key");
+    t.wait_text("no keys");
     t.send("+");
     t.wait_text("key = value:");
     t.send("\x15api-token = plumpear\r");
-    t.wait_text("api-token is written");
+    t.wait_text("wrote api-token");
     t.wait_text("8B");
     t.send("d");
     t.wait_text("8B as text");

@@ -1,5 +1,4 @@
-//! Sessions: clients that look where they want, names, the manager, what comes back after the machine went down, another
-//! build that takes over, and programs that listen.
+//! Sessions: per-client focus, names, the manager, restoring after a power loss, upgrades and events.
 
 use std::{
     io::{BufRead, BufReader},
@@ -106,7 +105,7 @@ fn a_session_can_be_renamed_and_left_for_another() {
     t.wait(" its name", |s| {
         s.rows(0, 20).next().is_some_and(|l| l.contains("second"))
     });
-    // A shell of before knows the old name.
+    // A shell started before the rename still has the old name.
     t.shell(&format!("{} action rename-tab within", qd()));
     t.wait_text("within");
     assert!(
@@ -201,7 +200,7 @@ fn a_session_comes_back_after_the_power_went() {
     let bytes = std::fs::read(&last).expect("it is there");
     std::fs::write(&last, &bytes[..bytes.len() / 3]).expect("room");
     let t = house.term(&["attach", "main"], 100, 30);
-    t.wait_text("this is the session of");
+    t.wait_text("restored the session from");
     let panes = house.wait_panes("all but the torn one", |l| l.len() == 3 && l[0]["cwd"].is_string());
     assert_eq!(panes[0]["cwd"], *work.to_string_lossy());
     assert_eq!(panes[2]["tab_name"], "second");
@@ -261,7 +260,7 @@ fn a_session_that_was_ended_comes_back_only_when_asked() {
     });
 }
 
-/// A program that takes over, and what it tells of itself.
+/// Runs `qd upgrade`, checks its output and waits for the old server to exit.
 fn upgrade(house: &House, args: &[&str]) {
     let pid = house.server_pid("main");
     let said = house.ok(&[&["upgrade"], args].concat());
@@ -337,8 +336,8 @@ fn a_build_that_does_not_begin_is_given_up() {
     t.shell("keep=here");
     let broken = house.script("broken", "exit 1");
     let said = house.fails(&["upgrade", "--exe", &broken.to_string_lossy()], 1);
-    assert!(said.contains("did not begin to serve"), "{said}");
-    t.wait_text("did not begin to serve");
+    assert!(said.contains("failed to start"), "{said}");
+    t.wait_text("failed to start");
     t.shell("echo $keep$((40+2))");
     t.wait_text("here42");
     assert!(
@@ -409,7 +408,7 @@ fn programs_hear_what_happens_and_are_told_things() {
     t.wait_prompt();
     let all = Ears::open(&house, &[]);
     let screen = Ears::open(&house, &["--pane-id", "1"]);
-    // Whoever listens hears a pipe; before that nobody is there to be told anything else.
+    // Events sent before the subscription starts are lost, so wait until a pipe event arrives.
     until("somebody listens", || {
         house.run(&["pipe", "--name", "ci", "ping"]);
         all.lines.try_recv().ok()
@@ -439,7 +438,7 @@ fn programs_hear_what_happens_and_are_told_things() {
     assert!(
         house
             .fails(&["subscribe", "--event", "nothing"], 2)
-            .contains("no event nothing")
+            .contains("unknown event nothing")
     );
 }
 

@@ -1,4 +1,4 @@
-//! What outlives a server: it is killed while programs run, and another goes on with them.
+//! Programs survive when the server is killed, and a new server takes them over.
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -14,7 +14,7 @@ pub(crate) fn kill(house: &House) {
     until("another server", || (house.server_pid("main") != pid).then_some(()));
 }
 
-/// What a pane shows, as the server has it.
+/// Returns a pane's screen from the server.
 fn screen(house: &House, pane: &str) -> String {
     house.act(&format!("dump-screen --pane-id {pane}"))
 }
@@ -86,7 +86,7 @@ fn a_shell_and_its_screen_outlive_the_server() {
     t.line("exit");
     until("its socket is gone", || (!house.socket("main").exists()).then_some(()));
     until("the holder is gone", || {
-        // Whoever inherits it may not have reaped it yet.
+        // Its new parent may not have reaped it yet.
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", holder.as_raw_nonzero())).unwrap_or_default();
         (stat.is_empty() || stat.contains(") Z ")).then_some(())
     });
@@ -144,7 +144,7 @@ fn what_floats_stacks_and_waits_is_there_after_a_restart() {
         (house.act("list-tabs --json"), house.act("dump-layout")),
         (tabs, layout)
     );
-    // What waits comes back, the arrangement goes on, and so does the pipe.
+    // Waiting panes are restored, and the layout and the pipe keep working.
     let guest = panes.iter().find(|p| p["title"] == "guest").expect("it is there")["id"].clone();
     house.act(&format!("close-pane --pane-id {guest}"));
     house.wait_panes("nothing waits", |l| {
@@ -217,7 +217,7 @@ fn a_session_goes_on_without_its_holder() {
     t.wait_prompt();
     t.shell("kept=yes");
     kill_process(house.holder("main"), Signal::KILL).expect("the holder is there");
-    t.wait_text("would not outlive this server");
+    t.wait_text("will not survive a server restart");
     t.shell("echo $kept$((40+2))");
     t.wait_text("yes42");
     house.act("new-pane");

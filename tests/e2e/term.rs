@@ -1,5 +1,5 @@
-//! A person's terminal: a PTY with the client in it, the bytes that came over the wire, and an emulator that shows what
-//! they make of the screen; a second emulator of another make where a test compares the two.
+//! The user's terminal: a PTY with the client in it, the bytes received, and an emulator that renders them. Some tests
+//! compare it with a second, independent emulator.
 
 use std::{
     os::fd::OwnedFd,
@@ -15,18 +15,18 @@ use crate::{
     mirror::Mirror,
 };
 
-/// How long the reader may wait before it looks whether it is to stop.
+/// How often the reader checks whether it should stop.
 const STOP_CHECK: event::Timespec = event::Timespec {
     tv_sec: 0,
     tv_nsec: 20_000_000,
 };
 
-/// What the terminal around the client is like.
+/// The properties of the client's terminal.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Outer {
-    /// It takes so many bytes a second, no more.
+    /// The maximum read rate in bytes per second.
     pub(crate) rate: Option<usize>,
-    /// It speaks the kitty keyboard protocol.
+    /// Whether it supports the kitty keyboard protocol.
     pub(crate) kitty: bool,
     /// A second emulator sees the same bytes.
     pub(crate) mirror: bool,
@@ -119,7 +119,7 @@ impl Term {
         self.send(format!("{text}\r"));
     }
 
-    /// What is on the screen.
+    /// Returns the screen's text.
     pub(crate) fn text(&self) -> String {
         self.lock().parser.screen().contents()
     }
@@ -147,7 +147,7 @@ impl Term {
         }
     }
 
-    /// How many bytes have come.
+    /// Returns the number of bytes received.
     pub(crate) fn bytes(&self) -> usize {
         self.lock().wire.len()
     }
@@ -185,7 +185,7 @@ impl Term {
         self.wait_state(what, |s| cond(s.parser.screen()));
     }
 
-    /// Waits a while for a screen that somebody else will judge; says whether it came.
+    /// Waits briefly for a condition and returns whether it was met, without failing the test.
     pub(crate) fn look_for(&self, mut cond: impl FnMut(&vt100::Screen) -> bool) -> bool {
         let end = Instant::now() + PATIENCE / 8;
         let mut s = self.lock();

@@ -95,7 +95,7 @@ impl Etcd {
         child.wait().unwrap();
     }
 
-    /// Returns the members' logs.
+    /// Returns the last five lines of each member's log.
     #[allow(dead_code, reason = "not every test asks")]
     pub(crate) fn logs(&self) -> String {
         let read = |i| std::fs::read_to_string(self.dir.path().join(format!("{i}.log"))).unwrap_or_default();

@@ -1,5 +1,4 @@
-//! What a release offered keeps working: its interface, its routes and the data that it stored. The lists and the data are
-//! in `tests/compat`.
+//! Compatibility with released interfaces, routes and stored data. The fixtures are in `tests/compat`.
 
 mod config_keys;
 mod interface;
