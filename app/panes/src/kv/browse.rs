@@ -198,7 +198,13 @@ impl KvView {
             if let TreeItem::Folder { prefix, is_open: true } = item {
                 parents.push(prefix.len());
             }
-            rows::tree_item(depth, item, parent_len)
+            let mut row = rows::tree_item(depth, item, parent_len);
+            if let TreeItem::More(prefix) = item {
+                // The key changes with each page, so that the selection stays on the first new row.
+                let loaded = self.tree.folders.get(prefix).map_or(0, |folder| folder.rows.len());
+                row.key += &format!(" {loaded}");
+            }
+            row
         };
         self.tree.items().into_iter().map(row).collect()
     }

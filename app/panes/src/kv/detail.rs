@@ -66,7 +66,8 @@ impl KvView {
                 key: entry.key.clone(),
                 limit: MAX_VERSIONS,
             }),
-            Item::Key(entry) if !entry.is_whole() => Some(Command::Get {
+            // The matches of a filter are not reloaded when the data changes.
+            Item::Key(entry) if !entry.is_whole() || self.scan.is_some() => Some(Command::Get {
                 space,
                 key: entry.key.clone(),
                 at: None,
@@ -110,6 +111,7 @@ impl KvView {
     /// Returns the selected key with its complete value, if that is loaded.
     pub(super) fn whole_entry<'a>(&'a self, cx: &'a Context<Self>) -> Option<&'a Entry> {
         match (cx.selected()?, &self.detail.reply) {
+            (Item::Key(_), Some(Ok(Answer::Entry(entry)))) if self.scan.is_some() => entry.as_ref(),
             (Item::Key(entry), _) if entry.is_whole() => Some(entry),
             (Item::Key(_), Some(Ok(Answer::Entry(entry)))) => entry.as_ref(),
             _ => None,

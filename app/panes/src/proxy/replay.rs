@@ -135,7 +135,9 @@ fn editor_text<'a>(start_line: &str, headers: impl Iterator<Item = (&'a [u8], &'
     for (name, value) in headers.filter(|(name, _)| !name.starts_with(b":")) {
         text.extend([name, b": ", value, b"\n"].concat());
     }
-    [&text[..], b"\n", body].concat()
+    // Parsing removes one final newline, which must not be the body's own.
+    let end: &[u8] = if body.ends_with(b"\n") { b"\n" } else { b"" };
+    [&text[..], b"\n", body, end].concat()
 }
 
 pub(super) fn is_idempotent(method: &str) -> bool {
@@ -276,6 +278,14 @@ impl ProxyView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unchanged_body_survives_the_editor() {
+        for body in ["", "a", "a\n", "a\r\n", "\n\n"] {
+            let text = editor_text("POST /x HTTP/1.1", std::iter::empty(), body.as_bytes());
+            assert_eq!(EditedMessage::parse(&text).unwrap().body, body.as_bytes());
+        }
+    }
 
     #[test]
     fn edited_text_is_validated() {

@@ -54,7 +54,7 @@ const ROUTE_COLUMNS: &[ColumnSpec] = &[
     ("p95", 7, Elapsed, "95th percentile latency"),
     ("p99", 7, Elapsed, "99th percentile latency"),
     ("requests", 9, Number, "total requests"),
-    ("attempts", 9, Number, "requests and retries"),
+    ("attempts", 9, Number, "attempts at endpoints, with retries"),
     ("retries", 8, Number, "total retries"),
     ("timeouts", 9, Number, "requests that timed out"),
     ("actual", 8, Number, "percent of attempts that succeeded"),
@@ -276,7 +276,7 @@ pub(super) fn route_row(route: &RouteView) -> Row<Item> {
     .duration(millis(recent.p95_ms))
     .duration(millis(recent.p99_ms))
     .count(route.requests)
-    .count(route.requests + route.retries)
+    .count(route.attempts)
     .count(route.retries)
     .count(route.timeouts)
     .value(route.actual.success.map(|share| share * 100.0), percent)
