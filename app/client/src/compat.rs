@@ -1,14 +1,12 @@
 //! Deprecated names, kept for compatibility.
 
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 use std::time::Duration;
 
 use crate::{decode::Decoder, probe};
-
-/// The old name of [`crate::decode::DecodedInput`].
 #[deprecated(note = "renamed to `DecodedInput`")]
 pub type Decoded = crate::decode::DecodedInput;
-
-/// The old name of [`probe::can_query`].
 #[deprecated(note = "renamed to `can_query`")]
 #[must_use]
 pub fn may_ask(lookup: &dyn Fn(&str) -> Option<String>) -> bool {
@@ -16,7 +14,6 @@ pub fn may_ask(lookup: &dyn Fn(&str) -> Option<String>) -> bool {
 }
 
 impl Decoder {
-    /// The old name of [`Self::flush_timeout`].
     #[deprecated(note = "renamed to `flush_timeout`")]
     #[must_use]
     pub fn patience(&self, escape: Duration) -> Option<Duration> {

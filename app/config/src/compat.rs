@@ -1,5 +1,6 @@
 //! Deprecated names, kept for compatibility.
 
-/// The old name of [`crate::LoadedConfig`].
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 #[deprecated(note = "renamed to `LoadedConfig`")]
 pub type Loaded = crate::LoadedConfig;

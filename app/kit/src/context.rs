@@ -137,6 +137,12 @@ impl<V: View> Context<V> {
         self.close_detail();
     }
 
+    /// Forgets the current table's selection, order, scroll position and filter, for rows with other columns.
+    pub fn reset_table(&mut self) {
+        let state = self.state_mut();
+        (state.table, state.filter, state.version) = (Table::default(), None, None);
+    }
+
     /// Closes the panel.
     pub fn close_panel(&mut self) {
         self.panel = None;
@@ -228,12 +234,6 @@ impl<V: View> Context<V> {
             Ok(text) => self.info(text),
             Err(text) => self.error(text),
         }
-    }
-
-    /// Closes the menu or a page.
-    pub fn close_menu(&mut self) {
-        self.modal
-            .take_if(|modal| matches!(modal, Modal::Menu(_) | Modal::Page(_)));
     }
 
     /// Opens the action menu.

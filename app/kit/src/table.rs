@@ -50,7 +50,12 @@ impl Table {
 
     /// Finds the selected row after the rows changed. If it is gone, the selection keeps its index.
     pub fn sync<T: Clone>(&mut self, rows: &dyn RowSource<T>) {
-        let found = self.key.as_deref().and_then(|key| rows.position(key));
+        // Checking the current index first also keeps the selection apart from an earlier row with the same key.
+        let current = |key: &str| rows.row(self.index).filter(|row| row.key == key).map(|_| self.index);
+        let found = self
+            .key
+            .as_deref()
+            .and_then(|key| current(key).or_else(|| rows.position(key)));
         let index = if self.is_following {
             rows.newest()
         } else {
@@ -107,7 +112,7 @@ impl Table {
             rest -= column.width.min(available);
         }
         // Free text can use any width. A name would only drift away from its figures.
-        let is_name = first.kind == FieldType::Keyword;
+        let is_name = matches!(first.kind, FieldType::Keyword | FieldType::Any);
         fitted[0].1 = if is_name {
             rest.min(first.width.saturating_mul(4))
         } else {

@@ -1,5 +1,7 @@
 //! Former names and interfaces of exported items.
 
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 use std::sync::LazyLock;
 
 use qd_core::Wake;
@@ -11,8 +13,6 @@ use crate::{Factories, PaneContext, TestKinds};
 
 /// The time cursor of callers that do not supply their own. Sessions do not use it.
 pub(crate) static DEFAULT_TIME_CURSOR: LazyLock<TimeCursor> = LazyLock::new(TimeCursor::default);
-
-/// The former name of [`PaneContext`].
 #[deprecated(note = "renamed to `PaneContext`")]
 pub type Surroundings = PaneContext;
 
@@ -55,16 +55,12 @@ pub fn put_wrapped(frame: &mut Frame, area: Rect, text: &str, style: Style) -> u
     })
 }
 
-/// The former name of [`ProcessOwner`](crate::ProcessOwner).
 #[deprecated(note = "renamed to `ProcessOwner`")]
 pub type Keeper = crate::ProcessOwner;
-
-/// The former name of [`RecordedScreen`](crate::RecordedScreen).
 #[deprecated(note = "renamed to `RecordedScreen`")]
 pub type Still = crate::RecordedScreen;
 
 impl crate::RecordedScreen {
-    /// The former name of [`Self::from_message`].
     #[deprecated(note = "renamed to `from_message`")]
     #[must_use]
     pub fn saying(message: &str) -> Self {
@@ -73,14 +69,12 @@ impl crate::RecordedScreen {
 }
 
 impl crate::TerminalPane {
-    /// The former name of [`Self::keyframe`].
     #[deprecated(note = "renamed to `keyframe`")]
     pub fn picture(&mut self) -> Vec<u8> {
         self.keyframe()
     }
 }
 
-/// The former name of [`copied_message`](crate::copied_message).
 #[deprecated(note = "renamed to `copied_message`")]
 #[must_use]
 pub fn copied_words(text: &str) -> String {

@@ -1,5 +1,6 @@
 //! Deprecated names, kept for compatibility.
 
-/// The old name of [`crate::CreateMode`].
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 #[deprecated(note = "renamed to `CreateMode`")]
 pub type Make = crate::CreateMode;

@@ -1,5 +1,6 @@
 //! Former names of exported items.
 
-/// The former name of [`ResolvedTheme`](crate::ResolvedTheme).
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 #[deprecated(note = "renamed to `ResolvedTheme`")]
 pub type Look = crate::ResolvedTheme;

@@ -2,7 +2,6 @@
 #![allow(missing_docs)]
 
 use crate::{filter, publish, supervise, time};
-
 #[deprecated(note = "renamed to `TimeSpec`")]
 pub type When = time::TimeSpec;
 #[deprecated(note = "renamed to `TimeContext`")]

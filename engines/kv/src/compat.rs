@@ -4,7 +4,6 @@
 
 #[doc(hidden)]
 pub use crate::RemoteTransport as Abroad;
-
 #[deprecated(note = "renamed to `Flusher`")]
 pub type Keeper = crate::Flusher;
 #[deprecated(note = "renamed to `BoxFuture`")]
@@ -27,7 +26,6 @@ pub type WorkDone = crate::MemberStats;
 pub type Wait = crate::LockWait;
 #[deprecated(note = "renamed to `WatchEvent`")]
 pub type Told = crate::WatchEvent;
-
 #[deprecated(note = "renamed to `load_cluster_id`")]
 pub fn cluster_number(root: &std::path::Path, wanted: Option<u64>) -> Result<u64, crate::ClusterDirError> {
     crate::load_cluster_id(root, wanted)

@@ -3,7 +3,6 @@
 
 #[doc(hidden)]
 pub use crate::UnsupportedConfig as Unserved;
-
 #[deprecated(note = "renamed to `ConnProtocol`")]
 pub type Spoken = crate::ConnProtocol;
 #[deprecated(note = "renamed to `FlowOutcome`")]

@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use qd_core::Timestamp;
-
 #[deprecated(note = "renamed to `TapeEntry`")]
 pub type Piece = crate::TapeEntry;
 #[deprecated(note = "renamed to `ScreenReplay`")]
@@ -15,7 +14,6 @@ pub type Wants = crate::CaptureHint;
 pub type Tally = crate::HistogramBucket;
 #[deprecated(note = "renamed to `Attachments`")]
 pub type Extra<'a> = crate::bundle::Attachments<'a>;
-
 #[deprecated(note = "renamed to `recording_path`")]
 pub fn place(state: &Path, session: &str) -> PathBuf {
     crate::recording_path(state, session)

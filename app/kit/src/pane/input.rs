@@ -80,7 +80,7 @@ impl<V: View> ResourcePane<V> {
         {
             Some(spec) => {
                 // Keys also work from the menu and the help page.
-                self.cx.modal = None;
+                self.cx.modal.take_if(|_| spec.disabled.is_none());
                 return self.run(spec);
             }
             None if has_longer => self.prefix = Some(keys),

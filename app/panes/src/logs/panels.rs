@@ -115,8 +115,7 @@ impl Panels {
         self.tabs[RESULTS].set_columns(table.columns.iter().enumerate().map(column).collect());
         (self.results, self.results_version) = (Some(table), self.results_version + 1);
         cx.show_tab(RESULTS);
-        cx.set_filter("");
-        cx.select("0");
+        cx.reset_table();
     }
 
     pub(super) fn result_detail(&self, index: usize) -> Option<Detail> {

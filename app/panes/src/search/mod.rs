@@ -70,7 +70,7 @@ const TABS: &[Tab] = &[
 
 pub(crate) const KIND: PaneKind = PaneKind {
     templates: &[PaneTemplate {
-        name: "search",
+        name: "search files",
         description: "search the files of a directory as you type",
         fields: &[
             FormField::new(

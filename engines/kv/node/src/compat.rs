@@ -4,7 +4,6 @@
 
 #[doc(hidden)]
 pub use crate::ReplicaList as Standings;
-
 #[deprecated(note = "renamed to `MessageError`")]
 pub type LetterError = crate::MessageError;
 #[deprecated(note = "renamed to `ReplicaStatus`")]

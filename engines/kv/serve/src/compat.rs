@@ -4,7 +4,6 @@
 
 #[doc(hidden)]
 pub use crate::RemoteNodes as Others;
-
 #[deprecated(note = "renamed to `AdminCommand`")]
 pub type Order = crate::AdminCommand;
 #[deprecated(note = "renamed to `ListenConfig`")]

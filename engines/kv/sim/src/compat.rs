@@ -4,6 +4,5 @@
 
 #[doc(hidden)]
 pub use crate::SimRng as Luck;
-
 #[deprecated(note = "renamed to `OpKind`")]
 pub type Act = crate::OpKind;

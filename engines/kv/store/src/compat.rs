@@ -4,7 +4,6 @@
 
 #[doc(hidden)]
 pub use crate::DurableIndexes as Durable;
-
 #[deprecated(note = "renamed to `CommitStats`")]
 pub type Written = crate::CommitStats;
 

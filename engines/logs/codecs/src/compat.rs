@@ -1,5 +1,7 @@
 //! Deprecated aliases of renamed items.
 
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 use std::{fs::File, io, path::Path};
 
 use qd_logs_model::Batch;
@@ -10,31 +12,20 @@ use crate::{
     decode::ParsedEvents,
     members::{ValidPrefix, valid_prefix},
 };
-
-/// The former name of [`DecodeOutput`].
 #[deprecated(note = "renamed to `DecodeOutput`")]
 pub type Decoded = DecodeOutput;
-
-/// The former name of [`ParsedEvents`].
 #[deprecated(note = "renamed to `ParsedEvents`")]
 pub type Parsed = ParsedEvents;
-
-/// The former name of [`EncodeReport`].
 #[deprecated(note = "renamed to `EncodeReport`")]
 pub type Encoded = EncodeReport;
-
-/// The former name of [`ValidPrefix`].
 #[deprecated(note = "renamed to `ValidPrefix`")]
 pub type Whole = ValidPrefix;
-
-/// The former name of [`valid_prefix`].
 #[deprecated(note = "renamed to `valid_prefix`")]
 pub fn whole(file: &File, compression: StreamCompression) -> io::Result<ValidPrefix> {
     valid_prefix(file, compression)
 }
 
 impl Confinement {
-    /// The former name of [`Confinement::from_template`].
     #[deprecated(note = "renamed to `from_template`")]
     pub fn of(template: &Template) -> Result<Option<Self>, ConfinementError> {
         Self::from_template(template)
@@ -42,7 +33,6 @@ impl Confinement {
 }
 
 impl PathConfinement {
-    /// The former name of [`PathConfinement::from_template`].
     #[deprecated(note = "renamed to `from_template`")]
     pub fn of(template: &Template, base_dir: Option<&Path>) -> Result<Option<Self>, ConfinementError> {
         Self::from_template(template, base_dir)
@@ -50,7 +40,6 @@ impl PathConfinement {
 }
 
 impl<'a> EventRef<'a> {
-    /// The former name of [`EventRef::from_batch`].
     #[deprecated(note = "renamed to `from_batch`")]
     pub fn of(batch: &'a Batch, i: usize) -> Option<Self> {
         Self::from_batch(batch, i)
@@ -58,7 +47,6 @@ impl<'a> EventRef<'a> {
 }
 
 impl Transformer {
-    /// The former name of [`Transformer::is_identity`].
     #[deprecated(note = "renamed to `is_identity`")]
     pub fn is_nothing(&self) -> bool {
         self.is_identity()

@@ -1,5 +1,7 @@
 //! Deprecated aliases of renamed items.
 
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 use std::collections::BTreeMap;
 
 use qd_core::Severity;
@@ -10,7 +12,6 @@ use crate::{BuildError, Context, DeadLetters, InternalEvent, InternalLog, Teleme
 pub use crate::{NeedsValues as Declined, PipelineClosed as Closed};
 
 impl BuildError {
-    /// The former name of [`BuildError::at`].
     #[deprecated(note = "renamed to `at`")]
     pub fn of(key: &str, message: impl Into<String>) -> Self {
         Self::at(key, message)
@@ -18,7 +19,6 @@ impl BuildError {
 }
 
 impl DeadLetters {
-    /// The former name of [`DeadLetters::new`].
     #[deprecated(note = "renamed to `new`")]
     pub fn of(cx: &Context) -> Self {
         Self::new(cx)
@@ -26,13 +26,11 @@ impl DeadLetters {
 }
 
 impl Telemetry {
-    /// The former name of [`Telemetry::set_active_error`].
     #[deprecated(note = "renamed to `set_active_error`")]
     pub fn trouble(&self, what: Option<String>) {
         self.set_active_error(what);
     }
 
-    /// The former name of [`Telemetry::active_errors`].
     #[deprecated(note = "renamed to `active_errors`")]
     pub fn troubles(&self) -> BTreeMap<String, String> {
         self.active_errors()
@@ -40,13 +38,11 @@ impl Telemetry {
 }
 
 impl InternalLog {
-    /// The former name of [`InternalLog::emit`].
     #[deprecated(note = "renamed to `emit`")]
     pub fn say(&self, severity: Severity, message: impl Into<String>, fields: Vec<(&'static str, Value)>) {
         self.emit(severity, message, fields);
     }
 
-    /// The former name of [`InternalLog::subscribe`].
     #[deprecated(note = "renamed to `subscribe`")]
     pub fn listen(&self) -> broadcast::Receiver<InternalEvent> {
         self.subscribe()

@@ -3,7 +3,6 @@
 
 #[doc(hidden)]
 pub use crate::rng as dice;
-
 #[deprecated(note = "renamed to `Rng`")]
 pub type Dice = crate::rng::Rng;
 #[deprecated(note = "renamed to `ConcurrencyLimit`")]

@@ -1,5 +1,6 @@
 //! Deprecated aliases of renamed items.
 
-/// The former name of [`crate::MmioDevice`].
+#![allow(missing_docs, reason = "each deprecation note names the replacement")]
+
 #[deprecated(note = "renamed to `MmioDevice`")]
 pub type Announced = crate::MmioDevice;
