@@ -17,7 +17,6 @@ use crate::{
     format,
 };
 
-/// The number of seconds that a series keeps.
 const MAX_SECONDS: usize = 300;
 /// A counter's increase is spread over the time since its previous sample, up to this many seconds. Engines do not
 /// publish while idle, so an increase after a longer pause is recent.

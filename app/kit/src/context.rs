@@ -38,7 +38,6 @@ pub(crate) struct TabState<T> {
     pub(crate) selected: Option<Row<T>>,
 }
 
-/// The visibility of the detail view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DetailState {
     Closed,
@@ -271,10 +270,8 @@ impl<V: View> Context<V> {
         self.modal.is_some()
     }
 
-    /// Opens text in the user's editor, in a file with this name. The result goes to [`View::edited`].
-    ///
-    /// # Errors
-    /// When the file cannot be written.
+    /// Opens text in the user's editor, in a file with this name. The result goes to [`View::edited`]. Fails when the
+    /// file cannot be written.
     pub fn edit(&mut self, name: &'static str, text: Vec<u8>, action: V::Action) -> Result<(), String> {
         let (editor, event) = ExternalEditor::open(name, text)?;
         self.editor = Some((editor, action));

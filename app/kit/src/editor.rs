@@ -80,10 +80,8 @@ pub struct Edited {
 }
 
 impl ExternalEditor {
-    /// Writes text to a file with this name. Returns the event that opens the editor.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
+    /// Writes text to a file with this name. Returns the event that opens the editor. Fails when the file cannot be
+    /// written.
     pub fn open(name: &'static str, text: Vec<u8>) -> Result<(ExternalEditor, PaneEvent), String> {
         let dir = crate::scratch::private_dir("quarterdeck-");
         let dir = dir.map_err(|e| format!("cannot create a file for the editor: {e}"))?;

@@ -6,9 +6,7 @@ use qd_core::{Fields, Schema, ValueRef};
 
 use crate::{Choice, Prompt};
 
-/// The most rows that are scanned for a field's values.
 const MAX_SAMPLED_ROWS: usize = 2000;
-/// The most values that are offered for a field.
 const MAX_VALUES: usize = 50;
 
 /// A filter that is being edited. Its owner applies every change, and restores `previous` if it is cancelled.

@@ -93,7 +93,6 @@ pub struct Form {
     title: String,
     fields: Vec<(Field, LineEdit)>,
     active: usize,
-    /// The directory of relative paths.
     base: PathBuf,
     /// The candidates after an ambiguous completion.
     candidates: String,

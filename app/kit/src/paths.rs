@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-/// The most directory entries that are read.
 const MAX_ENTRIES: usize = 4096;
 
 /// Completes `text`, which stands for the path `whole`.

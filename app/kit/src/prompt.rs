@@ -15,7 +15,6 @@ use crate::{
     canvas::{indent, row_at, to_u16, wrap_text},
 };
 
-/// The most completions that are listed at once.
 const MAX_CHOICE_ROWS: usize = 6;
 
 /// The reason why an input is rejected.

@@ -6,10 +6,7 @@ use tempfile::TempDir;
 
 /// Creates a directory with a random name and mode 0700.
 ///
-/// Falls back to `/dev/shm` when the temporary directory is full, read-only or absent.
-///
-/// # Errors
-/// When neither is writable.
+/// Falls back to `/dev/shm` when the temporary directory is full, read-only or absent. Fails when neither is writable.
 pub fn private_dir(prefix: &str) -> io::Result<TempDir> {
     let create_in = |parent: &Path| -> io::Result<TempDir> {
         let dir = tempfile::Builder::new()

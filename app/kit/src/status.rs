@@ -8,7 +8,6 @@ use crate::{
     canvas::{indent, to_u16, wrap_text},
 };
 
-/// The most rows that a long message takes.
 pub(crate) const MAX_MESSAGE_ROWS: u16 = 4;
 
 /// A pane's summary, which a message replaces until the next key.

@@ -104,10 +104,7 @@ pub trait View: Sized {
     /// Of several with the same key, the first available one runs. They take precedence over the kit's own.
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Self::Action>>;
 
-    /// Runs an action.
-    ///
-    /// # Errors
-    /// The message appears in the status line.
+    /// Runs an action. An error appears in the status line.
     fn perform(&mut self, action: Self::Action, cx: &mut Context<Self>) -> Result<(), String>;
 
     // State
@@ -117,10 +114,7 @@ pub trait View: Sized {
         None
     }
 
-    /// Restarts the engine.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Restarts the engine. Fails when it cannot be started.
     fn restart(&mut self, cx: &mut Context<Self>) -> Result<(), String> {
         self.engine()
             .map(Handle::restart)
@@ -197,10 +191,8 @@ pub trait View: Sized {
         None
     }
 
-    /// Replaces the filter that [`View::filter`] returns. It is called for every key in the filter prompt.
-    ///
-    /// # Errors
-    /// When the text is invalid. The previous filter must stay active.
+    /// Replaces the filter that [`View::filter`] returns. It is called for every key in the filter prompt. Fails when
+    /// the text is invalid. The previous filter must then stay active.
     fn set_filter(&mut self, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
         Err("this pane has no rows to filter".into())
     }
@@ -260,10 +252,8 @@ pub trait View: Sized {
 
     // Prompts, forms and the editor
 
-    /// Runs the action of a [`Context::prompt`] with the submitted text.
-    ///
-    /// # Errors
-    /// The prompt stays open and shows the error.
+    /// Runs the action of a [`Context::prompt`] with the submitted text. On an error, the prompt stays open and shows
+    /// it.
     fn submit(&mut self, action: &Self::Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
         Ok(())
     }
@@ -289,18 +279,12 @@ pub trait View: Sized {
     /// Cleans up after the user cancelled a prompt, a question or a form.
     fn cancel(&mut self, action: &Self::Action, cx: &mut Context<Self>) {}
 
-    /// Runs the action of a [`Context::form`].
-    ///
-    /// # Errors
-    /// The form stays open and shows the error.
+    /// Runs the action of a [`Context::form`]. On an error, the form stays open and shows it.
     fn submit_form(&mut self, action: &Self::Action, form: &Form, cx: &mut Context<Self>) -> Result<(), String> {
         Ok(())
     }
 
-    /// Receives the text of a [`Context::edit`] after the editor has exited.
-    ///
-    /// # Errors
-    /// The message appears in the status line.
+    /// Receives the text of a [`Context::edit`] after the editor has exited. An error appears in the status line.
     fn edited(&mut self, action: Self::Action, edited: Edited, cx: &mut Context<Self>) -> Result<(), String> {
         Ok(())
     }

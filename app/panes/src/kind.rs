@@ -32,7 +32,6 @@ pub struct PaneTemplate {
     pub fields: &'static [Field],
 }
 
-/// Opens a pane.
 pub(crate) type OpenPane = fn(&OpenContext<'_>, &PaneSpec) -> Result<Box<dyn Pane>, Refused>;
 
 /// A kind of pane.
@@ -111,12 +110,10 @@ pub(crate) struct OpenContext<'a> {
     pub(crate) wake: Wake,
     pub(crate) time: TimeCursor,
     pub(crate) size: Size,
-    /// Where the pane publishes its records.
     pub(crate) outlet: &'a Arc<Outlet>,
 }
 
 impl OpenContext<'_> {
-    /// Forwards an engine's records to the bus.
     pub(crate) fn publish(&self, engine: &dyn Handle) {
         self.outlet.forward(engine, self.runtime);
     }
@@ -143,7 +140,6 @@ pub(crate) fn option<'s>(spec: &'s PaneSpec, key: &str) -> Option<&'s str> {
         .filter(|value| !value.is_empty())
 }
 
-/// Returns the directory that a pane's relative paths start at.
 pub(crate) fn base_dir(spec: &PaneSpec) -> PathBuf {
     spec.cwd.as_deref().map(PathBuf::from).unwrap_or_default()
 }

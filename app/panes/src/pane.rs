@@ -34,10 +34,8 @@ pub trait Pane {
     /// Handles input, with mouse positions relative to the pane's contents. Returns whether it was used.
     fn input(&mut self, event: &InputEvent) -> bool;
 
-    /// Performs an action on the pane's contents, such as scrolling, copying or writing.
-    ///
-    /// # Errors
-    /// When the action is unsupported or fails.
+    /// Performs an action on the pane's contents, such as scrolling, copying or writing. Fails when the action is
+    /// unsupported or fails.
     fn act(&mut self, action: &Action) -> Result<(), Refused>;
 
     /// Returns the pane's own actions, for the palette.
@@ -50,10 +48,8 @@ pub trait Pane {
         false
     }
 
-    /// Moves the cursor to a line. `part` is numbered as in [`Pane::source`] (default: the selected part).
-    ///
-    /// # Errors
-    /// When there is no such line.
+    /// Moves the cursor to a line. `part` is numbered as in [`Pane::source`] (default: the selected part). Fails when
+    /// there is no such line.
     fn go_to(&mut self, _part: Option<u32>, _line: u64) -> Result<(), Refused> {
         Err(Refused("this pane has no lines to go to".to_owned()))
     }
@@ -64,10 +60,8 @@ pub trait Pane {
         None
     }
 
-    /// Selects and opens the request, line or key of one of its records. The time cursor has already been moved.
-    ///
-    /// # Errors
-    /// When the pane no longer has it.
+    /// Selects and opens the request, line or key of one of its records. The time cursor has already been moved. Fails
+    /// when the pane no longer has it.
     fn reveal(&mut self, _record: &Record) -> Result<(), Refused> {
         Ok(())
     }
@@ -82,10 +76,7 @@ pub trait Pane {
         None
     }
 
-    /// Replaces [`Pane::current_filter`].
-    ///
-    /// # Errors
-    /// When the filter is invalid or the pane has no rows.
+    /// Replaces [`Pane::current_filter`]. Fails when the filter is invalid or the pane has no rows.
     fn apply_filter(&mut self, _text: &str) -> Result<(), Refused> {
         Err(Refused("this pane has no rows to filter".to_owned()))
     }
@@ -106,10 +97,7 @@ pub trait Pane {
     /// Takes the events for the session.
     fn events(&mut self) -> Vec<PaneEvent>;
 
-    /// Restarts the pane's process or engine.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Restarts the pane's process or engine. Fails when it cannot be started.
     fn restart(&mut self) -> Result<(), Refused>;
 
     /// Returns what an upgrade of the server would lose in this pane. The upgrade is then refused unless it is forced.

@@ -101,10 +101,7 @@ impl Factories {
         &self.time
     }
 
-    /// Returns the runtime of engines and pipes.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Returns the runtime of engines and pipes. Fails when it cannot be started.
     pub fn runtime(&self) -> Result<&tokio::runtime::Handle, Refused> {
         Ok(self.engines()?.runtime.handle())
     }
@@ -132,10 +129,8 @@ impl Factories {
             .collect()
     }
 
-    /// Opens a pane of the kind that `spec` names, which publishes its records through `outlet`.
-    ///
-    /// # Errors
-    /// When the kind is unknown, an option is invalid, or the engine cannot be started.
+    /// Opens a pane of the kind that `spec` names, which publishes its records through `outlet`. Fails when the kind is
+    /// unknown, an option is invalid, or the engine cannot be started.
     pub fn make(&self, spec: &PaneSpec, size: Size, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused> {
         let Some(kind) = self.kind(&spec.kind) else {
             let known: Vec<String> = self.kinds().into_iter().map(|(name, _)| name).collect();
@@ -155,10 +150,7 @@ impl Factories {
         (kind.open)(&context, spec)
     }
 
-    /// Opens a search over these sources. Relative names start at `root`.
-    ///
-    /// # Errors
-    /// When its engine cannot be started.
+    /// Opens a search over these sources. Relative names start at `root`. Fails when its engine cannot be started.
     #[cfg(feature = "search")]
     pub fn search_everything(
         &self,

@@ -23,7 +23,6 @@ use crate::{
 const MIN_UPTIME: Duration = Duration::from_secs(2);
 /// Consecutive failed reconnects after which the client gives up.
 const MAX_RECONNECTS: u32 = 100;
-/// Longest delay between attempts to reach a remote host.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 pub(crate) enum SessionLocation {
@@ -32,7 +31,6 @@ pub(crate) enum SessionLocation {
     Remote(Host),
 }
 
-/// A client's attachment to a session.
 pub(crate) struct Attachment {
     pub(crate) place: SessionLocation,
     pub(crate) name: String,

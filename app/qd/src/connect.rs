@@ -21,7 +21,6 @@ use crate::{
 
 /// The session that plain `qd` opens.
 pub(crate) const DEFAULT_SESSION: &str = "main";
-/// How long `qd kill` waits for a session to exit.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the user's configuration, state and runtime directories.
@@ -40,7 +39,6 @@ pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::LoadedConfig, Failure>
     Ok(loaded)
 }
 
-/// Fails if `--layout` names a layout that cannot be opened.
 fn check_layout(cli: &Cli) -> Result<(), Failure> {
     let Some(layout) = &cli.layout else { return Ok(()) };
     let dir = qd_server::layout_dir(&load_config(cli)?.config, &paths()?.layout_dir());
@@ -53,7 +51,6 @@ pub(crate) fn sockets() -> Result<SocketDir, Failure> {
     Ok(SocketDir::for_user(&paths()?))
 }
 
-/// Returns the name of the session that this process runs in.
 pub(crate) fn current_session() -> Option<String> {
     std::env::var("QD_SESSION").ok().filter(|s| !s.is_empty())
 }
@@ -252,7 +249,6 @@ fn attach_temporary(cli: &Cli, what: &str, args: &ServerArgs) -> Result<(), Fail
     attachment.run(cli)
 }
 
-/// Returns the server arguments for a session without a client.
 fn in_background() -> ServerArgs {
     ServerArgs {
         detached: Some("80x24".to_owned()),
@@ -355,7 +351,6 @@ fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
     Ok(out)
 }
 
-/// `qd ls`.
 pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
     let dir = sockets()?;
     let mut list = infos(&dir)?;

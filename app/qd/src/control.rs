@@ -52,7 +52,6 @@ pub(crate) fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, S
     }
 }
 
-/// The control sockets of one kind of engine.
 pub(crate) struct ControlSockets {
     /// The directory name.
     pub(crate) kind: &'static str,

@@ -56,7 +56,6 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
     }
 }
 
-/// Runs `qd pipe`.
 pub(crate) fn pipe(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
     let dir = connect::sockets()?;
     let name = connect::session_of(cli, &dir)?;

@@ -55,7 +55,6 @@ use output::{print, print_stderr};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A command's error message and exit status.
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: u8,
@@ -95,7 +94,6 @@ impl Failure {
     }
 }
 
-/// Starts a Tokio runtime whose threads are called `name`.
 pub(crate) fn runtime(name: &str, workers: usize) -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
@@ -123,7 +121,6 @@ pub(crate) fn ensure_descriptors() {
     let _unchanged = setrlimit(Resource::Nofile, limit);
 }
 
-/// Fails unless standard input and output are terminals.
 pub(crate) fn require_terminal() -> Result<(), Failure> {
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         return Ok(());

@@ -20,7 +20,6 @@ pub(crate) fn print(text: &str) {
     let _ = io::stdout().write_all(text.as_bytes());
 }
 
-/// Prints an error or notice to standard error.
 pub(crate) fn print_stderr(text: &str) {
     let _ = writeln!(io::stderr(), "qd: {}", escape_controls(text.trim_end()));
 }

@@ -163,7 +163,6 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
     Ok(())
 }
 
-/// Appends text with its control characters escaped.
 fn push_escaped(out: &mut String, text: &str) {
     for c in text.chars() {
         if c.is_control() {

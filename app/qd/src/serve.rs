@@ -78,7 +78,6 @@ pub(crate) fn layout_for_server(cli: &Cli) -> Option<OsString> {
     })
 }
 
-/// Returns the arguments for a holder or server process.
 pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsString> {
     let mut args: Vec<OsString> = vec![command.into()];
     if let Some(name) = &cli.session {

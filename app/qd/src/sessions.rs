@@ -38,7 +38,6 @@ fn kill(names: Vec<String>) -> Result<(), Failure> {
     connect::kill(&KillArgs { names, all: false })
 }
 
-/// `qd kill-all-sessions`.
 pub(crate) fn kill_all(yes: bool) -> Result<(), Failure> {
     let names = running()?;
     if names.is_empty() {
@@ -48,7 +47,6 @@ pub(crate) fn kill_all(yes: bool) -> Result<(), Failure> {
     kill(names)
 }
 
-/// `qd delete-session`.
 pub(crate) fn delete(name: &str, force: bool) -> Result<(), Failure> {
     qd_server::check_name(name).map_err(Failure::usage)?;
     let archive = Archive::new(&connect::paths()?.state_dir);
@@ -69,7 +67,6 @@ pub(crate) fn delete(name: &str, force: bool) -> Result<(), Failure> {
     }
 }
 
-/// `qd delete-all-sessions`.
 pub(crate) fn delete_all(yes: bool, force: bool) -> Result<(), Failure> {
     let running = running()?;
     let saved = Archive::new(&connect::paths()?.state_dir)
@@ -115,7 +112,6 @@ fn check_exists(config: &qd_config::Config, option: &str, value: &str) -> Result
     }
 }
 
-/// `qd options`.
 pub(crate) fn start_with_options(cli: &Cli, words: &[String]) -> Result<(), Failure> {
     let (mut cli, mut text) = (cli.clone(), String::new());
     let mut given = Vec::new();

@@ -15,7 +15,6 @@ use crate::{
     slots::guarded,
 };
 
-/// The result of an action.
 #[derive(Debug, Default)]
 pub(crate) struct ActionOutput {
     pub(crate) output: String,
@@ -66,7 +65,6 @@ impl Session {
         self.run_confirmed(client, i)
     }
 
-    /// Runs an action without confirmation.
     pub(crate) fn run_confirmed(&mut self, client: u32, i: &Invocation) -> bool {
         match self.perform(Some(client), i) {
             Ok(done) => {
@@ -266,7 +264,6 @@ impl Session {
         Ok(done)
     }
 
-    /// Starts a new pane in the focused program's directory.
     fn inherit_cwd(&self, action: &mut Action) {
         let here = || {
             let s = self.model.focused().and_then(|id| self.slots.get(&id))?;
@@ -389,7 +386,6 @@ impl Session {
         Ok(String::new())
     }
 
-    /// Returns whether a pane is in NAV mode.
     pub(crate) fn navigates(&self, id: PaneId) -> bool {
         let slot = self.slots.get(&id);
         slot.is_some_and(|s| s.pane.home() == qd_mux::Mode::Nav)

@@ -16,7 +16,6 @@ use crate::{
 };
 
 pub(crate) const AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
-/// The longest path of a unix socket address.
 const MAX_SOCKET_PATH: usize = 107;
 
 /// The link to an agent's socket. It is removed when the session ends.

@@ -76,10 +76,8 @@ impl Archive {
         self.files(name).iter().find_map(whole)
     }
 
-    /// Writes a generation and removes the oldest ones.
-    ///
-    /// # Errors
-    /// When writing fails. Earlier generations are then unchanged.
+    /// Writes a generation and removes the oldest ones. If writing fails, earlier generations are
+    /// unchanged.
     pub fn write(&self, name: &str, past: &SavedSession) -> io::Result<()> {
         let dir = self.of(name);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;

@@ -31,7 +31,6 @@ impl PasteBuffers {
         self.0.front().map_or("", String::as_str)
     }
 
-    /// The output of `list-buffers`.
     pub(crate) fn list(&self) -> String {
         let line = |(index, text): (usize, &String)| format!("{index}: {} bytes: {}\n", text.len(), summary(text));
         self.0.iter().enumerate().map(line).collect()

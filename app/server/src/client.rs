@@ -39,7 +39,6 @@ const MAX_BEHIND: usize = 4 << 20;
 /// A client that sent data this recently is assumed not to be stopped.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The state of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// Waiting for the handshake.
@@ -136,7 +135,6 @@ pub(crate) struct Client {
     pub(crate) subscription: Option<Box<Subscription>>,
 }
 
-/// The state of a connection after I/O.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Connection {
     Open,
@@ -283,7 +281,6 @@ impl Client {
         }
     }
 
-    /// Opens the client's terminal for direct output, if possible.
     pub(crate) fn borrow_tty(&mut self, tty: &Tty) {
         if self.direct.is_some() || !self.pid.is_some_and(runs) {
             return;

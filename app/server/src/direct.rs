@@ -14,7 +14,6 @@ use rustix::{
     io::Errno,
 };
 
-/// A client's terminal, opened by the server.
 pub(crate) struct Direct {
     fd: OwnedFd,
     rest: Vec<u8>,
@@ -26,10 +25,8 @@ pub(crate) struct Direct {
 }
 
 impl Direct {
-    /// Opens a client's terminal.
-    ///
-    /// # Errors
-    /// When it cannot be opened, or the path leads to another file, as it may from another container or user.
+    /// Opens a client's terminal. Fails when it cannot be opened, or the path leads to another file, as it may from
+    /// another container or user.
     pub(crate) fn open(tty: &Tty) -> io::Result<Self> {
         let other = |why: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("{}: {why}", tty.path));
         let same = |s: &Stat| {
@@ -67,10 +64,8 @@ impl Direct {
         self.at < self.rest.len()
     }
 
-    /// Writes a frame as far as the terminal takes it, and keeps the rest. Only when nothing is pending.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
+    /// Writes a frame as far as the terminal takes it, and keeps the rest. Only when nothing is pending. Fails when the
+    /// terminal is gone.
     pub(crate) fn write(&mut self, frame: &[u8], now: Instant) -> Result<(), Errno> {
         self.since = now;
         let done = put(&self.fd, frame);
@@ -79,10 +74,7 @@ impl Direct {
         Ok(())
     }
 
-    /// Writes more of the pending frame.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
+    /// Writes more of the pending frame. Fails when the terminal is gone.
     pub(crate) fn resume(&mut self) -> Result<(), Errno> {
         self.at += put(&self.fd, self.rest.get(self.at..).unwrap_or_default())?;
         if !self.pending() {

@@ -36,7 +36,6 @@ const REMOVED: &[&str] = &[
     "KONSOLE_VERSION",
 ];
 
-/// The variables that the session's programs get.
 #[derive(Debug)]
 pub(crate) struct SessionEnv {
     vars: BTreeMap<String, Option<String>>,
@@ -55,7 +54,6 @@ impl SessionEnv {
         }
     }
 
-    /// Sets the names of the variables to refresh.
     pub(crate) fn set_updates(&mut self, names: Vec<String>) {
         self.updates = names;
     }

@@ -14,10 +14,8 @@ use crate::{
     session::Session,
 };
 
-/// The shortest interval between `pane-screen` events.
 const SCREEN_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The state of a `qd subscribe` or `qd pipe` connection.
 #[derive(Debug, Default)]
 pub(crate) struct Subscription {
     wants: Subscribe,
@@ -69,7 +67,6 @@ fn fill_template(text: &str, event: &Value) -> String {
     out
 }
 
-/// Returns the fields of a `pane-opened` event.
 pub(crate) fn opened_fields(spec: &qd_mux::PaneSpec) -> Value {
     json!({ "kind": spec.kind, "command": spec.command, "cwd": spec.cwd })
 }

@@ -5,7 +5,6 @@ use qd_mux::{Action, PaneId, PaneSpec};
 use crate::{messages::Level, session::Session, slots::guarded};
 
 impl Session {
-    /// Goes to a line of a pane.
     pub(crate) fn go_to(&mut self, pane: PaneId, part: u32, line: u64) {
         if let Err(why) = self.perform(None, &Action::FocusPane(pane).into()) {
             self.report(Level::Warn, &why);

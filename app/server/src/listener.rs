@@ -22,7 +22,6 @@ const RESERVED_DESCRIPTORS: usize = 4;
 /// Pause after a failed `accept`, which would otherwise be retried in a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The sockets that a session listens on.
 pub(crate) struct Listeners {
     /// The socket that the holder keeps across servers.
     pub(crate) inherited: Claim,
@@ -53,7 +52,6 @@ impl Listeners {
         std::iter::once(&self.inherited).chain(&self.replacement)
     }
 
-    /// Returns the next waiting connection.
     pub(crate) fn next_connection(&self) -> io::Result<Option<UnixStream>> {
         for claim in self.all() {
             match claim.listener.accept() {

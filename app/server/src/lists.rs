@@ -134,7 +134,6 @@ pub fn age(secs: u64) -> String {
     }
 }
 
-/// Formats rows as JSON or columns.
 fn table(f: Format, rows: &[serde_json::Value], columns: &[&str]) -> String {
     if f == Format::Json {
         return format!("{}\n", serde_json::Value::Array(rows.to_vec()));

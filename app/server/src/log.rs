@@ -72,10 +72,7 @@ impl SessionLog {
         state_dir.join(format!("logs/{session}.log"))
     }
 
-    /// Opens a session's log for appending.
-    ///
-    /// # Errors
-    /// When the file or its directory cannot be created.
+    /// Opens a session's log for appending. Fails when the file or its directory cannot be created.
     pub fn open(state_dir: &Path, session: &str) -> io::Result<File> {
         open(&Self::path(state_dir, session))
     }

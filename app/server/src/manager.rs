@@ -14,7 +14,6 @@ use crate::{
     sockets::check_name,
 };
 
-/// Prefixes of row IDs.
 const RUNNING_PREFIX: &str = "runs ";
 const SAVED_PREFIX: &str = "was ";
 const NEW: &str = "new";

@@ -4,7 +4,6 @@ use std::{collections::VecDeque, time::SystemTime};
 
 const MAX_MESSAGES: usize = 1_000;
 
-/// The severity of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     Info,

@@ -6,7 +6,6 @@ use qd_ui::bars::{Hit, HitId, hit};
 
 use crate::session::Session;
 
-/// The target of a held button.
 #[derive(Debug, Clone, Default)]
 enum DragTarget {
     #[default]

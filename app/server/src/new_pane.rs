@@ -16,11 +16,9 @@ use crate::{messages::Level, overlays::Purpose, session::Session};
 
 const MAX_FORM_COLUMNS: u16 = 90;
 
-/// A popup with the fields of a template.
 pub(crate) struct PaneForm {
     kind: &'static str,
     template: &'static PaneTemplate,
-    /// The directory that relative paths start at.
     dir: PathBuf,
     form: Form,
 }
@@ -55,7 +53,6 @@ impl PaneForm {
     }
 }
 
-/// Expands one path of a list if it starts with `~`.
 fn expand_home(path: &str) -> String {
     match path.trim_start() {
         path if path.starts_with('~') => qd_os::path::expand(path).to_string_lossy().into_owned(),

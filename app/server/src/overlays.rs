@@ -13,7 +13,6 @@ use crate::{
     session::{RunState, Session, Welcome},
 };
 
-/// The use of an overlay's result.
 #[derive(Debug, Clone)]
 pub(crate) enum Purpose {
     Palette,
@@ -29,9 +28,7 @@ pub(crate) enum Purpose {
     EndSession(String),
     Theme,
     Leader,
-    /// Chooses the kind or template of a new pane.
     Kind,
-    /// Asks for the options of a new pane.
     PaneForm,
     RenamePane(PaneId),
     RenameTab,
@@ -62,7 +59,6 @@ impl Session {
         self.touch_chrome();
     }
 
-    /// Handles an overlay's response to input.
     pub(crate) fn overlay_outcome(&mut self, client: u32, outcome: Outcome) {
         match outcome {
             Outcome::Ignored => {}
@@ -369,7 +365,6 @@ impl Session {
         self.open_overlay(Box::new(picker), Purpose::Theme);
     }
 
-    /// Applies the theme that is selected in the theme picker.
     fn preview_theme(&mut self) {
         let name = match self.overlays.last() {
             Some(OpenOverlay {

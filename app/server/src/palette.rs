@@ -8,7 +8,6 @@ use crate::{messages::Level, overlays::Purpose, session::Session, slots::guarded
 /// Prefixes of the IDs that are not command names. A command name has no blank.
 const TEMPLATE_PREFIX: &str = "template ";
 const ACTION_PREFIX: &str = "action ";
-/// The frecency that each use adds.
 const USE_SCORE: u32 = 10;
 
 impl Session {

@@ -151,7 +151,6 @@ impl Session {
         Ok(output)
     }
 
-    /// Returns the directory for scrollback that is open in an editor.
     fn scrollback_dir(&self) -> PathBuf {
         self.options.state_dir.join("scrollback")
     }

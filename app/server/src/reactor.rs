@@ -10,22 +10,14 @@ use std::{
 
 use rustix::event::{EventfdFlags, Timespec, epoll, eventfd};
 
-/// The source of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Token {
-    /// The listening socket.
     Listener,
-    /// Another thread called the waker.
     Wake,
-    /// A signal arrived.
     Signal,
-    /// The connection to the holder.
     Holder,
-    /// A client's socket.
     Client(u32),
-    /// A client's terminal.
     Tty(u32),
-    /// A pane's PTY.
     Pane(u32),
 }
 
@@ -58,7 +50,6 @@ impl Token {
     }
 }
 
-/// A descriptor's readiness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ready {
     pub(crate) token: Token,
@@ -67,7 +58,6 @@ pub(crate) struct Ready {
     pub(crate) writable: bool,
 }
 
-/// The events to poll for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Interest {
     Read,
@@ -121,7 +111,6 @@ impl Reactor {
         })
     }
 
-    /// Resets the waker.
     pub(crate) fn clear_wake(&self) {
         let _ = rustix::io::read(&*self.wake, &mut [0; 8]);
     }

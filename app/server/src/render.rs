@@ -29,7 +29,6 @@ const SHORTEST_DUE: Duration = Duration::from_millis(10);
 /// The status line shows round trips of at least this length.
 const SLOW_LINK: Duration = Duration::from_millis(50);
 
-/// The update that a client needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Update {
     Nothing,
@@ -224,7 +223,6 @@ impl Session {
         Rect::new(0, 0, s.cols.min(c.size.cols), s.rows.min(c.size.rows))
     }
 
-    /// Returns the title for the client's terminal.
     fn outer_title(&self) -> String {
         let pane = self
             .model
@@ -318,7 +316,6 @@ impl Session {
         (mode.word(), Role::for_mode(mode.word()))
     }
 
-    /// Returns whether the focused pane has a prompt open.
     pub(crate) fn is_pane_prompting(&self) -> bool {
         let slot = self.model.focused().and_then(|id| self.slots.get(&id));
         slot.is_some_and(|slot| slot.pane.prompts())

@@ -28,7 +28,6 @@ const PAST: &str = "past";
 /// The argument that holds the command that ran in a shell.
 const TYPED: &str = "typed";
 
-/// The state of the archive's writer.
 pub(crate) struct ArchiveWriter {
     archive: Archive,
     due: Option<Instant>,
@@ -80,7 +79,6 @@ fn arguments(pid: u32) -> Option<Vec<String>> {
 }
 
 impl Session {
-    /// Schedules saving after a change.
     pub(crate) fn archive_soon(&mut self) {
         if self.archiving.due.is_none() && self.config.serialize.is_on() && self.opened && self.options.replay.is_none()
         {

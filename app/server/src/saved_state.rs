@@ -57,7 +57,6 @@ struct SavedSlot {
     pipe: Option<String>,
 }
 
-/// The writer of the state file.
 pub(crate) struct StateFile {
     pub(crate) link: Link,
     state: OwnedFd,

@@ -96,7 +96,6 @@ pub enum ServeError {
     Theme,
 }
 
-/// Whether the loop continues, and why not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RunState {
     Running,
@@ -179,10 +178,8 @@ pub(crate) struct Session {
     pub(crate) listeners: Listeners,
 }
 
-/// Serves a session on the claim's socket until it ends. The socket and the lock are then removed.
-///
-/// # Errors
-/// When the event loop cannot be set up or fails.
+/// Serves a session on the claim's socket until it ends. The socket and the lock are then removed. Fails when the event
+/// loop cannot be set up or fails.
 pub fn serve(options: Options, claim: Claim, resources: Option<HolderResources>) -> Result<(), ServeError> {
     let link = resources.as_ref().map(|h| h.link.clone());
     let mut session = Session::new(options, claim, resources)?;
@@ -405,7 +402,6 @@ impl Session {
         self.chrome += 1;
     }
 
-    /// Marks a pane's content as changed.
     pub(crate) fn touch(&mut self, id: PaneId) {
         if let Some(s) = self.slots.get_mut(&id) {
             s.generation += 1;
@@ -484,7 +480,6 @@ impl Session {
         self.listeners.reserve.refill();
     }
 
-    /// Opens the layout the session starts with.
     pub(crate) fn open_layout(&mut self) {
         if self.opened {
             return;
@@ -559,7 +554,6 @@ impl Session {
         self.touch_chrome();
     }
 
-    /// Marks the whole screen as changed.
     pub(crate) fn touch_all(&mut self) {
         for s in self.slots.values_mut() {
             s.generation += 1;
@@ -632,7 +626,6 @@ impl Session {
         self.touch_chrome();
     }
 
-    /// Notifies every program of the light or dark colour scheme.
     pub(crate) fn update_color_scheme(&mut self) {
         let light = self.clients.values().find_map(|c| c.caps.light);
         let Some(light) = light else { return };

@@ -41,15 +41,11 @@ pub fn layout_dir(config: &Config, default: &Path) -> PathBuf {
         .map_or_else(|| default.to_owned(), qd_os::path::expand)
 }
 
-/// Checks that a layout can be opened, and returns its warnings.
-///
-/// # Errors
-/// When the layout does not exist or is invalid.
+/// Checks that a layout can be opened, and returns its warnings. Fails when the layout does not exist or is invalid.
 pub fn check_layout(name: Option<&str>, dir: &Path) -> Result<Vec<String>, String> {
     find_layout(name, dir).map(|(_, warnings)| warnings)
 }
 
-/// Returns a file's modification time.
 pub(crate) fn stamp(path: &Path) -> Option<SystemTime> {
     std::fs::metadata(path).and_then(|m| m.modified()).ok()
 }
@@ -128,7 +124,6 @@ pub(crate) fn terminal_options(config: &Config) -> TerminalOptions {
 }
 
 impl Session {
-    /// Reports a configuration's errors and warnings.
     pub(crate) fn report_diagnostics(&mut self, loaded: &LoadedConfig) {
         let (errors, warnings): (Vec<_>, Vec<_>) =
             loaded.diagnostics.iter().partition(|d| d.severity == Severity::Error);
@@ -160,7 +155,6 @@ impl Session {
         layout_dir(&self.config, &self.options.layout_dir)
     }
 
-    /// Rereads the configuration when the file has changed.
     pub(crate) fn reload_if_changed(&mut self) {
         let now = stamp(&self.options.config_path);
         if now != self.config_stamp {
@@ -208,7 +202,6 @@ impl Session {
         self.touch_all();
     }
 
-    /// Starts the tour on a user's first run.
     pub(crate) fn greet_first_run(&mut self) {
         let marker = self.options.state_dir.join("greeted");
         if marker.exists() || self.options.replay.is_some() || self.options.config_path.exists() {

@@ -14,10 +14,8 @@ use signal_hook::{
     flag, low_level,
 };
 
-/// The meaning of a signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Signal {
-    /// A child process exited.
     Child,
     /// SIGTERM or SIGINT.
     Terminate,
@@ -25,7 +23,6 @@ pub(crate) enum Signal {
     RestoreSocket,
 }
 
-/// The pending signals.
 #[derive(Debug)]
 pub(crate) struct Signals {
     pub(crate) read: UnixStream,
@@ -35,7 +32,6 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Installs the handlers.
     pub(crate) fn new() -> io::Result<Self> {
         let (read, write) = UnixStream::pair()?;
         read.set_nonblocking(true)?;

@@ -385,7 +385,6 @@ impl Session {
         }
     }
 
-    /// Marks the panes that fell silent.
     pub(crate) fn mark_silence(&mut self, now: Instant) {
         let Some(after) = self.silent_after() else { return };
         let quiet = |s: &Slot| s.printed.is_some_and(|t| now.saturating_duration_since(t) >= after);
@@ -406,7 +405,6 @@ impl Session {
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
-    /// Returns the time until the next pane may count as silent.
     pub(crate) fn silence_left(&self) -> Option<Duration> {
         let after = self.silent_after()?;
         let first = self.slots.values().filter_map(|s| s.printed).min()?;
@@ -504,7 +502,6 @@ pub(crate) fn guarded<R>(slot: &mut Slot, f: impl FnOnce(&mut dyn Pane) -> R) ->
     }
 }
 
-/// Returns a pane's title until its program sets one.
 fn default_title(spec: &PaneSpec, config: &Config) -> String {
     match &spec.command {
         Some(c) => c.join(" "),

@@ -71,10 +71,7 @@ fn io_at<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> So
     }
 }
 
-/// Validates a session name.
-///
-/// # Errors
-/// [`SocketError::Name`] if it is invalid.
+/// Validates a session name. Fails with [`SocketError::Name`] if it is invalid.
 pub fn check_name(name: &str) -> Result<(), SocketError> {
     let ok = !name.is_empty()
         && name.len() <= MAX_NAME
@@ -158,9 +155,7 @@ impl Claim {
         }
     }
 
-    /// Renames the session. The old name leads to it until another session claims that name.
-    ///
-    /// # Errors
+    /// Renames the session. The old name leads to it until another session claims that name. Fails with
     /// [`SocketError::Taken`] if a server with the new name is running.
     pub fn rename(&mut self, dir: &SocketDir, new: &str) -> Result<(), SocketError> {
         let mut place = dir.claim(new)?;
@@ -192,10 +187,8 @@ impl Claim {
 }
 
 impl SocketDir {
-    /// Opens the directory, creating it if needed, and makes it private.
-    ///
-    /// # Errors
-    /// [`SocketError::Directory`] if it belongs to another user or is not a directory.
+    /// Opens the directory, creating it if needed, and makes it private. Fails with [`SocketError::Directory`] if it
+    /// belongs to another user or is not a directory.
     pub fn open(dir: &Path) -> Result<Self, SocketError> {
         let unsafe_dir = |why: &str| SocketError::Directory {
             path: dir.to_owned(),
@@ -343,10 +336,8 @@ impl SocketDir {
         &self.dir
     }
 
-    /// Claims a name: takes its lock, removes a stale socket and listens.
-    ///
-    /// # Errors
-    /// [`SocketError::Taken`] if a server with this name is running.
+    /// Claims a name: takes its lock, removes a stale socket and listens. Fails with [`SocketError::Taken`] if a server
+    /// with this name is running.
     pub fn claim(&self, name: &str) -> Result<Claim, SocketError> {
         let running = self.paths.as_ref().map(Discovered::scan).unwrap_or_default().sessions;
         if connect_to(name, running).is_some() {
@@ -414,10 +405,8 @@ impl SocketDir {
         claim
     }
 
-    /// Connects to a session without a handshake. A stale socket is removed.
-    ///
-    /// # Errors
-    /// [`SocketError::Missing`] when no server listens.
+    /// Connects to a session without a handshake. A stale socket is removed. Fails with [`SocketError::Missing`] when
+    /// no server listens.
     pub fn connect(&self, name: &str) -> Result<UnixStream, SocketError> {
         check_name(name)?;
         let path = self.socket(name);
@@ -444,10 +433,8 @@ impl SocketDir {
         }
     }
 
-    /// Returns the sorted names of running sessions, and removes stale sockets.
-    ///
-    /// # Errors
-    /// When the directory cannot be read.
+    /// Returns the sorted names of running sessions, and removes stale sockets. Fails when the directory cannot be
+    /// read.
     pub fn names(&self) -> Result<Vec<String>, SocketError> {
         if self.paths.is_none() {
             fs::read_dir(&self.dir).map_err(io_at("cannot read", &self.dir))?;
@@ -469,10 +456,8 @@ impl SocketDir {
         Ok(out)
     }
 
-    /// Sends one request to a session and waits for the response.
-    ///
-    /// # Errors
-    /// When it cannot be reached, closes the connection first, or has another protocol version.
+    /// Sends one request to a session and waits for the response. Fails when it cannot be reached, closes the
+    /// connection first, or has another protocol version.
     pub fn ask(&self, name: &str, purpose: Purpose) -> Result<ServerMsg, SocketError> {
         let mut stream = self.connect(name)?;
         greet(&mut stream)?;
@@ -487,10 +472,7 @@ fn connect_to(name: &str, sockets: Vec<(String, PathBuf)>) -> Option<UnixStream>
     named.find_map(|(_, path)| UnixStream::connect(path).ok())
 }
 
-/// Performs the handshake on a new connection.
-///
-/// # Errors
-/// When the peer is not a server of this protocol version.
+/// Performs the handshake on a new connection. Fails when the peer is not a server of this protocol version.
 pub fn greet(stream: &mut UnixStream) -> Result<(), ProtoError> {
     stream.write_all(&Hello::ours().to_bytes())?;
     qd_proto::read_hello(stream)?;

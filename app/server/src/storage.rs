@@ -6,12 +6,10 @@ use qd_ui::{Role, bars::StatusItem};
 
 use crate::{log::SessionLog, messages::Level, session::Session};
 
-/// Time between attempts to store again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// On a narrower screen the status line would drop the item with its list.
 const MIN_COLUMNS_FOR_LIST: u16 = 120;
 
-/// The failures that the user has been notified of.
 #[derive(Default)]
 pub(crate) struct StorageStatus {
     failing: Vec<&'static str>,

@@ -55,19 +55,13 @@ pub(crate) fn theme_of(config: &Config, light: Option<bool>, messages: &mut Mess
         .or_else(|| Theme::builtin("ansi16"))
 }
 
-/// Finds a theme by name with the default configuration.
-///
-/// # Errors
-/// When there is none, or its file is invalid.
+/// Finds a theme by name with the default configuration. Fails when there is none, or its file is invalid.
 pub fn find_theme(name: &str) -> Result<Theme, String> {
     configured_theme(&Config::default(), name)
 }
 
 /// Finds a theme by name: the user's before the built-in ones. A similar theme, with its own name, stands in for one
-/// that only zellij ships.
-///
-/// # Errors
-/// When there is none, or its file is invalid.
+/// that only zellij ships. Fails when there is none, or its file is invalid.
 pub fn configured_theme(config: &Config, name: &str) -> Result<Theme, String> {
     let file = theme_dir(config).join(format!("{name}.toml"));
     if !name.contains('/')
@@ -88,7 +82,6 @@ pub fn configured_theme(config: &Config, name: &str) -> Result<Theme, String> {
     })
 }
 
-/// The names of all themes.
 pub(crate) fn theme_names(config: &Config) -> Vec<String> {
     let mut names: Vec<String> = Theme::builtin_names().iter().map(|name| (*name).to_owned()).collect();
     names.extend(

@@ -48,7 +48,6 @@ pub fn handover_formats() -> String {
     HANDOVER_FORMAT.to_owned() + &missing.collect::<String>()
 }
 
-/// The state of the upgrade into or out of this server.
 #[derive(Default)]
 pub(crate) struct UpgradeState {
     draining: Option<Draining>,

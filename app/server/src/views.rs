@@ -44,7 +44,6 @@ impl Session {
         self.last_typist = Some(id);
     }
 
-    /// Returns the mode that a client starts in.
     pub(crate) fn initial_mode(&self) -> Mode {
         match self.config.default_mode {
             Mode::Lock => Mode::Lock,
@@ -99,7 +98,6 @@ impl Session {
         self.take_tab_size();
     }
 
-    /// Makes the client that typed last the current one.
     pub(crate) fn select_last_typist(&mut self) {
         if let Some(id) = self.last_typist.filter(|d| self.current_client != Some(*d)) {
             self.select_client(id);
@@ -146,7 +144,6 @@ impl Session {
         (tab, own.or_else(|| self.model.tab(tab?).map(|t| t.focused)))
     }
 
-    /// Returns whether any client shows a tab.
     pub(crate) fn is_shown(&self, tab: Option<TabId>) -> bool {
         let mut others = self.clients.values().filter(|c| c.parked_view.is_some());
         self.model.active_tab().map(|t| t.id) == tab || others.any(|c| self.tab_of(c) == tab)
@@ -172,7 +169,6 @@ impl Session {
             .unwrap_or(self.model.size())
     }
 
-    /// Resizes the model to the active tab's size.
     fn take_tab_size(&mut self) {
         let size = self.model.active_tab().and_then(|t| self.tab_sizes.get(&t.id).copied());
         if let Some(size) = size {

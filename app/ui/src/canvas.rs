@@ -132,7 +132,6 @@ impl<'f> Pen<'f> {
         self.y
     }
 
-    /// Returns the number of columns left.
     pub(crate) const fn room(&self) -> u16 {
         self.end.saturating_sub(self.x)
     }

@@ -236,7 +236,6 @@ impl PaneFrame<'_> {
     }
 }
 
-/// Draws the lines of a box along the inside of `outer`.
 pub(crate) fn draw_box(frame: &mut Frame, outer: Rect, style: Style, theme: &ResolvedTheme) {
     let outer = outer.intersect(whole(frame.size()));
     if outer.w < 2 || outer.h < 2 {

@@ -10,7 +10,6 @@ use crate::{
     context::{DetailState, Modal},
 };
 
-/// The most hints that come from the view's actions.
 const MAX_VIEW_HINTS: usize = 5;
 const TAB_KEYS: [&str; 9] = ["1", "2", "3", "4", "5", "6", "7", "8", "9"];
 
@@ -58,7 +57,6 @@ pub(super) fn movements<A>() -> [ActionSpec<Command<A>>; 8] {
     })
 }
 
-/// Returns the inverse of a filter.
 fn invert(filter: &str) -> String {
     let inner = filter.strip_prefix("-(").and_then(|rest| rest.strip_suffix(')'));
     // In `-(a) OR (b)`, the outer parentheses are not a pair.

@@ -13,10 +13,8 @@ use crate::{
 };
 
 const WHEEL_ROWS: i64 = 3;
-/// The most inputs that are remembered for one prompt.
 const MAX_HISTORY: usize = 100;
 
-/// Input for a dialog.
 #[derive(Clone, Copy)]
 enum Typed<'a> {
     Key(&'a KeyEvent),

@@ -17,7 +17,6 @@ use crate::{
     format,
 };
 
-/// How often an external editor is checked for having exited.
 const EDITOR_POLL: Duration = Duration::from_millis(250);
 
 /// The tab, row key and visible detail section.
@@ -77,7 +76,6 @@ impl<V: View> ResourcePane<V> {
         self.cx.is_detail_open() || self.tab().has_fixed_detail
     }
 
-    /// Returns whether a custom tab has the focus.
     fn is_body_focused(&self) -> bool {
         self.cx.modal.is_none() && !self.tab().is_table() && !self.cx.is_detail_focused()
     }
@@ -189,10 +187,8 @@ impl<V: View> ResourcePane<V> {
             .or_else(|| self.tab().is_table().then(own))
     }
 
-    /// Replaces the current tab's filter. An empty text removes it.
-    ///
-    /// # Errors
-    /// When the text is invalid. The previous filter stays active.
+    /// Replaces the current tab's filter. An empty text removes it. Fails when the text is invalid. The previous filter
+    /// then stays active.
     pub fn set_filter(&mut self, text: &str) -> Result<(), InputError> {
         if self.view.filter(self.cx.tab()).is_some() || !self.tab().is_table() {
             self.view.set_filter(text, &mut self.cx)?;
@@ -205,10 +201,7 @@ impl<V: View> ResourcePane<V> {
         Ok(())
     }
 
-    /// Switches to the tab with this name, ignoring case.
-    ///
-    /// # Errors
-    /// When there is none. The message lists the valid names.
+    /// Switches to the tab with this name, ignoring case. If there is none, the error lists the valid names.
     pub fn show_tab_named(&mut self, name: &str) -> Result<(), String> {
         let tabs = || self.view.tabs().iter().enumerate().filter(|(_, tab)| !tab.is_panel);
         let Some((index, _)) = tabs().find(|(_, tab)| tab.name.eq_ignore_ascii_case(name)) else {

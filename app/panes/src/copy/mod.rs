@@ -29,12 +29,10 @@ const MAX_REPEAT: u32 = 99_999_999;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Stay,
-    /// Copies the text.
     Yank(String),
     /// Appends the text to the previous copy.
     Append(String),
     Open(Target),
-    /// Prompts for a search pattern.
     Prompt(SearchDirection),
     Leave,
 }
@@ -117,7 +115,6 @@ impl CopyMode {
         self.cursor
     }
 
-    /// Returns the match that the cursor last moved to.
     pub(crate) fn current_match(&self) -> Option<(Pos, Pos)> {
         self.current
     }

@@ -85,7 +85,6 @@ pub(super) fn right(vt: &Vt, at: Pos) -> Option<Pos> {
     l.chars.get(l.chars.partition_point(|(p, _)| *p <= at)).map(|(p, _)| *p)
 }
 
-/// Returns the start of the next word.
 pub(super) fn word_right(vt: &Vt, at: Pos, words: WordKind) -> Pos {
     let l = LogicalLine::at(vt, at.line);
     let mut i = l.index(at).unwrap_or(0);

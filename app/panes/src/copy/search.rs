@@ -13,7 +13,6 @@ use crate::terminal::SearchDirection;
 
 /// How many matches are counted before the count reads "n+".
 const MAX_COUNT: usize = 9_999;
-/// How many matches are marked on one screen.
 const MAX_VISIBLE: usize = 500;
 
 impl SearchDirection {

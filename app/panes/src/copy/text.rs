@@ -15,7 +15,6 @@ pub(super) struct LogicalLine {
     pub(super) chars: Vec<(Pos, char)>,
 }
 
-/// Returns the last cell of the screen.
 pub(super) fn last_pos(vt: &Vt) -> Pos {
     Pos {
         line: vt.screen_top_line() + u64::from(vt.size().rows.max(1)) - 1,
@@ -23,7 +22,6 @@ pub(super) fn last_pos(vt: &Vt) -> Pos {
     }
 }
 
-/// Returns the first row of the logical line that contains `line`.
 pub(super) fn first_row(vt: &Vt, line: u64) -> u64 {
     let end = vt.first_line().max(line.saturating_sub(MAX_ROWS));
     let mut at = line;
@@ -33,7 +31,6 @@ pub(super) fn first_row(vt: &Vt, line: u64) -> u64 {
     at
 }
 
-/// Returns the last row of the logical line that contains `line`.
 pub(super) fn last_row(vt: &Vt, line: u64) -> u64 {
     let end = last_pos(vt).line.min(line.saturating_add(MAX_ROWS));
     let mut at = line;

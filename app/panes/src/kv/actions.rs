@@ -46,7 +46,6 @@ pub(super) enum Action {
     Write(Box<Write>),
 }
 
-/// The value that a prompt reads.
 #[derive(Clone, Copy)]
 pub(super) enum Input {
     Prefix,
@@ -102,7 +101,6 @@ fn admin_spec(keys: &'static str, action: Admin, status: &ClusterStatus) -> Acti
     ActionSpec::new(keys, label(&action, status), Action::Propose(action)).disabled(refusal)
 }
 
-/// Returns the actions on a region's replica on a node.
 fn replica_actions(region: &Region, node: NodeId) -> Vec<Admin> {
     let Some(replica) = region.peers.iter().find(|peer| peer.node == node) else {
         return vec![Admin::AddPeer {

@@ -17,7 +17,6 @@ use super::{
 /// The shortest time between reloads of outdated folders.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const PAGE_ROWS: usize = 200;
-/// The most rows of a folder that are reloaded at once.
 const MAX_RELOADED_ROWS: usize = 1000;
 const SCAN_PAGE_ROWS: usize = 500;
 const MAX_SCANNED_KEYS: u64 = 200_000;

@@ -71,7 +71,6 @@ struct KvView {
     space: Keyspace,
     /// The byte that ends a folder's name.
     delimiter: u8,
-    /// Whether keys are grouped into folders.
     is_tree: bool,
     tree: tree::KeyTree,
     /// When outdated folders were last requested.

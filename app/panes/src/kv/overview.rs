@@ -59,7 +59,6 @@ impl LoadHistory {
         }
     }
 
-    /// Returns the charts of the metrics that a backend reports.
     pub(super) fn charts(&self, backend: Backend) -> Vec<Chart> {
         let writes = Chart::new("writes/s", Unit::Number, Role::TextInfo, &self.writes);
         let reads = Chart::new("reads/s", Unit::Number, Role::TextOk, &self.reads);

@@ -16,7 +16,6 @@ use super::{
 /// The delay of a draw that reloads the details or reports a command that could not be sent.
 const FOLLOW_UP_DELAY: Duration = Duration::from_millis(50);
 
-/// The use of a response.
 pub(super) enum Purpose {
     Page {
         prefix: Vec<u8>,

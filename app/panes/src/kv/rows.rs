@@ -77,7 +77,6 @@ pub(super) const EVENT_COLUMNS: &[Column] = &[
     Column::new("level", 6, Keyword, "info, warn, error"),
 ];
 
-/// The subject of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Item {
     Node(NodeId),
@@ -86,7 +85,6 @@ pub(super) enum Item {
     Key(Box<Entry>),
     /// The unloaded rest of a folder.
     More(Vec<u8>),
-    /// A message in place of a folder's keys.
     Note(Vec<u8>),
     Lease(u64),
     Lock(Vec<u8>),

@@ -18,7 +18,6 @@ pub(super) struct Folder {
     pub(super) is_loading: bool,
 }
 
-/// The loaded folders by prefix.
 #[derive(Debug, Default)]
 pub(super) struct KeyTree {
     pub(super) folders: BTreeMap<Vec<u8>, Folder>,

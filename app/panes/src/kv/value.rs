@@ -15,7 +15,6 @@ const DETECTION_LIMITS: Limits = Limits {
 };
 /// The prefix of the protobuf messages that Kubernetes stores.
 const KUBERNETES_MAGIC: &[u8] = b"k8s\0";
-/// The formats that the user cycles through.
 pub(super) const FORMATS: [Kind; 6] = [
     Kind::Json,
     Kind::Protobuf,

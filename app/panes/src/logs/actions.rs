@@ -19,7 +19,6 @@ use super::{
 /// The columns that one horizontal step scrolls.
 const SIDEWAYS_STEP: isize = 8;
 
-/// A command of the log pane.
 #[derive(Clone)]
 pub(super) enum Action {
     Prompt(Input),

@@ -25,7 +25,6 @@ const MIN_WIDTH: u16 = 18;
 const MAX_COLUMN_WIDTH: usize = 40;
 /// The bytes of each line that are scanned for secrets, which bounds the work on the session's thread.
 const MAX_REDACTED_BYTES: usize = 8 << 10;
-/// The ANSI colours that distinguish sources.
 const SOURCE_COLORS: [u8; 12] = [6, 5, 3, 4, 2, 1, 14, 13, 11, 12, 10, 9];
 
 pub(super) fn append_for_redaction(all: &mut String, row: &Row) {

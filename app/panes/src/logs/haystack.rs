@@ -13,12 +13,10 @@ use qd_logs_view::{Anchor, LineNumber, View};
 use qd_mux::PaneId;
 use qd_search_live::{Haystack, Kind, Scope, Source, Text, VisitResult, Work};
 
-/// The number of rows that are read at once.
 const BATCH_ROWS: usize = 1000;
 /// The most bytes of one source that are read through the view.
 const MAX_BUFFERED_BYTES: usize = 32 << 20;
 
-/// The logs of a pane.
 pub(super) struct OpenLogs {
     pane: PaneId,
     title: String,
@@ -27,7 +25,6 @@ pub(super) struct OpenLogs {
     read: parking_lot::Mutex<BTreeMap<u32, Text>>,
 }
 
-/// A file of a view.
 struct LogFile {
     id: Vec<u8>,
     path: PathBuf,

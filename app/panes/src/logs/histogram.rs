@@ -30,7 +30,6 @@ struct CacheKey {
     is_filtered: bool,
 }
 
-/// The histogram with its zoom and selection.
 #[derive(Default)]
 pub(super) struct HistogramState {
     is_focused: bool,
@@ -56,7 +55,6 @@ impl HistogramState {
     }
 }
 
-/// A command for the histogram.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum HistogramAction {
     Move(isize),

@@ -26,7 +26,6 @@ use super::{
 
 const MAX_CLIPBOARD_BYTES: usize = 256 << 10;
 
-/// The kind of line that a jump looks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JumpTarget {
     /// An entry of at least this level.

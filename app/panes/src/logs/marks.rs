@@ -9,7 +9,6 @@ use super::{Context, Fallible, LogView, NO_LINE, actions::Direction, jobs::Jump}
 
 const NOT_IN_FILE: &str = "only lines of files can have bookmarks, tags and comments";
 
-/// The marks and their background save.
 #[derive(Default)]
 pub(super) struct MarkStore {
     pub(super) all: Marks,

@@ -66,7 +66,6 @@ type Context = qd_kit::Context<LogView>;
 /// A result whose error is only shown to the user.
 type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// The state of a log pane.
 struct LogView {
     logs: Logs,
     /// The paths and URLs that were opened, for reopening.
@@ -77,13 +76,10 @@ struct LogView {
     runtime: tokio::runtime::Handle,
     wake: Wake,
     wake_guard: WakeGuard,
-    /// The directory of relative paths.
     base_dir: PathBuf,
     /// The directory of the marks and saved views.
     state_dir: PathBuf,
-    /// The omissions and warnings that were already shown.
     reported_problems: Vec<String>,
-    /// The sources whose program's exit was already shown.
     reported_exits: Vec<u32>,
     reported_title: String,
 
@@ -182,7 +178,6 @@ fn refused(error: impl std::fmt::Display) -> Refused {
     Refused(error.to_string())
 }
 
-/// Shows the error of a result, if it has one.
 fn show_error(result: Fallible, cx: &mut Context) {
     if let Err(error) = result {
         cx.error(qd_logs_view::plain(&error.to_string()));

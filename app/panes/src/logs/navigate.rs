@@ -10,10 +10,8 @@ const MAX_JUMP_HISTORY: usize = 100;
 /// The lines on each side of the cursor that are sampled for fields and values.
 const SAMPLE_LINES: usize = 150;
 
-/// The position in the logs.
 #[derive(Default)]
 pub(super) struct Navigation {
-    /// The selected line.
     pub(super) cursor: Option<Pos>,
     /// The index of the selected line among the visible ones.
     cursor_row: usize,
@@ -46,7 +44,6 @@ impl Navigation {
         }
     }
 
-    /// Adds the cursor to the jump history.
     fn remember(&mut self) {
         self.ahead.clear();
         self.back

@@ -4,10 +4,7 @@ use qd_config::LogConfig;
 use qd_logs_view::{Error, Format, Options, SourceRule};
 
 /// Returns the options for opening logs. `own` returns the value of one of [`SourceRule::KEYS`], which then applies to every
-/// source.
-///
-/// # Errors
-/// If a format or a setting is invalid.
+/// source. Fails if a format or a setting is invalid.
 pub fn log_options<'a>(config: &LogConfig, own: impl Fn(&str) -> Option<&'a str>) -> Result<Options, String> {
     let mut options = Options::default();
     let in_config = |error: Error| format!("`logs` in the configuration: {error}");

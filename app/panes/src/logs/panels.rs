@@ -60,10 +60,8 @@ const TABS: [Tab; 8] = [
 ];
 
 const MAX_RESULT_COLUMN_WIDTH: usize = 40;
-/// The number of result rows that determine the column widths.
 const MEASURED_ROWS: usize = 200;
 
-/// The subject of a panel row.
 #[derive(Clone)]
 pub(super) enum Item {
     Filter {

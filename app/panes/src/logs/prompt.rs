@@ -38,7 +38,6 @@ impl FilterMode {
     }
 }
 
-/// The subject of a prompt.
 #[derive(Clone)]
 pub(super) enum Input {
     Filter(FilterMode),
@@ -96,7 +95,6 @@ impl Input {
     }
 }
 
-/// The state of the filter prompt.
 #[derive(Default)]
 pub(super) struct FilterInput {
     /// The ID of the engine's background count for the current text.

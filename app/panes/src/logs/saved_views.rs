@@ -21,7 +21,6 @@ const MAX_VIEWS: usize = 200;
 const MAX_LIST_ITEMS: usize = 64;
 const MAX_NAME_BYTES: usize = 100;
 
-/// A named view state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SavedView {
     pub(super) name: String,

@@ -11,10 +11,8 @@ use super::{
 };
 
 const MAX_MARKED_LINES: usize = 10_000;
-/// The number of lines that are read at once.
 const BATCH_LINES: usize = 1000;
 
-/// The marked lines.
 #[derive(Default)]
 pub(super) struct MarkedLines {
     pub(super) lines: BTreeSet<Pos>,

@@ -11,7 +11,6 @@ use tokio::{runtime::Handle, task::JoinSet};
 
 use super::{Context, Fallible, LogView, NO_LINE, navigate::Navigation, publish::Publisher, view_state::add_filter};
 
-/// The most records of another pane that are kept.
 const MAX_LIVE_RECORDS: usize = 100_000;
 const MAX_QUEUED_RECORDS: usize = 2000;
 const BATCH_RECORDS: usize = 1000;

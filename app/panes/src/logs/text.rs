@@ -20,7 +20,6 @@ pub(super) fn signed_nanos(text: &str) -> Result<i64, String> {
         .map_err(|_| format!("offset `{text}` is too large"))
 }
 
-/// Formats nanoseconds as a short duration.
 pub(super) fn duration_text(nanos: u64) -> String {
     let s = nanos as f64 / 1e9;
     if s < 1.0 {
@@ -36,7 +35,6 @@ pub(super) fn duration_text(nanos: u64) -> String {
     }
 }
 
-/// Formats signed nanoseconds.
 pub(super) fn relative(nanos: i64) -> String {
     if nanos == 0 {
         return "0".to_owned();
@@ -69,7 +67,6 @@ fn quoted(v: &str) -> String {
     }
 }
 
-/// Returns a filter term that matches a field's value.
 pub(super) fn field_filter(name: &str, value: &str) -> String {
     format!("{name}:{}", quoted(value))
 }

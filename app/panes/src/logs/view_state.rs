@@ -36,7 +36,6 @@ pub(super) struct FieldColumn {
     pub(super) width: usize,
 }
 
-/// The display settings of the lines.
 #[derive(Clone, Default)]
 pub(super) struct LineLayout {
     pub(super) columns: Vec<FieldColumn>,
@@ -84,7 +83,6 @@ pub(super) struct ViewState {
     search: Option<Search>,
 }
 
-/// Earlier view states.
 #[derive(Default)]
 pub(super) struct UndoHistory {
     states: Vec<ViewState>,
@@ -107,7 +105,6 @@ impl LogView {
         }
     }
 
-    /// Adds an undo step that returns to `before`.
     pub(super) fn record_change(&mut self, before: ViewState) {
         self.undo.states.push(before.clone());
         self.undo

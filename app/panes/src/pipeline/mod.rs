@@ -43,7 +43,6 @@ pub(crate) const KIND: PaneKind = PaneKind {
 };
 
 const MAX_LOG_MESSAGES: usize = 1000;
-/// How long sinks may flush at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -145,7 +144,6 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     Ok(Box::new(pane))
 }
 
-/// Returns the fields of the event filter.
 fn schema() -> Schema {
     LogsEngine::schema().with("output", FieldType::Keyword, "the output that emitted the event")
 }

@@ -22,7 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long polling continues after the last activity.
 const POLL_DURATION: Duration = Duration::from_secs(2);
 
-/// The point at which events are sampled.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum TapPoint {
     /// All outputs of a component, or one as `component.port`.

@@ -6,7 +6,6 @@ use qd_logs::{EdgeSnapshot, Kind, Snapshot};
 
 const MAX_DEPTH: usize = 64;
 
-/// One line of the tree.
 pub(super) struct TreeNode {
     /// The branch lines before the name.
     pub(super) prefix: String,

@@ -326,7 +326,6 @@ impl ProxyView {
         Ok(())
     }
 
-    /// Returns the address of the listener that accepted a flow.
     fn listener_of(&self, flow: &StoredFlow) -> Option<String> {
         let (name, snapshot) = (&flow.source.as_ref()?.listener, self.handle.snapshot());
         snapshot

@@ -37,10 +37,8 @@ impl Drop for Service {
 }
 
 impl Service {
-    /// Starts the service. `hosts` selects the rule for the `Host` header; `None` accepts any.
-    ///
-    /// # Errors
-    /// When the socket cannot be created.
+    /// Starts the service. `hosts` selects the rule for the `Host` header; `None` accepts any. Fails when the socket
+    /// cannot be created.
     pub(super) fn start(
         runtime: &tokio::runtime::Handle,
         hosts: Option<Access>,

@@ -8,7 +8,6 @@ use similar::{Algorithm, ChangeTag};
 
 use super::{detail, store::StoredFlow};
 
-/// The most lines of each flow that are compared.
 const MAX_LINES: usize = 1500;
 /// The diff runs on the session's thread. After this time it is completed with a coarser result.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(50);

@@ -23,7 +23,6 @@ pub(super) enum CopyFormat {
     Url,
 }
 
-/// Text for the clipboard.
 pub(super) struct Copied {
     pub(super) text: String,
     pub(super) redactions: u64,

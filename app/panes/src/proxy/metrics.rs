@@ -11,7 +11,6 @@ use qd_ui::Role;
 /// The width of an endpoint's sparkline, at one character per second.
 pub(super) const SPARKLINE_SECONDS: u16 = 8;
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// The number of seconds that the headline rate is averaged over.
 const RATE_SECONDS: u16 = 3;
 
 #[derive(Default)]
@@ -19,7 +18,6 @@ pub(super) struct Metrics {
     pub(super) requests: Series,
     server_errors: Series,
     latency: Series,
-    /// The requests of each endpoint, by its ID.
     endpoints: Mutex<BTreeMap<u64, Series>>,
     previous: Mutex<Arc<Snapshot>>,
 }

@@ -67,7 +67,6 @@ pub(super) fn probe(spec: &PaneSpec) -> Result<Option<String>, Refused> {
     }
 }
 
-/// Returns whether requests go to the session's own HTTP service.
 pub(super) fn leads_to_console(spec: &PaneSpec) -> bool {
     option(spec, "config").is_none()
         && option(spec, "to").is_none_or(|to| to == CONSOLE)

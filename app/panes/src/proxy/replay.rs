@@ -201,7 +201,6 @@ pub(super) fn confirm_edit(target: EditTarget, edited: &Edited, cx: &mut Context
 }
 
 impl ProxyView {
-    /// Returns why a finished flow cannot be replayed.
     pub(super) fn replay_blocker(&self, flow: &StoredFlow) -> Option<String> {
         let record = flow.record();
         let (captured, size) = (record.request.body.len() as u64, record.request.size);

@@ -99,7 +99,6 @@ const HELD_COLUMNS: &[ColumnSpec] = &[
     ("timeout", 8, Elapsed, "time until it resumes automatically"),
 ];
 
-/// The columns by tab index.
 pub(super) const COLUMNS: [&[ColumnSpec]; 6] = [
     LIVE_COLUMNS,
     ROUTE_COLUMNS,
@@ -133,7 +132,6 @@ pub(super) fn tabs() -> Vec<Tab> {
     tabs
 }
 
-/// The subject of a row.
 #[derive(Clone)]
 pub(super) enum Item {
     Flow(Arc<StoredFlow>),

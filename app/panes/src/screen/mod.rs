@@ -28,17 +28,12 @@ pub trait Screen {
     /// Leaves copy mode and scrolls to the newest line.
     fn leave_copy(&mut self);
 
-    /// Enters copy mode if necessary and searches from its cursor.
-    ///
-    /// # Errors
-    /// When the pattern is invalid or nothing matches.
+    /// Enters copy mode if necessary and searches from its cursor. Fails when the pattern is invalid or nothing
+    /// matches.
     fn search(&mut self, text: &str, back: SearchDirection) -> Result<(), Refused>;
 
     /// Handles a copy mode key that a keymap cannot bind: a mark, a hint letter or a count. `bound` is whether the
-    /// keymap has the key. Returns whether it was used.
-    ///
-    /// # Errors
-    /// When the mark or character is not found.
+    /// keymap has the key. Returns whether it was used. Fails when the mark or character is not found.
     fn copy_key(&mut self, key: &qd_tty::KeyEvent, bound: bool) -> Result<bool, Refused>;
 
     /// Returns whether a paste could run commands by accident: it has several lines, and the program has not enabled
@@ -77,7 +72,6 @@ pub(crate) fn paste_is_risky(vt: &Vt, text: &[u8]) -> bool {
     !vt.modes().bracketed_paste && body.iter().any(|b| matches!(b, b'\n' | b'\r'))
 }
 
-/// Converts an emulator event that concerns the session.
 pub(crate) fn event(e: VtEvent) -> Option<PaneEvent> {
     match e {
         VtEvent::Title(t) => Some(PaneEvent::Title(t)),
@@ -117,7 +111,6 @@ impl ScreenView {
         }
     }
 
-    /// Takes the events for the session.
     pub(crate) fn events(&mut self) -> Vec<PaneEvent> {
         std::mem::take(&mut self.events)
     }
@@ -334,7 +327,6 @@ pub(crate) fn search_source(
     std::sync::Arc::new(Texts::new(Kind::Scrollback, vec![text]))
 }
 
-/// Returns the visible text.
 pub(crate) fn screen_text(vt: &Vt) -> String {
     let top = vt.view_top_line();
     lines(vt, top, top + u64::from(vt.size().rows))

@@ -10,7 +10,6 @@ use qd_ui::{ResolvedTheme, Role};
 use super::ScreenView;
 use crate::{CopyOnSelect, PaneEvent, copy::CopyMode};
 
-/// The lines per step of the mouse wheel.
 const WHEEL_LINES: i64 = 3;
 
 /// A selection made with the mouse.
@@ -100,7 +99,6 @@ impl ScreenView {
         self.selection = Some(Selection { anchor, head, shape });
     }
 
-    /// Highlights the selection, search matches and hints.
     pub(super) fn draw_highlights(&self, vt: &Vt, frame: &mut Frame, area: Rect, theme: &ResolvedTheme) {
         let top = vt.view_top_line();
         let mark = |frame: &mut Frame, a: Pos, b: Pos, shape: Shape, role: Role| {

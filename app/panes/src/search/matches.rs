@@ -12,10 +12,8 @@ use qd_search_live::{
 use super::{Context, SearchView, Snapshot, source};
 use crate::{PaneEvent, editor_at};
 
-/// The most matches that are opened at once.
 const MAX_OPENED: usize = 8;
 
-/// A matching line.
 #[derive(Clone)]
 pub(super) struct Match {
     source: u16,

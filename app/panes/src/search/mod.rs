@@ -141,10 +141,8 @@ struct SearchView {
     wants_to_close: bool,
     root: PathBuf,
     store: SearchStore,
-    /// The rows of the saved searches panel.
     saved: Vec<SavedSearch>,
     query: Query,
-    /// Whether the engine has yet to receive `query`.
     is_query_unsent: bool,
     reply: Option<PendingReply<Result<(), QueryError>>>,
     /// The inputs for the pattern, the globs and the types.

@@ -41,7 +41,6 @@ impl SearchPane {
     }
 }
 
-/// Forwards methods to the inner pane.
 macro_rules! forward {
     ($(fn $name:ident(&self) -> $output:ty;)*) => {
         $(fn $name(&self) -> $output { Pane::$name(&self.0) })*

@@ -25,7 +25,6 @@ pub(super) struct Replacement {
     pub(super) review: Option<Review>,
     /// The latest plan. Snapshots still hold it for a moment after its review has closed.
     seen_plan: Option<Arc<Plan>>,
-    /// Whether the latest result has been shown.
     is_reported: bool,
 }
 

@@ -73,7 +73,6 @@ pub struct TerminalPane {
     printed: Vec<u8>,
     /// When the shell's current command started.
     command_started_at: Option<Instant>,
-    /// The progress that the program last reported.
     progress: Progress,
     size: Size,
     scheme: Scheme,
@@ -82,19 +81,13 @@ pub struct TerminalPane {
 }
 
 impl TerminalPane {
-    /// Starts the program of `spec`.
-    ///
-    /// # Errors
-    /// When it cannot be started.
+    /// Starts the program of `spec`. Fails when it cannot be started.
     pub fn spawn(spec: SpawnSpec, options: TerminalOptions, owner: ProcessOwner) -> Result<Self, Refused> {
         let term = owner.spawn(&spec)?;
         Ok(Self::new(term, spec, options, owner))
     }
 
-    /// Takes over a terminal from the previous server.
-    ///
-    /// # Errors
-    /// When its saved state cannot be read.
+    /// Takes over a terminal from the previous server. Fails when its saved state cannot be read.
     pub fn adopt(
         link: &Link,
         adopted: InheritedTerminal,

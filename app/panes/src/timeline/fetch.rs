@@ -17,7 +17,6 @@ use qd_recorder::{HistogramBucket, Query, Reader, Recorder, RecorderError};
 const MAX_ROWS: usize = 200;
 /// The number of records per source that are listed around a timestamp.
 const ROWS_PER_SOURCE: usize = 2;
-/// How often a live timeline is refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The location and state of a recording.
@@ -32,10 +31,7 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Flushes pending records and opens the file. Blocks on the disk.
-    ///
-    /// # Errors
-    /// When it cannot be read.
+    /// Flushes pending records and opens the file. Blocks on the disk. Fails when it cannot be read.
     pub fn open(&self) -> Result<Reader, String> {
         let written = self.writer.as_ref().map_or(Ok(()), |w| w.flush());
         Reader::open(&self.path).map_err(|e| written.err().unwrap_or_else(|| e.to_string()))
@@ -50,7 +46,6 @@ pub(super) struct TimelineQuery {
     pub(super) at: Option<Timestamp>,
     /// Whether to list a few records of each source, ignoring the filter.
     pub(super) around: bool,
-    /// The duration of one bar.
     pub(super) step: Duration,
     pub(super) bars: u16,
 }

@@ -21,7 +21,6 @@ use crate::{Refused, compat::DEFAULT_TIME_CURSOR};
 pub use fetch::Recording;
 use fetch::{TimelineData, TimelineQuery};
 
-/// The durations of a bar, in seconds.
 const BAR_SECONDS: [u64; 6] = [1, 5, 15, 60, 300, 1200];
 
 /// A request from a timeline to the session.
@@ -39,7 +38,6 @@ pub enum Request {
     Do(ConsoleOp),
 }
 
-/// The content below the histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Content {
     List,
@@ -72,10 +70,8 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Opens at the time cursor. `wake` is called when there is something new to draw.
-    ///
-    /// # Errors
-    /// When its thread cannot be started.
+    /// Opens at the time cursor. `wake` is called when there is something new to draw. Fails when its thread cannot be
+    /// started.
     pub fn open(recording: Recording, wake: Wake) -> Result<Self, Refused> {
         let (queries, receiver) = mpsc::channel();
         let (published, end) = (WatchCell::new(TimelineData::default()), recording.end);
@@ -131,10 +127,7 @@ impl Timeline {
         &self.filter
     }
 
-    /// Replaces the filter.
-    ///
-    /// # Errors
-    /// When the filter is invalid. The previous one stays active.
+    /// Replaces the filter. Fails when the filter is invalid. The previous one then stays active.
     pub fn set_filter(&mut self, text: &str) -> Result<(), qd_core::filter::Diagnostic> {
         match Filter::new(text, &qd_bus::schema(), &now()) {
             Ok(filter) => (self.query.filter, self.query.around, self.filter) = (filter, false, text.trim().to_owned()),

@@ -5,7 +5,6 @@ use qd_vm_host::{Command, LifecycleState, VmAction, snapshots::SnapshotInfo};
 
 use super::{CONSOLE, Context, MACHINES, SNAPSHOTS, VmView, form};
 
-/// The sections of a machine's details.
 pub(super) const SECTIONS: &[&str] = &["state", "api"];
 const STATE_SECTION: usize = 0;
 pub(super) const API_SECTION: usize = 1;

@@ -21,7 +21,6 @@ const CHUNK_SIZE: usize = 64 << 10;
 /// Undoes the terminal modes of the previous run and moves below its output.
 const RESET: &[u8] = b"\x1b\\\x1b[?1049l\x1b[!p\x1b[?1000l\x1b[?1002l\x1b[?1003l\x1b[?2004l\x1b[0m\x1b[999;1H\r\n";
 
-/// The pane's state for one machine.
 pub(super) struct VmConsole {
     pub(super) instance: Arc<Instance>,
     pub(super) vt: Vt,

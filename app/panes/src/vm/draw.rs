@@ -7,7 +7,6 @@ use qd_vm_host::LifecycleState;
 
 use super::{Context, VmView, stats};
 
-/// The smallest pane that has a sidebar.
 const MIN_SIZE_WITH_SIDEBAR: Size = Size::new(118, 5);
 /// The sidebar's width, including its border.
 const SIDEBAR_WIDTH: u16 = 39;

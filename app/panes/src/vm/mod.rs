@@ -49,9 +49,7 @@ pub(crate) const KIND: PaneKind = PaneKind {
     ..PaneKind::new("vm", "a microVM with its console, metrics and snapshots", open)
 };
 
-/// How often visible statistics are refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the engine may take to stop its guests.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The indexes of the tab and the two panels.

@@ -68,7 +68,6 @@ pub(super) const TEMPLATES: &[PaneTemplate] = &[
     },
 ];
 
-/// The machine that a pane opens with.
 pub(super) struct InitialVm {
     pub(super) spec: VmSpec,
     /// Its settings, if the form can edit them.

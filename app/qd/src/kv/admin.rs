@@ -52,7 +52,6 @@ fn fetch_status(at: &ClusterArgs) -> Result<Status, Failure> {
         .map_err(|e| Failure::failed(format!("invalid status response: {e}")))
 }
 
-/// Prints the result of a command as JSON or as a message.
 pub(super) fn print_result(at: &ClusterArgs, json: &Value, message: &str) {
     if at.json {
         print_json(json);
@@ -61,7 +60,6 @@ pub(super) fn print_result(at: &ClusterArgs, json: &Value, message: &str) {
     }
 }
 
-/// Runs an admin command and prints its result.
 pub(super) fn run_command(at: &ClusterArgs, order: &AdminCommand) -> Result<(), Failure> {
     let message = request(at, "/order", Some(order))?;
     print_result(at, &json!({"done": message}), &message);

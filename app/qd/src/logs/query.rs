@@ -36,7 +36,6 @@ fn log_config(cli: &Cli) -> qd_config::LogConfig {
     loaded.config.logs
 }
 
-/// Runs `qd logs query`.
 pub(crate) fn run(cli: &Cli, a: &QueryArgs) -> Result<(), Failure> {
     let options = qd_server::log_options(&log_config(cli), |key| a.reading.get(key)).map_err(Failure::usage)?;
     let view = View::for_queries(options).map_err(Failure::failed)?;

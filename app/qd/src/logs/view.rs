@@ -11,7 +11,6 @@ use std::{
 use super::args::ViewArgs;
 use crate::{Failure, cli::Cli, connect, pane};
 
-/// Maximum number of bytes spooled from standard input.
 const SPOOL_LIMIT: u64 = 4 << 30;
 
 pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {

@@ -44,7 +44,6 @@ impl ProxyArgs {
         ))
     }
 
-    /// Returns the configuration source that the flags describe.
     fn source(&self) -> Result<Source, Failure> {
         if let Some(file) = &self.config {
             let full = std::path::absolute(file).map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?;
@@ -252,7 +251,6 @@ async fn serve(
     }
 }
 
-/// Formats a request as one log line.
 pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
     let zone = qd_core::TimeContext::local(Timestamp(0)).zone;
     let status = flow.status.map_or_else(|| "-".to_owned(), |s| s.to_string());

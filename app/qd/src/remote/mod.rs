@@ -27,11 +27,9 @@ use crate::{
     connect,
 };
 
-/// The bridge's exit status when the session does not exist.
 const EXIT_NO_SESSION: u8 = 3;
 /// A shell's exit status for a command that is not found.
 const NOT_FOUND: i32 = 127;
-/// The default of `--remote-qd`.
 const DEFAULT_PROGRAM: &str = "qd";
 /// Runs the default program. The PATH of a remote command rarely includes the directory that [`Installer`] copies to.
 const FIND_PROGRAM: &str =
@@ -42,7 +40,6 @@ pub(crate) const CONFIG_VARIABLE: &str = "QD_FORWARDED_CONFIG";
 /// Bytes that a remote shell may print before qd starts.
 const MAX_PREAMBLE: usize = 1 << 20;
 
-/// An error connecting to a remote session.
 pub(crate) enum ConnectError {
     /// The host is unreachable. A retry may succeed.
     Link(String),
@@ -140,7 +137,6 @@ impl Host {
         })
     }
 
-    /// Starts a session on the host without attaching.
     pub(crate) fn create_background(&mut self, session: &str, make: CreateMode) -> Result<(), Failure> {
         let restore = if make == CreateMode::Past { " --restore" } else { "" };
         let mut ssh = self.ssh(&format!("attach --create-background{restore}"), session);

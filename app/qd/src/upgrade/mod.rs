@@ -16,7 +16,6 @@ use crate::{Failure, cli::UpgradeArgs, connect, print, print_stderr};
 /// How long draining, copying VMs and starting the next server may take.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The process that serves a session.
 struct ServerInfo {
     pid: u32,
     build: String,

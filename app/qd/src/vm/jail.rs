@@ -23,7 +23,6 @@ use super::{
 };
 use crate::Failure;
 
-/// The API socket's path inside the jail.
 const SOCKET: &str = "/run/api.sock";
 /// How often to check for a signal or the child's exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -94,7 +93,6 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     }
 }
 
-/// `qd vm jailed`.
 pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
     let mut file = Instance::read_config_file(&a.config_file.display().to_string()).map_err(Failure::failed)?;
     let config = &mut file.config;

@@ -36,7 +36,6 @@ fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>)
     Ok((name, response))
 }
 
-/// `qd vm ls`.
 pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<(), Failure> {
     let filter = only.compile(&qd_core::Schema::empty())?;
     let dir = sockets()?;

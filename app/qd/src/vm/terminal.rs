@@ -13,7 +13,6 @@ use crate::{Failure, print_stderr};
 const ESCAPE_KEY: u8 = 0x1d;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// A guard that restores the terminal's settings.
 struct RawModeGuard(Option<Termios>);
 
 impl RawModeGuard {

@@ -18,7 +18,6 @@ struct Row {
     /// The right-aligned text.
     counts: String,
     role: Role,
-    /// The command that removes the pipe or alert.
     remove: Option<String>,
 }
 

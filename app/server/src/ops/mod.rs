@@ -123,7 +123,6 @@ impl Session {
         outlet.publish([outlet.record(Severity::Info).field("event", event).body(text).finish()]);
     }
 
-    /// Opens the command line with this text.
     pub(crate) fn begin_command(&mut self, line: &str) {
         self.open_overlay(Box::new(Prompt::new(":", line).with_enter("run")), Purpose::CommandLine);
     }
@@ -172,7 +171,6 @@ impl Session {
         Ok(String::new())
     }
 
-    /// Returns the top overlay if it has this type.
     pub(crate) fn top_overlay<T: 'static>(&mut self) -> Option<&mut T> {
         let any: &mut dyn std::any::Any = &mut *self.overlays.last_mut()?.overlay;
         any.downcast_mut()

@@ -36,14 +36,12 @@ const HIDDEN_DRAW_PERIOD: Duration = Duration::from_secs(3);
 /// The bits of a track ID that identify the pane. The others are the session's creation time in seconds.
 const PANE_BITS: u32 = 24;
 
-/// The recording state of a session.
 #[derive(Default)]
 pub(super) struct RecordingState {
     path: PathBuf,
     panes: BTreeMap<PaneId, PaneTrack>,
     /// The recorder's last reported error.
     trouble: Option<String>,
-    /// Why the recorder's thread could not be started.
     start_error: Option<String>,
     /// The recorder's counts of gaps and of lost records when the last gap was noted.
     gaps: u64,
@@ -279,7 +277,6 @@ impl Session {
         self.factories.bus().recorder().inspect(|recorder| recorder.close());
     }
 
-    /// Returns a handle to this session's recording.
     pub(super) fn recording(&self) -> Result<Recording, String> {
         if let Some(replay) = &self.options.replay {
             return Ok(replay.recording.clone());

@@ -53,10 +53,8 @@ pub(super) fn origin(spec: &PaneSpec) -> Option<(String, Track)> {
 }
 
 impl Replay {
-    /// Opens a bundle or a session's recording at a time in the filter language's syntax, or else at its end.
-    ///
-    /// # Errors
-    /// When the file is empty or not a recording, or the time is invalid.
+    /// Opens a bundle or a session's recording at a time in the filter language's syntax, or else at its end. Fails
+    /// when the file is empty or not a recording, or the time is invalid.
     pub fn open(path: &Path, at: Option<&str>) -> Result<Self, String> {
         let describe = |e: RecorderError| qd_os::text::escape_controls(&e.to_string()).into_owned();
         let reader = Reader::open(path).map_err(describe)?;

@@ -12,7 +12,6 @@ use serde_json::json;
 
 use crate::{messages::Level, session::Session};
 
-/// How often alerts are evaluated while any is active.
 const ALERT_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -122,7 +121,6 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the names of the firing alerts.
     pub(super) fn firing(&self) -> Vec<String> {
         self.factories.bus().alerts(|all, _| {
             all.iter()

@@ -35,7 +35,6 @@ impl Session {
         ArchiveRedactor(self.redaction().ok())
     }
 
-    /// Compiles the configured rules.
     pub(super) fn redaction(&self) -> Result<Redaction, RuleError> {
         Redaction::with(self.config.redact.iter().map(String::as_str))
     }

@@ -23,7 +23,6 @@ use crate::{
     slots::{Slot, guarded},
 };
 
-/// The length of the jump history.
 const MAX_JUMPS: usize = 100;
 /// On narrower screens the hints matter more than the LIVE indicator.
 const WIDE_COLUMNS: u16 = 120;

@@ -26,10 +26,8 @@ fn view_file(state: &Path, name: &str) -> Result<PathBuf, String> {
     Ok(state.join("views").join(name))
 }
 
-/// Returns the filter that was saved under a name in the state directory.
-///
-/// # Errors
-/// When the name is invalid or its file cannot be read.
+/// Returns the filter that was saved under a name in the state directory. Fails when the name is invalid or its file
+/// cannot be read.
 pub fn saved_view(state: &Path, name: &str) -> Result<String, String> {
     let file = view_file(state, name)?;
     let text = qd_os::input::read_text(&file, crate::settings::MAX_FILE_BYTES)
@@ -57,7 +55,6 @@ impl Session {
         self.open_overlay(Box::new(picker), Purpose::Offer);
     }
 
-    /// Opens the menu of actions that suit any pane.
     pub(crate) fn open_pane_menu(&mut self) {
         let offers = hints(&[
             ("pipe to\u{2026}", "pipe-picker"),

@@ -32,7 +32,6 @@ pub struct Confirm {
     detail: String,
     kind: ConfirmKind,
     typed: LineEdit,
-    /// Whether the yes button is selected.
     yes: bool,
     buttons: [Rect; 2],
 }

@@ -17,7 +17,6 @@ use crate::{
     theme::{ResolvedTheme, Role},
 };
 
-/// The most completions shown at once.
 const MAX_ROWS: usize = 10;
 
 /// A completion.

@@ -7,14 +7,11 @@ use nucleo_matcher::{
 
 use super::PickItem;
 
-/// The bonus for a match within the label.
 const LABEL_BONUS: u32 = 40;
-/// The bonus for a query that equals the label.
 const WHOLE_BONUS: u32 = 64;
 /// The highest bonus for frecency, about that of one matching character.
 const FRECENCY_CAP: u32 = 16;
 
-/// A row that matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ranked {
     /// The row's index in the list.
@@ -25,7 +22,6 @@ pub(super) struct Ranked {
     pub(super) detail: Vec<u32>,
 }
 
-/// Matches queries against rows.
 pub(super) struct Ranker {
     matcher: Matcher,
     buf: Vec<char>,

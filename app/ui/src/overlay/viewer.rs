@@ -38,14 +38,12 @@ impl ViewerLine {
     }
 }
 
-/// Whether the filter is being typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Typing {
     Yes,
     No,
 }
 
-/// The treatment of long lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LongLines {
     Wrap,

@@ -48,7 +48,6 @@ pub(super) fn ansi(s: &str) -> Option<Color> {
     u8::try_from(i).ok().map(Color::indexed)
 }
 
-/// The names that [`ansi`] reads.
 pub(super) fn ansi_names() -> impl Iterator<Item = &'static str> {
     std::iter::once("default").chain(ANSI)
 }

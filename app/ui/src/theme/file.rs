@@ -52,7 +52,6 @@ pub(super) struct RawStyle {
     pub(super) file: String,
 }
 
-/// The highest colour depth that a theme uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MaxDepth {
     True,
@@ -60,7 +59,6 @@ pub(super) enum MaxDepth {
     Mono,
 }
 
-/// A table of role styles in a theme file.
 pub(super) type Roles = HashMap<Role, RawStyle>;
 
 /// A theme file as read, before its parent is merged in.
@@ -77,7 +75,6 @@ pub(super) struct ThemeFile {
 }
 
 impl ThemeFile {
-    /// Copies from `parent` the settings that this file lacks.
     pub(super) fn take_missing(&mut self, parent: Self) {
         self.light = self.light.or(parent.light);
         self.depth = self.depth.or(parent.depth);
@@ -286,7 +283,6 @@ impl Reader<'_> {
     }
 }
 
-/// Reads a theme file.
 pub(super) fn read(text: &str, file: &str) -> Result<ThemeFile, ThemeError> {
     let r = Reader { text, file };
     let table =

@@ -16,7 +16,6 @@ pub use resolved::{Glyphs, Marks, ResolvedTheme, to_rat};
 pub(crate) use resolved::{cell, fold, from_rat};
 pub use role::{Role, RoleKind, Surface, UnknownRole};
 
-/// The longest inheritance chain.
 const MAX_DEPTH: usize = 8;
 
 macro_rules! shipped {
@@ -98,18 +97,14 @@ impl Theme {
         Self::parse(Self::builtin_text(name)?, &format!("{name}.toml")).ok()
     }
 
-    /// Parses a theme that may inherit from a built-in one. Its name is the file name without `.toml`.
-    ///
-    /// # Errors
-    /// The first error in the file, with its line and, for a misspelt name, a suggestion.
+    /// Parses a theme that may inherit from a built-in one. Its name is the file name without `.toml`. Fails with the
+    /// first error in the file, with its line and, for a misspelt name, a suggestion.
     pub fn parse(text: &str, file: &str) -> Result<Self, ThemeError> {
         Self::parse_with(text, file, &|_| None)
     }
 
-    /// Like [`Theme::parse`], with more themes to inherit from: `parents` is asked before the shipped ones.
-    ///
-    /// # Errors
-    /// As [`Theme::parse`]; also when themes inherit in a circle.
+    /// Like [`Theme::parse`], with more themes to inherit from: `parents` is asked before the shipped ones. Fails like
+    /// [`Theme::parse`], and when themes inherit in a circle.
     pub fn parse_with(text: &str, file: &str, parents: &Parents<'_>) -> Result<Self, ThemeError> {
         let mut raw = file::read(text, file)?;
         let mut next = raw.inherits.take();
@@ -217,7 +212,6 @@ impl Theme {
     }
 }
 
-/// Resolves the colour names of each role.
 fn resolve_roles(
     roles: &Roles,
     table: &str,

@@ -22,10 +22,8 @@ use crate::{
 const PREVIEW_COLS: u16 = 100;
 /// The number of top-ranked rows that determine the column widths.
 const MEASURED_ROWS: usize = 1_000;
-/// The delay before the loading message appears.
 const LOADING_AFTER_MS: u64 = 150;
 
-/// The areas of a picker's parts.
 pub(super) struct Rows {
     pub(super) outer: Rect,
     pub(super) list: Rect,
@@ -121,7 +119,6 @@ fn span(ms: u64) -> String {
     }
 }
 
-/// Returns the message for the data source's state.
 fn feed_message(p: &Picker, theme: &ResolvedTheme) -> Option<(String, Role)> {
     let dot = theme.marks().dot;
     match &p.feed {
@@ -150,7 +147,6 @@ fn feed_message(p: &Picker, theme: &ResolvedTheme) -> Option<(String, Role)> {
     }
 }
 
-/// Returns the message of an empty list.
 fn empty_message(p: &Picker, theme: &ResolvedTheme) -> Option<(String, Role)> {
     if !p.found.is_empty() {
         return None;
