@@ -120,7 +120,7 @@ impl ActionMenu {
     /// Replaces the entries. The selection stays on its label.
     pub fn set<A>(&mut self, actions: &[ActionSpec<A>]) {
         let mut listed: Vec<_> = actions.iter().filter(|spec| spec.is_in_menu).collect();
-        listed.sort_by_key(|spec| spec.disabled.is_some());
+        crate::row::sort(&mut listed, |a, b| a.disabled.is_some().cmp(&b.disabled.is_some()));
         let row = |spec: &ActionSpec<A>| {
             let row = Row::new(&*spec.label, ()).text(&*spec.label);
             match &spec.disabled {

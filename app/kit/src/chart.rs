@@ -31,6 +31,8 @@ pub enum Unit {
     Bytes,
     /// Seconds.
     Seconds,
+    /// Seconds, as the upper bound of a histogram bucket.
+    SecondsBound,
     /// Percent.
     Percent,
 }
@@ -41,6 +43,7 @@ impl Unit {
             Self::Number => format::rate(value),
             Self::Bytes => qd_core::Bytes(value as u64).to_string(),
             Self::Seconds => format::duration(Duration::try_from_secs_f64(value).unwrap_or_default()),
+            Self::SecondsBound => format!("<{}", Self::Seconds.format(value)),
             Self::Percent => format!("{value:.0}%"),
         }
     }

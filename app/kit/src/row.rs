@@ -194,6 +194,18 @@ impl<T> Row<T> {
     }
 }
 
+/// Sorts stably. It orders indexes, so that the binary has one copy of the algorithm instead of one for each pane.
+pub(crate) fn sort<T>(items: &mut Vec<T>, compare: impl Fn(&T, &T) -> Ordering) {
+    fn order(count: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+        let mut order: Vec<_> = (0..count).collect();
+        order.sort_by(|a, b| compare(*a, *b));
+        order
+    }
+    let order = order(items.len(), &|a, b| compare(&items[a], &items[b]));
+    let mut unsorted: Vec<_> = items.drain(..).map(Some).collect();
+    items.extend(order.into_iter().filter_map(|index| unsorted[index].take()));
+}
+
 struct RowFields<'a, T>(&'a Row<T>, &'a [Column]);
 
 impl<T> Fields for RowFields<'_, T> {

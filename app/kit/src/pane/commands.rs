@@ -404,12 +404,13 @@ impl<V: View> ResourcePane<V> {
             .filter(|spec| matches!(spec.action, Command::View(_)))
             .count();
         all.drain(own.min(MAX_VIEW_HINTS)..own);
-        all.sort_by_key(|spec| {
+        let rank = |spec: &ActionSpec<_>| {
             ["Enter", "/"]
                 .iter()
                 .position(|key| *key == spec.first_binding())
                 .unwrap_or(2)
-        });
+        };
+        crate::row::sort(&mut all, |a, b| rank(a).cmp(&rank(b)));
         let mut hints: Vec<(String, String)> = Vec::new();
         for spec in all {
             let key = match spec.first_binding() {

@@ -15,6 +15,7 @@ use crate::{
     Column, Context, InputError, PaneEvent, RowSource, Tab, TimeCursor, View,
     context::{DetailState, Modal, TabState},
     format,
+    row::sort,
 };
 
 const EDITOR_POLL: Duration = Duration::from_millis(250);
@@ -153,7 +154,7 @@ impl<V: View> ResourcePane<V> {
             *total = rows.len();
             if let Some((_, filter)) = filter {
                 rows.retain(|row| filter.matches(&row.fields(columns)));
-                rows.sort_by(|a, b| filter.compare(&a.fields(columns), &b.fields(columns)));
+                sort(rows, |a, b| filter.compare(&a.fields(columns), &b.fields(columns)));
                 rows.truncate(
                     filter
                         .limit()
@@ -163,7 +164,7 @@ impl<V: View> ResourcePane<V> {
             }
             table.sort_column = table.sort_column.filter(|_| view.is_sortable(tab));
             if let Some(column) = table.sort_column {
-                rows.sort_by(|a, b| a.compare(b, column));
+                sort(rows, |a, b| a.compare(b, column));
             }
         }
         let rows = rows_of(view, tab, &*rows);

@@ -65,7 +65,7 @@ impl Metrics {
     pub(super) fn charts(&self) -> Vec<Chart> {
         vec![
             Chart::new("requests/s", Unit::Number, Role::TextInfo, &self.requests),
-            Chart::new("p99 latency", Unit::Seconds, Role::TextWarn, &self.latency),
+            Chart::new("p99 latency", Unit::SecondsBound, Role::TextWarn, &self.latency),
             Chart::new("5xx/s", Unit::Number, Role::Http5xx, &self.server_errors),
         ]
     }

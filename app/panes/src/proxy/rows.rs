@@ -65,7 +65,12 @@ const ENDPOINT_COLUMNS: &[ColumnSpec] = &[
     ("state", 11, Keyword, "ready, draining, open, probing, unhealthy"),
     ("traffic", 9, Text, "requests in the last 8 seconds"),
     ("req/s", 6, Number, "requests per second"),
-    ("latency", 8, Elapsed, "the load balancer's moving average"),
+    (
+        "ewma",
+        8,
+        Elapsed,
+        "moving average of latency, with penalties for failures",
+    ),
     ("pending", 8, Number, "requests in progress"),
     ("cost", 7, Number, "load estimate; lower is preferred"),
     ("success", 8, Number, "percent of requests that succeeded"),

@@ -25,7 +25,7 @@ pub(super) fn addresses(snapshot: &Snapshot) -> String {
 pub(super) fn quantile(snapshot: &Snapshot, share: f64) -> String {
     match snapshot.totals.quantile(share) {
         Some(u64::MAX) => ">60s".to_owned(),
-        Some(micros) => format::duration(Duration::from_micros(micros)),
+        Some(micros) => format!("<{}", format::duration(Duration::from_micros(micros))),
         None => "-".to_owned(),
     }
 }

@@ -188,6 +188,9 @@ impl View for ProxyView {
                     .routes
                     .iter()
                     .filter(|route| &*route.name != NO_ROUTE || route.requests > 0);
+                // A listener's HTTP and TCP routes can have the same name. The second is listed once it has traffic.
+                let mut names = std::collections::HashSet::new();
+                let routes = routes.filter(|route| names.insert((&route.listener, &route.name)) || route.requests > 0);
                 routes.map(rows::route_row).collect()
             }
             ENDPOINTS => {
