@@ -60,7 +60,7 @@ fn channels() -> qd_bus::Channels {
 
 #[cfg(not(feature = "logs"))]
 fn channels() -> qd_bus::Channels {
-    let all = parking_lot::Mutex::new(BTreeMap::<String, qd_core::Hub<qd_core::Record>>::new());
+    let all = parking_lot::Mutex::new(std::collections::BTreeMap::<String, qd_core::Hub<qd_core::Record>>::new());
     Box::new(move |name| all.lock().entry(name.to_owned()).or_default().clone())
 }
 

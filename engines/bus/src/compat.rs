@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use qd_core::Schema;
-use qd_core::inlet::{self, ChannelInlet};
+use qd_core::inlet::ChannelInlet;
 #[cfg(feature = "kv")]
 use qd_kv_view::StoreInlet;
 #[cfg(feature = "proxy")]
@@ -17,10 +17,10 @@ use crate::Bus;
 pub fn schema() -> Schema {
     crate::merge_fields(&[
         #[cfg(feature = "proxy")]
-        <ProxyInlet as inlet::Inlet>::fields(),
+        <ProxyInlet as qd_core::inlet::Inlet>::fields(),
         crate::session_fields(),
         #[cfg(feature = "kv")]
-        <StoreInlet as inlet::Inlet>::fields(),
+        <StoreInlet as qd_core::inlet::Inlet>::fields(),
     ])
 }
 
