@@ -190,6 +190,7 @@ fn the_selection_stays_on_its_row_when_rows_move() {
     draw(&mut pane);
     assert_eq!((names(&pane).as_str(), selected(&pane)), ("zbca", "b.log"));
     pane.view.files.push(("b.log".to_owned(), "root", 400));
+    draw(&mut pane);
     press(&mut pane, "j j");
     assert_eq!(&selected(&pane)[..1], "c", "a repeated key does not trap the selection");
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use qd_kv_model::{Cf, Direction, NodeId, Range, Region, RegionId, Snapshot};
+use qd_kv_model::{Cf, Direction, Range, Region, RegionId, Snapshot};
 use tokio::time::timeout;
 
 use crate::{Cluster, MemberHandle};
@@ -17,11 +17,12 @@ const MIN_UNUSED_AGE: Duration = Duration::from_secs(3600);
 /// A region is checked when it has had no writes for this long.
 const QUIET_TIME: Duration = Duration::from_secs(5);
 
-/// The writes to a region since its range or leader last changed.
+/// The state of a region since its range last changed.
 #[derive(Debug)]
 pub(crate) struct RegionActivity {
-    version_and_leader: (u64, NodeId),
-    bytes_written: u64,
+    /// `None` after a failed merge, whose rollback changes the version.
+    version: Option<u64>,
+    last_write: Option<Instant>,
     next_check: Instant,
 }
 
@@ -61,35 +62,33 @@ impl Cluster {
         let mut previous = std::mem::take(activity);
         // From left to right, because a merge changes the version of its target.
         for route in self.routes().into_iter().filter(|route| !route.region.start.is_empty()) {
-            let id = route.region.id;
-            let Some(service) = self.leader(id) else { continue };
-            let (member, now) = (service.member().clone(), Instant::now());
-            let current = RegionActivity {
-                version_and_leader: (route.region.epoch.version, member.node()),
-                bytes_written: service.traffic(id).bytes,
-                next_check: now + MIN_UNUSED_AGE,
-            };
+            let (id, version, now) = (route.region.id, route.region.epoch.version, Instant::now());
             let known = previous
                 .remove(&id)
-                .filter(|known| known.version_and_leader == current.version_and_leader);
-            let updated = match known {
-                Some(known) if known.bytes_written != current.bytes_written => RegionActivity {
-                    next_check: now + QUIET_TIME,
-                    ..current
-                },
-                Some(known) if now < known.next_check => known,
-                Some(_) => {
-                    if tokio::task::spawn_blocking(move || is_empty(&member, &route.region))
-                        .await
-                        .unwrap_or(false)
-                    {
-                        let _ = self.merge(id).await;
-                    }
-                    current
-                }
-                None => current,
+                .filter(|known| known.version.is_none_or(|known| known == version));
+            let fresh = RegionActivity {
+                version: Some(version),
+                last_write: None,
+                next_check: now + MIN_UNUSED_AGE,
             };
-            activity.insert(id, updated);
+            let state = activity.entry(id).or_insert(known.unwrap_or(fresh));
+            // The last write may have gone through an earlier leader.
+            let services = self
+                .members()
+                .into_iter()
+                .filter_map(|member| self.service(member.node()));
+            let last_write = services.filter_map(|service| service.last_write(&route.region)).max();
+            if let Some(at) = last_write.filter(|_| last_write > state.last_write) {
+                (state.last_write, state.next_check) = (last_write, at + QUIET_TIME);
+            }
+            let Some(service) = self.leader(id).filter(|_| now >= state.next_check) else {
+                continue;
+            };
+            let member = service.member().clone();
+            let check = tokio::task::spawn_blocking(move || is_empty(&member, &route.region));
+            let has_failed = check.await.unwrap_or(false) && self.merge(id).await.is_err();
+            state.version = (!has_failed).then_some(version);
+            state.next_check = Instant::now() + if has_failed { QUIET_TIME } else { MIN_UNUSED_AGE };
         }
     }
 }

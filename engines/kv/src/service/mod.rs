@@ -107,6 +107,8 @@ struct Inner {
     waiting: AtomicU64,
     graph: Arc<Mutex<WaitGraph>>,
     traffic: Mutex<HashMap<RegionId, Traffic>>,
+    /// The range version and time of each region's last write through this node.
+    last_writes: Mutex<HashMap<RegionId, (u64, std::time::Instant)>>,
     /// For each region: the version of its range, and the timestamp up to which this replica has every commit.
     safe_ts: Mutex<HashMap<RegionId, (u64, Ts)>>,
     hot: Mutex<hot::HotKeys>,
@@ -125,6 +127,7 @@ impl Service {
                 waiting: AtomicU64::new(0),
                 graph,
                 traffic: Mutex::default(),
+                last_writes: Mutex::default(),
                 safe_ts: Mutex::default(),
                 hot: Mutex::default(),
             }),
@@ -150,6 +153,12 @@ impl Service {
     /// Returns a region's counters since this node started.
     pub fn traffic(&self, region: RegionId) -> Traffic {
         self.0.traffic.lock().get(&region).copied().unwrap_or_default()
+    }
+
+    /// Returns when this node last wrote to a region, if its range has not changed since.
+    pub(crate) fn last_write(&self, region: &qd_kv_model::Region) -> Option<std::time::Instant> {
+        let (version, at) = *self.0.last_writes.lock().get(&region.id)?;
+        (version == region.epoch.version).then_some(at)
     }
 
     fn count(&self, region: RegionId, add: impl FnOnce(&mut Traffic)) {
@@ -255,6 +264,10 @@ impl Service {
             t.writes += 1;
             t.bytes += size as u64;
         });
+        if let Some(replica) = self.0.member.replica(region) {
+            let last_write = (replica.region.epoch.version, std::time::Instant::now());
+            self.0.last_writes.lock().insert(region, last_write);
+        }
         if unlocks && self.waiting() > 0 {
             self.0.unlocked.notify_waiters();
         }
