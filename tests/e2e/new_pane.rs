@@ -31,13 +31,22 @@ fn the_palette_opens_a_proxy_in_front_of_an_app() {
 #[test]
 fn a_form_completes_a_path_and_opens_the_log() {
     let house = House::new();
-    house.file("my app.log", "2026-01-31T12:00:00Z ERROR disk on fire\n");
+    let log = house.file("my app.log", "2026-01-31T12:00:00Z ERROR disk on fire\n");
     let t = house.term(&[], 160, 30);
     t.wait_prompt();
     t.leader("p");
     t.send("logs\r");
     t.wait_text("new pane: logs");
-    t.send("my a\t");
+    assert!(
+        std::process::Command::new("mkfifo")
+            .arg(log.with_file_name("pipe"))
+            .status()
+            .unwrap()
+            .success()
+    );
+    t.send("pipe\r");
+    t.wait_text("cannot use pipe: it is a named pipe");
+    t.send("\x15my a\t");
     t.wait_text("my app.log");
     t.send("\r");
     t.wait_text("disk on fire");

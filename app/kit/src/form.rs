@@ -1,6 +1,9 @@
 //! A form of labelled text fields.
 
-use std::path::PathBuf;
+use std::{
+    os::unix::fs::FileTypeExt,
+    path::{Path, PathBuf},
+};
 
 use qd_tty::{Key, KeyEvent, Mods, Rect};
 use qd_ui::{
@@ -70,11 +73,21 @@ impl Field {
         self
     }
 
-    fn check(&self, value: &str) -> Option<String> {
+    fn check(&self, value: &str, base: &Path) -> Option<String> {
         match self.kind {
             _ if value.is_empty() => self
                 .is_required
                 .then(|| format!("`{}` is required: {}", self.name, self.help)),
+            // Opening a pipe without a writer would block the whole session.
+            FieldKind::Path => {
+                let is_pipe = |path: &&str| {
+                    base.join(qd_os::path::expand(path))
+                        .metadata()
+                        .is_ok_and(|file| file.file_type().is_fifo())
+                };
+                let pipe = value.split(',').map(str::trim).find(is_pipe)?;
+                Some(format!("cannot use {pipe}: it is a named pipe"))
+            }
             FieldKind::Choice(words) if !words.contains(&value) => Some(format!(
                 "invalid {} `{value}`: expected {}",
                 self.name,
@@ -149,7 +162,7 @@ impl Form {
             .map(|(_, value)| value)
     }
 
-    /// Handles a key. The form is only submitted with valid required and choice fields.
+    /// Handles a key. The form is only submitted if every field is valid.
     pub fn key(&mut self, key: &KeyEvent) -> Outcome {
         self.candidates.clear();
         let count = self.fields.len().max(1);
@@ -181,8 +194,9 @@ impl Form {
     }
 
     fn submit(&mut self) -> Outcome {
-        let check =
-            |(index, (field, input)): (usize, &(Field, LineEdit))| Some((index, field.check(input.text().trim())?));
+        let check = |(index, (field, input)): (usize, &(Field, LineEdit))| {
+            Some((index, field.check(input.text().trim(), &self.base)?))
+        };
         let Some((index, error)) = self.fields.iter().enumerate().find_map(check) else {
             return Outcome::Submitted;
         };
