@@ -157,7 +157,7 @@ pub struct EngineStatus {
 
 struct Entry {
     instance: Arc<Instance>,
-    patience: Duration,
+    stop_timeout: Duration,
     socket: Option<PathBuf>,
     _api: Option<Api>,
     /// Where Firecracker's API is to listen, and the listener once that has worked.
@@ -245,7 +245,7 @@ impl VmRegistry {
         let monitor_task = tokio::spawn(Arc::clone(&instance).monitor(dispatch)).abort_handle();
         self.all.lock().push(Entry {
             instance: Arc::clone(&instance),
-            patience: birth.patience,
+            stop_timeout: birth.patience,
             socket,
             _api: own_api,
             api_sock: birth.api_sock.map(|path| (path, None)),
@@ -260,9 +260,9 @@ impl VmRegistry {
         let found = {
             let all = self.all.lock();
             let entry = all.iter().find(|e| e.instance.id() == id);
-            entry.map(|e| (Arc::clone(&e.instance), e.patience))
+            entry.map(|e| (Arc::clone(&e.instance), e.stop_timeout))
         };
-        let (instance, patience) = found.ok_or_else(|| format!("VM {id} not found"))?;
+        let (instance, timeout) = found.ok_or_else(|| format!("VM {id} not found"))?;
         let act = |action| instance.act(action).map(drop).map_err(|e| e.to_string());
         let mut snapshot = String::new();
         let done = match verb {
@@ -276,7 +276,7 @@ impl VmRegistry {
                 "created snapshot"
             }),
             VmAction::Stop => {
-                instance.stop(patience);
+                instance.stop(timeout);
                 Ok("ended")
             }
             VmAction::Kill => {
@@ -425,7 +425,7 @@ impl VmRegistry {
         let all = std::mem::take(&mut *self.all.lock());
         std::thread::scope(|scope| {
             for e in &all {
-                scope.spawn(move || e.instance.stop(e.patience.min(most)));
+                scope.spawn(move || e.instance.stop(e.stop_timeout.min(most)));
             }
         });
         drop(all);

@@ -390,14 +390,14 @@ impl Instance {
             && !self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Requests a shutdown and kills the guest if it is still running after `patience`. Blocks.
-    pub fn stop(&self, patience: Duration) {
+    /// Requests a shutdown and kills the guest if it is still running after `timeout`. Blocks.
+    pub fn stop(&self, timeout: Duration) {
         self.stopping.store(true, Ordering::SeqCst);
         if let Some(live) = self.stage.live.load_full() {
             // A paused guest cannot react to Ctrl-Alt-Del.
             let _ended = live.machine.resume();
-            if !patience.is_zero() && live.machine.ctrl_alt_del() {
-                live.machine.wait(patience);
+            if !timeout.is_zero() && live.machine.ctrl_alt_del() {
+                live.machine.wait(timeout);
             }
         }
         self.kill();
