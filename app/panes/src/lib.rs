@@ -3,8 +3,10 @@
 
 #![cfg_attr(
     not(all(
+        feature = "host",
         feature = "kv",
         feature = "logs",
+        feature = "probe",
         feature = "proxy",
         feature = "search",
         feature = "vm",
@@ -21,7 +23,11 @@ mod access;
 mod compat;
 mod copy;
 mod crash_test;
+#[cfg(feature = "host")]
+mod host;
 mod idle;
+#[cfg(feature = "host")]
+mod kernel;
 mod kind;
 #[cfg(feature = "kv")]
 mod kv;
@@ -30,6 +36,8 @@ mod logs;
 mod pane;
 #[cfg(feature = "logs")]
 mod pipeline;
+#[cfg(feature = "probe")]
+mod probe;
 #[cfg(feature = "proxy")]
 mod proxy;
 mod registry;
@@ -65,8 +73,10 @@ pub use timeline::{Recording, Request as TimelineRequest, Timeline};
 #[must_use]
 pub fn missing_engines() -> Vec<&'static str> {
     let engines = [
+        ("host", cfg!(feature = "host")),
         ("kv", cfg!(feature = "kv")),
         ("logs", cfg!(feature = "logs")),
+        ("probe", cfg!(feature = "probe")),
         ("proxy", cfg!(feature = "proxy")),
         ("search", cfg!(feature = "search")),
         ("vm", cfg!(all(feature = "vm", target_arch = "x86_64"))),
@@ -81,7 +91,11 @@ pub fn missing_engines() -> Vec<&'static str> {
 /// Returns the engine that runs panes of `kind`. Most kinds are named after their engine.
 #[must_use]
 pub fn engine_of(kind: &str) -> &str {
-    if kind == "pipeline" { "logs" } else { kind }
+    match kind {
+        "kernel" => "host",
+        "pipeline" => "logs",
+        _ => kind,
+    }
 }
 
 /// Returns why a pane kind or command cannot be used, if this build leaves its engine out.

@@ -14,12 +14,18 @@ use qd_tty::Size;
 use crate::{Pane, PaneContext, PaneKind, Refused, kind::OpenContext};
 
 const KINDS: &[PaneKind] = &[
+    #[cfg(feature = "host")]
+    crate::host::KIND,
+    #[cfg(feature = "host")]
+    crate::kernel::KIND,
     #[cfg(feature = "kv")]
     crate::kv::KIND,
     #[cfg(feature = "logs")]
     crate::logs::KIND,
     #[cfg(feature = "logs")]
     crate::pipeline::KIND,
+    #[cfg(feature = "probe")]
+    crate::probe::KIND,
     #[cfg(feature = "proxy")]
     crate::proxy::KIND,
     #[cfg(feature = "search")]

@@ -186,6 +186,15 @@ pub(crate) enum Command {
         )]
         words: Vec<String>,
     },
+    /// Show this machine's problems, processes, disks, sockets, cgroups and services
+    #[cfg(feature = "host")]
+    Host(Box<crate::host::HostArgs>),
+    /// Show the kernel's log with folded oops, OOM and panic reports, its taint flags and its modules
+    #[cfg(feature = "host")]
+    Kernel(Box<crate::kernel::KernelArgs>),
+    /// Trace running processes with eBPF: programs, files, connections, signals, disks, CPU, HTTP and packets
+    #[cfg(feature = "probe")]
+    Probe(Box<crate::probe::ProbeArgs>),
     /// Run Vector-compatible log pipelines, and view or query log files
     #[cfg(feature = "logs")]
     #[command(subcommand)]

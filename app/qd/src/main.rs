@@ -2,8 +2,10 @@
 
 #![cfg_attr(
     not(all(
+        feature = "host",
         feature = "kv",
         feature = "logs",
+        feature = "probe",
         feature = "proxy",
         feature = "search",
         feature = "vm",
@@ -22,6 +24,10 @@ mod control;
 mod doctor;
 mod events;
 mod filter;
+#[cfg(feature = "host")]
+mod host;
+#[cfg(feature = "host")]
+mod kernel;
 #[cfg(feature = "kv")]
 mod kv;
 #[cfg(feature = "logs")]
@@ -31,6 +37,8 @@ mod manual;
 mod memory;
 mod output;
 mod pane;
+#[cfg(feature = "probe")]
+mod probe;
 #[cfg(feature = "proxy")]
 mod proxy;
 mod records;
@@ -198,6 +206,12 @@ fn main() -> ExitCode {
             events::pipe(&cli, cli::PipeArgs::parse_from(words))
         }
         Some(Command::Action { words }) => connect::action(&cli, words),
+        #[cfg(feature = "host")]
+        Some(Command::Host(a)) => host::run(&cli, &a),
+        #[cfg(feature = "host")]
+        Some(Command::Kernel(a)) => kernel::run(&cli, &a),
+        #[cfg(feature = "probe")]
+        Some(Command::Probe(a)) => probe::run(&cli, &a),
         #[cfg(feature = "logs")]
         Some(Command::Logs(c)) => logs::run(&cli, c),
         #[cfg(feature = "kv")]

@@ -1,0 +1,1 @@
+//! Services, log files and details of processes, and signals to them.

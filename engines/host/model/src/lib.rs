@@ -1,0 +1,24 @@
+//! The samples and findings of the host engine.
+//!
+//! A [`Sample`] holds raw counters; an [`Interval`] turns two of them into rates. `None` is an unknown value, which is
+//! never shown as zero. Sizes are in bytes. Names come from other programs and may contain control characters.
+
+mod cgroup;
+mod finding;
+mod interval;
+mod network;
+mod process;
+mod sample;
+mod snapshot;
+mod storage;
+mod system;
+
+pub use cgroup::{Cgroup, Throttling, Unit};
+pub use finding::{Culprit, Finding, FindingEvent};
+pub use interval::Interval;
+pub use network::{Interface, Protocol, Socket, SocketState, TcpCounters};
+pub use process::{OomKill, Process, ProcessExit, ProcessId, ProcessInfo, ProcessIo};
+pub use sample::{Machine, Sample};
+pub use snapshot::{HostSnapshot, HostState, TrendPoint};
+pub use storage::{DeletedFile, Disk, Filesystem, FilesystemUsage};
+pub use system::{Cpu, CpuTimes, KernelTables, Memory, Pressure, PressureLine, Pressures, Usage};

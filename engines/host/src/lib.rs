@@ -1,0 +1,1 @@
+//! The host engine: samples, findings and their history.

@@ -1,0 +1,1 @@
+//! Samples as tables of typed values, for the pane and the command line.

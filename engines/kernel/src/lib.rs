@@ -1,0 +1,1 @@
+//! The kernel log with folded reports, taint flags and modules.

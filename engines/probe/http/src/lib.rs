@@ -1,0 +1,1 @@
+//! Passive HTTP/1: flows from the reads and writes of a running process.

@@ -1,0 +1,1 @@
+//! Loads eBPF objects, selects the traced processes and reads ring buffers.

@@ -1,0 +1,1 @@
+//! The sampling CPU profiler and its call tree.
