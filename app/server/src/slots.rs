@@ -63,7 +63,7 @@ pub(crate) struct Slot {
 }
 
 impl Session {
-    fn size_of(&self, pane: PaneId) -> Size {
+    pub(crate) fn size_of(&self, pane: PaneId) -> Size {
         let tab = self.model.pane_tab(pane);
         let inner = tab
             .and_then(|t| self.model.placements_of(t).into_iter().find(|p| p.pane == pane))
@@ -143,7 +143,7 @@ impl Session {
         outlet: &std::sync::Arc<qd_bus::Outlet>,
     ) -> Result<Box<dyn Pane>, String> {
         if self.options.replay.is_some() {
-            return Ok(Box::new(qd_panes::RecordedScreen::from_message("")));
+            return self.open_replayed(id, spec, outlet);
         }
         let size = self.size_of(id);
         if spec.kind == PaneSpec::TERMINAL {

@@ -171,6 +171,16 @@ impl Session {
         true
     }
 
+    /// Opens a pane of a replay.
+    pub(crate) fn open_replayed(
+        &self,
+        _id: PaneId,
+        _spec: &PaneSpec,
+        _outlet: &std::sync::Arc<qd_bus::Outlet>,
+    ) -> Result<Box<dyn Pane>, String> {
+        Ok(Box::new(RecordedScreen::from_message("")))
+    }
+
     /// Rejects actions that would start, change or stop something in a replay.
     pub(crate) fn check_read_only(&self, action: &Action) -> Result<(), String> {
         use Category::{Focus, Inspect, Modes, Pickers, Settings};
