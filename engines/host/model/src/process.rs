@@ -110,6 +110,10 @@ pub struct ProcessExit {
     pub signal: Option<i32>,
     /// How long it ran.
     pub lifetime: Option<Duration>,
+    /// Its position in the sequence of processes that its parent started. Only differences are meaningful.
+    pub sibling_index: Option<u32>,
+    /// Whether it is known to be a copy of its parent that ran no other program, as a subshell or worker is.
+    pub is_fork: bool,
     /// Its last known state.
     pub process: Option<Arc<Process>>,
 }

@@ -1,8 +1,11 @@
 //! The rules that turn samples into findings.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use qd_host_model::{Finding, FindingEvent, Sample};
+
+/// The time that the samples must span for a fault that was present from the start to be found.
+pub const DETECTION_TIME: Duration = Duration::from_secs(3);
 
 /// Applies the rules to a series of samples.
 #[derive(Debug, Default)]
