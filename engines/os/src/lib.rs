@@ -1,6 +1,7 @@
 //! Safe defaults at the boundary to the operating system, shared by the engines and the application.
 
 pub mod access;
+pub mod blocking;
 pub mod descriptors;
 pub mod handover;
 pub mod input;
