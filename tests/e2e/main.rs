@@ -19,6 +19,7 @@ mod config;
 mod console;
 mod copy;
 mod copy_keys;
+mod deferred;
 mod direct;
 mod exhaustion;
 mod firsts;

@@ -8,11 +8,18 @@ use qd_ui::{ResolvedTheme, Role};
 
 use crate::{Cursor, Focus, Pane, PaneEvent, Refused};
 
-/// A placeholder for a pane that failed to start or waits for Enter.
+/// A placeholder for a pane that failed to start or has not started yet.
 pub struct IdlePane {
     kind: String,
     text: String,
-    is_waiting: bool,
+    state: IdleState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IdleState {
+    Failed,
+    WaitingForEnter,
+    Deferred,
 }
 
 impl IdlePane {
@@ -22,7 +29,7 @@ impl IdlePane {
         Self {
             kind: kind.to_owned(),
             text: why.to_owned(),
-            is_waiting: false,
+            state: IdleState::Failed,
         }
     }
 
@@ -32,7 +39,17 @@ impl IdlePane {
         Self {
             kind: kind.to_owned(),
             text: format!("Waiting to run: {command}"),
-            is_waiting: true,
+            state: IdleState::WaitingForEnter,
+        }
+    }
+
+    /// Creates the placeholder for a pane that the session opens later.
+    #[must_use]
+    pub fn deferred(kind: &str, reason: &str) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            text: reason.to_owned(),
+            state: IdleState::Deferred,
         }
     }
 }
@@ -45,7 +62,11 @@ impl Pane for IdlePane {
     fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, _focus: Focus) -> Cursor {
         let mut canvas = Canvas { frame, theme };
         canvas.clear(area);
-        let role = if self.is_waiting { Role::Text } else { Role::TextError };
+        let role = if self.state == IdleState::Failed {
+            Role::TextError
+        } else {
+            Role::Text
+        };
         canvas.paragraph(area, &self.text, role);
         None
     }
@@ -61,10 +82,10 @@ impl Pane for IdlePane {
     }
 
     fn status(&self) -> String {
-        let (state, verb) = if self.is_waiting {
-            ("waiting", "runs it")
-        } else {
-            ("not started", "tries again")
+        let (state, verb) = match self.state {
+            IdleState::Failed => ("not started", "tries again"),
+            IdleState::WaitingForEnter => ("waiting", "runs it"),
+            IdleState::Deferred => return "not started".to_owned(),
         };
         format!("{state} \u{b7} Enter {verb} \u{b7} Ctrl-c closes")
     }
@@ -78,7 +99,7 @@ impl Pane for IdlePane {
     }
 
     fn is_dead(&self) -> bool {
-        true
+        self.state != IdleState::Deferred
     }
 
     fn screen_text(&self) -> String {

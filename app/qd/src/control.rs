@@ -4,7 +4,7 @@ use std::{
     io::{BufRead, BufReader, ErrorKind, Write},
     os::unix::net::UnixStream,
     path::PathBuf,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use qd_proto::{ActionRequest, Purpose, ServerMsg};
@@ -12,6 +12,10 @@ use qd_server::SocketDir;
 use serde_json::Value;
 
 use crate::{Failure, connect};
+
+/// How long a command waits for the socket of a pane that it started, and how often it polls.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the socket directory of one kind of engine, which includes those started in other logins.
 pub(crate) fn socket_dir(kind: &str) -> Result<PathBuf, Failure> {
@@ -38,18 +42,28 @@ pub(crate) fn list_sockets(kind: &str) -> Result<Vec<(String, PathBuf)>, Failure
     Ok(sockets)
 }
 
-/// Returns a session's panes, as `list-panes --json` prints them.
-pub(crate) fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, String> {
+fn run_action(dir: &SocketDir, session: &str, words: &[&str]) -> Result<String, String> {
     let request = ActionRequest {
-        words: vec!["list-panes".to_owned(), "--json".to_owned()],
+        words: words.iter().map(|word| (*word).to_owned()).collect(),
         cwd: None,
         from_pane: None,
     };
     match dir.ask(session, Purpose::Action(request)).map_err(|e| e.to_string())? {
-        ServerMsg::Action(reply) => serde_json::from_str(&reply.output).map_err(|e| format!("invalid pane list: {e}")),
+        ServerMsg::Action(reply) => Ok(reply.output),
         ServerMsg::Refused { reason } => Err(reason),
         other => Err(format!("unexpected response {other:?}")),
     }
+}
+
+/// Returns a session's panes, as `list-panes --json` prints them.
+pub(crate) fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, String> {
+    let output = run_action(dir, session, &["list-panes", "--json"])?;
+    serde_json::from_str(&output).map_err(|e| format!("invalid pane list: {e}"))
+}
+
+/// Starts a lazy pane of [`list_panes`]. Any action that addresses it does that.
+pub(crate) fn start_pane(dir: &SocketDir, session: &str, pane: &Value) -> Result<(), String> {
+    run_action(dir, session, &["dump-screen", "--pane-id", &pane["id"].to_string()]).map(drop)
 }
 
 pub(crate) struct ControlSockets {
@@ -59,15 +73,52 @@ pub(crate) struct ControlSockets {
     pub(crate) noun: &'static str,
     /// A command that starts an instance.
     pub(crate) start_command: &'static str,
+    /// The name of an instance in a pane without a name, if panes have control sockets.
+    pub(crate) pane_name: Option<&'static str>,
     /// Validates a name. It must reject path separators.
     pub(crate) check_name: fn(&str) -> Result<(), Failure>,
 }
 
 impl ControlSockets {
+    /// Starts a session's lazy pane, if no instance runs that a command with this `name` could mean. The current session
+    /// is tried first.
+    pub(crate) fn start_lazy_pane(&self, name: Option<&str>) -> Result<(), Failure> {
+        let is_running = || {
+            let sockets = list_sockets(self.kind).unwrap_or_default();
+            sockets
+                .iter()
+                .any(|(running, _)| name.is_none_or(|name| name == running))
+        };
+        let Some(default_name) = self.pane_name.filter(|_| !is_running()) else {
+            return Ok(());
+        };
+        let dir = connect::sockets()?;
+        let is_meant = |pane: &Value| {
+            let is_named = name.is_none_or(|name| name == default_name || pane["title"] == name);
+            pane["lazy"] == true && pane["kind"] == self.kind && is_named
+        };
+        let mut sessions = connect::current_session()
+            .into_iter()
+            .chain(dir.names().unwrap_or_default());
+        let found = sessions.find_map(|session| {
+            let pane = list_panes(&dir, &session).ok()?.into_iter().find(is_meant)?;
+            Some((session, pane))
+        });
+        if let Some((session, pane)) = found {
+            start_pane(&dir, &session, &pane).map_err(Failure::failed)?;
+            let deadline = Instant::now() + START_TIMEOUT;
+            while !is_running() && Instant::now() < deadline {
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the name and socket of the named instance, or of the only running one.
     pub(crate) fn find(&self, name: Option<&str>) -> Result<(String, PathBuf), Failure> {
+        name.map_or(Ok(()), self.check_name)?;
+        self.start_lazy_pane(name)?;
         if let Some(name) = name {
-            (self.check_name)(name)?;
             return Ok((name.to_owned(), socket_dir(self.kind)?.join(format!("{name}.sock"))));
         }
         let (noun, start) = (self.noun, self.start_command);

@@ -254,7 +254,15 @@ impl Session {
         // An action on a pane that names only a tab means that tab's focused pane.
         let focused = i.target.tab.and_then(|t| self.model.tab(t)).map(|t| t.focused);
         i.target.pane = i.target.pane.or(focused);
+        if let Some(pane) = i.target.pane.filter(|_| !delegated.is_empty()) {
+            self.start_if_lazy(pane);
+        }
         for a in delegated {
+            if let Action::Console(qd_mux::ConsoleOp::Add(rule)) = &a {
+                for name in ["from", "to"].into_iter().filter_map(|end| rule.settings.get(end)) {
+                    self.start_lazy_source(name);
+                }
+            }
             done.output.push_str(&match &a {
                 Action::Op(op) => self.operate(*op, i.target)?,
                 Action::Arrange(a) => self.arrange(a, i.target)?,
@@ -518,7 +526,9 @@ impl Session {
         match path {
             None => Ok(text),
             Some(p) => {
-                qd_os::private::write(p, text).map_err(|e| format!("cannot write {p}: {e}"))?;
+                qd_os::blocking::check_responds(p)
+                    .and_then(|()| qd_os::private::write(p, text))
+                    .map_err(|e| format!("cannot write {p}: {e}"))?;
                 Ok(String::new())
             }
         }

@@ -92,10 +92,25 @@ impl SessionEnv {
     }
 }
 
-/// The settings of engine panes that are paths, one on each line.
-const PATH_SETTINGS: &[&str] = &[
-    "api-sock", "ca", "cert", "config", "data", "drive", "initrd", "kernel", "key", "snapshot", "state",
+/// The settings of engine panes that name files to read when the pane opens, one on each line.
+pub(crate) const INPUT_SETTINGS: &[&str] = &[
+    "ca",
+    "cert",
+    "config",
+    "drive",
+    "initrd",
+    "kernel",
+    "key",
+    "password-file",
+    "snapshot",
 ];
+
+/// Returns whether a pane's setting holds paths.
+pub(crate) fn is_path_setting(name: &str) -> bool {
+    name.starts_with("path")
+        || [PaneSpec::EDIT, "api-sock", "data", "file", "state"].contains(&name)
+        || INPUT_SETTINGS.contains(&name)
+}
 
 /// Expands `~` and variables in a path, unless a file has this very name.
 fn expand(path: &str) -> String {
@@ -123,7 +138,7 @@ pub(crate) fn with_expanded_paths(session: &Session, spec: &PaneSpec) -> PaneSpe
         *program = expand(program);
     }
     for (name, value) in &mut spec.args {
-        if name == PaneSpec::EDIT || name.starts_with("path") || PATH_SETTINGS.contains(&name.as_str()) {
+        if is_path_setting(name) {
             *value = value.split('\n').map(expand).collect::<Vec<_>>().join("\n");
         }
     }

@@ -9,6 +9,7 @@ mod client;
 mod compat;
 mod confirm;
 mod console;
+mod deferred;
 mod direct;
 mod discovery;
 mod env;

@@ -35,6 +35,7 @@ impl Session {
                     "pid": s.pane.pid(), "exited": s.pane.is_dead(), "crashed": s.crashed,
                     "x": p.inner.x, "y": p.inner.y, "columns": p.inner.w, "rows": p.inner.h,
                     "floating": p.floating, "pinned": tab.is_pinned(p.pane), "folded": p.folded, "waiting": waits,
+                    "lazy": s.is_lazy(),
                     "marked": self.model.group().contains(&pane),
                     "store_address": s.pane.store_address().and_then(Result::ok),
                     "store_error": s.pane.store_address().and_then(Result::err),

@@ -12,7 +12,7 @@ use qd_ui::{
     pane_frame::{FrameState, PaneFrame},
 };
 
-use crate::{messages::Level, overlays::Purpose, session::Session};
+use crate::{deferred::PathProblem, messages::Level, overlays::Purpose, session::Session};
 
 const MAX_FORM_COLUMNS: u16 = 90;
 
@@ -202,6 +202,7 @@ impl Session {
                 .map(|number| format!("{}-{number}", spec.kind))
                 .find(|name| !is_taken(name));
         }
+        self.check_paths(&spec).map_err(PathProblem::into_message)?;
         let before = self.model.clone();
         let action = Action::NewPane { spec, direction: None };
         let mut other_effects = Vec::new();

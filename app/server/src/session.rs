@@ -138,6 +138,8 @@ pub(crate) struct Session {
     pub(crate) command_history: Vec<String>,
     pub(crate) config_stamp: Option<SystemTime>,
     pub(crate) next_config_check: Instant,
+    /// The unfinished check of the configuration file's modification time.
+    pub(crate) config_check: Option<qd_os::blocking::BlockingCall<Option<SystemTime>>>,
     pub(crate) hints: qd_config::Hints,
     pub(crate) env: crate::env::SessionEnv,
     pub(crate) buffers: crate::buffers::PasteBuffers,
@@ -243,6 +245,7 @@ impl Session {
             hints: loaded.config.hints,
             config_stamp: crate::settings::stamp(&options.config_path),
             next_config_check: now,
+            config_check: None,
             config: loaded.config.clone(),
             keymap: loaded.keymap.clone(),
             theme,
@@ -367,6 +370,7 @@ impl Session {
                 }
             }
             self.tick();
+            self.start_deferred();
             let due = [
                 self.ops_due(),
                 self.upgrade_due(),
@@ -692,9 +696,10 @@ impl Session {
             .map(|(id, _)| id)
             .collect();
         late.into_iter().for_each(|id| self.touch(id));
+        self.reload_if_changed();
         if now >= self.next_config_check && self.clients.values().any(Client::is_attached) {
             self.next_config_check = now + Duration::from_secs(1);
-            self.reload_if_changed();
+            self.start_config_check();
         }
     }
 

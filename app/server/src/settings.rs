@@ -59,7 +59,8 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
         .into_iter()
         .filter(|_| is_path);
     for file in &paths.chain([dir.join(format!("{name}.kdl"))]).collect::<Vec<_>>() {
-        let text = match qd_os::input::read_text(file, MAX_FILE_BYTES) {
+        let read = qd_os::blocking::check_responds(file).and_then(|()| qd_os::input::read_text(file, MAX_FILE_BYTES));
+        let text = match read {
             Ok(t) => t,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
             Err(e) => return Err(format!("cannot read the layout {}: {e}", file.display())),
@@ -155,10 +156,30 @@ impl Session {
         layout_dir(&self.config, &self.options.layout_dir)
     }
 
+    /// Reads the configuration's modification time on another thread, since the home directory can hang.
+    pub(crate) fn start_config_check(&mut self) {
+        if self.config_check.is_none() {
+            let (path, known, wake) = (
+                self.options.config_path.clone(),
+                self.config_stamp,
+                self.reactor.waker(),
+            );
+            let finished = move |found| {
+                if found != known {
+                    wake();
+                }
+            };
+            self.config_check = qd_os::blocking::BlockingCall::start(move || stamp(&path), finished).ok();
+        }
+    }
+
     pub(crate) fn reload_if_changed(&mut self) {
-        let now = stamp(&self.options.config_path);
-        if now != self.config_stamp {
-            self.config_stamp = now;
+        let Some(found) = self.config_check.as_ref().and_then(|call| call.try_take()) else {
+            return;
+        };
+        self.config_check = None;
+        if found != self.config_stamp {
+            self.config_stamp = found;
             self.reload();
         }
     }

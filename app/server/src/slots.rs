@@ -10,6 +10,7 @@ use qd_tty::Size;
 use tracing::warn;
 
 use crate::{
+    deferred::{Deferred, LAZY, PathProblem},
     messages::Level,
     reactor::{Interest, Ready, Token},
     session::Session,
@@ -60,6 +61,8 @@ pub(crate) struct Slot {
     pub(crate) silent: bool,
     /// The command that receives its program's output.
     pub(crate) pipe: Option<String>,
+    /// Why it has not been opened yet.
+    pub(crate) deferred: Option<Deferred>,
 }
 
 impl Session {
@@ -71,10 +74,11 @@ impl Session {
         Size::new(inner.cols.max(1), inner.rows.max(1))
     }
 
-    /// Opens a pane that was suspended or had failed to open.
+    /// Opens a pane that was suspended, was deferred or had failed to open.
     pub(crate) fn respawn(&mut self, id: PaneId) {
         if let Some(mut s) = self.slots.remove(&id) {
             s.spec.args.remove(PaneSpec::SUSPENDED);
+            s.spec.args.remove(LAZY);
             self.spawn(id, s.spec);
             self.relayout();
         }
@@ -90,8 +94,22 @@ impl Session {
             let idle = IdlePane::waiting(&spec.kind, &default_title(&spec, &self.config));
             return self.install(id, spec, Box::new(idle), PaneState::Exited);
         }
+        if spec.args.get(LAZY).is_some_and(|v| v == "true") && self.factories.kind(&spec.kind).is_some() {
+            return self.defer(id, spec, "Starts when it is first shown or addressed.", Deferred::Lazy);
+        }
+        spec.args.remove(LAZY);
+        let checked = match self.check_paths(&spec) {
+            Err(PathProblem::Blocked(message, call)) => {
+                let text = format!("{message}. The pane starts when it does.");
+                return self.defer(id, spec, &text, Deferred::Blocked(call));
+            }
+            checked => checked.map_err(PathProblem::into_message),
+        };
         let past = self.take_saved_terminal(&mut spec);
-        match self.open_pane(id, &spec) {
+        self.connect(id, &spec);
+        let opened = checked.and_then(|()| self.open_pane(id, &spec));
+        self.resume_pipes(id);
+        match opened {
             Ok(pane) => self.install(id, spec, pane, PaneState::Running),
             Err(error) => {
                 self.report(Level::Error, &error);
@@ -198,6 +216,7 @@ impl Session {
     pub(crate) fn close(&mut self, id: PaneId) {
         self.unwatch(id);
         self.pane_closed(id);
+        self.resume_pipes(id);
         self.disconnect(id);
         self.orphans_due = Some(Instant::now() + HANGUP_GRACE);
         if let Some(s) = self.slots.remove(&id) {
@@ -277,6 +296,7 @@ impl Session {
 
     /// Sends input to a pane under the crash guard. Returns whether it was used.
     pub(crate) fn input_to(&mut self, id: PaneId, event: &qd_tty::InputEvent) -> bool {
+        self.start_if_lazy(id);
         let Some(s) = self.slots.get_mut(&id).filter(|s| s.crashed.is_none()) else {
             return true;
         };
@@ -485,7 +505,13 @@ impl Slot {
             printed: None,
             silent: false,
             pipe: None,
+            deferred: None,
         }
+    }
+
+    /// Returns whether it waits to be shown or addressed.
+    pub(crate) fn is_lazy(&self) -> bool {
+        matches!(self.deferred, Some(Deferred::Lazy))
     }
 }
 

@@ -97,7 +97,8 @@ impl Session {
         let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (id, slot) in &self.slots {
             let kind = self.factories.kind(slot.pane.kind());
-            let has_state = kind.is_some_and(|kind| kind.has_handover_state) && !slot.pane.is_dead();
+            let is_running = !slot.pane.is_dead() && slot.deferred.is_none();
+            let has_state = is_running && kind.is_some_and(|kind| kind.has_handover_state);
             if let Some(reason) = obstacle
                 .clone()
                 .filter(|_| has_state)

@@ -7,7 +7,7 @@ mod compat;
 mod discovery;
 pub mod pipe;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -88,6 +88,8 @@ pub struct Bus {
     recorder: RwLock<Option<Arc<Recorder>>>,
     alerts: Mutex<Vec<Alert>>,
     inlets: Mutex<BTreeMap<String, Arc<dyn inlet::Inlet>>>,
+    /// The names of panes that have not started yet.
+    suspended: tokio::sync::watch::Sender<BTreeSet<String>>,
 }
 
 impl Bus {
@@ -101,6 +103,7 @@ impl Bus {
             recorder: RwLock::default(),
             alerts: Mutex::default(),
             inlets: Mutex::default(),
+            suspended: tokio::sync::watch::Sender::default(),
         })
     }
 
@@ -134,6 +137,21 @@ impl Bus {
     /// Removes the inlet of a pane that has closed.
     pub fn remove_inlet(&self, name: &str) {
         self.inlets.lock().remove(name);
+    }
+
+    /// Makes pipes to a pane that has not started yet queue their records, instead of failing.
+    pub fn suspend_inlet(&self, name: &str) {
+        self.suspended.send_if_modified(|names| names.insert(name.to_owned()));
+    }
+
+    /// Lets pipes deliver to this pane again.
+    pub fn resume_inlet(&self, name: &str) {
+        self.suspended.send_if_modified(|names| names.remove(name));
+    }
+
+    async fn await_inlet(&self, name: &str) {
+        // The sender is a part of `self`, so the wait cannot fail.
+        let _ = self.suspended.subscribe().wait_for(|names| !names.contains(name)).await;
     }
 
     /// Returns the target of pipes to the named pane.

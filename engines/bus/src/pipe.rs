@@ -336,6 +336,7 @@ impl PipeTask {
     }
 
     async fn deliver_to_pane(&self, pane: &str, record: &Record) -> Result<(), String> {
+        self.bus.await_inlet(pane).await;
         let inlet = self.bus.find_inlet(pane);
         let inlet = inlet.ok_or_else(|| format!("pipeline or store `{pane}` not found"))?;
         match inlet.kind() {

@@ -50,11 +50,12 @@ pub fn load_arrangements(text: &str, file: &str) -> LoadedLayout {
     }
 }
 
-/// The text of a layout that is built in: `ops` (which `default` is), `single` (also called `compact`) or `shell`.
+/// The text of a layout that is built in: `default`, `ops`, `single` (also called `compact`) or `shell`.
 #[must_use]
 pub fn builtin_layout(name: &str) -> Option<&'static str> {
     match name {
-        "default" | "ops" => Some(include_str!("../../../../assets/layouts/ops.kdl")),
+        "default" => Some(include_str!("../../../../assets/layouts/default.kdl")),
+        "ops" => Some(include_str!("../../../../assets/layouts/ops.kdl")),
         // zellij's layouts that differ only in their bars.
         "single" | "compact" | "classic" | "disable-status-bar" => {
             Some(include_str!("../../../../assets/layouts/single.kdl"))

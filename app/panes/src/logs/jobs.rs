@@ -379,6 +379,7 @@ impl LogView {
     }
 
     fn check_not_source(&self, path: &Path) -> Fallible {
+        qd_os::blocking::check_responds(path).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         let Ok(real) = path.canonicalize() else { return Ok(()) };
         if self
             .snapshot()

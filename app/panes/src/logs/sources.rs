@@ -130,6 +130,9 @@ impl LogView {
         } else {
             text.to_owned()
         };
+        if is_path {
+            qd_os::blocking::check_responds(&location).map_err(|error| format!("cannot open {location}: {error}"))?;
+        }
         let count = open_one(&self.logs, &location, &mut self.feeds)?;
         self.nav.is_indexed = false;
         if !self.locations.contains(&location) {

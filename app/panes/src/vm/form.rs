@@ -72,7 +72,9 @@ pub(super) fn parse(form: &Form, base_dir: &Path) -> Result<(VmSpec, QuickConfig
         .chain(config.initrd.as_deref())
         .chain(drives)
     {
-        std::fs::File::open(file).map_err(|e| format!("cannot open {file}: {e}"))?;
+        qd_os::blocking::check_responds(file)
+            .and_then(|()| std::fs::File::open(file))
+            .map_err(|e| format!("cannot open {file}: {e}"))?;
     }
     Ok((spec, config))
 }

@@ -70,7 +70,15 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
     }
     let mut first_failure = None;
     loop {
-        match control::list_panes(&sockets, session).and_then(|panes| choose(&panes)) {
+        let address = control::list_panes(&sockets, session).and_then(|panes| {
+            let is_lazy = |pane: &&Value| pane["kind"] == "kv" && pane["lazy"] == true;
+            // It may be older than a running store, and must then be chosen.
+            match panes.iter().find(is_lazy) {
+                Some(pane) => control::start_pane(&sockets, session, pane).and(Err("it is starting".to_owned())),
+                None => choose(&panes),
+            }
+        });
+        match address {
             Ok(address) => return Ok(address),
             Err(cause) if first_failure.get_or_insert_with(Instant::now).elapsed() >= START_TIMEOUT => {
                 return Err(Failure::failed(format!(

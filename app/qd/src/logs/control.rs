@@ -26,6 +26,7 @@ const PIPELINES: ControlSockets = ControlSockets {
     kind: "logs",
     noun: "pipeline",
     start_command: "qd logs run",
+    pane_name: None,
     check_name: |name| qd_server::check_name(name).map_err(Failure::usage),
 };
 

@@ -24,6 +24,7 @@ const PROXIES: ControlSockets = ControlSockets {
     kind: "proxy",
     noun: "proxy",
     start_command: "qd proxy --listen 127.0.0.1:8080 --to 127.0.0.1:3000",
+    pane_name: Some("proxy"),
     check_name: |name| control::socket(Path::new(""), name).map(drop).map_err(Failure::usage),
 };
 

@@ -20,6 +20,7 @@ const VMS: ControlSockets = ControlSockets {
     kind: "vm",
     noun: "VM",
     start_command: "qd vm demo",
+    pane_name: Some("demo"),
     check_name: |name| names::check(name).map_err(Failure::usage),
 };
 
@@ -38,6 +39,7 @@ fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>)
 
 pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<(), Failure> {
     let filter = only.compile(&qd_core::Schema::empty())?;
+    VMS.start_lazy_pane(None)?;
     let dir = sockets()?;
     let runtime = runtime()?;
     let all: Vec<Value> = names::alive(&dir)

@@ -1,0 +1,93 @@
+//! Lazy panes of the default layout, and panes whose files would block the session.
+
+use serde_json::Value;
+
+use crate::harness::{House, until};
+
+fn default_session() -> House {
+    let house = House::new();
+    std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).unwrap();
+    house.ok(&["attach", "-b"]);
+    house
+}
+
+fn pane(house: &House, kind: &str) -> Value {
+    let panes = house.list("list-panes");
+    panes.into_iter().find(|pane| pane["kind"] == kind).unwrap()
+}
+
+fn lazy_kinds(house: &House) -> String {
+    let panes = house.list("list-panes");
+    let lazy = panes.iter().filter(|pane| pane["lazy"] == true);
+    Vec::from_iter(lazy.map(|pane| pane["kind"].as_str().unwrap())).join(" ")
+}
+
+#[test]
+fn the_default_layout_starts_only_its_first_tab() {
+    let house = default_session();
+    let panes = house.list("list-panes");
+    let first = panes.iter().filter(|pane| pane["tab_position"] == 1);
+    assert_eq!(
+        Vec::from_iter(first.map(|pane| pane["kind"].as_str().unwrap())),
+        ["terminal", "host", "logs"]
+    );
+    assert!(panes.iter().all(|pane| pane["exited"] == false), "{panes:?}");
+    assert_eq!(lazy_kinds(&house), "proxy pipeline kv vm search");
+    assert!(!house.path().join("state/quarterdeck/engines/main/kv").exists());
+
+    house.act("go-to-tab 2");
+    until("the shown tab to start", || {
+        (lazy_kinds(&house) == "kv vm search").then_some(())
+    });
+}
+
+#[test]
+fn commands_start_the_pane_that_they_address() {
+    let house = default_session();
+    house.ok(&["--session", "main", "kv", "put", "ship", "Ada"]);
+    assert_eq!(lazy_kinds(&house), "proxy pipeline vm search");
+    // The pipe has kept the session's first record for the store.
+    until("the piped record", || {
+        let found = house.run(&["--session", "main", "kv", "get", "session/started"]);
+        String::from_utf8_lossy(&found.stdout)
+            .contains("started the session")
+            .then_some(())
+    });
+
+    assert!(
+        house
+            .fails(&["proxy", "stat", "--name", "other"], 1)
+            .contains("cannot connect")
+    );
+    assert_eq!(lazy_kinds(&house), "proxy pipeline vm search");
+    house.ok(&["proxy", "stat"]);
+    house.act(&format!("dump-screen --pane-id {}", pane(&house, "search")["id"]));
+    house.act("add-pipe pipeline --from session");
+    assert_eq!(lazy_kinds(&house), "vm");
+    assert!(house.ok(&["vm", "ls"]).contains("demo"));
+    assert_eq!(lazy_kinds(&house), "");
+}
+
+#[test]
+fn an_upgrade_keeps_started_panes_running_and_lazy_ones_lazy() {
+    let house = default_session();
+    house.ok(&["--session", "main", "kv", "put", "ship", "Ada"]);
+    let address = pane(&house, "kv")["store_address"].clone();
+    house.ok(&["upgrade"]);
+    assert_eq!(lazy_kinds(&house), "proxy pipeline vm search");
+    assert!(house.ok(&["--session", "main", "kv", "get", "ship"]).contains("Ada"));
+    assert_eq!(pane(&house, "kv")["store_address"], address);
+}
+
+#[test]
+fn a_named_pipe_as_a_configuration_fails_only_its_pane() {
+    let house = House::new();
+    house.ok(&["attach", "-b"]);
+    let pipe = house.path().join("pipe.yaml");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR).unwrap();
+    for kind in ["proxy", "pipeline", "vm"] {
+        let id = house.act(&format!("new-pane --kind {kind} --arg config={}", pipe.display()));
+        let screen = house.act(&format!("dump-screen --pane-id {}", id.trim()));
+        assert!(screen.contains("it is a named pipe"), "{kind}: {screen}");
+    }
+}
