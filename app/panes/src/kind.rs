@@ -1,7 +1,12 @@
 //! The descriptor of a kind of pane, and what a pane gets from its session. Panes import this, never the registry.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    any::Any,
+    path::PathBuf,
+    sync::{Arc, Weak},
+};
 
+use parking_lot::Mutex;
 use qd_bus::Outlet;
 use qd_core::{Handle, Supervisor, Wake};
 use qd_kit::{Field, ResourcePane, TimeCursor, View};
@@ -102,6 +107,9 @@ pub struct PaneContext {
     pub logs: qd_config::LogConfig,
 }
 
+/// The values that several panes of a session hold together, one of each type.
+pub(crate) type SharedValues = Mutex<Vec<Weak<dyn Any + Send + Sync>>>;
+
 /// Everything that opening a pane needs.
 pub(crate) struct OpenContext<'a> {
     pub(crate) runtime: &'a tokio::runtime::Handle,
@@ -111,9 +119,25 @@ pub(crate) struct OpenContext<'a> {
     pub(crate) time: TimeCursor,
     pub(crate) size: Size,
     pub(crate) outlet: &'a Arc<Outlet>,
+    pub(crate) shared: &'a SharedValues,
 }
 
 impl OpenContext<'_> {
+    /// Returns the session's value of this type, which is created unless another pane still holds it.
+    pub(crate) fn share<T: Any + Send + Sync>(
+        &self,
+        create: impl FnOnce() -> Result<T, Refused>,
+    ) -> Result<Arc<T>, Refused> {
+        let mut values = self.shared.lock();
+        values.retain(|value| value.strong_count() > 0);
+        if let Some(value) = values.iter().find_map(|value| value.upgrade()?.downcast().ok()) {
+            return Ok(value);
+        }
+        let value = Arc::new(create()?);
+        values.push(Arc::<T>::downgrade(&value));
+        Ok(value)
+    }
+
     pub(crate) fn publish(&self, engine: &dyn Handle) {
         self.outlet.forward(engine, self.runtime);
     }

@@ -11,7 +11,10 @@ use qd_kit::TimeCursor;
 use qd_mux::PaneSpec;
 use qd_tty::Size;
 
-use crate::{Pane, PaneContext, PaneKind, Refused, kind::OpenContext};
+use crate::{
+    Pane, PaneContext, PaneKind, Refused,
+    kind::{OpenContext, SharedValues},
+};
 
 const KINDS: &[PaneKind] = &[
     #[cfg(feature = "host")]
@@ -51,6 +54,7 @@ pub struct Factories {
     time: TimeCursor,
     engines: OnceLock<Engines>,
     bus: Arc<Bus>,
+    shared: SharedValues,
 }
 
 struct Engines {
@@ -82,6 +86,7 @@ impl Factories {
             time,
             engines: OnceLock::new(),
             bus,
+            shared: SharedValues::default(),
         }
     }
 
@@ -152,6 +157,7 @@ impl Factories {
             time: self.time.clone(),
             size,
             outlet,
+            shared: &self.shared,
         };
         (kind.open)(&context, spec)
     }

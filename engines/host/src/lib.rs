@@ -1,1 +1,9 @@
-//! The host engine: samples, findings and their history.
+//! The host engine: samples, findings and their history. See `README.md` for the design.
+
+mod engine;
+mod monitor;
+mod record;
+
+pub use engine::{HostConfig, HostEngine, Observer};
+pub use monitor::{Monitor, TREND_PERIOD, Update};
+pub use record::{finding_record, finding_schema};

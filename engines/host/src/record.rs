@@ -1,0 +1,54 @@
+//! The records of findings.
+
+use qd_core::{Instant, Record, Schema, Severity, SourceId, filter::FieldType};
+use qd_host_model::FindingEvent;
+
+/// Returns the fields of [`finding_record`].
+#[must_use]
+pub fn finding_schema() -> Schema {
+    Schema::records()
+        .with("event", FieldType::Keyword, "finding-began or finding-ended")
+        .with("rule", FieldType::Keyword, "the finding's rule, such as disk-full")
+        .with(
+            "subject",
+            FieldType::Keyword,
+            "the affected mount point, cgroup or device",
+        )
+        .with("pid", FieldType::Number, "process ID")
+        .with("process", FieldType::Keyword, "process name")
+        .with("cgroup", FieldType::Keyword, "cgroup path")
+        .with("unit", FieldType::Keyword, "systemd unit")
+        .with("began", FieldType::Time, "when the finding began")
+        .with("duration", FieldType::Duration, "how long it lasted")
+        .with("evidence", FieldType::Text, "the figures behind a finding")
+}
+
+/// Builds the record for the beginning or end of a finding.
+///
+/// `at` should be the time of the sample that caused the event, so that the history at the record's time contains it.
+/// The start is in the field `began`, because `since:` is a directive of the filter language.
+#[must_use]
+pub fn finding_record(source: &SourceId, at: Instant, event: &FindingEvent) -> Record {
+    let (finding, name, severity, prefix) = match event {
+        FindingEvent::Began(finding) => (finding, "finding-began", finding.severity, ""),
+        FindingEvent::Ended(finding) => (finding, "finding-ended", Severity::Info, "ended: "),
+    };
+    let culprit = finding.culprit.as_ref();
+    let cause = culprit.map_or_else(String::new, |culprit| match culprit.pid {
+        Some(pid) => format!(": {} (pid {pid})", culprit.name),
+        None => format!(": {}", culprit.name),
+    });
+    Record::build(source, at, severity)
+        .field("event", name)
+        .field("rule", finding.rule.as_str())
+        .field("subject", finding.subject.as_str())
+        .field("pid", culprit.and_then(|culprit| culprit.pid))
+        .field("process", culprit.map(|culprit| culprit.name.as_str()))
+        .field("cgroup", finding.cgroup.clone())
+        .field("unit", finding.unit.as_deref())
+        .field("began", finding.since)
+        .field("duration", finding.ended.map(|ended| ended.since(finding.since)))
+        .field("evidence", finding.evidence.join("\n"))
+        .body(format!("{prefix}{}{cause}", finding.summary))
+        .finish()
+}
