@@ -99,9 +99,14 @@ fn clients_connect_and_shells_survive_without_descriptors() {
 
 #[test]
 fn the_default_layout_gives_a_shell_under_tight_limits() {
-    for limit in ["-n 24", "-n 28", "-n 40", "-f 0"] {
+    let limits = ["-n 24", "-n 28", "-n 40", "-f 0"];
+    for (limit, layout) in limits
+        .into_iter()
+        .flat_map(|limit| [(limit, "default"), (limit, "ops")])
+    {
         let house = House::new();
-        let script = format!("ulimit {limit}; exec \"$0\" --layout ops attach -b");
+        std::fs::remove_file(house.path().join("config/quarterdeck/layouts/default.kdl")).unwrap();
+        let script = format!("ulimit {limit}; exec \"$0\" --layout {layout} attach -b");
         let mut shell = std::process::Command::new("sh");
         let started = shell
             .args(["-c", &script, crate::harness::qd()])

@@ -177,7 +177,7 @@ fn every_size_shows_something() {
 #[test]
 fn the_default_layout_classifies_the_machines_logs() {
     let house = House::new();
-    let real = include_str!("../../assets/layouts/ops.kdl");
+    let real = include_str!("../../assets/layouts/default.kdl");
     house.file("config/quarterdeck/layouts/real.kdl", real);
     let t = house.term(&["--layout", "real"], 110, 70);
     t.wait_prompt();

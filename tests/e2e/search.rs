@@ -342,7 +342,7 @@ fn a_new_session_has_a_search_of_its_directory_and_it_is_usable_at_any_size() {
     house.file("here.txt", "the one needle\n");
     let t = house.term(&[], 80, 24);
     t.wait_prompt();
-    house.act("focus-previous-pane");
+    t.leader("5");
     t.wait_text("type a pattern");
     t.send("one needle");
     t.wait_text("here.txt  1");

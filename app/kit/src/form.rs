@@ -78,16 +78,15 @@ impl Field {
             _ if value.is_empty() => self
                 .is_required
                 .then(|| format!("`{}` is required: {}", self.name, self.help)),
-            // Opening a pipe without a writer would block the whole session.
-            FieldKind::Path => {
-                let is_pipe = |path: &&str| {
-                    base.join(qd_os::path::expand(path))
-                        .metadata()
-                        .is_ok_and(|file| file.file_type().is_fifo())
-                };
-                let pipe = value.split(',').map(str::trim).find(is_pipe)?;
-                Some(format!("cannot use {pipe}: it is a named pipe"))
-            }
+            FieldKind::Path => value.split(',').map(str::trim).find_map(|typed| {
+                let path = base.join(qd_os::path::expand(typed));
+                if let Err(error) = qd_os::blocking::check_responds(&path) {
+                    return Some(format!("cannot use {typed}: {error}"));
+                }
+                // Opening a pipe without a writer would block the whole session.
+                let is_pipe = path.metadata().is_ok_and(|file| file.file_type().is_fifo());
+                is_pipe.then(|| format!("cannot use {typed}: it is a named pipe"))
+            }),
             FieldKind::Choice(words) if !words.contains(&value) => Some(format!(
                 "invalid {} `{value}`: expected {}",
                 self.name,
@@ -212,7 +211,7 @@ impl Form {
         let typed = input.before().rsplit(',').next().unwrap_or_default().trim_start();
         let (start, names): (usize, Vec<String>) = match field.kind {
             _ if typed.is_empty() => return false,
-            FieldKind::Path if !self.base.join(qd_os::path::expand(typed)).is_file() => {
+            FieldKind::Path if is_incomplete(&self.base.join(qd_os::path::expand(typed))) => {
                 let choices = Choice::paths(typed, &self.base);
                 (
                     choices.first().map_or(0, |choice| choice.start),
@@ -278,4 +277,9 @@ impl Form {
         );
         cursor
     }
+}
+
+/// Returns whether a path can be completed further.
+fn is_incomplete(path: &Path) -> bool {
+    qd_os::blocking::check_responds(path).is_ok() && !path.is_file()
 }

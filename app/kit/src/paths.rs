@@ -14,6 +14,7 @@ pub fn complete(text: &str, whole: &Path) -> (usize, Vec<String>) {
     let inside = whole.as_os_str().to_string_lossy().ends_with('/') || typed.is_empty();
     let dir = if inside { Some(whole) } else { whole.parent() };
     let entries = dir
+        .filter(|dir| qd_os::blocking::check_responds(dir).is_ok())
         .into_iter()
         .flat_map(std::fs::read_dir)
         .flatten()

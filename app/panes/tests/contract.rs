@@ -1,7 +1,9 @@
 //! The contract of every registered kind of pane: readable cells in every theme, and one meaning for each verb's key.
 #![cfg(all(
+    feature = "host",
     feature = "kv",
     feature = "logs",
+    feature = "probe",
     feature = "proxy",
     feature = "search",
     feature = "vm"
