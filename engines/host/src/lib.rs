@@ -1,6 +1,7 @@
 //! The host engine: samples, findings and their history. See `README.md` for the design.
 
 mod engine;
+pub mod history;
 mod monitor;
 mod record;
 

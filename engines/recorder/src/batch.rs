@@ -10,6 +10,7 @@ use qd_core::{Clock as _, RealClock, Record, Severity, Timestamp, input_priority
 use crate::{
     RecordRedactor, RecorderError, Settings, Track,
     store::{self, Changes, FINE_INTERVAL, RECORDS, Store, StoredPack},
+    stream::StreamWriter,
     tape::{Tape, entries},
     tape_redactor::TapeRedactor,
     trigram_index::Index,
@@ -39,6 +40,7 @@ pub(crate) struct Writer {
     records: OpenPack,
     record_redactor: RecordRedactor,
     tapes: BTreeMap<Track, (OpenPack, TapeRedactor)>,
+    streams: StreamWriter,
     /// Data was lost since the last commit.
     is_interrupted: bool,
     /// The number of times that storing resumed after a loss.
@@ -51,6 +53,8 @@ pub(crate) struct Writer {
 pub(crate) struct Batch {
     pub(crate) records: Vec<Record>,
     pub(crate) tapes: Vec<(Track, TapeBatch)>,
+    /// Parts of streams, which their owners have redacted.
+    pub(crate) streams: Vec<(&'static str, Tape)>,
     pub(crate) closing: bool,
 }
 
@@ -96,7 +100,8 @@ impl Writer {
 
     /// Returns the number of records written. On failure the whole batch is lost.
     pub(crate) fn write(&mut self, mut batch: Batch) -> Result<u64, RecorderError> {
-        if self.store.is_none() && batch.closing && batch.records.is_empty() && batch.tapes.is_empty() {
+        let is_empty = batch.records.is_empty() && batch.tapes.is_empty() && batch.streams.is_empty();
+        if self.store.is_none() && batch.closing && is_empty {
             return Ok(0);
         }
         if !batch.closing && self.store.as_ref().is_some_and(Store::is_unlinked) {
@@ -136,6 +141,7 @@ impl Writer {
     /// Closes the file and drops all state that refers to its packs. Committed packs stay as they are.
     fn interrupt(&mut self) {
         (self.store, self.records, self.is_interrupted) = (None, OpenPack::default(), true);
+        self.streams = StreamWriter::default();
         for (open, redactor) in self.tapes.values_mut() {
             *open = OpenPack::default();
             redactor.stream.mark_gap();
@@ -170,7 +176,8 @@ impl Writer {
             .records
             .iter()
             .map(Record::wall)
-            .chain(batch.tapes.iter().map(|(_, s)| s.tape.last));
+            .chain(batch.tapes.iter().map(|(_, s)| s.tape.last))
+            .chain(batch.streams.iter().map(|(_, part)| part.last));
         // A record with a future timestamp must not expire all others.
         let now = times.max().unwrap_or_default().min(RealClock::new().now().wall);
         let written = store.transaction(|changes| {
@@ -185,6 +192,9 @@ impl Writer {
             }
             for (track, slot) in &batch.tapes {
                 self.write_tape(changes, *track, slot)?;
+            }
+            for (name, part) in &batch.streams {
+                self.streams.write(changes, name, part, self.settings.limits.bytes)?;
             }
             Ok(count)
         })?;

@@ -5,6 +5,7 @@
 #[allow(deprecated)]
 pub use crate::compat::Extra;
 use std::path::Path;
+use std::time::Duration;
 
 use qd_core::Timestamp;
 use rusqlite::types::ToSqlOutput;
@@ -13,10 +14,15 @@ use rusqlite::{Connection, params};
 use crate::store::{self, Changes, RECORDS, StoredPack};
 use crate::tape::Tape;
 use crate::trigram_index::Index;
-use crate::{Reader, RecordRedactor, RecorderError, Redaction, TapeEntry, TrackInfo, integrity, pack};
+use crate::{
+    Reader, RecordRedactor, RecorderError, Redaction, StreamFormat, TapeEntry, Track, TrackInfo, integrity, pack,
+    stream,
+};
 
 /// Size in bytes at which a tape pack is closed even without a keyframe.
 const MAX_TAPE_PACK: usize = 1 << 20;
+/// How long before a bundle's range its streams are included, since an entry stays current until the next one.
+const STREAM_LEAD: Duration = Duration::from_secs(3);
 
 /// Additional contents of a bundle.
 #[derive(Debug, Clone, Default)]
@@ -53,6 +59,23 @@ pub fn write_redacted(
     from: Timestamp,
     to: Timestamp,
     extra: &Attachments<'_>,
+    rules: &Redaction,
+    path: &Path,
+) -> Result<u64, RecorderError> {
+    write_with_streams(recording, from, to, extra, &[], rules, path)
+}
+
+/// Like [`write_redacted`], and includes these streams from their last keyframe before the range. Other streams are left
+/// out, since they cannot be redacted.
+///
+/// # Errors
+/// When the recording cannot be read or the file cannot be written; the old file is untouched then.
+pub fn write_with_streams(
+    recording: &Reader,
+    from: Timestamp,
+    to: Timestamp,
+    extra: &Attachments<'_>,
+    streams: &[StreamFormat],
     rules: &Redaction,
     path: &Path,
 ) -> Result<u64, RecorderError> {
@@ -98,6 +121,7 @@ pub fn write_redacted(
             .tracks()?
             .iter()
             .try_for_each(|track| builder.copy_tape(track))?;
+        streams.iter().try_for_each(|format| builder.copy_stream(format))?;
         let redacted = builder.finish().map_err(failed)?;
         db.close().map_err(|(_, e)| failed(e))?;
         std::fs::rename(&new, path).map_err(io)?;
@@ -231,6 +255,39 @@ impl Builder<'_> {
                 .into
                 .name(track, &rules.text(&info.name))
                 .and_then(|()| self.into.count_redacted(track, &counts));
+        }
+        Ok(())
+    }
+
+    /// Copies the segments of a stream that overlap the range, and cuts them at its end.
+    fn copy_stream(&mut self, format: &StreamFormat) -> Result<(), RecorderError> {
+        let (source, track, to) = (self.source, stream::track_of(format.name), self.to);
+        let mut segments = source.stream_segments(format.name)?;
+        segments.retain(|segment| segment.last >= self.from.before(STREAM_LEAD) && segment.first <= to);
+        for segment in &segments {
+            let mut tape = Tape::default();
+            let entries = source.stream_entries(segment)?.into_iter();
+            for (index, (at, entry)) in entries.take_while(|(at, _)| *at <= to).enumerate() {
+                let entry = match (format.redact)(&entry, self.rules.redactor()) {
+                    Ok(entry) => entry,
+                    Err(error) => {
+                        source.note_damage(format!("history of {} at {at}: {error}", format.name));
+                        break;
+                    }
+                };
+                self.redacted += qd_redact::count_markers(&entry);
+                if tape.raw.len() >= MAX_TAPE_PACK {
+                    self.put(&StoredPack::new(track, &std::mem::take(&mut tape)), None);
+                }
+                match index {
+                    0 => tape.keyframe(at, &entry),
+                    _ => tape.output(at, &entry),
+                }
+            }
+            self.put(&StoredPack::new(track, &tape), None);
+        }
+        if self.written.is_ok() && !segments.is_empty() {
+            self.written = self.into.name(Track(track), format.name);
         }
         Ok(())
     }

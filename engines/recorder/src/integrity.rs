@@ -135,7 +135,8 @@ impl Reader {
             let name = self
                 .db()
                 .query_row("SELECT name FROM track WHERE id=?", [pack.track], |r| r.get(0));
-            format!("screen of {}", name.unwrap_or_else(|_| format!("track {}", pack.track)))
+            let what = if pack.track < RECORDS { "history" } else { "screen" };
+            format!("{what} of {}", name.unwrap_or_else(|_| format!("track {}", pack.track)))
         };
         let (first, last) = (pack.first, pack.last);
         self.note_damage(format!("pack {id} ({contents}, {first} to {last}): {cause}"));

@@ -2,7 +2,8 @@
 //!
 //! It stores engine *records* and *tapes*. A tape is a terminal's timestamped output between *keyframes* of the whole
 //! screen, from which an emulator can rebuild the screen at any time. Both are committed in batches of 400 ms, which is
-//! all that a killed process loses.
+//! all that a killed process loses. An engine can also store its own history as an opaque *stream*, which is committed
+//! every 20 seconds.
 //!
 //! [`Recorder`] never blocks its callers: it drops and counts what it cannot keep up with. [`Reader`] reads a live
 //! recording or an incident [`bundle`]. The crate depends on no emulator or engine. See `README.md` for the design.
@@ -18,6 +19,7 @@ mod read;
 mod redact;
 mod salvage;
 mod store;
+mod stream;
 mod summary;
 mod tape;
 mod tape_redactor;
@@ -33,6 +35,7 @@ use std::time::{Duration, SystemTime};
 pub use printable::Lines;
 pub use read::{HistogramBucket, Page, Query, Reader, TrackInfo};
 pub use redact::{RecordRedactor, Redaction, RuleError};
+pub use stream::{RedactEntry, StreamFormat, StreamSegment};
 pub use tape::{ScreenReplay, TapeEntry, keyframe_header, parse_keyframe};
 pub use write::{CaptureHint, Recorder, Settings, Stats};
 

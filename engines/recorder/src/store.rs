@@ -72,7 +72,7 @@ pub(crate) fn counted(n: i64) -> u64 {
 
 /// A row of the table `pack`.
 pub(crate) struct StoredPack {
-    /// [`RECORDS`] or a tape's ID.
+    /// [`RECORDS`], a tape's ID, or a stream's, which is below [`RECORDS`].
     pub(crate) track: i64,
     pub(crate) first: Timestamp,
     pub(crate) last: Timestamp,
@@ -114,6 +114,11 @@ impl StoredPack {
             Ok(pack)
         };
         db.prepare_cached(query)?.query_row([id], read).optional()
+    }
+
+    /// Returns the compressed size in bytes.
+    pub(crate) fn size(&self) -> u64 {
+        self.data.len() as u64
     }
 
     fn checksum(&self) -> u32 {

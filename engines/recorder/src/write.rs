@@ -5,7 +5,7 @@
 //! that fails.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use qd_core::{Record, Timestamp};
 
 use crate::batch::{Batch, TapeBatch, Writer};
+use crate::stream::PendingStreams;
 use crate::{Limits, RecorderError, Redaction, Track};
 
 /// Time for which a batch is collected. A killed process loses this much data.
@@ -86,6 +87,7 @@ struct Inbox {
     records: Vec<Record>,
     text: usize,
     tapes: BTreeMap<Track, Slot>,
+    streams: PendingStreams,
     settings: Option<Settings>,
     fresh: bool,
     /// Whether a caller is waiting for the next batch.
@@ -108,6 +110,7 @@ struct Shared {
 
 /// A handle for writing a recording.
 pub struct Recorder {
+    path: PathBuf,
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -134,9 +137,16 @@ impl Recorder {
                 source,
             })?;
         Ok(Self {
+            path: path.to_owned(),
             shared,
             thread: Mutex::new(Some(thread)),
         })
+    }
+
+    /// Returns the path of the recording.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     fn update_inbox<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
@@ -235,6 +245,28 @@ impl Recorder {
         self.update_inbox(|inbox| inbox.tapes.entry(track).or_default().batch.ended = true);
     }
 
+    /// Returns whether a stream's next entry must be a keyframe: at its start, and after entries were lost.
+    #[must_use]
+    pub fn needs_keyframe(&self, stream: &str) -> bool {
+        self.shared.inbox.lock().streams.needs_keyframe(stream)
+    }
+
+    /// Queues an entry of a stream, which the caller has redacted. It is committed within 20 seconds. An entry that is
+    /// not a keyframe is dropped while [`Recorder::needs_keyframe`] holds.
+    pub fn append(&self, stream: &'static str, at: Timestamp, entry: &[u8], is_keyframe: bool) {
+        let mut inbox = self.shared.inbox.lock();
+        let due = inbox.streams.due;
+        inbox.streams.append(stream, at, entry, is_keyframe);
+        if inbox.streams.due != due {
+            self.shared.more.notify_one();
+        }
+    }
+
+    /// Makes the next batch include the queued entries of all streams. Does not wait for it.
+    pub fn commit_streams(&self) {
+        self.update_inbox(|inbox| inbox.streams.make_due());
+    }
+
     /// Counts secrets that the caller has masked in the output or keyframe it is about to pass.
     pub fn count_redacted(&self, track: Track, count: u64) {
         self.shared.inbox.lock().tapes.entry(track).or_default().batch.redacted += count;
@@ -261,6 +293,7 @@ impl Recorder {
     /// Fails with the message of the write error.
     pub fn flush(&self) -> Result<(), String> {
         let mut inbox = self.shared.inbox.lock();
+        inbox.fresh |= inbox.streams.make_due();
         let wanted = inbox.taken + u64::from(inbox.fresh);
         inbox.urgent = inbox.fresh;
         self.shared.more.notify_one();
@@ -305,7 +338,11 @@ impl Inbox {
             }
             !ended
         });
+        if self.closing {
+            self.streams.make_due();
+        }
         Batch {
+            streams: self.streams.take_due(),
             records: std::mem::take(&mut self.records),
             tapes,
             closing: self.closing,
@@ -317,10 +354,15 @@ fn run(shared: &Shared, mut writer: Writer) {
     loop {
         let mut inbox = shared.inbox.lock();
         while !inbox.fresh {
-            if inbox.stats.trouble.is_none() {
-                shared.more.wait(&mut inbox);
-            } else if shared.more.wait_for(&mut inbox, RETRY_INTERVAL).timed_out() {
-                break;
+            let retry = inbox
+                .stats
+                .trouble
+                .as_ref()
+                .map(|_| std::time::Instant::now() + RETRY_INTERVAL);
+            match retry.into_iter().chain(inbox.streams.due).min() {
+                None => shared.more.wait(&mut inbox),
+                Some(due) if shared.more.wait_until(&mut inbox, due).timed_out() => break,
+                Some(_) => {}
             }
         }
         let until = std::time::Instant::now() + BATCH_INTERVAL;
@@ -347,6 +389,9 @@ fn run(shared: &Shared, mut writer: Writer) {
         inbox.stats.records_lost += queued - count;
         let trouble = written.err();
         let is_changed = trouble != inbox.stats.trouble || writer.gaps != inbox.gaps;
+        if writer.gaps != inbox.gaps {
+            inbox.streams.mark_gap();
+        }
         (inbox.stats.trouble, inbox.gaps) = (trouble, writer.gaps);
         if inbox.stats.trouble.is_some() {
             // Output was lost, so every tape needs a new keyframe.

@@ -48,6 +48,13 @@ pub struct Redactor {
     rules: Vec<Regex>,
 }
 
+impl PartialEq for Redactor {
+    fn eq(&self, other: &Self) -> bool {
+        let patterns = self.rules.iter().map(Regex::as_str);
+        patterns.eq(other.rules.iter().map(Regex::as_str))
+    }
+}
+
 static CONFIGURED: RwLock<Redactor> = RwLock::new(Redactor { rules: Vec::new() });
 
 impl Redactor {

@@ -1,0 +1,120 @@
+//! The history of samples and findings: the last minutes in memory, and the rest in a stream of the recorder.
+
+mod frame;
+mod load;
+mod recent;
+mod redact;
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use qd_core::Timestamp;
+use qd_host_model::HostState;
+use qd_recorder::{Recorder, StreamFormat};
+use qd_redact::Redactor;
+
+pub use load::{Storage, load};
+use recent::RecentFrames;
+
+/// The history's stream in a recording.
+pub const STREAM: StreamFormat = StreamFormat {
+    name: "host",
+    redact: |entry, rules| Ok(frame::redact(entry, rules)?),
+};
+
+/// The time between full samples.
+const SEGMENT_PERIOD: Duration = Duration::from_secs(60);
+/// A segment ends early at this size, before compression.
+const MAX_SEGMENT_BYTES: usize = 24 << 20;
+/// The most frames in a segment. Readers ignore further ones.
+const MAX_SEGMENT_FRAMES: usize = 128;
+
+/// An error while encoding or decoding history.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HistoryError {
+    /// The frame was written by a newer build.
+    #[error("unsupported host history format {0}; this build reads format {known}", known = frame::FORMAT)]
+    Format(u8),
+    /// A sample exceeds the limits on its size or its number of items.
+    #[error("the sample is too large")]
+    TooLarge,
+    /// The frame refers to items that do not exist, or its lists do not match.
+    #[error("invalid host history: inconsistent frame")]
+    Inconsistent,
+    /// A value cannot be decoded.
+    #[error("invalid host history: {0}")]
+    Encoding(#[from] postcard::Error),
+    /// The recording cannot be read.
+    #[error(transparent)]
+    Recording(#[from] qd_recorder::RecorderError),
+}
+
+/// The segment that is being written.
+struct OpenSegment {
+    start: Timestamp,
+    frames: usize,
+    bytes: usize,
+    last: Arc<HostState>,
+    rules: Redactor,
+    /// Whether the recorder received the last frame.
+    is_recorded: bool,
+}
+
+impl OpenSegment {
+    /// Returns whether `state` can be stored as the changes since the last frame.
+    fn can_continue(&self, state: &HostState, rules: &Redactor, recorder: Option<&Recorder>) -> bool {
+        let (time, last) = (state.sample.time, &self.last.sample);
+        state
+            .previous
+            .as_ref()
+            .is_some_and(|previous| Arc::ptr_eq(previous, last))
+            && last.time < time
+            && time.since(self.start) < SEGMENT_PERIOD
+            && self.frames < MAX_SEGMENT_FRAMES
+            && self.bytes < MAX_SEGMENT_BYTES
+            && self.rules == *rules
+            && recorder.is_none_or(|recorder| self.is_recorded && !recorder.needs_keyframe(STREAM.name))
+    }
+}
+
+/// The writer of a session's history. It keeps the last minutes in memory, also while nothing is recorded.
+#[derive(Default)]
+pub struct History {
+    open: Mutex<Option<OpenSegment>>,
+    recent: Mutex<RecentFrames>,
+}
+
+impl History {
+    /// Redacts and stores the next state, and queues it for the recorder if there is one. Never waits for the disk.
+    pub fn add(
+        &self,
+        state: &Arc<HostState>,
+        rules: &Redactor,
+        recorder: Option<&Recorder>,
+    ) -> Result<(), HistoryError> {
+        let (mut open, time) = (self.open.lock(), state.sample.time);
+        let continued = open
+            .take()
+            .filter(|segment| segment.can_continue(state, rules, recorder));
+        let is_full = continued.is_none();
+        let mut segment = continued.unwrap_or_else(|| OpenSegment {
+            start: time,
+            frames: 0,
+            bytes: 0,
+            last: Arc::clone(state),
+            rules: rules.clone(),
+            is_recorded: false,
+        });
+        let frame = frame::encode(state, (!is_full).then_some(&*segment.last), &segment.rules)?;
+        if let Some(recorder) = recorder {
+            recorder.append(STREAM.name, time, &frame, is_full);
+        }
+        segment.frames += 1;
+        segment.bytes += frame.len();
+        (segment.last, segment.is_recorded) = (Arc::clone(state), recorder.is_some());
+        *open = Some(segment);
+        self.recent.lock().push(time, frame, is_full);
+        Ok(())
+    }
+}
