@@ -1,1 +1,18 @@
 //! Loads eBPF objects, selects the traced processes and reads ring buffers.
+//!
+//! An object includes `bpf/probe.h`, is compiled by `bpf/build` and embedded with [`include_bytes_aligned`].
+//! [`Probe::load`] loads it for a [`Target`]. Nothing is pinned, so everything detaches when the process exits.
+
+mod cgroup;
+mod error;
+mod event;
+mod privileges;
+mod probe;
+mod target;
+
+pub use aya::include_bytes_aligned;
+pub use error::LoadError;
+pub use event::{Header, KernelClock, c_string, split_event};
+pub use privileges::{Capability, kernel_btf, require};
+pub use probe::{Object, Probe, Progress};
+pub use target::{Target, start_ticks};
