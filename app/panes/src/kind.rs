@@ -13,7 +13,7 @@ use qd_kit::{Field, ResourcePane, TimeCursor, View};
 use qd_mux::PaneSpec;
 use qd_tty::Size;
 
-use crate::{Pane, Refused};
+use crate::{Pane, Recording, Refused, history::PendingLoads};
 
 /// How a pane behaves when the time cursor is in the past.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +120,9 @@ pub(crate) struct OpenContext<'a> {
     pub(crate) size: Size,
     pub(crate) outlet: &'a Arc<Outlet>,
     pub(crate) shared: &'a SharedValues,
+    pub(crate) loads: &'a PendingLoads,
+    /// The recording that the pane shows instead of this machine, in a replay.
+    pub(crate) replay: Option<&'a Recording>,
 }
 
 impl OpenContext<'_> {

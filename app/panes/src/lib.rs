@@ -23,6 +23,7 @@ mod access;
 mod compat;
 mod copy;
 mod crash_test;
+mod history;
 #[cfg(feature = "host")]
 mod host;
 mod idle;
@@ -54,6 +55,7 @@ mod vm;
 #[allow(deprecated)]
 pub use compat::{Keeper, Still, Surroundings, copied_words, moment, put_wrapped};
 pub use copy::copied_message;
+pub use history::{HISTORY_STREAMS, has_history};
 pub use idle::IdlePane;
 pub use kind::{Console, Page, PaneContext, PaneKind, PaneTemplate, TimeMode};
 #[cfg(feature = "logs")]

@@ -12,7 +12,8 @@ use qd_mux::PaneSpec;
 use qd_tty::Size;
 
 use crate::{
-    Pane, PaneContext, PaneKind, Refused,
+    Pane, PaneContext, PaneKind, Recording, Refused, has_history,
+    history::PendingLoads,
     kind::{OpenContext, SharedValues},
 };
 
@@ -55,6 +56,7 @@ pub struct Factories {
     engines: OnceLock<Engines>,
     bus: Arc<Bus>,
     shared: SharedValues,
+    loads: PendingLoads,
 }
 
 struct Engines {
@@ -87,6 +89,7 @@ impl Factories {
             engines: OnceLock::new(),
             bus,
             shared: SharedValues::default(),
+            loads: PendingLoads::default(),
         }
     }
 
@@ -143,6 +146,37 @@ impl Factories {
     /// Opens a pane of the kind that `spec` names, which publishes its records through `outlet`. Fails when the kind is
     /// unknown, an option is invalid, or the engine cannot be started.
     pub fn make(&self, spec: &PaneSpec, size: Size, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused> {
+        self.open(spec, size, outlet, None)
+    }
+
+    /// Opens a pane that shows its history in a recording, and neither reads nor changes this machine. Fails unless its
+    /// kind [has a history](has_history).
+    pub fn make_replayed(
+        &self,
+        spec: &PaneSpec,
+        size: Size,
+        outlet: &Arc<Outlet>,
+        recording: &Recording,
+    ) -> Result<Box<dyn Pane>, Refused> {
+        if !has_history(&spec.kind) {
+            return Err(Refused(format!("a {} pane has no history to replay", spec.kind)));
+        }
+        self.open(spec, size, outlet, Some(recording))
+    }
+
+    /// Returns whether a pane is loading a past state from its history.
+    #[must_use]
+    pub fn is_loading_history(&self) -> bool {
+        self.loads.any()
+    }
+
+    fn open(
+        &self,
+        spec: &PaneSpec,
+        size: Size,
+        outlet: &Arc<Outlet>,
+        replay: Option<&Recording>,
+    ) -> Result<Box<dyn Pane>, Refused> {
         let Some(kind) = self.kind(&spec.kind) else {
             let known: Vec<String> = self.kinds().into_iter().map(|(name, _)| name).collect();
             let unknown = || format!("unknown pane kind `{}`: expected {}", spec.kind, known.join(", "));
@@ -158,6 +192,8 @@ impl Factories {
             size,
             outlet,
             shared: &self.shared,
+            loads: &self.loads,
+            replay,
         };
         (kind.open)(&context, spec)
     }

@@ -103,7 +103,8 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
             parse_time(&args.to, &now)?.end(now.at),
         );
         let extra = bundle::Attachments::default();
-        let count = bundle::write_redacted(reader, from, to, &extra, rules, out).map_err(failure)?;
+        let count = bundle::write_with_streams(reader, from, to, &extra, qd_server::HISTORY_STREAMS, rules, out)
+            .map_err(failure)?;
         crate::print_stderr(&format!("wrote {}, {}", out.display(), qd_redact::summary(count)));
         return Ok(());
     }

@@ -308,6 +308,9 @@ impl Session {
                 self.restart_pane(id)?;
             }
             Action::Console(op) => return self.console_op(op, self.pane_of(target)?),
+            Action::DumpScreen { path, .. } if self.pane_of(target).is_ok_and(|id| self.has_history(id)) => {
+                self.dump_rebuilt(self.pane_of(target)?, path.clone());
+            }
             Action::DumpScreen { path, .. } if self.options.replay.is_some() => {
                 self.dump_recorded(self.pane_of(target)?, path.clone())?
             }

@@ -58,7 +58,7 @@ pub use log::SessionLog;
 pub use ops::{Replay, saved_view};
 #[cfg(feature = "logs")]
 pub use qd_panes::log_options;
-pub use qd_panes::{missing_engine_error, missing_engines};
+pub use qd_panes::{HISTORY_STREAMS, missing_engine_error, missing_engines};
 pub use restore::RestorePolicy;
 pub use saved_state::HolderResources;
 pub use session::{Options, ServeError, TestPanes, Welcome, serve};

@@ -8,6 +8,7 @@ use std::{
 
 use qd_core::{Cursor, TimeSpec, Timestamp};
 use qd_mux::{Action, OnExit, PaneId, PaneSpec};
+use qd_panes::HISTORY_STREAMS;
 use qd_recorder::{Query, Reader, Redaction, bundle, export};
 
 use super::replay;
@@ -165,6 +166,9 @@ impl Session {
                     report(&path, har.log.redacted, None)
                 })
             }
+            Some("cast") if self.has_history(pane) => {
+                return Err("this pane's screen is not recorded: export its history as a bundle (.qdb)".to_owned());
+            }
             Some("cast") => {
                 let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no recording")?);
                 Box::new(move || {
@@ -196,8 +200,8 @@ impl Session {
                         files: &files,
                     };
                     let reader = recording.open()?;
-                    let count =
-                        bundle::write_redacted(&reader, from, to, &extra, &rules, &path).map_err(|e| e.to_string())?;
+                    let count = bundle::write_with_streams(&reader, from, to, &extra, HISTORY_STREAMS, &rules, &path)
+                        .map_err(|e| e.to_string())?;
                     report(&path, count, omissions(&recording, &reader))
                 })
             }

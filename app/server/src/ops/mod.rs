@@ -3,6 +3,7 @@
 
 mod board;
 mod export;
+mod history;
 #[cfg(feature = "search")]
 mod past;
 mod recording;

@@ -1,5 +1,6 @@
 //! Connects every pane to the bus and records its screen. A terminal's output is passed on after a round's frames, so
-//! that no echo waits for it. An engine's pane is drawn off screen, and its changed rows are recorded.
+//! that no echo waits for it. An engine's pane is drawn off screen, and its changed rows are recorded,
+//! unless it stores its own [history](super::history).
 
 use std::{
     collections::BTreeMap,
@@ -55,6 +56,8 @@ pub(super) struct RecordingState {
 struct PaneTrack {
     outlet: Arc<Outlet>,
     track: Track,
+    /// Whether the screen is recorded at all.
+    has_tape: bool,
     wants: CaptureHint,
     /// The earliest time of the next keyframe or drawing.
     rest: Instant,
@@ -260,7 +263,7 @@ impl Session {
             .iter_mut()
             .filter(|(id, _)| only.is_none_or(|only| only == **id))
         {
-            if let Some(recorder) = tape.outlet.recorder() {
+            if let Some(recorder) = tape.outlet.recorder().filter(|_| tape.has_tape) {
                 let keyframe = [
                     qd_recorder::keyframe_header(40, 1),
                     b"The recording was off at this time.".to_vec(),
@@ -324,6 +327,7 @@ impl Session {
         let tape = PaneTrack {
             outlet: Arc::clone(&outlet),
             track,
+            has_tape: !qd_panes::has_history(&spec.kind),
             wants: CaptureHint::Picture,
             rest: now,
             shape: None,
@@ -418,7 +422,7 @@ impl Session {
             // This round's frames are already drawn.
             next = Some(now);
         }
-        for (id, tape) in &mut self.ops.tapes.panes {
+        for (id, tape) in self.ops.tapes.panes.iter_mut().filter(|(_, tape)| tape.has_tape) {
             let Some(slot) = self.slots.get_mut(id) else { continue };
             let published = tape.outlet.published();
             let again = match slot.pane.terminal() {

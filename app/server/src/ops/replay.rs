@@ -1,11 +1,11 @@
-//! A session that shows a recording. The file is untrusted, so nothing in it is run: every pane is a recorded screen,
-//! its pipes and configuration are ignored, and only read-only actions are allowed.
+//! A session that shows a recording. The file is untrusted, so nothing in it is run: every pane is a recorded screen
+//! or shows its [history](super::history), its pipes and configuration are ignored, and only read-only actions are allowed.
 
 use std::path::Path;
 
 use qd_core::{Filter, TimeContext, TimeSpec, Timestamp, Value};
 use qd_mux::{Action, Category, ConsoleOp, LayoutSpec, PaneId, PaneSpec, TabSpec};
-use qd_panes::{Pane, RecordedScreen, Recording};
+use qd_panes::{HISTORY_STREAMS, Pane, RecordedScreen, Recording};
 use qd_recorder::{Query, Reader, RecorderError, Track};
 
 use crate::{messages::Level, session::Session};
@@ -52,6 +52,16 @@ pub(super) fn origin(spec: &PaneSpec) -> Option<(String, Track)> {
     ))
 }
 
+/// Writes a screen's text to `path`, or else returns it as the action's output.
+pub(super) fn deliver_dump(text: String, path: Option<String>) -> Result<String, String> {
+    match path {
+        Some(path) => qd_os::private::write(&path, text)
+            .map(|()| String::new())
+            .map_err(|e| format!("cannot write {path}: {e}")),
+        None => Ok(text),
+    }
+}
+
 impl Replay {
     /// Opens a bundle or a session's recording at a time in the filter language's syntax, or else at its end. Fails
     /// when the file is empty or not a recording, or the time is invalid.
@@ -90,13 +100,22 @@ impl Replay {
             let played = reader.moment(t.track, at).ok().flatten();
             std::cmp::Reverse(played.map(|m| m.after.last().map_or(m.taken, |(when, _)| *when)))
         });
-        for tape in loose.iter().take(MAX_EXTRA_TABS) {
-            let own = LayoutSpec::single(spec(PaneSpec::TERMINAL, &tape.name, &tape.name, tape.track)).tabs;
+        let mut add_tab = |kind: &str, name: &str, track| {
+            let own = LayoutSpec::single(spec(kind, name, name, track)).tabs;
             layout.tabs.extend(own.into_iter().map(|tab| TabSpec {
-                name: Some(tape.name.clone()),
+                name: Some(name.to_owned()),
                 focus: false,
                 ..tab
             }));
+        };
+        for tape in loose.iter().take(MAX_EXTRA_TABS) {
+            add_tab(PaneSpec::TERMINAL, &tape.name, tape.track);
+        }
+        for kind in HISTORY_STREAMS.iter().map(|stream| stream.name) {
+            let is_placed = model.panes().any(|pane| pane.spec.kind == kind);
+            if !is_placed && !reader.stream_segments(kind).map_err(describe)?.is_empty() {
+                add_tab(kind, kind, Track(0));
+            }
         }
         if layout.tabs.is_empty() {
             layout = LayoutSpec::single(PaneSpec::default());
@@ -154,6 +173,7 @@ impl Session {
         let Some(replay) = self.options.replay.clone() else {
             return false;
         };
+        self.factories.time().set(Some(replay.at));
         let effects = self.model.open(&replay.layout);
         self.run_effects(effects);
         for (id, slot) in &self.slots {
@@ -174,11 +194,17 @@ impl Session {
     /// Opens a pane of a replay.
     pub(crate) fn open_replayed(
         &self,
-        _id: PaneId,
-        _spec: &PaneSpec,
-        _outlet: &std::sync::Arc<qd_bus::Outlet>,
+        id: PaneId,
+        spec: &PaneSpec,
+        outlet: &std::sync::Arc<qd_bus::Outlet>,
     ) -> Result<Box<dyn Pane>, String> {
-        Ok(Box::new(RecordedScreen::from_message("")))
+        if !qd_panes::has_history(&spec.kind) {
+            return Ok(Box::new(RecordedScreen::from_message("")));
+        }
+        let opened = self
+            .factories
+            .make_replayed(spec, self.size_of(id), outlet, &self.recording()?);
+        opened.map_err(|e| e.to_string())
     }
 
     /// Rejects actions that would start, change or stop something in a replay.
@@ -219,13 +245,7 @@ impl Session {
         let (recording, track) = (self.recording()?, self.track(pane).ok_or("this pane has no recording")?);
         let at = self.factories.time().get().unwrap_or(self.present().at);
         self.ops.slow = Some(Box::new(move || {
-            let text = RecordedScreen::play(&recording.open()?, track, at).screen_text();
-            match path {
-                Some(path) => qd_os::private::write(&path, text)
-                    .map(|()| String::new())
-                    .map_err(|e| format!("{path}: {e}")),
-                None => Ok(text),
-            }
+            deliver_dump(RecordedScreen::play(&recording.open()?, track, at).screen_text(), path)
         }));
         Ok(())
     }

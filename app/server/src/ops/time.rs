@@ -11,7 +11,7 @@ use std::{
 use qd_core::{Cursor, Record, Timestamp};
 use qd_frame::Frame;
 use qd_mux::{Action, ConsoleOp, Mode, PaneId, PaneSpec};
-use qd_panes::{Factories, RecordedScreen, TimeMode, Timeline, TimelineRequest};
+use qd_panes::{Factories, RecordedScreen, TimeMode, Timeline, TimelineRequest, has_history};
 use qd_tty::{Key, KeyEvent, MouseEvent, Rect};
 use qd_ui::{Outcome, Overlay, ResolvedTheme, Role, Submit, Viewer, ViewerLine, bars::StatusItem};
 
@@ -119,7 +119,7 @@ impl Session {
             for (id, slot) in self
                 .slots
                 .iter()
-                .filter(|(_, s)| self.options.replay.is_some() || rewinds(s))
+                .filter(|(_, s)| !has_history(&s.spec.kind) && (self.options.replay.is_some() || rewinds(s)))
             {
                 time.stills.entry(*id).or_insert_with(|| {
                     (
@@ -357,6 +357,7 @@ impl Session {
             .iter()
             .find(|(_, name)| *name == source)
             .map(|(id, _)| PaneId(*id))
+            .or_else(|| self.finding_pane(record))
         else {
             return if source == qd_bus::SESSION {
                 Ok(())
@@ -365,7 +366,7 @@ impl Session {
             };
         };
         // A screen is recorded after the record that changed it.
-        if self.options.replay.is_some()
+        if self.options.replay.is_some() && !self.has_history(id)
             || self
                 .slots
                 .get(&id)

@@ -1,0 +1,135 @@
+//! The engine and the history that all host panes of a session share.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use qd_bus::Outlet;
+use qd_core::{EngineHandle, Handle as _, Instant, Policy, SourceId, Timestamp, WakeGuard};
+use qd_host::{
+    HostConfig, HostEngine, Update, finding_record,
+    history::{History, Storage, load},
+};
+use qd_host_model::HostSnapshot;
+use qd_redact::Redactor;
+
+use crate::{Refused, kind::OpenContext};
+
+/// For how long after a time its sample may still arrive, and the pause between attempts to load it.
+const SAMPLE_DELAY: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stores and publishes each update once, however many panes show it.
+#[derive(Default)]
+struct Publisher {
+    history: History,
+    /// The panes' outlets, oldest first.
+    outlets: Mutex<Vec<Arc<Outlet>>>,
+}
+
+impl Publisher {
+    /// Uses the oldest pane that is recorded, or else the oldest one. Returns why the update could not be stored.
+    fn publish(&self, update: &Update) -> Option<String> {
+        let outlets = self.outlets.lock().clone();
+        let recorded = outlets.iter().find(|outlet| outlet.recorder().is_some());
+        let outlet = recorded.or(outlets.first())?;
+        let recorder = outlet.recorder();
+        let stored = self
+            .history
+            .add(&update.state, &Redactor::configured(), recorder.as_deref());
+        if !update.events.is_empty() {
+            recorder.inspect(|recorder| recorder.commit_streams());
+            let at = Instant {
+                wall: update.state.sample.time,
+                mono: outlet.bus().clock().mono(),
+            };
+            outlet.publish(
+                update
+                    .events
+                    .iter()
+                    .map(|event| finding_record(outlet.source(), at, event)),
+            );
+        }
+        stored.err().map(|error| format!("No history is stored: {error}"))
+    }
+}
+
+/// The running engine. It stops with the last pane.
+struct SharedEngine {
+    handle: EngineHandle<HostEngine>,
+    publisher: Arc<Publisher>,
+    _wake: WakeGuard,
+}
+
+impl SharedEngine {
+    /// Starts the engine, with the opening pane as its first one.
+    fn start(context: &OpenContext<'_>) -> Result<Self, Refused> {
+        let publisher = Arc::new(Publisher::default());
+        publisher.outlets.lock().push(Arc::clone(context.outlet));
+        let (mut config, observer) = (HostConfig::default(), Arc::clone(&publisher));
+        config.observer = Some(Arc::new(move |update: &Update| observer.publish(update)));
+        let handle = context
+            .supervisor
+            .start::<HostEngine>(SourceId::new("host"), config, Policy::default())
+            .map_err(|error| Refused(error.to_string()))?;
+        let wake = handle.on_change(Arc::clone(&context.wake));
+        Ok(Self {
+            handle,
+            publisher,
+            _wake: wake,
+        })
+    }
+}
+
+impl Drop for SharedEngine {
+    fn drop(&mut self) {
+        drop(self.handle.shutdown(Policy::default().stop_deadline));
+    }
+}
+
+/// One pane's share of the engine.
+pub(super) struct LiveSource {
+    engine: Arc<SharedEngine>,
+    outlet: Arc<Outlet>,
+}
+
+impl LiveSource {
+    pub(super) fn open(context: &OpenContext<'_>) -> Result<Self, Refused> {
+        let source = Self {
+            engine: context.share(|| SharedEngine::start(context))?,
+            outlet: Arc::clone(context.outlet),
+        };
+        let mut outlets = source.engine.publisher.outlets.lock();
+        if !outlets.iter().any(|outlet| Arc::ptr_eq(outlet, &source.outlet)) {
+            outlets.push(Arc::clone(&source.outlet));
+        }
+        drop(outlets);
+        Ok(source)
+    }
+
+    pub(super) fn handle(&self) -> &EngineHandle<HostEngine> {
+        &self.engine.handle
+    }
+
+    /// Returns a function that loads the state at a time. If its sample may still arrive, the function also returns the
+    /// delay before another attempt.
+    pub(super) fn history_reader(&self) -> impl Fn(Timestamp) -> (HostSnapshot, Option<Duration>) + Send + use<> {
+        let (publisher, outlet) = (Arc::clone(&self.engine.publisher), Arc::clone(&self.outlet));
+        move |at| {
+            let (recorder, now) = (outlet.bus().recorder(), outlet.bus().clock().now().wall);
+            let storage = recorder.as_deref().map_or(Storage::Off, Storage::Recorder);
+            let snapshot = load(at, Some(&publisher.history), storage);
+            let may_arrive = at > now || snapshot.state.is_none() && now.since(at) < SAMPLE_DELAY;
+            (
+                snapshot,
+                may_arrive.then(|| at.since(now).saturating_add(RETRY_INTERVAL)),
+            )
+        }
+    }
+}
+
+impl Drop for LiveSource {
+    fn drop(&mut self) {
+        let mut outlets = self.engine.publisher.outlets.lock();
+        outlets.retain(|outlet| !Arc::ptr_eq(outlet, &self.outlet));
+    }
+}

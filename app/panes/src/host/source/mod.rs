@@ -1,0 +1,94 @@
+//! The host pane's data: the live engine, or its history at the time cursor.
+
+mod live;
+mod loader;
+
+use std::sync::Arc;
+
+use qd_core::{Handle, Timestamp, Wake};
+use qd_host::history::{Storage, load};
+use qd_host_model::HostSnapshot;
+use qd_mux::PaneSpec;
+
+use crate::{Recording, Refused, history::PendingLoads, kind::OpenContext};
+use live::LiveSource;
+use loader::Loader;
+
+enum Origin {
+    Live(LiveSource),
+    Replay(Recording),
+}
+
+/// The samples and findings that one host pane shows.
+pub(super) struct HostSource {
+    origin: Origin,
+    /// The loader of the past, while a time is chosen.
+    loader: Option<Loader>,
+    loads: PendingLoads,
+    wake: Wake,
+}
+
+impl HostSource {
+    /// Connects to the session's host engine, or to the recording in a replay. New data wakes the session.
+    pub(super) fn open(context: &OpenContext<'_>, _spec: &PaneSpec) -> Result<Self, Refused> {
+        let origin = match context.replay {
+            Some(recording) => Origin::Replay(recording.clone()),
+            None => Origin::Live(LiveSource::open(context)?),
+        };
+        let mut source = Self {
+            origin,
+            loader: None,
+            loads: PendingLoads::clone(context.loads),
+            wake: Arc::clone(&context.wake),
+        };
+        if context.replay.is_some() {
+            source.set_time(context.time.get());
+        }
+        Ok(source)
+    }
+
+    /// Moves to a time in the past, or back to live data. The state is loaded in the background.
+    pub(super) fn set_time(&mut self, at: Option<Timestamp>) {
+        let at = match &self.origin {
+            Origin::Live(_) => at,
+            Origin::Replay(recording) => at.or(recording.end),
+        };
+        let Some(at) = at else {
+            self.loader = None;
+            return;
+        };
+        let mut loader = self.loader.take().unwrap_or_else(|| self.start_loader());
+        loader.request(at, self.loads.start());
+        self.loader = Some(loader);
+    }
+
+    fn start_loader(&self) -> Loader {
+        let wake = Arc::clone(&self.wake);
+        match &self.origin {
+            Origin::Live(live) => Loader::start(self.snapshot(), wake, live.history_reader()),
+            Origin::Replay(recording) => {
+                let path = recording.path.clone();
+                Loader::start(Arc::default(), wake, move |at| {
+                    (load(at, None, Storage::File(&path)), None)
+                })
+            }
+        }
+    }
+
+    /// Returns the state at the chosen time. It is the same `Arc` until something changes.
+    pub(super) fn snapshot(&self) -> Arc<HostSnapshot> {
+        match (&self.loader, &self.origin) {
+            (Some(loader), _) => loader.snapshot(),
+            (None, Origin::Live(live)) => live.handle().snapshot(),
+            (None, Origin::Replay(_)) => Arc::default(),
+        }
+    }
+
+    /// Returns the live engine. A replay has none.
+    pub(super) fn engine(&self) -> Option<&dyn Handle> {
+        match &self.origin {
+            Origin::Live(live) => Some(live.handle()),
+            Origin::Replay(_) => None,
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Panes that are rebuilt from their own history ([`qd_panes::has_history`]). They have no recorded screen, and stay
+//! interactive in the past and in a replay.
+
+use std::{
+    sync::mpsc,
+    time::{Duration, Instant},
+};
+
+use qd_core::{Record, Value};
+use qd_frame::{ColorDepth, Frame};
+use qd_mux::PaneId;
+use qd_panes::Focus;
+use qd_ui::{Glyphs, ResolvedTheme};
+
+use crate::session::Session;
+
+/// How long `dump-screen` waits for a past state, and the pause between its checks.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
+const LOAD_POLL: Duration = Duration::from_millis(10);
+
+impl Session {
+    pub(crate) fn has_history(&self, id: PaneId) -> bool {
+        self.slots
+            .get(&id)
+            .is_some_and(|slot| qd_panes::has_history(&slot.spec.kind))
+    }
+
+    /// Returns a pane that can show the record of a finding, for when the one that published it is closed.
+    pub(super) fn finding_pane(&self, record: &Record) -> Option<PaneId> {
+        let is_finding = matches!(record.get("event"), Some(Value::Str(event)) if event.starts_with("finding-"));
+        self.slots
+            .keys()
+            .copied()
+            .find(|id| is_finding && self.has_history(*id))
+    }
+
+    /// Draws a pane off screen and returns its text, or `None` while its state at the time cursor is loading.
+    fn rebuilt_text(&mut self, id: PaneId) -> Result<Option<String>, String> {
+        let theme = ResolvedTheme::new(&self.theme, ColorDepth::True, Glyphs::Unicode);
+        let mut frame = Frame::new(self.size_of(id));
+        let area = frame.area();
+        let mut draw = |session: &mut Self| {
+            session.update_pane(id, |pane| {
+                pane.draw(&mut frame, area, &theme, Focus::Unfocused);
+                pane.screen_text()
+            })
+        };
+        // The first draw makes a hidden pane follow the cursor. Only one that starts after the load shows its result.
+        draw(self)?;
+        if self.factories.is_loading_history() {
+            return Ok(None);
+        }
+        draw(self).map(Some)
+    }
+
+    /// Runs `dump-screen`, also for a pane that no client shows.
+    pub(crate) fn dump_rebuilt(&mut self, id: PaneId, path: Option<String>) {
+        let (session, wake) = (self.ops.finished.0.clone(), self.reactor.waker());
+        self.ops.slow = Some(Box::new(move || {
+            let deadline = Instant::now() + LOAD_TIMEOUT;
+            while Instant::now() < deadline {
+                let (reply, text) = mpsc::channel();
+                let _a_failure_drops_the_reply =
+                    session.send(Box::new(move |session| drop(reply.send(session.rebuilt_text(id)))));
+                wake();
+                match text.recv().map_err(|_| "the session has ended")?? {
+                    Some(text) => return super::replay::deliver_dump(text, path),
+                    None => std::thread::sleep(LOAD_POLL),
+                }
+            }
+            Err("loading the pane's history timed out".to_owned())
+        }));
+    }
+}
