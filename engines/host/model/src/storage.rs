@@ -79,8 +79,12 @@ pub struct Filesystem {
     pub usage: Option<FilesystemUsage>,
     /// For how long `statfs` has not returned. The usage is then stale.
     pub unresponsive_for: Option<Duration>,
-    /// While it is nearly full: processes with a file open for writing or their working directory on it, with that path and its size, largest first.
+    /// While it is nearly full: processes with a file open for writing or their working directory on it, with that
+    /// path and its size, largest first.
     pub writers: Vec<(ProcessId, String, u64)>,
+    /// If it is mounted only in another mount namespace: the oldest process there. The mount point is as that
+    /// process sees it.
+    pub seen_from: Option<ProcessId>,
 }
 
 /// A deleted file whose space is held by an open descriptor.
