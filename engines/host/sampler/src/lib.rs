@@ -1,14 +1,202 @@
 //! Reads processes, devices, sockets and cgroups from /proc, /sys and netlink.
+//!
+//! A sample is cheap because only what has changed is read again. Intervals in this crate are counted in ticks: one
+//! tick is one call of [`Sampler::sample`], normally a second.
 
+mod cgroup;
+mod descriptors;
+mod devices;
+mod dir;
+mod mounts;
+mod process;
+mod socket;
+mod storage;
+mod system;
+mod units;
+mod workers;
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_host_events::EventWatcher;
 use qd_host_model::Sample;
 
+use crate::{
+    cgroup::CgroupTable, descriptors::DescriptorIndex, devices::Devices, dir::Dir, mounts::MountTable,
+    process::ProcessTable, socket::SocketTable, storage::FilesystemTable, system::System, units::UnitTable,
+};
+
+/// How long a sample waits for each group of workers. Later results go into the next sample.
+const WORKER_WAIT: Duration = Duration::from_millis(25);
+/// The same for the first sample, which has no earlier results to fall back on.
+const FIRST_WORKER_WAIT: Duration = Duration::from_secs(1);
+
+/// The sources of a [`Sampler`].
+#[derive(Debug, Clone)]
+pub struct SamplerConfig {
+    /// The mount point of procfs, or a copy of its files.
+    pub proc_root: PathBuf,
+    /// The mount point of sysfs. Cgroups that are mounted below `/sys` are read below this path.
+    pub sys_root: PathBuf,
+    /// The `systemctl` program. Without it, units have no state.
+    pub systemctl: Option<PathBuf>,
+}
+
+impl Default for SamplerConfig {
+    /// Returns this machine's sources, with `systemctl` only if systemd is running.
+    fn default() -> Self {
+        Self {
+            proc_root: "/proc".into(),
+            sys_root: "/sys".into(),
+            systemctl: Path::new("/run/systemd/system").is_dir().then(|| "systemctl".into()),
+        }
+    }
+}
+
+/// The sources and the current tick, shared by all readers.
+struct Context {
+    config: SamplerConfig,
+    proc: Arc<Dir>,
+    sys: Dir,
+    /// Whether `proc` is the procfs of this process's pid namespace, so that system calls agree with it.
+    is_native: bool,
+    tick: u64,
+}
+
+impl Context {
+    fn is_first(&self) -> bool {
+        self.tick == 0
+    }
+
+    /// Returns true once in `period` ticks. Different values of `phase` spread the work over the period.
+    fn is_turn(&self, period: u64, phase: u64) -> bool {
+        self.tick.wrapping_add(phase).is_multiple_of(period)
+    }
+
+    fn worker_deadline(&self) -> Instant {
+        Instant::now()
+            + if self.is_first() {
+                FIRST_WORKER_WAIT
+            } else {
+                WORKER_WAIT
+            }
+    }
+}
+
 /// Reads the machine. It keeps what it needs to make the next sample cheap.
-#[derive(Debug, Default)]
-pub struct Sampler {}
+pub struct Sampler {
+    context: Context,
+    system: System,
+    devices: Devices,
+    mounts: MountTable,
+    processes: ProcessTable,
+    filesystems: FilesystemTable,
+    cgroups: CgroupTable,
+    sockets: SocketTable,
+    descriptors: DescriptorIndex,
+    units: UnitTable,
+    /// Absent when the sources are not this machine's.
+    events: Option<EventWatcher>,
+}
+
+impl fmt::Debug for Sampler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sampler")
+            .field("config", &self.context.config)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Default for Sampler {
+    fn default() -> Self {
+        Self::new(SamplerConfig::default())
+    }
+}
 
 impl Sampler {
+    /// Creates a sampler. Sources that cannot be read are reported in the notices of its samples.
+    #[must_use]
+    pub fn new(config: SamplerConfig) -> Self {
+        let proc = Arc::new(Dir::open(&config.proc_root));
+        let context = Context {
+            sys: Dir::open(&config.sys_root),
+            is_native: process::is_own_procfs(&proc),
+            proc,
+            config,
+            tick: 0,
+        };
+        Self {
+            system: System::default(),
+            devices: Devices::default(),
+            mounts: MountTable::default(),
+            processes: ProcessTable::new(&context),
+            filesystems: FilesystemTable::new(),
+            cgroups: CgroupTable::default(),
+            sockets: SocketTable::default(),
+            descriptors: DescriptorIndex::new(),
+            units: UnitTable::new(),
+            events: context.proc.is_procfs().then(EventWatcher::default),
+            context,
+        }
+    }
+
     /// Takes a sample. Reads that can block run on other threads, so this returns even while a mount hangs.
+    ///
+    /// The first call waits longer for those threads, so that its sample is complete.
     pub fn sample(&mut self) -> Sample {
-        Sample::default()
+        let cx = &self.context;
+        let mut sample = Sample::default();
+        self.system.read(cx, &mut sample);
+        self.devices.read(cx, &mut sample);
+        self.processes.refresh(cx, &mut sample);
+
+        if self.mounts.refresh(cx) {
+            self.cgroups.set_mounts(cx, self.mounts.mounts());
+        }
+        if self.mounts.hides_processes(cx) {
+            let notice =
+                "/proc is mounted with hidepid, which hides other users' processes; run qd with sudo to see them.";
+            sample.notices.push(notice.to_owned());
+        }
+        self.filesystems.start_checks(cx, &self.mounts, &self.processes);
+        let is_complete = cx.is_native && !self.mounts.hides_processes(cx);
+        self.cgroups
+            .read(cx, &self.processes, is_complete, &self.devices, &mut sample);
+        self.sockets.refresh(cx, &self.processes, &mut sample);
+        self.filesystems.finish(cx, &mut sample);
+
+        let has_new_sockets = self.sockets.has_new_sockets();
+        self.descriptors
+            .refresh(cx, &self.processes, self.filesystems.mount_index(), has_new_sockets);
+        self.descriptors.fill(&mut sample);
+        sample.sockets = self.sockets.with_owners(&self.descriptors);
+        self.processes.finish(cx, &mut sample);
+        self.units.read(cx, &self.processes, &mut sample);
+
+        if let Some(events) = &mut self.events {
+            events.complete(&mut sample);
+        }
+        self.context.tick += 1;
+        sample
+    }
+
+    /// Waits up to `timeout` for background reads, apart from those that hang. The next sample has their results.
+    pub fn wait_for_workers(&mut self, timeout: Duration) {
+        let deadline = Instant::now() + timeout.min(Duration::from_secs(3600));
+        self.processes.wait(deadline);
+        self.filesystems.wait(deadline);
+        self.descriptors.wait(deadline);
+        self.units.wait(deadline);
+    }
+}
+
+/// Replaces the content of `shared` only if it differs, so that an unchanged value keeps its allocation.
+fn update_shared<T: PartialEq>(shared: &mut Arc<T>, value: T) {
+    if **shared != value {
+        *shared = Arc::new(value);
     }
 }

@@ -1,0 +1,366 @@
+//! The open descriptors of processes: who owns a socket, holds a deleted file, or writes to a full file system.
+//!
+//! A full scan of a process is needed only after it has run. In between, only its regular files are checked again,
+//! since another process can delete them.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Instant,
+};
+
+use qd_host_model::{DeletedFile, ProcessId, Sample};
+use rustix::fs::{self, AtFlags, FileType, Mode, Statx, StatxFlags};
+
+use crate::{
+    Context,
+    dir::{Dir, bracketed_inode},
+    process::{Entry, ProcessTable},
+    storage::MountIndex,
+    update_shared,
+    workers::Workers,
+};
+
+/// The number of descriptors that are examined in one tick, and in the first.
+const BUDGET: usize = 2000;
+const FIRST_BUDGET: usize = 200_000;
+/// The average number of one process's descriptors that are examined per tick.
+const FDS_PER_TICK: usize = 400;
+const MAX_FDS_PER_PROCESS: usize = 100_000;
+/// Ticks between full scans of a process that has run without changing its number of descriptors.
+const SCAN_PERIOD: u64 = 15;
+/// Ticks between checks of a process's regular files, and the same while a file system is nearly full.
+const CHECK_PERIOD: u64 = 10;
+const FULL_CHECK_PERIOD: u64 = 3;
+const MAX_DELETED_FILES: usize = 200;
+const MAX_WRITERS: usize = 10;
+/// Files in memory that never had a name, but are shown as deleted.
+const ANONYMOUS_PREFIXES: [&str; 5] = ["/memfd:", "/SYSV", "/dev/zero", "/secretmem", "/[aio]"];
+
+struct Writer {
+    device: u64,
+    path: String,
+    size: u64,
+}
+
+#[derive(Default)]
+struct Scan {
+    /// The inodes of the sockets. A check of the regular files alone has none.
+    sockets: Option<Vec<u64>>,
+    files: Vec<u32>,
+    deleted: Vec<DeletedFile>,
+    writers: Vec<Writer>,
+}
+
+#[derive(Default)]
+struct Holder {
+    scan: Scan,
+    /// The number of descriptors at the last full scan.
+    fds: Option<u32>,
+    scanned_at: Option<u64>,
+    checked_at: u64,
+    /// Whether it may own a socket that appeared after the last full scan.
+    may_have_new_socket: bool,
+    /// Whether it is systemd, which holds the sockets of the services that it activates.
+    is_activator: bool,
+}
+
+/// The reasons to examine a process, most urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    Changed,
+    FileCheck,
+    Routine,
+}
+
+pub(crate) struct DescriptorIndex {
+    holders: HashMap<ProcessId, Holder>,
+    workers: Workers<ProcessId, Scan>,
+    nearly_full: BTreeSet<u64>,
+    /// The last tick in which a file system became nearly full.
+    filled_at: u64,
+    deleted: Arc<Vec<DeletedFile>>,
+    socket_generation: u64,
+    is_cut: bool,
+}
+
+impl DescriptorIndex {
+    pub(crate) fn new() -> Self {
+        Self {
+            holders: HashMap::new(),
+            workers: Workers::new("qd-host-fds", 8),
+            nearly_full: BTreeSet::new(),
+            filled_at: 0,
+            deleted: Arc::default(),
+            socket_generation: 0,
+            is_cut: false,
+        }
+    }
+
+    pub(crate) fn wait(&self, deadline: Instant) {
+        self.workers.wait(deadline);
+    }
+
+    pub(crate) fn refresh(
+        &mut self,
+        cx: &Context,
+        processes: &ProcessTable,
+        mounts: &MountIndex,
+        has_new_sockets: bool,
+    ) {
+        for process in processes.ended() {
+            let sockets = self.holders.remove(&process.id).and_then(|holder| holder.scan.sockets);
+            self.socket_generation += u64::from(sockets.is_some_and(|sockets| !sockets.is_empty()));
+        }
+        if !mounts.nearly_full.is_subset(&self.nearly_full) {
+            self.filled_at = cx.tick;
+        }
+        self.nearly_full.clone_from(&mounts.nearly_full);
+
+        let mut due = Vec::new();
+        self.is_cut = false;
+        for entry in processes
+            .entries()
+            .iter()
+            .filter(|entry| !entry.process.info.is_kernel_thread)
+        {
+            self.is_cut |= entry.process.fds.is_some_and(|fds| fds as usize > MAX_FDS_PER_PROCESS);
+            let holder = self.holders.entry(entry.process.id).or_default();
+            holder.may_have_new_socket |= has_new_sockets && Some(entry.ran_at) > holder.scanned_at;
+            if let Some(need) = holder.need(cx, entry, self.filled_at, !self.nearly_full.is_empty()) {
+                // Waiting raises the priority, so that busy processes cannot use up every budget.
+                let since = if need == Need::FileCheck {
+                    holder.checked_at
+                } else {
+                    holder.scanned_at.unwrap_or(0)
+                };
+                due.push((since + need as u64 * SCAN_PERIOD, need, &entry.process));
+            }
+        }
+        due.sort_by_key(|(rank, ..)| *rank);
+
+        let mounts = Arc::new(mounts.clone());
+        let mut budget = if cx.is_first() { FIRST_BUDGET } else { BUDGET };
+        for (_, need, process) in due {
+            let Some(holder) = self.holders.get_mut(&process.id).filter(|_| budget > 0) else {
+                break;
+            };
+            let only = (need == Need::FileCheck).then(|| holder.scan.files.clone());
+            let cost = only.as_ref().map_or(process.fds.unwrap_or(0) as usize, Vec::len) + 1;
+            let (proc, mounts, id) = (Arc::clone(&cx.proc), Arc::clone(&mounts), process.id);
+            if self.workers.submit(id, move || scan(&proc, id, only, &mounts)) {
+                budget = budget.saturating_sub(cost);
+                holder.checked_at = cx.tick;
+                if need != Need::FileCheck {
+                    (holder.scanned_at, holder.fds, holder.may_have_new_socket) = (Some(cx.tick), process.fds, false);
+                    holder.is_activator = process.info.name == "systemd";
+                }
+            }
+        }
+
+        self.wait(cx.worker_deadline());
+        for (id, mut scan) in self.workers.collect() {
+            if let Some(holder) = self.holders.get_mut(&id) {
+                if scan.sockets.is_none() {
+                    scan.sockets = holder.scan.sockets.take();
+                } else if scan.sockets != holder.scan.sockets {
+                    self.socket_generation += 1;
+                }
+                holder.scan = scan;
+            }
+        }
+    }
+
+    /// Fills in the deleted files and the writers of the file systems.
+    pub(crate) fn fill(&mut self, sample: &mut Sample) {
+        let mut deleted: Vec<_> = self.holders.values().flat_map(|holder| &holder.scan.deleted).collect();
+        deleted.sort_by_key(|file| (Reverse(file.size), file.process.start_ticks, file.process.pid, file.fd));
+        if deleted.len() > MAX_DELETED_FILES {
+            sample.notices.push(format!(
+                "Only the {MAX_DELETED_FILES} largest deleted files are listed."
+            ));
+        }
+        update_shared(
+            &mut self.deleted,
+            deleted.into_iter().take(MAX_DELETED_FILES).cloned().collect(),
+        );
+        sample.deleted_files = Arc::clone(&self.deleted);
+
+        for filesystem in sample
+            .filesystems
+            .iter_mut()
+            .filter(|filesystem| self.nearly_full.contains(&filesystem.device))
+        {
+            let writers = self
+                .holders
+                .iter()
+                .flat_map(|(id, holder)| holder.scan.writers.iter().map(move |writer| (*id, writer)));
+            let mut writers: Vec<_> = writers
+                .filter(|(_, writer)| writer.device == filesystem.device)
+                .collect();
+            // Of the processes that share a file or directory, the newest is usually the one at work.
+            writers.sort_by_key(|(id, writer)| (Reverse((writer.size, id.start_ticks, id.pid)), &writer.path));
+            let largest = writers.into_iter().take(MAX_WRITERS);
+            filesystem.writers = largest
+                .map(|(id, writer)| (id, writer.path.clone(), writer.size))
+                .collect();
+        }
+        if self.workers.is_exhausted() {
+            sample.notices.push(
+                "Socket owners and deleted files are stale because too many open files do not respond.".to_owned(),
+            );
+        }
+        if self.is_cut {
+            sample.notices.push(format!(
+                "Only the first {MAX_FDS_PER_PROCESS} descriptors of a process are examined."
+            ));
+        }
+    }
+
+    /// Returns a number that increases whenever the owner of a socket may have changed.
+    pub(crate) fn socket_generation(&self) -> u64 {
+        self.socket_generation
+    }
+
+    /// Returns the oldest process that holds each of these socket inodes, if any does.
+    pub(crate) fn socket_owners(&self, inodes: impl Iterator<Item = u64>) -> HashMap<u64, Option<ProcessId>> {
+        let mut owners: HashMap<u64, Option<ProcessId>> = inodes.map(|inode| (inode, None)).collect();
+        let mut holders: Vec<_> = self
+            .holders
+            .iter()
+            .filter_map(|(id, holder)| Some((id, holder, holder.scan.sockets.as_ref()?)))
+            .collect();
+        holders.retain(|(_, _, sockets)| !sockets.is_empty());
+        holders.sort_unstable_by_key(|(id, holder, _)| (holder.is_activator, id.start_ticks, id.pid));
+        for (id, _, sockets) in holders {
+            for inode in sockets {
+                if let Some(owner) = owners.get_mut(inode) {
+                    owner.get_or_insert(*id);
+                }
+            }
+        }
+        owners
+    }
+}
+
+impl Holder {
+    fn need(&self, cx: &Context, entry: &Entry, filled_at: u64, is_any_full: bool) -> Option<Need> {
+        let Some(scanned_at) = self.scanned_at else {
+            return Some(Need::Changed);
+        };
+        let has_run = entry.ran_at > scanned_at;
+        let age = cx.tick - scanned_at;
+        if age > (self.fds.unwrap_or(0) as usize / FDS_PER_TICK) as u64 {
+            if entry.process.fds != self.fds || self.may_have_new_socket {
+                return Some(Need::Changed);
+            }
+            if has_run && (scanned_at < filled_at || age >= if is_any_full { FULL_CHECK_PERIOD } else { SCAN_PERIOD }) {
+                return Some(Need::Routine);
+            }
+        }
+        let is_growing =
+            entry.ran_at > self.checked_at && !(self.scan.deleted.is_empty() && self.scan.writers.is_empty());
+        let period = match (is_growing, is_any_full) {
+            (true, _) => 1,
+            (false, true) => FULL_CHECK_PERIOD,
+            (false, false) => CHECK_PERIOD,
+        };
+        let period = period.max((self.scan.files.len() / FDS_PER_TICK) as u64);
+        let is_due = !self.scan.files.is_empty() && cx.tick - self.checked_at >= period;
+        (is_due || self.checked_at < filled_at).then_some(Need::FileCheck)
+    }
+}
+
+/// Examines the descriptors in `only`, or all of them.
+fn scan(proc: &Dir, id: ProcessId, only: Option<Vec<u32>>, mounts: &MountIndex) -> Scan {
+    let mut scan = Scan {
+        sockets: only.is_none().then(Vec::new),
+        ..Scan::default()
+    };
+    let Ok(dir) = proc.child(format!("{}/fd", id.pid)) else {
+        return scan;
+    };
+    let device = |info: &Statx| mounts.device(info.stx_mnt_id, fs::makedev(info.stx_dev_major, info.stx_dev_minor));
+    for fd in only.unwrap_or_else(|| dir.numbered_entries(".", MAX_FDS_PER_PROCESS).unwrap_or_default()) {
+        let name = fd.to_string();
+        let info = cached_attributes(&dir, &name);
+        let Some(info) = info.filter(|info| FileType::from_raw_mode(info.stx_mode.into()) == FileType::RegularFile)
+        else {
+            if let Some(sockets) = &mut scan.sockets {
+                sockets.extend(socket_inode(&dir, &name, info));
+            }
+            continue;
+        };
+        scan.files.push(fd);
+        let (device, size) = (device(&info), info.stx_blocks.saturating_mul(512));
+        let is_deleted = info.stx_nlink == 0 && size > 0;
+        let is_written = mounts.nearly_full.contains(&device) && is_open_for_writing(&dir, &name);
+        if !is_deleted && !is_written {
+            continue;
+        }
+        let Ok(path) = dir.link(&name) else { continue };
+        if is_deleted && !ANONYMOUS_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
+            let path = path.strip_suffix(" (deleted)").unwrap_or(&path).to_owned();
+            scan.deleted.push(DeletedFile {
+                process: id,
+                fd,
+                path,
+                device,
+                inode: info.stx_ino,
+                size,
+            });
+        }
+        if is_written {
+            scan.writers.push(Writer { device, path, size });
+        }
+    }
+    if !mounts.nearly_full.is_empty()
+        && let Some(info) = cached_attributes(&dir, "../cwd").filter(|info| mounts.nearly_full.contains(&device(info)))
+        // Daemons work in `/` without writing there.
+        && let Some(path) = dir.link("../cwd").ok().filter(|path| path != "/")
+    {
+        scan.writers.push(Writer {
+            device: device(&info),
+            path,
+            size: 0,
+        });
+    }
+    scan.writers.sort_by(|a, b| (b.size, &a.path).cmp(&(a.size, &b.path)));
+    scan.writers.dedup_by(|a, b| a.path == b.path);
+    scan.writers.truncate(MAX_WRITERS);
+    scan.deleted
+        .sort_by_key(|file| (Reverse(file.size), file.device, file.inode));
+    scan.deleted.dedup_by_key(|file| (file.device, file.inode));
+    scan.deleted.truncate(MAX_DELETED_FILES + 1);
+    scan.deleted.shrink_to_fit();
+    scan.writers.shrink_to_fit();
+    scan
+}
+
+/// Returns the attributes of a link's target without asking the server of a network or FUSE file system.
+fn cached_attributes(dir: &Dir, name: &str) -> Option<Statx> {
+    let wanted = StatxFlags::TYPE | StatxFlags::NLINK | StatxFlags::INO | StatxFlags::BLOCKS | StatxFlags::MNT_ID;
+    fs::statx(
+        dir.fd().ok()?,
+        name,
+        AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT,
+        wanted,
+    )
+    .ok()
+}
+
+fn socket_inode(dir: &Dir, name: &str, info: Option<Statx>) -> Option<u64> {
+    match info {
+        Some(info) => (FileType::from_raw_mode(info.stx_mode.into()) == FileType::Socket).then_some(info.stx_ino),
+        None => bracketed_inode(&dir.link(name).ok()?, "socket"),
+    }
+}
+
+/// The permissions of a link in /proc/PID/fd are the descriptor's access mode.
+fn is_open_for_writing(dir: &Dir, name: &str) -> bool {
+    let link = dir
+        .fd()
+        .and_then(|dir| fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW));
+    link.is_ok_and(|link| Mode::from_raw_mode(link.st_mode).contains(Mode::WUSR))
+}

@@ -1,0 +1,157 @@
+//! Mount tables, as in /proc/PID/mountinfo.
+
+use std::{
+    collections::{HashMap, HashSet},
+    ffi::OsString,
+    os::{fd::OwnedFd, unix::ffi::OsStringExt},
+    path::{Path, PathBuf},
+};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use crate::{Context, dir::lossy};
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Mount {
+    pub(crate) id: u64,
+    parent: u64,
+    pub(crate) device: u64,
+    /// The directory of the file system that is mounted.
+    pub(crate) root: PathBuf,
+    pub(crate) point: PathBuf,
+    pub(crate) kind: String,
+    pub(crate) source: String,
+    /// The options of the file system, as opposed to those of this mount.
+    pub(crate) options: String,
+    pub(crate) is_read_only: bool,
+    /// Whether its path leads to it, and not into a mount that covers it.
+    pub(crate) is_visible: bool,
+    /// Whether it, or a mount on the way to it, is served by a FUSE daemon.
+    pub(crate) needs_fuse: bool,
+}
+
+/// The mounts of the sampler's own namespace.
+#[derive(Default)]
+pub(crate) struct MountTable {
+    mounts: Vec<Mount>,
+    /// An open mountinfo, on which the kernel signals changes.
+    watch: Option<OwnedFd>,
+    generation: u64,
+}
+
+impl MountTable {
+    /// Reads the table if it may have changed, and returns whether it did.
+    pub(crate) fn refresh(&mut self, cx: &Context) -> bool {
+        if let Some(watch) = &self.watch {
+            if poll(&mut [PollFd::new(watch, PollFlags::PRI)], Some(&Timespec::default())) == Ok(0) {
+                return false;
+            }
+        } else if cx.is_native {
+            self.watch = cx.proc.file("self/mountinfo").ok();
+        }
+        let Ok(text) = cx.proc.bytes("self/mountinfo") else {
+            self.watch = None;
+            return false;
+        };
+        let mounts = parse(&text);
+        let has_changed = mounts != self.mounts;
+        self.mounts = mounts;
+        self.generation += u64::from(has_changed);
+        has_changed
+    }
+
+    pub(crate) fn mounts(&self) -> &[Mount] {
+        &self.mounts
+    }
+
+    /// Returns a number that increases with each change.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Returns whether procfs has the option `hidepid` and hides processes from this user.
+    pub(crate) fn hides_processes(&self, cx: &Context) -> bool {
+        let mut procfs = self
+            .mounts
+            .iter()
+            .filter(|mount| mount.is_visible && mount.kind == "proc");
+        procfs.any(|mount| mount.point == Path::new("/proc") && mount.options.contains("hidepid="))
+            && cx.proc.file("1/stat").is_err()
+    }
+}
+
+/// Parses a mountinfo file, skipping invalid lines.
+pub(crate) fn parse(text: &[u8]) -> Vec<Mount> {
+    let mut mounts: Vec<Mount> = text.split(|byte| *byte == b'\n').filter_map(parse_line).collect();
+    let by_id: HashMap<u64, &Mount> = mounts.iter().map(|mount| (mount.id, mount)).collect();
+    // A mount on top of `/` covers nothing, because path lookup starts below it.
+    let attached = mounts.iter().filter(|mount| mount.point != Path::new("/"));
+    let attached: HashSet<(u64, &Path)> = attached.map(|mount| (mount.parent, &*mount.point)).collect();
+    let is_below_sibling = |mount: &Mount| {
+        mount
+            .point
+            .ancestors()
+            .skip(1)
+            .any(|path| attached.contains(&(mount.parent, path)))
+    };
+    let classify = |mount: &Mount| {
+        const MAX_DEPTH: usize = 64;
+        let chain = || std::iter::successors(Some(mount), |mount| by_id.get(&mount.parent).copied()).take(MAX_DEPTH);
+        let is_visible = !attached.contains(&(mount.id, &*mount.point)) && !chain().any(is_below_sibling);
+        (
+            is_visible,
+            chain().any(|mount| mount.kind.starts_with("fuse") || mount.kind == "virtiofs"),
+        )
+    };
+    let classes: Vec<_> = mounts.iter().map(classify).collect();
+    for (mount, class) in mounts.iter_mut().zip(classes) {
+        (mount.is_visible, mount.needs_fuse) = class;
+    }
+    mounts
+}
+
+fn parse_line(line: &[u8]) -> Option<Mount> {
+    let mut words = line.split(|byte| *byte == b' ');
+    let mut text = || str::from_utf8(words.next()?).ok();
+    let (id, parent) = (text()?.parse().ok()?, text()?.parse().ok()?);
+    let (major, minor) = text()?.split_once(':')?;
+    let mut path = || Some(PathBuf::from(OsString::from_vec(unescape(words.next()?))));
+    let (root, point) = (path()?, path()?);
+    let mount_options = words.next()?;
+    let mut words = words
+        .skip_while(|word| *word != b"-")
+        .skip(1)
+        .map(|word| lossy(unescape(word)));
+    let (kind, source, options) = (words.next()?, words.next()?, words.next().unwrap_or_default());
+    Some(Mount {
+        id,
+        parent,
+        device: rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?),
+        root,
+        point,
+        is_read_only: mount_options.starts_with(b"ro") || options.split(',').next() == Some("ro"),
+        kind,
+        source,
+        options,
+        is_visible: true,
+        needs_fuse: false,
+    })
+}
+
+/// Decodes octal escapes such as `\040`.
+fn unescape(mut word: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(word.len());
+    loop {
+        word = match word {
+            [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', rest @ ..] => {
+                bytes.push(((a - b'0') << 6) | ((b - b'0') << 3) | (c - b'0'));
+                rest
+            }
+            [byte, rest @ ..] => {
+                bytes.push(*byte);
+                rest
+            }
+            [] => return bytes,
+        };
+    }
+}

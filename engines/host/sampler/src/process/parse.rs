@@ -1,0 +1,120 @@
+//! The formats of the files in /proc/PID.
+
+use std::{cmp::Reverse, time::Duration};
+
+use qd_host_model::ProcessIo;
+
+use crate::{
+    cgroup::is_sampled_hierarchy,
+    dir::{line_after, numbers, values},
+    units::unit_of_cgroup,
+};
+
+const PF_KTHREAD: u64 = 0x0020_0000;
+/// Longer command lines are cut and end with an ellipsis.
+pub(super) const MAX_COMMAND_SIZE: usize = 4096;
+
+/// The fields of /proc/PID/stat.
+pub(super) struct Stat<'a> {
+    pub(super) name: &'a str,
+    pub(super) state: char,
+    pub(super) ppid: u32,
+    pub(super) is_kernel_thread: bool,
+    pub(super) major_faults: u64,
+    pub(super) cpu_time: Duration,
+    pub(super) system_time: Duration,
+    pub(super) children_cpu_time: Duration,
+    pub(super) nice: i8,
+    pub(super) threads: u32,
+    pub(super) start_ticks: u64,
+    pub(super) virtual_size: u64,
+    pub(super) rss: u64,
+    /// A value derived from the addresses of the code and the stack, which change at `exec`.
+    pub(super) image: u64,
+}
+
+pub(super) fn stat(text: &str) -> Option<Stat<'_>> {
+    // The name may contain anything, including parentheses and newlines.
+    let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
+    let mut words = rest.split_ascii_whitespace();
+    let fields = [(); 26].map(|()| words.next());
+    // proc(5) numbers the fields from 1, and the state is the third.
+    let field = |number: usize| fields.get(number - 3).copied().flatten();
+    let unsigned = |number: usize| field(number)?.parse::<u64>().ok();
+    let time = |number: usize| Some(Duration::from_millis(unsigned(number)?.saturating_mul(10)));
+    Some(Stat {
+        name,
+        state: field(3)?.chars().next()?,
+        ppid: field(4)?.parse().ok()?,
+        is_kernel_thread: unsigned(9)? & PF_KTHREAD != 0,
+        major_faults: unsigned(12)?,
+        cpu_time: time(14)? + time(15)?,
+        system_time: time(15)?,
+        children_cpu_time: time(16).unwrap_or_default() + time(17).unwrap_or_default(),
+        nice: field(19)?.parse().ok()?,
+        threads: field(20)?.parse().ok()?,
+        start_ticks: unsigned(22)?,
+        virtual_size: unsigned(23)?,
+        rss: unsigned(24)?.saturating_mul(rustix::param::page_size() as u64),
+        image: (26..=28).filter_map(unsigned).fold(0, u64::wrapping_add),
+    })
+}
+
+pub(super) fn io(text: &str) -> Option<ProcessIo> {
+    let [read, written, cancelled] = values(text, ["read_bytes", "write_bytes", "cancelled_write_bytes"]);
+    Some(ProcessIo {
+        read_bytes: read?,
+        write_bytes: written?,
+        cancelled_write_bytes: cancelled?,
+    })
+}
+
+pub(super) fn effective_uid(status: &str) -> Option<u32> {
+    numbers::<2>(line_after(status, "Uid")?)[1]?.try_into().ok()
+}
+
+pub(super) fn swap(status: &str) -> Option<u64> {
+    values(status, ["VmSwap"])[0].map(|kib| kib.saturating_mul(1024))
+}
+
+pub(super) fn fd_limit(limits: &str) -> Option<u64> {
+    values(limits, ["Max open files"])[0]
+}
+
+pub(super) fn command(cmdline: &[u8]) -> Vec<String> {
+    // A process that sets its title pads the rest with NULs.
+    let length = cmdline.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let mut text = String::from_utf8_lossy(&cmdline[..length.min(MAX_COMMAND_SIZE)]).into_owned();
+    if length > MAX_COMMAND_SIZE {
+        text.push('…');
+    }
+    text.split_terminator('\0').map(str::to_owned).collect()
+}
+
+/// The content of /proc/PID/cgroup.
+pub(super) struct Membership<'a> {
+    /// The distinct paths, deepest first. The root is listed only if there is no other.
+    pub(super) paths: Vec<&'a str>,
+    pub(super) unit: Option<&'a str>,
+}
+
+pub(super) fn membership(text: &str) -> Membership<'_> {
+    let lines = text.lines().filter_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let path = path.strip_suffix(" (deleted)").unwrap_or(path);
+        let is_systemd_tree = matches!(controllers, "" | "name=systemd");
+        (path.starts_with('/') && (is_systemd_tree || is_sampled_hierarchy(controllers)))
+            .then_some((path, is_systemd_tree))
+    });
+    let mut lines: Vec<_> = lines.collect();
+    let depth = |path: &str| path.split('/').filter(|part| !part.is_empty()).count();
+    lines.sort_by_key(|(path, is_systemd_tree)| Reverse((depth(path), *is_systemd_tree)));
+    let mut paths = Vec::new();
+    for (path, _) in &lines {
+        if !paths.contains(path) && (*path != "/" || paths.is_empty()) {
+            paths.push(*path);
+        }
+    }
+    let unit = lines.iter().find_map(|(path, _)| unit_of_cgroup(path));
+    Membership { paths, unit }
+}

@@ -1,0 +1,139 @@
+//! The systemd units: their names from cgroup paths, and their state from `systemctl`.
+
+mod systemctl;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io, mem,
+    sync::Arc,
+    time::Instant,
+};
+
+use qd_host_model::{Sample, Unit};
+
+use crate::{Context, process::ProcessTable, update_shared, workers::Workers};
+
+/// Ticks between queries, and the same after a unit's main process has started or ended.
+const QUERY_PERIOD: u64 = 30;
+const CHANGE_PERIOD: u64 = 5;
+/// Ticks before a failed query is repeated.
+const RETRY_PERIOD: u64 = 120;
+const MAX_RESTARTED: usize = 256;
+
+/// Returns the system unit that a cgroup belongs to: the first component of its path that is not a slice.
+pub(crate) fn unit_of_cgroup(path: &str) -> Option<&str> {
+    let name = path
+        .split('/')
+        .find(|part| !part.is_empty() && !part.ends_with(".slice"))?;
+    let is_unit = matches!(
+        name.rsplit_once('.')?.1,
+        "service" | "scope" | "socket" | "mount" | "swap"
+    );
+    // systemd puts an underscore before a name that could clash with a controller's file.
+    is_unit.then(|| name.strip_prefix('_').unwrap_or(name))
+}
+
+pub(crate) struct UnitTable {
+    worker: Workers<(), io::Result<BTreeMap<String, Unit>>>,
+    states: Arc<BTreeMap<String, Unit>>,
+    error: Option<io::Error>,
+    queried_at: u64,
+    /// The services in which a child of systemd has started or ended since the last query.
+    restarted: BTreeSet<String>,
+    /// The cgroup paths that `shared` was built from.
+    cgroups: Vec<Arc<str>>,
+    shared: Arc<Vec<Unit>>,
+}
+
+impl UnitTable {
+    pub(crate) fn new() -> Self {
+        Self {
+            worker: Workers::new("qd-host-units", 1),
+            states: Arc::default(),
+            error: None,
+            queried_at: 0,
+            restarted: BTreeSet::new(),
+            cgroups: Vec::new(),
+            shared: Arc::default(),
+        }
+    }
+
+    pub(crate) fn wait(&self, deadline: Instant) {
+        self.worker.wait(deadline);
+    }
+
+    /// Fills in the units of a sample that has its cgroups.
+    pub(crate) fn read(&mut self, cx: &Context, processes: &ProcessTable, sample: &mut Sample) {
+        self.start_query(cx, processes);
+        self.wait(if cx.is_first() {
+            cx.worker_deadline()
+        } else {
+            Instant::now()
+        });
+        let result = self.worker.collect().pop();
+        let paths = sample.cgroups.iter().map(|cgroup| &cgroup.path);
+        let must_rebuild = result.is_some() || !paths.clone().eq(&self.cgroups);
+        match result {
+            Some(((), Ok(states))) => (self.states, self.error) = (Arc::new(states), None),
+            Some(((), Err(error))) => (self.states, self.error) = (Arc::default(), Some(error)),
+            None => {}
+        }
+        if must_rebuild {
+            self.cgroups = paths.cloned().collect();
+            let mut units = (*self.states).clone();
+            for path in &self.cgroups {
+                if let Some(name) = unit_of_cgroup(path) {
+                    let unit = units.entry(name.to_owned()).or_insert_with(|| Unit {
+                        name: name.to_owned(),
+                        ..Unit::default()
+                    });
+                    // A unit's own cgroup precedes those below it.
+                    unit.cgroup.get_or_insert_with(|| Arc::clone(path));
+                }
+            }
+            update_shared(&mut self.shared, units.into_values().collect());
+        }
+        sample.units = Arc::clone(&self.shared);
+        if let Some(error) = &self.error {
+            sample.notices.push(format!(
+                "The state of units is unknown because systemctl failed: {error}."
+            ));
+        }
+    }
+
+    fn start_query(&mut self, cx: &Context, processes: &ProcessTable) {
+        let Some(program) = &cx.config.systemctl else { return };
+        if !cx.is_first() {
+            let started = processes.entries().iter().filter(|entry| entry.joined_at == cx.tick);
+            let changed = started.map(|entry| &entry.process).chain(processes.ended());
+            let units = changed
+                .filter(|process| process.ppid == 1)
+                .filter_map(|process| process.info.unit.clone());
+            let room = MAX_RESTARTED.saturating_sub(self.restarted.len());
+            self.restarted
+                .extend(units.filter(|unit| unit.ends_with(".service")).take(room));
+        }
+        let is_restarting = |unit: &Unit| {
+            unit.sub_state
+                .as_deref()
+                .is_some_and(|state| state.starts_with("auto-restart"))
+        };
+        let period = if self.error.is_some() {
+            RETRY_PERIOD
+        } else if !self.restarted.is_empty() || self.states.values().any(is_restarting) {
+            CHANGE_PERIOD
+        } else {
+            QUERY_PERIOD
+        };
+        if cx.is_first() || cx.tick - self.queried_at >= period {
+            self.queried_at = cx.tick;
+            let (program, known, restarted) = (
+                program.clone(),
+                Arc::clone(&self.states),
+                mem::take(&mut self.restarted),
+            );
+            self.worker
+                .submit((), move || systemctl::query(&program, &known, &restarted));
+        }
+    }
+}
