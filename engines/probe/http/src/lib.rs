@@ -1,1 +1,22 @@
 //! Passive HTTP/1: flows from the reads and writes of a running process.
+//!
+//! The eBPF program in `bpf/` copies the bytes of HTTP connections to a ring buffer, as [`Chunk`]s with stream offsets.
+//! The [`Reassembler`] turns them into flows with the proxy's parser, and does no I/O. [`HttpProbe`] joins the two.
+
+mod chunk;
+mod connection;
+mod encoding;
+mod event;
+mod exchange;
+mod flow;
+mod port;
+mod probe;
+mod reassembler;
+mod stream;
+mod tls;
+
+pub use chunk::{Address, Chunk, ChunkKind, Direction};
+pub use flow::{Incomplete, Observation, ObservedFlow, PendingRequest, Role, Stats, schema};
+pub use port::listener_of;
+pub use probe::HttpProbe;
+pub use reassembler::{Config, Reassembler, SkipHint};

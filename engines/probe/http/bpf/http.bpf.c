@@ -1,0 +1,362 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+// Copies what the traced processes read from and write to HTTP connections, and the plaintext that passes through
+// OpenSSL. Buffers are read when a call returns, since only then is the number of bytes known.
+
+#include "streams.h"
+
+#define MSG_OOB 1
+#define MSG_PEEK 2
+#define MSG_TRUNC 0x20
+#define MSG_ERRQUEUE 0x2000
+#define SHUT_RD 0
+#define EINPROGRESS 115
+
+const volatile u8 has_tls = false;
+
+enum syscall {
+	SYS_OTHER,
+	SYS_CLOSE,
+	SYS_ACCEPT,
+	SYS_CONNECT,
+	SYS_SHUTDOWN,
+	SYS_READ,
+	SYS_READV,
+	SYS_RECVFROM,
+	SYS_RECVMSG,
+	// These and all below write to a socket.
+	SYS_WRITE,
+	SYS_WRITEV,
+	SYS_SENDTO,
+	SYS_SENDMSG,
+	SYS_SENDFILE,
+	SYS_SPLICE,
+};
+
+struct user_msghdr {
+	u64 name;
+	u64 name_length;
+	u64 vectors;
+	u64 vector_count;
+};
+
+// A thread's current call of SSL_read or SSL_write.
+struct tls_call {
+	u64 ssl;
+	u64 buffer;
+	u64 count_address; // for the `_ex` forms
+	u64 direction;
+	u64 sock; // the socket that the call has used, if any
+};
+
+MAP(tls_calls, LRU_HASH, u64, struct tls_call, 8192);
+
+__noinline int classify_syscall(u64 number)
+{
+#define SYSCALL(x86_64, arm64, name)                        \
+	if (number == (settings.is_arm64 ? arm64 : x86_64)) \
+	return name
+	SYSCALL(0, 63, SYS_READ);
+	SYSCALL(1, 64, SYS_WRITE);
+	SYSCALL(3, 57, SYS_CLOSE);
+	SYSCALL(19, 65, SYS_READV);
+	SYSCALL(20, 66, SYS_WRITEV);
+	SYSCALL(40, 71, SYS_SENDFILE);
+	SYSCALL(42, 203, SYS_CONNECT);
+	SYSCALL(43, 202, SYS_ACCEPT);
+	SYSCALL(44, 206, SYS_SENDTO);
+	SYSCALL(45, 207, SYS_RECVFROM);
+	SYSCALL(46, 211, SYS_SENDMSG);
+	SYSCALL(47, 212, SYS_RECVMSG);
+	SYSCALL(48, 210, SYS_SHUTDOWN);
+	SYSCALL(275, 76, SYS_SPLICE);
+	SYSCALL(288, 242, SYS_ACCEPT);
+	return SYS_OTHER;
+}
+
+static __always_inline bool is_traced_syscall(void)
+{
+	struct task_struct *task = current_task();
+	return is_target(task) && !is_compat_syscall(task);
+}
+
+// The inode tells a socket from an earlier one at the same address.
+static __always_inline struct connection *known_connection(struct stream_socket *socket)
+{
+	struct connection *connection = find_connection((u64)socket->sock, 0);
+	return connection && connection->inode == socket->inode ? connection : NULL;
+}
+
+static __always_inline struct connection *socket_connection(struct stream_socket *socket)
+{
+	struct connection *connection = known_connection(socket);
+	if (connection)
+		return connection;
+	create_connection((u64)socket->sock, 0, socket->inode, false);
+	return find_connection((u64)socket->sock, 0);
+}
+
+// Compares a call with TCP's own count. Bytes that took another way, such as io_uring, become a gap. Returns false if
+// this call's bytes are part of an earlier gap.
+__noinline int check_sequence_number(u64 object, u64 direction, u64 length)
+{
+	struct connection *connection = find_connection(object, 0);
+	if (!connection)
+		return false;
+	struct tcp_sock___http *tcp = (void *)object;
+	u32 number = direction == WRITE ? BPF_CORE_READ(tcp, write_seq) : BPF_CORE_READ(tcp, copied_seq);
+	direction = clamp(direction, WRITE);
+	s32 missed = number - connection->sequence_numbers[direction] - length;
+	if (!connection->has_sequence_number[direction])
+		missed = 0;
+	connection->has_sequence_number[direction] = true;
+	connection->sequence_numbers[direction] = number;
+	// A FIN counts as one byte.
+	if (missed > 1)
+		connection->offsets[direction] += missed;
+	if (missed < 0 && (s64)length + missed > 0)
+		connection->offsets[direction] += length + missed;
+	return missed >= 0;
+}
+
+__noinline int store_addresses(u64 object, u64 process, u64 sock)
+{
+	struct connection *connection = find_connection(object, process);
+	if (connection)
+		read_addresses((void *)sock, &connection->addresses);
+	return 0;
+}
+
+// Handles a call that has returned `result`. The lowest bit of `vectors_and_direction` is the direction.
+__noinline int transferred(u64 descriptor, u64 address, u64 vectors_and_direction, s64 result)
+{
+	struct call call = { address, vectors_and_direction >> 1, result, vectors_and_direction & WRITE };
+	struct stream_socket socket;
+	if (!find_socket(descriptor, &socket))
+		return 0;
+	u64 object = (u64)socket.sock;
+	if (has_tls) {
+		u64 thread = bpf_get_current_pid_tgid();
+		struct tls_call *tls = bpf_map_lookup_elem(&tls_calls, &thread);
+		if (tls)
+			tls->sock = object;
+	}
+	struct connection *connection = socket_connection(&socket);
+	if (!connection)
+		return 0;
+	if (result > 0 && connection->mode <= MODE_HTTP) {
+		if (connection->mode == MODE_UNUSED) {
+			store_addresses(object, 0, object);
+			connection->uses_sequence_numbers = has_sequence_numbers(socket.sock);
+		}
+		if (!connection->uses_sequence_numbers || check_sequence_number(object, call.direction, result))
+			report_call(connection, object, 0, &call);
+	} else if (!result && call.direction == READ && connection->mode == MODE_HTTP) {
+		send_chunk(object, 0, 0, 0, READ | END_OF_STREAM << KIND_SHIFT);
+	}
+	if (call.direction == WRITE)
+		connection->is_writing = false;
+	return 0;
+}
+
+SEC("tp_btf/sys_enter")
+int syscall_enter(u64 *ctx)
+{
+	struct pt_regs *regs = (void *)ctx[0];
+	int syscall = classify_syscall(ctx[1]);
+	if ((syscall != SYS_CLOSE && syscall < SYS_WRITE) || !is_traced_syscall())
+		return 0;
+	// Only another thread can read the response before the write of its request returns.
+	struct task_struct *task = current_task();
+	if (syscall != SYS_CLOSE && (syscall == SYS_SPLICE || BPF_CORE_READ(task, signal, live.counter) == 1))
+		return 0;
+	struct stream_socket socket;
+	if (!find_socket(syscall_argument(regs, 0), &socket))
+		return 0;
+	if (syscall != SYS_CLOSE) {
+		struct connection *connection = socket_connection(&socket);
+		if (connection)
+			connection->is_writing = true;
+		return 0;
+	}
+	struct connection *connection = known_connection(&socket);
+	if (connection && is_last_reference(socket.file))
+		report_close(connection, (u64)socket.sock, 0);
+	return 0;
+}
+
+static __always_inline void connection_changed(int syscall, struct pt_regs *regs, s64 result)
+{
+	struct stream_socket socket;
+	if (result < 0 && !(syscall == SYS_CONNECT && result == -EINPROGRESS))
+		return;
+	if (!find_socket(syscall == SYS_ACCEPT ? result : syscall_argument(regs, 0), &socket))
+		return;
+	if (syscall != SYS_SHUTDOWN) {
+		create_connection((u64)socket.sock, 0, socket.inode, true);
+		return;
+	}
+	struct connection *connection = known_connection(&socket);
+	if (connection && connection->mode == MODE_HTTP && (u32)syscall_argument(regs, 1) != SHUT_RD)
+		send_chunk((u64)socket.sock, 0, 0, 0, WRITE | END_OF_STREAM << KIND_SHIFT);
+}
+
+SEC("tp_btf/sys_exit")
+int syscall_exit(u64 *ctx)
+{
+	struct pt_regs *regs = (void *)ctx[0];
+	s64 result = ctx[1];
+	int syscall = classify_syscall(syscall_number(regs));
+	if (syscall <= SYS_CLOSE || !is_traced_syscall())
+		return 0;
+	if (syscall < SYS_READ) {
+		connection_changed(syscall, regs, result);
+		return 0;
+	}
+	u64 direction = syscall >= SYS_WRITE ? WRITE : READ;
+	// A failed write still ends `is_writing`.
+	if (result < 0 && direction == READ)
+		return 0;
+	u64 descriptor = (u32)syscall_argument(regs, 0), address = syscall_argument(regs, 1);
+	u64 third = syscall_argument(regs, 2), vectors = 0, flags = 0;
+	if (syscall == SYS_READV || syscall == SYS_WRITEV) {
+		vectors = (u32)third;
+	} else if (syscall == SYS_RECVMSG || syscall == SYS_SENDMSG) {
+		struct user_msghdr message;
+		bpf_probe_read_user(&message, sizeof(message), (void *)address);
+		address = message.vectors;
+		vectors = message.vector_count;
+		flags = third;
+	} else if (syscall == SYS_RECVFROM) {
+		flags = syscall_argument(regs, 3);
+	} else if (syscall == SYS_SENDFILE) {
+		address = 0;
+	} else if (syscall == SYS_SPLICE) {
+		transferred(descriptor, 0, READ, result);
+		descriptor = (u32)third;
+		address = 0;
+	}
+	if (direction == READ) {
+		bool is_empty_buffer = !third && syscall != SYS_RECVMSG;
+		if (flags & (MSG_PEEK | MSG_OOB | MSG_ERRQUEUE) || is_empty_buffer)
+			return 0;
+		// TCP discards these bytes without filling the buffer.
+		if (flags & MSG_TRUNC)
+			address = vectors = 0;
+	}
+	transferred(descriptor, address, vectors << 1 | direction, result);
+	return 0;
+}
+
+// Ends the connections that no traced call of `close` has, as when the process is killed.
+SEC("tp_btf/tcp_destroy_sock")
+int socket_destroyed(u64 *ctx)
+{
+	u64 object = 0;
+	// The verifier does not let a pointer pass as a scalar.
+	bpf_probe_read_kernel(&object, sizeof(object), ctx);
+	struct connection *connection = find_connection(object, 0);
+	if (connection) {
+		report_close(connection, object, 0);
+		remove_connection(object, 0);
+	}
+	return 0;
+}
+
+// Returns an argument of a user function at its entry. `index` must be a constant.
+static __always_inline u64 function_argument(struct pt_regs *regs, u32 index)
+{
+	const u32 x86_64_offsets[] = { 112, 104, 96, 88 };
+	u64 value = 0;
+	bpf_probe_read_kernel(&value, sizeof(value), (void *)regs + (settings.is_arm64 ? index * 8 : x86_64_offsets[index]));
+	return value;
+}
+
+static __always_inline u64 function_result(struct pt_regs *regs)
+{
+	u64 value = 0;
+	bpf_probe_read_kernel(&value, sizeof(value), (void *)regs + (settings.is_arm64 ? 0 : 80));
+	return value;
+}
+
+static __always_inline int enter_tls_call(struct pt_regs *regs, u64 direction, bool is_ex)
+{
+	if (!is_target(current_task()))
+		return 0;
+	u64 thread = bpf_get_current_pid_tgid();
+	struct tls_call call = {
+		.ssl = function_argument(regs, 0),
+		.buffer = function_argument(regs, 1),
+		.count_address = is_ex ? function_argument(regs, 3) : 0,
+		.direction = direction,
+	};
+	bpf_map_update_elem(&tls_calls, &thread, &call, BPF_ANY);
+	return 0;
+}
+
+SEC("uprobe")
+int tls_read(struct pt_regs *regs)
+{
+	return enter_tls_call(regs, READ, false);
+}
+
+SEC("uprobe")
+int tls_read_ex(struct pt_regs *regs)
+{
+	return enter_tls_call(regs, READ, true);
+}
+
+SEC("uprobe")
+int tls_write(struct pt_regs *regs)
+{
+	return enter_tls_call(regs, WRITE, false);
+}
+
+SEC("uprobe")
+int tls_write_ex(struct pt_regs *regs)
+{
+	return enter_tls_call(regs, WRITE, true);
+}
+
+// If one traced function calls another, the inner return reports the bytes and the outer one finds no call.
+SEC("uretprobe")
+int tls_return(struct pt_regs *regs)
+{
+	u64 thread = bpf_get_current_pid_tgid(), process = thread >> 32;
+	struct tls_call *found = bpf_map_lookup_elem(&tls_calls, &thread);
+	if (!found)
+		return 0;
+	struct tls_call tls = *found;
+	bpf_map_delete_elem(&tls_calls, &thread);
+	s64 length = (s32)function_result(regs);
+	if (length > 0 && tls.count_address)
+		bpf_probe_read_user(&length, sizeof(length), (void *)tls.count_address);
+	if (!find_connection(tls.ssl, process))
+		create_connection(tls.ssl, process, 0, false);
+	struct connection *connection = find_connection(tls.ssl, process);
+	if (!connection)
+		return 0;
+	if (tls.sock && !connection->addresses.family)
+		store_addresses(tls.ssl, process, tls.sock);
+	struct call call = { tls.buffer, 0, length, tls.direction & WRITE };
+	if (length > 0 && connection->mode <= MODE_HTTP)
+		report_call(connection, tls.ssl, process, &call);
+	return 0;
+}
+
+SEC("uretprobe")
+int tls_new(struct pt_regs *regs)
+{
+	if (is_target(current_task()))
+		create_connection(function_result(regs), bpf_get_current_pid_tgid() >> 32, 0, true);
+	return 0;
+}
+
+SEC("uprobe")
+int tls_free(struct pt_regs *regs)
+{
+	u64 ssl = function_argument(regs, 0), process = bpf_get_current_pid_tgid() >> 32;
+	struct connection *connection = find_connection(ssl, process);
+	if (connection)
+		report_close(connection, ssl, process);
+	return 0;
+}

@@ -1,0 +1,201 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+// From a descriptor to its stream socket, and a socket's addresses and sequence numbers.
+#pragma once
+
+#include "probe.h"
+
+#define AF_UNIX 1
+#define AF_INET 2
+#define AF_INET6 10
+#define SOCK_STREAM 1
+#define IPPROTO_TCP 6
+#define IPPROTO_MPTCP 262
+#define S_IFMT 0170000
+#define S_IFSOCK 0140000
+#define UNIX_PATH_MAX 108
+
+struct inode___http {
+	u16 i_mode;
+	unsigned long i_ino;
+} RELOCATED;
+
+struct file___http {
+	struct inode___http *f_inode;
+	void *private_data;
+	// Linux 6.13 replaced `f_count` by `f_ref`, which counts from 0.
+	struct {
+		long counter;
+	} f_count;
+	struct {
+		long refcnt;
+	} f_ref;
+} RELOCATED;
+
+struct fdtable___http {
+	unsigned int max_fds;
+	struct file___http **fd;
+} RELOCATED;
+
+struct files_struct___http {
+	struct fdtable___http *fdt;
+} RELOCATED;
+
+struct task_struct___http {
+	struct files_struct___http *files;
+} RELOCATED;
+
+struct in6_addr___http {
+	u8 bytes[16];
+};
+
+struct sock_common___http {
+	u32 skc_daddr;
+	u32 skc_rcv_saddr;
+	u16 skc_dport;
+	u16 skc_family;
+	struct in6_addr___http skc_v6_daddr;
+	struct in6_addr___http skc_v6_rcv_saddr;
+} RELOCATED;
+
+struct sock___http {
+	struct sock_common___http __sk_common;
+	u16 sk_type;
+	u16 sk_protocol;
+} RELOCATED;
+
+struct socket___http {
+	struct sock___http *sk;
+} RELOCATED;
+
+struct inet_sock___http {
+	u16 inet_sport;
+} RELOCATED;
+
+struct inet_connection_sock___http {
+	const void *icsk_ulp_ops;
+} RELOCATED;
+
+struct tcp_sock___http {
+	u32 copied_seq;
+	u32 write_seq;
+} RELOCATED;
+
+// Linux 5.17 removed `hash`.
+struct unix_address___http {
+	int len;
+	unsigned int hash;
+} RELOCATED;
+
+struct unix_sock___http {
+	struct unix_address___http *addr;
+	struct unix_sock___http *peer;
+} RELOCATED;
+
+// `Addresses` in src/event.rs reads this.
+struct addresses {
+	u16 family; // 0 if unknown
+	u16 is_local_path; // whether `path` is this end's name rather than the peer's
+	u16 local_port; // in network order
+	u16 peer_port; // in network order
+	union {
+		struct {
+			u8 local[16];
+			u8 peer[16];
+		};
+		u8 path[112];
+	};
+};
+
+struct stream_socket {
+	struct file___http *file;
+	struct sock___http *sock;
+	u32 inode;
+};
+
+// Finds the TCP or unix stream socket behind a descriptor of the current task.
+static __always_inline bool find_socket(u32 descriptor, struct stream_socket *found)
+{
+	struct task_struct___http *task = (void *)current_task();
+	struct fdtable___http *table = BPF_CORE_READ(task, files, fdt);
+	if (descriptor >= BPF_CORE_READ(table, max_fds))
+		return false;
+	struct file___http *file = NULL;
+	bpf_probe_read_kernel(&file, sizeof(file), BPF_CORE_READ(table, fd) + descriptor);
+	if (!file)
+		return false;
+	struct inode___http *inode = BPF_CORE_READ(file, f_inode);
+	if ((BPF_CORE_READ(inode, i_mode) & S_IFMT) != S_IFSOCK)
+		return false;
+	struct socket___http *socket = BPF_CORE_READ(file, private_data);
+	struct sock___http *sock = BPF_CORE_READ(socket, sk);
+	if (BPF_CORE_READ(sock, sk_type) != SOCK_STREAM)
+		return false;
+	found->file = file;
+	found->sock = sock;
+	found->inode = BPF_CORE_READ(inode, i_ino);
+	u16 family = BPF_CORE_READ(sock, __sk_common.skc_family);
+	if (family != AF_INET && family != AF_INET6)
+		return family == AF_UNIX;
+	u16 protocol = BPF_CORE_READ(sock, sk_protocol);
+	return protocol == IPPROTO_TCP || protocol == IPPROTO_MPTCP;
+}
+
+// Returns whether closing one descriptor closes the file, which it does not after dup or fork.
+static __always_inline bool is_last_reference(struct file___http *file)
+{
+	long count = 0;
+	if (bpf_core_field_exists(file->f_count)) {
+		bpf_probe_read_kernel(&count, sizeof(count), (void *)file + FIELD_OFFSET(file->f_count));
+		return count == 1;
+	}
+	bpf_probe_read_kernel(&count, sizeof(count), (void *)file + FIELD_OFFSET(file->f_ref));
+	return count == 0;
+}
+
+// Returns whether the socket's sequence numbers count the process's bytes, which they do not with kernel TLS or MPTCP.
+static __always_inline bool has_sequence_numbers(struct sock___http *sock)
+{
+	return BPF_CORE_READ(sock, __sk_common.skc_family) != AF_UNIX && BPF_CORE_READ(sock, sk_protocol) == IPPROTO_TCP &&
+	       !BPF_CORE_READ((struct inet_connection_sock___http *)sock, icsk_ulp_ops);
+}
+
+static __always_inline void read_unix_path(struct unix_sock___http *sock, struct addresses *addresses)
+{
+	struct unix_address___http *address = BPF_CORE_READ(sock, addr);
+	addresses->is_local_path = address != NULL;
+	if (!address)
+		address = BPF_CORE_READ(sock, peer, addr);
+	if (!address)
+		return;
+	// A `sockaddr_un` of `len` bytes follows the last field.
+	u64 path_offset = FIELD_OFFSET(address->len) + sizeof(int) + sizeof(u16);
+	if (bpf_core_field_exists(address->hash))
+		path_offset += sizeof(unsigned int);
+	u64 length = BPF_CORE_READ(address, len) - sizeof(u16);
+	asm volatile("" : "+r"(length));
+	if (length <= UNIX_PATH_MAX)
+		bpf_probe_read_kernel(addresses->path, length, (void *)address + path_offset);
+}
+
+static __always_inline void read_addresses(struct sock___http *sock, struct addresses *addresses)
+{
+	struct sock_common___http *common = (void *)sock;
+	u16 family = BPF_CORE_READ(common, skc_family);
+	addresses->family = family;
+	if (family == AF_UNIX) {
+		struct unix_sock___http *unix_sock = (void *)sock;
+		if (bpf_core_field_exists(unix_sock->addr))
+			read_unix_path(unix_sock, addresses);
+		return;
+	}
+	// `skc_num` is cleared when the peer resets the connection, and `inet_sport` is not.
+	addresses->local_port = BPF_CORE_READ((struct inet_sock___http *)sock, inet_sport);
+	addresses->peer_port = BPF_CORE_READ(common, skc_dport);
+	if (family == AF_INET) {
+		bpf_core_read(addresses->local, 4, &common->skc_rcv_saddr);
+		bpf_core_read(addresses->peer, 4, &common->skc_daddr);
+	} else if (bpf_core_field_exists(common->skc_v6_daddr)) {
+		bpf_core_read(addresses->local, 16, &common->skc_v6_rcv_saddr);
+		bpf_core_read(addresses->peer, 16, &common->skc_v6_daddr);
+	}
+}

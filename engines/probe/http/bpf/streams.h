@@ -1,0 +1,367 @@
+// SPDX-License-Identifier: MIT OR GPL-2.0
+// The state of each connection, the recognition of HTTP, and the copying of a call's bytes to the ring buffer.
+#pragma once
+
+#include "sockets.h"
+
+#define MAX_CONNECTIONS 32768
+#define MAX_CHUNK 16384
+// A call is copied in at most this many chunks, and up to this many bytes. Of the rest, only the length is reported.
+#define MAX_CHUNKS_PER_CALL 96
+#define MAX_BYTES_PER_CALL (512 << 10)
+// The reader polls, so it is woken only when this much is waiting.
+#define WAKEUP_BYTES (512 << 10)
+#define PREFIX_BYTES 16
+#define SCAN_BLOCK 128
+#define BPF_RB_NO_WAKEUP 1
+#define BPF_RB_FORCE_WAKEUP 2
+#define BPF_RB_AVAIL_DATA 0
+
+// These constants and `struct chunk` are repeated in src/event.rs.
+enum direction { READ, WRITE };
+enum chunk_kind { CALL_START, CONTINUATION, END_OF_STREAM, CLOSE };
+enum chunk_flag { FROM_START = 1, PIPELINED = 2, OVERLAPS_WRITE = 4, PLAINTEXT = 8 };
+enum counter { LOST_REQUESTS, INVALID_REQUESTS, HTTP2, TLS_SOCKETS, TLS_SESSIONS, UNRECOGNIZED, COUNTERS };
+
+struct chunk {
+	u64 time;
+	u64 connection;
+	u64 offset;
+	u64 opposite_offset;
+	u32 pid;
+	u32 captured;
+	u32 uncaptured;
+	u8 direction;
+	u8 kind;
+	u16 flags;
+	struct addresses addresses;
+	u8 data[];
+};
+
+enum mode {
+	MODE_UNUSED,
+	MODE_UNRECOGNIZED, // the start of every call is inspected
+	MODE_HTTP,
+	MODE_OPAQUE, // it was HTTP, so the reader still needs its end
+	MODE_IGNORED,
+};
+
+// A `struct sock`, or an `SSL` of a process.
+struct connection_key {
+	u64 object;
+	u64 process;
+};
+
+struct connection {
+	u64 id;
+	u64 offsets[2];
+	u32 sequence_numbers[2];
+	u32 inode;
+	u32 pid;
+	// Requests without a final response. It is -1 if the response came before the request's write returned.
+	s32 unanswered;
+	u8 has_sequence_number[2];
+	u8 mode;
+	u8 request_direction;
+	u8 is_from_start;
+	u8 is_pipelined;
+	u8 is_writing;
+	u8 uses_sequence_numbers;
+	struct addresses addresses;
+};
+
+struct skip_hint {
+	u64 offsets[2];
+};
+
+MAP(connections, LRU_HASH, struct connection_key, struct connection, MAX_CONNECTIONS);
+// By connection ID, the offsets up to which the reader needs only lengths.
+MAP(skip_hints, LRU_HASH, u64, struct skip_hint, 4096);
+MAP(counters, PERCPU_ARRAY, u32, s64, COUNTERS);
+
+// The `options` of the global functions, which can take only five scalars. The lowest bit is the direction.
+#define KIND_SHIFT 1
+#define OPTION_KIND(options) ((options) >> KIND_SHIFT & 3)
+#define OPTION_STARTS_REQUEST 8
+
+struct iovec {
+	u64 base;
+	u64 length;
+};
+
+static __always_inline u64 clamp(u64 value, u64 max)
+{
+	// Keeps the compiler from comparing a copy, of which the verifier would learn nothing.
+	asm volatile("" : "+r"(value));
+	if (value > max)
+		value = max;
+	asm volatile("" : "+r"(value));
+	return value;
+}
+
+static __always_inline void add(u32 counter, s64 amount)
+{
+	s64 *value = bpf_map_lookup_elem(&counters, &counter);
+	if (value)
+		__sync_fetch_and_add(value, amount);
+}
+
+static __always_inline struct connection *find_connection(u64 object, u64 process)
+{
+	struct connection_key key = { object, process };
+	return bpf_map_lookup_elem(&connections, &key);
+}
+
+static __always_inline void remove_connection(u64 object, u64 process)
+{
+	struct connection_key key = { object, process };
+	bpf_map_delete_elem(&connections, &key);
+}
+
+__noinline int create_connection(u64 object, u64 process, u64 inode, u64 is_from_start)
+{
+	struct connection_key key = { object, process };
+	struct connection connection = { .inode = inode, .is_from_start = is_from_start };
+	connection.id = bpf_ktime_get_ns() ^ (u64)bpf_get_prandom_u32() << 32;
+	return bpf_map_update_elem(&connections, &key, &connection, BPF_ANY);
+}
+
+static __always_inline void add_unanswered(struct connection *connection, s32 count)
+{
+	connection->unanswered += count;
+	if (connection->unanswered > 1)
+		connection->is_pipelined = true;
+}
+
+// Counts " HTTP/1." in up to SCAN_BLOCK bytes.
+__noinline int count_in_block(u64 address, u64 length)
+{
+	const u64 pattern = 0x20485454502f312e;
+	u8 block[SCAN_BLOCK] = {};
+	u64 window = 0, count = 0;
+	bpf_probe_read_user(block, clamp(length, SCAN_BLOCK), (void *)address);
+#pragma nounroll
+	for (u32 i = 0; i < SCAN_BLOCK; i++) {
+		window = window << 8 | block[i];
+		u64 difference = window ^ pattern;
+		// Without the barrier this becomes a branch, and the verifier follows both sides in every round.
+		u64 negated = -difference;
+		asm volatile("" : "+r"(negated));
+		count += ~(difference | negated) >> 63;
+	}
+	return count;
+}
+
+// Counts the request lines in a chunk that is dropped, so that the number of lost requests is known.
+__noinline int count_request_lines(u64 address, u64 length)
+{
+	const u64 step = SCAN_BLOCK - 7;
+	int count = 0;
+#pragma nounroll
+	for (u64 start = 0; start < MAX_CHUNK && start < length; start += step)
+		count += count_in_block(address + start, length - start);
+	return count;
+}
+
+static __always_inline bool output(struct connection *connection, bool is_plaintext, u64 address, u64 length,
+				   u64 options, u64 capacity)
+{
+	bool is_write = options & WRITE;
+	// Read first, so that the chunks which it counts are earlier in the ring buffer.
+	u64 opposite_offset = is_write ? connection->offsets[READ] : connection->offsets[WRITE];
+	struct chunk *chunk = bpf_ringbuf_reserve(&events, sizeof(*chunk) + capacity, 0);
+	if (!chunk)
+		return false;
+	chunk->time = bpf_ktime_get_ns();
+	chunk->connection = connection->id;
+	chunk->offset = is_write ? connection->offsets[WRITE] : connection->offsets[READ];
+	chunk->opposite_offset = opposite_offset;
+	chunk->pid = connection->pid;
+	chunk->direction = is_write;
+	chunk->kind = OPTION_KIND(options);
+	chunk->flags = connection->is_from_start * FROM_START | connection->is_pipelined * PIPELINED |
+		       connection->is_writing * OVERLAPS_WRITE | is_plaintext * PLAINTEXT;
+	bpf_probe_read_kernel(&chunk->addresses, sizeof(chunk->addresses), &connection->addresses);
+	chunk->captured = 0;
+	if (capacity && !bpf_probe_read_user(chunk->data, clamp(length, capacity), (void *)address))
+		chunk->captured = length;
+	chunk->uncaptured = length - chunk->captured;
+	bool is_urgent = bpf_ringbuf_query(&events, BPF_RB_AVAIL_DATA) > WAKEUP_BYTES;
+	bpf_ringbuf_submit(chunk, is_urgent ? BPF_RB_FORCE_WAKEUP : BPF_RB_NO_WAKEUP);
+	return true;
+}
+
+// Reports the next `length` bytes of a stream: up to MAX_CHUNK at `address`, or any number without an address. Returns
+// whether the ring buffer had space.
+__noinline int send_chunk(u64 object, u64 process, u64 address, u64 length, u64 options)
+{
+	struct connection *connection = find_connection(object, process);
+	if (!connection)
+		return false;
+	// A reservation has a constant size. Unlike a per-CPU buffer, it is safe from preemption.
+	bool is_sent;
+	if (!address)
+		is_sent = output(connection, process, address, length, options, 0);
+	else if (length <= 320)
+		is_sent = output(connection, process, address, length, options, 320);
+	else if (length <= 1280)
+		is_sent = output(connection, process, address, length, options, 1280);
+	else if (length <= 4096)
+		is_sent = output(connection, process, address, length, options, 4096);
+	else
+		is_sent = output(connection, process, address, length, options, MAX_CHUNK);
+	// Only now may a chunk of the other direction include these bytes in its `opposite_offset`.
+	if (options & WRITE)
+		connection->offsets[WRITE] += length;
+	else
+		connection->offsets[READ] += length;
+	if (is_sent)
+		return true;
+	count_lost();
+	if (address && (options & WRITE) == connection->request_direction) {
+		int count = count_request_lines(address, length);
+		add(LOST_REQUESTS, count);
+		if (count > 0)
+			add_unanswered(connection, options & OPTION_STARTS_REQUEST ? count - 1 : count);
+	}
+	return false;
+}
+
+// Returns whether 16 bytes start with a method, a space and the start of a target.
+__noinline int is_request_start(u64 low, u64 high)
+{
+	const u64 connect = 0x205443454e4e4f43;
+	const u32 http = 0x70747468;
+	if (low == connect)
+		return true;
+#pragma nounroll
+	for (u32 i = 0; i <= 10; i++) {
+		u8 byte = low;
+		low = low >> 8 | high << 56;
+		high >>= 8;
+		if (byte == ' ')
+			return i >= 3 && ((u8)low == '/' || (u8)low == '*' || (u32)low == http);
+		if (byte < 'A' || byte > 'Z')
+			return false;
+	}
+	return false;
+}
+
+enum content { CONTENT_NONE, CONTENT_BODY, CONTENT_REQUEST };
+
+// Inspects the first bytes of a call. Returns CONTENT_NONE if the connection is not HTTP/1.
+__noinline int inspect_call(u64 object, u64 process, u64 address, u64 length, u64 direction)
+{
+	const u64 status_line = 0x002e312f50545448, http2_preface = 0x5448202a20495250;
+	struct connection *connection = find_connection(object, process);
+	if (!connection)
+		return CONTENT_NONE;
+	union {
+		u64 words[2];
+		u8 bytes[PREFIX_BYTES];
+	} prefix = {};
+	if (address)
+		bpf_probe_read_user(&prefix, clamp(length, PREFIX_BYTES), (void *)address);
+	bool is_response = (prefix.words[0] & 0x00ffffffffffffff) == status_line;
+	bool is_request = is_request_start(prefix.words[0], prefix.words[1]);
+	if (connection->mode != MODE_HTTP) {
+		bool is_first = connection->mode == MODE_UNUSED;
+		bool is_http2 = prefix.words[0] == http2_preface;
+		bool is_tls = !process && (prefix.bytes[0] == 0x16 || prefix.bytes[0] == 0x17) && prefix.bytes[1] == 3 &&
+			      prefix.bytes[2] <= 4 && length >= 3;
+		// The request line may arrive in pieces that are too short to recognize.
+		bool may_be_request = is_first && connection->is_from_start && length < 12 && prefix.bytes[0] >= 'A' &&
+				      prefix.bytes[0] <= 'Z';
+		if (is_first && process)
+			add(TLS_SESSIONS, 1);
+		if (!is_response && !is_request && !may_be_request && !is_http2 && !is_tls) {
+			if (is_first)
+				add(UNRECOGNIZED, 1);
+			connection->mode = MODE_UNRECOGNIZED;
+			return CONTENT_NONE;
+		}
+		if (!is_first)
+			add(UNRECOGNIZED, -1);
+		if (is_http2 || is_tls) {
+			add(is_tls ? TLS_SOCKETS : HTTP2, 1);
+			connection->mode = MODE_IGNORED;
+			return CONTENT_NONE;
+		}
+		if (is_response && !is_first && connection->is_from_start)
+			add(INVALID_REQUESTS, 1);
+		connection->mode = MODE_HTTP;
+		connection->request_direction = is_response ? !direction : direction;
+	}
+	if (direction == connection->request_direction) {
+		if (!is_request)
+			return CONTENT_BODY;
+		add_unanswered(connection, 1);
+		return CONTENT_REQUEST;
+	}
+	if (is_response && prefix.bytes[9] != '1')
+		connection->unanswered = direction == READ && connection->is_writing && !connection->unanswered ? -1 : 0;
+	return CONTENT_BODY;
+}
+
+// The bytes that one call has transferred.
+struct call {
+	u64 address; // of a buffer or of iovecs; 0 if the bytes did not pass through the process
+	u64 vectors; // 0 for a buffer
+	u64 length;
+	u64 direction;
+};
+
+static __always_inline void report_call(struct connection *connection, u64 object, u64 process, struct call *call)
+{
+	u64 left = call->length, next = 0, options = call->direction;
+	u64 *offset = call->direction == WRITE ? &connection->offsets[WRITE] : &connection->offsets[READ];
+	struct iovec segment = { call->address, left };
+	if (call->vectors) {
+		bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++);
+		if (!segment.length && next < call->vectors)
+			bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++);
+	}
+	connection->pid = task_pid(current_task());
+	int content = inspect_call(object, process, segment.base, clamp(segment.length, left), call->direction);
+	if (content == CONTENT_NONE) {
+		*offset += left;
+		return;
+	}
+	if (content == CONTENT_REQUEST)
+		options |= OPTION_STARTS_REQUEST;
+	u64 budget = call->address ? MAX_BYTES_PER_CALL : 0;
+	struct skip_hint *hint = bpf_map_lookup_elem(&skip_hints, &connection->id);
+	if (hint) {
+		u64 until = call->direction == WRITE ? hint->offsets[WRITE] : hint->offsets[READ];
+		if (until == ~0ull) {
+			connection->mode = MODE_OPAQUE;
+			return;
+		}
+		if (*offset + left <= until)
+			budget = 0;
+	}
+#pragma nounroll
+	for (u32 i = 0; i < MAX_CHUNKS_PER_CALL && left && call->length - left < budget; i++) {
+		if (!segment.length && (next >= call->vectors ||
+					bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++)))
+			break;
+		u64 length = clamp(clamp(segment.length, left), MAX_CHUNK);
+		if (!length)
+			continue;
+		send_chunk(object, process, segment.base, length, options);
+		options = call->direction | CONTINUATION << KIND_SHIFT;
+		segment.base += length;
+		segment.length -= length;
+		left -= length;
+	}
+	if (left)
+		send_chunk(object, process, 0, left, options);
+}
+
+// Reports the end of a connection and forgets it. If the report is lost, a later hook may try again.
+static __always_inline void report_close(struct connection *connection, u64 object, u64 process)
+{
+	bool is_known = connection->mode == MODE_HTTP || connection->mode == MODE_OPAQUE;
+	if (!is_known || send_chunk(object, process, 0, 0, CLOSE << KIND_SHIFT) || process)
+		remove_connection(object, process);
+}

@@ -1,0 +1,132 @@
+//! The running probe: the eBPF programs and the reassembler behind them.
+
+use std::time::{Duration, Instant};
+
+use aya::maps::{HashMap, MapData, PerCpuArray};
+use qd_core::{Clock, RealClock};
+use qd_probe_loader::{Capability, LoadError, Object, Probe, Progress, Target, include_bytes_aligned};
+
+use crate::{
+    Config, ObservedFlow, Reassembler, Stats,
+    event::{self, Counter},
+    tls::TlsProbes,
+};
+
+const RING_BYTES: u32 = 16 << 20;
+/// The programs do not wake the reader for every event, since that would slow down the traced process.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A probe of the HTTP/1 traffic of some processes. Dropping it detaches its programs.
+pub struct HttpProbe {
+    probe: Probe,
+    reassembler: Reassembler,
+    counters: PerCpuArray<MapData, i64>,
+    skip_hints: HashMap<MapData, u64, [u64; 2]>,
+    tls: Option<TlsProbes>,
+    ticked_at: Instant,
+}
+
+impl HttpProbe {
+    /// Starts tracing. With `has_tls`, it also traces the OpenSSL functions that the target's processes have mapped,
+    /// which needs a target `pid`.
+    pub fn start(target: &Target, has_tls: bool, config: Config) -> Result<Self, LoadError> {
+        if has_tls && target.pid.is_none() {
+            return Err(LoadError::Target(
+                "cannot decode TLS without a process whose library to trace: give a pid or a port".to_owned(),
+            ));
+        }
+        let object = Object {
+            bytes: include_bytes_aligned!("../bpf/http.bpf.o"),
+            globals: &[("has_tls", &[has_tls.into()])],
+            map_sizes: &[("events", RING_BYTES)],
+            capabilities: if has_tls {
+                &[Capability::SysPtrace, Capability::SysAdmin]
+            } else {
+                &[]
+            },
+        };
+        let mut probe = Probe::load(&object, target)?;
+        probe.attach("socket_destroyed", "tcp_destroy_sock")?;
+        // The exit hook clears what the entry hook sets.
+        probe.attach("syscall_exit", "sys_exit")?;
+        probe.attach("syscall_enter", "sys_enter")?;
+        let tls = has_tls.then(|| TlsProbes::start(&mut probe)).transpose()?;
+        Ok(Self {
+            counters: probe.take_map("counters")?,
+            skip_hints: probe.take_map("skip_hints")?,
+            probe,
+            reassembler: Reassembler::new(config),
+            tls,
+            ticked_at: Instant::now(),
+        })
+    }
+
+    /// Waits briefly for traffic, and returns the flows that have ended.
+    pub fn poll(&mut self) -> Result<Vec<ObservedFlow>, LoadError> {
+        let (clock, mut newest) = (self.probe.clock(), None);
+        self.probe.poll(POLL_INTERVAL, |bytes| {
+            if let Some(chunk) = event::decode(bytes, clock) {
+                newest = Some(chunk.time);
+                self.reassembler.push(chunk);
+            }
+        })?;
+        for hint in self.reassembler.take_hints() {
+            let _only_an_optimization = self.skip_hints.insert(hint.connection, hint.offsets, 0);
+        }
+        if self.ticked_at.elapsed() >= TICK_INTERVAL {
+            self.ticked_at = Instant::now();
+            // With a backlog, timeouts follow the time of the events.
+            self.reassembler
+                .tick(newest.unwrap_or_else(|| RealClock::new().now().wall));
+            if let Some(tls) = &mut self.tls {
+                tls.rescan(&mut self.probe)?;
+            }
+        }
+        Ok(self.reassembler.take_flows())
+    }
+
+    /// Stops tracing, and returns the remaining flows, including unfinished ones. [`HttpProbe::stats`] is then final.
+    pub fn finish(&mut self) -> Vec<ObservedFlow> {
+        let clock = self.probe.clock();
+        self.probe.finish(|bytes| {
+            if let Some(chunk) = event::decode(bytes, clock) {
+                self.reassembler.push(chunk);
+            }
+        });
+        self.reassembler.finish();
+        self.reassembler.take_flows()
+    }
+
+    /// Returns the totals of the kernel and the reassembler.
+    #[must_use]
+    pub fn stats(&self) -> Stats {
+        let count = |counter: Counter| {
+            let per_cpu = self.counters.get(&(counter as u32), 0);
+            per_cpu.map_or(0, |counts| u64::try_from(counts.iter().sum::<i64>()).unwrap_or(0))
+        };
+        let own = self.reassembler.stats();
+        Stats {
+            lost_requests: own.lost_requests + count(Counter::LostRequests),
+            invalid_requests: own.invalid_requests + count(Counter::InvalidRequests),
+            lost_events: self.probe.lost(),
+            http2_connections: count(Counter::Http2),
+            // A library that does no I/O itself, as in node, cannot be linked to its socket.
+            tls_connections: count(Counter::TlsSockets).saturating_sub(count(Counter::TlsSessions)),
+            other_connections: count(Counter::Unrecognized),
+            tls_libraries: self.tls.as_ref().map(|tls| tls.libraries.clone()).unwrap_or_default(),
+            ..own
+        }
+    }
+}
+
+impl Progress for HttpProbe {
+    /// Returns the number of lost requests, which are this probe's events.
+    fn lost(&self) -> u64 {
+        self.stats().lost_requests
+    }
+
+    fn target_end(&mut self) -> Option<String> {
+        self.probe.target_end()
+    }
+}

@@ -1,0 +1,183 @@
+//! Finds the copies of OpenSSL that the traced processes use, and attaches the uprobes to them.
+
+use std::{
+    collections::HashSet,
+    fs,
+    os::fd::AsRawFd,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use aya::programs::{
+    ProgramError, UProbe,
+    uprobe::{UProbeError, UProbeScope},
+};
+use qd_probe_loader::{LoadError, Probe};
+
+/// The functions that transfer plaintext, with their entry programs.
+const TRANSFERS: [(&str, &str); 4] = [
+    ("SSL_read", "tls_read"),
+    ("SSL_write", "tls_write"),
+    ("SSL_read_ex", "tls_read_ex"),
+    ("SSL_write_ex", "tls_write_ex"),
+];
+const OTHER_PROGRAMS: [&str; 3] = ["tls_return", "tls_new", "tls_free"];
+/// Besides the executable, files with one of these in their names are searched for the functions.
+const LIBRARY_NAMES: [&str; 3] = ["ssl", "libnode", "libpython"];
+const RESCAN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_PROCESSES_PER_SCAN: usize = 32;
+const MAX_FILES: usize = 4096;
+const MAX_LIBRARIES: usize = 16;
+
+/// An executable mapping of a file.
+#[derive(Debug, PartialEq)]
+struct Mapping<'a> {
+    range: &'a str,
+    device: &'a str,
+    inode: &'a str,
+    path: &'a str,
+}
+
+impl<'a> Mapping<'a> {
+    /// Parses a line of `/proc/PID/maps`.
+    fn parse(line: &'a str) -> Option<Self> {
+        let [range, permissions, _, device, inode, path] = line.splitn(6, ' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let path = path.trim_start();
+        (permissions.contains('x') && path.starts_with('/')).then_some(Self {
+            range,
+            device,
+            inode,
+            path,
+        })
+    }
+
+    /// Returns a path to the mapped file, also if it is in a container or an upgrade has replaced it.
+    fn locate(&self, pid: u32) -> Option<PathBuf> {
+        let (start, end) = self.range.split_once('-')?;
+        let (start, end) = (start.trim_start_matches('0'), end.trim_start_matches('0'));
+        let paths = [
+            format!("/proc/{pid}/map_files/{start}-{end}"),
+            format!("/proc/{pid}/root{}", self.path),
+        ];
+        paths.into_iter().map(PathBuf::from).find(|path| path.is_file())
+    }
+}
+
+pub(crate) struct TlsProbes {
+    /// The paths of the files with uprobes.
+    pub(crate) libraries: Vec<String>,
+    /// The devices and inodes of the files that have been searched.
+    searched: HashSet<(String, String)>,
+    /// The processes that the current round has yet to scan.
+    unscanned: Vec<u32>,
+    scanned_at: Instant,
+}
+
+impl TlsProbes {
+    pub(crate) fn start(probe: &mut Probe) -> Result<Self, LoadError> {
+        for name in TRANSFERS.map(|(_, program)| program).into_iter().chain(OTHER_PROGRAMS) {
+            let loaded = probe.program::<UProbe>(name)?.load();
+            loaded.map_err(|error| LoadError::from_program(name, error))?;
+        }
+        let mut probes = Self {
+            libraries: Vec::new(),
+            searched: HashSet::new(),
+            unscanned: Vec::new(),
+            scanned_at: Instant::now(),
+        };
+        for pid in probe.target_pids() {
+            probes.scan(pid, probe)?;
+        }
+        Ok(probes)
+    }
+
+    /// Looks at some of the processes again, since they may start other programs or load the library late.
+    pub(crate) fn rescan(&mut self, probe: &mut Probe) -> Result<(), LoadError> {
+        if self.scanned_at.elapsed() < RESCAN_INTERVAL {
+            return Ok(());
+        }
+        if self.unscanned.is_empty() {
+            self.unscanned = probe.target_pids();
+        }
+        for pid in self
+            .unscanned
+            .split_off(self.unscanned.len().saturating_sub(MAX_PROCESSES_PER_SCAN))
+        {
+            self.scan(pid, probe)?;
+        }
+        self.scanned_at = Instant::now();
+        Ok(())
+    }
+
+    fn scan(&mut self, pid: u32, probe: &mut Probe) -> Result<(), LoadError> {
+        let (Ok(maps), Ok(executable)) = (
+            fs::read(format!("/proc/{pid}/maps")),
+            fs::read_link(format!("/proc/{pid}/exe")),
+        ) else {
+            return Ok(());
+        };
+        for mapping in String::from_utf8_lossy(&maps).lines().filter_map(Mapping::parse) {
+            let name = mapping.path.rsplit('/').next().unwrap_or_default();
+            let is_candidate =
+                executable.as_os_str() == mapping.path || LIBRARY_NAMES.iter().any(|part| name.contains(part));
+            let key = (mapping.device.to_owned(), mapping.inode.to_owned());
+            let is_full = self.searched.len() >= MAX_FILES || self.libraries.len() >= MAX_LIBRARIES;
+            if !is_candidate || is_full || self.searched.contains(&key) {
+                continue;
+            }
+            // An open file stays reachable if the process exits between two attachments.
+            let Some(file) = mapping.locate(pid).and_then(|path| fs::File::open(path).ok()) else {
+                continue;
+            };
+            self.searched.insert(key);
+            if attach_all(&format!("/proc/self/fd/{}", file.as_raw_fd()), probe)? {
+                self.libraries.push(mapping.path.to_owned());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the file defines the functions.
+fn attach_all(path: &str, probe: &mut Probe) -> Result<bool, LoadError> {
+    let mut attach = |program, function: &str| {
+        // The programs select the processes, so that a child is traced from its first call.
+        match probe
+            .program::<UProbe>(program)?
+            .attach(function, path, UProbeScope::AllProcesses)
+        {
+            Ok(_) => Ok(true),
+            Err(ProgramError::UProbeError(UProbeError::SymbolError { .. })) => Ok(false),
+            Err(error) => Err(LoadError::from_program(program, error)),
+        }
+    };
+    if !attach("tls_free", "SSL_free")? {
+        return Ok(false);
+    }
+    let mut has_transfers = false;
+    for (function, program) in TRANSFERS {
+        has_transfers |= attach("tls_return", function)? && attach(program, function)?;
+    }
+    // Only from now on is every byte of a new connection seen.
+    attach("tls_new", "SSL_new")?;
+    Ok(has_transfers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_executable_mappings_of_files_are_parsed() {
+        let line = "7f1000-7f2000 r-xp 0001f000 fe:00 42        /opt/my app/libssl.so.3 (deleted)";
+        let mapping = Mapping::parse(line).unwrap();
+        assert_eq!(
+            (mapping.inode, mapping.path),
+            ("42", "/opt/my app/libssl.so.3 (deleted)")
+        );
+        assert_eq!(Mapping::parse(&line.replace("r-xp", "r--p")), None);
+        assert_eq!(Mapping::parse("7f1000-7f2000 r-xp 00000000 00:00 0      [vdso]"), None);
+    }
+}
