@@ -1,45 +1,33 @@
 //! The pane's actions.
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
 use qd_kit::{ActionSpec, Confirm, Prompt, format::plural};
-use qd_proxy::{
-    Drain, Release,
-    engine::Command,
-    export::{har_entry, har_file},
-    telemetry::{har::Har, tilde::is_tilde},
-};
+use qd_proxy::{Drain, Release, engine::Command, telemetry::har::Har};
 
 use super::{
-    Context, ProxyView, detail, diff,
-    export::{self, CopyFormat},
+    Context, ProxyView,
+    browser::{FlowAction, FlowBrowser, file_path, on_finished, selected_flow},
     replay::{self, EditTarget, EditedMessage},
     rows::{self, HELD, Item, LIVE},
     rules,
     store::{FlowRecord, StoredFlow},
-    view::selected_flow,
 };
-use crate::PaneEvent;
 
-const MAX_MARKS: usize = 200;
 const MAX_HAR_BYTES: u64 = 256 << 20;
 
 #[derive(Clone)]
 pub(super) enum Action {
+    Flow(FlowAction),
+
     // These apply to the selected row.
     Replay,
     OpenEditor,
-    Mark,
-    Comment,
-    Copy(CopyFormat),
-    NextBodyFormat,
     ShowFlows,
     Resume,
     /// Kills a held flow, drains or undrains an endpoint, or closes a connection.
     Disconnect,
 
-    Diff,
-    Save,
     Load,
     InjectFault,
     RemoveFaults,
@@ -48,11 +36,9 @@ pub(super) enum Action {
     RemoveHolds,
     Reload,
     Follow,
-    InvertTildeFilter,
 
     // These follow a question, a prompt or the editor.
     ReplayFlow(Arc<StoredFlow>),
-    CommentOn(Arc<StoredFlow>),
     Edit(EditTarget),
     SendEdited(EditTarget, Arc<EditedMessage>),
     Kill(u64),
@@ -63,26 +49,23 @@ pub(super) enum Action {
     Close(u64),
 }
 
+impl From<FlowAction> for Action {
+    fn from(action: FlowAction) -> Self {
+        Self::Flow(action)
+    }
+}
+
 impl ProxyView {
     pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         let (spec, snapshot) = (ActionSpec::new, self.handle.snapshot());
         let (item, flow) = (cx.selected(), selected_flow(cx));
-        let on_flow = |keys, label, action| spec(keys, label, action).require(flow.is_some(), "no flow is selected");
-        let on_finished = |keys, label, action| {
-            on_flow(keys, label, action).require(
-                flow.is_some_and(|flow| flow.running().is_none()),
-                "the flow has not finished",
-            )
-        };
+        let on_finished = |keys, label, action| on_finished(spec(keys, label, action), cx);
         let on_held = |keys, label, action| {
             spec(keys, label, action).require(matches!(item, Some(Item::Held(_))), "select a held flow (H)")
         };
-        let copy = |keys, label, short, format| on_flow(keys, label, Action::Copy(format)).short(short);
         // The hint bar is full while a flow is selected.
         let hint_if = |spec: ActionSpec<Action>, is_shown: bool, hint| if is_shown { spec.hint(hint) } else { spec };
         let replay_blocker = flow.and_then(|flow| self.replay_blocker(flow));
-        let has_body = flow.is_some_and(|flow| !flow.record().response.body.is_empty());
-        let shows_body = cx.is_detail_open() && cx.detail.section <= detail::RESPONSE;
         let has_flows = matches!(item, Some(Item::Route(_) | Item::Endpoint(_) | Item::Connection { .. }));
         let drain = match item {
             Some(Item::Endpoint(view)) if view.draining => {
@@ -97,27 +80,15 @@ impl ProxyView {
             on_finished("e", "edit and replay the request", Action::OpenEditor)
                 .hint("edit")
                 .disabled(replay_blocker),
-            on_finished("Space", "mark or unmark the flow", Action::Mark),
-            on_finished("#", "comment on the flow\u{2026}", Action::Comment),
-            spec("=", "compare the two marked flows", Action::Diff).require(
-                self.marks.len() == 2,
-                &format!("mark two flows with Space ({} marked)", self.marks.len()),
-            ),
-            spec("", "save the listed flows as HAR\u{2026}", Action::Save)
-                .require(!self.lists.live.finished.is_empty(), "no flows are listed"),
-            hint_if(
-                spec("o", "open a HAR file\u{2026}", Action::Load),
-                item.is_none() && cx.tab() == LIVE,
-                "load",
-            ),
-            copy("y c", "copy as a curl command", "curl", CopyFormat::Curl).hint("copy"),
-            copy("y h", "copy as HAR", "HAR", CopyFormat::Har),
-            copy("y r", "copy the raw request and response", "raw", CopyFormat::Raw),
-            copy("y b", "copy the response body", "body", CopyFormat::Body).require(has_body, "no body was captured"),
-            copy("y u", "copy the URL", "URL", CopyFormat::Url),
-            on_flow("v", "show the body in the next format", Action::NextBodyFormat)
-                .hint("format")
-                .require(shows_body, "open the request or the response first"),
+        ];
+        all.extend(self.flows.list_actions(cx));
+        all.push(hint_if(
+            spec("o", "open a HAR file\u{2026}", Action::Load),
+            item.is_none() && cx.tab() == LIVE,
+            "load",
+        ));
+        all.extend(FlowBrowser::content_actions(cx));
+        all.extend([
             spec("Enter", "show the row's flows", Action::ShowFlows)
                 .hint("flows")
                 .require(has_flows, "select a route, endpoint or connection"),
@@ -141,27 +112,22 @@ impl ProxyView {
                 .require(!snapshot.holds.is_empty(), "there are no hold rules"),
             spec("r", "reload the configuration", Action::Reload)
                 .require(self.source.path().is_some(), "the pane has no configuration file"),
-        ];
+        ]);
         // These two replace the kit's actions where those do not apply.
-        if self.flow_list(cx.tab()).is_none() {
+        if self.flows.list(cx.tab()).is_none() {
             all.push(spec("f", "follow new flows", Action::Follow));
-        } else if is_tilde(&self.lists.filter_text) {
-            all.push(spec("!", "invert the filter", Action::InvertTildeFilter));
+        } else {
+            all.extend(self.flows.invert_action());
         }
         all
     }
 
     pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         match action {
-            Action::Diff => {
-                if let [first, second] = self.marks.as_slice() {
-                    cx.show_page("diff of the marked flows", diff::lines(first, second));
-                }
+            Action::Flow(action) => {
+                let listener = selected_flow(cx).and_then(|flow| self.listener_of(flow));
+                self.flows.run(action, listener.as_deref(), cx)?;
             }
-            Action::Save => cx.prompt(
-                Prompt::new("save flows to: ", "flows.har", "a new HAR file; secrets are redacted"),
-                action,
-            ),
             Action::Load => cx.prompt(
                 Prompt::new("load flows from: ", "", "a HAR file; Tab completes"),
                 action,
@@ -193,7 +159,6 @@ impl ProxyView {
                 cx.info("reloading the configuration");
             }
             Action::Follow => follow_live(cx),
-            Action::InvertTildeFilter => cx.set_filter(format!("!({})", self.lists.filter_text)),
             Action::ReplayFlow(flow) => self.replay(&flow, None, cx)?,
             Action::SendEdited(target, message) => self.send_edited(&target, &message, cx)?,
             Action::Kill(id) => self.release(id, Release::Kill)?,
@@ -221,33 +186,9 @@ impl ProxyView {
             }
             (Action::OpenEditor, Item::Flow(flow)) => replay::edit_flow(flow, cx)?,
             (Action::OpenEditor, Item::Held(held)) => replay::edit_held(&held, cx)?,
-            (Action::Mark, Item::Flow(flow)) => self.toggle_mark(&flow)?,
-            (Action::Comment, Item::Flow(flow)) => {
-                let prompt = Prompt::new(
-                    "comment: ",
-                    &flow.record().notes.comment,
-                    "an empty text removes the comment",
-                );
-                cx.prompt(prompt, Action::CommentOn(flow));
-            }
-            (Action::Copy(format), Item::Flow(flow)) => {
-                let copied = export::copy(&flow, format, self.listener_of(&flow).as_deref())?;
-                match copied.warning {
-                    Some(warning) => cx.error(warning),
-                    None if copied.redactions > 0 => cx.info(qd_redact::summary(copied.redactions)),
-                    None => {}
-                }
-                cx.emit(PaneEvent::Copied(copied.text));
-            }
-            (Action::NextBodyFormat, Item::Flow(flow)) => {
-                let kind = detail::next_format(&flow, cx.detail.section, self.body_format.map(|(_, kind)| kind));
-                (self.body_format, self.detail_version) = (Some((cx.detail.section, kind)), self.detail_version + 1);
-                cx.detail.scroll_to_line(0);
-                cx.info(format!("showing the body as {}", kind.name()));
-            }
             (Action::ShowFlows, item) => {
                 let filter = item.filter().ok_or("a local connection has no address to filter by")?;
-                self.lists.set_filter(&filter).map_err(|error| error.message)?;
+                self.flows.set_filter(&filter).map_err(|error| error.message)?;
                 follow_live(cx);
             }
             (Action::Resume, Item::Held(held)) => self.release(held.view.id, Release::Resume)?,
@@ -283,13 +224,12 @@ impl ProxyView {
     /// Runs an action with the text of its prompt.
     pub(super) fn run_with_text(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), String> {
         match action {
-            Action::CommentOn(flow) => drop(self.annotate(flow, |record| text.clone_into(&mut record.notes.comment))?),
+            Action::Flow(action) => self.flows.submit(action, text, cx)?,
             Action::InjectFault => self.call(Command::Inject(Box::new(rules::parse_fault(text)?)), text)?,
             Action::Hold => self.call(
                 Command::Hold(Box::new(rules::parse_hold(text)?)),
                 format!("holding: {text}"),
             )?,
-            Action::Save => cx.info(self.save(text)?),
             Action::Load => cx.info(self.load(text)?),
             _ => {}
         }
@@ -305,27 +245,6 @@ impl ProxyView {
         self.call(Command::Release(id, Box::new(how)), success)
     }
 
-    fn annotate(&mut self, flow: &StoredFlow, change: impl FnOnce(&mut FlowRecord)) -> Result<Arc<StoredFlow>, String> {
-        let new = self
-            .store
-            .annotate(flow.seq, change)
-            .ok_or("the flow is no longer stored")?;
-        self.lists.replace(&new);
-        self.detail_version += 1;
-        Ok(new)
-    }
-
-    fn toggle_mark(&mut self, flow: &StoredFlow) -> Result<(), String> {
-        let was_marked = self.marks.iter().any(|mark| mark.seq == flow.seq);
-        self.marks.retain(|mark| mark.seq != flow.seq);
-        if self.marks.len() >= MAX_MARKS {
-            return Err(format!("cannot mark more than {MAX_MARKS} flows"));
-        }
-        let new = self.annotate(flow, |record| record.notes.marked = !was_marked)?;
-        self.marks.extend((!was_marked).then_some(new));
-        Ok(())
-    }
-
     fn listener_of(&self, flow: &StoredFlow) -> Option<String> {
         let (name, snapshot) = (&flow.source.as_ref()?.listener, self.handle.snapshot());
         snapshot
@@ -333,18 +252,6 @@ impl ProxyView {
             .iter()
             .find(|listener| listener.name == *name)
             .map(|listener| listener.address.clone())
-    }
-
-    fn save(&self, text: &str) -> Result<String, String> {
-        let (path, flows) = (file_path(text)?, &self.lists.live.finished);
-        let failure = |error: &dyn std::fmt::Display| format!("cannot write {}: {error}", path.display());
-        if path.exists() {
-            return Err(failure(&"the file already exists"));
-        }
-        let file = har_file(flows.iter().map(|flow| har_entry(flow.record()))).map_err(|error| failure(&error))?;
-        qd_os::private::write(&path, file.value).map_err(|error| failure(&error))?;
-        let (redacted, flows) = (qd_redact::summary(file.count), plural(flows.len() as u64, "flow"));
-        Ok(format!("{redacted}; wrote {flows} to {}", path.display()))
     }
 
     fn load(&self, text: &str) -> Result<String, String> {
@@ -358,7 +265,7 @@ impl ProxyView {
             .map_err(|error| failure(&error))?
             .flows();
         let message = format!("loaded {} from {}", plural(flows.len() as u64, "flow"), path.display());
-        self.store.load(flows);
+        self.flows.store.load(flows);
         Ok(message)
     }
 }
@@ -366,12 +273,4 @@ impl ProxyView {
 fn follow_live(cx: &mut Context) {
     cx.show_tab(LIVE);
     cx.follow(LIVE);
-}
-
-fn file_path(text: &str) -> Result<PathBuf, String> {
-    if text.is_empty() {
-        return Err("enter a file name".to_owned());
-    }
-    let path = qd_os::path::expand(text);
-    Ok(std::path::absolute(&path).unwrap_or(path))
 }

@@ -30,6 +30,7 @@ pub(super) fn build(flow: &StoredFlow, section: usize, format: Option<Kind>, wid
     let lines = match section {
         REQUEST => request(flow, format),
         RESPONSE => response(flow, format),
+        TIMING if let Some(origin) = &flow.origin => origin.timing(flow.record()),
         TIMING => timing(flow, width),
         _ => raw(flow),
     };
@@ -120,6 +121,12 @@ fn message(flow: &StoredFlow, message: &Message, format: Option<Kind>) -> Vec<Li
     lines.push(Vec::new());
     if flow.running().is_some() && !is_websocket {
         lines.push(line("the body is shown when the flow has finished", Role::TextDim));
+    } else if flow.origin.is_some() && message.body.is_empty() && message.size > 0 {
+        let text = format!(
+            "{}, not captured: sent with sendfile or splice, or lost",
+            Bytes(message.size)
+        );
+        lines.push(line(text, Role::TextDim));
     } else {
         lines.extend(body(message, format, is_websocket));
     }
@@ -152,6 +159,7 @@ fn response(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
     let Some(status) = record.status else {
         lines.push(match flow.running() {
             Some(_) => line("no response yet", Role::TextDim),
+            None if flow.origin.is_some() => return lines,
             None => line("no response", Role::TextError),
         });
         return lines;
@@ -164,7 +172,7 @@ fn response(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
         )
     }));
     lines.push(first);
-    if record.response.headers.is_empty() && !record.error.is_empty() {
+    if record.response.headers.is_empty() && !record.error.is_empty() && flow.origin.is_none() {
         lines.push(line("the proxy generated this response", Role::TextDim));
     } else {
         lines.extend(message(flow, &record.response, format));

@@ -1,5 +1,6 @@
 //! Redacted copies of a flow for the clipboard, such as a curl command.
 
+use qd_core::Fields;
 use qd_os::text::{escape_controls, shell_quote};
 use qd_proxy::{
     export::{decode_body, har_entry, har_file, redact_flow},
@@ -15,7 +16,7 @@ const MAX_ARGUMENT: usize = 100_000;
 const EXPECT_THRESHOLD: usize = 1024;
 
 #[derive(Clone, Copy)]
-pub(super) enum CopyFormat {
+pub(crate) enum CopyFormat {
     Curl,
     Har,
     Raw,
@@ -36,6 +37,9 @@ pub(super) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>
     let (mut record, mut warning) = (flow.record().clone(), None);
     match format {
         CopyFormat::Curl => {
+            if flow.origin.is_some() && Fields::field(&flow, "request.size").is_none() {
+                return Err("cannot copy as curl: the end of the body was not captured".to_owned());
+            }
             record.response = Message::default();
             let result = check_reproducible(&mut record, flow.running().is_some());
             result.map_err(|error| format!("cannot copy as curl: {error}"))?;

@@ -11,21 +11,24 @@ use qd_core::{Filter, input_priority::yielding};
 use qd_kit::{InputError, Row, RowSource};
 
 use super::{
-    rows::{self, Item},
+    rows::Item,
     store::{FlowStore, StoredFlow, find_mut},
 };
 
 const RUNNING_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Builds the row of a flow.
+pub(super) type RowFormat = fn(&Arc<StoredFlow>) -> Row<Item>;
+
 /// Finished flows followed by running ones, in ascending sequence numbers. A row's key is its sequence number.
-pub(super) struct FlowList {
+pub(crate) struct FlowList {
     pub(super) finished: VecDeque<Arc<StoredFlow>>,
     pub(super) running: Vec<Arc<StoredFlow>>,
-    format: fn(&Arc<StoredFlow>) -> Row<Item>,
+    format: RowFormat,
 }
 
 impl FlowList {
-    fn new(format: fn(&Arc<StoredFlow>) -> Row<Item>) -> Self {
+    fn new(format: RowFormat) -> Self {
         Self {
             finished: VecDeque::new(),
             running: Vec::new(),
@@ -80,10 +83,10 @@ pub(super) struct FlowLists {
 }
 
 impl FlowLists {
-    pub(super) fn new(store: FlowStore, runtime: tokio::runtime::Handle) -> Self {
+    pub(super) fn new(store: FlowStore, runtime: tokio::runtime::Handle, [live, errors]: [RowFormat; 2]) -> Self {
         Self {
-            live: FlowList::new(rows::live_row),
-            errors: FlowList::new(rows::error_row),
+            live: FlowList::new(live),
+            errors: FlowList::new(errors),
             filter_text: String::new(),
             running_version: 0,
             filter: None,
@@ -168,12 +171,16 @@ impl FlowLists {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxy::store::tests::record;
+    use crate::proxy::{rows, store::tests::record};
 
     #[tokio::test]
     async fn one_filter_applies_to_both_lists_and_to_new_flows() {
         let store = FlowStore::new(Arc::new(|| ()));
-        let mut lists = FlowLists::new(store.clone(), tokio::runtime::Handle::current());
+        let mut lists = FlowLists::new(
+            store.clone(),
+            tokio::runtime::Handle::current(),
+            [rows::live_row, rows::error_row],
+        );
         store.load(vec![record("/a", 200, 0), record("/b", 500, 0), record("/a", 500, 0)]);
         lists.set_filter("path:/a").unwrap();
         assert!(lists.set_filter("status:abc").is_err());

@@ -1,6 +1,7 @@
 //! The proxy pane: flows, routes, endpoints, connections and errors of a proxy engine.
 
 mod actions;
+mod browser;
 mod client;
 mod console;
 mod detail;
@@ -38,9 +39,19 @@ use qd_proxy::{
 use tokio::task::AbortHandle;
 
 use crate::{Pane, PaneKind, Refused, TimeMode, kind::OpenContext};
-use flow_list::FlowLists;
+use browser::FlowBrowser;
 use metrics::Metrics;
-use store::{FlowStore, StoredFlow};
+use store::FlowStore;
+
+/// The parts that other panes with HTTP flows are built from.
+#[cfg(feature = "probe")]
+pub(crate) mod shared {
+    pub(crate) use super::{
+        browser::{FlowAction, FlowBrowser, selected_flow},
+        rows::{Item, endpoint_name, flow_row},
+        store::{FlowOrigin, FlowRecord, FlowStore, StoredFlow},
+    };
+}
 
 pub(crate) const KIND: PaneKind = PaneKind {
     templates: options::TEMPLATES,
@@ -81,16 +92,11 @@ struct ProxyView {
     /// The upstream or the configuration file, for the title.
     subject: String,
     tabs: Vec<Tab>,
-    store: FlowStore,
-    lists: FlowLists,
+    flows: FlowBrowser,
     metrics: Arc<Metrics>,
-    marks: Vec<Arc<StoredFlow>>,
     /// Held flows by ascending hold ID, and the IDs that have been requested from the engine.
     held: Vec<Arc<HeldFlow>>,
     requested_holds: Vec<u64>,
-    /// The detail section whose body format the user chose, and that format.
-    body_format: Option<(usize, qd_proxy_content::Kind)>,
-    detail_version: u64,
     /// Commands in progress, each with its success message.
     calls: Vec<(PendingReply<Reply>, String)>,
     reporter: Reporter,
@@ -160,14 +166,10 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         source,
         subject,
         tabs: rows::tabs(),
-        lists: FlowLists::new(store.clone(), context.runtime.clone()),
-        store,
+        flows: FlowBrowser::new(store, context.runtime, rows::ERRORS, [rows::live_row, rows::error_row]),
         metrics,
-        marks: Vec::new(),
         held: Vec::new(),
         requested_holds: Vec::new(),
-        body_format: None,
-        detail_version: 0,
         calls: Vec::new(),
         reporter,
         reports,
@@ -177,12 +179,12 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     // The `filter` option selects flows, whichever tab `view` opens.
     let mut spec = spec.clone();
     if let Some(filter) = spec.args.remove("filter") {
-        view.lists
+        view.flows
             .set_filter(&filter)
             .map_err(|error| Refused(format!("invalid `filter` option: {error}")))?;
     }
     let mut pane = context.pane(view, &spec)?;
-    (pane.cx.detail.section, pane.cx.detail.is_wrapped) = (detail::RESPONSE, true);
+    FlowBrowser::initialize(&mut pane.cx);
     if let Some(warning) = loaded.warnings.first() {
         pane.cx.error(warning.replace('\n', " "));
     }

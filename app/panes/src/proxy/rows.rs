@@ -138,7 +138,7 @@ pub(super) fn tabs() -> Vec<Tab> {
 }
 
 #[derive(Clone)]
-pub(super) enum Item {
+pub(crate) enum Item {
     Flow(Arc<StoredFlow>),
     Route(Arc<str>),
     Endpoint(Box<EndpointView>),
@@ -148,7 +148,7 @@ pub(super) enum Item {
 
 impl Item {
     /// Returns a filter for the item's flows, or for flows like it. It also selects the item in its own table.
-    pub(super) fn filter(&self) -> Option<String> {
+    pub(crate) fn filter(&self) -> Option<String> {
         Some(match self {
             Self::Route(name) if &**name == NO_ROUTE => "-route:*".to_owned(),
             Self::Route(name) => format!("route:{}", format::filter_value(name)),
@@ -174,7 +174,7 @@ pub(super) fn status_role(status: Option<u16>) -> Role {
 }
 
 /// Returns an endpoint's address without the directories of a unix socket.
-pub(super) fn endpoint_name(address: &str) -> String {
+pub(crate) fn endpoint_name(address: &str) -> String {
     match address
         .strip_prefix("unix:")
         .or_else(|| address.starts_with('/').then_some(address))
@@ -204,14 +204,18 @@ fn stage_name(stage: Stage) -> &'static str {
 }
 
 /// Starts a row with the cells that Live and Errors share.
-fn flow_row(flow: &Arc<StoredFlow>) -> Row<Item> {
+pub(crate) fn flow_row(flow: &Arc<StoredFlow>) -> Row<Item> {
     let record = flow.record();
     let (status, accent) = match (flow.running(), record.grpc, record.status) {
         (Some(running), ..) => (stage_name(running.stage()).to_owned(), Role::TextInfo),
         (None, Some(code), _) if code.0 != 0 => (format!("grpc {}", code.0), Role::TextError),
         (None, _, status) => (
             status.map_or_else(|| "-".to_owned(), |code| code.to_string()),
-            status_role(status),
+            if status.is_none() && flow.origin.is_some() && !flow.is_failed {
+                Role::TextDim
+            } else {
+                status_role(status)
+            },
         ),
     };
     let role = match flow.running() {

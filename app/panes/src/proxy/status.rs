@@ -122,6 +122,7 @@ impl ProxyView {
             );
         }
         let (total, stored, dropped) = self
+            .flows
             .store
             .read(|state| (state.total, state.flows.len() as u64, state.dropped));
         let ejected = snapshot
@@ -141,7 +142,7 @@ impl ProxyView {
             ),
             (if total > stored { stored } else { 0 }, "newest flows stored"),
             (dropped, "flows not captured"),
-            (self.marks.len() as u64, "marked"),
+            (self.flows.marks.len() as u64, "marked"),
         ];
         for (n, label) in counts.into_iter().filter(|(n, _)| *n > 0) {
             text += &format!("{SEPARATOR}{} {label}", count(n));
@@ -157,40 +158,22 @@ impl ProxyView {
     }
 
     pub(super) fn frame_status(&self, cx: &Context) -> String {
-        let (total, dropped) = self.store.read(|state| (state.total, state.dropped));
-        let flows = match self.lists.filter_text.as_str() {
-            "" => count(total),
-            filter => format::filter_status(filter, self.lists.live.finished.len() as u64, total),
-        };
+        let dropped = self.flows.store.read(|state| state.dropped);
         let missed = if dropped > 0 {
             format!(" {} missed", count(dropped))
         } else {
             String::new()
         };
-        let is_following = cx.is_following(if cx.main_tab() == ERRORS { ERRORS } else { LIVE });
-        format!(
-            "{flows}{missed} {}",
-            if is_following { "\u{25cf}follow" } else { "paused" }
-        )
+        self.flows.frame_status(&missed, cx)
     }
 
     pub(super) fn empty_reason(&self, tab: usize) -> String {
         let snapshot = self.handle.snapshot();
         let address = snapshot.listeners.first().map_or("", |listener| &listener.address);
+        if let Some(text) = self.flows.filtered_out_text(tab) {
+            return text;
+        }
         match tab {
-            LIVE | ERRORS if !self.lists.filter_text.is_empty() => {
-                let stored = self.store.read(|state| {
-                    if tab == LIVE {
-                        state.flows.len()
-                    } else {
-                        state.errors.len()
-                    }
-                });
-                format!(
-                    "0 of {} match the filter \u{b7} Esc clears it",
-                    format::grouped(stored as u64)
-                )
-            }
             LIVE => match address.strip_prefix("unix:") {
                 Some(path) => format!("no request yet \u{b7} try: curl --unix-socket {path} http://x/"),
                 None => format!("no request yet \u{b7} try: curl http://{address}/"),

@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::{EngineHandle, EngineState, Fields, Timestamp, ValueRef, Wake, input_priority::yielding};
-pub(super) use qd_proxy::telemetry::Flow as FlowRecord;
+pub(crate) use qd_proxy::telemetry::Flow as FlowRecord;
 use qd_proxy::{
     Flow, FlowOutcome, ProxyEngine, RunningFlows, TapRequest,
     engine::{Command, Reply},
@@ -36,13 +36,28 @@ const RUNNING_SEQ_BASE: u64 = 1 << 62;
 const MIN_RUNNING_AGE: Duration = Duration::from_millis(250);
 const MAX_RUNNING: usize = 200;
 
+/// The facts about a flow that was observed outside the proxy.
+pub(crate) trait FlowOrigin: std::fmt::Debug + Send + Sync {
+    /// Returns a filter field, which may differ from the record's own.
+    fn field<'a>(&self, record: &'a FlowRecord, name: &str) -> Option<ValueRef<'a>>;
+
+    fn http_version(&self) -> &'static str;
+
+    /// Explains the record's `error`.
+    fn error_detail(&self) -> &'static str;
+
+    /// Returns the timing section of the details.
+    fn timing(&self, record: &FlowRecord) -> Vec<qd_kit::Line>;
+}
+
 /// A stored flow. Its record is built on first use, since most flows of a busy proxy are never displayed.
 #[derive(Debug, Clone)]
-pub(super) struct StoredFlow {
+pub(crate) struct StoredFlow {
     /// The position in the order of arrival.
     pub(super) seq: u64,
-    /// The engine's flow, or `None` for one that was loaded from a file.
+    /// The engine's flow, or `None` for one that was loaded from a file or has an `origin`.
     pub(super) source: Option<Arc<Flow>>,
+    pub(super) origin: Option<Arc<dyn FlowOrigin>>,
     /// Whether it was classified as a failure, or the proxy generated the response.
     pub(super) is_failed: bool,
     /// The approximate memory use in bytes.
@@ -58,6 +73,7 @@ impl StoredFlow {
             // The record is a second copy.
             size: 2 * flow.size() + size_of::<FlowRecord>(),
             source: Some(flow),
+            origin: None,
             record: OnceLock::new(),
         }
     }
@@ -71,6 +87,7 @@ impl StoredFlow {
         Self {
             seq: 0,
             source: None,
+            origin: None,
             is_failed: record.class == Some(Class::Failure) || !record.error.is_empty(),
             size: size_of::<Self>() + record.path.len() + record.host.len() + messages,
             record: OnceLock::from(Box::new(record)),
@@ -78,7 +95,7 @@ impl StoredFlow {
     }
 
     /// Returns the flow as filters and exports see it.
-    pub(super) fn record(&self) -> &FlowRecord {
+    pub(crate) fn record(&self) -> &FlowRecord {
         self.record
             .get_or_init(|| Box::new(self.source.as_deref().map(Flow::to_record).unwrap_or_default()))
     }
@@ -100,6 +117,9 @@ impl StoredFlow {
 
     /// Returns why no endpoint responded, or an empty text.
     pub(super) fn error_detail(&self) -> &str {
+        if let Some(origin) = &self.origin {
+            return origin.error_detail();
+        }
         self.outcome()
             .and_then(|end| end.fault.as_ref())
             .map_or("", |(_, detail)| detail)
@@ -108,6 +128,7 @@ impl StoredFlow {
     pub(super) fn http_version(&self) -> &'static str {
         match &self.source {
             Some(flow) => flow.version,
+            None if let Some(origin) = &self.origin => origin.http_version(),
             None if self.record().spoken == FlowProtocol::Http2 => "HTTP/2.0",
             None => "HTTP/1.1",
         }
@@ -115,9 +136,17 @@ impl StoredFlow {
 
     /// Returns the time of its record on the bus: its end, or its start while it is running.
     pub(super) fn end_time(&self) -> Timestamp {
-        self.record()
-            .started
-            .after(self.outcome().map(|end| end.timings.end).unwrap_or_default())
+        let duration = match self.origin {
+            Some(_) => self.record().duration,
+            None => self.outcome().map(|end| end.timings.end),
+        };
+        self.record().started.after(duration.unwrap_or_default())
+    }
+
+    /// Returns the ID that its record on the bus has.
+    pub(super) fn engine_id(&self) -> Option<u64> {
+        let observed = || self.origin.as_ref().map(|_| self.record().id);
+        self.source.as_ref().map(|flow| flow.id).or_else(observed)
     }
 
     /// Returns the method and the URL.
@@ -128,6 +157,9 @@ impl StoredFlow {
 
 impl Fields for &StoredFlow {
     fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        if let Some(origin) = &self.origin {
+            return origin.field(self.record(), name);
+        }
         // Simple fields need no record. An existing record takes precedence, since it may have been annotated.
         let direct = || {
             self.source
@@ -191,7 +223,7 @@ fn running_since(handle: &EngineHandle<ProxyEngine>) -> Option<qd_core::Instant>
 
 /// The flows of one pane. Clones share them.
 #[derive(Clone)]
-pub(super) struct FlowStore(Arc<Shared>);
+pub(crate) struct FlowStore(Arc<Shared>);
 
 struct Shared {
     state: Mutex<StoreState>,
@@ -203,7 +235,7 @@ struct Shared {
 
 impl FlowStore {
     /// Creates an empty store. `wake` is called for the first new flow after each [`FlowStore::read`].
-    pub(super) fn new(wake: Wake) -> Self {
+    pub(crate) fn new(wake: Wake) -> Self {
         let (has_unread, is_eager) = Default::default();
         Self(Arc::new(Shared {
             state: Mutex::default(),
@@ -275,6 +307,28 @@ impl FlowStore {
         self.insert(records.into_iter().map(StoredFlow::from_record), 0);
     }
 
+    /// Stores flows that were observed outside the proxy.
+    #[cfg(feature = "probe")]
+    pub(crate) fn add_observed(&self, flows: impl Iterator<Item = (FlowRecord, Arc<dyn FlowOrigin>)>) {
+        let stored = |(record, origin): (FlowRecord, _)| StoredFlow {
+            is_failed: record.class == Some(Class::Failure),
+            origin: Some(origin),
+            ..StoredFlow::from_record(record)
+        };
+        self.insert(flows.map(stored), 0);
+    }
+
+    /// Returns the number of flows that are stored now.
+    #[cfg(feature = "probe")]
+    pub(crate) fn stored(&self) -> u64 {
+        self.read(|state| state.flows.len() as u64)
+    }
+
+    /// Returns the number of flows ever stored.
+    pub(super) fn total(&self) -> u64 {
+        self.read(|state| state.total)
+    }
+
     /// Returns snapshots of the flows that have been running for a while, oldest first.
     pub(super) fn running(&self) -> Vec<Arc<StoredFlow>> {
         let running = self.0.running.lock().clone();
@@ -316,6 +370,7 @@ impl FlowStore {
         let new = Arc::new(StoredFlow {
             record: OnceLock::from(Box::new(record)),
             source: old.source.clone(),
+            origin: old.origin.clone(),
             ..*old
         });
         entries.into_iter().for_each(|entry| *entry = Arc::clone(&new));

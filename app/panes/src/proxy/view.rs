@@ -1,6 +1,6 @@
 //! The pane's [`View`]: the data for the kit's tables and details, and the handling of the engine's replies.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{path::Path, time::Duration};
 
 use qd_core::{Handle, Timestamp};
 use qd_kit::{
@@ -9,39 +9,22 @@ use qd_kit::{
 use qd_proxy::{
     Snapshot,
     engine::{Command, Reply},
-    telemetry::{schema, tilde::is_tilde},
+    telemetry::schema,
 };
 
 use super::{
     Context, ProxyView,
     actions::Action,
-    detail,
-    flow_list::FlowList,
+    browser::{FlowAction, FlowBrowser},
     metrics::SPARKLINE_SECONDS,
     rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, LIVE, NO_ROUTE, ROUTES},
     status,
-    store::StoredFlow,
 };
 
 /// The redraw interval while a countdown, a rate or a running flow is shown.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) fn selected_flow(cx: &Context) -> Option<&Arc<StoredFlow>> {
-    match cx.selected()? {
-        Item::Flow(flow) => Some(flow),
-        _ => None,
-    }
-}
-
 impl ProxyView {
-    pub(super) fn flow_list(&self, tab: usize) -> Option<&FlowList> {
-        match tab {
-            LIVE => Some(&self.lists.live),
-            ERRORS => Some(&self.lists.errors),
-            _ => None,
-        }
-    }
-
     /// Sends a command to the engine. `success` is shown when it has been carried out.
     pub(super) fn call(&mut self, command: Command, success: impl Into<String>) -> Result<(), String> {
         let pending = self.handle.call(command).map_err(|error| error.to_string())?;
@@ -77,24 +60,6 @@ impl ProxyView {
             if let Err(error) = self.call(Command::Held(id), "") {
                 cx.error(error);
             }
-        }
-    }
-
-    fn update_flows(&mut self, cx: &mut Context) {
-        let list = self.flow_list(cx.tab());
-        // The dialog may be the filter prompt, whose first key should not wait for the records.
-        let is_filtering = !self.lists.filter_text.is_empty() || list.is_some() && cx.has_dialog();
-        self.store.set_eager(&self.runtime, is_filtering);
-        if let Some(seq) = self.lists.update(selected_flow(cx).filter(|_| !cx.is_following(LIVE))) {
-            cx.select(seq.to_string());
-        }
-        let is_evicted = self
-            .flow_list(cx.tab())
-            .zip(selected_flow(cx))
-            .is_some_and(|(list, flow)| list.has_evicted(flow));
-        if is_evicted && cx.is_detail_open() {
-            cx.close_detail();
-            cx.error("the flow is no longer stored");
         }
     }
 }
@@ -133,7 +98,7 @@ impl View for ProxyView {
 
     fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
         match action {
-            Action::Save | Action::Load => Choice::paths(text, Path::new(".")),
+            Action::Flow(FlowAction::Save) | Action::Load => Choice::paths(text, Path::new(".")),
             _ => Vec::new(),
         }
     }
@@ -147,14 +112,20 @@ impl View for ProxyView {
 
     fn update(&mut self, cx: &mut Context) {
         let snapshot = self.handle.snapshot();
-        self.update_flows(cx);
+        self.flows.update(cx);
         self.reports.try_iter().for_each(|result| cx.report(result));
         self.receive_replies(cx);
         self.update_held(&snapshot, cx);
         if snapshot.in_flight > 0
             || !snapshot.faults.is_empty()
             || !snapshot.held.is_empty()
-            || self.lists.live.running.iter().any(|flow| flow.outcome().is_none())
+            || self
+                .flows
+                .lists
+                .live
+                .running
+                .iter()
+                .any(|flow| flow.outcome().is_none())
             || self.metrics.requests.is_active(SPARKLINE_SECONDS)
             || snapshot.endpoints.iter().any(|endpoint| endpoint.breaker != "closed")
         {
@@ -163,21 +134,7 @@ impl View for ProxyView {
     }
 
     fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context) {
-        let Some(at) = at else {
-            // Open details keep their flow.
-            if !cx.is_detail_open() {
-                cx.follow(LIVE);
-            }
-            return;
-        };
-        let flows = &self.lists.live.finished;
-        let flow = flows
-            .iter()
-            .rev()
-            .find(|flow| flow.record().started <= at)
-            .or(flows.front());
-        cx.show_tab(LIVE);
-        cx.select(flow.map_or(0, |flow| flow.seq).to_string());
+        self.flows.time_changed(at, cx);
     }
 
     fn rows(&self, tab: usize) -> Vec<Row<Item>> {
@@ -213,15 +170,11 @@ impl View for ProxyView {
     }
 
     fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        Some(self.flow_list(tab)?)
+        Some(self.flows.list(tab)?)
     }
 
     fn selection_changed(&mut self, cx: &mut Context) {
-        if !cx.is_detail_open() {
-            cx.detail.section = detail::RESPONSE;
-        }
-        self.body_format
-            .take_if(|(section, _)| !cx.is_detail_open() || *section != cx.detail.section);
+        self.flows.selection_changed(cx);
     }
 
     fn empty_text(&self, tab: usize) -> String {
@@ -229,13 +182,8 @@ impl View for ProxyView {
     }
 
     fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
-        if let Some(flow) = selected_flow(cx) {
-            return Some(detail::build(
-                flow,
-                cx.detail.section,
-                self.body_format.map(|(_, kind)| kind),
-                width,
-            ));
+        if let Some(detail) = self.flows.detail(width, cx) {
+            return Some(detail);
         }
         let (row, columns) = (cx.selected_row()?, rows::COLUMNS.get(cx.tab())?.iter().enumerate());
         Some(Detail::new(
@@ -247,28 +195,24 @@ impl View for ProxyView {
     }
 
     fn detail_version(&self, cx: &Context) -> Option<u64> {
-        Some(self.detail_version + selected_flow(cx)?.running().map_or(0, |_| self.lists.running_version))
+        self.flows.detail_version(cx)
     }
 
     fn filter(&self, tab: usize) -> Option<String> {
-        self.flow_list(tab).map(|_| self.lists.filter_text.clone())
+        self.flows.list(tab).map(|_| self.flows.filter().to_owned())
     }
 
     fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
-        self.lists.set_filter(text)
+        self.flows.set_filter(text)
     }
 
     fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
-        if is_tilde(text) {
-            return Vec::new();
-        }
-        // The listed flows are already narrowed by the unfinished term.
-        FilterPrompt::complete(text, &schema(), self.store.flows().iter().rev().map(|flow| &**flow))
+        self.flows.complete_filter(text, &schema())
     }
 
     fn filter_help(&self, tab: usize) -> &'static str {
         match tab {
-            LIVE | ERRORS => "status:>=500 path:/api/* header.x:y -word \u{b7} ~m POST & ~c 500 \u{b7} Tab completes",
+            LIVE | ERRORS => FlowBrowser::FILTER_HELP,
             _ => FilterPrompt::HELP,
         }
     }
