@@ -6,6 +6,8 @@
 mod damage;
 #[path = "recording/secrets.rs"]
 mod secrets;
+#[path = "recording/streams.rs"]
+mod streams;
 
 use std::path::Path;
 

@@ -1,0 +1,8 @@
+//! Tests of the host engine and its history.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod engine;
+mod fixture;
+mod format;
+mod history;
