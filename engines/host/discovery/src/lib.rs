@@ -1,1 +1,15 @@
 //! Services, log files and details of processes, and signals to them.
+//!
+//! [`services`] only examines a sample. The other functions read /proc and can block while a mount hangs, so call them
+//! on a worker thread. Nothing here opens a connection.
+
+mod details;
+mod logs;
+mod process;
+mod services;
+
+pub use details::{FileKind, Limit, Namespace, OpenFile, ProcessDetails, Thread, inspect, proportional_memory};
+pub use logs::{LogKind, LogSource, log_sources};
+pub use process::{Error, signal};
+pub use rustix::process::Signal;
+pub use services::{Service, ServiceKind, services};

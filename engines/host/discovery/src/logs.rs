@@ -1,0 +1,307 @@
+//! Finds where a process writes its logs.
+
+use std::{collections::HashSet, fs::File, io::Read, path::Path};
+
+use qd_host_model::ProcessId;
+use serde::Serialize;
+
+use crate::{
+    FileKind, OpenFile,
+    details::{cached_attributes, open_files},
+    process::{Error, ProcessDir, numbered_entries},
+};
+
+const MAX_SOURCES: usize = 32;
+const MAX_EXAMINED_FILES: usize = 20_000;
+const MAX_CHILDREN: usize = 32;
+/// Files that databases call logs, and other files that hold no text.
+const BINARY_SUFFIXES: [&str; 12] = [
+    ".journal", ".wal", "-wal", "-shm", ".db", ".sqlite", ".lock", ".pid", ".idx", ".index", ".gz", ".zst",
+];
+
+/// The way in which a process writes to a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogKind {
+    /// A log file that it has open.
+    File,
+    /// A file that its standard output or error is redirected to.
+    Output,
+    /// The systemd journal.
+    Journal,
+    /// The output of its Docker container.
+    Container,
+}
+
+/// A log of a process.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct LogSource {
+    /// The way in which it is written.
+    pub kind: LogKind,
+    /// The `path` option for a log pane: a path, `journal://UNIT` or `docker://ID`.
+    pub location: String,
+    /// The `filter` option for a log pane, if the location also holds the logs of other processes.
+    pub filter: Option<String>,
+    /// A description for the user, such as the path that the process sees.
+    pub label: String,
+    /// The length of a file in bytes.
+    pub size: Option<u64>,
+    /// The process that writes it, which is a child or the parent if the requested one has no log.
+    pub process: ProcessId,
+}
+
+/// Returns the logs of a process, the most likely first. If it has none, returns those of its children or parent.
+///
+/// # Errors
+/// When the process has exited, or its open files are hidden and it has no log elsewhere.
+pub fn log_sources(id: ProcessId) -> Result<Vec<LogSource>, Error> {
+    const OPERATION: &str = "list the log files of";
+    let dir = ProcessDir::open(id, OPERATION)?;
+    let files = open_files(&dir, MAX_EXAMINED_FILES);
+    let own_files = files.as_deref().unwrap_or_default();
+    let mut seen = HashSet::new();
+    let mut sources = file_sources(&dir, own_files, &mut seen);
+    sources.extend(collected_output(&dir, own_files));
+
+    if sources.is_empty() && files.is_ok() {
+        let others = numbered_entries(Path::new("/proc")).into_iter().flatten();
+        let others = others.filter_map(|pid| ProcessDir::from_pid(pid).ok());
+        let children = others.filter(|other| other.stat.ppid == id.pid).take(MAX_CHILDREN);
+        // The logs of init say nothing about the processes that it has adopted.
+        let parent = ProcessDir::from_pid(dir.stat.ppid)
+            .ok()
+            .filter(|parent| parent.id.pid > 1);
+        for relative in children.chain(parent) {
+            let files = open_files(&relative, MAX_EXAMINED_FILES).unwrap_or_default();
+            sources.extend(
+                file_sources(&relative, &files, &mut seen)
+                    .into_iter()
+                    .map(|source| LogSource {
+                        label: format!("{} (of {} {})", source.label, relative.stat.name, relative.id.pid),
+                        ..source
+                    }),
+            );
+        }
+    }
+    sources.truncate(MAX_SOURCES);
+    match files {
+        Err(error) if sources.is_empty() => Err(Error::new(OPERATION, id.pid, error)),
+        _ => Ok(sources),
+    }
+}
+
+/// Returns the logs among `files`, apart from those whose inode and path are in `seen`.
+fn file_sources(dir: &ProcessDir, files: &[OpenFile], seen: &mut HashSet<(Option<u64>, String)>) -> Vec<LogSource> {
+    let written = files
+        .iter()
+        .filter(|file| file.kind == FileKind::File && file.is_writable);
+    let candidates = written.filter(|file| is_output(file) || is_log_name(&file.target));
+    let candidates = candidates.filter(|file| seen.insert((file.inode, file.target.clone())));
+    let logs = candidates.filter(|file| is_output(file) || !is_binary(dir, file));
+    let source = |file: &OpenFile| LogSource {
+        kind: if is_output(file) {
+            LogKind::Output
+        } else {
+            LogKind::File
+        },
+        location: reachable_path(dir, file),
+        filter: None,
+        label: if file.is_deleted {
+            format!("{} (deleted)", file.target)
+        } else {
+            file.target.clone()
+        },
+        size: file.size,
+        process: dir.id,
+    };
+    let mut sources: Vec<_> = logs.take(MAX_SOURCES).map(source).collect();
+    sources.sort_by_key(|source| (source.size == Some(0), source.kind == LogKind::Output));
+    sources
+}
+
+fn is_output(file: &OpenFile) -> bool {
+    matches!(file.fd, 1 | 2)
+}
+
+fn is_log_name(path: &str) -> bool {
+    let path = path.to_ascii_lowercase();
+    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
+    let is_log_word = |word: &str| {
+        matches!(
+            word,
+            "log" | "logs" | "syslog" | "stdout" | "stderr" | "jsonl" | "ndjson"
+        )
+    };
+    // LevelDB and RocksDB name their write-ahead logs like `000012.log`.
+    let is_numbered = name
+        .strip_suffix(".log")
+        .is_some_and(|stem| stem.len() >= 6 && stem.starts_with("00") && stem.parse::<u64>().is_ok());
+    let has_log_name = name.split(|c: char| !c.is_ascii_alphabetic()).any(is_log_word)
+        || name.ends_with(".out")
+        || name.ends_with(".err");
+    (has_log_name || directory.split('/').any(is_log_word))
+        && !is_numbered
+        && !path.starts_with("/memfd:")
+        && !BINARY_SUFFIXES
+            .iter()
+            .any(|suffix| name.trim_end_matches('~').ends_with(suffix))
+}
+
+/// Returns whether the file starts with binary data. One that was truncated while open starts with NULs alone.
+fn is_binary(dir: &ProcessDir, file: &OpenFile) -> bool {
+    use rustix::fs::{Mode, OFlags};
+    // The descriptor may refer to a pipe or terminal by now.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let opened = rustix::fs::open(dir.path(&format!("fd/{}", file.fd)), flags, Mode::empty()).map(File::from);
+    let mut head = Vec::new();
+    if let Some(opened) = opened
+        .ok()
+        .filter(|opened| opened.metadata().is_ok_and(|info| info.is_file()))
+    {
+        let _ = opened.take(512).read_to_end(&mut head);
+    }
+    head.iter().skip_while(|byte| **byte == 0).any(|byte| *byte == 0)
+}
+
+/// Returns a path at which this process finds the same file: its own path, the one in the writer's mount namespace, or
+/// else the descriptor.
+fn reachable_path(dir: &ProcessDir, file: &OpenFile) -> String {
+    let pid = dir.id.pid;
+    let identity =
+        |path: &Path| cached_attributes(path).map(|info| (info.stx_dev_major, info.stx_dev_minor, info.stx_ino));
+    let wanted = identity(&dir.path(&format!("fd/{}", file.fd)));
+    // A log pane would expand these characters as a glob.
+    let is_usable = !file.is_deleted && wanted.is_some() && !file.target.contains(['*', '?', '[']);
+    let paths = [file.target.clone(), format!("/proc/{pid}/root{}", file.target)];
+    let found = paths
+        .into_iter()
+        .find(|path| is_usable && identity(Path::new(path)) == wanted);
+    found.unwrap_or_else(|| format!("/proc/{pid}/fd/{}", file.fd))
+}
+
+/// Returns the log that Docker or the journal keeps of the process.
+fn collected_output(dir: &ProcessDir, files: &[OpenFile]) -> Option<LogSource> {
+    let cgroups = dir.text("cgroup").unwrap_or_default();
+    let paths = || cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
+    let source = |kind, location, filter, label| {
+        Some(LogSource {
+            kind,
+            location,
+            filter,
+            label,
+            size: None,
+            process: dir.id,
+        })
+    };
+    let own_cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    // From inside a container, its own Docker daemon is out of reach.
+    if let Some(container) = paths()
+        .find_map(docker_container)
+        .filter(|container| !own_cgroups.contains(container))
+    {
+        return source(
+            LogKind::Container,
+            format!("docker://{container}"),
+            None,
+            format!("output of container {container}"),
+        );
+    }
+    let has_journal = Path::new("/run/systemd/journal").is_dir();
+    if let Some(unit) = paths().find_map(system_service).filter(|_| has_journal) {
+        return source(
+            LogKind::Journal,
+            format!("journal://{unit}"),
+            None,
+            format!("journal of {unit}"),
+        );
+    }
+    let mut sockets = files
+        .iter()
+        .filter(|file| is_output(file) && file.kind == FileKind::Socket)
+        .peekable();
+    sockets.peek()?;
+    let stream = journal_stream(&dir.text("environ").ok()?)?;
+    sockets.find(|socket| socket.inode == Some(stream))?;
+    let pid = dir.id.pid;
+    source(
+        LogKind::Journal,
+        "journal://".to_owned(),
+        Some(format!("pid={pid}")),
+        format!("journal of process {pid}"),
+    )
+}
+
+/// Returns the short container ID in `/docker/ID` or `/system.slice/docker-ID.scope`.
+fn docker_container(cgroup: &str) -> Option<&str> {
+    let (_, rest) = cgroup
+        .split_once("/docker/")
+        .or_else(|| cgroup.split_once("/docker-"))?;
+    rest.get(..64)
+        .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))?
+        .get(..12)
+}
+
+/// Returns the service of the system's manager that a cgroup belongs to. A user's manager holds many programs.
+fn system_service(cgroup: &str) -> Option<&str> {
+    let unit = cgroup
+        .split('/')
+        .find(|part| !part.is_empty() && !part.ends_with(".slice"))?;
+    (unit.ends_with(".service") && !unit.starts_with("user@")).then(|| unit.strip_prefix('_').unwrap_or(unit))
+}
+
+/// Returns the inode in `JOURNAL_STREAM=DEVICE:INODE`, which systemd sets when it connects the output to the journal.
+fn journal_stream(environment: &str) -> Option<u64> {
+    let value = environment
+        .split('\0')
+        .find_map(|variable| variable.strip_prefix("JOURNAL_STREAM="))?;
+    value.split_once(':')?.1.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_names_are_told_from_data_files() {
+        for path in [
+            "/var/log/nginx/access.log",
+            "/var/log/messages",
+            "/srv/app/error_log",
+            "/srv/nohup.out",
+            "/db/LOG",
+            "/a/app.log.1",
+            "/a/20240101.log",
+        ] {
+            assert!(is_log_name(path), "{path}");
+        }
+        for path in [
+            "/db/000012.log",
+            "/var/log/journal/x/system.journal",
+            "/srv/catalog.txt",
+            "/db/ib_logfile0",
+            "/srv/blog/index.html",
+        ] {
+            assert!(!is_log_name(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn cgroups_name_containers_and_services() {
+        let id = "0123456789abcdef".repeat(4);
+        assert_eq!(
+            docker_container(&format!("/system.slice/docker-{id}.scope")),
+            Some("0123456789ab")
+        );
+        assert_eq!(docker_container(&format!("/docker/{id}")), Some("0123456789ab"));
+        assert_eq!(docker_container("/system.slice/docker-compose.service"), None);
+        assert_eq!(
+            system_service("/system.slice/system-getty.slice/getty@tty1.service"),
+            Some("getty@tty1.service")
+        );
+        assert_eq!(
+            system_service("/user.slice/user-1000.slice/user@1000.service/app.slice/a.service"),
+            None
+        );
+        assert_eq!(system_service("/user.slice/user-1000.slice/session-2.scope"), None);
+    }
+}
