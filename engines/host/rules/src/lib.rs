@@ -1,25 +1,109 @@
 //! The rules that turn samples into findings.
+//!
+//! For each sample, every rule reports the conditions that hold now as observations. The tracker turns those into
+//! findings: it applies the onset and clear times of [`RULES`], and folds an effect into its cause. Times are seconds
+//! since boot, so a step of the wall clock changes nothing.
+
+mod activity;
+mod cpu;
+mod crashes;
+mod disks;
+mod fill;
+mod growth;
+mod limits;
+mod memory;
+mod network;
+mod observation;
+mod oom;
+mod space;
+mod system;
+mod table;
+mod tracker;
 
 use std::{sync::Arc, time::Duration};
 
-use qd_host_model::{Finding, FindingEvent, Sample};
+use qd_host_model::{Finding, FindingEvent, Interval, Sample};
+
+use activity::Activities;
+use observation::Context;
+pub use table::{RULES, Rule};
+use tracker::Tracker;
 
 /// The time that the samples must span for a fault that was present from the start to be found.
 pub const DETECTION_TIME: Duration = Duration::from_secs(3);
+/// Samples that are further apart have no rates between them.
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Applies the rules to a series of samples.
 #[derive(Debug, Default)]
-pub struct Detector {}
+pub struct Detector {
+    previous: Option<Arc<Sample>>,
+    /// The time of the first sample since the last gap.
+    first_time: f64,
+    recent: RecentState,
+    space: space::SpaceRules,
+    oom_kills: oom::OomKills,
+    tracker: Tracker,
+}
+
+/// The state that a gap between samples invalidates.
+#[derive(Debug, Default)]
+struct RecentState {
+    activities: Activities,
+    memory_growth: growth::Growth,
+    descriptor_growth: growth::Growth,
+    crash_loops: crashes::CrashLoops,
+}
 
 impl Detector {
     /// Adds the next sample, and returns the findings that began or ended.
-    pub fn update(&mut self, _sample: &Arc<Sample>) -> Vec<FindingEvent> {
-        Vec::new()
+    pub fn update(&mut self, sample: &Arc<Sample>) -> Vec<FindingEvent> {
+        let mut events = Vec::new();
+        let mut previous = self.previous.replace(Arc::clone(sample));
+        if let Some(old) =
+            previous.take_if(|old| old.machine.boot_id != sample.machine.boot_id || old.uptime > sample.uptime)
+        {
+            events = self.tracker.end_all(old.time);
+            self.space = space::SpaceRules::default();
+            self.oom_kills = oom::OomKills::default();
+        }
+        let previous = previous.filter(|old| sample.uptime - old.uptime <= MAX_INTERVAL);
+        let now = sample.uptime.as_secs_f64();
+        if previous.is_none() {
+            self.first_time = now;
+            self.recent = RecentState::default();
+        }
+
+        let interval = Interval::new(previous.as_deref(), sample);
+        let changes = activity::compare(interval);
+        self.recent.activities.update(interval, &changes);
+        let context = Context {
+            sample,
+            interval,
+            now,
+            first_time: self.first_time,
+            changes: &changes,
+            activities: &self.recent.activities,
+            tracker: &self.tracker,
+        };
+        let mut found = Vec::new();
+        cpu::observe(&context, &mut found);
+        memory::observe(&context, &mut self.recent.memory_growth, &mut found);
+        self.oom_kills.observe(&context, &mut found);
+        self.space.observe(&context, &mut found);
+        disks::observe(&context, &mut found);
+        limits::observe(&context, &mut self.recent.descriptor_growth, &mut found);
+        network::observe(&context, &mut found);
+        self.recent.crash_loops.observe(&context, &mut found);
+        system::observe(&context, &mut found);
+
+        events.extend(self.tracker.update(interval, self.first_time, found));
+        events
     }
 
     /// Returns the active findings, most severe first, and then the recently ended ones.
     #[must_use]
     pub fn findings(&self) -> Vec<Arc<Finding>> {
-        Vec::new()
+        self.tracker.findings()
     }
 }

@@ -1,0 +1,81 @@
+//! Reads a process that may end before the next sample.
+
+use std::{fs::File, io::Read, os::unix::fs::MetadataExt, sync::Arc};
+
+use qd_host_model::{Process, ProcessId, ProcessInfo};
+
+/// The most that is read of one file, and so of a command line.
+const MAX_FILE_BYTES: usize = 2048;
+/// Flags in field 9 of `/proc/PID/stat`.
+const PF_FORKNOEXEC: u64 = 0x40;
+const PF_KTHREAD: u64 = 0x0020_0000;
+
+/// The identity of a process.
+#[derive(Debug, Clone)]
+pub(crate) struct Inspection {
+    pub(crate) process: Arc<Process>,
+    /// Whether it has run no program of its own yet.
+    pub(crate) is_fork: bool,
+}
+
+pub(crate) fn read<'a>(path: &str, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+    let length = File::open(path).ok()?.read(buffer).ok()?;
+    buffer.get(..length)
+}
+
+/// Reads the name, parent, command, user and cgroup. Reading a command line can block, so the sampler never calls this.
+pub(crate) fn inspect(pid: u32) -> Option<Inspection> {
+    let mut buffer = [0; MAX_FILE_BYTES];
+    let stat = String::from_utf8_lossy(read(&format!("/proc/{pid}/stat"), &mut buffer)?).into_owned();
+    let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
+    let fields: Vec<_> = rest.split(' ').collect();
+    let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
+    let flags = number(9)?;
+
+    let command = read(&format!("/proc/{pid}/cmdline"), &mut buffer).filter(|bytes| !bytes.is_empty());
+    let command = command.map(|bytes| {
+        let words = bytes.strip_suffix(b"\0").unwrap_or(bytes).split(|byte| *byte == 0);
+        words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+    });
+    let cgroups = read(&format!("/proc/{pid}/cgroup"), &mut buffer).map(String::from_utf8_lossy);
+    let paths = cgroups.iter().flat_map(|text| text.lines());
+    let cgroup = paths
+        .filter_map(|line| line.splitn(3, ':').nth(2))
+        .max_by_key(|path| path.len());
+    let is_unit = |name: &&str| name.ends_with(".service") || name.ends_with(".scope");
+    let uid = std::fs::metadata(format!("/proc/{pid}"))
+        .ok()
+        .map(|directory| directory.uid());
+    // The directory of a process that has ended belongs to root, so the user counts only if it was still running after.
+    let has_memory = || read(&format!("/proc/{pid}/statm"), &mut [0; 1]).is_some_and(|size| size != b"0");
+    let uid = uid.filter(|uid| *uid != 0 || has_memory());
+    let info = ProcessInfo {
+        name: name.to_owned(),
+        uid,
+        command,
+        unit: cgroup
+            .and_then(|path| path.rsplit('/').find(is_unit))
+            .map(str::to_owned),
+        cgroup: cgroup.map(Arc::from),
+        is_kernel_thread: flags & PF_KTHREAD != 0,
+        ..ProcessInfo::default()
+    };
+    let process = Process {
+        id: ProcessId {
+            pid,
+            start_ticks: number(22)?,
+        },
+        ppid: u32::try_from(number(4)?).ok()?,
+        info: Arc::new(info),
+        state: rest.chars().next()?,
+        nice: fields.get(19 - 3)?.parse().ok()?,
+        threads: u32::try_from(number(20)?).ok()?,
+        virtual_size: number(23)?,
+        rss: number(24)?.saturating_mul(rustix::param::page_size() as u64),
+        ..Process::default()
+    };
+    Some(Inspection {
+        process: Arc::new(process),
+        is_fork: flags & PF_FORKNOEXEC != 0,
+    })
+}

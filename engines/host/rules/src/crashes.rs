@@ -1,0 +1,360 @@
+//! Crash loops: the same command failing again and again under a supervisor.
+
+use std::collections::VecDeque;
+
+use qd_core::{HumanDuration, Severity};
+use qd_host_model::{Culprit, ProcessExit};
+
+use crate::{
+    observation::{Context, Observation, is_shell, label, seconds},
+    table::CRASH_LOOP,
+};
+
+const MAX_SERIES: usize = 256;
+const MAX_FAILURES: usize = 8;
+/// The most recent pids that a finding remembers, so that its culprit changes only when its figures do.
+const MAX_PIDS: usize = 256;
+/// A supervisor that restarts within this many seconds is faster than a user who repeats a command.
+const PROMPT_RESTART: f64 = 2.5;
+/// Failures that are further apart, in seconds, are unrelated. Kubernetes backs off for up to five minutes.
+const MAX_PERIOD: f64 = 330.0;
+/// The failures that a loop with slower restarts needs, at regular or growing intervals.
+const SLOW_FAILURES: usize = 5;
+/// A parent that starts more processes between two failures is a script at work, and not a supervisor.
+const MAX_SIBLINGS_BETWEEN: u32 = 6;
+/// A subshell that ends sooner, in seconds, evaluated a condition.
+const MIN_SUBSHELL_LIFETIME: f64 = 0.05;
+
+/// Programs whose exit status is a result, and compilers, which configure scripts run to see whether they fail.
+const PREDICATES: &[&str] = &[
+    "[",
+    "cc",
+    "c++",
+    "clang",
+    "clang++",
+    "cmp",
+    "conftest",
+    "diff",
+    "egrep",
+    "expr",
+    "fgrep",
+    "findmnt",
+    "flock",
+    "fuser",
+    "g++",
+    "gcc",
+    "getent",
+    "git",
+    "grep",
+    "id",
+    "jq",
+    "kill",
+    "killall",
+    "ld",
+    "ls",
+    "lsof",
+    "mountpoint",
+    "nc",
+    "pg_isready",
+    "pgrep",
+    "pidof",
+    "ping",
+    "pkg-config",
+    "pkill",
+    "ps",
+    "readlink",
+    "rg",
+    "rustc",
+    "stat",
+    "systemctl",
+    "test",
+    "tty",
+    "which",
+    "zgrep",
+];
+/// Container runtimes start a new monitor process for each restart.
+const CONTAINER_MONITORS: &[&str] = &["containerd-shim", "conmon"];
+
+/// The failures of one command under one parent.
+#[derive(Debug)]
+struct FailureSeries {
+    id: u64,
+    /// `None` under a container's monitor.
+    parent: Option<u32>,
+    /// The most recent failure whose program is known, or else the most recent one.
+    example: ProcessExit,
+    /// The failed child whose status the example passed on, if it is a wrapper.
+    inner: Option<ProcessExit>,
+    /// Newest first.
+    failures: VecDeque<Failure>,
+    pids: VecDeque<u32>,
+    count: u32,
+    named_count: u32,
+    first_time: f64,
+    is_loop: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Failure {
+    time: f64,
+    /// The seconds between the previous failure and this process's start.
+    restart_delay: f64,
+    sibling_index: Option<u32>,
+}
+
+/// The recent failures.
+#[derive(Debug, Default)]
+pub(crate) struct CrashLoops {
+    series: Vec<FailureSeries>,
+    next_id: u64,
+}
+
+fn command(exit: &ProcessExit) -> Option<&[String]> {
+    let command = exit.process.as_ref()?.info.command.as_deref();
+    command.filter(|command| !command.is_empty())
+}
+
+/// Returns whether the signal is one of a fault in the program: ILL, TRAP, ABRT, BUS, FPE, SEGV or SYS.
+fn is_crash(exit: &ProcessExit) -> bool {
+    matches!(exit.signal, Some(4..=8 | 11 | 31))
+}
+
+fn is_predicate(exit: &ProcessExit) -> bool {
+    let is_probe = command(exit).is_some_and(|words| words.iter().any(|word| word.contains("conftest")));
+    is_probe || !is_crash(exit) && exit.name.as_deref().is_some_and(|name| PREDICATES.contains(&name))
+}
+
+/// Returns whether an exit can be part of a crash loop. `inner` is a child of it that failed just before.
+fn is_failure(exit: &ProcessExit, inner: Option<&ProcessExit>) -> bool {
+    // HUP, INT, PIPE and TERM are requests to stop; a shell reports them as 128 plus the number, and `timeout` as 124.
+    let was_stopped =
+        matches!(exit.signal, Some(1 | 2 | 13 | 15)) || matches!(exit.code, Some(124 | 129 | 130 | 141 | 143));
+    let is_subshell = exit.is_fork && exit.code.is_some() && exit.name.as_deref().is_some_and(is_shell);
+    let is_condition = match inner {
+        Some(inner) => is_predicate(inner) || inner.name.is_none() && !is_crash(inner),
+        None => exit.lifetime.is_some_and(|it| it.as_secs_f64() < MIN_SUBSHELL_LIFETIME),
+    };
+    !(was_stopped || is_predicate(exit) || is_subshell && is_condition)
+}
+
+impl FailureSeries {
+    fn matches(&self, parent: Option<u32>, exit: &ProcessExit) -> bool {
+        let known = &self.example;
+        self.parent == parent
+            && match (&known.name, &exit.name) {
+                (Some(a), Some(b)) => a == b && command(known).zip(command(exit)).is_none_or(|(a, b)| a == b),
+                _ => (known.code, known.signal) == (exit.code, exit.signal),
+            }
+    }
+
+    fn push(&mut self, exit: &ProcessExit, inner: Option<ProcessExit>, time: f64) {
+        let last = self.failures.front().copied();
+        let between = last.and_then(|last| exit.sibling_index?.checked_sub(last.sibling_index?));
+        let is_init = self.parent.is_none_or(|parent| parent == 1);
+        if !self.is_loop && !is_init && between.is_some_and(|between| between > MAX_SIBLINGS_BETWEEN + 1) {
+            self.failures.clear();
+            (self.count, self.named_count, self.first_time) = (0, 0, time);
+        }
+        let started = time - exit.lifetime.unwrap_or_default().as_secs_f64();
+        self.failures.push_front(Failure {
+            time,
+            restart_delay: last.map_or(0.0, |last| started - last.time),
+            sibling_index: exit.sibling_index,
+        });
+        self.failures.truncate(MAX_FAILURES);
+        self.pids
+            .extend([exit.pid].into_iter().chain(inner.as_ref().map(|inner| inner.pid)));
+        self.pids.drain(..self.pids.len().saturating_sub(MAX_PIDS));
+        self.count = self.count.saturating_add(1);
+        self.named_count = self.named_count.saturating_add(u32::from(exit.name.is_some()));
+        let detail = |exit: &ProcessExit| (exit.name.is_some(), command(exit).is_some());
+        if (detail(exit), inner.is_some()) >= (detail(&self.example), self.inner.is_some()) {
+            self.example = exit.clone();
+            self.inner = inner;
+        }
+        self.is_loop |= self.has_loop_pattern();
+    }
+
+    fn has_loop_pattern(&self) -> bool {
+        let is_crash = is_crash(&self.example);
+        let has_status = self.example.code.or(self.example.signal).is_some();
+        let needed = CRASH_LOOP.threshold as usize + usize::from(!has_status) - usize::from(is_crash);
+        // Failures of unknown programs could each be of a different one.
+        if self.failures.len() < needed || self.named_count < 2 && !is_crash {
+            return false;
+        }
+        let delays = |failures: usize| self.failures.iter().take(failures - 1).map(|it| it.restart_delay);
+        // Processes that overlap are parallel jobs.
+        if delays(needed).all(|delay| (-0.05..=PROMPT_RESTART).contains(&delay)) {
+            return true;
+        }
+        let is_regular = |(later, earlier): (f64, f64)| earlier > 0.0 && (0.9..2.2).contains(&(later / earlier));
+        // Without a status or a known supervisor, a slow loop could be a periodic job or a health check.
+        let max_delay = if self.parent.is_none() { MAX_PERIOD } else { 15.0 };
+        has_status
+            && self.failures.len() >= SLOW_FAILURES
+            && delays(SLOW_FAILURES).all(|delay| delay <= max_delay)
+            && delays(SLOW_FAILURES).zip(delays(SLOW_FAILURES).skip(1)).all(is_regular)
+    }
+
+    fn last_time(&self) -> f64 {
+        self.failures.front().map_or(self.first_time, |failure| failure.time)
+    }
+
+    /// Returns the seconds between the last two failures.
+    fn period(&self) -> f64 {
+        self.failures
+            .get(1)
+            .map_or(0.0, |failure| self.last_time() - failure.time)
+    }
+
+    fn is_expired(&self, now: f64) -> bool {
+        let limit = if self.is_loop {
+            (2.5 * self.period()).max(5.0)
+        } else {
+            MAX_PERIOD
+        };
+        now - self.last_time() > limit
+    }
+}
+
+impl CrashLoops {
+    pub(crate) fn observe(&mut self, context: &Context<'_>, found: &mut Vec<Observation>) {
+        let sample = context.sample;
+        for (index, exit) in sample.exits.iter().enumerate() {
+            let Some(ppid) = exit.ppid.filter(|ppid| *ppid != sample.machine.sampler_pid) else {
+                continue;
+            };
+            let inner = innermost_failure(&sample.exits[..index], exit);
+            let is_wrapped = sample.exits[index..].iter().any(|outer| outer.pid == ppid);
+            if is_wrapped || !is_failure(exit, inner) {
+                continue;
+            }
+            let parent = sample.process_by_pid(ppid);
+            let parent = parent.or_else(|| context.interval.previous?.process_by_pid(ppid));
+            let is_container = parent.is_some_and(|parent| CONTAINER_MONITORS.contains(&parent.info.name.as_str()));
+            let time = context.now - sample.time.since(exit.time).as_secs_f64();
+            let inner = inner.filter(|inner| inner.name.is_some() && !is_predicate(inner));
+            self.series_for((!is_container).then_some(ppid), exit, time)
+                .push(exit, inner.cloned(), time);
+        }
+        self.series.retain(|series| !series.is_expired(context.now));
+        // A loop whose parent has ended is over.
+        let is_supervised =
+            |series: &&FailureSeries| series.parent.is_none_or(|pid| sample.process_by_pid(pid).is_some());
+        let loops = self.series.iter().filter(|series| series.is_loop).filter(is_supervised);
+        found.extend(loops.map(|series| describe(context, series)));
+    }
+
+    fn series_for(&mut self, parent: Option<u32>, exit: &ProcessExit, time: f64) -> &mut FailureSeries {
+        let index = self.series.iter().rposition(|series| series.matches(parent, exit));
+        let index = index.unwrap_or_else(|| {
+            if self.series.len() >= MAX_SERIES {
+                let rank = |index: &usize| (self.series[*index].is_loop, self.series[*index].last_time() as u64);
+                let stalest = (0..self.series.len()).min_by_key(rank).unwrap_or_default();
+                self.series.remove(stalest);
+            }
+            self.next_id += 1;
+            self.series.push(FailureSeries {
+                id: self.next_id,
+                parent,
+                example: exit.clone(),
+                inner: None,
+                failures: VecDeque::new(),
+                pids: VecDeque::new(),
+                count: 0,
+                named_count: 0,
+                first_time: time,
+                is_loop: false,
+            });
+            self.series.len() - 1
+        });
+        &mut self.series[index]
+    }
+}
+
+/// Follows a wrapper such as `sh -c` or `sudo` down to the failed descendant whose status it passed on.
+fn innermost_failure<'a>(earlier: &'a [ProcessExit], exit: &ProcessExit) -> Option<&'a ProcessExit> {
+    let status = |exit: &ProcessExit| exit.code.or(exit.signal.map(|signal| signal.saturating_add(128)));
+    let index = earlier.iter().rposition(|child| child.ppid == Some(exit.pid))?;
+    let child = &earlier[index];
+    (status(child) == status(exit)).then(|| innermost_failure(&earlier[..index], child).unwrap_or(child))
+}
+
+fn signal_name(signal: i32) -> String {
+    let name = match signal {
+        3 => "SIGQUIT",
+        4 => "SIGILL",
+        5 => "SIGTRAP",
+        6 => "SIGABRT",
+        7 => "SIGBUS",
+        8 => "SIGFPE",
+        9 => "SIGKILL",
+        11 => "SIGSEGV",
+        31 => "SIGSYS",
+        _ => return format!("signal {signal}"),
+    };
+    name.to_owned()
+}
+
+fn describe(context: &Context<'_>, series: &FailureSeries) -> Observation {
+    let exit = series.inner.as_ref().unwrap_or(&series.example);
+    let count = series.count;
+    let (summary, outcome) = match (exit.signal, exit.code) {
+        (Some(signal), _) => {
+            let signal = signal_name(signal);
+            (
+                format!("Crash loop: killed by {signal} {count} times"),
+                format!("was killed by {signal}"),
+            )
+        }
+        (None, Some(code)) => (
+            format!("Crash loop: exited with status {code} {count} times"),
+            format!("exited with status {code}"),
+        ),
+        (None, None) => (
+            format!("Possible crash loop: restarted {count} times"),
+            "ended with an unknown status".to_owned(),
+        ),
+    };
+    let name = exit.name.as_deref().unwrap_or("A process");
+    let parent = series.parent.and_then(|pid| context.sample.process_by_pid(pid));
+    let subject = parent.map_or(name.to_owned(), |parent| format!("{name} under {}", label(parent)));
+    let mut observation = Observation::new(&CRASH_LOOP, &subject, summary);
+    observation.key = format!("{}@{}", series.id, context.first_time);
+    observation.involved = series.pids.iter().copied().chain(series.parent).collect();
+    if exit.signal.or(exit.code).is_none() {
+        observation.severity = Severity::Warn;
+    }
+    // A loop that failed within one period of the first sample was already running.
+    let is_older = series.first_time - context.first_time <= 1.2 * series.period().max(0.2)
+        && parent.is_none_or(|parent| context.age(parent) > context.now - context.first_time);
+    observation.started = Some(if is_older {
+        series.first_time.min(context.first_time)
+    } else {
+        series.first_time
+    });
+    let lifetime = exit.lifetime.map(|time| format!(" after {}", HumanDuration(time)));
+    observation.note(format!(
+        "{name}[{}] {outcome}{}.",
+        exit.pid,
+        lifetime.unwrap_or_default()
+    ));
+    observation.note(format!(
+        "{} started it at least {count} times in {}.",
+        parent.map_or("A container runtime".to_owned(), |parent| label(parent)),
+        seconds(series.last_time() - series.first_time),
+    ));
+    if let Some(name) = &exit.name {
+        observation.culprit = Some(Culprit {
+            pid: Some(exit.pid),
+            name: name.clone(),
+            process: exit.process.clone(),
+        });
+    }
+    if let Some(info) = exit.process.as_ref().map(|process| &process.info) {
+        observation.cgroup.clone_from(&info.cgroup);
+        observation.unit.clone_from(&info.unit);
+    }
+    observation
+}

@@ -1,0 +1,197 @@
+//! The input and output of a rule.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{Bytes, HumanDuration, Severity};
+use qd_host_model::{Cgroup, Culprit, Interval, Process, Sample};
+
+use crate::{
+    activity::{Activities, Changes},
+    table::Rule,
+    tracker::Tracker,
+};
+
+pub(crate) const MIB: f64 = 1024.0 * 1024.0;
+/// A bound on walks up the process tree, since a racy sample can contain a cycle.
+const MAX_TREE_DEPTH: usize = 64;
+
+/// The input of the rules for one sample.
+pub(crate) struct Context<'a> {
+    pub(crate) sample: &'a Sample,
+    pub(crate) interval: Interval<'a>,
+    pub(crate) now: f64,
+    /// The time of the first sample since the last gap.
+    pub(crate) first_time: f64,
+    pub(crate) changes: &'a Changes<'a>,
+    pub(crate) activities: &'a Activities,
+    pub(crate) tracker: &'a Tracker,
+}
+
+impl<'a> Context<'a> {
+    /// Compares a value with the rule's threshold, or with its release value while the finding is active.
+    pub(crate) fn exceeds(&self, rule: &Rule, key: &str, value: f64) -> bool {
+        value >= rule.threshold || (value >= rule.release && self.tracker.is_active(rule, key))
+    }
+
+    pub(crate) fn age(&self, process: &Process) -> f64 {
+        self.now - start_time(process)
+    }
+
+    /// Returns the processes of a cgroup and its descendants.
+    pub(crate) fn members(&self, cgroup: &'a Cgroup) -> impl Iterator<Item = &'a Arc<Process>> + Clone + use<'a> {
+        let processes = self.sample.processes.iter();
+        processes.filter(|process| cgroups_of(process).any(|path| is_within(path, &cgroup.path)))
+    }
+}
+
+/// A condition that holds in the current sample.
+#[derive(Debug)]
+pub(crate) struct Observation {
+    pub(crate) rule: &'static Rule,
+    /// Identifies the condition from one sample to the next. It is the subject, unless that can change.
+    pub(crate) key: String,
+    pub(crate) subject: String,
+    pub(crate) severity: Severity,
+    pub(crate) summary: String,
+    pub(crate) evidence: Vec<String>,
+    pub(crate) culprit: Option<Culprit>,
+    /// The pids of further processes that take part, such as the culprit's siblings.
+    pub(crate) involved: Vec<u32>,
+    pub(crate) cgroup: Option<Arc<str>>,
+    pub(crate) unit: Option<String>,
+    /// When the condition began, if there is evidence for it. The onset time counts from then.
+    pub(crate) started: Option<f64>,
+    /// Whether the evidence makes the onset time unnecessary.
+    pub(crate) is_certain: bool,
+}
+
+impl Observation {
+    pub(crate) fn new(rule: &'static Rule, subject: &str, summary: String) -> Self {
+        Self {
+            rule,
+            key: subject.to_owned(),
+            subject: subject.to_owned(),
+            severity: rule.severity,
+            summary,
+            evidence: Vec::new(),
+            culprit: None,
+            involved: Vec::new(),
+            cgroup: None,
+            unit: None,
+            started: None,
+            is_certain: false,
+        }
+    }
+
+    /// Creates an observation whose subject is its culprit.
+    pub(crate) fn for_process(rule: &'static Rule, process: &Arc<Process>, summary: String) -> Self {
+        let mut observation = Self::new(rule, &label(process), summary);
+        observation.key = process_key(process);
+        observation.cgroup.clone_from(&process.info.cgroup);
+        observation.blame(process);
+        observation
+    }
+
+    pub(crate) fn for_cgroup(rule: &'static Rule, cgroup: &Cgroup, summary: String) -> Self {
+        let mut observation = Self::new(rule, &cgroup.path, summary);
+        observation.cgroup = Some(Arc::clone(&cgroup.path));
+        observation
+    }
+
+    pub(crate) fn blame(&mut self, process: &Arc<Process>) {
+        self.unit.clone_from(&process.info.unit);
+        self.culprit = Some(Culprit {
+            pid: Some(process.id.pid),
+            name: process.info.name.clone(),
+            process: Some(Arc::clone(process)),
+        });
+    }
+
+    /// Adds a sentence of evidence. It must not quote a command line, which history redacts only in the culprit.
+    pub(crate) fn note(&mut self, sentence: String) {
+        self.evidence.push(sentence);
+    }
+
+    pub(crate) fn escalate_if(&mut self, is_critical: bool) {
+        if is_critical {
+            self.severity = Severity::Error;
+        }
+    }
+
+    pub(crate) fn culprit_pid(&self) -> Option<u32> {
+        self.culprit.as_ref()?.pid
+    }
+
+    pub(crate) fn involves(&self, pid: u32) -> bool {
+        self.culprit_pid() == Some(pid) || self.involved.contains(&pid)
+    }
+}
+
+/// Returns the item with the largest amount, if that is at least `share` of the sum.
+pub(crate) fn dominant<T>(amounts: impl Iterator<Item = (T, f64)>, share: f64) -> Option<(T, f64)> {
+    let mut total = 0.0;
+    let largest = amounts
+        .inspect(|(_, amount)| total += amount)
+        .max_by(|a, b| a.1.total_cmp(&b.1));
+    largest.filter(|(_, amount)| *amount > 0.0 && *amount >= share * total)
+}
+
+/// Returns the parent of a process, its parent and so on.
+pub(crate) fn ancestors<'a>(sample: &'a Sample, process: &Process) -> impl Iterator<Item = &'a Arc<Process>> + use<'a> {
+    std::iter::successors(sample.process_by_pid(process.ppid), |child| {
+        sample.process_by_pid(child.ppid)
+    })
+    .take(MAX_TREE_DEPTH)
+}
+
+/// Returns the cgroups that a process is directly in.
+pub(crate) fn cgroups_of(process: &Process) -> impl Iterator<Item = &str> {
+    let info = &process.info;
+    info.cgroup.iter().chain(&info.other_cgroups).map(|path| &**path)
+}
+
+/// Returns whether a path is `directory` or below it.
+pub(crate) fn is_within(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory.trim_end_matches('/'))
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+pub(crate) fn is_shell(name: &str) -> bool {
+    ["sh", "bash", "dash", "ash", "zsh", "ksh", "fish"].contains(&name)
+}
+
+pub(crate) fn start_time(process: &Process) -> f64 {
+    process.id.since_boot().as_secs_f64()
+}
+
+pub(crate) fn process_key(process: &Process) -> String {
+    format!("{}@{}", process.id.pid, process.id.start_ticks)
+}
+
+/// Formats a process as syslog does: `nginx[812]`.
+pub(crate) fn label(process: &Process) -> String {
+    format!("{}[{}]", process.info.name, process.id.pid)
+}
+
+/// Returns the last component of a cgroup's path, with a container's long ID shortened.
+pub(crate) fn cgroup_name(path: &str) -> String {
+    const MAX_CHARS: usize = 28;
+    let name = path.rsplit('/').find(|part| !part.is_empty()).unwrap_or(path);
+    match name.char_indices().nth(MAX_CHARS) {
+        Some((end, _)) => format!("{}…", &name[..end]),
+        None => name.to_owned(),
+    }
+}
+
+pub(crate) fn percent(part: u64, whole: u64) -> f64 {
+    100.0 * part as f64 / whole.max(1) as f64
+}
+
+pub(crate) fn bytes(amount: f64) -> Bytes {
+    Bytes(amount as u64)
+}
+
+/// Rounds to whole seconds, and to at least one.
+pub(crate) fn seconds(amount: f64) -> HumanDuration {
+    HumanDuration(Duration::from_secs((amount.round() as u64).max(1)))
+}

@@ -1,0 +1,112 @@
+//! OOM kills, which stay active for a while after the event.
+
+use std::collections::VecDeque;
+
+use qd_core::Bytes;
+use qd_host_model::{Culprit, OomKill};
+
+use crate::{
+    observation::{Context, Observation, cgroup_name},
+    table::OOM_KILL,
+};
+
+/// The seconds for which a kill stays active.
+const ACTIVE_TIME: f64 = 600.0;
+const MAX_GROUPS: usize = 16;
+const MAX_PIDS: usize = 16;
+
+/// The kills of one program under one limit.
+#[derive(Debug)]
+struct KillGroup {
+    latest: OomKill,
+    first_time: f64,
+    last_time: f64,
+    count: u32,
+    /// The latest victims, newest first.
+    pids: VecDeque<u32>,
+}
+
+/// The recent kills, newest group last.
+#[derive(Debug, Default)]
+pub(crate) struct OomKills(VecDeque<KillGroup>);
+
+impl OomKills {
+    pub(crate) fn observe(&mut self, context: &Context<'_>, found: &mut Vec<Observation>) {
+        for kill in &context.sample.oom_kills {
+            let time = context.now - context.sample.time.since(kill.time).as_secs_f64();
+            if context.now - time < ACTIVE_TIME {
+                self.add(kill, time);
+            }
+        }
+        self.0.retain(|group| context.now - group.last_time < ACTIVE_TIME);
+        found.extend(self.0.iter().rev().map(|group| describe(context, group)));
+    }
+
+    fn add(&mut self, kill: &OomKill, time: f64) {
+        let is_same = |group: &KillGroup| group.latest.cgroup == kill.cgroup && group.latest.name == kill.name;
+        let earlier = self.0.iter().position(is_same).and_then(|index| self.0.remove(index));
+        let (first_time, count, mut pids) = earlier.map_or((time, 0, VecDeque::new()), |group| {
+            (group.first_time, group.count, group.pids)
+        });
+        if let Some(pid) = kill.pid {
+            pids.push_front(pid);
+            pids.truncate(MAX_PIDS);
+        }
+        if self.0.len() >= MAX_GROUPS {
+            self.0.pop_front();
+        }
+        self.0.push_back(KillGroup {
+            latest: kill.clone(),
+            first_time,
+            last_time: time,
+            count: count.saturating_add(1),
+            pids,
+        });
+    }
+}
+
+fn describe(context: &Context<'_>, group: &KillGroup) -> Observation {
+    let kill = &group.latest;
+    let scope = kill.cgroup.as_deref().unwrap_or("memory");
+    let subject = match &kill.name {
+        Some(name) => format!("{name} in {scope}"),
+        None => scope.to_owned(),
+    };
+    let kills = match group.count {
+        1 => "OOM kill".to_owned(),
+        count => format!("{count} OOM kills"),
+    };
+    let summary = match &kill.cgroup {
+        Some(cgroup) => format!("{kills}: {} ran out of memory", cgroup_name(cgroup)),
+        None => format!("{kills}: out of memory"),
+    };
+    let mut observation = Observation::new(&OOM_KILL, &subject, summary);
+    observation.started = Some(group.first_time);
+    observation.cgroup.clone_from(&kill.cgroup);
+    observation.involved = group.pids.iter().copied().collect();
+    if let (Some(name), Some(pid)) = (&kill.name, kill.pid) {
+        observation.note(match kill.rss {
+            Some(rss) => format!("The kernel killed {name}[{pid}], which had {} resident.", Bytes(rss)),
+            None => format!("The kernel killed {name}[{pid}]."),
+        });
+        observation.unit = kill.process.as_ref().and_then(|process| process.info.unit.clone());
+        observation.culprit = Some(Culprit {
+            pid: Some(pid),
+            name: name.clone(),
+            process: kill.process.clone(),
+        });
+    }
+    let cgroup = kill.cgroup.as_ref().and_then(|path| context.sample.cgroup(path));
+    if let Some(limit) = cgroup.and_then(|cgroup| cgroup.memory_limit) {
+        observation.note(format!("{scope} has a limit of {}.", Bytes(limit)));
+    }
+    if kill.is_inferred {
+        let victim = if kill.pid.is_some() {
+            "inferred from the kill counters and the processes that ended"
+        } else {
+            "unknown"
+        };
+        observation.note(format!("The kernel's log is not available, so the victim is {victim}."));
+    }
+    observation
+}

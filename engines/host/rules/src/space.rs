@@ -1,0 +1,175 @@
+//! Full file systems, exhausted inodes and deleted files.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
+
+use qd_core::Bytes;
+use qd_host_model::{DeletedFile, Filesystem, FilesystemUsage, Process, ProcessId};
+
+use crate::{
+    fill::{FillHistory, Resource},
+    observation::{Context, MIB, Observation, label, percent},
+    table::{DELETED_FILE, DISK_FULL, INODES_FULL},
+};
+
+/// Smaller file systems are placeholders and mounted secrets.
+const MIN_SIZE: u64 = 64 * 1024;
+/// The share of a small file system, in percent, from which deleted files matter whatever their size.
+const DELETED_PERCENT: f64 = 10.0;
+
+/// How each file system was filled, by device.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceRules {
+    histories: BTreeMap<(u64, Resource), FillHistory>,
+}
+
+impl SpaceRules {
+    pub(crate) fn observe(&mut self, context: &Context<'_>, found: &mut Vec<Observation>) {
+        let sample = context.sample;
+        let deleted = deleted_by_holder(context);
+        let mut histories = BTreeMap::new();
+        for filesystem in sample.filesystems.iter().filter(|it| !it.is_read_only) {
+            let Some(usage) = filesystem.usage.filter(|usage| usage.size >= MIN_SIZE) else {
+                continue;
+            };
+            for resource in [Resource::Space, Resource::Inodes] {
+                let key = (filesystem.device, resource);
+                let mut history = self.histories.remove(&key).unwrap_or_default();
+                history.update(context, filesystem, resource);
+                if let Some(mut observation) = nearly_full(context, filesystem, &usage, resource) {
+                    let holders = deleted.iter().filter(|it| it.device == filesystem.device);
+                    let holder = holders.max_by_key(|holder| holder.size);
+                    let holder = holder.filter(|it| resource == Resource::Space && it.size >= usage.used / 4);
+                    if let Some(holder) = holder {
+                        observation.blame(holder.process);
+                        let (name, size) = (label(holder.process), Bytes(holder.size));
+                        observation.note(format!("{name} holds {size} in deleted files."));
+                    } else {
+                        history.blame(context, filesystem, resource, &mut observation);
+                    }
+                    found.push(observation);
+                } else {
+                    history.release();
+                }
+                histories.insert(key, history);
+            }
+        }
+        self.histories = histories;
+        found.extend(deleted.iter().filter_map(|holder| deleted_files(context, holder)));
+    }
+}
+
+fn nearly_full(
+    context: &Context<'_>,
+    filesystem: &Filesystem,
+    usage: &FilesystemUsage,
+    resource: Resource,
+) -> Option<Observation> {
+    let mount = &filesystem.mount_point;
+    let (rule, share) = match resource {
+        Resource::Space => (&DISK_FULL, usage.used_percent()?),
+        Resource::Inodes => (&INODES_FULL, usage.inodes_percent()?),
+    };
+    if !context.exceeds(rule, mount, share) {
+        return None;
+    }
+    let (summary, figures) = match resource {
+        // `df` rounds up.
+        Resource::Space => (
+            format!("{mount} is {} % full", share.ceil()),
+            format!("{} of {} available", Bytes(usage.available), Bytes(usage.size)),
+        ),
+        Resource::Inodes => (
+            format!("{mount} has used {} % of its inodes", share.ceil()),
+            format!("{} of {} inodes free", usage.inodes_free?, usage.inodes?),
+        ),
+    };
+    let mut observation = Observation::new(rule, mount, summary);
+    observation.escalate_if(share > 99.0);
+    observation.note(format!("{} ({}) has {figures}.", filesystem.source, filesystem.kind));
+    Some(observation)
+}
+
+/// The deleted files that one process holds on one file system.
+struct Holder<'a> {
+    process: &'a Arc<Process>,
+    device: u64,
+    size: u64,
+    count: usize,
+    largest: &'a DeletedFile,
+}
+
+/// Counts each file once, for the oldest process that has it open. Its children have usually inherited it.
+fn deleted_by_holder<'a>(context: &Context<'a>) -> Vec<Holder<'a>> {
+    let sample = context.sample;
+    let is_memory = |path: &str| path.starts_with("/memfd:") || path.starts_with("/SYSV") || path == "/dev/zero";
+    let files = sample
+        .deleted_files
+        .iter()
+        .filter(|file| file.size > 0 && !is_memory(&file.path));
+    let mut files: Vec<_> = files
+        .filter_map(|file| Some((file, sample.process(file.process)?)))
+        .collect();
+    files.sort_by_key(|(file, _)| (file.process.start_ticks, file.process.pid));
+    let mut seen = HashSet::new();
+    let mut holders: BTreeMap<(ProcessId, u64), Holder<'a>> = BTreeMap::new();
+    for (file, process) in files
+        .into_iter()
+        .filter(|(file, _)| seen.insert((file.device, file.inode)))
+    {
+        let holder = holders.entry((file.process, file.device)).or_insert(Holder {
+            process,
+            device: file.device,
+            size: 0,
+            count: 0,
+            largest: file,
+        });
+        holder.size = holder.size.saturating_add(file.size);
+        holder.count += 1;
+        if file.size > holder.largest.size {
+            holder.largest = file;
+        }
+    }
+    holders.into_values().collect()
+}
+
+fn deleted_files(context: &Context<'_>, holder: &Holder<'_>) -> Option<Observation> {
+    let size = holder.size as f64 / MIB;
+    if size < 0.5 {
+        return None;
+    }
+    let filesystem = context.sample.filesystems.iter().find(|it| it.device == holder.device);
+    let usage = filesystem.and_then(|filesystem| filesystem.usage);
+    let is_large_share = usage.is_some_and(|usage| percent(holder.size, usage.size) >= DELETED_PERCENT);
+    let key = format!("{:?} {}", holder.process.id, holder.device);
+    if !is_large_share && !context.exceeds(&DELETED_FILE, &key, size) {
+        return None;
+    }
+    let mut summary = match holder.count {
+        1 => format!("A deleted open file holds {}", Bytes(holder.size)),
+        count => format!("{count} deleted open files hold {}", Bytes(holder.size)),
+    };
+    if let Some(filesystem) = filesystem {
+        summary += &format!(" on {}", filesystem.mount_point);
+    }
+    if let Some(share) = usage
+        .and_then(|it| it.used_percent())
+        .filter(|it| *it >= DISK_FULL.threshold)
+    {
+        summary += &format!(", which is {} % full", share.ceil());
+    }
+    let file = holder.largest;
+    let mut observation = Observation::for_process(&DELETED_FILE, holder.process, summary);
+    observation.key = key;
+    observation.subject.clone_from(&file.path);
+    observation.note(format!(
+        "{} has {} ({}) open as descriptor {}.",
+        label(holder.process),
+        file.path,
+        Bytes(file.size),
+        file.fd,
+    ));
+    Some(observation)
+}

@@ -1,0 +1,358 @@
+//! The rule table.
+
+use std::time::Duration;
+
+use qd_core::Severity::{self, Error, Warn};
+
+/// A rule's name, thresholds and timing.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Rule {
+    /// The stable name that findings carry.
+    pub name: &'static str,
+    /// The condition in one sentence.
+    pub description: &'static str,
+    /// The severity, unless the figures are critical.
+    pub severity: Severity,
+    /// The value of the main figure at which the condition begins.
+    pub threshold: f64,
+    /// The value below which an active condition no longer holds.
+    pub release: f64,
+    /// The unit of both values.
+    pub unit: &'static str,
+    /// How long the condition must hold. One that is present in the first sample needs at most
+    /// [`DETECTION_TIME`](crate::DETECTION_TIME).
+    pub onset: Duration,
+    /// How long it must be absent for the finding to end.
+    pub clear: Duration,
+    /// What to check or do next.
+    pub advice: &'static str,
+    /// The rules whose findings absorb this one when they involve its culprit.
+    pub(crate) same_process_causes: &'static [&'static Rule],
+    /// The rules whose findings always absorb this one.
+    pub(crate) causes: &'static [&'static Rule],
+}
+
+/// Three samples at one per second, with room for jitter.
+pub(crate) const SHORT_ONSET: Duration = Duration::from_millis(2500);
+const LONG_ONSET: Duration = Duration::from_secs(10);
+
+const DEFAULTS: Rule = Rule {
+    name: "",
+    description: "",
+    severity: Warn,
+    threshold: 1.0,
+    release: 1.0,
+    unit: "%",
+    onset: SHORT_ONSET,
+    clear: Duration::from_secs(5),
+    advice: "",
+    same_process_causes: &[],
+    causes: &[],
+};
+
+const PRESSURE: Rule = Rule {
+    threshold: 20.0,
+    release: 10.0,
+    onset: LONG_ONSET,
+    ..DEFAULTS
+};
+
+/// Every rule.
+pub static RULES: &[&Rule] = &[
+    &CPU_HOG,
+    &CPU_THROTTLED,
+    &CPU_PRESSURE,
+    &CPU_STEAL,
+    &MEMORY_LEAK,
+    &MEMORY_LIMIT,
+    &LOW_MEMORY,
+    &SWAPPING,
+    &MEMORY_PRESSURE,
+    &OOM_KILL,
+    &DISK_FULL,
+    &INODES_FULL,
+    &DELETED_FILE,
+    &HEAVY_WRITER,
+    &DISK_LATENCY,
+    &IO_PRESSURE,
+    &MOUNT_UNRESPONSIVE,
+    &BLOCKED_PROCESS,
+    &DESCRIPTOR_LEAK,
+    &DESCRIPTOR_LIMIT,
+    &TASK_LIMIT,
+    &KERNEL_TABLE,
+    &LISTEN_OVERFLOW,
+    &TCP_RETRANSMITS,
+    &CRASH_LOOP,
+    &UNIT_FAILED,
+];
+
+pub(crate) static CPU_HOG: Rule = Rule {
+    name: "cpu-hog",
+    description: "A process, or its short-lived children, uses all the CPU time that it can get",
+    threshold: 85.0,
+    release: 50.0,
+    unit: "% of a CPU",
+    advice: "Profile the process to see where the time goes. If the work is expected, lower its priority or set a quota.",
+    same_process_causes: &[&CPU_THROTTLED, &HEAVY_WRITER, &CRASH_LOOP],
+    ..DEFAULTS
+};
+
+pub(crate) static CPU_THROTTLED: Rule = Rule {
+    name: "cpu-throttled",
+    description: "A cgroup uses up its CPU quota",
+    threshold: 25.0,
+    release: 10.0,
+    unit: "% of periods",
+    advice: "Raise the quota (cpu.max, CPUQuota= or the container's CPU limit), or profile the process.",
+    same_process_causes: &[&CPU_THROTTLED],
+    ..DEFAULTS
+};
+
+pub(crate) static CPU_PRESSURE: Rule = Rule {
+    name: "cpu-pressure",
+    description: "Tasks wait for a CPU",
+    advice: "Sort the processes by CPU. More tasks are runnable than there are CPUs.",
+    causes: &[&CPU_HOG, &CPU_THROTTLED],
+    ..PRESSURE
+};
+
+pub(crate) static CPU_STEAL: Rule = Rule {
+    name: "cpu-steal",
+    description: "The hypervisor withholds CPU time",
+    advice: "The cause is outside this machine: check the instance's CPU credits and the load of its host.",
+    ..PRESSURE
+};
+
+pub(crate) static MEMORY_LEAK: Rule = Rule {
+    name: "memory-leak",
+    description: "The memory of a process grows steadily",
+    threshold: 1.0,
+    release: 0.1,
+    unit: "MiB/s",
+    advice: "Take a heap profile, and restart the process before it runs out of memory.",
+    ..DEFAULTS
+};
+
+pub(crate) static MEMORY_LIMIT: Rule = Rule {
+    name: "memory-limit",
+    description: "A cgroup is near its memory limit, without counting the page cache",
+    threshold: 90.0,
+    release: 85.0,
+    advice: "Raise the limit (memory.max, MemoryMax= or the container's limit), or reduce the use.",
+    same_process_causes: &[&MEMORY_LEAK, &MEMORY_LIMIT],
+    ..DEFAULTS
+};
+
+pub(crate) static LOW_MEMORY: Rule = Rule {
+    name: "low-memory",
+    description: "Little of the machine's memory is available",
+    severity: Error,
+    threshold: 95.0,
+    release: 92.0,
+    unit: "% unavailable",
+    advice: "Sort the processes by memory, and check the tmpfs mounts. The OOM killer acts when none is left.",
+    same_process_causes: &[&MEMORY_LEAK],
+    ..DEFAULTS
+};
+
+pub(crate) static SWAPPING: Rule = Rule {
+    name: "swapping",
+    description: "Memory moves to and from swap",
+    threshold: 4.0,
+    release: 1.0,
+    unit: "MiB/s",
+    onset: LONG_ONSET,
+    advice: "The memory in use does not fit. Sort the processes by memory, and check the cgroups' limits.",
+    same_process_causes: &[&MEMORY_LEAK, &MEMORY_LIMIT],
+    causes: &[&LOW_MEMORY],
+    ..DEFAULTS
+};
+
+pub(crate) static MEMORY_PRESSURE: Rule = Rule {
+    name: "memory-pressure",
+    description: "Tasks wait for memory to be reclaimed or read back",
+    advice: "Check the available memory and the cgroups that are at their limits.",
+    causes: &[&LOW_MEMORY, &SWAPPING, &MEMORY_LIMIT],
+    ..PRESSURE
+};
+
+pub(crate) static OOM_KILL: Rule = Rule {
+    name: "oom-kill",
+    description: "The OOM killer ended a process in the last ten minutes",
+    severity: Error,
+    unit: "kills",
+    onset: Duration::ZERO,
+    clear: Duration::ZERO,
+    advice: "Rewind to before the kill to see how the memory grew. Fix the leak or raise the limit.",
+    ..DEFAULTS
+};
+
+pub(crate) static DISK_FULL: Rule = Rule {
+    name: "disk-full",
+    description: "A writable file system is nearly full",
+    threshold: 95.0,
+    release: 93.0,
+    onset: Duration::ZERO,
+    advice: "Stop the writer, then find the large files with `du -x` and remove or move them.",
+    same_process_causes: &[&DELETED_FILE],
+    ..DEFAULTS
+};
+
+pub(crate) static INODES_FULL: Rule = Rule {
+    name: "inodes-full",
+    description: "A writable file system has nearly no inodes left",
+    threshold: 95.0,
+    release: 93.0,
+    onset: Duration::ZERO,
+    advice: "Find the directory with the most files with `du -x --inodes`, and remove them.",
+    ..DEFAULTS
+};
+
+pub(crate) static DELETED_FILE: Rule = Rule {
+    name: "deleted-file",
+    description: "A process keeps deleted files open, so their space is not freed",
+    threshold: 16.0,
+    release: 8.0,
+    unit: "MiB",
+    advice: "Make the process reopen its files, or restart it. The space is freed when the last descriptor closes.",
+    ..DEFAULTS
+};
+
+pub(crate) static HEAVY_WRITER: Rule = Rule {
+    name: "heavy-writer",
+    description: "A process, or its short-lived children, writes to storage at a high rate",
+    threshold: 16.0,
+    release: 8.0,
+    unit: "MiB/s",
+    advice: "Check its open files. If the writes are expected, limit them with ionice or io.max.",
+    ..DEFAULTS
+};
+
+pub(crate) static DISK_LATENCY: Rule = Rule {
+    name: "disk-latency",
+    description: "A disk's requests are slow or do not complete",
+    threshold: 100.0,
+    release: 50.0,
+    unit: "ms",
+    onset: Duration::from_secs(5),
+    advice: "Check the kernel's log for device errors, and the volume's IOPS and throughput limits.",
+    same_process_causes: &[&HEAVY_WRITER],
+    ..DEFAULTS
+};
+
+pub(crate) static IO_PRESSURE: Rule = Rule {
+    name: "io-pressure",
+    description: "Tasks wait for storage",
+    advice: "Sort the processes by disk reads and writes, and check the disks' latency.",
+    causes: &[&HEAVY_WRITER, &DISK_LATENCY, &SWAPPING],
+    ..PRESSURE
+};
+
+pub(crate) static MOUNT_UNRESPONSIVE: Rule = Rule {
+    name: "mount-unresponsive",
+    description: "A file system does not respond to statfs",
+    severity: Error,
+    threshold: 2.0,
+    release: 2.0,
+    unit: "s",
+    onset: Duration::ZERO,
+    advice: "Check its server or FUSE daemon. Processes that access it will block.",
+    ..DEFAULTS
+};
+
+pub(crate) static BLOCKED_PROCESS: Rule = Rule {
+    name: "blocked-process",
+    description: "A process stays in uninterruptible sleep (state D) without running",
+    unit: "processes",
+    onset: LONG_ONSET,
+    clear: Duration::from_secs(2),
+    advice: "Check the disk or mount that it waits for. /proc/PID/stack shows where it is blocked.",
+    same_process_causes: &[&HEAVY_WRITER],
+    causes: &[&MOUNT_UNRESPONSIVE, &DISK_LATENCY],
+    ..DEFAULTS
+};
+
+pub(crate) static DESCRIPTOR_LEAK: Rule = Rule {
+    name: "descriptor-leak",
+    description: "The number of a process's open descriptors grows steadily",
+    threshold: 0.9,
+    release: 0.3,
+    unit: "per second",
+    advice: "List its open files to see what it does not close. At the limit, open and accept fail with EMFILE.",
+    same_process_causes: &[&DESCRIPTOR_LIMIT],
+    ..DEFAULTS
+};
+
+pub(crate) static DESCRIPTOR_LIMIT: Rule = Rule {
+    name: "descriptor-limit",
+    description: "A process is near its limit on open descriptors",
+    threshold: 85.0,
+    release: 80.0,
+    onset: Duration::ZERO,
+    advice: "List its open files to look for a leak, or raise the limit (prlimit, LimitNOFILE=).",
+    ..DEFAULTS
+};
+
+pub(crate) static TASK_LIMIT: Rule = Rule {
+    name: "task-limit",
+    description: "A cgroup is near its limit on processes and threads",
+    threshold: 90.0,
+    release: 85.0,
+    advice: "Look for leaked threads or children, or raise the limit (pids.max, TasksMax=).",
+    same_process_causes: &[&TASK_LIMIT],
+    ..DEFAULTS
+};
+
+pub(crate) static KERNEL_TABLE: Rule = Rule {
+    name: "kernel-table",
+    description: "The kernel's table of files, threads or tracked connections is nearly full",
+    severity: Error,
+    threshold: 90.0,
+    release: 85.0,
+    advice: "Find what fills the table, or raise its limit with sysctl.",
+    ..DEFAULTS
+};
+
+pub(crate) static LISTEN_OVERFLOW: Rule = Rule {
+    name: "listen-overflow",
+    description: "A listener's accept queue is full or drops connections",
+    unit: "drops",
+    clear: Duration::from_secs(15),
+    advice: "The process accepts too slowly or not at all. If it is only a burst, raise the backlog and somaxconn.",
+    ..DEFAULTS
+};
+
+pub(crate) static TCP_RETRANSMITS: Rule = Rule {
+    name: "tcp-retransmits",
+    description: "TCP retransmits a large share of its segments",
+    threshold: 5.0,
+    release: 2.0,
+    onset: LONG_ONSET,
+    advice: "Check the interfaces for errors and drops, and the path to the peers for packet loss.",
+    causes: &[&LISTEN_OVERFLOW],
+    ..DEFAULTS
+};
+
+pub(crate) static CRASH_LOOP: Rule = Rule {
+    name: "crash-loop",
+    description: "The same command fails and is started again, repeatedly",
+    severity: Error,
+    threshold: 3.0,
+    release: 3.0,
+    unit: "failures",
+    onset: Duration::ZERO,
+    advice: "Read its log or journal, or run the command by hand, to see why it fails.",
+    same_process_causes: &[&OOM_KILL],
+    ..DEFAULTS
+};
+
+pub(crate) static UNIT_FAILED: Rule = Rule {
+    name: "unit-failed",
+    description: "A systemd unit is in the failed state",
+    unit: "units",
+    onset: Duration::ZERO,
+    advice: "Read the unit's journal. After a fix, restart it or run `systemctl reset-failed`.",
+    ..DEFAULTS
+};

@@ -1,0 +1,293 @@
+//! Turns observations into findings, with hysteresis and folding.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+use qd_core::Timestamp;
+use qd_host_model::{Finding, FindingEvent, Interval, Sample};
+
+use crate::{
+    observation::Observation,
+    table::{Rule, SHORT_ONSET},
+};
+
+/// The most conditions of one rule that are tracked.
+const MAX_PER_RULE: usize = 24;
+const MAX_ENDED: usize = 20;
+/// The most folded findings that a finding's evidence lists.
+const MAX_EFFECTS: usize = 4;
+/// How long an ended finding stays listed.
+const ENDED_RETENTION: Duration = Duration::from_secs(15 * 60);
+/// The seconds between updates of a finding's figures. History stores every update.
+const REFRESH_INTERVAL: f64 = 10.0;
+
+/// The pending and active conditions, and the ended findings.
+#[derive(Debug, Default)]
+pub(crate) struct Tracker {
+    entries: Vec<Entry>,
+    /// Newest first.
+    ended: VecDeque<Arc<Finding>>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    observation: Observation,
+    started: f64,
+    began_earlier: bool,
+    is_observed: bool,
+    /// The first sample without the condition, as time since boot and wall-clock time.
+    absent_since: Option<(f64, Timestamp)>,
+    /// Whether the onset time has passed.
+    is_active: bool,
+    /// Whether it was folded into another finding in the last sample.
+    is_folded: bool,
+    finding: Option<Arc<Finding>>,
+    refreshed: f64,
+}
+
+impl Entry {
+    fn is(&self, rule: &Rule, key: &str) -> bool {
+        std::ptr::eq(self.observation.rule, rule) && self.observation.key == key
+    }
+
+    fn shares_process_with(&self, effect: &Entry) -> bool {
+        let pid = effect.observation.culprit_pid();
+        pid.is_some_and(|pid| self.observation.involves(pid))
+    }
+
+    /// Returns whether this condition is the cause of another, or its more specific form.
+    fn explains(&self, effect: &Entry) -> bool {
+        let (own, rule) = (self.observation.rule, effect.observation.rule);
+        let is_listed = |rules: &[&Rule]| rules.iter().any(|listed| std::ptr::eq(*listed, own));
+        // Within a rule, a nested cgroup absorbs its ancestors.
+        let is_more_specific =
+            !std::ptr::eq(own, rule) || self.observation.subject.len() > effect.observation.subject.len();
+        let is_current = self.is_observed || !effect.is_observed || effect.is_folded;
+        self.is_active
+            && is_current
+            && is_more_specific
+            && (is_listed(rule.causes) || is_listed(rule.same_process_causes) && self.shares_process_with(effect))
+    }
+}
+
+impl Tracker {
+    pub(crate) fn is_active(&self, rule: &Rule, key: &str) -> bool {
+        self.entries.iter().any(|entry| entry.is_active && entry.is(rule, key))
+    }
+
+    /// Returns the keys of a rule's active conditions.
+    pub(crate) fn active_keys(&self, rule: &'static Rule) -> impl Iterator<Item = &str> {
+        self.entries
+            .iter()
+            .filter(move |entry| entry.is_active && std::ptr::eq(entry.observation.rule, rule))
+            .map(|entry| entry.observation.key.as_str())
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Arc<Finding>> {
+        let mut findings: Vec<_> = self.entries.iter().filter_map(|entry| entry.finding.clone()).collect();
+        findings.sort_by_key(|finding| Reverse((finding.severity, finding.culprit.is_some(), finding.since)));
+        findings.extend(self.ended.iter().cloned());
+        findings
+    }
+
+    pub(crate) fn end_all(&mut self, time: Timestamp) -> Vec<FindingEvent> {
+        let entries = std::mem::take(&mut self.entries);
+        let findings = entries.into_iter().filter_map(|entry| entry.finding);
+        findings.map(|finding| end(&mut self.ended, finding, time)).collect()
+    }
+
+    pub(crate) fn update(
+        &mut self,
+        interval: Interval<'_>,
+        first_time: f64,
+        observations: Vec<Observation>,
+    ) -> Vec<FindingEvent> {
+        let sample = interval.current;
+        let omitted = self.record(interval, first_time, observations);
+        let mut events = self.advance(sample);
+        self.publish(sample, &omitted, &mut events);
+        self.ended
+            .retain(|finding| finding.ended >= Some(sample.time.before(ENDED_RETENTION)));
+        events
+    }
+
+    /// Stores the observations. Returns the number that had no room, by rule.
+    fn record(
+        &mut self,
+        interval: Interval<'_>,
+        first_time: f64,
+        observations: Vec<Observation>,
+    ) -> BTreeMap<&'static str, usize> {
+        let now = interval.current.uptime.as_secs_f64();
+        let mut omitted = BTreeMap::new();
+        for entry in &mut self.entries {
+            entry.is_observed = false;
+        }
+        for observation in observations {
+            let rule = observation.rule;
+            if let Some(entry) = self.entries.iter_mut().find(|entry| entry.is(rule, &observation.key)) {
+                if !entry.is_active {
+                    entry.started = entry.started.min(observation.started.unwrap_or(now));
+                }
+                entry.observation = observation;
+                entry.is_observed = true;
+                continue;
+            }
+            let of_rule = |entry: &&Entry| std::ptr::eq(entry.observation.rule, rule);
+            if self.entries.iter().filter(of_rule).count() >= MAX_PER_RULE {
+                *omitted.entry(rule.name).or_default() += 1;
+                continue;
+            }
+            let interval_start = interval.previous.map_or(now, |previous| previous.uptime.as_secs_f64());
+            let started = observation.started.unwrap_or(interval_start).min(now).max(0.0);
+            self.entries.push(Entry {
+                observation,
+                started,
+                began_earlier: false,
+                is_observed: true,
+                absent_since: None,
+                is_active: false,
+                is_folded: false,
+                finding: None,
+                refreshed: now,
+            });
+        }
+        for entry in self.entries.iter_mut().filter(|entry| !entry.is_active) {
+            // The margin covers rounding in a start time that was computed from interval lengths.
+            entry.began_earlier = entry.started <= first_time + 1e-3;
+        }
+        omitted
+    }
+
+    /// Applies the onset and clear times.
+    fn advance(&mut self, sample: &Sample) -> Vec<FindingEvent> {
+        let now = sample.uptime.as_secs_f64();
+        let mut events = Vec::new();
+        self.entries.retain_mut(|entry| {
+            let rule = entry.observation.rule;
+            if entry.is_observed {
+                let onset = if entry.began_earlier {
+                    rule.onset.min(SHORT_ONSET)
+                } else {
+                    rule.onset
+                };
+                entry.is_active |= entry.observation.is_certain || now - entry.started >= onset.as_secs_f64();
+                entry.absent_since = None;
+                return true;
+            }
+            let (absent_since, time) = *entry.absent_since.get_or_insert((now, sample.time));
+            if entry.is_active && now - absent_since < rule.clear.as_secs_f64() {
+                return true;
+            }
+            events.extend(entry.finding.take().map(|finding| end(&mut self.ended, finding, time)));
+            false
+        });
+        events
+    }
+
+    /// Returns the index of the finding that an entry is folded into.
+    fn root_cause(&self, index: usize) -> Option<usize> {
+        let cause_of = |index: &usize| {
+            self.entries
+                .iter()
+                .position(|cause| cause.explains(&self.entries[*index]))
+        };
+        // The table has no cycle between rules, and subjects get longer within a rule.
+        std::iter::successors(cause_of(&index), cause_of).last()
+    }
+
+    fn publish(&mut self, sample: &Sample, omitted: &BTreeMap<&str, usize>, events: &mut Vec<FindingEvent>) {
+        let now = sample.uptime.as_secs_f64();
+        let causes: Vec<_> = (0..self.entries.len())
+            .map(|index| self.entries[index].is_active.then(|| self.root_cause(index)).flatten())
+            .collect();
+        for (index, cause) in causes.iter().enumerate() {
+            let entry = &mut self.entries[index];
+            entry.is_folded = cause.is_some();
+            if entry.is_folded {
+                let time = entry.absent_since.map_or(sample.time, |(_, time)| time);
+                events.extend(entry.finding.take().map(|finding| end(&mut self.ended, finding, time)));
+            }
+            if !entry.is_active || entry.is_folded || !entry.is_observed {
+                continue;
+            }
+            let entry = &self.entries[index];
+            let effects = self.entries.iter().zip(&causes);
+            let effects: Vec<_> = effects
+                .filter_map(|(effect, cause)| (*cause == Some(index)).then_some(effect))
+                .collect();
+            let mut finding = build(entry, &effects, sample);
+            if let Some(count) = omitted.get(entry.observation.rule.name) {
+                let sentence = format!("{count} more findings of this rule are not listed.");
+                finding.evidence.push(sentence);
+            }
+            let entry = &mut self.entries[index];
+            if entry
+                .finding
+                .as_ref()
+                .is_some_and(|old| !needs_refresh(entry, old, &finding, now))
+            {
+                continue;
+            }
+            let finding = Arc::new(finding);
+            entry.refreshed = now;
+            if entry.finding.replace(Arc::clone(&finding)).is_none() {
+                events.push(FindingEvent::Began(finding));
+            }
+        }
+    }
+}
+
+fn build(entry: &Entry, effects: &[&Entry], sample: &Sample) -> Finding {
+    let observation = &entry.observation;
+    let earliest = effects
+        .iter()
+        .filter(|effect| entry.shares_process_with(effect))
+        .fold(entry, |a, b| if b.started < a.started { b } else { a });
+    let age = Duration::try_from_secs_f64(sample.uptime.as_secs_f64() - earliest.started).unwrap_or_default();
+    let current = effects.iter().filter(|effect| effect.is_observed);
+    let mut finding = Finding {
+        rule: observation.rule.name.to_owned(),
+        subject: observation.subject.clone(),
+        severity: current
+            .clone()
+            .fold(observation.severity, |a, b| a.max(b.observation.severity)),
+        summary: observation.summary.clone(),
+        evidence: observation.evidence.clone(),
+        advice: Some(observation.rule.advice.to_owned()),
+        culprit: observation.culprit.clone(),
+        cgroup: observation.cgroup.clone(),
+        unit: observation.unit.clone(),
+        since: sample.time.before(age),
+        began_earlier: earliest.began_earlier,
+        ended: None,
+    };
+    let related = |effect: &&Entry| format!("Related: {}.", effect.observation.summary);
+    finding.evidence.extend(current.take(MAX_EFFECTS).map(related));
+    if let Some(old) = &entry.finding {
+        // These identify the finding.
+        finding.subject.clone_from(&old.subject);
+        finding.since = old.since;
+        finding.began_earlier = old.began_earlier;
+    }
+    finding
+}
+
+/// Returns whether a finding changed enough to replace the published one.
+fn needs_refresh(entry: &Entry, old: &Finding, new: &Finding, now: f64) -> bool {
+    let pid = |finding: &Finding| finding.culprit.as_ref()?.pid;
+    let has_other_culprit = pid(old) != pid(new) && !pid(old).is_some_and(|pid| entry.observation.involves(pid));
+    let has_other_text = old.summary != new.summary || old.evidence != new.evidence || old.severity != new.severity;
+    has_other_culprit || new.severity > old.severity || has_other_text && now - entry.refreshed >= REFRESH_INTERVAL
+}
+
+fn end(ended: &mut VecDeque<Arc<Finding>>, mut finding: Arc<Finding>, time: Timestamp) -> FindingEvent {
+    Arc::make_mut(&mut finding).ended = Some(time.max(finding.since));
+    ended.push_front(Arc::clone(&finding));
+    ended.truncate(MAX_ENDED);
+    FindingEvent::Ended(finding)
+}
