@@ -1,4 +1,4 @@
-//! Charts of rates and latencies, one column per second.
+//! Charts of rates and latencies over the last few minutes.
 
 use std::{
     collections::VecDeque,
@@ -7,6 +7,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use qd_core::Timestamp;
 use qd_tty::Rect;
 use qd_ui::Role;
 use ratatui::widgets::Sparkline;
@@ -160,13 +161,34 @@ impl Series {
     }
 }
 
-/// A bar chart of a [`Series`], with its latest and highest value and a time axis.
+#[derive(Debug, Clone)]
+enum ChartData {
+    Series(Series),
+    /// One value per second, and the time of the last one.
+    Values(Arc<[Option<f64>]>, Timestamp),
+}
+
+/// Fits values of consecutive seconds into columns, each with the highest of its values. Returns the columns, and the
+/// number of seconds in each. Columns start at multiples of that number, so that they keep their values as time passes.
+fn compress(values: &[Option<f64>], last_second: u64, width: u16) -> (Vec<Option<f64>>, usize) {
+    let step = values.len().div_ceil(width.max(1).into()).max(1);
+    let (older, newest) = values.split_at(values.len().saturating_sub((last_second % step as u64) as usize + 1));
+    let highest = |chunk: &[Option<f64>]| chunk.iter().flatten().copied().reduce(f64::max);
+    let chunks = [newest].into_iter().chain(older.rchunks(step)).map(highest);
+    let mut columns: Vec<_> = chunks.chain(std::iter::repeat(None)).take(width.into()).collect();
+    columns.reverse();
+    (columns, step)
+}
+
+/// A bar chart of a metric, with its latest and highest value and a time axis.
 #[derive(Debug, Clone)]
 pub struct Chart {
     title: &'static str,
     unit: Unit,
     role: Role,
-    pub(crate) series: Series,
+    data: ChartData,
+    min_scale: f64,
+    is_past: bool,
 }
 
 impl Chart {
@@ -177,24 +199,68 @@ impl Chart {
             title,
             unit,
             role,
-            series: series.clone(),
+            data: ChartData::Series(series.clone()),
+            min_scale: 0.0,
+            is_past: false,
         }
+    }
+
+    /// Creates a chart of one value per second, oldest first, that ends at `end`. All values are fitted into its width.
+    #[must_use]
+    pub fn from_values(title: &'static str, unit: Unit, role: Role, values: Vec<Option<f64>>, end: Timestamp) -> Self {
+        Self {
+            title,
+            unit,
+            role,
+            data: ChartData::Values(values.into(), end),
+            min_scale: 0.0,
+            is_past: false,
+        }
+    }
+
+    /// Makes the full height stand for at least this value, so that noise does not look like a peak.
+    #[must_use]
+    pub fn min_scale(mut self, value: f64) -> Self {
+        self.min_scale = value;
+        self
+    }
+
+    /// Sets whether the axis of [`Chart::from_values`] ends with the time of the last value instead of `now`.
+    #[must_use]
+    pub fn past(mut self, is_past: bool) -> Self {
+        self.is_past = is_past;
+        self
+    }
+
+    pub(crate) fn is_active(&self, seconds: u16) -> bool {
+        matches!(&self.data, ChartData::Series(series) if series.is_active(seconds))
     }
 
     /// Draws it in at least three rows.
     pub fn draw(&self, canvas: &mut Canvas<'_>, area: Rect) {
-        let seconds = area.w.min(MAX_SECONDS as u16);
-        let values = self.series.latest(seconds);
+        let columns = area.w.min(MAX_SECONDS as u16);
+        let (values, step, latest) = match &self.data {
+            ChartData::Series(series) => {
+                let values = series.latest(columns);
+                let latest = values.last().copied();
+                (values, 1, latest)
+            }
+            ChartData::Values(all, end) => {
+                let (values, step) = compress(all, end.since(Timestamp(0)).as_secs(), columns);
+                (values, step, all.last().copied())
+            }
+        };
         let max = values.iter().flatten().copied().reduce(f64::max);
         let text = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| self.unit.format(value));
         let rest = canvas.text(area, &format!("{} ", self.title), Role::TextDim);
-        let rest = canvas.text(rest, &text(values.last().copied().flatten()), Role::Text);
+        let rest = canvas.text(rest, &text(latest.flatten()), Role::Text);
         canvas.text(rest, &format!(" (max {})", text(max)), Role::TextDim);
 
         let plot = Rect::new(area.x, area.y + 1, area.w, area.h.saturating_sub(2));
-        let (plot, steps) = (indent(plot, area.w - seconds), u64::from(plot.h) * 8);
+        let (plot, steps) = (indent(plot, area.w - columns), u64::from(plot.h) * 8);
+        let top = max.unwrap_or(1.0).max(self.min_scale);
         // Rounding up keeps the smallest value above zero visible.
-        let scale = |value: &Option<f64>| (value.unwrap_or(0.0) / max.unwrap_or(1.0) * steps as f64).ceil() as u64;
+        let scale = |value: &Option<f64>| (value.unwrap_or(0.0) / top * steps as f64).ceil() as u64;
         let bars = Sparkline::default().data(values.iter().map(scale)).max(steps);
         canvas.widget(plot, bars.style(canvas.theme.rat(self.role)));
         // A dot distinguishes a second without a sample from one with a value of zero.
@@ -204,10 +270,15 @@ impl Chart {
         }
 
         let axis = row_at(area, usize::from(area.h.saturating_sub(1)));
-        let rest = canvas.text(axis, &format!("-{seconds}s "), Role::TextDim);
-        let rule = canvas.theme.marks().horizontal.repeat(rest.w.saturating_sub(4).into());
+        let rest = canvas.text(axis, &format!("-{}s ", usize::from(columns) * step), Role::TextDim);
+        let end = match &self.data {
+            ChartData::Values(_, end) if self.is_past => format!(" {}", format::clock(*end)),
+            _ => " now".to_owned(),
+        };
+        let length = usize::from(rest.w).saturating_sub(end.len());
+        let rule = canvas.theme.marks().horizontal.repeat(length);
         let rest = canvas.text(rest, &rule, Role::PaneFrame);
-        canvas.text(rest, " now", Role::TextDim);
+        canvas.text(rest, &end, Role::TextDim);
     }
 }
 
@@ -234,6 +305,15 @@ mod tests {
             rates(&totals, 5.0, 5),
             [None, Some(100), Some(100), Some(100), Some(100)]
         );
+    }
+
+    #[test]
+    fn compressed_columns_keep_peaks_gaps_and_their_place() {
+        let values = [Some(1.0), Some(9.0), None, None, Some(2.0), Some(3.0)];
+        assert_eq!(compress(&values, 11, 3), (vec![Some(9.0), None, Some(3.0)], 2));
+        assert_eq!(compress(&values[..5], 10, 3), (vec![Some(9.0), None, Some(2.0)], 2));
+        assert_eq!(compress(&values[..1], 7, 2), (vec![None, Some(1.0)], 1));
+        assert_eq!(compress(&[], 7, 0), (vec![], 1));
     }
 
     #[test]

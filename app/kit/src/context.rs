@@ -170,6 +170,19 @@ impl<V: View> Context<V> {
         self.state_mut().table.select(key.into());
     }
 
+    /// Highlights the header of the column by which the view has sorted a [`View::row_source`].
+    pub fn mark_sort_column(&mut self, tab: usize, column: Option<usize>) {
+        if let Some(state) = self.tabs.get_mut(tab) {
+            state.table.sort_column = column;
+        }
+    }
+
+    /// Returns the index of the selected row in the current table.
+    #[must_use]
+    pub fn selected_index(&self) -> usize {
+        self.state().table.index()
+    }
+
     /// Returns whether a tab's selection follows the newest row.
     #[must_use]
     pub fn is_following(&self, tab: usize) -> bool {

@@ -15,6 +15,8 @@ pub struct Column {
     pub(crate) kind: FieldType,
     doc: &'static str,
     alias: Option<&'static str>,
+    pub(crate) max_width: Option<u16>,
+    pub(crate) min_table_width: u16,
 }
 
 impl Column {
@@ -27,6 +29,8 @@ impl Column {
             kind,
             doc,
             alias: None,
+            max_width: None,
+            min_table_width: 0,
         }
     }
 
@@ -43,6 +47,20 @@ impl Column {
     #[must_use]
     pub const fn alias(mut self, alias: &'static str) -> Self {
         self.alias = Some(alias);
+        self
+    }
+
+    /// Lets it grow to this width. A table with such columns gives its spare width to them, from left to right.
+    #[must_use]
+    pub const fn up_to(mut self, width: u16) -> Self {
+        self.max_width = Some(width);
+        self
+    }
+
+    /// Hides it in a narrower table, unless the table is sorted by it or scrolled sideways.
+    #[must_use]
+    pub const fn from_table_width(mut self, width: u16) -> Self {
+        self.min_table_width = width;
         self
     }
 

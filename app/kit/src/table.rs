@@ -96,7 +96,7 @@ impl Table {
         row.map(|row| self.select(row.key.clone())).is_some()
     }
 
-    /// Returns the index and width of each column that fits. The first one takes the spare width.
+    /// Returns the index and width of each column that fits. By default the first one takes the spare width.
     fn fit_columns(&self, columns: &[Column], width: u16) -> Vec<(usize, u16)> {
         let Some(first) = columns.first() else {
             return Vec::new();
@@ -104,12 +104,24 @@ impl Table {
         let mut rest = width.saturating_sub(GUTTER);
         let mut fitted = vec![(0, 0)];
         for (index, column) in columns.iter().enumerate().skip(1 + self.skipped_columns) {
+            if width < column.min_table_width && self.skipped_columns == 0 && self.sort_column != Some(index) {
+                continue;
+            }
             let available = rest.saturating_sub(first.width);
             if column.width > available && (fitted.len() > 1 || column.is_numeric() || available < 8) {
                 break;
             }
             fitted.push((index, column.width.min(available)));
             rest -= column.width.min(available);
+        }
+        if columns.iter().any(|column| column.max_width.is_some()) {
+            fitted[0].1 = first.width.min(rest);
+            rest -= fitted[0].1;
+            for (index, width) in &mut fitted {
+                let growth = columns[*index].max_width.unwrap_or(0).saturating_sub(*width).min(rest);
+                (*width, rest) = (*width + growth, rest - growth);
+            }
+            return fitted;
         }
         // Free text can use any width. A name would only drift away from its figures.
         let is_name = matches!(first.kind, FieldType::Keyword | FieldType::Any);
@@ -170,7 +182,7 @@ impl Table {
                 bold(theme.style(role)),
             );
         }
-        if fitted.last().is_some_and(|(index, _)| index + 1 < columns.len()) {
+        if !fitted.is_empty() && fitted.len() + self.skipped_columns < columns.len() {
             canvas.text(
                 indent(Rect { h: header, ..area }, area.w.saturating_sub(1)),
                 theme.marks().more_right,

@@ -19,6 +19,8 @@ pub struct Tab {
     pub(crate) is_panel: bool,
     pub(crate) follows: bool,
     pub(crate) has_fixed_detail: bool,
+    pub(crate) short_name: &'static str,
+    pub(crate) is_table_first: bool,
 }
 
 impl Tab {
@@ -31,6 +33,8 @@ impl Tab {
             is_panel: false,
             follows: false,
             has_fixed_detail: false,
+            short_name: name,
+            is_table_first: false,
         }
     }
 
@@ -58,6 +62,20 @@ impl Tab {
     #[must_use]
     pub const fn with_fixed_detail(mut self) -> Self {
         self.has_fixed_detail = true;
+        self
+    }
+
+    /// Sets the name for a tab bar that has no room for the full names.
+    #[must_use]
+    pub const fn short(mut self, name: &'static str) -> Self {
+        self.short_name = name;
+        self
+    }
+
+    /// Gives the overview only the rows that the table does not need. An empty table is then not drawn at all.
+    #[must_use]
+    pub const fn table_first(mut self) -> Self {
+        self.is_table_first = true;
         self
     }
 

@@ -13,7 +13,7 @@ use ratatui::layout::{
 
 use super::{ResourcePane, rows_of};
 use crate::{
-    Canvas, Chart, Cursor, Detail, Focus, View,
+    Canvas, Chart, Cursor, Detail, Focus, Tab, View,
     canvas::{bold, indent, row_at, split, to_u16},
     context::Modal,
     format,
@@ -26,6 +26,8 @@ const MIN_SPLIT_HEIGHT: u16 = 10;
 /// From this height, charts get rows even if the table could use them.
 const ALWAYS_CHART_HEIGHT: u16 = 16;
 const MIN_CHART_HEIGHT: u16 = 5;
+/// The rows that a [`Tab::table_first`] tab gives to its overview before it has charts.
+const MIN_OVERVIEW_HEIGHT: u16 = 9;
 const MIN_CHART_WIDTH: u16 = 30;
 
 impl<V: View> ResourcePane<V> {
@@ -115,18 +117,20 @@ impl<V: View> ResourcePane<V> {
     fn draw_tab_bar(&mut self, canvas: &mut Canvas<'_>, area: Rect) -> Rect {
         self.tab_areas.clear();
         let tabs = || self.view.tabs().iter().enumerate().filter(|(_, tab)| !tab.is_panel);
-        let has_room = tabs().map(|(_, tab)| tab.name.len() + 4).sum::<usize>() <= area.w.into();
+        let fits = |name: fn(&Tab) -> &str| tabs().map(|(_, tab)| name(tab).len() + 4).sum::<usize>() <= area.w.into();
+        let has_room = fits(|tab| tab.short_name);
+        let is_short = has_room && !fits(|tab| tab.name);
         let mut rest = area;
         for (number, (index, tab)) in (1..).zip(tabs()) {
-            let start = rest;
+            let (start, name) = (rest, if is_short { tab.short_name } else { tab.name });
             // Brackets mark the current tab on terminals without colour.
             rest = match (index == self.cx.main_tab, has_room) {
                 (true, _) => canvas.styled(
                     rest,
-                    &format!("[{number} {}]", tab.name),
+                    &format!("[{number} {name}]"),
                     bold(canvas.theme.style(Role::TextInfo)),
                 ),
-                (false, true) => canvas.text(rest, &format!(" {number} {} ", tab.name), Role::TextDim),
+                (false, true) => canvas.text(rest, &format!(" {number} {name} "), Role::TextDim),
                 (false, false) => canvas.text(rest, &format!(" {number} "), Role::TextDim),
             };
             self.tab_areas.push((
@@ -158,7 +162,7 @@ impl<V: View> ResourcePane<V> {
         let has_detail = self.is_detail_visible();
         let is_second_focused = self.cx.is_detail_focused() || panel.is_some();
         let tab = &self.view.tabs()[main_tab];
-        let (is_table, is_fixed) = (tab.is_table(), tab.has_fixed_detail);
+        let (is_table, is_fixed, is_table_first) = (tab.is_table(), tab.has_fixed_detail, tab.is_table_first);
         let [first, second] = if !has_detail && panel.is_none() {
             [area, Rect::default()]
         } else if area.h < MIN_SPLIT_HEIGHT {
@@ -179,6 +183,8 @@ impl<V: View> ResourcePane<V> {
                     0
                 };
                 self.table_height(main_tab).saturating_add(charts).min(area.h / 5 * 3)
+            } else if is_table_first {
+                self.table_height(main_tab).min(area.h / 3)
             } else if is_table {
                 (area.h / 3).clamp(4, 12)
             } else {
@@ -216,18 +222,20 @@ impl<V: View> ResourcePane<V> {
     }
 
     fn table_height(&self, tab: usize) -> u16 {
-        to_u16(
-            rows_of(&self.view, tab, &self.cx.tabs[tab].rows)
-                .row_count()
-                .saturating_add(1),
-        )
-        .max(3)
+        let rows = to_u16(rows_of(&self.view, tab, &self.cx.tabs[tab].rows).row_count());
+        if self.view.tabs()[tab].is_table_first {
+            rows.saturating_add(u16::from(rows > 0))
+        } else {
+            rows.saturating_add(1).max(3)
+        }
     }
 
     /// Draws the current tab's table, and the overview and charts in the space below it.
     fn draw_dashboard(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus) {
         let (wanted, charts) = (self.table_height(self.cx.main_tab), self.view.charts(&self.cx));
+        let is_table_first = self.view.tabs()[self.cx.main_tab].is_table_first;
         let chart_height = match area.h {
+            height if is_table_first && height.saturating_sub(wanted) < MIN_OVERVIEW_HEIGHT + MIN_CHART_HEIGHT => 0,
             _ if charts.is_empty() || area.w < MIN_CHART_WIDTH => 0,
             height if height >= ALWAYS_CHART_HEIGHT => (height / 4)
                 .clamp(MIN_CHART_HEIGHT, 12)
@@ -236,10 +244,8 @@ impl<V: View> ResourcePane<V> {
             _ => 0,
         };
         let rest = area.h - chart_height;
-        let size = Size::new(
-            area.w.saturating_sub(2),
-            rest - wanted.min(rest.div_ceil(2).max(3)).min(rest),
-        );
+        let table_share = if is_table_first { rest } else { rest.div_ceil(2).max(3) };
+        let size = Size::new(area.w.saturating_sub(2), rest - wanted.min(table_share).min(rest));
         let mut overview = self.view.overview(size, &self.cx);
         overview.truncate(size.rows.into());
         let overview_height = to_u16(overview.len());
@@ -313,7 +319,7 @@ fn draw_charts(canvas: &mut Canvas<'_>, area: Rect, charts: &[Chart]) -> bool {
     let mut is_active = false;
     for (index, chart) in (0..count).zip(charts) {
         chart.draw(canvas, Rect::new(area.x + index * width + 1, area.y, width - 2, area.h));
-        is_active |= chart.series.is_active(width);
+        is_active |= chart.is_active(width);
     }
     is_active
 }

@@ -1,13 +1,182 @@
-//! The host pane.
+//! The host pane: the machine's problems, processes, disks, sockets, cgroups, units and services, live or in the past.
 
+mod actions;
+mod charts;
+mod detail;
+mod hooks;
+mod links;
+mod live;
+mod overview;
+mod rows;
 mod source;
+mod view;
 
+use std::{cell::RefCell, sync::Arc};
+
+use qd_core::{Timestamp, Wake};
+use qd_host_model::{HostSnapshot, HostState};
+use qd_host_tables::TableKind;
+use qd_kit::{Field, FieldKind, Tab};
 use qd_mux::PaneSpec;
+use qd_tty::Size;
 
-use crate::{Pane, PaneKind, Refused, kind::OpenContext};
+use crate::{
+    Pane, PaneKind, PaneTemplate, Refused, TimeMode,
+    kind::{OpenContext, option},
+};
+use rows::List;
+use source::HostSource;
 
-pub(crate) const KIND: PaneKind = PaneKind::new("host", "host", open);
+pub(crate) const KIND: PaneKind = PaneKind {
+    templates: &[PaneTemplate {
+        name: "host",
+        description: "this machine's problems, processes, disks, sockets and services",
+        fields: &[
+            Field::new(
+                "view",
+                FieldKind::Choice(VIEWS),
+                "The tab to start on, such as processes (default: findings)",
+            ),
+            Field::new(
+                "filter",
+                FieldKind::Text,
+                "Show only matching rows of that tab, such as user:www-data cpu:>10 (default: all rows)",
+            ),
+        ],
+    }],
+    time_mode: TimeMode::Follows,
+    ..PaneKind::new("host", "this machine: its problems, processes, disks and sockets", open)
+};
 
-fn open(_context: &OpenContext<'_>, _spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
-    Err(Refused("unsupported pane `host`".to_owned()))
+const VIEWS: &[&str] = &[
+    "findings",
+    "processes",
+    "system",
+    "disks",
+    "network",
+    "cgroups",
+    "units",
+    "services",
+];
+
+const FINDINGS: usize = 0;
+const PROCESSES: usize = 1;
+const SYSTEM: usize = 2;
+const DISKS: usize = 3;
+const NETWORK: usize = 4;
+const CGROUPS: usize = 5;
+const UNITS: usize = 6;
+const SERVICES: usize = 7;
+const DEVICES: usize = 8;
+const INTERFACES: usize = 9;
+
+/// The tabs and panels. Their columns are set when their rows are known.
+const TABS: [(Tab, TableKind); 10] = [
+    (Tab::table("Findings", &[]).table_first(), TableKind::Findings),
+    (Tab::table("Processes", &[]).short("Procs"), TableKind::Processes),
+    (Tab::table("System", &[]).short("Sys"), TableKind::System),
+    (Tab::table("Disks", &[]), TableKind::Filesystems),
+    (Tab::table("Network", &[]).short("Net"), TableKind::Sockets),
+    (Tab::table("Cgroups", &[]), TableKind::Cgroups),
+    (Tab::table("Units", &[]), TableKind::Units),
+    (Tab::table("Services", &[]), TableKind::Services),
+    (Tab::table("Block devices", &[]).panel(), TableKind::Disks),
+    (Tab::table("Interfaces", &[]).panel(), TableKind::Interfaces),
+];
+
+/// A lower pane has no room for a table and its details, or for a status line that is not needed.
+const MIN_FULL_HEIGHT: u16 = 12;
+
+type Context = qd_kit::Context<HostView>;
+
+struct HostView {
+    source: HostSource,
+    snapshot: Arc<HostSnapshot>,
+    /// The time cursor that the source was given.
+    at: Option<Timestamp>,
+    tabs: Vec<Tab>,
+    /// The rows of each tab.
+    lists: Vec<List>,
+    size: Size,
+    wake: Wake,
+    /// Increases with every change of the snapshot, a query or the live details.
+    version: u64,
+    overview: RefCell<overview::OverviewCache>,
+    secrets: RefCell<hooks::SecretCache>,
+    requests: live::Requests,
+    /// The finding to select once the state at its time is loaded.
+    revealed: Option<hooks::FindingRecord>,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    // The names of the command line's tables are accepted too.
+    let (alias, panel) = match option(spec, "view") {
+        Some("filesystems") => (Some("disks"), None),
+        Some("sockets") => (Some("network"), None),
+        Some("interfaces") => (Some("network"), Some(INTERFACES)),
+        _ => (None, None),
+    };
+    let mut options = spec.clone();
+    options
+        .args
+        .extend(alias.map(|name| ("view".to_owned(), name.to_owned())));
+    let panel_filter = panel.and_then(|_| options.args.remove("filter"));
+
+    let source = HostSource::open(context, spec)?;
+    let with_columns = |(mut tab, kind): (Tab, TableKind)| {
+        tab.set_columns(rows::columns(kind, None));
+        tab
+    };
+    let view = HostView {
+        snapshot: Arc::default(),
+        source,
+        at: None,
+        tabs: TABS.into_iter().map(with_columns).collect(),
+        lists: TABS.into_iter().map(|(_, kind)| List::new(kind)).collect(),
+        size: context.size,
+        wake: Arc::clone(&context.wake),
+        version: 0,
+        overview: RefCell::default(),
+        secrets: RefCell::default(),
+        requests: live::Requests::default(),
+        revealed: None,
+    };
+    let mut pane = context.pane(view, &options)?;
+    if let Some(panel) = panel {
+        pane.cx.show_tab(panel);
+        pane.set_filter(&panel_filter.unwrap_or_default())
+            .map_err(|error| Refused(format!("invalid `filter` option: {error}")))?;
+    }
+    // The selection stays on the first row until the user moves it.
+    (0..TABS.len()).for_each(|tab| pane.cx.follow(tab));
+    Ok(Box::new(pane))
+}
+
+impl HostView {
+    fn state(&self) -> Option<&Arc<HostState>> {
+        self.snapshot.state.as_ref()
+    }
+
+    /// Returns why nothing may touch the running machine now.
+    fn live_blocker(&self) -> Option<&'static str> {
+        match (self.source.engine(), self.at) {
+            (None, _) => Some("this is a replay"),
+            (_, Some(_)) => Some("the pane shows the past; t l returns to live"),
+            _ => None,
+        }
+    }
+
+    fn is_small(&self) -> bool {
+        self.size.rows < MIN_FULL_HEIGHT
+    }
+
+    /// Returns a tab's list for changing its query. The selection returns to the first row.
+    fn change_list(&mut self, tab: usize, cx: &mut Context) -> &mut List {
+        self.version += 1;
+        cx.follow(tab);
+        let list = &mut self.lists[tab];
+        list.kept = None;
+        list.invalidate();
+        list
+    }
 }

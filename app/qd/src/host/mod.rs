@@ -1,10 +1,169 @@
-//! `qd host`.
+//! `qd host`: opens the host pane, or samples the machine and prints it.
 
-use crate::{Failure, cli::Cli};
+mod args;
+mod sampling;
+mod text;
 
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct HostArgs {}
+use std::{sync::Arc, time::Duration};
 
-pub(crate) fn run(_cli: &Cli, _args: &HostArgs) -> Result<(), Failure> {
-    Err(Failure::failed("unsupported"))
+pub(crate) use args::HostArgs;
+use args::{HostCommand, TableArgs};
+use qd_core::Filter;
+use qd_host_model::{FindingEvent, HostState};
+use qd_host_rules::DETECTION_TIME;
+use qd_host_tables::{Item, Query, Row, Sort, Table, TableKind};
+use sampling::{Sampling, print_notices};
+use serde_json::json;
+
+use crate::{Failure, cli::Cli, output, pane};
+
+/// The default time between the two samples that give a table its rates.
+const RATE_INTERVAL: Duration = Duration::from_secs(1);
+const TOP_PROCESSES: usize = 10;
+
+pub(crate) fn run(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
+    match &args.command {
+        Some(HostCommand::Findings { table, follow: true }) => follow(table),
+        Some(command) => print_table(command.kind(), command.args()),
+        None if pane::should_open(args.headless || args.table.needs_output()) => open_pane(cli, args),
+        None => print_overview(&args.table),
+    }
+}
+
+fn query(kind: TableKind, args: &TableArgs) -> Result<Query, Failure> {
+    if args.tree && !kind.has_tree() {
+        return Err(Failure::usage(format!(
+            "--tree is unsupported for {}: only processes and cgroups have parents",
+            kind.as_str()
+        )));
+    }
+    let filter = args.filter.compile(&kind.schema())?;
+    // A misspelt field would match nothing, which looks like a healthy machine.
+    if let Some(warning) = filter.warnings().first() {
+        let fields = Vec::from_iter(kind.columns().iter().map(|column| column.field()));
+        return Err(Failure::usage(format!(
+            "invalid filter: {warning}\nthe fields of {} are {}",
+            kind.as_str(),
+            fields.join(", ")
+        )));
+    }
+    let sort = args.sort.iter().map(|text| Sort::parse(kind, text));
+    let sort = sort.collect::<Result<_, _>>();
+    Ok(Query {
+        filter,
+        sort: sort.map_err(|error| Failure::usage(format!("invalid --sort: {error}")))?,
+        is_tree: args.tree,
+        ..Query::default()
+    })
+}
+
+fn open_pane(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
+    let filter = query(TableKind::Processes, &args.table)?.filter;
+    let filter = (!filter.is_empty()).then(|| filter.to_string());
+    let settings = [
+        ("view", filter.as_ref().map(|_| "processes".to_owned())),
+        ("filter", filter),
+    ];
+    pane::open(cli, "host", &settings, None, None)
+}
+
+fn print_table(kind: TableKind, args: &TableArgs) -> Result<(), Failure> {
+    let query = query(kind, args)?;
+    let default = match kind {
+        TableKind::Findings => DETECTION_TIME,
+        _ => RATE_INTERVAL,
+    };
+    let state = sampling::observe(args.duration.unwrap_or(default));
+    let table = Table::new(kind, &state, &query);
+    if args.json {
+        output::print_json(&table.to_json());
+    } else if kind == TableKind::Findings {
+        output::print_data(&text::findings(&table));
+    } else {
+        output::print_data(&text::table(&table, &query.order(kind)));
+    }
+    print_notices(&state.sample);
+    Ok(())
+}
+
+fn print_overview(args: &TableArgs) -> Result<(), Failure> {
+    let mut query = query(TableKind::Processes, args)?;
+    let state = sampling::observe(args.duration.unwrap_or(DETECTION_TIME));
+    if args.json {
+        output::print_json(&overview_json(&state, &query));
+    } else {
+        query.limit = Some(TOP_PROCESSES).filter(|_| !args.tree);
+        let findings = Table::new(TableKind::Findings, &state, &Query::default());
+        let processes = Table::new(TableKind::Processes, &state, &query);
+        let parts = [
+            text::findings(&findings),
+            text::summary(&state),
+            text::table(&processes, &query.order(TableKind::Processes)),
+        ];
+        output::print_data(&parts.join("\n"));
+    }
+    print_notices(&state.sample);
+    Ok(())
+}
+
+/// Returns the machine's facts and every table. The query applies to the processes.
+fn overview_json(state: &Arc<HostState>, query: &Query) -> serde_json::Value {
+    let (sample, all) = (&state.sample, Query::default());
+    let mut object = json!({
+        "time": sample.time.to_string(),
+        "hostname": sample.machine.hostname,
+        "kernel": sample.machine.kernel,
+        "cpus": sample.machine.cpus,
+        "uptime_seconds": sample.uptime.as_secs_f64(),
+        "notices": sample.notices,
+    });
+    for kind in TableKind::ALL {
+        let query = if kind == TableKind::Processes { query } else { &all };
+        object[kind.as_str()] = Table::new(kind, state, query).to_json();
+    }
+    object
+}
+
+/// Prints findings as they begin and end, until the duration has passed or the output is closed.
+fn follow(args: &TableArgs) -> Result<(), Failure> {
+    let filter = query(TableKind::Findings, args)?.filter;
+    if !args.sort.is_empty() || !filter.sort().is_empty() {
+        return Err(Failure::usage("findings cannot be sorted with --follow"));
+    }
+    let mut remaining = filter.limit().unwrap_or(u64::MAX);
+    for (index, (state, events)) in Sampling::new(args.duration).enumerate() {
+        if index == 1 {
+            print_notices(&state.sample);
+        }
+        for line in events
+            .into_iter()
+            .filter_map(|event| event_line(event, &state, &filter, args.json))
+        {
+            if remaining == 0 || output::write_data(line.as_bytes()).is_err() {
+                return Ok(());
+            }
+            remaining -= 1;
+        }
+        if remaining == 0 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn event_line(event: FindingEvent, state: &HostState, filter: &Filter, is_json: bool) -> Option<String> {
+    let (name, finding) = match event {
+        FindingEvent::Began(finding) => ("began", finding),
+        FindingEvent::Ended(finding) => ("ended", finding),
+    };
+    let item = Item::Finding(finding);
+    let row = Row::new(TableKind::Findings, state, &item);
+    filter.at(state.sample.time).matches(&row.fields()).then(|| {
+        if !is_json {
+            return text::finding(&row);
+        }
+        let mut object = row.to_json();
+        object["event"] = name.into();
+        output::json_line(&object)
+    })
 }

@@ -1,0 +1,252 @@
+//! The host's tables as rows of the kit. Only the rows on the screen are formatted.
+
+use std::{
+    borrow::Cow,
+    cell::{OnceCell, RefCell},
+    collections::BTreeSet,
+    sync::Arc,
+};
+
+use qd_core::{Severity, Value};
+use qd_host_model::{HostState, SocketState};
+use qd_host_tables::{Column, Format, Item, Query, Row as TableRow, Table, TableKind, Visibility};
+use qd_kit::{Row, RowSource};
+use qd_ui::{Role, width};
+
+/// The table width from which all columns are shown.
+const WIDE_TABLE: u16 = 120;
+/// Text columns are as wide as their cells in this many rows.
+const MEASURED_ROWS: usize = 200;
+const METER_WIDTH: usize = 10;
+const WARN_PERCENT: f64 = 85.0;
+const ERROR_PERCENT: f64 = 95.0;
+/// The share of time spent waiting, or of throttled periods, that slows programs noticeably.
+const WARN_WAIT_PERCENT: f64 = 20.0;
+
+/// Where a jump to another tab came from, and the filter that it replaced.
+pub(super) struct Origin {
+    pub(super) tab: usize,
+    /// The subject of the jump, for the title.
+    pub(super) label: String,
+    pub(super) filter: (String, qd_core::Filter),
+}
+
+/// One tab's query and rows.
+pub(super) struct List {
+    pub(super) kind: TableKind,
+    pub(super) query: Query,
+    pub(super) filter_text: String,
+    pub(super) origin: Option<Origin>,
+    /// The selected item and its index. It stays listed when the state lacks it, so that keys do not hit another row.
+    pub(super) kept: Option<(usize, Item)>,
+    /// Whether the tab's columns fit `rows`.
+    pub(super) is_measured: bool,
+    rows: OnceCell<Rows>,
+}
+
+impl List {
+    pub(super) fn new(kind: TableKind) -> Self {
+        Self {
+            kind,
+            query: Query::default(),
+            filter_text: String::new(),
+            origin: None,
+            kept: None,
+            is_measured: false,
+            rows: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn invalidate(&mut self) {
+        (self.rows, self.is_measured) = (OnceCell::new(), false);
+    }
+
+    /// Returns the rows, which are built on the first request after [`List::invalidate`].
+    pub(super) fn rows(&self, state: &Arc<HostState>) -> &Rows {
+        self.rows.get_or_init(|| {
+            let mut table = Table::new(self.kind, state, &self.query);
+            let is_missing = |item: &Item| match item {
+                Item::Process(process) => state.sample.process(process.id).is_none(),
+                _ => table.position(&item.key()).is_none(),
+            };
+            if let Some((index, item)) = self.kept.clone().filter(|(_, item)| is_missing(item)) {
+                table.insert(index, item);
+            }
+            Rows {
+                table,
+                requested: RefCell::default(),
+            }
+        })
+    }
+
+    /// Returns the position of the first sort key among the shown columns.
+    pub(super) fn sort_column(&self) -> Option<usize> {
+        let label = self.query.order(self.kind).first()?.column.label;
+        shown_columns(self.kind).position(|column| column.label == label)
+    }
+}
+
+pub(super) struct Rows {
+    pub(super) table: Table,
+    /// The indexes of the rows that were formatted.
+    pub(super) requested: RefCell<BTreeSet<usize>>,
+}
+
+impl RowSource<Item> for Rows {
+    fn row_count(&self) -> usize {
+        self.table.len()
+    }
+
+    fn row(&self, index: usize) -> Option<Cow<'_, Row<Item>>> {
+        let source = self.table.row(index)?;
+        self.requested.borrow_mut().insert(index);
+        let (kind, mut row) = (self.table.kind(), Row::new(source.item.key(), source.item.clone()));
+        if let Item::Finding(finding) = source.item {
+            row.time = Some(finding.since);
+        }
+        let role = row_role(&source);
+        for column in shown_columns(kind) {
+            row = row.cell(cell_text(kind, &source, column), Value::Null);
+            if let Some(accent) = accent(&source, column).filter(|_| role != Role::TextDim) {
+                row = row.accent(accent);
+            }
+        }
+        Some(Cow::Owned(row.role(role)))
+    }
+
+    fn position(&self, key: &str) -> Option<usize> {
+        self.table.position(key)
+    }
+
+    fn newest(&self) -> usize {
+        0
+    }
+}
+
+pub(super) fn shown_columns(kind: TableKind) -> impl Iterator<Item = &'static Column> + Clone {
+    let columns = kind.columns().iter();
+    columns.filter(|column| column.visibility != Visibility::Detail)
+}
+
+fn has_meter(kind: TableKind, column: &Column) -> bool {
+    column.label == "use" && matches!(kind, TableKind::System | TableKind::Filesystems)
+}
+
+/// Returns the kit's columns, with text columns as wide as the table's cells if there is room.
+pub(super) fn columns(kind: TableKind, table: Option<&Table>) -> Vec<qd_kit::Column> {
+    let count = shown_columns(kind).count();
+    let convert = |(index, column): (usize, &'static Column)| {
+        let new = |width: u16| qd_kit::Column::new(column.label, width + 2, column.format.field_type(), column.doc);
+        let is_text = matches!(column.format, Format::Name | Format::Text | Format::Time);
+        let converted = if has_meter(kind, column) {
+            new(METER_WIDTH as u16 + column.width)
+        } else if !is_text {
+            // Numbers are right-aligned and rarely fill their column.
+            new(column.width - 1)
+        } else if index + 1 == count {
+            new(column.width - 1).up_to(u16::MAX)
+        } else if kind == TableKind::Processes && index > 0 {
+            new(column.width - 1)
+        } else {
+            let rows = table.into_iter().flat_map(Table::rows).take(MEASURED_ROWS);
+            let widest = rows.map(|row| width(&cell_text(kind, &row, column))).max();
+            let widest = widest.unwrap_or(0).clamp(column.label.len(), 100) as u16;
+            match kind {
+                // The first rows change every second, and the columns must not jump with them.
+                TableKind::Processes if table.and_then(|table| table.row(0)?.depth).is_none() => new(column.width - 1),
+                TableKind::Processes => new(column.width).up_to(widest.min(40) + 2),
+                _ if column.format == Format::Time => new(widest - 1),
+                _ => new(widest.min(column.width).max(2) - 1).up_to(widest + 2),
+            }
+        };
+        match column.visibility {
+            Visibility::Wide => converted.from_table_width(WIDE_TABLE),
+            _ => converted,
+        }
+    };
+    shown_columns(kind).enumerate().map(convert).collect()
+}
+
+/// Draws a share as a bar. Any share from 1 % has at least one block.
+pub(super) fn meter(percent: Option<f64>) -> (String, String) {
+    let blocks = |percent: f64| ((percent / 100.0 * METER_WIDTH as f64).round() as usize).max((percent >= 1.0).into());
+    let filled = percent.map_or(0, blocks).min(METER_WIDTH);
+    ("\u{2587}".repeat(filled), "\u{b7}".repeat(METER_WIDTH - filled))
+}
+
+fn cell_text(kind: TableKind, row: &TableRow<'_>, column: &Column) -> String {
+    let text = row.text(column);
+    match (row.item, has_meter(kind, column).then(|| row.value(column))) {
+        (Item::Finding(finding), _) if column.label == "problem" => {
+            let mark = match finding.severity {
+                _ if finding.ended.is_some() => "\u{2713}",
+                Severity::Error | Severity::Fatal => "\u{2717}",
+                _ => "!",
+            };
+            format!("{mark} {text}")
+        }
+        (_, Some(Value::Float(percent))) => {
+            let (filled, empty) = meter(Some(percent));
+            format!("{filled}{empty} {text:>4}")
+        }
+        _ => text,
+    }
+}
+
+pub(super) fn severity_role(severity: Severity) -> Role {
+    if severity >= Severity::Error {
+        Role::TextError
+    } else {
+        Role::TextWarn
+    }
+}
+
+/// Returns the role of a share of something that can run out.
+pub(super) fn usage_role(percent: f64) -> Option<Role> {
+    let warning = (percent >= WARN_PERCENT).then_some(Role::TextWarn);
+    (percent >= ERROR_PERCENT).then_some(Role::TextError).or(warning)
+}
+
+pub(super) fn wait_role(percent: f64) -> Option<Role> {
+    (percent >= WARN_WAIT_PERCENT).then_some(Role::TextWarn)
+}
+
+fn row_role(row: &TableRow<'_>) -> Role {
+    match row.item {
+        Item::Finding(finding) if finding.ended.is_some() => Role::TextDim,
+        Item::Finding(_) => Role::Text,
+        _ if !row.is_match => Role::TextDim,
+        Item::Process(process) if process.info.is_kernel_thread && process.state != 'D' && process.state != 'R' => {
+            Role::TextDim
+        }
+        Item::Filesystem(filesystem) if filesystem.unresponsive_for.is_some() => Role::TextWarn,
+        Item::Unit(unit) if unit.active_state.as_deref() == Some("failed") => Role::TextError,
+        _ => Role::Text,
+    }
+}
+
+/// Highlights the cells that need attention, and dims those without information.
+pub(super) fn accent(row: &TableRow<'_>, column: &Column) -> Option<Role> {
+    match (row.item, column.label, row.value(column)) {
+        (_, _, Value::Null) | (_, "command" | "evidence" | "rule", _) => Some(Role::TextDim),
+        (Item::Finding(finding), "problem", _) => Some(severity_role(finding.severity)),
+        (Item::Process(process), "state", _) => match process.state {
+            'D' | 'Z' | 'T' | 't' => Some(Role::TextWarn),
+            'R' => Some(Role::TextOk),
+            _ => None,
+        },
+        (Item::Resource(resource), "use", Value::Float(n)) if resource.name.ends_with("_pressure") => wait_role(n),
+        (Item::Filesystem(filesystem), ..) if filesystem.is_read_only => None,
+        (_, "use" | "inodes" | "busy", Value::Float(n)) => usage_role(n),
+        (_, "cpu", Value::Float(n)) if n >= WARN_PERCENT => Some(Role::TextWarn),
+        (_, "throttled", Value::Float(n)) => wait_role(n),
+        (_, "ooms", Value::Uint(1..)) => Some(Role::TextWarn),
+        (Item::Socket(..), "recvq", _) => {
+            let socket = row.item.as_socket()?;
+            let is_full = socket.state == SocketState::Listen && socket.receive_queue > socket.send_queue;
+            is_full.then_some(Role::TextError)
+        }
+        (_, _, Value::Float(0.0) | Value::Bytes(qd_core::Bytes(0))) => Some(Role::TextDim),
+        _ => None,
+    }
+}

@@ -1,0 +1,263 @@
+//! The pane's side of the kit: snapshots, filters, the title and the status line.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{Filter, Handle, HumanDuration};
+use qd_host_tables::{Item, Query, Row as TableRow, Table};
+use qd_kit::{ActionSpec, Chart, Choice, Detail, FilterPrompt, InputError, Line, RowSource, Tab, View, format, line};
+use qd_tty::Size;
+use qd_ui::Role;
+
+use super::{
+    CGROUPS, Context, DISKS, FINDINGS, HostView, NETWORK, PROCESSES, SERVICES, UNITS, actions::Action,
+    overview::no_match_text, rows,
+};
+
+/// A live sample that is older than this is reported as stale.
+const STALE_AGE: Duration = Duration::from_secs(10);
+
+impl HostView {
+    /// Follows the time cursor and takes the source's snapshot. Rows are only discarded here, and rebuilt when shown.
+    fn take_snapshot(&mut self, cx: &Context) {
+        let has_moved = std::mem::replace(&mut self.at, cx.time()) != self.at;
+        if has_moved {
+            self.source.set_time(self.at);
+        }
+        let snapshot = self.source.snapshot();
+        if !has_moved && Arc::ptr_eq(&snapshot, &self.snapshot) {
+            return;
+        }
+        (self.snapshot, self.version) = (snapshot, self.version + 1);
+        let tab = cx.tab();
+        if let Some(item) = cx.selected().filter(|_| tab == FINDINGS || tab == PROCESSES) {
+            self.lists[tab].kept = (!cx.is_following(tab)).then(|| (cx.selected_index(), item.clone()));
+        }
+        // A finding is detected some seconds after it began, so the state at its start lacks it.
+        let is_at_start = |item: &Item| matches!(item, Item::Finding(finding) if Some(finding.since) == self.at);
+        self.lists[FINDINGS].kept.take_if(|(_, item)| !is_at_start(item));
+        self.lists.iter_mut().for_each(rows::List::invalidate);
+    }
+
+    fn table(&self, tab: usize) -> Option<&Table> {
+        Some(&self.lists[tab].rows(self.state()?).table)
+    }
+
+    /// Returns what is hidden, stale or not recorded.
+    pub(super) fn notices(&self) -> Vec<&str> {
+        let Some(state) = self.state() else { return Vec::new() };
+        let notices = self.snapshot.notice.iter().chain(&state.sample.notices);
+        notices.map(String::as_str).collect()
+    }
+
+    fn tab_summary(&self, tab: usize) -> Option<String> {
+        let (list, count) = (&self.lists[tab], format::grouped(self.table(tab)?.total() as u64));
+        let order = list.query.order(list.kind);
+        let order = order
+            .first()
+            .map(|sort| format!(" by {}", sort.column.label))
+            .unwrap_or_default();
+        Some(match tab {
+            _ if list.origin.is_some() => "Esc goes back".to_owned(),
+            FINDINGS if self.table(tab)?.is_empty() => return None,
+            FINDINGS => "Enter details \u{b7} t c goes to when it began".to_owned(),
+            PROCESSES | CGROUPS => format!("{count} {}{order} \u{b7} S sort \u{b7} x tree", list.kind.as_str()),
+            SERVICES => "nothing is contacted until you open it".to_owned(),
+            _ => return None,
+        })
+    }
+}
+
+impl View for HostView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "host";
+
+    fn title(&self, cx: &Context) -> String {
+        let hostname = self.state().map(|state| state.sample.machine.hostname.as_str());
+        let origin = self.lists[cx.tab()].origin.as_ref().map(|origin| origin.label.as_str());
+        Vec::from_iter(["host"].into_iter().chain(hostname).chain(origin)).join(" \u{25b8} ")
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &self.tabs
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        self.action_specs(cx)
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.run(action, cx)
+    }
+
+    /// The past can be shown whatever the state of the engine.
+    fn engine(&self) -> Option<&dyn Handle> {
+        self.source.engine().filter(|_| self.at.is_none())
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        // The row that a menu or question refers to must not change under it.
+        if let Some(row) = cx
+            .selected_row()
+            .filter(|_| cx.has_dialog() && cx.is_following(cx.tab()))
+        {
+            cx.select(row.key.clone());
+        }
+        self.take_snapshot(cx);
+        self.select_revealed(cx);
+        self.poll_requests(cx);
+        for tab in [cx.main_tab(), cx.tab()] {
+            if !std::mem::replace(&mut self.lists[tab].is_measured, true) {
+                let columns = rows::columns(self.lists[tab].kind, self.table(tab));
+                self.tabs[tab].set_columns(columns);
+                cx.mark_sort_column(tab, self.lists[tab].sort_column());
+            }
+        }
+        if self.live_blocker().is_none() {
+            cx.redraw_in(STALE_AGE);
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context) -> bool {
+        self.lists[cx.tab()].filter_text.is_empty() && self.return_to_origin(cx)
+    }
+
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        Some(self.lists[tab].rows(self.state()?))
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        let Some(table) = self.table(tab) else {
+            return self.missing_state_text();
+        };
+        match tab {
+            _ if table.total() > 0 => no_match_text(table.total()),
+            _ if self.lists[tab].origin.is_some() => format!("no {} are visible", table.kind().as_str()),
+            UNITS => "no systemd units found".to_owned(),
+            _ => format!("no {} found", table.kind().as_str()),
+        }
+    }
+
+    fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
+        Some(self.describe(self.lists[cx.tab()].kind, cx.selected()?, self.state()?, width))
+    }
+
+    fn detail_version(&self, _: &Context) -> Option<u64> {
+        Some(self.version)
+    }
+
+    fn filter(&self, tab: usize) -> Option<String> {
+        Some(self.lists[tab].filter_text.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        let filter = Filter::new(text, &self.lists[cx.tab()].kind.schema(), &qd_kit::now())?;
+        // A misspelt field would match nothing, which looks like a healthy machine.
+        if !filter.warnings().is_empty() {
+            return Err(filter.warnings().to_vec().into());
+        }
+        let list = self.change_list(cx.tab(), cx);
+        if !filter.sort().is_empty() {
+            list.query.sort.clear();
+        }
+        (list.filter_text, list.query.filter) = (text.trim().to_owned(), filter);
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, cx: &Context) -> Vec<Choice> {
+        let kind = self.lists[cx.tab()].kind;
+        let table = self.state().map(|state| Table::new(kind, state, &Query::default()));
+        let rows = table.iter().flat_map(Table::rows).map(TableRow::fields);
+        FilterPrompt::complete(text, &kind.schema(), rows)
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        match tab {
+            PROCESSES => "nginx, user:www-data, cpu:>10, memory:>1GiB, sort:-fds \u{b7} Tab completes",
+            DISKS => "/var, use:>90, type:ext4, sort:free \u{b7} Tab completes",
+            NETWORK => "nginx, port:443, state:listen, recvq:>0 \u{b7} Tab completes",
+            _ => FilterPrompt::HELP,
+        }
+    }
+
+    fn row_filter(&self, cx: &Context) -> Option<String> {
+        let kind = self.lists[cx.tab()].kind;
+        let column = match cx.tab() {
+            FINDINGS => kind.column("rule"),
+            NETWORK => kind.column("process"),
+            _ => kind.columns().first(),
+        }?;
+        let value = TableRow::new(kind, self.state()?, cx.selected()?)
+            .value(column)
+            .to_string();
+        (!value.is_empty()).then(|| format!("{}:{}", column.field(), format::filter_value(&value)))
+    }
+
+    fn status(&self, cx: &Context) -> String {
+        let Some(state) = self.state() else {
+            return String::new();
+        };
+        let text = &self.lists[cx.tab()].filter_text;
+        let filter = (!text.is_empty()).then(|| self.table(cx.tab())).flatten();
+        let filter = filter.map(|table| format::filter_status(text, table.matches() as u64, table.total() as u64));
+        let problems = match state.findings.iter().filter(|finding| finding.ended.is_none()).count() {
+            0 if self.is_checking() => "checking".to_owned(),
+            0 => "no problems".to_owned(),
+            count => format::plural(count as u64, "problem"),
+        };
+        let time = self
+            .live_blocker()
+            .map(|_| format!("at {}", format::clock(state.sample.time)));
+        Vec::from_iter(filter.into_iter().chain([problems]).chain(time)).join(" \u{b7} ")
+    }
+
+    fn summary(&self, cx: &Context) -> Option<Line> {
+        let (own, notices) = (self.tab_summary(cx.tab()), self.notices());
+        let own = own.filter(|_| !self.is_small());
+        let notice = match notices[..] {
+            [] => None,
+            [only] => Some(format!("i: {only}")),
+            [first, ..] => Some(format!("i shows {} notices: {first}", notices.len())),
+        };
+        let parts = Vec::from_iter(own.into_iter().chain(notice));
+        (!parts.is_empty()).then(|| line(parts.join(" \u{b7} "), Role::TextDim))
+    }
+
+    fn metrics(&self, _: &Context) -> Vec<String> {
+        let Some(state) = self.state() else { return Vec::new() };
+        let (sample, cpu) = (&state.sample, self.snapshot.trend.last().and_then(|point| point.cpu));
+        let available = sample.memory.map(|memory| qd_core::Bytes(memory.available));
+        let metrics = [
+            cpu.map(|percent| format!("cpu {percent:.0}%")),
+            sample.cpu.as_ref().map(|cpu| format!("load {:.2}", cpu.load[0])),
+            available.map(|size| format!("{size} available")),
+        ];
+        metrics.into_iter().flatten().collect()
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let state = self.state().filter(|_| self.live_blocker().is_none());
+        let age = state.map(|state| qd_kit::now().at.since(state.sample.time));
+        let banner = |age: Duration| {
+            let age = HumanDuration(Duration::from_secs(age.as_secs()));
+            line(format!("stale: the last sample is {age} old"), Role::TextWarn)
+        };
+        age.filter(|age| *age >= STALE_AGE).map(banner).into_iter().collect()
+    }
+
+    fn overview(&self, size: Size, cx: &Context) -> Vec<Line> {
+        self.cached_overview(size, cx)
+    }
+
+    fn charts(&self, cx: &Context) -> Vec<Chart> {
+        self.cached_charts(cx)
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        self.submit_signal(action, text, cx)
+    }
+
+    fn complete(&self, _: &Action, text: &str) -> Vec<Choice> {
+        super::live::complete_signal(text)
+    }
+}

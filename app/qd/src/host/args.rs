@@ -1,0 +1,128 @@
+//! The arguments of `qd host`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use qd_host_tables::TableKind;
+
+use crate::filter::FilterArgs;
+
+/// A shorter interval would make the kernel's 10 ms ticks the main part of every rate.
+const MIN_DURATION: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Without a command, this opens the host pane in a session. Elsewhere it prints the findings, a summary \
+                  and the top processes, to which --filter, --sort and --tree then apply."
+)]
+pub(crate) struct HostArgs {
+    #[command(subcommand)]
+    pub(super) command: Option<HostCommand>,
+    /// Print instead of opening a pane, even in a session
+    #[arg(long)]
+    pub(super) headless: bool,
+    #[command(flatten)]
+    pub(super) table: TableArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct TableArgs {
+    /// Print JSON, with sizes in bytes, durations in seconds and null for unknown values
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) filter: FilterArgs,
+    /// Sort by these fields, amounts with the largest first; +FIELD is ascending and -FIELD descending
+    #[arg(long, value_name = "FIELD", value_delimiter = ',', allow_hyphen_values = true)]
+    pub(super) sort: Vec<String>,
+    /// List processes or cgroups below their parents
+    #[arg(long)]
+    pub(super) tree: bool,
+    /// Sample for this long, such as 10s; rates are averages over it (default: 3s with findings, otherwise 1s)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(super) duration: Option<Duration>,
+}
+
+impl TableArgs {
+    /// Returns whether a flag is set that has no meaning for a pane.
+    pub(super) fn needs_output(&self) -> bool {
+        self.json || self.tree || self.duration.is_some() || !self.sort.is_empty()
+    }
+}
+
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    match qd_core::parse_duration(text) {
+        Ok(duration) if duration < MIN_DURATION => Err("expected at least 100ms".to_owned()),
+        result => result.map_err(|error| error.to_string()),
+    }
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum HostCommand {
+    /// Print the machine's problems, each with its culprit and evidence
+    #[command(alias = "problems")]
+    Findings {
+        #[command(flatten)]
+        table: TableArgs,
+        /// Print findings as they begin and end, until interrupted or --duration has passed; JSON is one per line
+        #[arg(short, long)]
+        follow: bool,
+    },
+    /// Print the processes, by CPU use
+    #[command(visible_alias = "ps", aliases = ["top", "procs"])]
+    Processes(TableArgs),
+    /// Print CPU, load, memory, swap, pressure and TCP figures
+    #[command(aliases = ["cpu", "memory", "pressure", "free"])]
+    System(TableArgs),
+    /// Print the throughput and latency of block devices
+    #[command(alias = "iostat")]
+    Disks(TableArgs),
+    /// Print the space and inodes of file systems, the fullest first
+    #[command(visible_alias = "df", aliases = ["fs", "mounts"])]
+    Filesystems(TableArgs),
+    /// Print the traffic and errors of network interfaces
+    #[command(aliases = ["net", "network"])]
+    Interfaces(TableArgs),
+    /// Print sockets with their queues and owners, listeners first
+    #[command(visible_alias = "ss", alias = "netstat")]
+    Sockets(TableArgs),
+    /// Print the use and limits of cgroups
+    Cgroups(TableArgs),
+    /// Print systemd units, failed ones first
+    Units(TableArgs),
+    /// Print the services that run here; none of them is contacted
+    Services(TableArgs),
+}
+
+impl HostCommand {
+    pub(super) fn kind(&self) -> TableKind {
+        match self {
+            Self::Findings { .. } => TableKind::Findings,
+            Self::Processes(_) => TableKind::Processes,
+            Self::System(_) => TableKind::System,
+            Self::Disks(_) => TableKind::Disks,
+            Self::Filesystems(_) => TableKind::Filesystems,
+            Self::Interfaces(_) => TableKind::Interfaces,
+            Self::Sockets(_) => TableKind::Sockets,
+            Self::Cgroups(_) => TableKind::Cgroups,
+            Self::Units(_) => TableKind::Units,
+            Self::Services(_) => TableKind::Services,
+        }
+    }
+
+    pub(super) fn args(&self) -> &TableArgs {
+        match self {
+            Self::Findings { table, .. }
+            | Self::Processes(table)
+            | Self::System(table)
+            | Self::Disks(table)
+            | Self::Filesystems(table)
+            | Self::Interfaces(table)
+            | Self::Sockets(table)
+            | Self::Cgroups(table)
+            | Self::Units(table)
+            | Self::Services(table) => table,
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The text output of `qd host`. Everything that comes from the machine is escaped.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{HumanDuration, filter::FieldType};
+use qd_host_model::HostState;
+use qd_host_tables::{Column, Item, Query, Row, Sort, Table, TableKind, Visibility};
+use qd_os::text::escape_line;
+use qd_ui::{fit, width};
+
+/// A narrower terminal gets only the main columns.
+const WIDE_TERMINAL: usize = 120;
+/// A wider cell overflows its column instead of widening it.
+const MAX_COLUMN_WIDTH: usize = 60;
+const SUMMARY_FILESYSTEMS: usize = 3;
+
+fn terminal_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+    Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
+}
+
+/// Cuts a line to the terminal's width, if there is one, and ends it.
+fn finish_line(line: &str, columns: Option<usize>) -> String {
+    format!("{}\n", fit(line.trim_end(), columns.unwrap_or(usize::MAX), "\u{2026}"))
+}
+
+/// Formats a table. The column that it is sorted by is always included.
+pub(super) fn table(table: &Table, order: &[Sort]) -> String {
+    let limit = terminal_width();
+    let is_shown = |column: &&Column| match column.visibility {
+        Visibility::Always => true,
+        Visibility::Wide => limit.is_none_or(|columns| columns >= WIDE_TERMINAL),
+        Visibility::Detail => false,
+    };
+    let mut columns: Vec<_> = table.kind().columns().iter().filter(is_shown).collect();
+    let is_default = |sort: &&Sort| table.kind().default_order().contains(&sort.column.field());
+    if let Some(sort) = order
+        .first()
+        .filter(|sort| !is_shown(&sort.column) && !is_default(sort))
+    {
+        columns.insert(1, sort.column);
+    }
+    let cells = |row: Row<'_>| Vec::from_iter(columns.iter().map(|column| escape_line(&row.text(column))));
+    let header = Vec::from_iter(columns.iter().map(|column| column.label.to_uppercase()));
+    let rows: Vec<_> = [header].into_iter().chain(table.rows().map(cells)).collect();
+    let widest = |index: usize| rows.iter().map(|row| width(&row[index])).max().unwrap_or(0);
+    let widths = Vec::from_iter((0..columns.len()).map(|index| widest(index).min(MAX_COLUMN_WIDTH)));
+    let line = |row: &Vec<String>| {
+        let mut line = String::new();
+        for ((cell, column), room) in row.iter().zip(&columns).zip(&widths) {
+            let padding = " ".repeat(room.saturating_sub(width(cell)));
+            line.extend(match column.format.field_type() {
+                FieldType::Number | FieldType::Bytes | FieldType::Duration => [&padding, cell, "  "],
+                _ => [cell, &padding, "  "],
+            });
+        }
+        finish_line(&line, limit)
+    };
+    rows.iter().map(line).collect()
+}
+
+/// Formats a finding: one line with the problem, culprit and start, and below it the evidence and advice.
+pub(super) fn finding(row: &Row<'_>) -> String {
+    let Item::Finding(finding) = row.item else {
+        return String::new();
+    };
+    let culprit = match &finding.culprit {
+        Some(_) => format!("; culprit {}", row.named_text("culprit")),
+        None => String::new(),
+    };
+    let since = row.named_text("since").replace('<', "before ");
+    let (label, time) = match finding.ended {
+        Some(_) => ("ended", format!("from {since} to {}", row.named_text("ended"))),
+        None => (finding.severity.name(), format!("since {since}")),
+    };
+    let first = format!("{label:<5}  {}{culprit}; {time} [{}]", finding.summary, finding.rule);
+    let rest = finding.evidence.iter().chain(&finding.advice);
+    let lines = [first].into_iter().chain(rest.map(|text| format!("       {text}")));
+    lines.map(|line| escape_line(&line) + "\n").collect()
+}
+
+pub(super) fn findings(table: &Table) -> String {
+    match (table.is_empty(), table.total()) {
+        (true, 0) => "No problems found.\n".to_owned(),
+        (true, total) => format!("0 of {total} findings match the filter.\n"),
+        (false, _) => table.rows().map(|row| finding(&row)).collect(),
+    }
+}
+
+/// Formats the machine's headline figures.
+pub(super) fn summary(state: &Arc<HostState>) -> String {
+    let (sample, machine) = (&state.sample, &state.sample.machine);
+    let mut lines = vec![format!(
+        "{}: Linux {}, {} CPUs, up {}, {} processes",
+        machine.hostname,
+        machine.kernel,
+        machine.cpus,
+        HumanDuration(Duration::from_secs(sample.uptime.as_secs())),
+        sample.processes.len()
+    )];
+    let (system, mut pressures) = (Table::new(TableKind::System, state, &Query::default()), Vec::new());
+    for row in system.rows() {
+        let [name, percent, used, total, details] =
+            ["resource", "use", "used", "total", "details"].map(|name| row.named_text(name));
+        match name.as_str() {
+            "cpu" => lines.push(format!("cpu       {percent}  {details}")),
+            "load" => lines.push(format!("load      {details}")),
+            "memory" | "swap" if total != "0B" => lines.push(format!("{name:<9} {percent}  {used} of {total}")),
+            _ => pressures.extend(name.strip_suffix("_pressure").map(|name| format!("{name} {percent}"))),
+        }
+    }
+    lines.push(format!("pressure  {}", pressures.join("  ")));
+    let filesystems = Table::new(TableKind::Filesystems, state, &Query::default());
+    let usage = |row: Row<'_>| format!("{} {}", row.named_text("mount"), row.named_text("use"));
+    let fullest = Vec::from_iter(filesystems.rows().take(SUMMARY_FILESYSTEMS).map(usage));
+    lines.push(format!("space     {}", fullest.join("  ")));
+    let limit = terminal_width();
+    lines
+        .iter()
+        .map(|line| finish_line(&escape_line(line), limit))
+        .collect()
+}
