@@ -6,7 +6,7 @@ use qd_core::{HumanDuration, Severity};
 use qd_host_model::{Culprit, ProcessExit};
 
 use crate::{
-    observation::{Context, Observation, is_shell, label, seconds},
+    observation::{Context, Observation, is_shell, label, seconds, start_time},
     table::CRASH_LOOP,
 };
 
@@ -172,13 +172,13 @@ impl FailureSeries {
             self.example = exit.clone();
             self.inner = inner;
         }
-        self.is_loop |= self.has_loop_pattern();
     }
 
-    fn has_loop_pattern(&self) -> bool {
+    /// Returns whether the failures are a loop. One that `is_older` than the first sample has had failures before.
+    fn has_loop_pattern(&self, is_older: bool) -> bool {
         let is_crash = is_crash(&self.example);
         let has_status = self.example.code.or(self.example.signal).is_some();
-        let needed = CRASH_LOOP.threshold as usize + usize::from(!has_status) - usize::from(is_crash);
+        let needed = CRASH_LOOP.threshold as usize + usize::from(!has_status) - usize::from(is_crash || is_older);
         // Failures of unknown programs could each be of a different one.
         if self.failures.len() < needed || self.named_count < 2 && !is_crash {
             return false;
@@ -195,6 +195,14 @@ impl FailureSeries {
             && self.failures.len() >= SLOW_FAILURES
             && delays(SLOW_FAILURES).all(|delay| delay <= max_delay)
             && delays(SLOW_FAILURES).zip(delays(SLOW_FAILURES).skip(1)).all(is_regular)
+    }
+
+    /// Returns whether the first failure came within one period of the first sample, under a parent that was there before.
+    fn is_older(&self, context: &Context<'_>) -> bool {
+        let period = self.period();
+        let parent = self.parent.and_then(|pid| context.sample.process_by_pid(pid));
+        self.first_time - context.first_time <= 1.2 * period.max(0.2)
+            && parent.is_none_or(|parent| start_time(parent) <= context.first_time.min(self.first_time - period))
     }
 
     fn last_time(&self) -> f64 {
@@ -235,8 +243,9 @@ impl CrashLoops {
             let is_container = parent.is_some_and(|parent| CONTAINER_MONITORS.contains(&parent.info.name.as_str()));
             let time = context.now - sample.time.since(exit.time).as_secs_f64();
             let inner = inner.filter(|inner| inner.name.is_some() && !is_predicate(inner));
-            self.series_for((!is_container).then_some(ppid), exit, time)
-                .push(exit, inner.cloned(), time);
+            let series = self.series_for((!is_container).then_some(ppid), exit, time);
+            series.push(exit, inner.cloned(), time);
+            series.is_loop |= series.has_loop_pattern(series.is_older(context));
         }
         self.series.retain(|series| !series.is_expired(context.now));
         // A loop whose parent has ended is over.
@@ -326,10 +335,7 @@ fn describe(context: &Context<'_>, series: &FailureSeries) -> Observation {
     if exit.signal.or(exit.code).is_none() {
         observation.severity = Severity::Warn;
     }
-    // A loop that failed within one period of the first sample was already running.
-    let is_older = series.first_time - context.first_time <= 1.2 * series.period().max(0.2)
-        && parent.is_none_or(|parent| context.age(parent) > context.now - context.first_time);
-    observation.started = Some(if is_older {
+    observation.started = Some(if series.is_older(context) {
         series.first_time.min(context.first_time)
     } else {
         series.first_time

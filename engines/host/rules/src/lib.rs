@@ -30,7 +30,7 @@ pub use table::{RULES, Rule};
 use tracker::Tracker;
 
 /// The time that the samples must span for a fault that was present from the start to be found.
-pub const DETECTION_TIME: Duration = Duration::from_secs(3);
+pub const DETECTION_TIME: Duration = Duration::from_secs(4);
 /// Samples that are further apart have no rates between them.
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
 

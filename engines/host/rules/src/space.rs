@@ -72,7 +72,9 @@ fn nearly_full(
         Resource::Space => (&DISK_FULL, usage.used_percent()?),
         Resource::Inodes => (&INODES_FULL, usage.inodes_percent()?),
     };
-    if !context.exceeds(rule, mount, share) {
+    // Mount namespaces can have different file systems at one path.
+    let key = filesystem.device.to_string();
+    if !context.exceeds(rule, &key, share) {
         return None;
     }
     let (summary, figures) = match resource {
@@ -87,8 +89,12 @@ fn nearly_full(
         ),
     };
     let mut observation = Observation::new(rule, mount, summary);
+    observation.key = key;
     observation.escalate_if(share > 99.0);
     observation.note(format!("{} ({}) has {figures}.", filesystem.source, filesystem.kind));
+    if let Some(process) = filesystem.seen_from.and_then(|id| context.sample.process(id)) {
+        observation.note(format!("It is mounted in the mount namespace of {}.", label(process)));
+    }
     Some(observation)
 }
 
@@ -104,11 +110,8 @@ struct Holder<'a> {
 /// Counts each file once, for the oldest process that has it open. Its children have usually inherited it.
 fn deleted_by_holder<'a>(context: &Context<'a>) -> Vec<Holder<'a>> {
     let sample = context.sample;
-    let is_memory = |path: &str| path.starts_with("/memfd:") || path.starts_with("/SYSV") || path == "/dev/zero";
-    let files = sample
-        .deleted_files
-        .iter()
-        .filter(|file| file.size > 0 && !is_memory(&file.path));
+
+    let files = sample.deleted_files.iter();
     let mut files: Vec<_> = files
         .filter_map(|file| Some((file, sample.process(file.process)?)))
         .collect();

@@ -216,6 +216,7 @@ pub(crate) static DELETED_FILE: Rule = Rule {
     threshold: 16.0,
     release: 8.0,
     unit: "MiB",
+    onset: Duration::from_millis(1500),
     advice: "Make the process reopen its files, or restart it. The space is freed when the last descriptor closes.",
     ..DEFAULTS
 };

@@ -1,0 +1,140 @@
+//! Crash loops and systemd units.
+
+use std::sync::Arc;
+
+use qd_host_model::{OomKill, ProcessExit, Unit};
+
+use crate::machine::{SCRIPT, Simulation, at, secs};
+
+/// Adds an exit with status 1 of a child of the script.
+fn fail<'a>(machine: &'a mut Simulation, pid: u32, command: &str) -> &'a mut ProcessExit {
+    let process = Arc::new(machine.new_process(pid, command, 0.1));
+    let exit = ProcessExit {
+        time: machine.sample.time,
+        pid,
+        ppid: Some(SCRIPT),
+        name: Some(process.info.name.clone()),
+        code: Some(1),
+        lifetime: Some(secs(0.1)),
+        sibling_index: Some(2 * pid),
+        process: Some(process),
+        ..ProcessExit::default()
+    };
+    machine.sample.exits.push_mut(exit)
+}
+
+#[test]
+fn three_failures_of_one_command_are_a_loop_that_ends_with_them() {
+    let mut machine = Simulation::new();
+    machine.wait(10);
+    machine.run(2, |machine, second| _ = fail(machine, 100 + second, "app --serve"));
+    machine.expect_none();
+    machine.run(3, |machine, second| _ = fail(machine, 102 + second, "app --serve"));
+    let finding = machine.expect("crash-loop", Some(102));
+    assert_eq!((finding.since, finding.began_earlier), (at(11.0), false));
+    assert_eq!(finding.subject, "app under bash[50]");
+    machine.wait(12);
+    assert_eq!((machine.active().len(), machine.events.len()), (0, 2));
+}
+
+#[test]
+fn a_loop_that_was_already_running_needs_two_failures() {
+    let mut machine = Simulation::new();
+    for pid in [100, 101] {
+        machine.wait(1);
+        machine.step(1.0, |machine| _ = fail(machine, pid, "app"));
+    }
+    assert!(machine.expect("crash-loop", Some(101)).began_earlier);
+}
+
+#[test]
+fn ordinary_failures_are_not_loops() {
+    let cases: [fn(&mut Simulation, u32); 9] = [
+        |machine, pid| _ = fail(machine, pid, "grep -q ready log"),
+        |machine, pid| _ = fail(machine, pid, "x86_64-linux-gcc -c conftest.c"),
+        |machine, pid| _ = fail(machine, pid, &format!("convert {pid}.png")),
+        |machine, pid| fail(machine, pid, "probe").sibling_index = Some(20 * pid),
+        |machine, pid| fail(machine, pid, "job").lifetime = Some(secs(5.0)),
+        |machine, pid| fail(machine, pid, "app").code = Some(143),
+        |machine, pid| fail(machine, pid, "unknown").name = None,
+        |machine, pid| {
+            let exit = fail(machine, pid, "yes");
+            (exit.code, exit.signal) = (None, Some(13));
+        },
+        |machine, pid| {
+            fail(machine, pid + 1000, "grep x").ppid = Some(pid);
+            fail(machine, pid, "bash script.sh").is_fork = true;
+        },
+    ];
+    for (index, case) in cases.into_iter().enumerate() {
+        let mut machine = Simulation::new();
+        machine.run(30, |machine, second| case(machine, 100 + second));
+        assert_eq!(machine.events, [], "case {index}");
+    }
+}
+
+#[test]
+fn slow_restarts_are_a_loop_only_if_they_are_regular() {
+    for (pauses, is_loop) in [([5, 5, 5, 5, 5], true), ([9, 4, 14, 6, 12], false), ([30; 5], false)] {
+        let mut machine = Simulation::new();
+        for (pid, pause) in (100..).zip(pauses) {
+            machine.wait(pause);
+            machine.step(1.0, |machine| _ = fail(machine, pid, "app"));
+        }
+        assert_eq!(machine.active().len(), usize::from(is_loop), "{pauses:?}");
+    }
+}
+
+#[test]
+fn a_wrapper_passes_the_blame_to_the_program_that_crashed() {
+    let mut machine = Simulation::new();
+    machine.run(2, |machine, second| {
+        let inner = fail(machine, 200 + second, "app");
+        (inner.ppid, inner.code, inner.signal) = (Some(100 + second), None, Some(11));
+        fail(machine, 100 + second, "sh run.sh").code = Some(139);
+    });
+    assert!(machine.expect("crash-loop", Some(201)).summary.contains("SIGSEGV"));
+}
+
+#[test]
+fn a_loop_of_oom_kills_is_one_finding() {
+    let mut machine = Simulation::new();
+    machine.run(5, |machine, second| {
+        let exit = fail(machine, 100 + second, "app");
+        (exit.code, exit.signal) = (None, Some(9));
+        let kill = OomKill {
+            time: exit.time,
+            pid: Some(exit.pid),
+            name: exit.name.clone(),
+            ..OomKill::default()
+        };
+        machine.sample.oom_kills.push(kill);
+    });
+    machine.expect("oom-kill", Some(100));
+}
+
+#[test]
+fn units_are_reported_when_failed_or_restarting() {
+    for (active, sub, result, rule) in [
+        ("failed", "failed", "exit-code", Some("unit-failed")),
+        ("activating", "auto-restart", "exit-code", Some("crash-loop")),
+        ("activating", "auto-restart", "success", None),
+        ("active", "running", "success", None),
+    ] {
+        let mut machine = Simulation::new();
+        machine.sample.units = Arc::new(vec![Unit {
+            name: "app.service".to_owned(),
+            active_state: Some(active.to_owned()),
+            sub_state: Some(sub.to_owned()),
+            result: Some(result.to_owned()),
+            restarts: Some(9),
+            changed_at: Some(machine.sample.uptime - secs(40.0)),
+            ..Unit::default()
+        }]);
+        machine.start();
+        match rule {
+            Some(rule) => assert_eq!(machine.expect(rule, None).since, at(-40.0)),
+            None => machine.expect_none(),
+        }
+    }
+}

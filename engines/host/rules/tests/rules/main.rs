@@ -1,0 +1,10 @@
+//! The rules, on simulated machines.
+#![allow(clippy::unwrap_used, clippy::panic)]
+
+mod cpu;
+mod crashes;
+mod limits;
+mod machine;
+mod memory;
+mod storage;
+mod tracking;
