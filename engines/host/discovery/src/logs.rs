@@ -50,7 +50,7 @@ pub struct LogSource {
     pub process: ProcessId,
 }
 
-/// Returns the logs of a process, the most likely first. If it has none, returns those of its children or parent.
+/// Returns the logs of a process, the most likely first. Without a log file, those of its children and parent follow.
 ///
 /// # Errors
 /// When the process has exited, or its open files are hidden and it has no log elsewhere.
@@ -61,13 +61,18 @@ pub fn log_sources(id: ProcessId) -> Result<Vec<LogSource>, Error> {
     let own_files = files.as_deref().unwrap_or_default();
     let mut seen = HashSet::new();
     let mut sources = file_sources(&dir, own_files, &mut seen);
-    sources.extend(collected_output(&dir, own_files));
+    let has_own_files = !sources.is_empty();
+    let collected = container_or_unit_log(&dir);
+    if collected.as_ref().is_none_or(|source| source.kind != LogKind::Journal) {
+        sources.extend(journal_stream_log(&dir, own_files));
+    }
+    sources.extend(collected);
 
-    if sources.is_empty() && files.is_ok() {
+    if !has_own_files && files.is_ok() {
         let others = numbered_entries(Path::new("/proc")).into_iter().flatten();
         let others = others.filter_map(|pid| ProcessDir::from_pid(pid).ok());
         let children = others.filter(|other| other.stat.ppid == id.pid).take(MAX_CHILDREN);
-        // The logs of init say nothing about the processes that it has adopted.
+        // The logs of init are unrelated to the processes that it has adopted.
         let parent = ProcessDir::from_pid(dir.stat.ppid)
             .ok()
             .filter(|parent| parent.id.pid > 1);
@@ -179,42 +184,47 @@ fn reachable_path(dir: &ProcessDir, file: &OpenFile) -> String {
     found.unwrap_or_else(|| format!("/proc/{pid}/fd/{}", file.fd))
 }
 
-/// Returns the log that Docker or the journal keeps of the process.
-fn collected_output(dir: &ProcessDir, files: &[OpenFile]) -> Option<LogSource> {
-    let cgroups = dir.text("cgroup").unwrap_or_default();
+fn collected(dir: &ProcessDir, kind: LogKind, location: String, label: String) -> LogSource {
+    LogSource {
+        kind,
+        location,
+        filter: None,
+        label,
+        size: None,
+        process: dir.id,
+    }
+}
+
+/// Returns the log that Docker keeps of the process's container, or the journal of its service.
+fn container_or_unit_log(dir: &ProcessDir) -> Option<LogSource> {
+    let cgroups = dir.text("cgroup").ok()?;
     let paths = || cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
-    let source = |kind, location, filter, label| {
-        Some(LogSource {
-            kind,
-            location,
-            filter,
-            label,
-            size: None,
-            process: dir.id,
-        })
-    };
-    let own_cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     // From inside a container, its own Docker daemon is out of reach.
-    if let Some(container) = paths()
+    let own_cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    if let Some(id) = paths()
         .find_map(docker_container)
-        .filter(|container| !own_cgroups.contains(container))
+        .filter(|id| !own_cgroups.contains(id))
     {
-        return source(
+        return Some(collected(
+            dir,
             LogKind::Container,
-            format!("docker://{container}"),
-            None,
-            format!("output of container {container}"),
-        );
+            format!("docker://{id}"),
+            format!("output of container {id}"),
+        ));
     }
-    let has_journal = Path::new("/run/systemd/journal").is_dir();
-    if let Some(unit) = paths().find_map(system_service).filter(|_| has_journal) {
-        return source(
-            LogKind::Journal,
-            format!("journal://{unit}"),
-            None,
-            format!("journal of {unit}"),
-        );
-    }
+    let unit = paths()
+        .find_map(system_service)
+        .filter(|_| Path::new("/run/systemd/journal").is_dir())?;
+    Some(collected(
+        dir,
+        LogKind::Journal,
+        format!("journal://{unit}"),
+        format!("journal of {unit}"),
+    ))
+}
+
+/// Returns the journal's entries of the process, if its output is connected to the journal.
+fn journal_stream_log(dir: &ProcessDir, files: &[OpenFile]) -> Option<LogSource> {
     let mut sockets = files
         .iter()
         .filter(|file| is_output(file) && file.kind == FileKind::Socket)
@@ -223,12 +233,16 @@ fn collected_output(dir: &ProcessDir, files: &[OpenFile]) -> Option<LogSource> {
     let stream = journal_stream(&dir.text("environ").ok()?)?;
     sockets.find(|socket| socket.inode == Some(stream))?;
     let pid = dir.id.pid;
-    source(
+    let source = collected(
+        dir,
         LogKind::Journal,
         "journal://".to_owned(),
-        Some(format!("pid={pid}")),
         format!("journal of process {pid}"),
-    )
+    );
+    Some(LogSource {
+        filter: Some(format!("pid={pid}")),
+        ..source
+    })
 }
 
 /// Returns the short container ID in `/docker/ID` or `/system.slice/docker-ID.scope`.
@@ -262,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_names_are_told_from_data_files() {
+    fn log_names_are_distinguished_from_data_files() {
         for path in [
             "/var/log/nginx/access.log",
             "/var/log/messages",

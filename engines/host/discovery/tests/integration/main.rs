@@ -1,0 +1,6 @@
+//! Tests of discovery on samples and on processes of the tests' own.
+
+#![allow(clippy::unwrap_used, clippy::panic)]
+
+mod processes;
+mod services;
