@@ -336,7 +336,7 @@ impl Session {
             let own = hints.into_iter().map(|(key, label)| Hint::new(key, label, usize::MAX));
             return own.collect();
         }
-        let mode = self.model.mode();
+        let (mode, history_hints) = (self.model.mode(), self.history_hints());
         let mut out = Vec::new();
         let mut add = |actions: Vec<qd_mux::Action>, key: String, label: String| {
             out.push(Hint::new(key, label, self.mouse.hint_actions.len()));
@@ -360,7 +360,9 @@ impl Session {
         }
         if mode == qd_mux::Mode::Nav {
             let own = self.model.focused().and_then(|id| self.slots.get(&id));
-            for (key, label) in own.map(|s| s.pane.hints()).unwrap_or_default() {
+            let mut own = own.map(|s| s.pane.hints()).unwrap_or_default();
+            own.splice(own.len().min(1)..own.len().min(1), history_hints);
+            for (key, label) in own {
                 add(Vec::new(), key, label);
             }
         }

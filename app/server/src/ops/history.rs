@@ -10,6 +10,7 @@ use qd_core::{Record, Value};
 use qd_frame::{ColorDepth, Frame};
 use qd_mux::PaneId;
 use qd_panes::Focus;
+use qd_tty::KeyEvent;
 use qd_ui::{Glyphs, ResolvedTheme};
 
 use crate::session::Session;
@@ -23,6 +24,32 @@ impl Session {
         self.slots
             .get(&id)
             .is_some_and(|slot| qd_panes::has_history(&slot.spec.kind))
+    }
+
+    /// Moves the time cursor, or quits a replay, on a key that the pane did not use. Returns whether it did.
+    pub(super) fn history_key(&mut self, client: u32, key: &KeyEvent) -> bool {
+        match key.chord().to_string().as_str() {
+            "<" => self.step_time(-1),
+            ">" => self.step_time(1),
+            "{" => self.step_time(-60),
+            "}" => self.step_time(60),
+            "q" if self.options.replay.is_some() => self.detach_client(client, "detached"),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Returns the hints for [`Session::history_key`] while the focused pane shows the past.
+    pub(crate) fn history_hints(&self) -> Vec<(String, String)> {
+        let pane = self.model.focused().filter(|id| self.has_history(*id));
+        if pane.is_none() || self.factories.time().get().is_none() || self.is_pane_prompting() {
+            return Vec::new();
+        }
+        let leave = match self.options.replay {
+            Some(_) => ("q", "quit"),
+            None => ("t l", "live"),
+        };
+        super::verbs::hints(&[("< >", "a second"), ("{ }", "a minute"), leave])
     }
 
     /// Returns a pane that can show the record of a finding, for when the one that published it is closed.

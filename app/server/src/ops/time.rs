@@ -268,12 +268,14 @@ impl Session {
             }
             _ => return self.shared_verb(client, id, k),
         };
-        let to = self
-            .factories
-            .time()
-            .get()
-            .map(|at| Timestamp(at.0.saturating_add(seconds * 1_000_000_000)));
-        self.factories.time().set(to.filter(|to| *to <= self.present().at));
+        self.step_time(seconds);
+    }
+
+    /// Moves the cursor by seconds. Past the present, it becomes live.
+    pub(super) fn step_time(&mut self, seconds: i64) {
+        let (time, present) = (self.factories.time(), self.present().at);
+        let to = Timestamp(time.get().unwrap_or(present).0.saturating_add(seconds * 1_000_000_000));
+        time.set(Some(to).filter(|to| *to <= present));
     }
 
     fn remember_place(&mut self) {

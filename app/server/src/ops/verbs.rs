@@ -70,6 +70,9 @@ impl Session {
 
     /// Handles a key that a pane in NAV mode did not use.
     pub(crate) fn shared_verb(&mut self, client: u32, pane: PaneId, k: &KeyEvent) {
+        if self.has_history(pane) && self.history_key(client, k) {
+            return;
+        }
         let Some(verb) = Verb::of(&k.chord()) else { return };
         match (verb.action, verb.key) {
             (Some(action), _) => self.run_named(client, action),
