@@ -24,6 +24,9 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(500);
         "Stop after this time (default: 10s; no limit with --json or a command)"
     )),
     mut_arg("count", |arg| arg.help("Print N functions (default: 25), or with --json stop after N batches")),
+    mut_arg("filter", |arg| arg.help(
+        "Count only matching stacks; repeatable. Syntax: words in any frame, process:NAME, kind:kernel, -term"
+    )),
     mut_arg("json", |arg| arg.help("Print a batch of stacks as one JSON line, twice a second")),
 )]
 pub(super) struct ProfileArgs {
@@ -126,6 +129,9 @@ fn sample(args: &ProfileArgs) -> Result<(), Failure> {
     };
     let file = args.output_file.as_deref().map(open).transpose()?;
     run.attached(&args.common)?;
+    if !profiler.has_kernel_symbols() {
+        run.notice("kernel frames have no names: they need CAP_SYSLOG and kernel.kptr_restrict below 2");
+    }
 
     let (mut profile, mut samples, mut batches) = (Profile::default(), 0, 0);
     let mut collect = |profiler: &mut Profiler, run: &mut Run| {

@@ -1,12 +1,13 @@
 //! Batches of samples, and the profile that they add up to.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
-use crate::CallTree;
+use crate::{CallTree, frame::ANONYMOUS};
 
 const MAX_BROKEN_FILES: usize = 256;
+const MAX_HINTED_FILES: usize = 2;
 /// A smaller share of broken stacks is normal: a sample can hit a function before it has set up its frame.
 const HINT_PERCENT: f64 = 10.0;
 
@@ -49,14 +50,24 @@ impl Quality {
         (self.checked > 0).then(|| percent(self.broken, self.checked))
     }
 
-    /// Returns advice if many stacks are broken. It contains a file name, which may need escaping.
+    /// Returns advice if many stacks are broken. It contains file names, which may need escaping.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         self.broken_percent().filter(|share| *share >= HINT_PERCENT)?;
-        let (file, _) = self.broken_in.iter().max_by_key(|(_, count)| **count)?;
-        Some(format!(
-            "callers are missing, mostly in {file}: build it with frame pointers"
-        ))
+        let mut files = Vec::from_iter(&self.broken_in);
+        files.sort_by_key(|(_, count)| Reverse(**count));
+        let notable = files.iter().enumerate().take(MAX_HINTED_FILES);
+        let notable =
+            notable.filter(|(index, (_, count))| *index == 0 || percent(**count, self.broken) >= HINT_PERCENT);
+        let names = Vec::from_iter(notable.map(|(_, (file, _))| {
+            if *file == ANONYMOUS {
+                "generated code"
+            } else {
+                file.as_str()
+            }
+        }))
+        .join(" and ");
+        (!names.is_empty()).then(|| format!("callers are missing: build {names} with frame pointers"))
     }
 }
 

@@ -1,9 +1,11 @@
-//! Frame names. They follow flamegraph.pl, which marks kernel code with `_[k]` and compiled-at-run-time code with `_[j]`.
+//! Frame names. They follow flamegraph.pl, which marks kernel code with `_[k]` and JIT code with `_[j]`.
 
 pub(crate) const KERNEL_SUFFIX: &str = "_[k]";
 pub(crate) const JIT_SUFFIX: &str = "_[j]";
 /// The name of a frame about which nothing is known.
 pub(crate) const UNKNOWN: &str = "[unknown]";
+/// The file name of executable memory without a file.
+pub(crate) const ANONYMOUS: &str = "anonymous";
 /// Longer names are cut.
 const MAX_NAME_BYTES: usize = 2048;
 

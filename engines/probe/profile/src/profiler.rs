@@ -31,7 +31,7 @@ const MAX_SAMPLE_RATE: &str = "/proc/sys/kernel/perf_event_max_sample_rate";
 /// The text of the stacks that wait for [`Profiler::take_batches`]. Further new stacks count as lost.
 const MAX_PENDING_BYTES: usize = 64 << 20;
 /// A batch is closed once its frames have this much text, which keeps JSON lines short.
-const BATCH_BYTES: usize = 128 << 10;
+const BATCH_BYTES: usize = 512 << 10;
 
 /// `struct sample` of `profile.bpf.c`, without its frames.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -168,6 +168,12 @@ impl Profiler {
             reported_until: Instant::now(),
             finished: None,
         })
+    }
+
+    /// Returns false if kernel frames have no names, because `/proc/kallsyms` is missing or hides its addresses.
+    #[must_use]
+    pub fn has_kernel_symbols(&self) -> bool {
+        self.symbols.has_kernel_symbols()
     }
 
     /// Waits up to `timeout` for samples and resolves them. Call it continuously: once a process has exited, its

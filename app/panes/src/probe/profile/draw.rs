@@ -1,20 +1,24 @@
 //! Draws the flame graph and the description of the selected frame.
 
 use qd_frame::{ColorDepth, Style};
-use qd_kit::{Canvas, Line, format, indent, row_at};
+use qd_kit::{Canvas, format, indent, row_at};
 use qd_probe_profile::{CallTree, FrameKind, NodeId, percent};
 use qd_tty::{Attrs, Color, Rect, Underline};
-use qd_ui::{Glyphs, ResolvedTheme, Role, theme::rgb_of, width};
+use qd_ui::{Glyphs, ResolvedTheme, Role, contrast_ratio, theme::rgb_of, width, wrap};
 
 use super::{
     graph::{Block, FlameGraph},
     search::Search,
 };
 
-/// Below this height, the description has one row instead of two.
-const TWO_ROW_HEIGHT: u16 = 8;
+/// Below this height, the description has only one row.
+const MIN_DESCRIPTION_HEIGHT: u16 = 8;
+/// A long name may take one row in this many.
+const ROWS_PER_NAME_ROW: u16 = 6;
 /// The part of a frame's colour, in percent, that remains when it recedes into the background.
-const MUTED_PERCENT: u32 = 28;
+const MUTED_PERCENT: u32 = 24;
+const WHITE: (u8, u8, u8) = (255, 255, 255);
+const BLACK: (u8, u8, u8) = (0, 0, 0);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Emphasis {
@@ -71,12 +75,17 @@ fn filled(theme: &ResolvedTheme, name: &str, base: Role, emphasis: Emphasis) -> 
     } else {
         Role::Text
     };
-    let spread = if base == Role::TextWarn { 75 } else { 30 };
+    let spread = if base == Role::TextWarn { 75 } else { 12 };
     let shade = mix(color(second), color(base), (hash >> 8) % spread)?;
+    // Ordinary frames are toned down, so that the selection stands out in white, or in black on a light theme.
+    let surface = rgb_of(plain.bg)?;
+    let is_dark = contrast_ratio(surface, WHITE) > contrast_ratio(surface, BLACK);
+    let ((red, green, blue), least) = if is_dark { (WHITE, 76) } else { (BLACK, 88) };
+    let toned = mix(shade, plain.bg, least + (hash >> 16) % 13)?;
     let (fg, bg, attrs) = match emphasis {
-        Emphasis::Selected => (plain.bg, color(Role::Text), Attrs::BOLD),
+        Emphasis::Selected => (plain.bg, Color::rgb(red, green, blue), Attrs::BOLD),
         Emphasis::Match => (plain.bg, shade, Attrs::BOLD),
-        Emphasis::Normal => (plain.bg, shade, Attrs::empty()),
+        Emphasis::Normal => (plain.bg, toned, Attrs::empty()),
         Emphasis::Muted => (color(Role::Text), mix(shade, plain.bg, MUTED_PERCENT)?, Attrs::empty()),
     };
     Some(theme.adapt(Style { fg, bg, attrs, ..plain }))
@@ -93,7 +102,7 @@ fn outlined(theme: &ResolvedTheme, base: Role, emphasis: Emphasis) -> Style {
     style
 }
 
-/// Shortens a C++ or Rust name that does not fit, by dropping its arguments and then its leading path.
+/// Shortens a name that does not fit, by dropping its arguments, its leading path and underscores.
 fn shorten(name: &str, columns: usize) -> String {
     if width(name) <= columns || name.starts_with('[') {
         return name.to_owned();
@@ -113,6 +122,9 @@ fn shorten(name: &str, columns: usize) -> String {
         && let Some((_, tail)) = rest.split_once("::").filter(|(_, tail)| !tail.starts_with('{'))
     {
         rest = tail;
+    }
+    if width(rest) > columns {
+        rest = rest.trim_start_matches('_');
     }
     if rest.is_empty() || nesting > 0 { name } else { rest }.to_owned()
 }
@@ -184,7 +196,8 @@ impl Painter<'_> {
         canvas.styled(rest, &" ".repeat(rest.w.into()), style);
     }
 
-    fn description(&self) -> [Line; 2] {
+    /// Returns the selected frame's name with its kind, and its samples and shares.
+    fn description(&self) -> [String; 2] {
         let (tree, id) = (self.tree, self.graph.selected);
         let (node, (name, kind)) = (tree.node(id), FrameKind::split(&tree.function(id).name));
         let note = match kind {
@@ -205,10 +218,7 @@ impl Painter<'_> {
             ));
         }
         figures.push(format!("self {}", share(node.self_samples, tree.samples())));
-        [
-            vec![(name.to_owned(), Role::Text), (note.to_owned(), Role::TextDim)],
-            vec![(figures.join(" \u{b7} "), Role::TextInfo)],
-        ]
+        [format!("{name}{note}"), figures.join(" \u{b7} ")]
     }
 }
 
@@ -220,8 +230,11 @@ pub(super) fn draw(
     graph: &mut FlameGraph,
     search: &Search,
 ) -> DrawnGraph {
-    let footer_rows = if area.h >= TWO_ROW_HEIGHT {
-        3
+    let [name, figures] = Painter { tree, graph, search }.description();
+    let name_rows = wrap(&name, area.w.saturating_sub(1).max(1).into()).len();
+    let name_rows = name_rows.clamp(1, (area.h / ROWS_PER_NAME_ROW).max(1).into());
+    let footer_rows = if area.h >= MIN_DESCRIPTION_HEIGHT {
+        name_rows as u16 + 2
     } else {
         u16::from(area.h > 1)
     };
@@ -245,11 +258,10 @@ pub(super) fn draw(
     }
 
     let footer = |index: usize| row_at(area, usize::from(body.h) + index);
-    let [name, figures] = painter.description();
-    if footer_rows == 1 {
+    if footer_rows <= 1 {
         let samples = share(tree.node(graph.selected).total_samples, tree.samples());
         let rest = canvas.text(indent(footer(0), 1), &samples, Role::TextInfo);
-        canvas.line(indent(rest, 1), &name);
+        canvas.text(indent(rest, 1), &name, Role::Text);
     } else {
         canvas.text(
             footer(0),
@@ -264,15 +276,91 @@ pub(super) fn draw(
         let hidden = hidden.iter().filter(|(_, rows)| *rows > 0);
         let hidden: String = hidden.map(|(arrow, rows)| format!(" {arrow} {rows} more ")).collect();
         canvas.text_right(footer(0), &hidden, Role::TextDim);
-        canvas.line(indent(footer(1), 1), &name);
-        canvas.line(indent(footer(2), 1), &figures);
+        if graph.zoomed() != NodeId::ROOT {
+            let zoomed = share(tree.node(graph.zoomed()).total_samples, tree.samples());
+            let room = Rect {
+                w: area.w.saturating_sub(width(&hidden) as u16 + 1),
+                ..footer(0)
+            };
+            canvas.text(
+                indent(room, 1),
+                &format!(" zoomed to {zoomed} \u{b7} Esc goes back "),
+                Role::TextDim,
+            );
+        }
+        let name_area = indent(
+            Rect {
+                h: name_rows as u16,
+                ..footer(1)
+            },
+            1,
+        );
+        if name_rows == 1 {
+            canvas.text(name_area, &name, Role::Text);
+        } else {
+            canvas.paragraph(name_area, &name, Role::Text);
+        }
+        canvas.text(indent(footer(1 + name_rows), 1), &figures, Role::TextInfo);
     }
     DrawnGraph { area: body, blocks }
 }
 
 #[cfg(test)]
 mod tests {
+    use qd_frame::Frame;
+    use qd_tty::Size;
+    use qd_ui::Theme;
+
     use super::*;
+
+    fn tree() -> CallTree {
+        let suffixes = ["", "_[k]", "_[j]"];
+        let line = |n: usize| format!("app;[lib{}];function{n}{} {}\n", n % 2, suffixes[n % 3], 1 + n * n);
+        CallTree::from_folded(String::from_iter((0..40).map(line)).as_bytes()).unwrap()
+    }
+
+    fn render(theme: &ResolvedTheme, size: Size, filter: &str) -> Frame {
+        let (tree, mut graph, mut frame) = (tree(), FlameGraph::default(), Frame::new(size));
+        graph.move_vertically(&tree, 3);
+        let (area, search) = (frame.area(), Search::new(filter, &tree).unwrap());
+        let mut canvas = Canvas {
+            frame: &mut frame,
+            theme,
+        };
+        canvas.clear(area);
+        draw(&mut canvas, area, &tree, &mut graph, &search);
+        frame
+    }
+
+    #[test]
+    fn every_frame_is_readable_in_every_theme() {
+        for name in Theme::builtin_names() {
+            for (depth, filter) in [ColorDepth::True, ColorDepth::Indexed256]
+                .into_iter()
+                .flat_map(|d| [(d, ""), (d, "3")])
+            {
+                let theme = ResolvedTheme::new(&Theme::builtin(name).unwrap(), depth, Glyphs::Unicode);
+                if theme.style(Role::Background).bg.is_default() {
+                    continue;
+                }
+                let frame = render(&theme, Size::new(158, 12), filter);
+                for cell in (0..12).flat_map(|y| frame.row(y)) {
+                    let ratio = contrast_ratio(rgb_of(cell.fg).unwrap(), rgb_of(cell.bg).unwrap());
+                    assert!(ratio >= 4.5, "{name} {depth:?}: {ratio}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn frames_are_separated_without_colour_at_any_size() {
+        let theme = ResolvedTheme::new(&Theme::builtin("nord").unwrap(), ColorDepth::Mono, Glyphs::Ascii);
+        for (columns, rows) in (1..12).flat_map(|columns| (1..14).map(move |rows| (columns, rows))) {
+            assert!(render(&theme, Size::new(columns, rows), "").to_text().contains('>'));
+        }
+        let frame = render(&theme, Size::new(30, 10), "lib0");
+        assert_eq!(frame.text(2).trim_end(), "|[lib1] 51.9%   *[lib0] 48.1%");
+    }
 
     #[test]
     fn long_names_keep_the_function() {

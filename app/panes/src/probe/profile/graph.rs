@@ -101,10 +101,6 @@ impl FlameGraph {
 
     /// Scrolls to the selection and returns the blocks of all rows, callers first.
     pub(super) fn layout(&mut self, tree: &CallTree, columns: u16, rows: u16) -> Vec<Block> {
-        let depth = tree.node(self.selected).depth;
-        self.top = self
-            .top
-            .clamp(depth.saturating_sub(usize::from(rows.max(1)) - 1), depth);
         let block = |nodes: Vec<NodeId>, is_narrow, x, end: u16| Block {
             depth: nodes.first().map_or(0, |id| tree.node(*id).depth),
             nodes,
@@ -132,7 +128,18 @@ impl FlameGraph {
                 blocks.push(block(narrow, true, column(offset), column(last)));
             }
         }
+        self.scroll(tree, &blocks, rows.max(1).into());
         blocks
+    }
+
+    /// Keeps the selection visible, and scrolls back while the last rows would be empty.
+    fn scroll(&mut self, tree: &CallTree, blocks: &[Block], rows: usize) {
+        let (selected, zoomed) = (tree.node(self.selected).depth, tree.node(self.zoomed()).depth);
+        let deepest = blocks.iter().map(|block| block.depth).max().unwrap_or_default();
+        let limit = deepest
+            .saturating_sub(rows - 1)
+            .max(zoomed.saturating_sub(CALLERS_ABOVE_ZOOM));
+        self.top = self.top.min(limit).clamp(selected.saturating_sub(rows - 1), selected);
     }
 
     /// Returns the column at which the selected frame starts, however narrow it is.

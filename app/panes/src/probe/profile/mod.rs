@@ -130,7 +130,7 @@ impl ProfileView {
     }
 
     fn receive(&mut self) {
-        let latest = self.store.snapshot();
+        let Some(latest) = self.store.snapshot() else { return };
         let is_replaced = latest.generation != self.shown.generation;
         if latest.version == self.shown.version || self.is_paused && !is_replaced {
             return;

@@ -50,8 +50,10 @@ impl Search {
     pub(super) fn new(text: &str, tree: &CallTree) -> Result<Self, InputError> {
         let text = text.trim();
         // A qualified name would otherwise be read as `field:value`.
-        let is_qualified =
-            text.contains("::") && !text.contains([' ', '"', '/', '\\']) && !text.starts_with("function:");
+        let is_qualified = text.contains("::")
+            && !text.contains([' ', '"', '/', '\\'])
+            && !text.starts_with("function:")
+            && !text.starts_with('-');
         let quoted = is_qualified.then(|| format!("\"{text}\""));
         let filter = Filter::new(quoted.as_deref().unwrap_or(text), &schema(), &qd_kit::now())?;
         let mut search = Self {

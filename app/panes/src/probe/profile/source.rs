@@ -13,7 +13,7 @@ use qd_core::Wake;
 use qd_kit::format;
 use qd_probe_profile::{Batch, CallTree, Profile};
 
-/// A published profile. Each change makes a copy, so that readers need no lock.
+/// A published profile. A change copies it if the view still holds it.
 #[derive(Clone, Default)]
 pub(super) struct Snapshot {
     pub(super) profile: Arc<Profile>,
@@ -23,46 +23,44 @@ pub(super) struct Snapshot {
     pub(super) generation: u64,
 }
 
+/// The state of the thread that reads or writes a file.
 #[derive(Default)]
-struct State {
-    snapshot: Snapshot,
-    is_busy: bool,
-    /// The outcome of the last job, until the view takes it.
+struct Job {
+    is_running: bool,
+    /// The message or error of the last job, until the view takes it.
     outcome: Option<Result<String, String>>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct ProfileStore(Arc<Mutex<State>>);
+pub(super) struct ProfileStore {
+    snapshot: Arc<Mutex<Snapshot>>,
+    job: Arc<Mutex<Job>>,
+}
 
 impl ProfileStore {
-    pub(super) fn snapshot(&self) -> Snapshot {
-        self.0.lock().snapshot.clone()
+    /// Returns `None` during a change, after which the pane is drawn again.
+    pub(super) fn snapshot(&self) -> Option<Snapshot> {
+        Some(self.snapshot.try_lock()?.clone())
     }
 
-    /// Adds a line of `qd probe profile --json`. The lock is not held while the tree is copied.
+    /// Adds a line of `qd probe profile --json`.
     pub(super) fn add_line(&self, line: &str) {
-        let Ok(batch) = serde_json::from_str::<Batch>(line) else {
-            return;
-        };
-        let mut next = self.snapshot();
-        Arc::make_mut(&mut next.profile).add(&batch);
-        next.version += 1;
-        let mut state = self.0.lock();
-        // A batch that overlaps a reset is dropped with the older samples.
-        if state.snapshot.generation == next.generation {
-            std::mem::swap(&mut state.snapshot, &mut next);
+        if let Ok(batch) = serde_json::from_str::<Batch>(line) {
+            let mut snapshot = self.snapshot.lock();
+            Arc::make_mut(&mut snapshot.profile).add(&batch);
+            snapshot.version += 1;
         }
     }
 
     pub(super) fn replace(&self, profile: Profile) {
-        let snapshot = &mut self.0.lock().snapshot;
+        let mut snapshot = self.snapshot.lock();
         snapshot.profile = Arc::new(profile);
         snapshot.version += 1;
         snapshot.generation += 1;
     }
 
     pub(super) fn take_outcome(&self) -> Option<Result<String, String>> {
-        self.0.lock().outcome.take()
+        self.job.lock().outcome.take()
     }
 
     /// Starts replacing the profile with a file of folded stacks.
@@ -94,7 +92,7 @@ impl ProfileStore {
 
     /// Runs one job at a time, so that a hung file system holds at most one thread.
     fn spawn(&self, wake: &Wake, job: impl FnOnce() -> Result<String, String> + Send + 'static) -> Result<(), String> {
-        if std::mem::replace(&mut self.0.lock().is_busy, true) {
+        if std::mem::replace(&mut self.job.lock().is_running, true) {
             return Err("a file is still being read or written".to_owned());
         }
         let (store, wake) = (self.clone(), Arc::clone(wake));
@@ -102,13 +100,14 @@ impl ProfileStore {
             .name("profile-file".to_owned())
             .spawn(move || {
                 let outcome = job();
-                let mut state = store.0.lock();
-                (state.is_busy, state.outcome) = (false, Some(outcome));
-                drop(state);
+                *store.job.lock() = Job {
+                    is_running: false,
+                    outcome: Some(outcome),
+                };
                 wake();
             });
         thread.map(drop).map_err(|error| {
-            self.0.lock().is_busy = false;
+            self.job.lock().is_running = false;
             format!("cannot start a thread: {error}")
         })
     }

@@ -22,8 +22,8 @@ use rustix::fs::{Mode, OFlags, ResolveFlags};
 use super::maps::Mapping;
 use crate::frame;
 
-const MAX_FILES: usize = 128;
-const MAX_NAMES_PER_FILE: usize = 4096;
+const MAX_FILES: usize = 256;
+const MAX_NAMES_PER_FILE: usize = 2048;
 /// An unused file is closed after this time, so that a deleted one frees its disk space.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -64,6 +64,10 @@ impl RegularFile {
             .filter(|file| is_mapped(file) || has_same_path())
             .or_else(|| Self::open_in_root(process, &mapping.path).filter(is_mapped))
             .or_else(|| Self::open(&process.join("exe")).filter(is_mapped))
+            // Without CAP_SYS_PTRACE, the links of another user's process cannot be followed.
+            .or_else(|| {
+                Self::open(&mapping.path).filter(|file| is_mapped(file) && file.metadata.dev() == mapping.device)
+            })
     }
 
     /// Returns a path that leads to this file while it is open.
@@ -123,7 +127,8 @@ impl ElfFile {
             // blazesym extends a symbol without a size to the next one, which would name the PLT `_init`.
             let symbol = found.ok()?.into_sym().filter(|s| s.size.is_some() || s.offset == 0)?;
             let unversioned = symbol.name.split('@').next().unwrap_or_default();
-            Some(frame::bounded(unversioned).into())
+            // glibc's debug files list internal aliases, such as `__GI_read` for `read`.
+            Some(frame::bounded(unversioned.trim_start_matches("__GI_")).into())
         })
     }
 }

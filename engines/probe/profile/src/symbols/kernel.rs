@@ -2,6 +2,8 @@
 
 use std::{
     collections::HashMap,
+    fs::File,
+    io::{BufRead, BufReader},
     rc::Rc,
     time::{Duration, Instant},
 };
@@ -29,6 +31,17 @@ pub(super) struct KernelSymbols {
     source: Source<'static>,
     names: HashMap<u64, Rc<str>>,
     loaded: Instant,
+    /// False if kallsyms is missing or hides its addresses.
+    pub(super) is_available: bool,
+}
+
+/// Returns whether the first function in kallsyms has an address. Without CAP_SYSLOG, all may be zero.
+fn has_addresses() -> bool {
+    let lines = File::open("/proc/kallsyms")
+        .into_iter()
+        .flat_map(|file| BufReader::new(file).lines());
+    let first = lines.map_while(Result::ok).find(|line| line.contains(" T "));
+    first.is_some_and(|line| !line.trim_start_matches('0').starts_with(' '))
 }
 
 impl KernelSymbols {
@@ -45,6 +58,7 @@ impl KernelSymbols {
             source: Source::Kernel(kernel),
             names: HashMap::new(),
             loaded: Instant::now(),
+            is_available: has_addresses(),
         };
         symbols.name(0);
         symbols
@@ -62,8 +76,13 @@ impl KernelSymbols {
             self.names.clear();
         }
         let name = self.names.entry(address).or_insert_with(|| {
-            let found = self.symbolizer.symbolize_single(&self.source, Input::AbsAddr(address));
-            let symbol = found.ok().and_then(|found| found.into_sym());
+            let find = || {
+                self.symbolizer
+                    .symbolize_single(&self.source, Input::AbsAddr(address))
+                    .ok()?
+                    .into_sym()
+            };
+            let symbol = self.is_available.then(find).flatten();
             let symbol = symbol.filter(|s| s.offset < MAX_FUNCTION_BYTES && !END_MARKERS.contains(&&*s.name));
             let name = symbol.as_ref().map_or("[kernel]", |symbol| &symbol.name);
             format!("{name}{KERNEL_SUFFIX}").into()

@@ -2,6 +2,8 @@
 
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::PathBuf};
 
+use crate::frame::ANONYMOUS;
+
 /// An executable mapping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Mapping {
@@ -9,6 +11,8 @@ pub(super) struct Mapping {
     pub(super) end: u64,
     /// The file offset of `start`.
     pub(super) offset: u64,
+    /// The device of the file's file system.
+    pub(super) device: u64,
     /// The file's inode number; 0 for anonymous memory.
     pub(super) inode: u64,
     /// The path without ` (deleted)`, or a name such as `[vdso]`. It is empty for anonymous memory.
@@ -23,12 +27,13 @@ impl Mapping {
         let hex = |text| u64::from_str_radix(text, 16).ok();
         let (start, end) = next()?.split_once('-')?;
         next().filter(|permissions| permissions.contains('x'))?;
-        let (offset, _device, inode) = (next()?, next()?, next()?);
+        let (offset, (major, minor), inode) = (next()?, next()?.split_once(':')?, next()?);
         let path = fields.next().unwrap_or_default().trim_ascii_start();
         Some(Self {
             start: hex(start)?,
             end: hex(end)?,
             offset: hex(offset)?,
+            device: rustix::fs::makedev(hex(major)? as u32, hex(minor)? as u32),
             inode: inode.parse().ok()?,
             path: OsStr::from_bytes(path.strip_suffix(b" (deleted)").unwrap_or(path)).into(),
         })
@@ -36,7 +41,7 @@ impl Mapping {
 
     /// Returns the file's name, `vdso` for `[vdso]`, or `anonymous`.
     pub(super) fn name(&self) -> String {
-        let name = self.path.file_name().map_or("anonymous".into(), OsStr::to_string_lossy);
+        let name = self.path.file_name().map_or(ANONYMOUS.into(), OsStr::to_string_lossy);
         let special = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
         special.unwrap_or(&name).to_owned()
     }

@@ -74,6 +74,10 @@ impl Symbols {
         }
     }
 
+    pub(crate) fn has_kernel_symbols(&self) -> bool {
+        self.kernel.is_available
+    }
+
     /// Appends the frames of a kernel stack, outermost first. `addresses` starts with the innermost.
     pub(crate) fn push_kernel(&mut self, addresses: &[u64], frames: &mut Vec<Rc<str>>) {
         for address in call_sites(addresses).rev() {
@@ -144,7 +148,7 @@ fn push_frame(frames: &mut Vec<Rc<str>>, frame: Rc<str>) {
 
 /// Classifies a stack that starts with its innermost frame.
 fn classify(stack: &[Location], has_c_library: impl FnOnce() -> bool) -> Unwind {
-    let is_entry = |name: &str| ENTRY_POINTS.contains(&name.trim_start_matches("__GI_").trim_start_matches('_'));
+    let is_entry = |name: &str| ENTRY_POINTS.contains(&name.trim_start_matches('_'));
     match stack {
         [] => Unwind::Unresolved,
         [.., outermost] if outermost.symbol.as_deref().is_some_and(is_entry) => Unwind::Complete,

@@ -184,13 +184,19 @@ fn a_stripped_function_never_gets_a_neighbours_name() {
     run.wait_for(";[workload];light;[workload]", 50);
     // `heavy` precedes the only symbol, and `main` follows it.
     assert!(run.count("light") * 2 < run.count("[workload]"), "{:#?}", run.stacks);
-    assert_eq!(run.count("spin") - run.count("spin_"), 0, "{:#?}", run.stacks);
+    assert!(
+        !run.profile
+            .tree
+            .functions()
+            .iter()
+            .any(|f| ["spin", "heavy", "main"].contains(&&*f.name))
+    );
     assert!(run.broken_percent().unwrap() < 15.0, "{:#?}", run.stacks);
 }
 
 #[test]
 fn stacks_without_frame_pointers_count_as_broken() {
-    let Some(program) = compile(WORKLOAD, &["-fomit-frame-pointer"]) else {
+    let Some(program) = compile(WORKLOAD, &["-fomit-frame-pointer", "-DREUSE_FRAME_REGISTER"]) else {
         return;
     };
     let Some(mut run) = Run::start(&program, &[]) else {
@@ -199,10 +205,7 @@ fn stacks_without_frame_pointers_count_as_broken() {
     run.wait_for("spin", 100);
     assert!(run.broken_percent().unwrap() > 85.0, "{:#?}", run.stacks);
     let hint = run.profile.quality.unwrap().hint().unwrap();
-    assert_eq!(
-        hint,
-        "callers are missing, mostly in workload: build it with frame pointers"
-    );
+    assert_eq!(hint, "callers are missing: build workload with frame pointers");
 }
 
 #[test]

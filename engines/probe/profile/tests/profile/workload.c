@@ -17,6 +17,11 @@
 
 /* The volatile counter gives the function a stack frame, and the tests compile without optimisation. */
 void spin(long rounds) {
+#if defined(REUSE_FRAME_REGISTER) && defined(__x86_64__)
+    __asm__ volatile("xor %%ebp, %%ebp" ::: "rbp");
+#elif defined(REUSE_FRAME_REGISTER)
+    __asm__ volatile("mov x29, xzr" ::: "x29");
+#endif
     for (volatile long i = 0; i < rounds; i++) {
     }
 }
