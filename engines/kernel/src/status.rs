@@ -249,10 +249,12 @@ impl KernelStatus {
         let (mut reader, mut line) = (BufReader::with_capacity(64 << 10, file), String::new());
         let (mut count, mut has_rust) = (None, HashMap::<String, bool>::new());
         while reader.read_line(&mut line).is_ok_and(|length| length > 0) {
-            let mut words = line.split_ascii_whitespace().skip(2);
+            let mut words = line.split_ascii_whitespace().skip(1);
+            // While a module initializes, its list also has the symbols that it imports.
+            let is_defined = !matches!(words.next(), Some("U" | "u" | "w" | "v"));
             let is_rust = words
                 .next()
-                .is_some_and(|name| name.starts_with("_R") && demangle(name).is_some());
+                .is_some_and(|name| is_defined && name.starts_with("_R") && demangle(name).is_some());
             *count.get_or_insert(0) += u64::from(is_rust);
             if let Some(module) = words.next() {
                 *has_rust.entry(module.trim_matches(['[', ']']).to_owned()).or_default() |= is_rust;

@@ -132,10 +132,15 @@ impl Report {
 
     /// Returns the cause and the blamed function, in one line.
     pub fn summary(&self) -> String {
-        let function = self.blamed_frame().map(|frame| frame.function.as_str());
-        let function = function.filter(|name| !self.cause.contains(&format!(" in {name}")));
-        let place = function.map(|name| format!(" in {name}")).unwrap_or_default();
-        format!("{}{place}{}", self.cause, if self.is_complete { "" } else { " (cut)" })
+        let mut summary = self.cause.clone();
+        if let Some(frame) = self.blamed_frame() {
+            let place = format!(" in {}", frame.function);
+            if !summary.contains(&place) {
+                summary = format!("{}{place}", summary.trim_end_matches(['.', ' ']));
+            }
+            summary.extend(frame.module.iter().map(|module| format!(" [{module}]")));
+        }
+        summary + if self.is_complete { "" } else { " (cut)" }
     }
 
     /// Returns labels and values of the known fields, other than the cause and the frames.
