@@ -6,16 +6,12 @@
 
 #define MAX_CONNECTIONS 32768
 #define MAX_CHUNK 16384
-// A call is copied in at most this many chunks, and up to this many bytes. Of the rest, only the length is reported.
-#define MAX_CHUNKS_PER_CALL 96
+// A call is copied up to this many iovecs and bytes. Of the rest, only the length is reported.
+#define MAX_VECTORS 128
 #define MAX_BYTES_PER_CALL (512 << 10)
-// The reader polls, so it is woken only when this much is waiting.
-#define WAKEUP_BYTES (512 << 10)
 #define PREFIX_BYTES 16
 #define SCAN_BLOCK 128
 #define BPF_RB_NO_WAKEUP 1
-#define BPF_RB_FORCE_WAKEUP 2
-#define BPF_RB_AVAIL_DATA 0
 
 // These constants and `struct chunk` are repeated in src/event.rs.
 enum direction { READ, WRITE };
@@ -83,6 +79,7 @@ MAP(counters, PERCPU_ARRAY, u32, s64, COUNTERS);
 #define KIND_SHIFT 1
 #define OPTION_KIND(options) ((options) >> KIND_SHIFT & 3)
 #define OPTION_STARTS_REQUEST 8
+#define CONTINUE(options) (((options) & WRITE) | CONTINUATION << KIND_SHIFT)
 
 struct iovec {
 	u64 base;
@@ -97,6 +94,15 @@ static __always_inline u64 clamp(u64 value, u64 max)
 		value = max;
 	asm volatile("" : "+r"(value));
 	return value;
+}
+
+// Returns the smaller of two sizes below 2^63. It has no branch, whose two sides the verifier would follow through
+// every later round of a loop.
+static __always_inline u64 min(u64 a, u64 b)
+{
+	s64 difference = a - b, mask = difference >> 63;
+	asm volatile("" : "+r"(mask));
+	return b + (difference & mask);
 }
 
 static __always_inline void add(u32 counter, s64 amount)
@@ -186,8 +192,8 @@ static __always_inline bool output(struct connection *connection, bool is_plaint
 	if (capacity && !bpf_probe_read_user(chunk->data, clamp(length, capacity), (void *)address))
 		chunk->captured = length;
 	chunk->uncaptured = length - chunk->captured;
-	bool is_urgent = bpf_ringbuf_query(&events, BPF_RB_AVAIL_DATA) > WAKEUP_BYTES;
-	bpf_ringbuf_submit(chunk, is_urgent ? BPF_RB_FORCE_WAKEUP : BPF_RB_NO_WAKEUP);
+	// The reader polls. A wakeup would cost the traced process more than the copy does.
+	bpf_ringbuf_submit(chunk, BPF_RB_NO_WAKEUP);
 	return true;
 }
 
@@ -303,6 +309,20 @@ __noinline int inspect_call(u64 object, u64 process, u64 address, u64 length, u6
 	return CONTENT_BODY;
 }
 
+// Reports up to MAX_BYTES_PER_CALL bytes of one buffer.
+__noinline int send_buffer(u64 object, u64 process, u64 address, u64 length, u64 options)
+{
+#pragma nounroll
+	for (u32 i = 0; i < MAX_BYTES_PER_CALL / MAX_CHUNK && length; i++) {
+		u64 size = min(length, MAX_CHUNK);
+		send_chunk(object, process, address, size, options);
+		options = CONTINUE(options);
+		address += size;
+		length -= size;
+	}
+	return 0;
+}
+
 // The bytes that one call has transferred.
 struct call {
 	u64 address; // of a buffer or of iovecs; 0 if the bytes did not pass through the process
@@ -322,14 +342,14 @@ static __always_inline void report_call(struct connection *connection, u64 objec
 			bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++);
 	}
 	connection->pid = task_pid(current_task());
-	int content = inspect_call(object, process, segment.base, clamp(segment.length, left), call->direction);
+	int content = inspect_call(object, process, segment.base, min(segment.length, left), call->direction);
 	if (content == CONTENT_NONE) {
 		*offset += left;
 		return;
 	}
 	if (content == CONTENT_REQUEST)
 		options |= OPTION_STARTS_REQUEST;
-	u64 budget = call->address ? MAX_BYTES_PER_CALL : 0;
+	u64 budget = call->address ? min(left, MAX_BYTES_PER_CALL) : 0;
 	struct skip_hint *hint = bpf_map_lookup_elem(&skip_hints, &connection->id);
 	if (hint) {
 		u64 until = call->direction == WRITE ? hint->offsets[WRITE] : hint->offsets[READ];
@@ -341,18 +361,16 @@ static __always_inline void report_call(struct connection *connection, u64 objec
 			budget = 0;
 	}
 #pragma nounroll
-	for (u32 i = 0; i < MAX_CHUNKS_PER_CALL && left && call->length - left < budget; i++) {
-		if (!segment.length && (next >= call->vectors ||
-					bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++)))
-			break;
-		u64 length = clamp(clamp(segment.length, left), MAX_CHUNK);
-		if (!length)
-			continue;
-		send_chunk(object, process, segment.base, length, options);
-		options = call->direction | CONTINUATION << KIND_SHIFT;
-		segment.base += length;
-		segment.length -= length;
+	for (u32 i = 0; i < MAX_VECTORS && budget; i++) {
+		u64 length = min(segment.length, budget);
+		send_buffer(object, process, segment.base, length, options);
+		options = CONTINUE(options);
+		budget -= length;
 		left -= length;
+		if (next >= call->vectors)
+			break;
+		if (bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++))
+			break;
 	}
 	if (left)
 		send_chunk(object, process, 0, left, options);

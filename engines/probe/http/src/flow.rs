@@ -173,7 +173,7 @@ pub struct Stats {
     pub invalid_requests: u64,
     /// Requests whose response has not ended.
     pub pending: u64,
-    /// The oldest of those.
+    /// The oldest of those that started after the last loss.
     pub oldest_pending: Option<PendingRequest>,
     /// Connections that began with the HTTP/2 preface.
     pub http2_connections: u64,

@@ -13,7 +13,7 @@ use crate::{
 };
 
 const RING_BYTES: u32 = 16 << 20;
-/// The programs do not wake the reader for every event, since that would slow down the traced process.
+/// The programs never wake the reader, since that would slow down the traced process.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -25,6 +25,7 @@ pub struct HttpProbe {
     skip_hints: HashMap<MapData, u64, [u64; 2]>,
     tls: Option<TlsProbes>,
     ticked_at: Instant,
+    lost_events: u64,
 }
 
 impl HttpProbe {
@@ -59,6 +60,7 @@ impl HttpProbe {
             reassembler: Reassembler::new(config),
             tls,
             ticked_at: Instant::now(),
+            lost_events: 0,
         })
     }
 
@@ -76,9 +78,12 @@ impl HttpProbe {
         }
         if self.ticked_at.elapsed() >= TICK_INTERVAL {
             self.ticked_at = Instant::now();
+            let (now, lost) = (RealClock::new().now().wall, self.probe.lost());
+            if std::mem::replace(&mut self.lost_events, lost) != lost {
+                self.reassembler.note_loss(now);
+            }
             // With a backlog, timeouts follow the time of the events.
-            self.reassembler
-                .tick(newest.unwrap_or_else(|| RealClock::new().now().wall));
+            self.reassembler.tick(newest.unwrap_or(now));
             if let Some(tls) = &mut self.tls {
                 tls.rescan(&mut self.probe)?;
             }

@@ -30,7 +30,7 @@ impl Default for Config {
     }
 }
 
-/// Tells the source which bytes it need not copy. It may ignore this.
+/// The bytes that the source need not copy. It may ignore the hint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SkipHint {
     /// The connection.
@@ -73,6 +73,7 @@ pub struct Reassembler {
     connections: HashMap<u64, Box<Connection>>,
     memory: usize,
     max_memory: usize,
+    last_loss: Option<Timestamp>,
     out: Output,
 }
 
@@ -84,6 +85,7 @@ impl Reassembler {
             connections: HashMap::new(),
             memory: 0,
             max_memory: config.max_memory,
+            last_loss: None,
             out: Output {
                 max_body: config.max_body,
                 ..Output::default()
@@ -123,6 +125,11 @@ impl Reassembler {
         });
     }
 
+    /// Records that the source lost chunks before `time`. An earlier request may only seem to be pending.
+    pub fn note_loss(&mut self, time: Timestamp) {
+        self.last_loss = Some(time);
+    }
+
     /// Reports all pending requests as unfinished, and forgets all connections.
     pub fn finish(&mut self) {
         for id in self.ids_by_age() {
@@ -150,7 +157,10 @@ impl Reassembler {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let pending = || self.connections.values().flat_map(|connection| connection.pending());
-        let oldest = pending().map(|exchange| &exchange.flow).min_by_key(|flow| flow.started);
+        let flows = pending().map(|exchange| &exchange.flow);
+        let oldest = flows
+            .filter(|flow| Some(flow.started) > self.last_loss)
+            .min_by_key(|flow| flow.started);
         Stats {
             pending: pending().count() as u64,
             oldest_pending: oldest.map(|flow| PendingRequest {

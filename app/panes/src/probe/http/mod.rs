@@ -280,7 +280,7 @@ impl View for HttpView {
         }
         vec![
             Chart::new("requests/s", Unit::Number, Role::TextInfo, &self.feed.requests.series),
-            Chart::new("max latency", Unit::Seconds, Role::TextWarn, &self.feed.latency),
+            Chart::new("slowest", Unit::Seconds, Role::TextWarn, &self.feed.latency),
             Chart::new("5xx/s", Unit::Number, Role::Http5xx, &self.feed.server_errors.series),
         ]
     }

@@ -182,6 +182,8 @@ fn memory_is_bounded_and_forgotten_requests_are_reported() {
         (stats.flows + stats.pending, stats.oldest_pending.unwrap().path.as_str()),
         (20_000, "/hung")
     );
+    source.reassembler.note_loss(source.template.time);
+    assert_eq!(source.reassembler.stats().oldest_pending, None);
     source.ok(&"x".repeat(1000));
     let last = source.reassembler.take_flows().pop().unwrap().flow;
     assert_eq!((last.response.body.len(), last.response.size), (MAX_BODY, 1000));
