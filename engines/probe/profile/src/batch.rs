@@ -66,8 +66,8 @@ impl Quality {
                 file.as_str()
             }
         }))
-        .join(" and ");
-        (!names.is_empty()).then(|| format!("callers are missing: build {names} with frame pointers"))
+        .join(", ");
+        (!names.is_empty()).then(|| format!("callers are missing; build with frame pointers: {names}"))
     }
 }
 

@@ -117,7 +117,12 @@ fn shorten(name: &str, columns: usize) -> String {
         }
         previous = c;
     }
+    let bare = bare.replace("::::", "::");
     let mut rest = bare.trim_end_matches(" const").trim_matches(':');
+    // A template's name starts with its return type.
+    while let Some((_, tail)) = rest.split_once(' ').filter(|(_, tail)| tail.contains("::")) {
+        rest = tail;
+    }
     while width(rest) > columns
         && let Some((_, tail)) = rest.split_once("::").filter(|(_, tail)| !tail.starts_with('{'))
     {
@@ -181,9 +186,9 @@ impl Painter<'_> {
                 FrameKind::Jit => " [j]",
                 FrameKind::User | FrameKind::Unnamed => "",
             };
+            let name = shorten(name, columns);
             let labels = [format!("{name}{tag} {samples}"), format!("{name}{tag}")];
-            let fitting = labels.into_iter().find(|label| width(label) <= columns);
-            fitting.unwrap_or_else(|| shorten(name, columns))
+            labels.into_iter().find(|label| width(label) <= columns).unwrap_or(name)
         };
         let rest = canvas.styled(cells, edge, style);
         // In a very narrow frame, an ellipsis would take the place of most of the name.
@@ -368,6 +373,7 @@ mod tests {
         assert_eq!(shorten(name, 80), name);
         assert_eq!(shorten(name, 22), "std::vector::push_back");
         assert_eq!(shorten(name, 5), "push_back");
+        assert_eq!(shorten("a::B a::(anonymous namespace)::run<int>(int)", 20), "a::run");
         assert_eq!(shorten("<a::B as core::ops::Fn<fn() -> u8>>::call", 10), "call");
         assert_eq!(shorten("tokio::park::run::{{closure}}", 10), "run::{{closure}}");
         assert_eq!(shorten("Less::operator<(Key)", 10), "Less::operator<(Key)");

@@ -205,7 +205,7 @@ fn stacks_without_frame_pointers_count_as_broken() {
     run.wait_for("spin", 100);
     assert!(run.broken_percent().unwrap() > 85.0, "{:#?}", run.stacks);
     let hint = run.profile.quality.unwrap().hint().unwrap();
-    assert_eq!(hint, "callers are missing: build workload with frame pointers");
+    assert_eq!(hint, "callers are missing; build with frame pointers: workload");
 }
 
 #[test]
