@@ -49,7 +49,7 @@ impl Session {
             Some(_) => ("q", "quit"),
             None => ("t l", "live"),
         };
-        super::verbs::hints(&[("< >", "a second"), ("{ }", "a minute"), leave])
+        super::verbs::hints(&[("< >", "a second"), leave, ("{ }", "a minute")])
     }
 
     /// Returns a pane that can show the record of a finding, for when the one that published it is closed.

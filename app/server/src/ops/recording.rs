@@ -423,7 +423,9 @@ impl Session {
             next = Some(now);
         }
         for (id, tape) in self.ops.tapes.panes.iter_mut().filter(|(_, tape)| tape.has_tape) {
-            let Some(slot) = self.slots.get_mut(id) else { continue };
+            let Some(slot) = self.slots.get_mut(id).filter(|slot| !slot.is_lazy()) else {
+                continue;
+            };
             let published = tape.outlet.published();
             let again = match slot.pane.terminal() {
                 Some(terminal) => tape.follow_terminal(terminal, now),
