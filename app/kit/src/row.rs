@@ -17,6 +17,7 @@ pub struct Column {
     alias: Option<&'static str>,
     pub(crate) max_width: Option<u16>,
     pub(crate) min_table_width: u16,
+    pub(crate) keeps_end: bool,
 }
 
 impl Column {
@@ -31,6 +32,7 @@ impl Column {
             alias: None,
             max_width: None,
             min_table_width: 0,
+            keeps_end: false,
         }
     }
 
@@ -50,7 +52,7 @@ impl Column {
         self
     }
 
-    /// Lets it grow to this width. A table with such columns gives its spare width to them, from left to right.
+    /// Lets it grow to this width. A table with such columns shares its spare width equally among them.
     #[must_use]
     pub const fn up_to(mut self, width: u16) -> Self {
         self.max_width = Some(width);
@@ -61,6 +63,13 @@ impl Column {
     #[must_use]
     pub const fn from_table_width(mut self, width: u16) -> Self {
         self.min_table_width = width;
+        self
+    }
+
+    /// Cuts a long text at its start instead of its end, as suits paths.
+    #[must_use]
+    pub const fn keep_end(mut self) -> Self {
+        self.keeps_end = true;
         self
     }
 

@@ -14,6 +14,14 @@ use crate::{
 /// Columns before the first cell, for the pointer and the mark.
 const GUTTER: u16 = 2;
 
+/// Returns the end of a text after an ellipsis, or `None` if the whole text fits.
+fn cut_start(text: &str, columns: usize) -> Option<String> {
+    let starts = text.char_indices().rev().map(|(start, _)| start);
+    let fitting = starts.take_while(|start| width(&text[*start..]) < columns);
+    let start = (width(text) > columns).then(|| fitting.last())??;
+    Some(format!("\u{2026}{}", &text[start..]))
+}
+
 /// The selection and scroll position of a table. The rows belong to the caller.
 #[derive(Debug, Default)]
 pub struct Table {
@@ -117,9 +125,11 @@ impl Table {
         if columns.iter().any(|column| column.max_width.is_some()) {
             fitted[0].1 = first.width.min(rest);
             rest -= fitted[0].1;
-            for (index, width) in &mut fitted {
-                let growth = columns[*index].max_width.unwrap_or(0).saturating_sub(*width).min(rest);
-                (*width, rest) = (*width + growth, rest - growth);
+            let can_grow = |(index, width): &&mut (usize, u16)| Some(*width) < columns[*index].max_width;
+            while rest > 0 && fitted.iter_mut().any(|column| can_grow(&column)) {
+                for (_, width) in fitted.iter_mut().filter(can_grow).take(rest.into()) {
+                    (*width, rest) = (*width + 1, rest - 1);
+                }
             }
             return fitted;
         }
@@ -164,7 +174,11 @@ impl Table {
                 } else {
                     0
                 };
-                canvas.styled(indent(cell, padding), text, style);
+                let cut = columns[index]
+                    .keeps_end
+                    .then(|| cut_start(text, cell.w.into()))
+                    .flatten();
+                canvas.styled(indent(cell, padding), cut.as_deref().unwrap_or(text), style);
                 *rest = indent(*rest, cell_width);
             };
         let mut rest = indent(Rect { h: header, ..area }, GUTTER);

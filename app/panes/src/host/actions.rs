@@ -119,6 +119,10 @@ impl HostView {
             ),
             Item::Unit(unit) => members(Scope::Unit(unit.name.clone()), unit.name.clone()),
             Item::Socket(..) => ("show its process", "process", process()?),
+            Item::Finding(finding) if cx.is_detail_focused() && finding.culprit.is_none() => {
+                let path = finding.cgroup.as_ref()?;
+                members(Scope::Cgroup(Arc::clone(path)), format!("cgroup {path}"))
+            }
             Item::Finding(_) | Item::Service(_) if cx.is_detail_focused() => {
                 ("show it in the process list", "process", process()?)
             }

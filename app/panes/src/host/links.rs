@@ -143,10 +143,14 @@ impl HostView {
 
     /// Returns the panes about the whole machine: the kernel's log, disk latency, and an interface's packets.
     pub(super) fn machine_actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        let mut kernel = spec_or_reason("K", "open the kernel's log", open("kernel".to_owned(), "kernel", &[]));
-        if matches!(cx.selected(), Some(Item::Finding(finding)) if KERNEL_RULES.contains(&finding.rule.as_str())) {
-            kernel = kernel.hint("kernel log");
-        }
+        let rule = match cx.selected() {
+            Some(Item::Finding(finding)) => finding.rule.as_str(),
+            _ => "",
+        };
+        let view = if rule == "oom-kill" { "reports" } else { "log" };
+        let kernel = open("kernel".to_owned(), "kernel", &[("view", view)]);
+        let mut kernel = spec_or_reason("K", "open the kernel's log", kernel);
+        kernel.hint = KERNEL_RULES.contains(&rule).then_some("kernel log");
         let block = open("block".to_owned(), "probe", &[("probe", "block")]);
         let mut all = vec![kernel, spec_or_reason("", "trace the latency of all disks", block)];
         if let Some(Item::Interface(interface)) = cx.selected() {

@@ -102,7 +102,7 @@ struct HostView {
     /// Increases with every change of the snapshot, a query or the live details.
     version: u64,
     overview: RefCell<overview::OverviewCache>,
-    secrets: RefCell<hooks::SecretCache>,
+
     requests: live::Requests,
     /// The finding to select once the state at its time is loaded.
     revealed: Option<hooks::FindingRecord>,
@@ -137,7 +137,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         wake: Arc::clone(&context.wake),
         version: 0,
         overview: RefCell::default(),
-        secrets: RefCell::default(),
+
         requests: live::Requests::default(),
         revealed: None,
     };

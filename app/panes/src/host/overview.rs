@@ -17,6 +17,8 @@ use super::{
 
 /// The rows that a list of top processes needs, with its header and a blank line.
 const MIN_LIST_ROWS: usize = 4;
+/// The width of the text after a gauge, which leaves room for the pressure at 80 columns.
+const FIGURE_WIDTH: usize = 37;
 const WIDE_COLUMNS: u16 = 118;
 /// A lower pane gives all rows of the network tab to a long list of sockets.
 const MIN_NETWORK_CHART_HEIGHT: u16 = 30;
@@ -32,8 +34,6 @@ type CacheKey = (u64, usize, Option<String>);
 pub(super) struct OverviewCache {
     lines: Option<((CacheKey, Size), Vec<Line>)>,
     charts: Option<((u64, usize), Vec<Chart>)>,
-    /// The processes whose command lines are in `lines`.
-    pub(super) processes: Vec<Item>,
 }
 
 impl HostView {
@@ -56,16 +56,16 @@ impl HostView {
     pub(super) fn cached_overview(&self, size: Size, cx: &Context) -> Vec<Line> {
         let selected = cx.selected_row().map(|row| row.key.clone());
         let key = ((self.version, cx.main_tab(), selected), size);
-        let OverviewCache { lines, processes, .. } = &mut *self.overview.borrow_mut();
+        let lines = &mut self.overview.borrow_mut().lines;
         lines.take_if(|(cached, _)| *cached != key);
         let build = || {
-            processes.clear();
             let lines = match (self.state(), cx.main_tab()) {
                 (None, FINDINGS) => wrapped(&self.missing_state_text(), size.cols, Role::TextDim),
-                (Some(state), FINDINGS) => self.dashboard(state, size, cx.selected(), processes),
+                (Some(state), FINDINGS) => self.dashboard(state, size, cx.selected()),
                 (Some(state), DISKS) if !self.is_small() => devices(TableKind::Disks, state, size),
                 (Some(state), NETWORK) if !self.is_small() && self.lists[NETWORK].origin.is_none() => {
-                    let rows = size.rows.min(self.size.rows / 4);
+                    let is_long = self.lists[NETWORK].rows(state).table.len() > SHORT_LIST_ROWS;
+                    let rows = size.rows.min(self.size.rows / if is_long { 4 } else { 3 });
                     devices(TableKind::Interfaces, state, Size::new(size.cols, rows))
                 }
                 _ => Vec::new(),
@@ -113,13 +113,7 @@ impl HostView {
     }
 
     /// Returns the verdict or the selected finding's evidence, the headline figures and the top processes.
-    fn dashboard(
-        &self,
-        state: &Arc<HostState>,
-        size: Size,
-        selected: Option<&Item>,
-        shown: &mut Vec<Item>,
-    ) -> Vec<Line> {
+    fn dashboard(&self, state: &Arc<HostState>, size: Size, selected: Option<&Item>) -> Vec<Line> {
         let rows = usize::from(size.rows);
         if rows == 0 {
             return Vec::new();
@@ -130,7 +124,7 @@ impl HostView {
             _ => Vec::new(),
         };
         let mut figures = figures(state);
-        if rows > lines.len() + figures.len() + MIN_LIST_ROWS {
+        if rows > lines.len() + figures.len() + 1 {
             lines.push(Line::new());
         }
         let spare = rows.saturating_sub(lines.len() + figures.len());
@@ -152,7 +146,6 @@ impl HostView {
                 spare - 2
             };
             figures.extend(table_lines(&top, size.cols, count));
-            shown.extend(top.rows().map(|row| row.item.clone()));
         }
         lines.extend(figures);
         lines
@@ -170,14 +163,14 @@ pub(super) fn wrapped(text: &str, columns: u16, role: Role) -> Vec<Line> {
     rows.into_iter().map(|row| line(&text[row], role)).collect()
 }
 
+/// Returns a finding's evidence and advice, one sentence per line, in at most a quarter of the rows.
 fn evidence(finding: &Finding, size: Size) -> Vec<Line> {
-    let sentences = finding.evidence.iter().chain(&finding.advice);
-    let rows = sentences.flat_map(|text| wrapped(text, size.cols.saturating_sub(3), Role::TextDim));
-    let indent = |mut row: Line| {
-        row.insert(0, ("   ".to_owned(), Role::TextDim));
-        row
-    };
-    rows.take(usize::from(size.rows / 4).max(2)).map(indent).collect()
+    let (limit, columns) = (usize::from(size.rows / 4).max(2), size.cols.saturating_sub(3));
+    let advice = finding.advice.iter().filter(|text| width(text) <= usize::from(columns));
+    let sentences = finding.evidence.iter().chain(advice).take(limit);
+    sentences
+        .map(|text| line(format!("   {text}"), Role::TextDim))
+        .collect()
 }
 
 fn label(text: &str) -> (String, Role) {
@@ -200,7 +193,7 @@ fn figures(state: &Arc<HostState>) -> Vec<Line> {
             (filled, role.unwrap_or(Role::TextInfo)),
             (empty, Role::TextDim),
             (format!(" {:>4}  ", percent_text(percent)), role.unwrap_or(Role::Text)),
-            (format!("{text:<39} "), Role::Text),
+            (format!("{text:<FIGURE_WIDTH$} "), Role::Text),
             (
                 format!("pressure {}", percent_text(pressure)),
                 pressure.and_then(wait_role).unwrap_or(Role::TextDim),
@@ -234,7 +227,8 @@ fn figures(state: &Arc<HostState>) -> Vec<Line> {
     let fullest = usages.max_by(|a, b| a.0.total_cmp(&b.0));
     let throughput = format!("r {} w {}", rate(point.disk_read), rate(point.disk_write));
     let mount = fullest.map_or_else(|| "-".to_owned(), |(_, mount)| escape_line(mount));
-    let disk = format!("{} \u{b7} {throughput}", fit(&mount, 14, "\u{2026}"));
+    let room = FIGURE_WIDTH.saturating_sub(throughput.len() + 3);
+    let disk = format!("{} \u{b7} {throughput}", fit(&mount, room, "\u{2026}"));
 
     let established = sample.tcp.map(|tcp| format::plural(tcp.established, "connection"));
     let network = format!(
@@ -246,7 +240,12 @@ fn figures(state: &Arc<HostState>) -> Vec<Line> {
     vec![
         gauge("cpu", point.cpu.map(f64::from), cpu, point.cpu_pressure),
         gauge("memory", memory_percent, memory_text, point.memory_pressure),
-        gauge("disk", fullest.map(|(percent, _)| percent), disk, point.io_pressure),
+        gauge(
+            "disk",
+            fullest.map(|(percent, _)| percent.ceil()),
+            disk,
+            point.io_pressure,
+        ),
         vec![label("network"), (network, Role::Text)],
     ]
 }

@@ -1,11 +1,6 @@
 //! The host's tables as rows of the kit. Only the rows on the screen are formatted.
 
-use std::{
-    borrow::Cow,
-    cell::{OnceCell, RefCell},
-    collections::BTreeSet,
-    sync::Arc,
-};
+use std::{borrow::Cow, cell::OnceCell, sync::Arc};
 
 use qd_core::{Severity, Value};
 use qd_host_model::{HostState, SocketState};
@@ -66,16 +61,15 @@ impl List {
         self.rows.get_or_init(|| {
             let mut table = Table::new(self.kind, state, &self.query);
             let is_missing = |item: &Item| match item {
-                Item::Process(process) => state.sample.process(process.id).is_none(),
+                Item::Process(process) => {
+                    process.id.since_boot() <= state.sample.uptime && state.sample.process(process.id).is_none()
+                }
                 _ => table.position(&item.key()).is_none(),
             };
             if let Some((index, item)) = self.kept.clone().filter(|(_, item)| is_missing(item)) {
                 table.insert(index, item);
             }
-            Rows {
-                table,
-                requested: RefCell::default(),
-            }
+            Rows { table }
         })
     }
 
@@ -88,8 +82,6 @@ impl List {
 
 pub(super) struct Rows {
     pub(super) table: Table,
-    /// The indexes of the rows that were formatted.
-    pub(super) requested: RefCell<BTreeSet<usize>>,
 }
 
 impl RowSource<Item> for Rows {
@@ -99,7 +91,7 @@ impl RowSource<Item> for Rows {
 
     fn row(&self, index: usize) -> Option<Cow<'_, Row<Item>>> {
         let source = self.table.row(index)?;
-        self.requested.borrow_mut().insert(index);
+
         let (kind, mut row) = (self.table.kind(), Row::new(source.item.key(), source.item.clone()));
         if let Item::Finding(finding) = source.item {
             row.time = Some(finding.since);
@@ -150,7 +142,11 @@ pub(super) fn columns(kind: TableKind, table: Option<&Table>) -> Vec<qd_kit::Col
         } else {
             let rows = table.into_iter().flat_map(Table::rows).take(MEASURED_ROWS);
             let widest = rows.map(|row| width(&cell_text(kind, &row, column))).max();
-            let widest = widest.unwrap_or(0).clamp(column.label.len(), 100) as u16;
+            let is_partial = table.is_some_and(|table| table.len() > MEASURED_ROWS);
+            let widest = widest
+                .unwrap_or(0)
+                .max(if is_partial { column.width.into() } else { 0 });
+            let widest = widest.clamp(column.label.len(), 100) as u16;
             match kind {
                 // The first rows change every second, and the columns must not jump with them.
                 TableKind::Processes if table.and_then(|table| table.row(0)?.depth).is_none() => new(column.width - 1),
@@ -158,6 +154,10 @@ pub(super) fn columns(kind: TableKind, table: Option<&Table>) -> Vec<qd_kit::Col
                 _ if column.format == Format::Time => new(widest - 1),
                 _ => new(widest.min(column.width).max(2) - 1).up_to(widest + 2),
             }
+        };
+        let converted = match column.label {
+            "cgroup" | "mount" | "local" => converted.keep_end(),
+            _ => converted,
         };
         match column.visibility {
             Visibility::Wide => converted.from_table_width(WIDE_TABLE),

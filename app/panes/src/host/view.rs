@@ -208,16 +208,24 @@ impl View for HostView {
         let time = self
             .live_blocker()
             .map(|_| format!("at {}", format::clock(state.sample.time)));
-        Vec::from_iter(filter.into_iter().chain([problems]).chain(time)).join(" \u{b7} ")
+        let notices = Some(self.notices().len() as u64).filter(|count| *count > 0 && self.is_small());
+        let notices = notices.map(|count| format!("{} (i)", format::plural(count, "notice")));
+        Vec::from_iter(filter.into_iter().chain([problems]).chain(notices).chain(time)).join(" \u{b7} ")
     }
 
     fn summary(&self, cx: &Context) -> Option<Line> {
-        let (own, notices) = (self.tab_summary(cx.tab()), self.notices());
-        let own = own.filter(|_| !self.is_small());
+        // The frame of a small pane has the number of notices.
+        if self.is_small() {
+            return None;
+        }
+        let (own, notices) = (
+            self.tab_summary(cx.tab()).filter(|_| !cx.is_detail_open()),
+            self.notices(),
+        );
         let notice = match notices[..] {
             [] => None,
-            [only] => Some(format!("i: {only}")),
-            [first, ..] => Some(format!("i shows {} notices: {first}", notices.len())),
+            [only] => Some(format!("notice (i): {only}")),
+            [first, ..] => Some(format!("{} notices (i): {first}", notices.len())),
         };
         let parts = Vec::from_iter(own.into_iter().chain(notice));
         (!parts.is_empty()).then(|| line(parts.join(" \u{b7} "), Role::TextDim))

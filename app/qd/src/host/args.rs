@@ -12,7 +12,6 @@ const MIN_DURATION: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Args)]
 #[command(
-    args_conflicts_with_subcommands = true,
     after_help = "Without a command, this opens the host pane in a session. Elsewhere it prints the findings, a summary \
                   and the top processes, to which --filter, --sort and --tree then apply."
 )]
@@ -20,7 +19,7 @@ pub(crate) struct HostArgs {
     #[command(subcommand)]
     pub(super) command: Option<HostCommand>,
     /// Print instead of opening a pane, even in a session
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub(super) headless: bool,
     #[command(flatten)]
     pub(super) table: TableArgs,
@@ -45,6 +44,20 @@ pub(super) struct TableArgs {
 }
 
 impl TableArgs {
+    /// Adds the flags that were given before the command.
+    pub(super) fn merged(&self, outer: &Self) -> Self {
+        Self {
+            json: self.json || outer.json,
+            filter: FilterArgs {
+                filter: [&outer.filter.filter[..], &self.filter.filter].concat(),
+                view: self.filter.view.clone().or_else(|| outer.filter.view.clone()),
+            },
+            sort: [&outer.sort[..], &self.sort].concat(),
+            tree: self.tree || outer.tree,
+            duration: self.duration.or(outer.duration),
+        }
+    }
+
     /// Returns whether a flag is set that has no meaning for a pane.
     pub(super) fn needs_output(&self) -> bool {
         self.json || self.tree || self.duration.is_some() || !self.sort.is_empty()

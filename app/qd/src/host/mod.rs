@@ -20,11 +20,13 @@ use crate::{Failure, cli::Cli, output, pane};
 /// The default time between the two samples that give a table its rates.
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
 const TOP_PROCESSES: usize = 10;
+/// The width at which the overview cuts command lines when its output is not a terminal.
+const OVERVIEW_WIDTH: usize = 160;
 
 pub(crate) fn run(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
     match &args.command {
-        Some(HostCommand::Findings { table, follow: true }) => follow(table),
-        Some(command) => print_table(command.kind(), command.args()),
+        Some(HostCommand::Findings { table, follow: true }) => follow(&table.merged(&args.table)),
+        Some(command) => print_table(command.kind(), &command.args().merged(&args.table)),
         None if pane::should_open(args.headless || args.table.needs_output()) => open_pane(cli, args),
         None => print_overview(&args.table),
     }
@@ -80,7 +82,7 @@ fn print_table(kind: TableKind, args: &TableArgs) -> Result<(), Failure> {
     } else if kind == TableKind::Findings {
         output::print_data(&text::findings(&table));
     } else {
-        output::print_data(&text::table(&table, &query.order(kind)));
+        output::print_data(&text::table(&table, &query.order(kind), None));
     }
     print_notices(&state.sample);
     Ok(())
@@ -98,7 +100,7 @@ fn print_overview(args: &TableArgs) -> Result<(), Failure> {
         let parts = [
             text::findings(&findings),
             text::summary(&state),
-            text::table(&processes, &query.order(TableKind::Processes)),
+            text::table(&processes, &query.order(TableKind::Processes), Some(OVERVIEW_WIDTH)),
         ];
         output::print_data(&parts.join("\n"));
     }

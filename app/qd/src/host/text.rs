@@ -24,9 +24,10 @@ fn finish_line(line: &str, columns: Option<usize>) -> String {
     format!("{}\n", fit(line.trim_end(), columns.unwrap_or(usize::MAX), "\u{2026}"))
 }
 
-/// Formats a table. The column that it is sorted by is always included.
-pub(super) fn table(table: &Table, order: &[Sort]) -> String {
-    let limit = terminal_width();
+/// Formats a table whose lines are cut to the terminal's width, or else to `pipe_width`. The column that it is sorted by
+/// is always included.
+pub(super) fn table(table: &Table, order: &[Sort], pipe_width: Option<usize>) -> String {
+    let limit = terminal_width().or(pipe_width);
     let is_shown = |column: &&Column| match column.visibility {
         Visibility::Always => true,
         Visibility::Wide => limit.is_none_or(|columns| columns >= WIDE_TERMINAL),

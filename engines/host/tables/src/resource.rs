@@ -75,11 +75,19 @@ impl Resource {
         self
     }
 
-    /// Formats the further figures in one line.
+    /// Formats the amount in use and the further figures in one line.
     #[must_use]
     pub fn details(&self) -> String {
         let text = |metric: &Metric| format!("{} {}", metric.label, metric.text());
-        Vec::from_iter(self.metrics.iter().map(text)).join("  ")
+        let used = Format::Number.text(&self.used, Timestamp::default());
+        let amount = match &self.total {
+            Value::Null => None,
+            Value::Bytes(Bytes(0)) => return "none".to_owned(),
+            // systemd raises the limit on open files to the largest possible value.
+            Value::Uint(total) if *total >= 1 << 62 => Some(format!("{used}, no limit")),
+            total => Some(format!("{used} of {total}")),
+        };
+        Vec::from_iter(amount.into_iter().chain(self.metrics.iter().map(text))).join("  ")
     }
 }
 
@@ -107,7 +115,7 @@ pub fn resources(interval: &Interval<'_>) -> Vec<Resource> {
         .map(|(percent, cpus)| percent * f64::from(cpus) / 100.0);
     (all[0].used, all[0].total) = (busy.into(), cpus.into());
     let cores = 0..sample.cpu.as_ref().map_or(0, |cpu| cpu.cores.len());
-    // The indexes shift when a CPU goes offline.
+    // The indexes shift when a CPU goes offline, so rates need the same number in both samples.
     let core = |index| move |cpu: &Cpu| (cpu.cores.len() == cores.end).then_some(index);
     all.extend(
         cores

@@ -15,7 +15,7 @@ pub(crate) const FINDINGS: &[Column] = &[
         .width(25),
     column!("since", "since", Time, "when it began", |Finding(f), _| f.since).shown_as(since),
     column!("for", "duration_seconds", Duration, "how long it has lasted", |Finding(f), i| duration(f, i))
-        .shown_as(duration_text).width(7),
+        .shown_as(duration_text).width(7).wide(),
     column!("rule", "rule", Name, "the rule's name", |Finding(f), _| f.rule.as_str()).wide(),
     column!("evidence", "", Text, "the figures behind it", |Finding(f), _| f.evidence.join(" ")).wide(),
     column!("severity", "severity", Severity, "warn or error", |Finding(f), _| f.severity.name()).detail(),
@@ -56,13 +56,7 @@ fn duration_text(item: &Item, interval: &Interval<'_>) -> Option<String> {
 pub(crate) const SYSTEM: &[Column] = &[
     column!("resource", "resource", Name, "the resource", |Resource(r), _| r.name.as_str()).width(15),
     column!("use", "percent", Percent, "the share in use, or of time spent waiting", |Resource(r), _| r.percent),
-    column!("used", "used", Number, "the amount in use", |Resource(r), _| r.used.clone()).width(7),
-    column!("total", "total", Number, "the capacity", |Resource(r), _| r.total.clone()).shown_as(total).width(8),
+    column!("used", "used", Number, "the amount in use", |Resource(r), _| r.used.clone()).detail(),
+    column!("total", "total", Number, "the capacity", |Resource(r), _| r.total.clone()).detail(),
     column!("details", "", Text, "further figures", |Resource(r), _| r.details()),
 ];
-
-/// systemd raises the limit on open files to the largest possible value.
-fn total(item: &Item, _: &Interval<'_>) -> Option<String> {
-    let Item::Resource(resource) = item else { return None };
-    matches!(resource.total, qd_core::Value::Uint(total) if total >= 1 << 62).then(|| "no limit".to_owned())
-}

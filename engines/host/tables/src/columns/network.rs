@@ -30,10 +30,10 @@ pub(crate) const SOCKETS: &[Column] = &[
     column!("proto", "protocol", Name, "tcp, udp or unix", |Socket(s), _| protocol_name(s.protocol)).width(5),
     column!("state", "state", Name, "listen, established and so on", |Socket(s), _| socket_state_name(s.state))
         .width(11),
-    column!("process", "process", Name, "its owner's name", |Socket(s), i| owner_name(s, i)).width(8),
-    column!("pid", "pid", Id, "its owner's pid", |Socket(s), _| s.owner.map(|id| id.pid)),
+    column!("process", "process", Name, "its owner's name", |Socket(s), i| owner_name(s, i)).width(10),
+    column!("pid", "pid", Id, "its owner's pid", |Socket(s), _| s.owner.map(|id| id.pid)).wide(),
     column!("recvq", "receive_queue", Number, "unread bytes, or connections that wait to be accepted",
-        |Socket(s), _| s.receive_queue).width(7),
+        |Socket(s), _| s.receive_queue).width(6),
     column!("sendq", "send_queue", Number, "unacknowledged bytes, or a listener's backlog limit",
         |Socket(s), _| s.send_queue).width(7).wide(),
     column!("drops", "drops", Number, "dropped packets or refused connection attempts", |Socket(s), _| s.drops)

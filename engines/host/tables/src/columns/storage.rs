@@ -6,7 +6,7 @@ use qd_core::Bytes;
 use qd_host_model::{Filesystem, FilesystemUsage, Interval};
 
 use super::whole_seconds;
-use crate::{Column, column::byte_rate};
+use crate::{Column, Item, column::byte_rate};
 
 #[rustfmt::skip]
 pub(crate) const DISKS: &[Column] = &[
@@ -30,7 +30,7 @@ pub(crate) const DISKS: &[Column] = &[
 pub(crate) const FILESYSTEMS: &[Column] = &[
     column!("mount", "mount_point", Name, "the mount point", |Filesystem(f), _| f.mount_point.as_str()).width(14),
     column!("use", "used_percent", Percent, "the share of space in use, as in df",
-        |Filesystem(f), _| f.usage.and_then(|u| u.used_percent())),
+        |Filesystem(f), _| f.usage.and_then(|u| u.used_percent())).shown_as(rounded_up),
     column!("size", "size_bytes", Bytes, "the capacity", |Filesystem(f), _| size(f, |u| u.size)),
     column!("used", "used_bytes", Bytes, "the space in use", |Filesystem(f), _| size(f, |u| u.used)).wide(),
     column!("free", "available_bytes", Bytes, "the space that users other than root can fill",
@@ -49,6 +49,14 @@ pub(crate) const FILESYSTEMS: &[Column] = &[
     column!("unresponsive", "unresponsive_seconds", Duration, "for how long it has not responded",
         |Filesystem(f), _| f.unresponsive_for.map(whole_seconds)).detail(),
 ];
+
+/// Rounds up, as `df` does.
+fn rounded_up(item: &Item, _: &Interval<'_>) -> Option<String> {
+    let Item::Filesystem(filesystem) = item else {
+        return None;
+    };
+    Some(format!("{}%", filesystem.usage?.used_percent()?.ceil()))
+}
 
 fn size(filesystem: &Filesystem, field: fn(FilesystemUsage) -> u64) -> Option<Bytes> {
     filesystem.usage.map(field).map(Bytes)
