@@ -176,7 +176,6 @@ fn resolve(exit: Exit, now: Instant, sample: &Sample, earlier: &[Arc<Process>]) 
             ppid: exit.ppid?,
             info: Arc::clone(&original.info),
             state: 'Z',
-            threads: 1,
             ..Process::default()
         };
         process.id.pid = exit.pid;

@@ -67,11 +67,7 @@ pub(crate) fn inspect(pid: u32) -> Option<Inspection> {
         },
         ppid: u32::try_from(number(4)?).ok()?,
         info: Arc::new(info),
-        state: rest.chars().next()?,
-        nice: fields.get(19 - 3)?.parse().ok()?,
-        threads: u32::try_from(number(20)?).ok()?,
-        virtual_size: number(23)?,
-        rss: number(24)?.saturating_mul(rustix::param::page_size() as u64),
+        state: 'Z',
         ..Process::default()
     };
     Some(Inspection {

@@ -41,7 +41,8 @@ pub struct Finding {
     pub unit: Option<String>,
     /// When it began.
     pub since: Timestamp,
-    /// Whether it was already present in the first sample, so that it began at `since` or before.
+    /// Whether it was already present in the first sample, so that it began at `since` or before. It is false
+    /// when the exact time is on record, as that of an OOM kill is.
     pub began_earlier: bool,
     /// When it ended.
     pub ended: Option<Timestamp>,

@@ -69,7 +69,8 @@ pub struct Process {
     pub state: char,
     /// The nice value.
     pub nice: i8,
-    /// The number of threads.
+    /// The number of threads. It is 0 for a process that ended before it was sampled, of which only the identity, parent
+    /// and `info` are known.
     pub threads: u32,
     /// The CPU time in user and kernel mode.
     pub cpu_time: Duration,

@@ -39,7 +39,7 @@ impl<'a> Consumer<'a> {
         if rate < MIN_RATE {
             return None;
         }
-        let is_through_children = activity.rate(|step| step.children_cpu) > rate / 2.0;
+        let is_through_children = activity.rate(|step| step.children_cpu) > rate / 4.0;
         let run = if is_through_children {
             // A child's time arrives at once when it ends, so one interval proves nothing.
             let run = activity.run(WINDOW, Step::all_cpu, |step| {
@@ -77,8 +77,13 @@ impl<'a> Consumer<'a> {
 
     /// Returns whether it would use more if other processes left it room.
     fn is_contending(&self, cpus: f64) -> bool {
-        let is_large = self.run.rate >= (cpus / 4.0).max(0.5);
-        self.run.is_always_runnable || is_large && (self.is_through_children || self.activity.process.threads > 1)
+        // The state shows only whether the main thread runs, and not the other threads or the children.
+        let floor = match (self.is_through_children, self.activity.process.threads) {
+            (true, _) => 0.35,
+            (false, 2..) => (cpus / 4.0).max(0.5),
+            (false, _) => f64::INFINITY,
+        };
+        self.run.is_always_runnable || self.run.rate >= floor
     }
 }
 

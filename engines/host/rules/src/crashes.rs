@@ -34,6 +34,7 @@ const PREDICATES: &[&str] = &[
     "clang++",
     "cmp",
     "conftest",
+    "curl",
     "diff",
     "egrep",
     "expr",
@@ -68,7 +69,9 @@ const PREDICATES: &[&str] = &[
     "stat",
     "systemctl",
     "test",
+    "tmux: client",
     "tty",
+    "wget",
     "which",
     "zgrep",
 ];
@@ -184,8 +187,8 @@ impl FailureSeries {
             return false;
         }
         let delays = |failures: usize| self.failures.iter().take(failures - 1).map(|it| it.restart_delay);
-        // Processes that overlap are parallel jobs.
-        if delays(needed).all(|delay| (-0.05..=PROMPT_RESTART).contains(&delay)) {
+        // Processes that overlap by more than the error of their times are parallel jobs.
+        if delays(needed).all(|delay| (-0.15..=PROMPT_RESTART).contains(&delay)) {
             return true;
         }
         let is_regular = |(later, earlier): (f64, f64)| earlier > 0.0 && (0.9..2.2).contains(&(later / earlier));
@@ -313,12 +316,12 @@ fn describe(context: &Context<'_>, series: &FailureSeries) -> Observation {
         (Some(signal), _) => {
             let signal = signal_name(signal);
             (
-                format!("Crash loop: killed by {signal} {count} times"),
+                format!("Crash loop: {count} exits by {signal}"),
                 format!("was killed by {signal}"),
             )
         }
         (None, Some(code)) => (
-            format!("Crash loop: exited with status {code} {count} times"),
+            format!("Crash loop: {count} exits with status {code}"),
             format!("exited with status {code}"),
         ),
         (None, None) => (

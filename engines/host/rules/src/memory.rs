@@ -15,8 +15,9 @@ use crate::{
 
 /// The memory that a process may have had right after its start.
 const BASE_MEMORY: f64 = 32.0 * MIB;
-/// A younger process is starting up, in seconds.
+/// A younger process is starting up, in seconds. The shorter time applies to linear growth, which is rare in a start-up.
 const STARTUP_TIME: f64 = 8.0;
+const LINEAR_STARTUP_TIME: f64 = 3.8;
 /// Growth that exhausts the memory within this many seconds is reported whatever its cause.
 const IMMINENT: f64 = 30.0;
 /// Growth that reaches a cgroup's limit within this many seconds is reported even if it is slow.
@@ -89,8 +90,12 @@ fn is_leak(context: &Context<'_>, process: &Process, trend: &Trend) -> bool {
     if remaining <= IMMINENT {
         return true;
     }
-    // A busy process that grows is usually loading or computing something.
-    if trend.end.cpu - trend.start.cpu >= trend.seconds() / 2.0 {
+    // A process that computes or reads as it grows is usually loading something.
+    let read_rate = context
+        .activities
+        .get(process)
+        .map_or(0.0, |it| it.rate(|step| step.read));
+    if trend.end.cpu - trend.start.cpu >= trend.seconds() / 2.0 || read_rate >= trend.rate() / 2.0 {
         return false;
     }
     let is_lifelong = trend.is_lifelong(process, BASE_MEMORY);
@@ -99,7 +104,12 @@ fn is_leak(context: &Context<'_>, process: &Process, trend: &Trend) -> bool {
     }
     // The thresholds are inexact, so that a leak of exactly that rate is found.
     let relative_rate = 1.1 * trend.rate() / (MEMORY_LEAK.threshold * MIB);
-    context.age(process) >= STARTUP_TIME
+    let startup_time = if trend.is_linear() {
+        LINEAR_STARTUP_TIME
+    } else {
+        STARTUP_TIME
+    };
+    context.age(process) >= startup_time
         && relative_rate >= 1.0
         && (is_lifelong || trend.is_long() || trend.is_linear() && relative_rate >= 4.0)
 }

@@ -61,6 +61,8 @@ pub(crate) struct Observation {
     pub(crate) unit: Option<String>,
     /// When the condition began, if there is evidence for it. The onset time counts from then.
     pub(crate) started: Option<f64>,
+    /// Whether that time was recorded when it happened, rather than estimated.
+    pub(crate) is_start_exact: bool,
     /// Whether the evidence makes the onset time unnecessary.
     pub(crate) is_certain: bool,
 }
@@ -79,6 +81,7 @@ impl Observation {
             cgroup: None,
             unit: None,
             started: None,
+            is_start_exact: false,
             is_certain: false,
         }
     }

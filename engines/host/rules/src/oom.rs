@@ -82,6 +82,7 @@ fn describe(context: &Context<'_>, group: &KillGroup) -> Observation {
     };
     let mut observation = Observation::new(&OOM_KILL, &subject, summary);
     observation.started = Some(group.first_time);
+    observation.is_start_exact = true;
     observation.cgroup.clone_from(&kill.cgroup);
     observation.involved = group.pids.iter().copied().collect();
     if let (Some(name), Some(pid)) = (&kill.name, kill.pid) {

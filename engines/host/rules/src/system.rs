@@ -113,6 +113,7 @@ fn failed_unit(unit: &Unit) -> Option<Observation> {
     (unit.active_state.as_deref() == Some("failed")).then(|| {
         let mut observation = unit_observation(&UNIT_FAILED, unit, format!("{} has failed", unit.name));
         observation.started = unit.changed_at.map(|time| time.as_secs_f64());
+        observation.is_start_exact = unit.changed_at.is_some();
         observation
     })
 }

@@ -345,7 +345,7 @@ pub(crate) static CRASH_LOOP: Rule = Rule {
     unit: "failures",
     onset: Duration::ZERO,
     advice: "Read its log or journal, or run the command by hand, to see why it fails.",
-    same_process_causes: &[&OOM_KILL],
+    same_process_causes: &[&OOM_KILL, &DISK_FULL, &INODES_FULL],
     ..DEFAULTS
 };
 

@@ -55,8 +55,9 @@ impl Entry {
     }
 
     fn shares_process_with(&self, effect: &Entry) -> bool {
-        let pid = effect.observation.culprit_pid();
-        pid.is_some_and(|pid| self.observation.involves(pid))
+        let (cause, effect) = (&self.observation, &effect.observation);
+        let involves = |a: &Observation, b: &Observation| b.culprit_pid().is_some_and(|pid| a.involves(pid));
+        involves(cause, effect) || !std::ptr::eq(cause.rule, effect.rule) && involves(effect, cause)
     }
 
     /// Returns whether this condition is the cause of another, or its more specific form.
@@ -236,6 +237,10 @@ impl Tracker {
             let finding = Arc::new(finding);
             entry.refreshed = now;
             if entry.finding.replace(Arc::clone(&finding)).is_none() {
+                // A finding that was folded for a while returns with the same identity.
+                self.ended.retain(|old| {
+                    (&old.rule, &old.subject, old.since) != (&finding.rule, &finding.subject, finding.since)
+                });
                 events.push(FindingEvent::Began(finding));
             }
         }
@@ -263,7 +268,7 @@ fn build(entry: &Entry, effects: &[&Entry], sample: &Sample) -> Finding {
         cgroup: observation.cgroup.clone(),
         unit: observation.unit.clone(),
         since: sample.time.before(age),
-        began_earlier: earliest.began_earlier,
+        began_earlier: earliest.began_earlier && !earliest.observation.is_start_exact,
         ended: None,
     };
     let related = |effect: &&Entry| format!("Related: {}.", effect.observation.summary);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use qd_host_model::{OomKill, ProcessExit, Unit};
 
-use crate::machine::{SCRIPT, Simulation, at, secs};
+use crate::machine::{MIB, SCRIPT, Simulation, at, secs};
 
 /// Adds an exit with status 1 of a child of the script.
 fn fail<'a>(machine: &'a mut Simulation, pid: u32, command: &str) -> &'a mut ProcessExit {
@@ -111,6 +111,16 @@ fn a_loop_of_oom_kills_is_one_finding() {
         machine.sample.oom_kills.push(kill);
     });
     machine.expect("oom-kill", Some(100));
+}
+
+#[test]
+fn a_script_that_fails_on_the_disk_that_it_filled_is_one_finding() {
+    let mut machine = Simulation::new();
+    machine.mount("tmpfs", 100);
+    let id = machine.process(SCRIPT).id;
+    machine.sample.filesystems[0].writers = vec![(id, "/data/log".to_owned(), 100 * MIB)];
+    machine.run(5, |machine, second| _ = fail(machine, 100 + second, "head"));
+    machine.expect("disk-full", Some(SCRIPT));
 }
 
 #[test]

@@ -58,6 +58,14 @@ fn a_leak_without_a_limit_is_dated_by_its_rate() {
 }
 
 #[test]
+fn a_new_process_that_grows_linearly_is_found_in_four_seconds() {
+    let mut machine = Simulation::new();
+    machine.spawn(100, "app", 0.0);
+    machine.run(4, |machine, _| machine.allocate(100, 10 * MIB));
+    machine.expect("memory-leak", Some(100));
+}
+
+#[test]
 fn leaks_in_large_steps_and_slow_leaks_take_longer() {
     let mut machine = limited(600.0, 256);
     machine.run(12, |machine, second| {
@@ -76,11 +84,13 @@ fn leaks_in_large_steps_and_slow_leaks_take_longer() {
 #[test]
 fn start_ups_computations_mapped_files_and_garbage_collection_are_not_leaks() {
     let mut machine = Simulation::new();
-    for pid in 100..104 {
+    for pid in 100..105 {
         machine.spawn(pid, "app", if pid == 100 { 0.0 } else { 600.0 }).threads = 8;
     }
     machine.run(120, |machine, second| {
-        machine.allocate(100, if second < 6 { 100 * MIB } else { 0 });
+        machine.allocate(100, [200, 120, 90, 60, 50, 30].get(second as usize).unwrap_or(&0) * MIB);
+        machine.allocate(104, 30 * MIB);
+        machine.process(104).io.as_mut().unwrap().read_bytes += 30 * MIB;
         machine.allocate(101, 20 * MIB);
         machine.process(101).cpu_time += secs(0.7);
         machine.process(102).rss += 50 * MIB;
@@ -128,6 +138,6 @@ fn earlier_kills_of_one_program_are_one_finding() {
     machine.sample.oom_kills = vec![kill(-3000.0, 7), kill(-120.0, 8), kill(-60.0, 9)];
     machine.start();
     let finding = machine.expect("oom-kill", Some(9));
-    assert_eq!(finding.since, at(-120.0));
+    assert_eq!((finding.since, finding.began_earlier), (at(-120.0), false));
     assert_eq!(finding.summary, "2 OOM kills: pod ran out of memory");
 }
