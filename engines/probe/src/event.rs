@@ -39,6 +39,19 @@ pub struct EventField {
     pub doc: &'static str,
 }
 
+impl EventField {
+    /// Returns a record's value for display. A failed exec is shown with its path, which its arguments rarely have.
+    pub fn text(&self, record: &Record) -> Option<String> {
+        let value = record.get(self.name)?;
+        match record.get("path") {
+            Some(path) if self.name == "command" && record.severity() > Severity::Info => {
+                Some(format!("{path}: {value}"))
+            }
+            _ => Some(value.to_string()),
+        }
+    }
+}
+
 pub(crate) const fn field(name: &'static str, kind: FieldType, width: u16, doc: &'static str) -> EventField {
     EventField { name, kind, width, doc }
 }

@@ -1,11 +1,13 @@
 //! The probe pane: the events, HTTP requests or CPU profile that a child `qd probe` reports.
 
 mod child;
+mod events;
 mod http;
 mod profile;
 
 use qd_kit::{Field, FieldKind};
 use qd_mux::PaneSpec;
+use qd_probe::EventKind;
 
 use crate::{
     Pane, PaneKind, PaneTemplate, Refused, TimeMode,
@@ -80,8 +82,14 @@ pub(crate) const KIND: PaneKind = PaneKind {
 };
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
-    match option(spec, "probe") {
-        Some("http") => http::open(context, spec),
-        _ => profile::open(context, spec),
+    match option(spec, "probe").unwrap_or("exec") {
+        "http" => http::open(context, spec),
+        "profile" => profile::open(context, spec),
+        name => match EventKind::from_name(name) {
+            Some(kind) => events::open(context, spec, kind),
+            None => Err(Refused(format!(
+                "invalid `probe` option `{name}`: expected exec, open, tcp, signal, block, profile, http, xdp or object"
+            ))),
+        },
     }
 }

@@ -1,10 +1,14 @@
 //! `qd probe`.
 
 mod common;
+mod events;
 mod http;
 mod profile;
 
+use qd_probe::{block, exec, open, signal, tcp};
+
 use crate::{Failure, cli::Cli};
+use common::CommonArgs;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ProbeArgs {
@@ -14,15 +18,36 @@ pub(crate) struct ProbeArgs {
 
 #[derive(Debug, Clone, clap::Subcommand)]
 enum ProbeCommand {
+    /// Trace executed programs with their arguments, failed executions, and exits
+    Exec(CommonArgs),
+    /// Trace the files that processes open, with flags and results
+    Open(CommonArgs),
+    /// Trace TCP connections: connect, accept and close, with bytes and duration
+    Tcp(CommonArgs),
+    /// Trace the signals that processes send and receive, and OOM kills
+    Signal(CommonArgs),
+    /// Measure the latency of each disk, every second and as a histogram
+    Block(CommonArgs),
     /// Sample stacks on the CPU, for a flame graph
     Profile(profile::ProfileArgs),
     /// Show the HTTP/1 requests of a running process, without restarting it
     Http(http::HttpArgs),
+    /// Log the packets that a network interface receives
+    Xdp(events::XdpArgs),
+    /// List or attach your own eBPF object, and print its maps and events as hex
+    Object(events::ObjectArgs),
 }
 
 pub(crate) fn run(cli: &Cli, args: &ProbeArgs) -> Result<(), Failure> {
     match &args.probe {
+        ProbeCommand::Exec(args) => events::run(cli, args, exec::KIND, exec::start),
+        ProbeCommand::Open(args) => events::run(cli, args, open::KIND, open::start),
+        ProbeCommand::Tcp(args) => events::run(cli, args, tcp::KIND, tcp::start),
+        ProbeCommand::Signal(args) => events::run(cli, args, signal::KIND, signal::start),
+        ProbeCommand::Block(args) => events::run(cli, args, block::KIND, block::start),
         ProbeCommand::Profile(args) => profile::run(cli, args),
         ProbeCommand::Http(args) => http::run(cli, args),
+        ProbeCommand::Xdp(args) => events::run_xdp(cli, args),
+        ProbeCommand::Object(args) => events::run_object(cli, args),
     }
 }
