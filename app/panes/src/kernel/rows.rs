@@ -13,14 +13,14 @@ pub(super) type Item = Option<Arc<Entry>>;
 const TIME: Column = Column::new("time", 13, FieldType::Time, "the local time, or the seconds since boot");
 pub(super) const LOG_COLUMNS: &[Column] = &[
     TIME,
-    Column::new("level", 6, FieldType::Severity, "the severity"),
+    Column::new("level", 6, FieldType::Severity, "the severity").from_table_width(60),
     Column::new("message", 12, FieldType::Text, "the line, or a report's summary").up_to(u16::MAX),
 ];
 pub(super) const REPORT_COLUMNS: &[Column] = &[
     TIME,
     Column::new("kind", 12, FieldType::Keyword, "the type of report"),
-    Column::new("task", 16, FieldType::Keyword, "the affected task").from_table_width(70),
-    Column::new("pid", 8, FieldType::Number, "the pid of that task").from_table_width(110),
+    Column::new("task", 16, FieldType::Keyword, "the affected task").from_table_width(100),
+    Column::new("pid", 8, FieldType::Number, "the pid of that task").from_table_width(130),
     Column::new("message", 12, FieldType::Text, "the cause and the blamed function").up_to(u16::MAX),
 ];
 pub(super) const MODULE_COLUMNS: &[Column] = &[
@@ -107,7 +107,8 @@ impl RowSource<Item> for EntryList {
                     None => entry.message().replace('\t', " "),
                 };
                 let level = severity.map_or("-", qd_core::Severity::name);
-                row.text(level).text(message).role(format::severity_role(severity))
+                let role = severity.map_or(Role::Text, |severity| format::severity_role(Some(severity)));
+                row.text(level).text(message).role(role)
             }
         };
         Some(Cow::Owned(row))

@@ -62,6 +62,18 @@ impl Decoder {
         result.map_err(|error| io::Error::new(error.kind(), format!("truncated or invalid gzip data: {error}")))
     }
 
+    /// Returns whether all complete lines have been taken.
+    pub(super) fn has_no_line(&self) -> bool {
+        !self.text[self.consumed..].contains(['\n', '\r'])
+    }
+
+    /// Ends a line that has no terminator. Returns whether there was one. Take all lines first.
+    pub(super) fn end_line(&mut self) -> bool {
+        let is_open = self.consumed < self.text.len();
+        self.text.extend(is_open.then_some('\n'));
+        is_open
+    }
+
     /// Starts again after the file was truncated or replaced. Buffered lines are kept.
     pub(super) fn restart(&mut self) {
         self.text.push('\n');
@@ -94,9 +106,9 @@ impl Decoder {
     }
 }
 
-/// Removes colours and cursor movements, and the NUL bytes that a crash leaves in a file.
+/// Removes colours and cursor movements, the NUL bytes that a crash leaves in a file, and a web page's no-break spaces.
 fn strip_escapes(line: &str) -> String {
-    if memchr::memchr2(0x1b, 0, line.as_bytes()).is_none() {
+    if memchr::memchr3(0x1b, 0, 0xa0, line.as_bytes()).is_none() {
         return line.to_owned();
     }
     let mut text = String::with_capacity(line.len());
@@ -104,6 +116,7 @@ fn strip_escapes(line: &str) -> String {
     while let Some(c) = chars.next() {
         match c {
             '\0' => {}
+            '\u{a0}' => text.push(' '),
             '\x1b' => {
                 let is_last: fn(&char) -> bool = match chars.next() {
                     Some('[') => |c| ('@'..='~').contains(c),

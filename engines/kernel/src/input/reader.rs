@@ -20,6 +20,8 @@ const REPORT_PAUSE: Duration = Duration::from_secs(1);
 /// A console or a followed journal sends its history at once, but does not mark its end. The history counts as read
 /// after the first pause, or after this time.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
+/// A followed file's last line needs no terminator once the file is this old.
+const LINE_TIMEOUT: Duration = Duration::from_secs(2);
 const LINES_PER_STEP: usize = 1024;
 /// Small, because gzip can inflate a chunk a thousandfold.
 const CHUNK_BYTES: usize = 8192;
@@ -109,7 +111,7 @@ impl LogReader {
         if self.progress.0 != self.folder.progress() {
             self.progress = (self.folder.progress(), Instant::now());
         }
-        let is_paused = self.is_idle && self.progress.1.elapsed() >= REPORT_PAUSE;
+        let is_paused = self.is_idle && self.decoder.has_no_line() && self.progress.1.elapsed() >= REPORT_PAUSE;
         if is_paused || matches!(state, Ok(ReadState::End) | Err(_)) {
             self.folder.flush();
         }
@@ -193,8 +195,11 @@ impl LogReader {
                 self.has_input = true;
                 self.decoder.push(&chunk[..length])?;
                 // A full chunk means that more is waiting.
-                let is_done = is_console_dump && is_history_over && length < CHUNK_BYTES;
-                Ok(if is_done { ReadState::End } else { ReadState::Reading })
+                Ok(match is_history_over && length < CHUNK_BYTES {
+                    true if is_console_dump => ReadState::End,
+                    true if !self.is_live => ReadState::Idle,
+                    _ => ReadState::Reading,
+                })
             }
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 Ok(ReadState::Reading)
@@ -216,6 +221,8 @@ impl LogReader {
                     self.input = open_file(path)?;
                 } else if open.len() < file.stream_position()? {
                     file.rewind()?;
+                } else if open.modified()?.elapsed().is_ok_and(|age| age >= LINE_TIMEOUT) && self.decoder.end_line() {
+                    return Ok(ReadState::Reading);
                 } else {
                     if self.is_idle {
                         std::thread::sleep(POLL_INTERVAL);

@@ -46,6 +46,15 @@ pub(super) fn extract(kind: ReportKind, lines: &[Line], headline: usize, oom: Op
         report.frames = frames.map_while(|frame| frame).take(MAX_FRAMES).collect();
         report.blamed = frame::blame(kind, &report.frames, false);
     }
+    if kind == ReportKind::Bug
+        && texts
+            .iter()
+            .any(|text| text.contains("rust_begin_unwind+0x") && !text.contains('?'))
+    {
+        // The panic's own line is missing, and the BUG's location is only that of the panic handler.
+        (report.kind, report.location) = (ReportKind::RustPanic, None);
+        "Rust panic whose message is not in the log".clone_into(&mut report.cause);
+    }
     if kind == ReportKind::Oom && report.oom.is_none() {
         // The trace's task triggered the killer, and must not be taken for its victim.
         (report.task, report.pid) = (None, None);

@@ -16,7 +16,7 @@ const REPORTING: &str = "dump_stack show_stack dump_backtrace show_trace show_re
     fortify_report check_panic_on_warn end_report nmi_panic do_kernel_fault do_bad_area do_tag_check_fault \
     do_mem_abort el1_abort el1_sync el1h_64_sync walk_stackframe check_preemption_disabled this_cpu_preempt_check \
     debug_print_object debug_check_no_ check_usage check_irq_usage register_lock_class might_fault spin_dump \
-    x86_indirect_thunk asm_call_irq";
+    x86_indirect_thunk asm_call_irq retint_kernel";
 /// Whole names of such functions, and of library functions that fail because of their caller.
 const REPORTING_NAMES: &str = "panic vpanic warn die invalid_op memcpy memmove memset memcmp strlen lock_acquire \
     lock_release mark_lock check_region_inline bad_page skb_panic down";
@@ -108,7 +108,7 @@ impl Frame {
         self.mangled.is_some() || self.function.contains("::")
     }
 
-    fn is_blameless(&self, kind: ReportKind) -> bool {
+    fn is_blameless(&self) -> bool {
         let name = self.function.trim_start_matches('_');
         let starts_with = |list: &str| list.split(' ').any(|prefix| name.starts_with(prefix));
         !self.is_reliable
@@ -118,7 +118,7 @@ impl Frame {
                 .split(' ')
                 .any(|known| name.split('.').next() == Some(known))
             || starts_with(WAITING)
-            || kind == ReportKind::RustPanic && self.contains_any(RUST_PANIC)
+            || self.contains_any(RUST_PANIC)
     }
 
     fn contains_any(&self, list: &str) -> bool {
@@ -145,7 +145,7 @@ pub(super) fn blame(kind: ReportKind, frames: &[Frame], starts_at_pc: bool) -> O
         // The trace is that of whichever task allocated last.
         return None;
     }
-    let is_candidate = |index: &usize| !frames[*index].is_blameless(kind);
+    let is_candidate = |index: &usize| !frames[*index].is_blameless();
     if !kind.is_stall() {
         return (0..frames.len()).find(is_candidate);
     }

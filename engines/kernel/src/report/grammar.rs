@@ -169,7 +169,7 @@ pub(super) fn is_body(kind: ReportKind, text: &str) -> bool {
                 || text.contains(" kthread starved for ")
                 || is_old_task(text)
         }
-        _ => has(FAULT) || text.contains("] pgd=") || text.contains("] *pgd="),
+        _ => has(FAULT) || text.starts_with('[') && (text.contains("pgd=") || text.contains("] address between")),
     };
     is_specific
         || has(TRACE)

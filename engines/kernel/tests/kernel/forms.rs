@@ -112,6 +112,7 @@ fn encodings_line_endings_and_colours_do_not_matter() {
             .flat_map(u16::to_le_bytes)
             .collect(),
         gzip.clone(),
+        text.replace(' ', "\u{a0}").into_bytes(),
     ];
     for (index, bytes) in variants.iter().enumerate() {
         assert!(fold(bytes) == fold(&text), "variant {index}");

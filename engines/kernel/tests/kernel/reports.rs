@@ -188,6 +188,16 @@ fn an_old_rust_panic_has_legacy_symbols() {
 }
 
 #[test]
+fn a_rust_panic_is_recognized_without_its_first_line() {
+    let all = reports(DEBIAN.replace("rust_kernel: panicked at", "lost"));
+    let panic = all.iter().find(|report| report.kind == ReportKind::RustPanic).unwrap();
+    assert_eq!(
+        (blamed(panic), &panic.location),
+        ("<kernel::clk::Hertz>::from_ghz", &None)
+    );
+}
+
+#[test]
 fn faults_of_processes_have_fields() {
     let fault = report(
         "my app[12]: segfault at 10 ip 00007f01 sp 00007ffc error 6 in libc.so.6[7f00+1000] likely on CPU 2 (core 0, \

@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixListener;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use qd_kernel::{Entry, LogReader, ReadState, Source};
 
@@ -25,23 +25,21 @@ fn read_until(reader: &mut LogReader, is_done: impl Fn(&[Entry], ReadState) -> b
 fn a_followed_file_survives_pauses_rotation_and_truncation() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("kern.log");
-    std::fs::write(&path, "old\nhalf").unwrap();
+    let mut file = std::fs::File::create(&path).unwrap();
+    file.write_all(b"old\nhalf").unwrap();
+    file.set_modified(SystemTime::now() + Duration::from_hours(1)).unwrap();
     let mut reader = LogReader::open(&Source::File(path.clone()), true).unwrap();
     let history = read_until(&mut reader, |_, state| state == ReadState::Idle);
     assert_eq!((messages(&history), history[0].wall_time()), (vec!["old"], None));
 
-    write!(
-        std::fs::File::options().append(true).open(&path).unwrap(),
-        " a line\n{PANIC}"
-    )
-    .unwrap();
+    file.write_all(format!(" a line\n{PANIC}").as_bytes()).unwrap();
     let live = read_until(&mut reader, |entries, _| entries.len() == 2);
     assert_eq!(messages(&live), ["half a line", "test in culprit"]);
     assert!(live[1].wall_time().is_some());
 
     std::fs::rename(&path, dir.path().join("kern.log.1")).unwrap();
     for text in ["rotated", "cut"] {
-        std::fs::write(&path, format!("{text}\n")).unwrap();
+        std::fs::write(&path, text).unwrap();
         assert_eq!(
             messages(&read_until(&mut reader, |entries, _| !entries.is_empty())),
             [text]
