@@ -30,6 +30,8 @@ const FDS_PER_TICK: usize = 400;
 const MAX_FDS_PER_PROCESS: usize = 100_000;
 /// Ticks between full scans of a process that has run without changing its number of descriptors.
 const SCAN_PERIOD: u64 = 15;
+/// For this many ticks a new process is scanned whenever it has run, since it often replaces inherited descriptors.
+const YOUNG_TICKS: u64 = 3;
 /// Ticks between checks of a process's regular files, and the same while a file system is nearly full.
 const CHECK_PERIOD: u64 = 10;
 const FULL_CHECK_PERIOD: u64 = 3;
@@ -253,6 +255,9 @@ impl Holder {
         let age = cx.tick - scanned_at;
         if age > (self.fds.unwrap_or(0) as usize / FDS_PER_TICK) as u64 {
             if entry.process.fds != self.fds || self.may_have_new_socket {
+                return Some(Need::Changed);
+            }
+            if has_run && entry.joined_at > 0 && scanned_at < entry.joined_at + YOUNG_TICKS {
                 return Some(Need::Changed);
             }
             if has_run && (scanned_at < filled_at || age >= if is_any_full { FULL_CHECK_PERIOD } else { SCAN_PERIOD }) {

@@ -34,13 +34,23 @@ pub(crate) struct Devices {
     links: HashMap<String, Link>,
     /// The `major:minor` of each stacked device.
     stacked: Vec<String>,
+    /// The TCP lines of /proc/net/snmp, and the counters that were read with them.
+    tcp: (String, Option<TcpCounters>),
 }
 
 impl Devices {
     pub(crate) fn read(&mut self, cx: &Context, sample: &mut Sample) {
         sample.disks = self.disks(cx);
         sample.interfaces = self.interfaces(cx);
-        sample.tcp = tcp_counters(&cx.proc);
+        let snmp = cx.proc.text("net/snmp").unwrap_or_default();
+        let lines: Vec<&str> = snmp.lines().filter(|line| line.starts_with("Tcp:")).collect();
+        let lines = lines.join("\n");
+        // The extended counters are expensive to read, and do not move without a segment.
+        if lines != self.tcp.0 {
+            let counters = tcp_counters(&cx.proc, &lines);
+            self.tcp = (lines, counters);
+        }
+        sample.tcp = self.tcp.1;
     }
 
     /// Returns whether the device `major:minor` passes its I/O to others.
@@ -209,9 +219,7 @@ fn paired_counter(text: &str, prefix: &str, name: &str) -> Option<u64> {
     lines.next()?.split_ascii_whitespace().nth(index)?.parse().ok()
 }
 
-fn tcp_counters(proc: &Dir) -> Option<TcpCounters> {
-    let snmp = proc.text("net/snmp").ok()?;
-    let tcp = snmp.get(snmp.find("Tcp:")?..)?;
+fn tcp_counters(proc: &Dir, tcp: &str) -> Option<TcpCounters> {
     let counter = |name| paired_counter(tcp, "Tcp:", name);
     let netstat = proc.text("net/netstat").unwrap_or_default();
     Some(TcpCounters {

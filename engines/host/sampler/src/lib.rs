@@ -152,7 +152,7 @@ impl Sampler {
         let mut sample = Sample::default();
         self.system.read(cx, &mut sample);
         self.devices.read(cx, &mut sample);
-        self.processes.refresh(cx, &mut sample);
+        self.processes.refresh(cx, self.system.last_pid(), &mut sample);
 
         if self.mounts.refresh(cx) {
             self.cgroups.set_mounts(cx, self.mounts.mounts());

@@ -23,15 +23,22 @@ pub(crate) struct System {
     machine: Arc<Machine>,
     thread_limit: Option<u64>,
     conntrack_limit: Option<u64>,
+    last_pid: Option<u32>,
 }
 
 impl System {
+    /// Returns the pid that the kernel handed out last.
+    pub(crate) fn last_pid(&self) -> Option<u32> {
+        self.last_pid
+    }
+
     pub(crate) fn read(&mut self, cx: &Context, sample: &mut Sample) {
         let proc = &*cx.proc;
         sample.time = Timestamp(0).after(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
         sample.uptime = uptime(cx).unwrap_or_default();
         let load = proc.text("loadavg").unwrap_or_default();
         sample.cpu = proc.text("stat").ok().and_then(|stat| cpu(&stat, &load));
+        self.last_pid = load.split_ascii_whitespace().nth(4).and_then(|pid| pid.parse().ok());
         sample.memory = memory(proc);
         sample.pressure = pressures(proc, ["pressure/cpu", "pressure/memory", "pressure/io"]);
         if sample.pressure.cpu.is_none() {

@@ -109,6 +109,8 @@ impl Controllers {
         }
         if self.blkio
             && let Ok(stat) = dir.table("blkio.throttle.io_service_bytes_recursive")
+            // Some kernels count only for devices that have a limit, so a file without devices does not mean zero.
+            && stat.contains(':')
         {
             let sum = |operation: &str| sum_devices(&stat, devices, |line| line.strip_prefix(operation)?.parse().ok());
             (cgroup.read_bytes, cgroup.write_bytes) = (Some(sum("Read ")), Some(sum("Write ")));

@@ -5,6 +5,7 @@
 
 mod names;
 mod parse;
+mod pids;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -16,23 +17,26 @@ use std::{
 use qd_host_model::{Process, ProcessId, ProcessInfo, Sample};
 use rustix::io::Errno;
 
-use self::{names::NameReader, parse::Stat};
+use self::{names::NameReader, parse::Stat, pids::PidFinder};
 use crate::{
     Context,
     dir::{Dir, bracketed_inode, is_denied, line_after},
     update_shared,
 };
 
-const MAX_PROCESSES: usize = 100_000;
 /// Ticks between reads of the counters of a process that has not run.
-const IDLE_PERIOD: u64 = 20;
+const IDLE_PERIOD: u64 = 30;
 /// Ticks between reads of its user, cgroup and limit. A multiple of [`IDLE_PERIOD`].
 const IDLE_INFO_PERIOD: u64 = 60;
-/// Ticks between reads of the attributes of a process that has run.
+/// Ticks between reads of the attributes of a process that has run, and of one that is running.
 const ACTIVE_INFO_PERIOD: u64 = 10;
+const RUNNING_INFO_PERIOD: u64 = 3;
+/// Most kernel threads wake often and briefly. One is read when it has used this much CPU time, or in rotation.
+const KERNEL_THREAD_TIME: Duration = Duration::from_millis(2);
+const KERNEL_THREAD_PERIOD: u64 = 5;
 /// Until this age, a process often still changes its user, cgroup, limits and namespaces.
 const YOUNG_AGE: Duration = Duration::from_secs(5);
-/// The number of known processes whose attributes are read again in one tick.
+/// The number of known processes whose attributes are read again in one tick, or an eighth of all if that is more.
 const INFO_BUDGET: usize = 64;
 /// Before Linux 6.2 descriptors are counted by listing them, at this average rate per process and tick.
 const LISTED_FDS_PER_TICK: u64 = 500;
@@ -82,6 +86,7 @@ pub(crate) struct ProcessTable {
     entries: Vec<Entry>,
     /// The processes that ended since the previous tick.
     ended: Vec<Arc<Process>>,
+    pids: PidFinder,
     names: NameReader,
     cgroup_paths: HashSet<Arc<str>>,
     own_namespaces: Namespaces,
@@ -95,6 +100,7 @@ impl ProcessTable {
         Self {
             entries: Vec::new(),
             ended: Vec::new(),
+            pids: PidFinder::default(),
             names: NameReader::new(),
             cgroup_paths: HashSet::new(),
             own_namespaces: cx
@@ -134,35 +140,25 @@ impl ProcessTable {
         found
     }
 
-    pub(crate) fn refresh(&mut self, cx: &Context, sample: &mut Sample) {
+    /// Updates the table. `last_pid` is the pid that the kernel handed out last.
+    pub(crate) fn refresh(&mut self, cx: &Context, last_pid: Option<u32>, sample: &mut Sample) {
         self.ended.clear();
-        self.info_budget = INFO_BUDGET;
-        let mut pids = cx.proc.numbered_entries(".", MAX_PROCESSES).unwrap_or_else(|error| {
-            sample
-                .notices
-                .push(format!("Cannot list {}: {error}.", cx.config.proc_root.display()));
-            self.entries.iter().map(|entry| entry.process.id.pid).collect()
-        });
-        if pids.len() >= MAX_PROCESSES {
-            sample
-                .notices
-                .push(format!("Only the first {MAX_PROCESSES} processes are listed."));
-        }
-        pids.sort_unstable();
-        pids.dedup();
+        self.info_budget = INFO_BUDGET.max(self.entries.len() / 8);
+        let known = self.entries.iter().map(|entry| entry.process.id.pid).collect();
+        let pids = self.pids.find(cx, last_pid, known, sample);
 
-        let (old, gone): (Vec<_>, Vec<_>) = mem::take(&mut self.entries)
-            .into_iter()
-            .partition(|entry| pids.binary_search(&entry.process.id.pid).is_ok());
-        self.ended.extend(gone.into_iter().map(|entry| entry.process));
-        let mut old = old.into_iter().peekable();
+        let mut old = mem::take(&mut self.entries).into_iter().peekable();
         self.entries.reserve_exact(pids.len());
         for pid in pids {
+            while let Some(gone) = old.next_if(|entry| entry.process.id.pid < pid) {
+                self.ended.push(gone.process);
+            }
             let known = old.next_if(|entry| entry.process.id.pid == pid);
             if let Some(entry) = self.refresh_process(cx, sample, pid, known) {
                 self.entries.push(entry);
             }
         }
+        self.ended.extend(old.map(|entry| entry.process));
         self.refresh_orphans(cx, sample);
 
         if cx.is_turn(IDLE_INFO_PERIOD, 0) {
@@ -209,11 +205,19 @@ impl ProcessTable {
         // The clock is read first, so that whatever happens after the files were read shows in the next tick.
         let clock = if cx.is_native { cpu_clock(pid) } else { None };
         let mut entry = known.unwrap_or_default();
-        let previous_clock = mem::replace(&mut entry.clock, clock);
-        if clock.is_none() || clock != previous_clock {
-            entry.ran_at = cx.tick;
+        let has_run = match clock.zip(entry.clock) {
+            Some((now, then))
+                if entry.process.info.is_kernel_thread && !cx.is_turn(KERNEL_THREAD_PERIOD, pid.into()) =>
+            {
+                now.abs_diff(then) >= KERNEL_THREAD_TIME
+            }
+            Some((now, then)) => now != then,
+            None => true,
+        };
+        if has_run {
+            (entry.clock, entry.ran_at) = (clock, cx.tick);
         }
-        let must_read = entry.ran_at == cx.tick
+        let must_read = has_run
             || matches!(entry.process.state, 'R' | 'D')
             || cx.is_turn(IDLE_PERIOD, pid.into())
             || (self.info_budget > 0 && is_info_due(cx, sample, &entry));
@@ -371,6 +375,7 @@ fn is_info_due(cx: &Context, sample: &Sample, entry: &Entry) -> bool {
     let has_run = entry.ran_at > entry.info_at;
     (is_young && age >= if has_run { 1 } else { 2 })
         || (has_run && age >= ACTIVE_INFO_PERIOD)
+        || (has_run && age >= RUNNING_INFO_PERIOD && entry.process.state == 'R')
         || (age > 0 && cx.is_turn(IDLE_INFO_PERIOD, id.pid.into()))
         || age >= 2 * IDLE_INFO_PERIOD
 }

@@ -23,8 +23,9 @@ use crate::{Context, descriptors::DescriptorIndex, process::ProcessTable, update
 /// The limit on the sockets of one query. As many again are kept if they have queued data or retransmissions.
 const MAX_SOCKETS: usize = 2000;
 const MAX_TIME_WAIT: usize = 200;
-/// The average CPU time that one query may take per tick.
-const COST_PER_TICK: Duration = Duration::from_millis(1);
+/// A dump of this CPU time may be repeated each tick. The pause grows with the square root of the cost, which divides
+/// the burden of a large table between CPU time and staleness.
+const CHEAP_DUMP: Duration = Duration::from_micros(250);
 /// Ticks between dumps while the counters stand still.
 const IDLE_PERIOD: u64 = 15;
 const MAX_BACKOFF: u64 = 60;
@@ -111,6 +112,7 @@ struct Dump {
     sockets: Vec<Socket>,
     time_wait: usize,
     omitted: usize,
+    is_from_procfs: bool,
 }
 
 impl Dump {
@@ -167,7 +169,7 @@ impl SocketTable {
                 let backoff = if cx.is_first() {
                     1
                 } else {
-                    cost.div_duration_f32(COST_PER_TICK).ceil() as u64
+                    cost.div_duration_f32(CHEAP_DUMP).sqrt().round() as u64
                 };
                 *state = QueryState {
                     dump,
@@ -182,6 +184,11 @@ impl SocketTable {
                     "Only {listed} of {} {noun} are listed.",
                     listed + state.dump.omitted
                 ));
+            }
+            if query == Query::TcpListeners && state.dump.is_from_procfs && listed > 0 {
+                sample
+                    .notices
+                    .push("Backlog limits and TCP statistics of sockets are unknown without sock_diag.".to_owned());
             }
             if state.backoff > NOTICEABLE_BACKOFF {
                 sample.notices.push(format!(
@@ -248,7 +255,10 @@ fn run(cx: &Context, diag: &mut Option<DiagSocket>, query: Query) -> Dump {
             return dump;
         }
     }
-    let mut dump = Dump::default();
+    let mut dump = Dump {
+        is_from_procfs: true,
+        ..Dump::default()
+    };
     tables::read(&cx.proc, query, &mut |socket| dump.add(socket));
     dump
 }

@@ -32,7 +32,7 @@ const REMOTE_PERIOD: u64 = 10;
 const RETRY_PERIOD: u64 = 120;
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
 /// The use of space or inodes, in percent, from which a file system's writers are listed.
-const NEARLY_FULL: f64 = 85.0;
+const NEARLY_FULL: f64 = 90.0;
 
 /// Types that store no data, or whose images are always full.
 const IGNORED_KINDS: &str = "autofs binder binfmt_misc bpf cgroup cgroup2 configfs cramfs debugfs devpts efivarfs erofs \

@@ -39,7 +39,7 @@ pub(super) fn query(
         }
         let old = known.get(&listed.name);
         let same = old.filter(|old| (&old.active_state, &old.sub_state) == (&listed.active_state, &listed.sub_state));
-        let lacks_properties = same.is_none_or(|same| same.changed_at.is_none());
+        let lacks_properties = same.is_none_or(|same| same.result.is_none());
         if restarted.contains(&listed.name) || !matches!(state, Some("active" | "failed")) {
             wanted.push((0, listed.name.clone()));
         } else if lacks_properties && (state == Some("failed") || (old.is_some() && same.is_none())) {
@@ -96,7 +96,7 @@ fn parse_shown(block: &str) -> Option<Unit> {
         sub_state: text("SubState"),
         result: text("Result"),
         restarts: value("NRestarts").and_then(|count| count.parse().ok()),
-        changed_at: micros.map(Duration::from_micros),
+        changed_at: micros.filter(|micros| *micros > 0).map(Duration::from_micros),
     })
 }
 

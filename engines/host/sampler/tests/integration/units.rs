@@ -1,0 +1,93 @@
+//! Units, with a script in place of `systemctl`.
+
+use std::{fs, time::Duration};
+
+use qd_host_sampler::{Sampler, SamplerConfig};
+
+use crate::fixture::{Fixture, has_notice, sample_until};
+
+/// Prints the file that is named after its verb, and logs its arguments.
+const SYSTEMCTL: &str = "#!/bin/sh\ncd \"${0%/*}\"\necho \"$*\" >>calls\nexec cat \"$3\"\n";
+
+fn sampler(machine: &Fixture, script: &str) -> Sampler {
+    // A file that this process had open for writing could be busy in a child that another test is starting.
+    machine.write("script", script);
+    let install = std::process::Command::new("install")
+        .arg(machine.path("script"))
+        .arg(machine.path("systemctl"))
+        .status();
+    assert!(install.unwrap().success());
+    Sampler::new(SamplerConfig {
+        systemctl: Some(machine.path("systemctl")),
+        ..machine.config()
+    })
+}
+
+#[test]
+fn states_are_joined_with_cgroups_and_queried_seldom() {
+    let machine = Fixture::new();
+    machine.write(
+        "proc/self/mountinfo",
+        "30 1 0:26 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n",
+    );
+    machine.write("sys/fs/cgroup/system.slice/web.service/workers/pids.current", "1\n");
+    machine.write(
+        "list-units",
+        "-.mount        loaded active   mounted       Root Mount\n\
+         * data.mount   loaded failed   failed        /data\n\
+         job.service    loaded inactive dead    start Nightly job\n\
+         web.service    loaded active   running       Web server\n",
+    );
+    machine.write(
+        "show",
+        "Result=exit-code\nId=data.mount\nDescription=/data\nActiveState=failed\nSubState=failed\nStateChangeTimestampMonotonic=7000000\n\n\
+         Result=success\nNRestarts=3\nId=web.service\nDescription=Web = server\nActiveState=active\nSubState=running\n\
+         StateChangeTimestampMonotonic=9000000\n",
+    );
+    let mut sampler = sampler(&machine, SYSTEMCTL);
+    let units = sample_until(&mut sampler, |sample| {
+        (sample.units.len() > 1).then(|| sample.units.clone())
+    });
+
+    let [data, job, web] = &units[..] else {
+        panic!("{units:?}")
+    };
+    assert_eq!(
+        (data.active_state.as_deref(), data.result.as_deref(), data.restarts),
+        (Some("failed"), Some("exit-code"), None)
+    );
+    assert_eq!(data.changed_at, Some(Duration::from_secs(7)));
+    assert_eq!(
+        (job.description.as_deref(), job.sub_state.as_deref()),
+        (Some("Nightly job"), Some("dead"))
+    );
+    assert_eq!(
+        (web.cgroup.as_deref(), web.restarts),
+        (Some("/system.slice/web.service"), Some(3))
+    );
+    assert_eq!(web.description.as_deref(), Some("Web = server"));
+
+    fs::remove_file(machine.path("calls")).unwrap();
+    for _ in 0..60 {
+        assert_eq!(sampler.sample().units, units);
+        sampler.wait_for_workers(Duration::from_secs(60));
+    }
+    let calls = fs::read_to_string(machine.path("calls")).unwrap();
+    assert!(
+        calls.matches("list-units").count() <= 3 && !calls.contains("web.service"),
+        "{calls}"
+    );
+}
+
+#[test]
+fn a_systemctl_that_fails_or_hangs_is_reported() {
+    for (script, reason) in [
+        ("#!/bin/sh\nexit 1\n", "exit status: 1"),
+        ("#!/bin/sh\nexec sleep 600\n", "timed out"),
+    ] {
+        let machine = Fixture::new();
+        sample_until(&mut sampler(&machine, script), |sample| {
+            has_notice(sample, reason).then_some(())
+        });
+    }
+}
