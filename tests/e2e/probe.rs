@@ -1,1 +1,280 @@
-//! End-to-end tests: probe.
+//! `qd probe` and the pane of the event probes. Every probe traces only processes of its test.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader, Read},
+    os::unix::{fs::PermissionsExt, process::CommandExt},
+    process::{Child, ChildStderr, Command, Stdio},
+};
+
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use serde_json::Value;
+
+use crate::{
+    harness::{House, qd, until},
+    term::Term,
+};
+
+const NOBODY: u32 = 65534;
+const OBJECT: &[u8] = include_bytes!("../../engines/probe/tests/objects/counter.bpf.o");
+
+fn can_trace(house: &House) -> bool {
+    let output = house.run(&["probe", "exec", "--", "true"]);
+    let error = String::from_utf8_lossy(&output.stderr);
+    if output.status.code() == Some(77) || error.contains("unsupported: ") {
+        qd_test_support::skip(error);
+        return false;
+    }
+    assert!(output.status.success(), "{error}");
+    true
+}
+
+/// A process that is killed at the end of its test.
+struct Process(Child);
+
+impl Process {
+    /// Starts a shell that runs the lines of [`Process::run`].
+    fn shell() -> Self {
+        Self(
+            Command::new("sh")
+                .stdin(Stdio::piped())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap(),
+        )
+    }
+
+    fn run(&self, line: &str) {
+        std::io::Write::write_all(&mut self.0.stdin.as_ref().unwrap(), format!("{line}\n").as_bytes()).unwrap();
+    }
+
+    /// Starts a probe of `target`, and waits until it is attached.
+    fn probe(house: &House, target: &Self) -> (Self, BufReader<ChildStderr>) {
+        let mut command = Command::new(qd());
+        command
+            .args(["probe", "open", "-p", &target.0.id().to_string()])
+            .envs(house.vars());
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (mut errors, mut line) = (BufReader::new(child.stderr.take().unwrap()), String::new());
+        errors.read_line(&mut line).unwrap();
+        assert_eq!(line, format!("qd: tracing pid {} (sh)\n", target.0.id()));
+        (Self(child), errors)
+    }
+
+    fn wait_success(&mut self) {
+        assert!(until("the probe's exit", || self.0.try_wait().unwrap()).success());
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _exited = self.0.kill();
+        self.0.wait().unwrap();
+    }
+}
+
+/// Returns the running probe that a server has started.
+fn child_of(server: i32) -> Option<i32> {
+    let flag = format!("\0--supervised={server}\0");
+    fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
+        let arguments = fs::read_to_string(entry.path().join("cmdline")).ok()?;
+        entry
+            .file_name()
+            .to_str()?
+            .parse()
+            .ok()
+            .filter(|_| arguments.contains(&flag))
+    })
+}
+
+fn session_with_probe(house: &House, arguments: &str) -> Term {
+    let term = house.term(&["--layout", "single"], 200, 40);
+    term.wait_prompt();
+    term.line(&format!("{} probe {arguments}", qd()));
+    term
+}
+
+#[test]
+fn a_command_is_traced_from_its_start() {
+    let house = House::new();
+    if !can_trace(&house) {
+        return;
+    }
+    let output = house.run(&[
+        "probe",
+        "exec",
+        "--json",
+        "--filter",
+        "status:3",
+        "--",
+        "/bin/sh",
+        "-c",
+        "echo text; exit 3",
+    ]);
+    let event: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(
+        [&event["command"], &event["result"]],
+        ["/bin/sh -c 'echo text; exit 3'", "exit 3"]
+    );
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        errors.ends_with("the command has exited (exit status: 3); 1 event, 0 lost\n"),
+        "{errors}"
+    );
+
+    let script = "for i in 1 2 3; do cat \"$0\"; done";
+    let text = house.ok(&[
+        "probe",
+        "open",
+        "-n",
+        "2",
+        "--filter",
+        "path:/missing*",
+        "--",
+        "sh",
+        "-c",
+        script,
+        "/missing\x1b[2J",
+    ]);
+    let lines: Vec<_> = text.lines().collect();
+    assert_eq!(lines.len(), 3, "{text}");
+    assert!(
+        lines[0].starts_with("TIME") && lines[2].contains("ENOENT") && !text.contains('\x1b'),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_signal_or_a_closed_output_stops_a_probe_with_its_totals() {
+    let house = House::new();
+    if !can_trace(&house) {
+        return;
+    }
+    let target = Process::shell();
+    for signal in [Some(Signal::INT), Some(Signal::TERM), None] {
+        let (mut probe, mut errors) = Process::probe(&house, &target);
+        match signal {
+            Some(signal) => kill_process(Pid::from_child(&probe.0), signal).unwrap(),
+            None => drop(probe.0.stdout.take()),
+        }
+        probe.wait_success();
+        let mut rest = String::new();
+        errors.read_to_string(&mut rest).unwrap();
+        assert!(
+            rest.starts_with("qd: stopped; ") && rest.ends_with(", 0 lost\n"),
+            "{rest}"
+        );
+    }
+}
+
+#[test]
+fn invalid_targets_and_filters_are_named() {
+    let house = House::new();
+    assert!(
+        house
+            .fails(&["probe", "tcp", "-p", "2000000000"], 1)
+            .contains("process 2000000000: not found")
+    );
+    assert!(
+        house
+            .fails(&["probe", "xdp", "qd-missing0"], 1)
+            .contains("interface `qd-missing0` not found")
+    );
+    assert!(
+        house
+            .fails(&["probe", "open", "--filter", "pth:x", "--", "true"], 2)
+            .contains("path")
+    );
+    let text = house.file("notes.txt", "text");
+    assert!(
+        house
+            .fails(&["probe", "object", text.to_str().unwrap()], 1)
+            .contains("invalid eBPF object")
+    );
+}
+
+#[test]
+fn without_root_the_capabilities_are_named_and_an_object_is_listed() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(directory.path().join("own.o"), OBJECT).unwrap();
+    let run = |arguments: &[&str]| {
+        // The binary may be below a directory that another user cannot enter.
+        let mut command = Command::new("/proc/self/fd/0");
+        command
+            .stdin(fs::File::open(qd()).unwrap())
+            .arg("probe")
+            .args(arguments)
+            .current_dir(directory.path());
+        if geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command.output().unwrap()
+    };
+    let denied = run(&["exec", "--", "true"]);
+    let error = String::from_utf8_lossy(&denied.stderr);
+    assert_eq!(denied.status.code(), Some(77), "{error}");
+    assert!(
+        error.contains("needs CAP_BPF and CAP_PERFMON; run: sudo ") && error.ends_with(" probe exec -- true\n"),
+        "{error}"
+    );
+    let listing: Value = serde_json::from_slice(&run(&["object", "own.o", "--list", "--json"]).stdout).unwrap();
+    assert_eq!(listing["programs"][1]["section"], "raw_tp/sys_exit");
+}
+
+#[test]
+fn a_pane_lists_filters_and_records_events_until_its_target_exits() {
+    let house = House::new();
+    if !can_trace(&house) {
+        return;
+    }
+    let target = Process::shell();
+    let term = session_with_probe(&house, &format!("exec -p {}", target.0.id()));
+    term.wait_text("attached; no events yet");
+    target.run("/bin/true first --password hunter2secret; /bin/false second");
+    term.wait_text("4 events");
+    term.wait_text("/bin/true first");
+    term.send("/-result:ok\r");
+    term.wait_gone("/bin/true first");
+    term.wait_text("exit 1");
+    target.run("exit");
+    term.wait_text(&format!("process {} has exited", target.0.id()));
+    term.wait_text("/bin/false second");
+
+    let records = until("the records", || {
+        Some(house.ok(&["records", "--json"])).filter(|text| text.contains("/bin/false second"))
+    });
+    assert!(
+        records.contains("/bin/true first") && !records.contains("hunter2secret"),
+        "{records}"
+    );
+}
+
+#[test]
+fn the_child_is_restarted_only_on_request_and_dies_with_the_server() {
+    let house = House::new();
+    if !can_trace(&house) {
+        return;
+    }
+    let target = Process::shell();
+    let term = session_with_probe(&house, &format!("open -p {}", target.0.id()));
+    term.wait_text("attached; no events yet");
+    let server = house.server_pid("main");
+    let kill = |pid| kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+    kill(child_of(server).unwrap());
+    term.wait_text("ended unexpectedly");
+    assert_eq!(child_of(server), None);
+    term.send("r");
+    term.wait_text("attached; no events yet");
+    assert!(child_of(server).is_some());
+    kill(server);
+    until("the child's exit", || child_of(server).is_none().then_some(()));
+}
+
+#[test]
+fn a_pane_refuses_a_reused_pid() {
+    let house = House::new();
+    let target = Process::shell();
+    let term = session_with_probe(&house, &format!("open -p {} --started 1", target.0.id()));
+    term.wait_text("another process has its ID");
+}

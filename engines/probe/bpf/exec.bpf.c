@@ -38,8 +38,9 @@ struct process_key {
 	u64 pid;
 };
 
-// A system call's exit and a successful exec cannot interrupt each other, so they share the buffer.
-MAP(scratch, PERCPU_ARRAY, u32, struct exec_event, 1);
+// Each program has its own buffer, since one may preempt the other.
+enum { SUCCESS_BUFFER, FAILURE_BUFFER };
+MAP(scratch, PERCPU_ARRAY, u32, struct exec_event, 2);
 MAP(exited, LRU_HASH, struct process_key, u8, 4096);
 
 static __always_inline void fill_process(struct process_event *event, u32 kind, struct task_struct *task, s32 result)
@@ -57,8 +58,8 @@ int exec_success(u64 *ctx)
 {
 	struct task_struct *task = current_task();
 	struct linux_binprm *binary = (void *)ctx[2];
-	u32 zero = 0;
-	struct exec_event *event = bpf_map_lookup_elem(&scratch, &zero);
+	u32 buffer = SUCCESS_BUFFER;
+	struct exec_event *event = bpf_map_lookup_elem(&scratch, &buffer);
 	if (!event || !is_target(task))
 		return 0;
 	fill_process(&event->process, EXEC, task, 0);
@@ -82,8 +83,8 @@ int exec_success(u64 *ctx)
 // Appends one argument at `offset`. Returns its length with the NUL, or 0 if it is unreadable or there is no room.
 __noinline u64 append_argument(u64 offset, u64 address)
 {
-	u32 zero = 0;
-	struct exec_event *event = bpf_map_lookup_elem(&scratch, &zero);
+	u32 buffer = FAILURE_BUFFER;
+	struct exec_event *event = bpf_map_lookup_elem(&scratch, &buffer);
 	if (!event || offset >= MAX_PATH + MAX_ARGUMENT_BYTES)
 		return 0;
 	long length = bpf_probe_read_user_str(event->text + offset, MAX_ARGUMENT_BYTES, (void *)address);
@@ -100,8 +101,8 @@ int exec_failure(u64 *ctx)
 	if (number != calls.execve && number != calls.execveat)
 		return 0;
 	struct task_struct *task = current_task();
-	u32 zero = 0;
-	struct exec_event *event = bpf_map_lookup_elem(&scratch, &zero);
+	u32 buffer = FAILURE_BUFFER;
+	struct exec_event *event = bpf_map_lookup_elem(&scratch, &buffer);
 	if (!event || !is_target(task) || is_compat_syscall(task))
 		return 0;
 	bool has_directory = number == calls.execveat;

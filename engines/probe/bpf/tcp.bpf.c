@@ -12,7 +12,7 @@
 #define S_IFSOCK 0140000
 
 enum { CONNECT, ACCEPT, CLOSE };
-enum { TCP_ESTABLISHED = 1, TCP_SYN_SENT = 2, TCP_FIN_WAIT1 = 4, TCP_CLOSE = 7, TCP_LAST_ACK = 9 };
+enum { TCP_ESTABLISHED = 1, TCP_SYN_SENT = 2, TCP_FIN_WAIT1 = 4, TCP_CLOSE = 7, TCP_LAST_ACK = 9, TCP_LISTEN = 10 };
 enum {
 	EINTR = 4,
 	ECONNABORTED = 103,
@@ -166,6 +166,9 @@ int state_change(u64 *ctx)
 	u64 key = (u64)sk;
 	if (!is_tcp(sk))
 		return 0;
+	// A new incoming socket may have the address of one whose close was missed.
+	if (old == TCP_LISTEN)
+		bpf_map_delete_elem(&owners, &key);
 	struct header owner, *stored = bpf_map_lookup_elem(&owners, &key);
 	// A connection that began before the probe gets its owner when that closes it.
 	if (new == TCP_SYN_SENT || (!stored && (new == TCP_FIN_WAIT1 || new == TCP_LAST_ACK))) {

@@ -30,7 +30,7 @@ const MAX_ERROR_BYTES: usize = 16 << 10;
 const MAX_NOTICES: usize = 8;
 /// The most records that one probe sends to the bus in a second, so that it cannot fill the recorder.
 const MAX_RECORDS_PER_SECOND: u32 = 100;
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a path by which another process can run this build, even after an upgrade has replaced the file.
 pub fn executable() -> PathBuf {

@@ -95,11 +95,6 @@ impl ProbeChild {
         self.handle.snapshot()
     }
 
-    /// Returns a number that changes with the state and after new lines.
-    pub(crate) fn version(&self) -> u64 {
-        self.handle.snapshot_version()
-    }
-
     /// Returns the value for [`View::engine`].
     pub(crate) fn engine(&self) -> Option<&dyn Handle> {
         Some(&self.handle)

@@ -27,8 +27,12 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, Signal, kill_process},
 };
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::{
+    consts::{SIGINT, SIGTERM},
+    iterator::Signals,
+};
 
+use super::session;
 use crate::{Failure, cli::Cli, filter::FilterArgs, output, pane};
 
 /// The longest wait for events between two calls of [`Run::tick`].
@@ -36,7 +40,9 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
 /// The time that a probe may take to stop after its parent has closed its input.
-const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(6);
+/// Signals within this time count as one, since timeout(1) and sudo can send the same one twice.
+const REPEATED_SIGNAL_DELAY: Duration = Duration::from_secs(1);
 
 /// A pane option, which is left out if it has no value.
 pub(super) type Setting = (&'static str, Option<String>);
@@ -97,7 +103,7 @@ impl CommonArgs {
             started: args.started,
             uid: args.uid,
             cgroup: args.cgroup.clone(),
-            excluded_pid: self.output.supervised,
+            excluded_pid: self.output.supervised.or_else(session::server_pid),
         }
     }
 
@@ -127,9 +133,7 @@ impl OutputArgs {
     /// the session is another user's.
     pub(super) fn opens_pane(&self) -> bool {
         let is_printed = self.json || self.duration.is_some() || self.count.is_some() || self.filter.view.is_some();
-        let own_uid = rustix::process::geteuid().as_raw().to_string();
-        let is_sudo = env::var("SUDO_UID").is_ok_and(|uid| uid != own_uid) && !owns_terminal();
-        pane::should_open(self.headless || is_printed || is_sudo)
+        pane::should_open(self.headless || is_printed) && !session::is_foreign()
     }
 
     /// Opens a pane with the filter and the probe's own settings.
@@ -144,11 +148,6 @@ impl OutputArgs {
         ];
         pane::open(cli, "probe", &[&own, settings].concat(), None, None)
     }
-}
-
-/// Returns whether the terminal is this user's, as it is in a session that was itself started through sudo.
-fn owns_terminal() -> bool {
-    rustix::fs::fstat(io::stdout()).is_ok_and(|terminal| terminal.st_uid == rustix::process::geteuid().as_raw())
 }
 
 impl From<LoadError> for Failure {
@@ -183,36 +182,22 @@ pub(super) struct Run {
     checked_at: Instant,
     target_end: Option<String>,
     printed: u64,
-    extra_lost: u64,
     reported_lost: (u64, Instant),
 }
 
 impl Run {
-    /// Compiles the filter and installs the signal handlers. A second signal ends the process at once.
+    /// Compiles the filter and starts watching for requests to stop.
     pub(super) fn new(args: &OutputArgs, schema: &Schema) -> Result<Self, Failure> {
         let filter = args.filter.compile(schema)?;
-        let is_interrupted = Arc::new(AtomicBool::new(false));
-        let has_signal = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM, SIGHUP] {
-            // timeout(1) sends SIGTERM twice, so only SIGINT counts.
-            if signal == SIGINT {
-                let _optional = signal_hook::flag::register_conditional_default(signal, Arc::clone(&has_signal))
-                    .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&has_signal)));
-            }
-            signal_hook::flag::register(signal, Arc::clone(&is_interrupted))
-                .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
+        // A misspelt field would match nothing, which looks like an idle target.
+        if let Some(warning) = filter.warnings().first() {
+            let fields = Vec::from_iter(schema.fields().iter().map(|field| &*field.name)).join(", ");
+            return Err(Failure::usage(format!(
+                "invalid filter: {warning}\nthe fields are {fields}"
+            )));
         }
-        if args.supervised.is_some() {
-            let is_interrupted = Arc::clone(&is_interrupted);
-            let watch = move || {
-                let _closed = io::copy(&mut io::stdin(), &mut io::sink());
-                is_interrupted.store(true, Ordering::Relaxed);
-                std::thread::sleep(STOP_TIMEOUT);
-                std::process::exit(1);
-            };
-            let thread = std::thread::Builder::new().spawn(watch);
-            thread.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
-        }
+        let is_interrupted = watch_interrupts(args.supervised.is_some())
+            .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
         let now = Instant::now();
         Ok(Self {
             args: args.clone(),
@@ -225,7 +210,6 @@ impl Run {
             checked_at: now,
             target_end: None,
             printed: 0,
-            extra_lost: 0,
             reported_lost: (0, now),
         })
     }
@@ -308,11 +292,6 @@ impl Run {
         self.buffer.clear();
     }
 
-    /// Counts events that were lost after they had left the kernel.
-    pub(super) fn add_lost(&mut self, count: u64) {
-        self.extra_lost += count;
-    }
-
     /// Flushes the output and reports new losses. Returns false when it is time to stop.
     pub(super) fn tick(&mut self, probe: &mut dyn Progress) -> bool {
         self.flush();
@@ -323,7 +302,7 @@ impl Run {
                 self.output_error.get_or_insert(io::ErrorKind::BrokenPipe.into());
             }
             if self.reported_lost.1.elapsed() >= LOSS_REPORT_INTERVAL {
-                let total = probe.lost() + self.extra_lost;
+                let total = probe.lost();
                 if std::mem::replace(&mut self.reported_lost, (total, Instant::now())).0 != total {
                     self.report(&Status::Lost { total }, &format!("{total} events lost so far"));
                 }
@@ -350,7 +329,7 @@ impl Run {
     /// Like [`Run::finish`], with other totals than the count of events, such as `990 samples`.
     pub(super) fn finish_with(mut self, probe: &dyn Progress, totals: &str) -> Result<(), Failure> {
         self.flush();
-        let total = probe.lost() + self.extra_lost;
+        let total = probe.lost();
         let mut reason = self.target_end.take().unwrap_or_else(|| "stopped".to_owned());
         if let Some(Ok(Some(status))) = self.command.as_mut().map(Child::try_wait)
             && !status.success()
@@ -379,6 +358,32 @@ impl Drop for Run {
             let _exited = kill_process(Pid::from_child(command), Signal::TERM);
         }
     }
+}
+
+/// Returns a flag that is set by SIGINT or SIGTERM, and in a supervised probe by the end of its input. A later signal
+/// ends the process, even while its output blocks.
+fn watch_interrupts(is_supervised: bool) -> io::Result<Arc<AtomicBool>> {
+    let is_interrupted = Arc::new(AtomicBool::new(false));
+    let (mut signals, flag) = (Signals::new([SIGINT, SIGTERM])?, Arc::clone(&is_interrupted));
+    std::thread::Builder::new().spawn(move || {
+        let mut first_at = None;
+        for signal in &mut signals {
+            flag.store(true, Ordering::Relaxed);
+            if first_at.get_or_insert_with(Instant::now).elapsed() > REPEATED_SIGNAL_DELAY {
+                let _fatal = signal_hook::low_level::emulate_default_handler(signal);
+            }
+        }
+    })?;
+    if is_supervised {
+        let flag = Arc::clone(&is_interrupted);
+        std::thread::Builder::new().spawn(move || {
+            let _closed = io::copy(&mut io::stdin(), &mut io::sink());
+            flag.store(true, Ordering::Relaxed);
+            std::thread::sleep(STOP_TIMEOUT);
+            std::process::exit(1);
+        })?;
+    }
+    Ok(is_interrupted)
 }
 
 /// Detects a closed pipe or terminal while there is nothing to write.

@@ -4,6 +4,7 @@ mod common;
 mod events;
 mod http;
 mod profile;
+mod session;
 
 use qd_probe::{block, exec, open, signal, tcp};
 

@@ -15,4 +15,4 @@ pub use error::LoadError;
 pub use event::{Header, KernelClock, c_string, split_event};
 pub use privileges::{Capability, kernel_btf, require};
 pub use probe::{Object, Probe, Progress};
-pub use target::{Target, start_ticks};
+pub use target::{Target, child_pids, parent_pid, start_ticks};

@@ -76,6 +76,16 @@ pub fn start_ticks(pid: u32) -> Option<u64> {
     Stat::read(pid).map(|stat| stat.started)
 }
 
+/// Returns the ID of a process's parent, which is 0 for the first process of a pid namespace.
+pub fn parent_pid(pid: u32) -> Option<u32> {
+    Stat::read(pid).map(|stat| stat.parent)
+}
+
+/// Returns the IDs of a process's children, by reading all of `/proc`.
+pub fn child_pids(pid: u32) -> Vec<u32> {
+    children_by_parent().remove(&pid).unwrap_or_default()
+}
+
 fn to_pid(pid: u32) -> Result<Pid, Errno> {
     i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(Errno::SRCH)
 }

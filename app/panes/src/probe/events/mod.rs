@@ -178,6 +178,9 @@ impl View for EventView {
 
     fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
         let filter = Filter::new(text, &self.rows.kind.schema(), &qd_kit::now())?;
+        if !filter.warnings().is_empty() {
+            return Err(filter.warnings().to_vec().into());
+        }
         if !filter.sort().is_empty() || filter.limit().is_some() {
             return Err("sort: and limit: are unsupported here: events stay in their order".into());
         }
