@@ -105,7 +105,7 @@ pub struct Socket {
     pub path: Option<String>,
     /// Unread bytes, or a listener's connections that wait to be accepted.
     pub receive_queue: u32,
-    /// Unacknowledged bytes, or a listener's backlog limit.
+    /// Unacknowledged bytes, or a listener's backlog limit. Without sock_diag that limit is 0, and `drops` is unknown.
     pub send_queue: u32,
     /// Dropped packets, which for a listener are refused connection attempts.
     pub drops: Option<u32>,

@@ -1,0 +1,168 @@
+#!/usr/bin/env python3
+"""Measures what the host engine costs. Exits with 1 if a target is missed."""
+import argparse
+import ctypes
+import fcntl
+import json
+import os
+import pty
+import select
+import shutil
+import struct
+import subprocess
+import sys
+import termios
+import time
+from contextlib import ExitStack
+
+sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../real")
+from session import QD, enter_home, qd  # noqa: E402
+
+MAX_CPU_PERCENT = 1
+MAX_MEMORY_MB = 50
+MAX_WRITTEN_MB_PER_HOUR = 30
+
+
+class Terminal:
+    """A program on a PTY of 200x60."""
+
+    def __init__(self, stack: ExitStack, *command: str) -> None:
+        self.fd, tty = pty.openpty()
+        fcntl.ioctl(tty, termios.TIOCSWINSZ, struct.pack("4H", 60, 200, 0, 0))
+        self.process = subprocess.Popen(["setsid", "--ctty", *command], stdin=tty, stdout=tty, stderr=tty)
+        stack.callback(self.process.wait)
+        stack.callback(self.process.kill)
+
+
+def drain(terminals: list[Terminal], seconds: float) -> None:
+    """Discards the programs' output for a time, and answers their requests for device attributes."""
+    end = time.monotonic() + seconds
+    while (left := end - time.monotonic()) > 0:
+        for fd in select.select([terminal.fd for terminal in terminals], [], [], left)[0]:
+            if b"\x1b[c" in os.read(fd, 1 << 16):
+                os.write(fd, b"\x1b[?62;22c")
+    for terminal in terminals:
+        assert terminal.process.poll() is None, f"{terminal.process.args} has exited"
+
+
+def stat(pid: int) -> list[str]:
+    """Returns the fields of /proc/PID/stat from the state on."""
+    with open(f"/proc/{pid}/stat", errors="replace") as file:
+        return file.read().rsplit(")", 1)[1].split()
+
+
+def cpu_seconds(pid: int) -> float:
+    """Returns the CPU time of a process, including its ended threads and the children that it has waited for."""
+    clock = ctypes.c_int()
+    assert ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)) == 0
+    return time.clock_gettime(clock.value) + sum(map(int, stat(pid)[13:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def counter(pid: int, file_name: str, name: str) -> int:
+    with open(f"/proc/{pid}/{file_name}") as file:
+        return next(int(line.split()[1]) for line in file if line.startswith(name + ":"))
+
+
+def start_session(stack: ExitStack, *arguments: str) -> tuple[Terminal, dict[str, int]]:
+    """Starts a session with a client, and returns that and the pids by role."""
+    terminal = Terminal(stack, QD, "--session", "bench", *arguments)
+    stack.callback(subprocess.run, [QD, "kill", "bench"], capture_output=True)
+    deadline = time.monotonic() + 60
+    while not (sessions := json.loads(qd("ls", "--json"))):
+        assert time.monotonic() < deadline, "the session does not start"
+        drain([terminal], 0.2)
+    drain([terminal], 2)
+    server = sessions[0]["pid"]
+    holder = int(stat(server)[1])
+    assert os.path.samefile(f"/proc/{holder}/exe", QD), "the server's parent is not its holder"
+    return terminal, {"server": server, "holder": holder, "client": terminal.process.pid}
+
+
+def directory_size(path: str) -> int:
+    return sum(os.path.getsize(f"{parent}/{name}") for parent, _, names in os.walk(path) for name in names)
+
+
+def sample_cost(stack: ExitStack, options: argparse.Namespace) -> bool:
+    if not shutil.which("btop"):
+        print("skipped: needs btop")
+        return True
+    for _ in range(options.processes):
+        sleeper = subprocess.Popen(["sleep", str(options.seconds + 600)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        stack.callback(sleeper.wait)
+        stack.callback(sleeper.kill)
+    os.mkdir("xdg/btop")
+    with open("xdg/btop/btop.conf", "w") as config:
+        config.write("update_ms = 1000\n")
+    with open("host.kdl", "w") as layout:
+        layout.write('layout {\n    pane kind="host" {\n        view "processes"\n    }\n}\n')
+    client, pids = start_session(stack, "--layout", os.path.abspath("host.kdl"))
+    btop = Terminal(stack, "btop", "--utf-force")
+    drain([client, btop], 10)
+    assert "sleep" in (screen := qd("--session", "bench", "action", "dump-screen")), screen
+
+    pids["btop"] = btop.process.pid
+    stored = directory_size("xdg/quarterdeck")
+    before, began = {role: cpu_seconds(pid) for role, pid in pids.items()}, time.monotonic()
+    drain([client, btop], options.seconds)
+    cost = {role: (cpu_seconds(pid) - before[role]) * 1e3 / (time.monotonic() - began) for role, pid in pids.items()}
+    stored = directory_size("xdg/quarterdeck") - stored
+    peer, ours = cost.pop("btop"), sum(cost.values())
+    count = sum(name.isdigit() for name in os.listdir("/proc"))
+    print(f"CPU per sample, with {count} processes and one sample a second for {options.seconds} s:")
+    print(f"  qd    {ours:6.1f} ms ({', '.join(f'{role} {ms:.1f}' for role, ms in cost.items())}); {stored} bytes recorded")
+    print(f"  btop  {peer:6.1f} ms")
+    return ours <= peer
+
+
+def idle_cost(stack: ExitStack, options: argparse.Namespace) -> bool:
+    client, pids = start_session(stack)
+    drain([client], 10)
+
+    def totals() -> dict[str, tuple[float, int]]:
+        return {role: (cpu_seconds(pid), counter(pid, "io", "write_bytes")) for role, pid in pids.items()}
+
+    before, began = totals(), time.monotonic()
+    drain([client], options.seconds)
+    after, elapsed = totals(), time.monotonic() - began
+    rows = {
+        role: [
+            (after[role][0] - before[role][0]) / elapsed * 100,
+            counter(pid, "smaps_rollup", "Rss") * 1024 / 1e6,
+            counter(pid, "smaps_rollup", "Pss") * 1024 / 1e6,
+            (after[role][1] - before[role][1]) / elapsed * 3600 / 1e6,
+        ]
+        for role, pid in pids.items()
+    }
+    rows["total"] = [sum(column) for column in zip(*rows.values(), strict=True)]
+    print(f"{f'idle for {options.seconds} s':16}{'% of a core':>12}{'RSS MB':>12}{'PSS MB':>12}{'MB/h written':>14}")
+    for role, (cpu, rss, pss, written) in rows.items():
+        print(f"{role:16}{cpu:12.2f}{rss:12.1f}{pss:12.1f}{written:14.1f}")
+    findings = qd("--session", "bench", "records", "--filter", "event:finding-began").splitlines()
+    print("findings:", *findings or ["none"], sep="\n  ")
+    # RSS counts the program's code once for each of the three processes.
+    cpu, _, pss, written = rows["total"]
+    return cpu < MAX_CPU_PERCENT and pss < MAX_MEMORY_MB and written < MAX_WRITTEN_MB_PER_HOUR and not findings
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    modes = parser.add_subparsers(required=True)
+    sample = modes.add_parser("sample", help="CPU per recorded sample of a host pane, beside btop's in the same run")
+    sample.add_argument("--processes", type=int, default=1000, help="idle processes to start (default: 1000)")
+    sample.add_argument("--seconds", type=int, default=60, help="time to measure (default: 60)")
+    sample.set_defaults(measure=sample_cost)
+    idle = modes.add_parser("idle", help="CPU, memory, writes and findings of an idle default session")
+    idle.add_argument("--seconds", type=int, default=600, help="time to measure (default: 600)")
+    idle.set_defaults(measure=idle_cost)
+    options = parser.parse_args()
+    # /proc/PID/io does not count writes to a tmpfs, which /tmp often is.
+    os.environ["TMPDIR"] = "/var/tmp"
+    enter_home()
+    os.environ["TERM"] = "xterm-256color"
+    with ExitStack() as stack:
+        if not options.measure(stack, options):
+            sys.exit("a target was missed")
+
+
+if __name__ == "__main__":
+    main()
