@@ -226,3 +226,31 @@ impl Table {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spare_width_is_shared_and_wide_columns_appear_when_sorted_by() {
+        let column = |width| Column::new("", width, FieldType::Text, "");
+        let columns = [
+            column(10).up_to(12),
+            column(5).from_table_width(60),
+            column(10).up_to(u16::MAX),
+        ];
+        let mut table = Table::default();
+        assert_eq!(table.fit_columns(&columns, 24), [(0, 11), (2, 11)]);
+        assert_eq!(table.fit_columns(&columns, 60), [(0, 12), (1, 5), (2, 41)]);
+        assert_eq!(table.fit_columns(&columns, 5), [(0, 3)]);
+        table.sort_column = Some(1);
+        assert_eq!(table.fit_columns(&columns, 27), [(0, 10), (1, 5), (2, 10)]);
+    }
+
+    #[test]
+    fn a_path_is_cut_at_its_start() {
+        assert_eq!(cut_start("/a/b/c", 6), None);
+        assert_eq!(cut_start("/a/b/c", 5).as_deref(), Some("\u{2026}/b/c"));
+        assert_eq!(cut_start("/\u{65e5}\u{672c}", 4).as_deref(), Some("\u{2026}\u{672c}"));
+    }
+}

@@ -187,7 +187,10 @@ impl HostView {
             }
             Action::ShowPanel(panel) => cx.show_tab(panel),
             Action::ShowNotices => {
-                let lines = self.notices().into_iter().map(|notice| line(notice, Role::Text));
+                let lines = self
+                    .notices()
+                    .into_iter()
+                    .flat_map(|notice| [line(notice, Role::Text), Vec::new()]);
                 cx.show_page("notices", lines.collect());
             }
             Action::Copy(text) => {

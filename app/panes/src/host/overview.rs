@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::{Bytes, HumanDuration};
 use qd_host_model::{Finding, HostState};
+use qd_host_rules::DETECTION_TIME;
 use qd_host_tables::{Column, Format, Item, Query, Row, Sort, Table, TableKind, Visibility};
 use qd_kit::{Chart, Line, format, line};
 use qd_os::text::escape_line;
@@ -23,8 +24,6 @@ const WIDE_COLUMNS: u16 = 118;
 /// A lower pane gives all rows of the network tab to a long list of sockets.
 const MIN_NETWORK_CHART_HEIGHT: u16 = 30;
 const SHORT_LIST_ROWS: usize = 8;
-/// The number of samples that the rules need to find a fault that was already present.
-const DETECTION_SAMPLES: usize = 4;
 
 /// The version, tab and selected row that an overview was made for.
 type CacheKey = (u64, usize, Option<String>);
@@ -85,7 +84,8 @@ impl HostView {
 
     /// Returns whether the rules have not seen enough samples yet for the lack of findings to mean anything.
     pub(super) fn is_checking(&self) -> bool {
-        self.snapshot.trend.len() < DETECTION_SAMPLES
+        let ends = self.snapshot.trend.first().zip(self.snapshot.trend.last());
+        ends.is_none_or(|(first, last)| last.time.since(first.time) < DETECTION_TIME)
     }
 
     fn verdict(&self, state: &Arc<HostState>) -> Option<Line> {

@@ -38,7 +38,7 @@ pub(super) struct TableArgs {
     /// List processes or cgroups below their parents
     #[arg(long)]
     pub(super) tree: bool,
-    /// Sample for this long, such as 10s; rates are averages over it (default: 3s with findings, otherwise 1s)
+    /// Sample for this long, such as 10s; rates are averages over it (default: 4s with findings, otherwise 1s)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(super) duration: Option<Duration>,
 }

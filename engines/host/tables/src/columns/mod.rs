@@ -2,12 +2,14 @@
 
 /// Defines a column: its label, JSON name, format and description, and its value for one kind of item.
 macro_rules! column {
-    ($label:literal, $key:literal, $format:ident, $doc:literal, |Socket($item:pat_param), $interval:pat_param| $value:expr) => {
+    ($label:literal, $key:literal, $format:ident, $doc:literal,
+        |Socket($item:pat_param), $interval:pat_param| $value:expr) => {
         $crate::Column::new($label, $key, $crate::Format::$format, $doc, |item, $interval| {
             item.as_socket().map(|$item| $value).into()
         })
     };
-    ($label:literal, $key:literal, $format:ident, $doc:literal, |$kind:ident($item:pat_param), $interval:pat_param| $value:expr) => {
+    ($label:literal, $key:literal, $format:ident, $doc:literal,
+        |$kind:ident($item:pat_param), $interval:pat_param| $value:expr) => {
         $crate::Column::new(
             $label,
             $key,

@@ -40,12 +40,13 @@ pub(crate) const FILESYSTEMS: &[Column] = &[
     column!("deleted", "deleted_bytes", Bytes, "the space of deleted files that were found open",
         |Filesystem(f), i| deleted(f, i)).wide(),
     column!("type", "type", Name, "the type", |Filesystem(f), _| f.kind.as_str()).width(8),
-    column!("state", "state", Name, "rw, ro, or stale while it does not respond", |Filesystem(f), _| state(f)).width(5),
+    column!("state", "state", Name, "rw, ro, stale while it does not respond, or unknown",
+        |Filesystem(f), _| state(f)).width(7),
     column!("source", "source", Text, "the device or remote path", |Filesystem(f), _| f.source.as_str()),
-    column!("inodes_total", "inodes_total", Number, "the number of inodes", |Filesystem(f), _| f.usage.and_then(|u| u.inodes))
-        .detail(),
-    column!("inodes_free", "inodes_free", Number, "unused inodes", |Filesystem(f), _| f.usage.and_then(|u| u.inodes_free))
-        .detail(),
+    column!("inodes_total", "inodes_total", Number, "the number of inodes",
+        |Filesystem(f), _| f.usage.and_then(|u| u.inodes)).detail(),
+    column!("inodes_free", "inodes_free", Number, "unused inodes",
+        |Filesystem(f), _| f.usage.and_then(|u| u.inodes_free)).detail(),
     column!("unresponsive", "unresponsive_seconds", Duration, "for how long it has not responded",
         |Filesystem(f), _| f.unresponsive_for.map(whole_seconds)).detail(),
 ];
@@ -65,6 +66,7 @@ fn size(filesystem: &Filesystem, field: fn(FilesystemUsage) -> u64) -> Option<By
 fn state(filesystem: &Filesystem) -> &'static str {
     match filesystem.unresponsive_for {
         Some(_) => "stale",
+        None if filesystem.usage.is_none() => "unknown",
         None if filesystem.is_read_only => "ro",
         None => "rw",
     }
