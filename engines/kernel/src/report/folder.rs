@@ -88,6 +88,9 @@ impl Draft {
             let is_sanitizer = matches!(kind, ReportKind::Kasan | ReportKind::Ubsan);
             return is_sanitizer || kind == ReportKind::HungTask && text.len() == LOCK_LIST_RULE_LENGTH;
         }
+        if kind == ReportKind::Segfault && !is_adjacent {
+            return false;
+        }
         if grammar::is_cpu_line(text) {
             let is_first = !self.has_cpu_line && (!self.has_trace || kind == ReportKind::Kasan);
             return is_first || self.expects_other_cpus || self.has_panicked && !self.has_trace;
