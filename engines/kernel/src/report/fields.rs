@@ -191,7 +191,7 @@ fn oom(report: &mut Report, text: &str) -> String {
     format!("killed {} (pid {}{rss}): {scope}out of memory", victim.name, victim.pid)
 }
 
-/// Reads `WARNING: [CPU: 0 PID: 1 ]at FILE:LINE FUNCTION` or, from 6.19, `WARNING: FILE:LINE at FUNCTION, CPU#0: NAME/1`.
+/// Reads `WARNING: [CPU: 0 PID: 1 ]at FILE:LINE FUNCTION` or the newer `WARNING: FILE:LINE at FUNCTION, CPU#0: NAME/1`.
 fn warning(report: &mut Report, text: &str, message: Option<&str>) -> String {
     let location = if let Some((place, task)) = text.split_once(", CPU#") {
         report.cpu = leading_number(task);
