@@ -165,10 +165,12 @@ impl ProcessTable {
             self.cgroup_paths.retain(|path| Arc::strong_count(path) > 1);
         }
         if self.entries.iter().any(|entry| entry.is_denied) && !rustix::process::geteuid().is_root() {
-            let notice = "The I/O, open files and socket ownership of other users' processes are hidden; run qd with sudo to see them.";
+            let notice = "The I/O, open files and socket ownership of other users' processes are hidden; \
+                          run qd with sudo to see them.";
             sample.notices.push(notice.to_owned());
         } else if self.entries.iter().any(|entry| entry.is_denied) {
-            let notice = "The kernel denies access to the I/O and open files of some processes; in a container, add CAP_SYS_PTRACE.";
+            let notice = "The kernel denies access to the I/O and open files of some processes; \
+                          in a container, add CAP_SYS_PTRACE.";
             sample.notices.push(notice.to_owned());
         }
     }

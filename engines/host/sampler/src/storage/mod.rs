@@ -35,9 +35,9 @@ const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
 const NEARLY_FULL: f64 = 90.0;
 
 /// Types that store no data, or whose images are always full.
-const IGNORED_KINDS: &str = "autofs binder binfmt_misc bpf cgroup cgroup2 configfs cramfs debugfs devpts efivarfs erofs \
-    fuse.gvfsd-fuse fuse.lxcfs fuse.portal fuse.snapfuse fuse.squashfuse fusectl hugetlbfs iso9660 mqueue nfsd nsfs proc \
-    pstore ramfs resctrl romfs rpc_pipefs securityfs selinuxfs squashfs sysfs tracefs";
+const IGNORED_KINDS: &str = "autofs binder binfmt_misc bpf cgroup cgroup2 configfs cramfs debugfs devpts efivarfs \
+    erofs fuse.gvfsd-fuse fuse.lxcfs fuse.portal fuse.snapfuse fuse.squashfuse fusectl hugetlbfs iso9660 mqueue \
+    nfsd nsfs proc pstore ramfs resctrl romfs rpc_pipefs securityfs selinuxfs squashfs sysfs tracefs";
 /// Types whose `statfs` is answered from memory.
 const LOCAL_KINDS: &str = "bcachefs btrfs devtmpfs exfat ext2 ext3 ext4 f2fs ntfs3 overlay rootfs tmpfs vfat xfs zfs";
 
@@ -253,7 +253,7 @@ impl FilesystemTable {
         has_changed
     }
 
-    /// Chooses one mount for each device: preferably our own, writable, of the whole file system, and with a short path.
+    /// Chooses one mount for each device: preferably our own, writable, of its root, and with a short path.
     fn select_mounts(&mut self, own: &[Mount]) {
         let own = own.iter().filter(|mount| stores_data(mount)).map(|mount| (mount, None));
         let foreign = self

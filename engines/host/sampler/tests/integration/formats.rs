@@ -11,7 +11,8 @@ fn system_counters_are_read() {
     let machine = Fixture::new();
     machine.write(
         "proc/stat",
-        "cpu  10 1 5 100 2 3 4 6 7 0\ncpu0 6 1 3 50 1 2 2 3 7 0\ncpu2 4 0 2 50 1 1 2 3 0 0\nintr 9 9\nctxt 77\nprocesses 88\n\
+        "cpu  10 1 5 100 2 3 4 6 7 0\ncpu0 6 1 3 50 1 2 2 3 7 0\ncpu2 4 0 2 50 1 1 2 3 0 0\nintr 9 9\n\
+         ctxt 77\nprocesses 88\n\
          procs_running 3\nprocs_blocked 1\n",
     );
     machine.write("proc/loadavg", "0.50 1.25 2.00 3/410 999\n");
@@ -261,7 +262,8 @@ fn sockets_come_from_proc_net_without_netlink() {
     let machine = Fixture::new();
     machine.write(
         "proc/net/tcp",
-        "  sl  local_address rem_address\n 0: 0100007F:9C40 0200000A:0050 08 00000005:00000006 00:00000000 00000000 33 0 71 1\nbad\n",
+        "  sl  local_address rem_address\n\
+         0: 0100007F:9C40 0200000A:0050 08 00000005:00000006 00:00000000 00000000 33 0 71 1\nbad\n",
     );
     let any = "0".repeat(32);
     machine.write(
@@ -277,7 +279,8 @@ fn sockets_come_from_proc_net_without_netlink() {
     );
     machine.write(
         "proc/net/unix",
-        "00: 00000002 00000000 00010000 0001 01    73 /run/a b.sock\n00: 00000002 00000000 00000000 0001 03 74\n",
+        "00: 00000002 00000000 00010000 0001 01    73 /run/a b.sock\n\
+         00: 00000002 00000000 00000000 0001 03 74\n",
     );
     for (pid, name, start_ticks) in [(1, "systemd", 1), (20, "worker", 600), (30, "master", 500)] {
         machine.process(pid, name.as_bytes(), start_ticks);

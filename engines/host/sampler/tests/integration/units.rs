@@ -40,7 +40,8 @@ fn states_are_joined_with_cgroups_and_queried_seldom() {
     );
     machine.write(
         "show",
-        "Result=exit-code\nId=data.mount\nDescription=/data\nActiveState=failed\nSubState=failed\nStateChangeTimestampMonotonic=7000000\n\n\
+        "Result=exit-code\nId=data.mount\nDescription=/data\nActiveState=failed\nSubState=failed\n\
+         StateChangeTimestampMonotonic=7000000\n\n\
          Result=success\nNRestarts=3\nId=web.service\nDescription=Web = server\nActiveState=active\nSubState=running\n\
          StateChangeTimestampMonotonic=9000000\n",
     );
