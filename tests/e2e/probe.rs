@@ -122,6 +122,8 @@ fn a_command_is_traced_from_its_start() {
         "{errors}"
     );
 
+    assert_eq!(house.ok(&["probe", "exec", "--json", "--", "true"]).lines().count(), 2);
+
     let script = "for i in 1 2 3; do cat \"$0\"; done";
     let text = house.ok(&[
         "probe",

@@ -5,10 +5,10 @@
 
 use std::{
     env,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fmt::Display,
     io::{self, IsTerminal, Write},
-    os::fd::AsFd,
+    os::{fd::AsFd, unix::process::CommandExt},
     path::PathBuf,
     process::{Child, Command},
     sync::{
@@ -25,6 +25,7 @@ use qd_probe::protocol::{EXIT_NO_PERMISSION, SUPERVISED_FLAG, Status};
 use qd_probe_loader::{LoadError, Progress, Target, start_ticks};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
+    fs::{Access, access},
     process::{Pid, Signal, kill_process},
 };
 use signal_hook::{
@@ -220,7 +221,8 @@ impl Run {
         let Some((program, arguments)) = args.target.command.split_first() else {
             return Ok(());
         };
-        let mut command = Command::new(program);
+        let mut command = Command::new(find_program(program));
+        command.arg0(program);
         // Data on standard output must not be mixed with the command's text.
         if self.args.json || !io::stdout().is_terminal() {
             command.stdout(io::stderr());
@@ -358,6 +360,17 @@ impl Drop for Run {
             let _exited = kill_process(Pid::from_child(command), Signal::TERM);
         }
     }
+}
+
+/// Searches PATH before the command starts, since each directory that its process tried would be a failed exec.
+fn find_program(name: &OsStr) -> PathBuf {
+    let directories = env::var_os("PATH").filter(|_| !name.as_encoded_bytes().contains(&b'/'));
+    let mut candidates = directories
+        .iter()
+        .flat_map(env::split_paths)
+        .map(|directory| directory.join(name));
+    let found = candidates.find(|path| path.is_file() && access(path, Access::EXEC_OK).is_ok());
+    found.unwrap_or_else(|| name.into())
 }
 
 /// Returns a flag that is set by SIGINT or SIGTERM, and in a supervised probe by the end of its input. A later signal
