@@ -306,7 +306,8 @@ def check_unprivileged_pane() -> None:
     Path("bin").mkdir()
     Path("bin/sudo").write_text(f'#!/bin/sh\necho sudo "$@" >>{os.getcwd()}/sudo.log\necho "sudo: a password is required" >&2\nexit 1\n')
     Path("bin/sudo").chmod(0o755)
-    wrapper = ["env", f"PATH={os.getcwd()}/bin:{os.environ['PATH']}", "setpriv", "--bounding-set=-bpf,-perfmon,-sys_admin", "--inh-caps=-all"]
+    wrapper = ["env", f"PATH={os.getcwd()}/bin:{os.environ['PATH']}", "setpriv", "--inh-caps=-all"]
+    wrapper.append("--bounding-set=-bpf,-perfmon,-sys_admin")
     subprocess.run([*wrapper, QD, "--layout", "single", "attach", "--create-background", "main"], check=True)
 
     def shows(text: str) -> bool:
