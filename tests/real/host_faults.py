@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
@@ -188,6 +189,7 @@ def check_faults() -> None:
         for fault in faults:
             live.check(fault, "pane")
 
+        before_kill = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         leak = by_rule["memory-leak"]
         kill.directory, kill.process = leak.directory, leak.process
         send_line(leak)
@@ -200,9 +202,11 @@ def check_faults() -> None:
         qd("--session", live.name, "action", "export", os.path.abspath("faults.qdb"))
 
     with Console("replay", os.path.abspath("faults.qdb")) as replay:
-        qd("--session", replay.name, "action", "time", "live")
-        for fault in [*faults, kill]:
+        qd("--session", replay.name, "action", "time", before_kill)
+        for fault in faults:
             replay.check(fault, "replay")
+        qd("--session", replay.name, "action", "time", "live")
+        replay.check(kill, "replay")
 
 
 def check_idle(seconds: int) -> None:

@@ -21,6 +21,8 @@ use crate::{by_pid, inspect::Inspection};
 /// The most exits in one sample, and the most of one parent. History stores them all.
 const MAX_EXITS: usize = 96;
 const MAX_EXITS_PER_PARENT: usize = 16;
+/// A process that ran this long was sampled after it was last inspected.
+const SAMPLED_LIFETIME: Duration = Duration::from_millis(1500);
 /// The most entries in each of a thread's maps of processes.
 pub(crate) const MAX_TRACKED: usize = 4096;
 
@@ -164,12 +166,15 @@ fn resolve(exit: Exit, now: Instant, sample: &Sample, earlier: &[Arc<Process>]) 
             .or(by_pid(earlier, pid))
     };
     let inspected = exit.inspection.map(|inspection| inspection.process);
+    let is_sample_newer = exit.lifetime.is_none_or(|lifetime| lifetime >= SAMPLED_LIFETIME);
+    let has_final_name = |process: &Process| match &inspected {
+        Some(inspected) => inspected.info.name == process.info.name,
+        None => find(process.ppid).is_some_and(|parent| parent.info.name != process.info.name),
+    };
     // A sampled process can be an earlier user of the pid, or this one before it ran another program.
     let sampled = find(exit.pid).filter(|process| {
         started.is_none_or(|started| process.id.since_boot().abs_diff(started) < Duration::from_secs(2))
-            && inspected
-                .as_ref()
-                .is_none_or(|it| exit.is_fork || it.info.name == process.info.name)
+            && (is_sample_newer || exit.is_fork || has_final_name(process))
     });
     let copy = |original: &Arc<Process>| {
         let mut process = Process {

@@ -16,6 +16,8 @@ pub(crate) struct Inspection {
     pub(crate) process: Arc<Process>,
     /// Whether it has run no program of its own yet.
     pub(crate) is_fork: bool,
+    /// Whether it was between two programs or ending, so that its name may be out of date.
+    pub(crate) is_in_transition: bool,
 }
 
 pub(crate) fn read<'a>(path: &str, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
@@ -49,6 +51,7 @@ pub(crate) fn inspect(pid: u32) -> Option<Inspection> {
     // The directory of a process that has ended belongs to root, so the user counts only if it was still running after.
     let has_memory = || read(&format!("/proc/{pid}/statm"), &mut [0; 1]).is_some_and(|size| size != b"0");
     let uid = uid.filter(|uid| *uid != 0 || has_memory());
+    let is_in_transition = command.is_none() && !rest.starts_with('Z');
     let info = ProcessInfo {
         name: name.to_owned(),
         uid,
@@ -73,5 +76,6 @@ pub(crate) fn inspect(pid: u32) -> Option<Inspection> {
     Some(Inspection {
         process: Arc::new(process),
         is_fork: flags & PF_FORKNOEXEC != 0,
+        is_in_transition,
     })
 }

@@ -3,7 +3,7 @@
 //! Exits come from the best source that the kernel allows:
 //!
 //! 1. The proc connector, which reports every process. It needs the initial user, pid and network namespaces, and
-//!    `CAP_NET_ADMIN` before Linux 6.6.
+//!    `CAP_NET_ADMIN`. Linux 6.6 dropped that requirement, but some later kernels have it again.
 //! 2. From Linux 6.15, a pidfd for each new pid. This misses processes that run for only a few milliseconds.
 //! 3. Sampled processes that another one with the same parent and command replaces. Their status is unknown.
 
@@ -96,7 +96,7 @@ impl EventWatcher {
             ExitSource::Samples => {
                 sample.exits = replaced::find(sample, &self.processes, &vanished);
                 let notice = "Exit statuses are unknown and short crashes are missed without the proc connector, \
-                              which needs root or Linux 6.6, outside a container.";
+                              which needs root outside a container.";
                 sample.notices.push(notice.to_owned());
             }
         }

@@ -32,7 +32,11 @@ const MAX_NEW_PIDS: u32 = 8;
 const MAX_WATCHED: usize = 64;
 const MAX_INSPECTIONS_PER_SECOND: u32 = 200;
 /// A process is read again at these ages, since a wrapper or a fork may have run another program meanwhile.
-const REINSPECTION_AGES: [Duration; 2] = [Duration::from_millis(8), Duration::from_millis(80)];
+const REINSPECTION_AGES: [Duration; 3] = [
+    Duration::from_millis(8),
+    Duration::from_millis(80),
+    Duration::from_millis(400),
+];
 
 /// `struct pidfd_info`.
 #[repr(C)]
@@ -51,6 +55,8 @@ struct Watched {
     /// The age of the process when it was found.
     initial_age: Duration,
     reinspections: usize,
+    /// Whether the inspection shows the program that it runs, and not a fork that is about to run another.
+    is_identified: bool,
     sibling_index: u32,
 }
 
@@ -133,6 +139,7 @@ fn watch(pid: u32, siblings: &mut SiblingCounter) -> Option<Watched> {
         found: Instant::now(),
         initial_age: uptime.saturating_sub(inspection.process.id.since_boot()),
         reinspections: 0,
+        is_identified: !inspection.is_fork && !inspection.is_in_transition,
         sibling_index: siblings.next(inspection.process.ppid),
         inspection,
     })
@@ -158,14 +165,12 @@ fn collect(watched: &mut VecDeque<Watched>, sender: &ExitSender) {
                 process.reinspections += 1;
                 let is_usable = |it: &Inspection| it.process.id == id && it.process.info.command.is_some();
                 if let Some(inspection) = inspect(id.pid).filter(is_usable) {
-                    process.inspection = inspection;
+                    (process.inspection, process.is_identified) = (inspection, true);
                 }
             }
             continue;
         };
         if let Some(process) = watched.remove(index).filter(|_| status != 0) {
-            // A fork that was read only once may have run another program just after.
-            let is_known = !process.inspection.is_fork || process.reinspections > 0;
             sender.send(Exit {
                 at: Instant::now(),
                 pid: id.pid,
@@ -173,8 +178,8 @@ fn collect(watched: &mut VecDeque<Watched>, sender: &ExitSender) {
                 status,
                 lifetime: Some(process.initial_age + process.found.elapsed()),
                 sibling_index: Some(process.sibling_index),
-                is_fork: is_known && process.inspection.is_fork,
-                inspection: is_known.then_some(process.inspection),
+                is_fork: process.is_identified && process.inspection.is_fork,
+                inspection: process.is_identified.then_some(process.inspection),
             });
         }
     }

@@ -15,6 +15,10 @@ pub(crate) const WINDOW: f64 = 2.5;
 /// A younger process is short-lived, and its work counts for the parent that waits for it.
 const MATURE_AGE: f64 = 2.5;
 const MAX_STEPS: usize = 10;
+/// Compilers and build tools, which are meant to use all that they can get, for up to [`BUILD_TIME`] seconds.
+const BUILD_TOOLS: &str = "as cargo cc1 cc1plus clang clang++ clippy-driver compile gmake go javac ld ld.bfd ld.gold \
+    ld.lld link lto1 make mold ninja rust-lld rustc";
+const BUILD_TIME: f64 = 600.0;
 
 /// The differences between the process lists of two samples.
 #[derive(Debug, Default)]
@@ -147,6 +151,12 @@ impl Activity {
         now - start_time(&self.process) >= MATURE_AGE
     }
 
+    /// Returns whether a high rate of this process is a finding: it is neither short-lived nor a build step.
+    pub(crate) fn is_reportable(&self, now: f64) -> bool {
+        let is_build_tool = || BUILD_TOOLS.split(' ').any(|tool| tool == self.process.info.name);
+        self.is_mature(now) && (now - start_time(&self.process) >= BUILD_TIME || !is_build_tool())
+    }
+
     /// Returns when a run began: at the start of the process if its lifetime average is close to the current rate.
     pub(crate) fn run_start(&self, now: f64, run: Run, amount: impl Fn(&Step) -> f64) -> f64 {
         let born = start_time(&self.process);
@@ -161,7 +171,8 @@ impl Activity {
     /// Returns a key that the same command of the same parent shares, so that workers and repeated runs are one finding.
     pub(crate) fn family(&self) -> String {
         let mut hasher = DefaultHasher::new();
-        (&self.process.info.name, &self.process.info.command).hash(&mut hasher);
+        let info = &self.process.info;
+        (&info.name, &info.command, &info.cgroup, &info.other_cgroups).hash(&mut hasher);
         format!("{}/{:x}", self.process.ppid, hasher.finish())
     }
 }

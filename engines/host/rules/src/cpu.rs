@@ -98,7 +98,9 @@ fn hogs(context: &Context<'_>, found: &mut Vec<Observation>) {
     let mut highest = 0.0_f64;
     for consumer in mature.filter_map(Consumer::new) {
         highest = highest.max(consumer.run.rate);
-        families.entry(consumer.activity.family()).or_default().push(consumer);
+        if consumer.activity.is_reportable(context.now) {
+            families.entry(consumer.activity.family()).or_default().push(consumer);
+        }
     }
     for (key, mut members) in families {
         let total: f64 = members.iter().map(|member| member.run.rate).sum();

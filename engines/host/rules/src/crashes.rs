@@ -23,7 +23,7 @@ const SLOW_FAILURES: usize = 5;
 /// A parent that starts more processes between two failures is a script at work, and not a supervisor.
 const MAX_SIBLINGS_BETWEEN: u32 = 6;
 /// A subshell that ends sooner, in seconds, evaluated a condition.
-const MIN_SUBSHELL_LIFETIME: f64 = 0.05;
+const MIN_SUBSHELL_LIFETIME: f64 = 0.2;
 
 /// Programs whose exit status is a result, and compilers, which configure scripts run to see whether they fail.
 const PREDICATES: &[&str] = &[

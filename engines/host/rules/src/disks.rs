@@ -58,7 +58,7 @@ fn writes(activity: &Activity) -> Option<Run> {
 
 fn heavy_writers(context: &Context<'_>, found: &mut Vec<Observation>) {
     let mut families: BTreeMap<String, Vec<(&Activity, Run)>> = BTreeMap::new();
-    for activity in context.activities.iter().filter(|it| it.is_mature(context.now)) {
+    for activity in context.activities.iter().filter(|it| it.is_reportable(context.now)) {
         if let Some(run) = writes(activity).filter(|run| run.rate > 0.0) {
             families.entry(activity.family()).or_default().push((activity, run));
         }
@@ -66,7 +66,7 @@ fn heavy_writers(context: &Context<'_>, found: &mut Vec<Observation>) {
     if families.is_empty() {
         return;
     }
-    let all_writes: f64 = families.values().flatten().map(|(_, run)| run.rate).sum();
+    let all_writes: f64 = context.activities.iter().map(|it| it.rate(|step| step.written)).sum();
     let interval = context.interval;
     let disks = context.sample.disks.iter();
     let busiest = dominant(disks.filter_map(|disk| Some((disk, interval.disk_busy(disk)?))), 0.0);
@@ -92,9 +92,9 @@ fn heavy_writers(context: &Context<'_>, found: &mut Vec<Observation>) {
         observation.key = key;
         observation.involved = members.iter().map(|(it, _)| it.process.id.pid).collect();
         let is_through_children = top.rate(|step| step.children_cpu) > top.rate(|step| step.cpu);
-        // The counters of a parent jump when it waits for a child, so a single interval is no evidence of a past.
-        let is_dated = !is_through_children || run.seconds >= WINDOW;
-        observation.started = Some(if is_dated {
+        // One burst can match the lifetime average by chance.
+
+        observation.started = Some(if run.seconds >= WINDOW {
             top.run_start(context.now, *run, |step| step.written)
         } else {
             context.now - run.seconds

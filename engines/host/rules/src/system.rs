@@ -11,14 +11,16 @@ use crate::{
 
 pub(crate) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {
     if let Some(mut observation) = pressure(context, &CPU_PRESSURE, "a CPU", |all| all.cpu) {
-        let rates = context.activities.iter().map(|it| (it, it.rate(Step::all_cpu)));
-        if let Some((top, rate)) = dominant(rates, 0.5).filter(|(_, rate)| *rate >= 0.5) {
-            observation.blame(&top.process);
+        let rates = || context.activities.iter().map(|it| (it, it.rate(Step::all_cpu)));
+        if let Some((top, rate)) = dominant(rates(), 0.0) {
             observation.note(format!(
                 "{} uses the most: {:.0} % of a CPU.",
                 label(&top.process),
                 100.0 * rate
             ));
+            if rate >= 0.5 && dominant(rates(), 0.6).is_some() {
+                observation.blame(&top.process);
+            }
         }
         found.push(observation);
     }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use qd_core::Timestamp;
+use qd_core::{Severity, Timestamp};
 use qd_host_model::{Finding, FindingEvent, Interval, Sample};
 
 use crate::{
@@ -293,6 +293,10 @@ fn needs_refresh(entry: &Entry, old: &Finding, new: &Finding, now: f64) -> bool 
 fn end(ended: &mut VecDeque<Arc<Finding>>, mut finding: Arc<Finding>, time: Timestamp) -> FindingEvent {
     Arc::make_mut(&mut finding).ended = Some(time.max(finding.since));
     ended.push_front(Arc::clone(&finding));
-    ended.truncate(MAX_ENDED);
+    if ended.len() > MAX_ENDED {
+        // Brief warnings must not push out an error.
+        let oldest_warning = ended.iter().rposition(|finding| finding.severity < Severity::Error);
+        ended.remove(oldest_warning.filter(|index| *index > 0).unwrap_or(MAX_ENDED));
+    }
     FindingEvent::Ended(finding)
 }

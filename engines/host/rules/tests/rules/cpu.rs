@@ -60,6 +60,16 @@ fn bursts_and_busy_servers_are_not_hogs() {
 }
 
 #[test]
+fn a_compiler_is_a_hog_only_after_ten_minutes() {
+    let mut machine = Simulation::new();
+    machine.spawn(100, "rustc", 0.0);
+    machine.run(599, |machine, _| machine.spin(100, 1.0));
+    machine.expect_none();
+    machine.run(2, |machine, _| machine.spin(100, 1.0));
+    machine.expect("cpu-hog", Some(100));
+}
+
+#[test]
 fn hogs_that_share_the_cpus_are_one_finding_with_their_pressure() {
     let mut machine = Simulation::new();
     Arc::make_mut(&mut machine.sample.machine).cpus = 2;
