@@ -155,17 +155,17 @@ fn the_graph_is_navigated_zoomed_searched_and_exported() {
     t.wait_text("parse 60.0%");
     t.send("jjj");
     t.wait_text("60 samples \u{b7} 60.0% of all \u{b7} 60.0% of caller \u{b7} self 10.0%");
-    t.send("l\r");
+    t.send("\x1b[C\r");
     t.wait_text("zoomed to 30.0%");
     t.wait_gone("parse");
     t.send("\x1b");
     t.wait_text("parse 60.0%");
-    t.send("l");
+    t.send("\x1b[C");
     t.wait_text("<[u8; 4] as a::Hash>::hash");
     t.send("*");
     t.wait_text("9.0% match");
     // The last frame is narrower than a column.
-    t.send("\\l\r");
+    t.send("\\\x1b[C\r");
     t.wait_text("leaf 1.0%");
     t.send("/write\r");
     t.wait_text("30.0% match");

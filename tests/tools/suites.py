@@ -21,6 +21,13 @@ class Suite:
 REAL = "python3 tests/real"
 
 SUITES = [
+    Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True),
+    Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True),
+    Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True),
+    Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True),
+    Suite("kernel-rust", None, f"{REAL}/kernel_rust.py", ("qemu-system-x86_64", "busybox", "cpio", "gcc", "c++filt")),
+    Suite("probe-peers", f"{REAL}/probe_peers.py", programs=("execsnoop", "bpftool", "ip"), needs_root=True),
+    Suite("probe-http", f"{REAL}/probe_http.py", programs=("nginx", "openssl"), needs_root=True),
     Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD"),
     Suite("tikv-python", f"{REAL}/tikv_python.py"),
     Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),

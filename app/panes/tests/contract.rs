@@ -36,6 +36,9 @@ const LOG: &str = "2026-01-31T12:00:00Z DEBUG starting\n\
 const PIPELINE: &str = "sources: {demo: {type: demo_logs, format: json, interval: 0.05}}\n\
     sinks: {out: {type: blackhole, inputs: [demo]}}\n";
 
+const KERNEL_LOG: &str = include_str!("../../../engines/kernel/tests/kernel/data/debian.log");
+const STACKS: &str = "app;main;parse 6\napp;main;[libc.so.6];vfs_write_[k] 3\napp;fib_[j] 1\n";
+
 /// A kind's options, the text that shows that it has data, and keys that lead to its states beyond the common ones.
 type Fixture = (
     &'static [(&'static str, &'static str)],
@@ -45,6 +48,12 @@ type Fixture = (
 
 fn fixture(kind: &str) -> Fixture {
     match kind {
+        "host" => (&[], "pressure", &["2 x", "2 Enter", "4 B", "5 I", "6", "8", "2 D"]),
+        "kernel" => (
+            &[("file", "kernel.log")],
+            "sysrq",
+            &["2 Enter", "2 Enter Right", "3 Enter", "i"],
+        ),
         "kv" => (
             &[("listen", "127.0.0.1:0")],
             "follower",
@@ -56,6 +65,11 @@ fn fixture(kind: &str) -> Fixture {
             &["k", "k k", "k k k", "t h", "x", "c", "/ Ctrl-t needle Enter"],
         ),
         "pipeline" => (&[("config", "pipeline.yaml")], "blackhole", &["x", "l", "Tab"]),
+        "probe" => (
+            &[("probe", "profile"), ("file", "a.folded")],
+            "parse",
+            &["1 j j Enter", "1 / parse Enter n", "2 d", "E"],
+        ),
         "proxy" => (
             &[("to", "127.0.0.1:1"), ("listen", "127.0.0.1:0")],
             "/contract",
@@ -145,6 +159,8 @@ fn open(factories: &Factories, kind: &str, dir: &Path) -> Box<dyn Pane> {
 fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String>)) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("a.log"), LOG).unwrap();
+    std::fs::write(dir.path().join("kernel.log"), KERNEL_LOG).unwrap();
+    std::fs::write(dir.path().join("a.folded"), STACKS).unwrap();
     std::fs::write(dir.path().join("pipeline.yaml"), PIPELINE).unwrap();
     let context = PaneContext {
         state: Some(dir.path().to_owned()),

@@ -105,6 +105,24 @@ fn kvm() -> CheckResult {
     }
 }
 
+#[cfg(feature = "host")]
+fn kernel_log() -> CheckResult {
+    match qd_kernel::KmsgReader::open() {
+        Ok(_) => Passed("the kernel's log is readable".to_owned()),
+        Err(e) => Warning(e.to_string()),
+    }
+}
+
+#[cfg(feature = "probe")]
+fn probes() -> CheckResult {
+    use qd_probe_loader::{Capability, LoadError};
+    match qd_probe_loader::kernel_btf().and_then(|_| qd_probe_loader::require(&Capability::TRACING)) {
+        Ok(()) => Passed("eBPF probes can run".to_owned()),
+        Err(e @ LoadError::Capabilities(_)) => Warning(format!("{e}: use sudo qd probe")),
+        Err(e) => Warning(e.to_string()),
+    }
+}
+
 fn logout() -> CheckResult {
     match qd_server::logind::login_warning() {
         Some(warning) => Warning(warning.to_owned()),
@@ -167,6 +185,10 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         ),
         ("files", files),
         ("logs", logs()),
+        #[cfg(feature = "host")]
+        ("kernel", kernel_log()),
+        #[cfg(feature = "probe")]
+        ("probes", probes()),
         #[cfg(all(feature = "vm", target_arch = "x86_64"))]
         ("kvm", kvm()),
         ("logout", logout()),

@@ -257,7 +257,12 @@ impl ProxyView {
     fn load(&self, text: &str) -> Result<String, String> {
         let path = file_path(text)?;
         let failure = |error: &dyn std::fmt::Display| format!("cannot load {}: {error}", path.display());
-        if std::fs::metadata(&path).map_err(|error| failure(&error))?.len() > MAX_HAR_BYTES {
+        qd_os::blocking::check_responds(&path).map_err(|error| failure(&error))?;
+        let file = std::fs::metadata(&path).map_err(|error| failure(&error))?;
+        if !file.is_file() {
+            return Err(failure(&"not a regular file"));
+        }
+        if file.len() > MAX_HAR_BYTES {
             return Err(failure(&"the file is larger than 256 MiB"));
         }
         let bytes = std::fs::read(&path).map_err(|error| failure(&error))?;

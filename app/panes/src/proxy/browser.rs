@@ -325,6 +325,7 @@ impl FlowBrowser {
     fn save(&self, text: &str) -> Result<String, String> {
         let (path, flows) = (file_path(text)?, &self.lists.live.finished);
         let failure = |error: &dyn std::fmt::Display| format!("cannot write {}: {error}", path.display());
+        qd_os::blocking::check_responds(&path).map_err(|error| failure(&error))?;
         if path.exists() {
             return Err(failure(&"the file already exists"));
         }

@@ -15,7 +15,7 @@ use qd_kit::{
 };
 use qd_mux::PaneSpec;
 use qd_probe_profile::{CallTree, FrameKind, MAX_FREQUENCY, NodeId, Profile};
-use qd_tty::{InputEvent, Key, KeyKind, MouseButton, MouseKind, Rect, Size};
+use qd_tty::{InputEvent, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Role;
 
 use super::child::{ChildAction, ProbeChild};
@@ -226,9 +226,8 @@ impl View for ProfileView {
         let mut actions = if cx.tab() == GRAPH {
             vec![
                 with_samples(spec("Enter", "zoom in to show the frame at full width", Action::Zoom).hint("zoom")),
-                with_samples(spec("Right", "move to the next frame (also l)", Action::Sideways(1)).hint("move"))
-                    .keys_only(),
-                spec("Left", "move to the previous frame (also h)", Action::Sideways(-1)).keys_only(),
+                with_samples(spec("Right", "move to the next frame", Action::Sideways(1)).hint("move")).keys_only(),
+                spec("Left", "move to the previous frame", Action::Sideways(-1)).keys_only(),
                 spec("0", "zoom out to the whole graph", Action::ZoomOut)
                     .require(self.graph.zoomed() != NodeId::ROOT, "the graph is not zoomed"),
                 with_samples(spec("d", "describe the frame and its callers", Action::Describe)),
@@ -489,21 +488,12 @@ impl View for ProfileView {
     }
 
     fn body_input(&mut self, event: &InputEvent, _: &mut Context<Self>) -> bool {
-        let step = match event {
-            InputEvent::Key(key) if key.kind != KeyKind::Release && key.mods.is_empty() => match key.key {
-                Key::Char('h') => -1,
-                Key::Char('l') => 1,
-                _ => return false,
-            },
-            InputEvent::Mouse(mouse) => match mouse.kind {
-                MouseKind::Press(MouseButton::Left) => return self.click(mouse.col, mouse.row),
-                MouseKind::Press(MouseButton::Right) => return self.graph.zoom_out(&self.shown.profile.tree),
-                _ => return false,
-            },
-            _ => return false,
-        };
-        self.graph.move_sideways(&self.shown.profile.tree, step);
-        true
+        let InputEvent::Mouse(mouse) = event else { return false };
+        match mouse.kind {
+            MouseKind::Press(MouseButton::Left) => self.click(mouse.col, mouse.row),
+            MouseKind::Press(MouseButton::Right) => self.graph.zoom_out(&self.shown.profile.tree),
+            _ => false,
+        }
     }
 }
 
