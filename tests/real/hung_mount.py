@@ -67,9 +67,9 @@ def main() -> None:
             check_shell(21)
 
             # The form completes and checks a path while it is typed.
-            session.keys("C-Space", "n")
+            session.keys("C-Space", "n", "p")
             session.type("logs")
-            session.wait("new pane: logs")
+            session.wait("new pane: logs", 60)
             session.keys("-l", f"{hung}/a")
             session.keys("Tab", "Enter")
             session.wait("does not respond", 60)
