@@ -228,6 +228,10 @@ impl Activities {
                 None if start_time(process) + 0.01 >= then => {}
                 None => continue,
             }
+            // The sampler always finds itself running.
+            if process.id.pid == interval.current.machine.sampler_pid {
+                step.state = 'S';
+            }
             if old.is_some_and(|old| old.io.is_none()) {
                 (step.written, step.read) = (0.0, 0.0);
             }

@@ -12,8 +12,10 @@ use crate::{
 
 /// The busy share, in percent of all CPUs, from which a hog cannot get a whole CPU.
 const SATURATED_PERCENT: f64 = 90.0;
-/// The least that a hog uses on a saturated machine, in CPUs.
-const CONTENDED_RATE: f64 = 0.25;
+/// The least that a hog uses on a saturated machine, in CPUs: about a third.
+const MIN_CONTENDED_RATE: f64 = 0.3;
+/// The rate of a hog that shares its CPU with one other.
+const SHARED_RATE: f64 = 0.45;
 /// Processes that use less, in CPUs, are not examined.
 const MIN_RATE: f64 = 0.03;
 /// A cgroup that runs in fewer periods per second is nearly idle, whatever share of them is throttled.
@@ -106,7 +108,10 @@ fn hogs(context: &Context<'_>, found: &mut Vec<Observation>) {
         let total: f64 = members.iter().map(|member| member.run.rate).sum();
         let is_active = context.tracker.is_active(&CPU_HOG, &key);
         let floor = if is_saturated {
-            CONTENDED_RATE.max(0.4 * highest)
+            // Hogs get similar shares. A process that is far below the highest one is waiting for that one.
+            (0.6 * highest)
+                .clamp(MIN_CONTENDED_RATE, SHARED_RATE)
+                .max(0.4 * highest)
         } else {
             CPU_HOG.threshold / 100.0
         };

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use qd_core::{HumanDuration, Severity};
-use qd_host_model::{Culprit, ProcessExit};
+use qd_host_model::{Culprit, ProcessExit, Sample};
 
 use crate::{
     observation::{Context, Observation, is_shell, label, seconds, start_time},
@@ -134,10 +134,19 @@ fn is_failure(exit: &ProcessExit, inner: Option<&ProcessExit>) -> bool {
         matches!(exit.signal, Some(1 | 2 | 13 | 15)) || matches!(exit.code, Some(124 | 129 | 130 | 141 | 143));
     let is_subshell = exit.is_fork && exit.code.is_some() && exit.name.as_deref().is_some_and(is_shell);
     let is_condition = match inner {
-        Some(inner) => is_predicate(inner) || inner.name.is_none() && !is_crash(inner),
+        Some(inner) => inner.name.is_none() && !is_crash(inner),
         None => exit.lifetime.is_some_and(|it| it.as_secs_f64() < MIN_SUBSHELL_LIFETIME),
     };
-    !(was_stopped || is_predicate(exit) || is_subshell && is_condition)
+    !(was_stopped || is_predicate(exit) || inner.is_some_and(is_predicate) || is_subshell && is_condition)
+}
+
+/// Returns whether a process was started in a container that is still running, as a health check is.
+fn is_container_exec(sample: &Sample, exit: &ProcessExit) -> bool {
+    let failed = exit.process.as_ref().filter(|failed| failed.info.cgroup.is_some());
+    failed.is_some_and(|failed| {
+        let mut running = sample.processes.iter().filter(|process| process.state != 'Z');
+        running.any(|other| other.id.start_ticks < failed.id.start_ticks && other.info.cgroup == failed.info.cgroup)
+    })
 }
 
 impl FailureSeries {
@@ -244,8 +253,11 @@ impl CrashLoops {
             let parent = sample.process_by_pid(ppid);
             let parent = parent.or_else(|| context.interval.previous?.process_by_pid(ppid));
             let is_container = parent.is_some_and(|parent| CONTAINER_MONITORS.contains(&parent.info.name.as_str()));
+            if is_container && is_container_exec(sample, exit) {
+                continue;
+            }
             let time = context.now - sample.time.since(exit.time).as_secs_f64();
-            let inner = inner.filter(|inner| inner.name.is_some() && !is_predicate(inner));
+            let inner = inner.filter(|inner| inner.name.is_some());
             let series = self.series_for((!is_container).then_some(ppid), exit, time);
             series.push(exit, inner.cloned(), time);
             series.is_loop |= series.has_loop_pattern(series.is_older(context));

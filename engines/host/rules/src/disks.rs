@@ -31,7 +31,14 @@ pub(crate) fn observe(context: &Context<'_>, found: &mut Vec<Observation>) {
         if waited >= MOUNT_UNRESPONSIVE.threshold {
             let mount = &filesystem.mount_point;
             let mut observation = Observation::new(&MOUNT_UNRESPONSIVE, mount, format!("{mount} does not respond"));
-            observation.started = Some(context.now - waited);
+            let started = context.now - waited;
+            // The first sample starts its requests just after it has read the time.
+            let has_never_responded = filesystem.usage.is_none() && started <= context.first_time + 0.5;
+            observation.started = Some(if has_never_responded {
+                context.first_time
+            } else {
+                started
+            });
             let (source, kind) = (&filesystem.source, &filesystem.kind);
             observation.note(format!(
                 "statfs on {source} ({kind}) has not returned for {}.",
@@ -93,7 +100,6 @@ fn heavy_writers(context: &Context<'_>, found: &mut Vec<Observation>) {
         observation.involved = members.iter().map(|(it, _)| it.process.id.pid).collect();
         let is_through_children = top.rate(|step| step.children_cpu) > top.rate(|step| step.cpu);
         // One burst can match the lifetime average by chance.
-
         observation.started = Some(if run.seconds >= WINDOW {
             top.run_start(context.now, *run, |step| step.written)
         } else {

@@ -65,11 +65,13 @@ impl Resource {
 
     /// Returns the increase since the previous sample, which is negative for a decrease.
     fn change(self, previous: &Sample, filesystem: &Filesystem) -> Option<f64> {
-        let old = previous
-            .filesystems
-            .iter()
-            .find(|old| old.device == filesystem.device)?;
-        Some(self.used(&filesystem.usage?)? as f64 - self.used(&old.usage?)? as f64)
+        let old = previous.filesystems.iter().find(|old| old.device == filesystem.device);
+        let earlier = match old {
+            // A tmpfs is empty when it is mounted. One in another namespace can be found later than that.
+            None if filesystem.kind == "tmpfs" && filesystem.seen_from.is_none() => 0,
+            old => self.used(&old?.usage?)?,
+        };
+        Some(self.used(&filesystem.usage?)? as f64 - earlier as f64)
     }
 }
 
@@ -323,13 +325,20 @@ fn only_suspect(
             (Resource::Space, _) => written >= used / 4.0,
         }
     };
-    let suspects: Vec<_> = sample
-        .processes
-        .iter()
-        .filter(|process| start_time(process) <= full_since && is_linked(sample, process, filesystem))
-        .filter(|process| !is_passive(process) && !is_own(sample, process) && has_written_enough(process))
-        .collect();
     let is_below = |child: &Process, parent: &Process| ancestors(sample, child).any(|it| it.id == parent.id);
+    let select = |is_candidate: &dyn Fn(&Process) -> bool| -> Vec<_> {
+        let processes = sample.processes.iter();
+        processes
+            .filter(|process| start_time(process) <= full_since && is_candidate(process))
+            .filter(|process| !is_passive(process) && !is_own(sample, process) && has_written_enough(process))
+            .collect()
+    };
+    let mut suspects = select(&|process| is_linked(sample, process, filesystem));
+    if suspects.is_empty()
+        && let Some(first) = filesystem.seen_from.and_then(|id| sample.process(id))
+    {
+        suspects = select(&|process| process.id == first.id || is_below(process, first));
+    }
     // A wrapper such as `timeout` or `sudo` repeats its child's arguments, and a loop's child is one of many.
     let is_transient = |process: &Process| {
         let parent = suspects.iter().find(|parent| parent.id.pid == process.ppid);
@@ -347,7 +356,8 @@ fn only_suspect(
     };
     let link = match filesystem.writers.iter().find(|(id, ..)| *id == only.id) {
         Some((_, path, _)) => format!("it uses {path}"),
-        None => "its command line names a path there".to_owned(),
+        None if names_path(sample, only, filesystem) => "its command line names a path there".to_owned(),
+        None => "it runs in that mount namespace".to_owned(),
     };
     let sentence = format!(
         "{} is the probable cause: {link}, and no other process qualifies.",

@@ -6,6 +6,7 @@ use qd_core::Bytes;
 use qd_host_model::{Cgroup, Process, Sample};
 
 use crate::{
+    activity::Activity,
     growth::{Growth, Series, Trend},
     observation::{
         Context, MIB, Observation, bytes, cgroup_name, cgroups_of, dominant, label, percent, process_key, seconds,
@@ -91,11 +92,15 @@ fn is_leak(context: &Context<'_>, process: &Process, trend: &Trend) -> bool {
         return true;
     }
     // A process that computes or reads as it grows is usually loading something.
-    let read_rate = context
-        .activities
-        .get(process)
-        .map_or(0.0, |it| it.rate(|step| step.read));
-    if trend.end.cpu - trend.start.cpu >= trend.seconds() / 2.0 || read_rate >= trend.rate() / 2.0 {
+    let cpu_rate = (trend.end.cpu - trend.start.cpu) / trend.seconds();
+    let is_loading = |activity: &Activity| {
+        let is_starved = cpu_rate >= 0.1
+            && activity
+                .run(trend.seconds(), |step| step.cpu, |_| true)
+                .is_always_runnable;
+        is_starved || !activity.is_reportable(context.now) || activity.rate(|step| step.read) >= trend.rate() / 2.0
+    };
+    if cpu_rate >= 0.5 || context.activities.get(process).is_some_and(is_loading) {
         return false;
     }
     let is_lifelong = trend.is_lifelong(process, BASE_MEMORY);

@@ -42,8 +42,9 @@ fn overflows(context: &Context<'_>, found: &mut Vec<Observation>) {
     let mut is_explained = false;
     for socket in listeners(context.sample) {
         let drops = socket.drops.unwrap_or(0);
+        let is_backlog_known = socket.send_queue > 0 || socket.drops.is_some();
         // The kernel admits one connection more than the backlog.
-        let is_full = socket.receive_queue > socket.send_queue;
+        let is_full = is_backlog_known && socket.receive_queue > socket.send_queue;
         if drops == 0 && !is_full {
             continue;
         }

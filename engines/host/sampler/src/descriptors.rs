@@ -1,11 +1,11 @@
 //! The open descriptors of processes: who owns a socket, holds a deleted file, or writes to a full file system.
 //!
 //! A full scan of a process is needed only after it has run. In between, only its regular files are checked again,
-//! since another process can delete them.
+//! since another process can delete them. The oldest holder of a file is checked more often than the others.
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Instant,
 };
@@ -35,6 +35,11 @@ const YOUNG_TICKS: u64 = 3;
 /// Ticks between checks of a process's regular files, and the same while a file system is nearly full.
 const CHECK_PERIOD: u64 = 10;
 const FULL_CHECK_PERIOD: u64 = 3;
+/// The same for the watched processes, and the number of descriptors that they may have in all.
+const WATCH_PERIOD: u64 = 2;
+const WATCH_BUDGET: usize = 600;
+/// The cost of examining a process, in descriptors.
+const PROCESS_COST: usize = 3;
 const MAX_DELETED_FILES: usize = 200;
 const MAX_WRITERS: usize = 10;
 /// Files in memory that never had a name, but are shown as deleted.
@@ -46,11 +51,19 @@ struct Writer {
     size: u64,
 }
 
+#[derive(PartialEq)]
+struct OpenFile {
+    fd: u32,
+    device: u64,
+    inode: u64,
+    size: u64,
+}
+
 #[derive(Default)]
 struct Scan {
     /// The inodes of the sockets. A check of the regular files alone has none.
     sockets: Option<Vec<u64>>,
-    files: Vec<u32>,
+    files: Vec<OpenFile>,
     deleted: Vec<DeletedFile>,
     writers: Vec<Writer>,
 }
@@ -66,6 +79,8 @@ struct Holder {
     may_have_new_socket: bool,
     /// Whether it is systemd, which holds the sockets of the services that it activates.
     is_activator: bool,
+    /// Whether [`select_watched`] chose it.
+    is_watched: bool,
 }
 
 /// The reasons to examine a process, most urgent first.
@@ -111,9 +126,10 @@ impl DescriptorIndex {
         mounts: &MountIndex,
         has_new_sockets: bool,
     ) {
-        for process in processes.ended() {
-            let sockets = self.holders.remove(&process.id).and_then(|holder| holder.scan.sockets);
-            self.socket_generation += u64::from(sockets.is_some_and(|sockets| !sockets.is_empty()));
+        let mut have_files_changed = false;
+        for Holder { scan, is_watched, .. } in processes.ended().iter().filter_map(|it| self.holders.remove(&it.id)) {
+            self.socket_generation += u64::from(scan.sockets.is_some_and(|sockets| !sockets.is_empty()));
+            have_files_changed |= is_watched;
         }
         if !mounts.nearly_full.is_subset(&self.nearly_full) {
             self.filled_at = cx.tick;
@@ -148,7 +164,7 @@ impl DescriptorIndex {
             let Some(holder) = self.holders.get_mut(&process.id).filter(|_| budget > 0) else {
                 break;
             };
-            let only = (need == Need::FileCheck).then(|| holder.scan.files.clone());
+            let only = (need == Need::FileCheck).then(|| holder.scan.files.iter().map(|file| file.fd).collect());
             let cost = only.as_ref().map_or(process.fds.unwrap_or(0) as usize, Vec::len) + 1;
             let (proc, mounts, id) = (Arc::clone(&cx.proc), Arc::clone(&mounts), process.id);
             if self.workers.submit(id, move || scan(&proc, id, only, &mounts)) {
@@ -169,8 +185,12 @@ impl DescriptorIndex {
                 } else if scan.sockets != holder.scan.sockets {
                     self.socket_generation += 1;
                 }
+                have_files_changed |= scan.files != holder.scan.files;
                 holder.scan = scan;
             }
+        }
+        if have_files_changed {
+            select_watched(&mut self.holders);
         }
     }
 
@@ -266,14 +286,42 @@ impl Holder {
         }
         let is_growing =
             entry.ran_at > self.checked_at && !(self.scan.deleted.is_empty() && self.scan.writers.is_empty());
-        let period = match (is_growing, is_any_full) {
-            (true, _) => 1,
-            (false, true) => FULL_CHECK_PERIOD,
-            (false, false) => CHECK_PERIOD,
+        let period = if is_growing {
+            1
+        } else if self.is_watched {
+            WATCH_PERIOD
+        } else if is_any_full {
+            FULL_CHECK_PERIOD
+        } else {
+            CHECK_PERIOD
         };
         let period = period.max((self.scan.files.len() / FDS_PER_TICK) as u64);
         let is_due = !self.scan.files.is_empty() && cx.tick - self.checked_at >= period;
         (is_due || self.checked_at < filled_at).then_some(Need::FileCheck)
+    }
+}
+
+/// Marks the oldest holder of each file, largest files first, as far as [`WATCH_BUDGET`] allows.
+fn select_watched(holders: &mut HashMap<ProcessId, Holder>) {
+    let mut by_age: Vec<_> = holders.iter_mut().filter(|(_, it)| !it.scan.files.is_empty()).collect();
+    by_age.sort_unstable_by_key(|(id, _)| (id.start_ticks, id.pid));
+    let mut seen = HashSet::new();
+    let mut candidates = Vec::new();
+    for (_, holder) in by_age {
+        holder.is_watched = false;
+        let cost = holder.scan.files.len() + PROCESS_COST;
+        if cost <= WATCH_BUDGET {
+            let own = holder.scan.files.iter().filter(|it| seen.insert((it.device, it.inode)));
+            let largest = own.map(|file| file.size).max();
+            candidates.extend(largest.map(|size| (size, cost, holder)));
+        }
+    }
+    candidates.sort_by_key(|(size, ..)| Reverse(*size));
+    let mut budget = WATCH_BUDGET;
+    for (_, cost, holder) in candidates {
+        if let Some(rest) = budget.checked_sub(cost) {
+            (budget, holder.is_watched) = (rest, true);
+        }
     }
 }
 
@@ -297,8 +345,13 @@ fn scan(proc: &Dir, id: ProcessId, only: Option<Vec<u32>>, mounts: &MountIndex) 
             }
             continue;
         };
-        scan.files.push(fd);
-        let (device, size) = (device(&info), info.stx_blocks.saturating_mul(512));
+        let (device, inode, size) = (device(&info), info.stx_ino, info.stx_blocks.saturating_mul(512));
+        scan.files.push(OpenFile {
+            fd,
+            device,
+            inode,
+            size,
+        });
         let is_deleted = info.stx_nlink == 0 && size > 0;
         let is_written = mounts.nearly_full.contains(&device) && is_open_for_writing(&dir, &name);
         if !is_deleted && !is_written {
@@ -312,7 +365,7 @@ fn scan(proc: &Dir, id: ProcessId, only: Option<Vec<u32>>, mounts: &MountIndex) 
                 fd,
                 path,
                 device,
-                inode: info.stx_ino,
+                inode,
                 size,
             });
         }
@@ -368,4 +421,40 @@ fn is_open_for_writing(dir: &Dir, name: &str) -> bool {
         .fd()
         .and_then(|dir| fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW));
     link.is_ok_and(|link| Mode::from_raw_mode(link.st_mode).contains(Mode::WUSR))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the watched pids of 1,000 processes that each hold one file, given as its inode and size.
+    fn watched(file: impl Fn(u32) -> (u64, u64)) -> BTreeSet<u32> {
+        let mut holders: HashMap<ProcessId, Holder> = HashMap::new();
+        for pid in 0..1000 {
+            let (inode, size) = file(pid);
+            let holder = holders.entry(ProcessId { pid, start_ticks: 0 }).or_default();
+            holder.scan.files.push(OpenFile {
+                fd: 1,
+                device: 7,
+                inode,
+                size,
+            });
+        }
+        select_watched(&mut holders);
+        holders
+            .iter()
+            .filter(|(_, it)| it.is_watched)
+            .map(|(id, _)| id.pid)
+            .collect()
+    }
+
+    #[test]
+    fn a_shared_file_is_watched_through_its_oldest_holder() {
+        assert_eq!(watched(|pid| (u64::from(pid / 500), 0)), BTreeSet::from([0, 500]));
+    }
+
+    #[test]
+    fn the_budget_goes_to_the_largest_files() {
+        assert_eq!(watched(|pid| (pid.into(), pid.into())), (850..1000).collect());
+    }
 }

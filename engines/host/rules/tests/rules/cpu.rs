@@ -165,3 +165,24 @@ fn steal_has_no_culprit() {
     machine.run(10, |machine, _| machine.sample.cpu.as_mut().unwrap().total.steal += 800);
     machine.expect("cpu-steal", None);
 }
+
+#[test]
+fn the_victims_of_a_saturated_machine_are_not_hogs() {
+    let saturated = |shares: &[(u32, f64)]| {
+        let mut machine = Simulation::new();
+        Arc::make_mut(&mut machine.sample.machine).cpus = 1;
+        machine.load = 1.0;
+        for (pid, _) in shares {
+            machine.spawn(*pid, &format!("job {pid}"), 600.0);
+        }
+        machine.run(10, |machine, _| {
+            shares.iter().for_each(|(pid, share)| machine.spin(*pid, *share));
+        });
+        machine
+    };
+    saturated(&[(100, 0.26)]).expect_none();
+    saturated(&[(100, 0.34), (101, 0.66)]).expect("cpu-hog", Some(101));
+    let sampler = Simulation::new().sample.machine.sampler_pid;
+    saturated(&[(100, 0.5), (sampler, 0.5)]).expect("cpu-hog", Some(100));
+    assert_eq!(saturated(&[(100, 0.33), (101, 0.33), (102, 0.33)]).active().len(), 3);
+}

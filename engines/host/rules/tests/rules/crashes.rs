@@ -49,7 +49,7 @@ fn a_loop_that_was_already_running_needs_two_failures() {
 
 #[test]
 fn ordinary_failures_are_not_loops() {
-    let cases: [fn(&mut Simulation, u32); 9] = [
+    let cases: [fn(&mut Simulation, u32); 10] = [
         |machine, pid| _ = fail(machine, pid, "grep -q ready log"),
         |machine, pid| _ = fail(machine, pid, "x86_64-linux-gcc -c conftest.c"),
         |machine, pid| _ = fail(machine, pid, &format!("convert {pid}.png")),
@@ -64,6 +64,10 @@ fn ordinary_failures_are_not_loops() {
         |machine, pid| {
             fail(machine, pid + 1000, "grep x").ppid = Some(pid);
             fail(machine, pid, "bash script.sh").is_fork = true;
+        },
+        |machine, pid| {
+            fail(machine, pid + 1000, "nc -z db 5432").ppid = Some(pid);
+            fail(machine, pid, "check-db.sh");
         },
     ];
     for (index, case) in cases.into_iter().enumerate() {
@@ -146,5 +150,23 @@ fn units_are_reported_when_failed_or_restarting() {
             Some(rule) => assert_eq!(machine.expect(rule, None).since, at(-40.0)),
             None => machine.expect_none(),
         }
+    }
+}
+
+#[test]
+fn a_failing_health_check_is_not_a_restarting_container() {
+    for (cgroup, is_loop) in [("/running", false), ("/restarted", true)] {
+        let mut machine = Simulation::new();
+        machine.info(SCRIPT).name = "containerd-shim".to_owned();
+        machine.spawn(60, "server", 600.0);
+        machine.info(60).cgroup = Some("/running".into());
+        for pid in 100..106 {
+            machine.wait(29);
+            machine.step(1.0, |machine| {
+                let process = Arc::make_mut(fail(machine, pid, "app").process.as_mut().unwrap());
+                Arc::make_mut(&mut process.info).cgroup = Some(cgroup.into());
+            });
+        }
+        assert_eq!(machine.active().len(), usize::from(is_loop), "{cgroup}");
     }
 }

@@ -111,3 +111,15 @@ fn retransmits_need_a_share_and_a_rate() {
     assert!(send(2, 2).is_empty() && send(100_000, 500).is_empty());
     assert_eq!(send(1000, 200), ["tcp-retransmits"]);
 }
+
+#[test]
+fn a_waiting_connection_is_an_overflow_only_if_the_backlog_is_known() {
+    let mut machine = Simulation::new();
+    let socket = listener(&mut machine);
+    (socket.receive_queue, socket.send_queue, socket.drops) = (1, 0, None);
+    machine.wait(10);
+    machine.expect_none();
+    listener(&mut machine).drops = Some(0);
+    machine.wait(3);
+    machine.expect("listen-overflow", Some(SCRIPT));
+}

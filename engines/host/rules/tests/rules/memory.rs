@@ -141,3 +141,17 @@ fn earlier_kills_of_one_program_are_one_finding() {
     assert_eq!((finding.since, finding.began_earlier), (at(-120.0), false));
     assert_eq!(finding.summary, "2 OOM kills: pod ran out of memory");
 }
+
+#[test]
+fn a_computation_that_gets_little_cpu_time_is_not_a_leak() {
+    let mut machine = Simulation::new();
+    machine.spawn(100, "rustc", 20.0).threads = 4;
+    machine.spawn(101, "sort", 20.0);
+    machine.run(30, |machine, _| {
+        machine.process(100).cpu_time += secs(0.2);
+        machine.spin(101, 0.2);
+        machine.allocate(100, 10 * MIB);
+        machine.allocate(101, 10 * MIB);
+    });
+    machine.expect_none();
+}

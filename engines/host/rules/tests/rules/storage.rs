@@ -243,3 +243,41 @@ fn blocked_processes_fold_into_an_unresponsive_mount() {
     });
     assert_eq!(machine.expect("mount-unresponsive", None).since, at(1.0));
 }
+
+#[test]
+fn a_tmpfs_that_is_mounted_and_filled_between_two_samples_has_a_culprit() {
+    let mut machine = Simulation::new();
+    machine.step(1.0, |machine| {
+        machine.mount("tmpfs", 100);
+        let process = Some(Arc::new(machine.new_process(100, "dd of=/data/big", 0.5)));
+        machine.sample.exits.push(ProcessExit {
+            process,
+            ..ProcessExit::default()
+        });
+    });
+    machine.expect("disk-full", Some(100));
+}
+
+#[test]
+fn the_only_process_of_a_mount_namespace_filled_its_file_system() {
+    let mut machine = Simulation::new();
+    machine.mount("tmpfs", 100);
+    machine.sample.filesystems[0].seen_from = Some(machine.spawn(100, "tini app", 60.0).id);
+    machine.spawn(101, "app", 60.0).ppid = 100;
+    machine.start();
+    machine.expect("disk-full", Some(101));
+    machine.spawn(102, "sidecar", 60.0).ppid = 100;
+    machine.wait(1);
+    machine.expect("disk-full", None);
+}
+
+#[test]
+fn a_mount_that_never_responded_has_no_known_start() {
+    let mut machine = Simulation::new();
+    machine.mount("nfs", 0);
+    machine.sample.filesystems[0].usage = None;
+    machine.step(3.0, |machine| {
+        machine.sample.filesystems[0].unresponsive_for = Some(secs(2.95));
+    });
+    assert!(machine.expect("mount-unresponsive", None).began_earlier);
+}
