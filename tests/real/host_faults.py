@@ -68,10 +68,20 @@ def ten_faults() -> list[Fault]:
     ]
 
 
+def enable_controllers() -> bool:
+    """Returns whether limited cgroups can be created. In a container, the v2 root has processes or lacks the controllers."""
+    if not IS_V2:
+        return all(os.access(CGROUPS / controller, os.W_OK) for controller in ("cpu", "memory"))
+    try:
+        (CGROUPS / "cgroup.subtree_control").write_text("+cpu +memory")
+    except OSError:
+        return False
+    return True
+
+
 def cgroup_parent(controller: str) -> Path:
     """Returns this process's cgroup in v1. In v2 a cgroup with processes cannot have limited children, so it is the root."""
     if IS_V2:
-        (CGROUPS / "cgroup.subtree_control").write_text(f"+{controller}")
         return CGROUPS
     memberships = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
     return CGROUPS / controller / next(path for _, names, path in memberships if controller in names.split(",")).lstrip("/")
@@ -210,8 +220,11 @@ def check_faults() -> None:
 
 
 def check_idle(seconds: int) -> None:
-    events = qd("host", "findings", "--follow", "--json", "--duration", f"{seconds}s")
-    assert not events, f"an idle machine has findings:\n{events}"
+    """Expects no finding, apart from OOM kills before the start, such as that of the ten faults."""
+    started = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S")
+    lines = qd("host", "findings", "--follow", "--json", "--duration", f"{seconds}s").splitlines()
+    findings = [finding for finding in map(json.loads, lines) if finding["rule"] != "oom-kill" or finding["since"] >= started]
+    assert not findings, f"an idle machine has findings:\n{json.dumps(findings, indent=1)}"
     print(f"ok  no finding in {seconds} s")
 
 
@@ -223,8 +236,8 @@ def main() -> None:
             signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
             check_faults()
         case []:
-            if os.geteuid() != 0 or not os.access(CGROUPS if IS_V2 else CGROUPS / "memory", os.W_OK):
-                print("skipped: the faults need root and writable cgroups")
+            if os.geteuid() != 0 or not enable_controllers():
+                print("skipped: the faults need root and the cpu and memory cgroup controllers")
                 return
             os.execvp("unshare", ["unshare", "--mount", sys.executable, __file__, "in-namespace"])
         case _:

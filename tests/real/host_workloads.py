@@ -67,9 +67,9 @@ def hold_deleted_file(directory: str) -> None:
 
 
 def leak_descriptors(_directory: str) -> None:
-    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
     ready()
-    for _ in range(800):
+    for _ in range(3400):
         os.open("/dev/null", os.O_RDONLY)
         time.sleep(0.2)
 
