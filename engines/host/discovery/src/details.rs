@@ -175,33 +175,6 @@ pub fn inspect(id: ProcessId) -> Result<ProcessDetails, Error> {
     Ok(details)
 }
 
-/// Returns the proportional set size (PSS) in bytes: resident memory, with shared pages divided among their users.
-///
-/// The kernel walks the page tables for this, which can stall a large process. Call it only on the user's request.
-///
-/// # Errors
-/// When the process has exited, belongs to another user or has no memory of its own.
-pub fn proportional_memory(id: ProcessId) -> Result<u64, Error> {
-    const OPERATION: &str = "measure the memory of";
-    let dir = ProcessDir::open(id, OPERATION)?;
-    let unavailable = || Error::new(OPERATION, id.pid, io::Error::other("it has no address space"));
-    let text = match dir
-        .text("smaps_rollup")
-        .map_err(|error| Error::new(OPERATION, id.pid, error))
-    {
-        Err(Error::Exited(_)) if dir.text("stat").is_ok() => return Err(unavailable()),
-        result => result?,
-    };
-    let kib = text.lines().find_map(|line| {
-        line.strip_prefix("Pss:")?
-            .split_whitespace()
-            .next()?
-            .parse::<u64>()
-            .ok()
-    });
-    kib.map(|kib| kib.saturating_mul(1024)).ok_or_else(unavailable)
-}
-
 fn limit(line: &str) -> Option<Limit> {
     const NAME_WIDTH: usize = 26;
     let (name, rest) = line.split_at_checked(NAME_WIDTH)?;

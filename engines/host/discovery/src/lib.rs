@@ -8,7 +8,7 @@ mod logs;
 mod process;
 mod services;
 
-pub use details::{FileKind, Limit, Namespace, OpenFile, ProcessDetails, Thread, inspect, proportional_memory};
+pub use details::{FileKind, Limit, Namespace, OpenFile, ProcessDetails, Thread, inspect};
 pub use logs::{LogKind, LogSource, log_sources};
 pub use process::{Error, signal};
 pub use rustix::process::Signal;

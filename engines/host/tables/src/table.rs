@@ -128,7 +128,14 @@ impl Table {
     /// Returns the index of the row with this [`Item::key`].
     #[must_use]
     pub fn position(&self, key: &str) -> Option<usize> {
-        self.entries.iter().position(|entry| entry.item.key() == key)
+        // The keys of the long tables start with a number, which is cheaper to compare than to format.
+        let number = key.split(' ').next().and_then(|word| word.parse::<u64>().ok());
+        let is_candidate = |item: &Item| match item {
+            Item::Process(process) => Some(process.id.pid.into()) == number,
+            _ => item.as_socket().is_none_or(|socket| Some(socket.cookie) == number),
+        };
+        let mut items = self.entries.iter().map(|entry| &entry.item);
+        items.position(|item| is_candidate(item) && item.key() == key)
     }
 
     /// Returns the rows as a JSON array.

@@ -9,7 +9,7 @@ use qd_host_model::{
     Cgroup, Cpu, CpuTimes, Culprit, Finding, HostState, Memory, Process, ProcessId, ProcessInfo, ProcessIo, Sample,
     Socket,
 };
-use qd_host_tables::{Item, Query, Scope, Sort, Table, TableKind};
+use qd_host_tables::{Item, Query, Row, Scope, Sort, Table, TableKind};
 use serde_json::json;
 
 fn process(pid: u32, ppid: u32, name: &str, cgroup: &str) -> Process {
@@ -17,6 +17,7 @@ fn process(pid: u32, ppid: u32, name: &str, cgroup: &str) -> Process {
         id: ProcessId { pid, start_ticks: 0 },
         ppid,
         state: 'S',
+        threads: 1,
         rss: u64::from(pid) << 20,
         info: Arc::new(ProcessInfo {
             name: name.to_owned(),
@@ -228,6 +229,41 @@ fn an_exited_process_has_no_rates() {
     table.insert(99, Item::Process(Arc::new(exited)));
     let row = table.row(4).unwrap();
     assert_eq!([row.named_text("state"), row.named_text("cpu")], ["gone", "-"]);
+}
+
+#[test]
+fn a_process_that_was_never_sampled_has_no_figures() {
+    let item = Item::Process(Arc::new(Process::default()));
+    let state = state();
+    let row = Row::new(TableKind::Processes, &state, &item);
+    for name in ["memory", "virtual", "threads", "cpu", "cpu_time", "system_time", "nice"] {
+        assert_eq!(row.named_text(name), "-", "{name}");
+        assert!(row.to_json()[TableKind::Processes.column(name).unwrap().key].is_null());
+    }
+}
+
+#[test]
+fn every_row_is_found_by_its_key() {
+    let socket = |(cookie, inode)| Socket {
+        cookie,
+        inode,
+        ..Socket::default()
+    };
+    let sample = Arc::new(Sample {
+        sockets: Arc::new([(7, 1), (7, 2), (u64::MAX, 0)].map(socket).into()),
+        ..(*state().sample).clone()
+    });
+    let state = Arc::new(HostState {
+        sample,
+        ..(*state()).clone()
+    });
+    for kind in TableKind::ALL {
+        let table = Table::new(kind, &state, &Query::default());
+        for (index, row) in table.rows().enumerate() {
+            assert_eq!(table.position(&row.item.key()), Some(index), "{kind:?}");
+        }
+        assert_eq!(table.position("3 99"), None);
+    }
 }
 
 #[test]

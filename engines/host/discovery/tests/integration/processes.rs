@@ -11,9 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_host_discovery::{
-    Error, FileKind, LogKind, LogSource, Signal, inspect, log_sources, proportional_memory, signal,
-};
+use qd_host_discovery::{Error, FileKind, LogKind, LogSource, Signal, inspect, log_sources, signal};
 use qd_host_model::ProcessId;
 
 /// A script that has reached its final `exec cat`, and so runs until it is dropped.
@@ -104,7 +102,6 @@ fn details_list_files_limits_and_threads() {
         (1, script.id.pid, "cat")
     );
     assert!(details.oom_score.is_some() && details.namespaces.iter().any(|ns| ns.kind == "mnt" && ns.is_shared));
-    assert!(proportional_memory(script.id).unwrap() > 0);
 }
 
 #[test]

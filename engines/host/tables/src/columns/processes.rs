@@ -12,12 +12,12 @@ pub(crate) const PROCESSES: &[Column] = &[
     column!("pid", "pid", Id, "the process ID", |Process(p), _| p.id.pid),
     column!("cpu", "cpu_percent", Percent, "CPU use; 100 is one CPU",
         |Process(p), i| running(p, i).and_then(|p| i.process_cpu(p))),
-    column!("memory", "rss_bytes", Bytes, "resident memory", |Process(p), _| Bytes(p.rss)),
+    column!("memory", "rss_bytes", Bytes, "resident memory", |Process(p), _| sampled(p, Bytes(p.rss))),
     column!("read/s", "read_bytes_per_second", Bytes, "bytes read from storage per second",
         |Process(p), i| byte_rate(rate(p, i, |p| Some(p.io?.read_bytes)))).wide(),
     column!("write/s", "write_bytes_per_second", Bytes, "bytes written to storage per second",
         |Process(p), i| byte_rate(rate(p, i, |p| Some(p.io?.write_bytes)))),
-    column!("threads", "threads", Number, "the number of threads", |Process(p), _| p.threads).wide(),
+    column!("threads", "threads", Number, "the number of threads", |Process(p), _| sampled(p, p.threads)).wide(),
     column!("fds", "fds", Number, "open file descriptors", |Process(p), _| p.fds).width(6).wide(),
     column!("age", "age_seconds", Duration, "the time since it started",
         |Process(p), i| running(p, i).map(|p| whole_seconds(i.current.uptime.saturating_sub(p.id.since_boot()))))
@@ -31,12 +31,13 @@ pub(crate) const PROCESSES: &[Column] = &[
     column!("started", "started", Time, "when it started", |Process(p), i| i.current.start_time(p.id)).detail(),
     column!("start_ticks", "start_ticks", Id, "its start in hundredths of a second since boot",
         |Process(p), _| p.id.start_ticks).detail(),
-    column!("cpu_time", "cpu_seconds", Duration, "CPU time since it started", |Process(p), _| p.cpu_time).detail(),
-    column!("system_time", "system_seconds", Duration, "the part of it in kernel mode", |Process(p), _| p.system_time)
+    column!("cpu_time", "cpu_seconds", Duration, "CPU time since it started", |Process(p), _| sampled(p, p.cpu_time))
         .detail(),
-    column!("nice", "nice", Number, "the nice value", |Process(p), _| p.nice).detail(),
-    column!("virtual", "virtual_bytes", Bytes, "the size of its address space", |Process(p), _| Bytes(p.virtual_size))
-        .detail(),
+    column!("system_time", "system_seconds", Duration, "the part of it in kernel mode",
+        |Process(p), _| sampled(p, p.system_time)).detail(),
+    column!("nice", "nice", Number, "the nice value", |Process(p), _| sampled(p, p.nice)).detail(),
+    column!("virtual", "virtual_bytes", Bytes, "the size of its address space",
+        |Process(p), _| sampled(p, Bytes(p.virtual_size))).detail(),
     column!("swap", "swap_bytes", Bytes, "memory that is swapped out", |Process(p), _| p.swap.map(Bytes)).detail(),
     column!("faults/s", "major_faults_per_second", Number, "page faults that needed I/O, per second",
         |Process(p), i| rate(p, i, |p| Some(p.major_faults))).detail(),
@@ -56,6 +57,11 @@ pub(crate) const PROCESSES: &[Column] = &[
 /// Returns the process as the current sample has it.
 fn running<'a>(process: &Process, interval: &Interval<'a>) -> Option<&'a Process> {
     interval.current.process(process.id).map(|process| &**process)
+}
+
+/// Returns a figure, unless the process ended before it was sampled.
+fn sampled<T>(process: &Process, figure: T) -> Option<T> {
+    (process.threads > 0).then_some(figure)
 }
 
 fn rate(process: &Process, interval: &Interval<'_>, counter: fn(&Process) -> Option<u64>) -> Option<f64> {
