@@ -30,6 +30,8 @@ pub struct OomParser {
     context_pid: Option<u32>,
     /// Whether `memory.oom.group` kills further tasks in the same context.
     is_group_kill: bool,
+    /// Whether `context` has been used for a victim.
+    has_killed: bool,
 }
 
 impl OomParser {
@@ -53,20 +55,24 @@ impl OomParser {
             return self.parse_kill(reason, rest);
         } else if text.contains(" invoked oom-killer: ") {
             *self = OomParser::default();
-        } else if text.starts_with("Memory cgroup out of memory: Kill process ") {
-            self.context.is_cgroup_limit = true;
+        } else if is_selection(text) {
+            if self.has_killed {
+                *self = OomParser::default();
+            }
+            self.context.is_cgroup_limit = text.starts_with("Memory cgroup");
         }
         None
     }
 
     fn parse_kill(&mut self, reason: &str, rest: &str) -> Option<OomVictim> {
         // Other messages can quote a process name or path that contains these words.
-        if !(reason.is_empty() || reason.starts_with("Out of memory") || reason.starts_with("Memory cgroup out of")) {
+        if !(reason.is_empty() || starts_with_reason(reason)) {
             return None;
         }
-        let (task, memory) = rest.rsplit_once("total-vm:")?;
+        // A pager may have cut the line.
+        let (task, memory) = rest.rsplit_once("total-vm:").unwrap_or((rest, ""));
         let pid = leading_number(task)?;
-        let kilobytes = |key| leading_number::<u64>(memory.split_once(key)?.1);
+        let kilobytes = |key| memory.split_once(key)?.1.split_once("kB")?.0.parse::<u64>().ok();
         let is_same_task = self.context_pid.is_none_or(|context| context == pid);
         let mut victim = OomVictim::default();
         if is_same_task || self.is_group_kill {
@@ -76,6 +82,7 @@ impl OomParser {
             victim.task_cgroup = None;
         }
         self.context_pid.get_or_insert(pid);
+        self.has_killed = true;
         victim.pid = pid;
         victim.name = task.split_once('(')?.1.rsplit_once(')')?.0.to_owned();
         victim.uid = rest
@@ -93,6 +100,15 @@ impl OomParser {
         }
         Some(victim)
     }
+}
+
+fn starts_with_reason(text: &str) -> bool {
+    text.starts_with("Out of memory") || text.starts_with("Memory cgroup out of memory")
+}
+
+/// Matches `Out of memory: Kill process 1 (a) score 9 or sacrifice child`, which precedes the kill before Linux 5.1.
+pub(crate) fn is_selection(text: &str) -> bool {
+    starts_with_reason(text) && text.contains(": Kill process ")
 }
 
 fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {

@@ -10,7 +10,7 @@ const MAX_LINE_BYTES: usize = 64 << 10;
 const BINARY_FORMATS: [(&[u8], &str); 5] = [
     (b"\xfd7zXZ", "xzcat"),
     (b"\x28\xb5\x2f\xfd", "zstdcat"),
-    (b"BZh9", "bzcat"),
+    (b"BZh", "bzcat"),
     (b"LPKSHHRH", "journalctl -k --file"),
     (b"\x7fELF", "vmcore-dmesg"),
 ];

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::{KmsgError, KmsgReader};
 
 const KERN_LOG: &str = "/var/log/kern.log";
 const CONSOLE_TIMEOUT: Duration = Duration::from_secs(10);
+const STDIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_RESPONSE_HEAD_BYTES: usize = 4096;
 
 /// Where a kernel log comes from.
@@ -43,6 +44,17 @@ impl Source {
         } else {
             Source::File(path)
         }
+    }
+
+    /// Returns [`Source::Stdin`] if a pipe or file on standard input has data within a second. The limit is needed
+    /// because `ssh` and many job runners pass a pipe that stays open and empty.
+    pub fn from_redirected_stdin() -> Option<Source> {
+        let stdin = io::stdin();
+        let kind = FileType::from_raw_mode(rustix::fs::fstat(&stdin).ok()?.st_mode);
+        let has_data = matches!(kind, FileType::Fifo | FileType::RegularFile)
+            && super::reader::is_readable(stdin.as_fd(), STDIN_TIMEOUT)
+            && rustix::io::ioctl_fionread(&stdin).is_ok_and(|bytes| bytes != 0);
+        has_data.then_some(Source::Stdin)
     }
 
     /// Returns a short name for titles and messages.

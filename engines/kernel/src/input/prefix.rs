@@ -55,13 +55,20 @@ impl LineParser {
             return emit_each(line, emit);
         }
         let mut line = Line::from_text("");
-        let mut text = self.strip_prefix(raw, &mut line);
-        if text.len() == raw.len() {
+        // Pasted lines are often indented, or quoted as in a mail.
+        let unquoted = raw.trim_start_matches([' ', '\t', '>', '|']);
+        let mut text = self.strip_prefix(unquoted, &mut line);
+        if text.len() == unquoted.len() {
+            text = raw
+                .trim_start_matches('>')
+                .strip_prefix(' ')
+                .filter(|_| raw.starts_with('>'))
+                .unwrap_or(raw);
             let stamp = raw
                 .match_indices('[')
                 .find(|(index, _)| starts_with_uptime(&raw[*index..]));
             if let Some((index, _)) = stamp {
-                // On a console a message can follow a prompt on its line. Quotation marks of a mail are kept as prefix.
+                // On a console a message can follow a prompt on its line.
                 text = self.strip_prefix(&raw[index..], &mut line);
                 if raw[..index].contains(|c: char| !c.is_whitespace() && !">|\"".contains(c)) {
                     let mut prompt = Line::from_text(raw[..index].trim_end());
@@ -124,7 +131,12 @@ impl LineParser {
     /// Fills in what the prefix gives, and returns the message.
     fn strip_prefix<'a>(&self, raw: &'a str, line: &mut Line) -> &'a str {
         let mut rest = strip_priority(raw, line).unwrap_or(raw);
-        if let Some((time, after)) = self.parse_time(rest) {
+        // `grep` puts the file's name first.
+        let after_file = rest.split_once(':').filter(|(file, _)| !file.contains(' '));
+        let dated = after_file
+            .and_then(|(_, after)| self.parse_time(after))
+            .filter(|(time, _)| time.is_some());
+        if let Some((time, after)) = dated.or_else(|| self.parse_time(rest)) {
             line.time = time;
             // `dmesg --time-format iso` has a comma before the fraction, and names no machine.
             let is_dmesg = rest.get(19..20) == Some(",");
@@ -137,14 +149,10 @@ impl LineParser {
         if !line.is_from_kernel && line.host.is_some() {
             return rest;
         }
-        if let Some((stamp, after)) = split_bracket(rest).filter(|(stamp, _)| self.read_stamp(stamp, line)) {
+        rest = strip_undated_origin(rest, line);
+        if let Some((_, after)) = split_bracket(rest).filter(|(stamp, _)| self.read_stamp(stamp, line)) {
             // `journalctl -o short-monotonic` names the machine after the time since boot.
-            let is_journal = line.host.is_none() && after.split(' ').nth(1) == Some("kernel:") && stamp.contains('.');
-            rest = if is_journal {
-                strip_origin(after, line).unwrap_or(after)
-            } else {
-                after
-            };
+            rest = strip_undated_origin(after, line);
         }
         let is_caller = |id: &str| {
             id.strip_prefix(['T', 'C'])
@@ -193,6 +201,12 @@ impl LineParser {
             return Some((Some(Timestamp(0).after(seconds)), rest));
         }
         let (second, rest) = split_word(rest)?;
+        if second.get(2..3) == Some(":") {
+            return Some((
+                self.in_zone(first.parse::<Date>().ok()?.to_datetime(second.parse().ok()?)),
+                rest,
+            ));
+        }
         let (time, rest) = split_word(rest).filter(|(time, _)| time.get(2..3) == Some(":"))?;
         let clock: Time = time.parse().ok()?;
         if let Ok(date) = second.parse::<Date>() {
@@ -328,6 +342,14 @@ fn strip_origin<'a>(text: &'a str, line: &mut Line) -> Option<&'a str> {
         return Some(rest);
     }
     None
+}
+
+/// Strips `kernel: ` or `HOST kernel: `, unless the line's origin is already known.
+fn strip_undated_origin<'a>(text: &'a str, line: &mut Line) -> &'a str {
+    if line.host.is_some() || !text.split(' ').take(2).any(|word| word == "kernel:") {
+        return text;
+    }
+    strip_origin(text, line).unwrap_or(text)
 }
 
 /// Parses a line of `journalctl -o json`.

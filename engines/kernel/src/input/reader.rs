@@ -245,7 +245,7 @@ fn now() -> Timestamp {
     RealClock::new().now().wall
 }
 
-fn is_readable(fd: BorrowedFd<'_>, timeout: Duration) -> bool {
+pub(super) fn is_readable(fd: BorrowedFd<'_>, timeout: Duration) -> bool {
     let timeout = Timespec::try_from(timeout).unwrap_or_default();
     rustix::event::poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&timeout)).is_ok_and(|ready| ready > 0)
 }

@@ -61,10 +61,11 @@ impl Draft {
 
     /// Returns whether a headline is a later part of this report, as `Oops:` is after `BUG: unable to handle`.
     fn continues_with(&self, kind: ReportKind, text: &str) -> bool {
-        use ReportKind::{Bug, Oops, Panic, RustPanic, Segfault};
+        use ReportKind::{Bug, Oom, Oops, Panic, RustPanic, Segfault};
         match self.kind {
             None => kind != Segfault,
             Some(Segfault) => false,
+            Some(Oom) if kind == Oom => crate::oom::is_selection(text),
             Some(_) if self.has_trace || self.has_ended => false,
             Some(_) if kind == Panic => !self.has_panicked,
             Some(RustPanic) if kind == Bug => !self.has_died && text.contains("ernel BUG at "),

@@ -16,15 +16,16 @@ const REPORTING: &str = "dump_stack show_stack dump_backtrace show_trace show_re
     fortify_report check_panic_on_warn end_report nmi_panic do_kernel_fault do_bad_area do_tag_check_fault \
     do_mem_abort el1_abort el1_sync el1h_64_sync walk_stackframe check_preemption_disabled this_cpu_preempt_check \
     debug_print_object debug_check_no_ check_usage check_irq_usage register_lock_class might_fault spin_dump \
-    x86_indirect_thunk asm_call_irq retint_kernel";
+    x86_indirect_thunk asm_call_irq retint_kernel valid_state mark_lock_irq mark_irqflags slab_err";
 /// Whole names of such functions, and of library functions that fail because of their caller.
 const REPORTING_NAMES: &str = "panic vpanic warn die invalid_op memcpy memmove memset memcmp strlen lock_acquire \
-    lock_release mark_lock check_region_inline bad_page skb_panic down";
+    lock_release mark_lock check_region_inline bad_page skb_panic down memcpy_erms memcpy_orig memset_erms memset_orig";
 /// Prefixes of functions in which a task sleeps or spins.
 const WAITING: &str = "schedule switch_to context_switch io_schedule preempt_schedule mutex_lock rt_mutex_ rwsem_ \
     call_rwsem_ down_read down_write down_common wait_for_common wait_for_completion do_wait_for_common bit_wait \
     wait_on_bit out_of_line_wait_on_bit raw_spin_ raw_read_ raw_write_ do_raw_ \
-    queued_spin_ native_queued_spin_ pv_queued_spin_";
+    queued_spin_ native_queued_spin_ pv_queued_spin_ percpu_rwsem_ percpu_down_ folio_wait_ wait_on_page_ \
+    wait_on_buffer";
 /// Parts of the names of Rust's panic machinery.
 const RUST_PANIC: &str = "rust_helper_BUG rust_begin_unwind rust_build_error rust_panic __rust_ core::panicking:: \
     kernel::panic:: core::option::unwrap_failed core::option::expect_failed core::result::unwrap_failed \

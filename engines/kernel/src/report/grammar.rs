@@ -77,7 +77,7 @@ pub(super) fn headline(text: &str) -> Option<ReportKind> {
         || text.contains(": page allocation failure: order:")
     {
         ReportKind::Warning
-    } else if text.contains(" invoked oom-killer: ") {
+    } else if text.contains(" invoked oom-killer: ") || crate::oom::is_selection(text) {
         ReportKind::Oom
     } else if text.starts_with("INFO: task ") && (text.contains(" for more than ") && text.contains(" seconds")) {
         ReportKind::HungTask
@@ -132,7 +132,7 @@ pub(super) fn is_end(text: &str) -> bool {
 
 /// Matches `CPU: 0 PID: 1 Comm: init …`.
 pub(super) fn is_cpu_line(text: &str) -> bool {
-    text.starts_with("CPU: ") && text.contains(" Comm: ")
+    text.trim_start().starts_with("CPU: ") && text.contains(" Comm: ")
 }
 
 pub(super) fn is_trace_start(text: &str) -> bool {

@@ -27,7 +27,7 @@ fn parse(raw: &str) -> Line {
     lines.remove(0)
 }
 
-const PREFIXES: [&str; 20] = [
+const PREFIXES: [&str; 32] = [
     "",
     "[   12.500000] ",
     "<4>[   12.500000][  T123] ",
@@ -48,6 +48,18 @@ const PREFIXES: [&str; 20] = [
     "[   12.500000] web kernel: ",
     "> [   12.500000] ",
     "4,1,12500000,-;",
+    "> ",
+    "> > Dec 30 10:00:05 web kernel: ",
+    "\tDec 30 10:00:05 web kernel: ",
+    "    Dec 30 10:00:05 web kernel: [   12.500000] ",
+    "    [Tue Dec 30 10:00:05 2025] ",
+    "/var/log/messages:Dec 30 10:00:05 web kernel: ",
+    "kern.log.1:2025-12-30T10:00:05+00:00 web kernel: ",
+    "2025-12-30 10:00:05 web kernel: ",
+    "kernel: ",
+    "web kernel: ",
+    "web kernel: [   12.500000] ",
+    "[   12.500000] kernel: ",
 ];
 
 #[test]

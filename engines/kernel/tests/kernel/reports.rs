@@ -234,6 +234,44 @@ fn an_oom_report_never_takes_the_trigger_for_the_victim() {
 }
 
 #[test]
+fn oom_kills_are_found_in_excerpts() {
+    let all = reports(
+        "Out of memory: Kill process 1 (a) score 9 or sacrifice child\n\
+         Killed process 2 (b) total-vm:9kB, anon-rss:4kB, file-rss:0kB\n\
+         Memory cgroup out of memory (oom_kill_allocating_task): Kill process 3 (c) score 0 or sacrifice child\n\
+         Killed process 3 (c) total-vm:9000kB, anon-rss:81>\n\
+         Out of memory: Killed process 4 (d) tot>\n\
+         Out of memory: Kill process 5 (e) score 9 or sacrifice child",
+    );
+    assert_eq!(
+        Vec::from_iter(all.iter().map(qd_kernel::Report::summary)),
+        [
+            "killed b (pid 2, 4KiB resident): out of memory",
+            "killed c (pid 3): a cgroup is out of memory",
+            "killed d (pid 4): out of memory",
+            "Out of memory: Kill process 5 (e) score 9 or sacrifice child (cut)",
+        ]
+    );
+}
+
+#[test]
+fn an_indented_report_has_its_task() {
+    let indented = OLD_OOPS.replace('\n', "\n    ");
+    assert_eq!(report(&indented).pid, Some(77));
+}
+
+#[test]
+fn generic_waits_are_not_blamed() {
+    for function in ["percpu_rwsem_wait", "folio_wait_bit_common", "__wait_on_buffer"] {
+        let head = "INFO: task a:9 blocked for more than 120 seconds.\nCall Trace:";
+        assert_eq!(
+            blamed(&report(&format!("{head}\n {function}+0x1/0x2\n culprit+0x1/0x2"))),
+            "culprit"
+        );
+    }
+}
+
+#[test]
 fn unrelated_lines_follow_the_report() {
     let noisy = OLD_OOPS
         .replace("PGD 0\n", "PGD 0\neth0: link up\n")
