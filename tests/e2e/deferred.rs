@@ -69,6 +69,24 @@ fn commands_start_the_pane_that_they_address() {
 }
 
 #[test]
+fn the_pipe_picker_offers_lazy_panes() {
+    let house = default_session();
+    let t = house.term(&["attach"], 120, 40);
+    t.wait_text("cluster");
+    house.act("pipe-picker");
+    t.wait_text("the pipeline pipeline");
+    t.wait_text("keys of kv");
+}
+
+#[test]
+fn reading_a_lazy_vm_s_console_starts_it() {
+    let house = default_session();
+    // The command fails on a machine without KVM, but the pane still opens.
+    house.run(&["kernel", "--vm", "demo"]);
+    assert_eq!(lazy_kinds(&house), "proxy pipeline kv search");
+}
+
+#[test]
 fn an_upgrade_keeps_started_panes_running_and_lazy_ones_lazy() {
     let house = default_session();
     house.ok(&["--session", "main", "kv", "put", "ship", "Ada"]);

@@ -80,6 +80,16 @@ fn a_file_reveals_nothing_about_this_machine() {
 }
 
 #[test]
+fn redirected_input_is_read_instead_of_this_machine() {
+    let house = House::new();
+    let path = house.file("console.log", CONSOLE);
+    let t = house.term(&["--layout", "single"], 200, 50);
+    t.wait_prompt();
+    t.line(&format!("{} kernel --filter kind:panic <{}", qd(), path.display()));
+    t.wait_text("PANIC: sysrq triggered crash");
+}
+
+#[test]
 fn errors_name_their_cause() {
     let house = House::new();
     assert!(

@@ -16,6 +16,8 @@ use crate::{Failure, connect};
 /// How long a command waits for the socket of a pane that it started, and how often it polls.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The name of the VM in a pane without a name.
+pub(crate) const DEFAULT_VM: &str = "demo";
 
 /// Returns the socket directory of one kind of engine, which includes those started in other logins.
 pub(crate) fn socket_dir(kind: &str) -> Result<PathBuf, Failure> {
@@ -66,6 +68,40 @@ pub(crate) fn start_pane(dir: &SocketDir, session: &str, pane: &Value) -> Result
     run_action(dir, session, &["dump-screen", "--pane-id", &pane["id"].to_string()]).map(drop)
 }
 
+/// Starts a session's lazy pane, if no instance runs that a command with this `name` could mean. The current session
+/// is tried first. `default_name` is the name of an instance in a pane without a name.
+pub(crate) fn start_lazy_pane(kind: &str, default_name: &str, name: Option<&str>) -> Result<(), Failure> {
+    let is_running = || {
+        let sockets = list_sockets(kind).unwrap_or_default();
+        sockets
+            .iter()
+            .any(|(running, _)| name.is_none_or(|name| name == running))
+    };
+    if is_running() {
+        return Ok(());
+    }
+    let dir = connect::sockets()?;
+    let is_meant = |pane: &Value| {
+        let is_named = name.is_none_or(|name| name == default_name || pane["title"] == name);
+        pane["lazy"] == true && pane["kind"] == kind && is_named
+    };
+    let mut sessions = connect::current_session()
+        .into_iter()
+        .chain(dir.names().unwrap_or_default());
+    let found = sessions.find_map(|session| {
+        let pane = list_panes(&dir, &session).ok()?.into_iter().find(is_meant)?;
+        Some((session, pane))
+    });
+    if let Some((session, pane)) = found {
+        start_pane(&dir, &session, &pane).map_err(Failure::failed)?;
+        let deadline = Instant::now() + START_TIMEOUT;
+        while !is_running() && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+    Ok(())
+}
+
 pub(crate) struct ControlSockets {
     /// The directory name.
     pub(crate) kind: &'static str,
@@ -80,44 +116,12 @@ pub(crate) struct ControlSockets {
 }
 
 impl ControlSockets {
-    /// Starts a session's lazy pane, if no instance runs that a command with this `name` could mean. The current session
-    /// is tried first.
-    pub(crate) fn start_lazy_pane(&self, name: Option<&str>) -> Result<(), Failure> {
-        let is_running = || {
-            let sockets = list_sockets(self.kind).unwrap_or_default();
-            sockets
-                .iter()
-                .any(|(running, _)| name.is_none_or(|name| name == running))
-        };
-        let Some(default_name) = self.pane_name.filter(|_| !is_running()) else {
-            return Ok(());
-        };
-        let dir = connect::sockets()?;
-        let is_meant = |pane: &Value| {
-            let is_named = name.is_none_or(|name| name == default_name || pane["title"] == name);
-            pane["lazy"] == true && pane["kind"] == self.kind && is_named
-        };
-        let mut sessions = connect::current_session()
-            .into_iter()
-            .chain(dir.names().unwrap_or_default());
-        let found = sessions.find_map(|session| {
-            let pane = list_panes(&dir, &session).ok()?.into_iter().find(is_meant)?;
-            Some((session, pane))
-        });
-        if let Some((session, pane)) = found {
-            start_pane(&dir, &session, &pane).map_err(Failure::failed)?;
-            let deadline = Instant::now() + START_TIMEOUT;
-            while !is_running() && Instant::now() < deadline {
-                std::thread::sleep(POLL_INTERVAL);
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the name and socket of the named instance, or of the only running one.
     pub(crate) fn find(&self, name: Option<&str>) -> Result<(String, PathBuf), Failure> {
         name.map_or(Ok(()), self.check_name)?;
-        self.start_lazy_pane(name)?;
+        if let Some(default_name) = self.pane_name {
+            start_lazy_pane(self.kind, default_name, name)?;
+        }
         if let Some(name) = name {
             return Ok((name.to_owned(), socket_dir(self.kind)?.join(format!("{name}.sock"))));
         }

@@ -45,7 +45,8 @@ enum KernelCommand {
 
 #[derive(Debug, Clone, Args)]
 struct SourceArgs {
-    /// Saved dmesg, syslog, journalctl, pstore or console output, or - for standard input (default: this machine)
+    /// Saved dmesg, syslog, journalctl, pstore or console output, or - for standard input (default: piped input,
+    /// else this machine)
     file: Option<PathBuf>,
     /// Read the serial console of a running VM (see qd vm ls)
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
@@ -74,35 +75,41 @@ impl SourceArgs {
         Ok(match (&self.file, &self.vm) {
             (Some(path), _) if path == Path::new("-") => Source::Stdin,
             (Some(path), _) => Source::from_path(path.clone()),
-            (None, Some(name)) => Source::Vm {
-                name: name.clone(),
-                socket_dir: control::socket_dir("vm")?,
-            },
-            (None, None) => {
+            (None, Some(name)) => {
+                control::start_lazy_pane("vm", control::DEFAULT_VM, Some(name))?;
+                Source::Vm {
+                    name: name.clone(),
+                    socket_dir: control::socket_dir("vm")?,
+                }
+            }
+            (None, None) => Source::from_redirected_stdin().unwrap_or_else(|| {
                 let stdin = std::fs::metadata("/dev/stdin").map(|metadata| metadata.file_type());
                 if stdin.is_ok_and(|kind| kind.is_fifo() || kind.is_file()) {
-                    output::print_stderr("showing this machine's kernel; to read standard input instead, pass -");
+                    output::print_stderr(
+                        "standard input has no data yet, so this machine's kernel is shown; pass - to wait for it",
+                    );
                 }
                 Source::Host
-            }
+            }),
         })
     }
 }
 
 pub(crate) fn run(cli: &Cli, args: &KernelArgs) -> Result<(), Failure> {
     match &args.command {
-        Some(KernelCommand::Reports(log)) => print_log(log, true),
+        Some(KernelCommand::Reports(log)) => print_log(log, &log.source.source()?, true),
         Some(KernelCommand::Modules { source, filter }) => print_modules(source, filter),
         Some(KernelCommand::Status(source)) => print_status(source),
         None => {
-            let log = &args.log;
+            let (log, source) = (&args.log, args.log.source.source()?);
             // The session cannot read this process's pipes, and an error about the file belongs on this terminal.
             let is_shared = |path: &PathBuf| path.is_file() && !path.starts_with("/dev") && !path.starts_with("/proc");
-            let needs_output = log.source.json || log.original || !log.source.file.as_ref().is_none_or(is_shared);
+            let is_private = source == Source::Stdin || !log.source.file.as_ref().is_none_or(is_shared);
+            let needs_output = log.source.json || log.original || is_private;
             if pane::should_open(args.headless || needs_output) {
                 open_pane(cli, log)
             } else {
-                print_log(log, false)
+                print_log(log, &source, false)
             }
         }
     }
@@ -152,17 +159,17 @@ fn read_log(
     }
 }
 
-fn print_log(args: &LogArgs, only_reports: bool) -> Result<(), Failure> {
+fn print_log(args: &LogArgs, source: &Source, only_reports: bool) -> Result<(), Failure> {
     let filter = compile(&args.filter, &Entry::schema())?;
     if !filter.sort().is_empty() {
         return Err(Failure::usage(
             "invalid filter: sort: is unsupported, since a log is printed as it is read",
         ));
     }
-    let (source, now) = (args.source.source()?, TimeContext::local(RealClock::new().now().wall));
+    let now = TimeContext::local(RealClock::new().now().wall);
     let mut remaining = filter.limit().unwrap_or(u64::MAX);
     let (mut lines, mut reports, mut undated, mut lost) = (0, 0, 0, 0_u64);
-    read_log(&source, args.follow, |entries| {
+    read_log(source, args.follow, |entries| {
         let mut text = String::new();
         for entry in entries {
             lines += entry.lines().len();

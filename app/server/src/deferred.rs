@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use qd_core::inlet::InletKind;
 use qd_mux::{PaneId, PaneSpec, PaneState};
 use qd_os::blocking::{BlockingCall, await_file_system};
 use qd_panes::IdlePane;
@@ -117,9 +118,25 @@ impl Session {
 
     /// Opens the lazy pane that has this name in records and pipes.
     pub(crate) fn start_lazy_source(&mut self, name: &str) {
-        if let Some((id, _)) = self.ops.names.iter().find(|(_, source)| *source == name) {
-            self.start_if_lazy(PaneId(*id));
+        if let Some(id) = self.find_source(name) {
+            self.start_if_lazy(id);
         }
+    }
+
+    /// Returns the kind of inlet that the lazy pane with this name will have.
+    pub(crate) fn lazy_inlet_kind(&self, name: &str) -> Option<InletKind> {
+        let slot = self.slots.get(&self.find_source(name)?).filter(|slot| slot.is_lazy())?;
+        match slot.spec.kind.as_str() {
+            "pipeline" => Some(InletKind::Records),
+            "kv" => Some(InletKind::Keys),
+            "proxy" => Some(InletKind::Endpoints),
+            _ => None,
+        }
+    }
+
+    fn find_source(&self, name: &str) -> Option<PaneId> {
+        let (id, _) = self.ops.names.iter().find(|(_, source)| *source == name)?;
+        Some(PaneId(*id))
     }
 
     /// Opens the deferred panes that are now shown, or whose paths respond.

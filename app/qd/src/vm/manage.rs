@@ -20,7 +20,7 @@ const VMS: ControlSockets = ControlSockets {
     kind: "vm",
     noun: "VM",
     start_command: "qd vm demo",
-    pane_name: Some("demo"),
+    pane_name: Some(crate::control::DEFAULT_VM),
     check_name: |name| names::check(name).map_err(Failure::usage),
 };
 
@@ -39,7 +39,7 @@ fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>)
 
 pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<(), Failure> {
     let filter = only.compile(&qd_core::Schema::empty())?;
-    VMS.start_lazy_pane(None)?;
+    crate::control::start_lazy_pane(VMS.kind, crate::control::DEFAULT_VM, None)?;
     let dir = sockets()?;
     let runtime = runtime()?;
     let all: Vec<Value> = names::alive(&dir)

@@ -236,7 +236,10 @@ impl Session {
         let filter = filter
             .map(|f| format!(" --filter {}", join_words(&[f])))
             .unwrap_or_default();
-        let kind = |name: &str| bus.find_inlet(name).map(|inlet| inlet.kind());
+        let kind = |name: &str| {
+            let running = bus.find_inlet(name).map(|inlet| inlet.kind());
+            running.or_else(|| self.lazy_inlet_kind(name))
+        };
         let mut offers = Vec::new();
         for name in self.ops.names.values().filter(|name| *name != from) {
             let to = join_words(std::slice::from_ref(name));
