@@ -46,6 +46,7 @@ pub(crate) struct Attachment {
 impl Attachment {
     /// Runs the client until it detaches, following session switches.
     pub(crate) fn run(mut self, cli: &Cli) -> Result<(), Failure> {
+        qd_server::release_startup_memory_later();
         // Consecutive failed reconnects.
         let mut lost = 0_u32;
         let mut is_first = true;

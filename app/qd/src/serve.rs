@@ -38,6 +38,7 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     // Keeps the socket reachable for the next server and its clients after the file is removed.
     let _pin = address.as_pathname().map(SocketPin::open);
     let cwd = daemonize()?;
+    qd_server::release_startup_memory_later();
     // This build, even if the file on disk has been replaced.
     let own = PathBuf::from("/proc/self/exe");
     let mut start = |exe: Option<&Path>, link: OwnedFd| {

@@ -32,6 +32,7 @@ mod pane_events;
 mod probe;
 mod reactor;
 mod render;
+mod resident;
 mod restore;
 mod saved_state;
 #[cfg(feature = "search")]
@@ -59,6 +60,7 @@ pub use ops::{Replay, saved_view};
 #[cfg(feature = "logs")]
 pub use qd_panes::log_options;
 pub use qd_panes::{HISTORY_STREAMS, missing_engine_error, missing_engines};
+pub use resident::release_startup_memory_later;
 pub use restore::RestorePolicy;
 pub use saved_state::HolderResources;
 pub use session::{Options, ServeError, TestPanes, Welcome, serve};

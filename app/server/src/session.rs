@@ -157,6 +157,8 @@ pub(crate) struct Session {
     pub(crate) orphans_due: Option<Instant>,
     /// When to release the memory of idle terminals.
     pub(crate) settle_due: Option<Instant>,
+    /// When to release the memory that start-up used.
+    release_due: Option<Instant>,
     /// `qd action` requests that wait for panes.
     pub(crate) waiting: Vec<crate::pane_actions::PendingReply>,
     /// The state that outlives this server; `None` without a holder.
@@ -272,6 +274,7 @@ impl Session {
             last_shell: None,
             orphans_due: None,
             settle_due: None,
+            release_due: Some(now + crate::resident::STARTUP_TIME),
             waiting: Vec::new(),
             state_file: None,
             current_client: None,
@@ -389,7 +392,7 @@ impl Session {
             for left in self.archive_left().into_iter().chain(self.silence_left()) {
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
             }
-            if let Some(t) = self.settle_due {
+            for t in self.settle_due.into_iter().chain(self.release_due) {
                 let left = t.saturating_duration_since(Instant::now());
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
             }
@@ -688,6 +691,9 @@ impl Session {
         }
         if self.settle_due.is_some_and(|t| now >= t) {
             self.settle();
+        }
+        if self.release_due.take_if(|t| now >= *t).is_some() {
+            crate::resident::release_startup_memory();
         }
         self.mark_silence(now);
         let late: Vec<_> = self
