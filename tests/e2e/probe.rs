@@ -94,6 +94,14 @@ fn session_with_probe(house: &House, arguments: &str) -> Term {
     term
 }
 
+/// Starts a shell, and a session whose pane traces it. Returns `None` if probes cannot run here.
+fn trace_shell(house: &House, probe: &str) -> Option<(Process, Term)> {
+    let target = can_trace(house).then(Process::shell)?;
+    let term = session_with_probe(house, &format!("{probe} -p {}", target.0.id()));
+    term.wait_text("attached; no events yet");
+    Some((target, term))
+}
+
 #[test]
 fn a_command_is_traced_from_its_start() {
     let house = House::new();
@@ -227,12 +235,9 @@ fn without_root_the_capabilities_are_named_and_an_object_is_listed() {
 #[test]
 fn a_pane_lists_filters_and_records_events_until_its_target_exits() {
     let house = House::new();
-    if !can_trace(&house) {
+    let Some((target, term)) = trace_shell(&house, "exec") else {
         return;
-    }
-    let target = Process::shell();
-    let term = session_with_probe(&house, &format!("exec -p {}", target.0.id()));
-    term.wait_text("attached; no events yet");
+    };
     target.run("/bin/true first --password hunter2secret; /bin/false second");
     term.wait_text("4 events");
     term.wait_text("/bin/true first");
@@ -255,12 +260,9 @@ fn a_pane_lists_filters_and_records_events_until_its_target_exits() {
 #[test]
 fn the_child_is_restarted_only_on_request_and_dies_with_the_server() {
     let house = House::new();
-    if !can_trace(&house) {
+    let Some((_target, term)) = trace_shell(&house, "open") else {
         return;
-    }
-    let target = Process::shell();
-    let term = session_with_probe(&house, &format!("open -p {}", target.0.id()));
-    term.wait_text("attached; no events yet");
+    };
     let server = house.server_pid("main");
     let kill = |pid| kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
     kill(child_of(server).unwrap());
@@ -279,4 +281,60 @@ fn a_pane_refuses_a_reused_pid() {
     let target = Process::shell();
     let term = session_with_probe(&house, &format!("open -p {} --started 1", target.0.id()));
     term.wait_text("another process has its ID");
+}
+
+#[test]
+fn a_cut_or_wrapped_secret_is_masked_in_recorded_screens() {
+    let house = House::new().config("redact \"ACME-[0-9a-f]{64}\"\n");
+    let Some((target, term)) = trace_shell(&house, "exec") else {
+        return;
+    };
+    target.run(&format!("/bin/true ACME-{}", "5ec2e7ab".repeat(8)));
+    target.run(&format!(
+        "/bin/true {} --token hunter2secret4567890123456",
+        "x".repeat(55)
+    ));
+    term.wait_text("ACME-5ec2e7ab");
+    term.wait_text("4 events");
+    term.send("\rw");
+    term.wait_text("hunter2secret4567890123456");
+    let path = house.path().join("pane.cast");
+    let cast = until("the recorded details", || {
+        let _absent = fs::remove_file(&path);
+        house.run(&["action", "export", path.to_str().unwrap()]);
+        let cast = fs::read_to_string(&path).ok()?;
+        cast.contains("--token").then_some(cast)
+    });
+    assert!(!cast.contains("hunter2") && !cast.contains("5ec2e7ab"), "{cast}");
+}
+
+#[test]
+fn a_narrow_pane_shows_the_command() {
+    let house = House::new();
+    let Some((target, term)) = trace_shell(&house, "exec") else {
+        return;
+    };
+    term.resize(80, 24);
+    term.wait_gone("ppid");
+    target.run("/bin/true");
+    term.wait_text("/bin/true");
+}
+
+#[test]
+fn a_restored_pane_waits_for_enter() {
+    let house = House::new();
+    let Some((_target, mut term)) = trace_shell(&house, "open") else {
+        return;
+    };
+    house.ok(&["kill", "main"]);
+    term.wait_end();
+    until("the session's end", || house.ok(&["ls", "-q"]).is_empty().then_some(()));
+    house.ok(&["attach", "-b", "--restore", "main"]);
+    let term = house.term(&["attach", "main"], 200, 40);
+    term.wait_text("Waiting to run: probe");
+    let server = house.server_pid("main");
+    assert_eq!(child_of(server), None);
+    term.send("\r");
+    term.wait_text("attached; no events yet");
+    assert!(child_of(server).is_some());
 }

@@ -92,12 +92,12 @@ impl Drop for Server {
 
 #[test]
 fn requests_are_listed_filtered_and_exported_without_secrets() {
-    let house = House::new();
+    let house = House::new().config("redact \"ACME-[0-9]+\"\n");
     let Some(server) = Server::start(&house) else { return };
     let t = server.open_pane(&house);
     t.wait_text("Not seen: HTTP/2");
     assert_eq!(get(server.at, "/broken"), 500);
-    assert_eq!(ask(server.at, "POST", "/form?token=abc123", "x=1").0, 200);
+    assert_eq!(ask(server.at, "POST", "/form?token=abc123&id=ACME-4711", "x=1").0, 200);
     t.wait_text("/broken");
     t.wait_text("/form?token=[redacted]");
     t.wait_text("2 requests, 0 lost \u{b7} 1 with status 5xx");
@@ -128,9 +128,32 @@ fn requests_are_listed_filtered_and_exported_without_secrets() {
     let har = json(&copied(&t, from));
     assert_eq!(har["log"]["entries"][0]["response"]["status"], 200);
     let everything = format!("{}{curl}{har}", String::from_utf8_lossy(&t.wire(0)));
-    for secret in ["abc123", "hunter2", "hidden=1", "\x1b]0;x"] {
+    for secret in ["abc123", "ACME-4711", "hunter2", "hidden=1", "\x1b]0;x"] {
         assert!(!everything.contains(secret), "{secret}");
     }
+}
+
+#[test]
+fn the_selection_follows_the_time_cursor() {
+    let house = House::new();
+    let Some(server) = Server::start(&house) else { return };
+    let t = server.open_pane(&house);
+    let wait_selected = |path: &str| {
+        t.wait(path, |screen| screen.contents().contains(&format!("\u{258c} {path}")));
+    };
+    for path in ["/first", "/second"] {
+        get(server.at, path);
+        wait_selected(path);
+    }
+    house.act("time now");
+    // A recorded screen would never show a later request.
+    get(server.at, "/third");
+    t.wait_text("/third");
+    wait_selected("/second");
+    house.act("time 2001-01-01T00:00:00Z");
+    wait_selected("/first");
+    house.act("time live");
+    wait_selected("/third");
 }
 
 #[test]

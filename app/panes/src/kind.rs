@@ -48,7 +48,7 @@ pub struct PaneKind {
     pub description: &'static str,
     /// The ways to create one interactively.
     pub templates: &'static [PaneTemplate],
-    /// Its behaviour in the past.
+    /// Its usual behaviour in the past. See [`PaneKind::time_mode_for`].
     pub time_mode: TimeMode,
     /// Whether its engine has listeners or guests that an upgrade must hand over.
     pub has_handover_state: bool,
@@ -58,6 +58,8 @@ pub struct PaneKind {
     pub needs_unique_name: bool,
     /// Engines with a lower number drain first during an upgrade. With `None` the engine keeps running.
     pub drain_order: Option<u8>,
+    pub(crate) time_mode_override: fn(&PaneSpec) -> Option<TimeMode>,
+    pub(crate) needs_confirmation: fn(&PaneSpec) -> bool,
     pub(crate) open: OpenPane,
 }
 
@@ -73,8 +75,22 @@ impl PaneKind {
             has_control_socket: false,
             needs_unique_name: false,
             drain_order: Some(1),
+            time_mode_override: |_| None,
+            needs_confirmation: |_| false,
             open,
         }
+    }
+
+    /// Returns how the pane with these options behaves in the past.
+    #[must_use]
+    pub fn time_mode_for(&self, spec: &PaneSpec) -> TimeMode {
+        (self.time_mode_override)(spec).unwrap_or(self.time_mode)
+    }
+
+    /// Returns whether the pane with these options must wait for Enter in a restored session.
+    #[must_use]
+    pub fn waits_when_restored(&self, spec: &PaneSpec) -> bool {
+        (self.needs_confirmation)(spec)
     }
 }
 

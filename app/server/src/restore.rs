@@ -199,6 +199,12 @@ impl Session {
             let mut spec = s.spec.clone();
             // Colours and the frame may have changed since the pane was opened.
             spec.look = model.pane(*id).map_or(spec.look, |p| p.spec.look);
+            let kind = self.factories.kind(&spec.kind);
+            if kind.is_some_and(|kind| kind.waits_when_restored(&spec)) {
+                spec.args.insert(PaneSpec::SUSPENDED.to_owned(), "true".to_owned());
+                model.describe(*id, spec);
+                continue;
+            }
             let Some(t) = s.pane.terminal() else { continue };
             if let Some(cwd) = t.engine().cwd() {
                 spec.cwd = Some(cwd.to_string_lossy().into_owned());

@@ -78,6 +78,9 @@ pub(crate) const KIND: PaneKind = PaneKind {
         },
     ],
     time_mode: TimeMode::Recorded,
+    time_mode_override: |spec| (option(spec, "probe") == Some("http")).then_some(TimeMode::Follows),
+    // The target's ID may belong to another process by then. A saved profile traces nothing.
+    needs_confirmation: |spec| option(spec, "probe") != Some("profile") || option(spec, "file").is_none(),
     ..PaneKind::new("probe", "an eBPF probe: events, HTTP requests or a CPU profile", open)
 };
 

@@ -6,7 +6,6 @@ use qd_core::Bytes;
 use qd_probe_http::{Config, HttpProbe, ObservedFlow, Stats, listener_of, schema};
 use qd_probe_loader::{Capability, require};
 use qd_proxy::{export::redact_flow, telemetry::Flow};
-use qd_proxy_content::Rules;
 use serde_json::{Value, json};
 
 use super::common::{CommonArgs, Run};
@@ -55,7 +54,6 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
         is_json: common.output.json,
         is_supervised: common.output.supervised.is_some(),
         has_tls: args.tls,
-        rules: Rules::default(),
         printed: 0,
         previous: None,
     };
@@ -78,7 +76,6 @@ struct Printer {
     /// Whether a pane reads the output. Its lines are `{"flow": …}` with the whole flow, and `{"stats": …}`.
     is_supervised: bool,
     has_tls: bool,
-    rules: Rules,
     printed: u64,
     previous: Option<Stats>,
 }
@@ -93,7 +90,6 @@ impl Printer {
             let flow = &mut observed.flow;
             (flow.host, flow.path) = redact_url(&flow.host, &flow.path);
             if self.is_supervised {
-                redact_headers(flow, &self.rules);
                 self.run.write(&format!("{{\"flow\":\"{}\"}}\n", observed.encode()));
             } else if self.is_json {
                 self.run.print_json(&to_json(&observed));
@@ -156,19 +152,6 @@ fn redact_url(host: &str, path: &str) -> (String, String) {
     };
     let redacted = redact_flow(&url).value;
     (redacted.host, redacted.path)
-}
-
-/// Redacts headers and trailers. As in the proxy, bodies are redacted when they are shown or exported.
-fn redact_headers(flow: &mut Flow, rules: &Rules) {
-    for message in [&mut flow.request, &mut flow.response] {
-        for (name, value) in message.headers.iter_mut().chain(&mut message.trailers) {
-            let text = String::from_utf8_lossy(value);
-            let redacted = rules.header(name, &text);
-            if redacted != text {
-                *value = redacted.as_bytes().to_vec();
-            }
-        }
-    }
 }
 
 /// Returns the fields of `qd proxy tap --json`, with `role` and `pid`.

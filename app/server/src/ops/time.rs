@@ -62,7 +62,7 @@ fn time_mode(factories: &Factories, spec: &PaneSpec) -> TimeMode {
     }
     factories
         .kind(&spec.kind)
-        .map_or(TimeMode::LiveOnly, |kind| kind.time_mode)
+        .map_or(TimeMode::LiveOnly, |kind| kind.time_mode_for(spec))
 }
 
 impl Session {

@@ -1,5 +1,7 @@
 //! The hooks that section names select, by libbpf's conventions.
 
+use std::path::Path;
+
 use aya::{
     Btf, Ebpf,
     programs::{Program, ProgramError, links::FdLink, uprobe::UProbeScope},
@@ -7,6 +9,9 @@ use aya::{
 use qd_probe_loader::{LoadError, kernel_btf};
 
 use crate::probes::xdp::Interface;
+
+const KPROBE_DEVICE: &str = "/sys/bus/event_source/devices/kprobe";
+const TRACEFS_EVENTS: [&str; 2] = ["/sys/kernel/tracing/events", "/sys/kernel/debug/tracing/events"];
 
 /// The place where a program is attached.
 pub(super) enum Hook<'a> {
@@ -99,8 +104,20 @@ impl<'a> Hook<'a> {
             (Some(Program::Xdp(program)), Self::Xdp(interface)) => return interface.attach(name, program).map(Some),
             _ => Err(ProgramError::UnexpectedProgramType),
         };
-        attached
-            .map(|()| None)
-            .map_err(|error| LoadError::from_program(name, error))
+        attached.map(|()| None).map_err(|error| match self.missing_feature() {
+            Some(feature) => LoadError::Unsupported(format!("program `{name}` needs {feature}")),
+            None => LoadError::from_program(name, error),
+        })
+    }
+
+    fn missing_feature(&self) -> Option<&'static str> {
+        let is_missing = |path: &str| matches!(Path::new(path).try_exists(), Ok(false));
+        match self {
+            Self::Kprobe(_) if is_missing(KPROBE_DEVICE) => Some("a kernel with CONFIG_KPROBE_EVENTS"),
+            Self::Tracepoint { .. } if TRACEFS_EVENTS.into_iter().all(is_missing) => {
+                Some("tracefs; run: mount -t tracefs tracefs /sys/kernel/tracing")
+            }
+            _ => None,
+        }
     }
 }

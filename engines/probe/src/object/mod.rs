@@ -107,6 +107,9 @@ pub fn start(file: &ObjectFile, interface: Option<&str>) -> Result<Box<dyn Event
         );
     }
     let has_xdp = hooks.iter().any(|(_, hook)| matches!(hook, Hook::Xdp(_)));
+    if interface.is_some() && !has_xdp {
+        return refuse("--interface applies only to an XDP program, and it has none".to_owned());
+    }
     require(
         &Capability::TRACING
             .into_iter()

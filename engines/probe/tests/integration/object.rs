@@ -74,6 +74,13 @@ fn other_files_are_refused() {
 }
 
 #[test]
+fn an_interface_is_refused_without_an_xdp_program() {
+    let file = ObjectFile::read(&fixture("counter")).unwrap();
+    let error = object::start(&file, Some("lo")).err().unwrap().to_string();
+    assert!(error.contains("--interface applies only to an XDP program"), "{error}");
+}
+
+#[test]
 fn events_and_map_elements_appear_as_hex() {
     if !can_trace() {
         return;

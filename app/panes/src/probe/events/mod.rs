@@ -13,6 +13,7 @@ use qd_kit::{
 };
 use qd_mux::PaneSpec;
 use qd_probe::{EventKind, block, object, xdp};
+use qd_redact::Redactor;
 use qd_tty::Size;
 use qd_ui::Role;
 
@@ -27,6 +28,8 @@ use store::EventStore;
 
 /// The fields that `*` filters by, in the order of preference.
 const ROW_FILTER_FIELDS: [&str; 4] = ["pid", "disk", "from", "map"];
+/// The most rows that are on screen above or below the selected one.
+const MAX_VISIBLE_ROWS: usize = 150;
 
 struct EventView {
     child: ProbeChild,
@@ -266,5 +269,22 @@ impl SessionHooks for EventView {
         let event = event.ok_or_else(|| Refused("the event is not listed; only its record remains".to_owned()))?;
         cx.select(event.sequence.to_string());
         Ok(())
+    }
+
+    /// Searches whole events, since cutting or wrapping a command can make its secrets unrecognisable.
+    fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
+        let (redactor, first) = (
+            Redactor::configured(),
+            cx.selected_index().saturating_sub(MAX_VISIBLE_ROWS),
+        );
+        let nearby = self.rows.events.iter().skip(first).take(2 * MAX_VISIBLE_ROWS);
+        let records = cx.selected().into_iter().chain(nearby.map(|event| &event.record));
+        let mut secrets = Vec::new();
+        for text in records.map(Record::body) {
+            let spans = redactor.find(text.as_bytes()).into_iter();
+            secrets.extend(spans.filter_map(|span| text.get(span)).map(str::to_owned));
+        }
+        secrets.dedup();
+        secrets
     }
 }

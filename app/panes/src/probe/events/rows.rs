@@ -15,6 +15,9 @@ const MIN_TEXT_WIDTH: u16 = 22;
 const MIN_NAME_WIDTH: u16 = 12;
 /// The width of a table that has room for flags beside a path.
 const WIDE_TABLE: u16 = 110;
+/// The widths from which a table has room for the process ID, and for other numbers, beside a command or path.
+const NARROW_TABLE: u16 = 56;
+const MEDIUM_TABLE: u16 = 72;
 const HISTOGRAM_LABEL_WIDTH: usize = 20;
 
 pub(super) fn columns(kind: EventKind) -> Vec<Column> {
@@ -23,6 +26,11 @@ pub(super) fn columns(kind: EventKind) -> Vec<Column> {
         match field.width + 1 {
             width if field.name == "process" => sized(MIN_NAME_WIDTH).up_to(width),
             width if field.name == "flags" => sized(MIN_TEXT_WIDTH).up_to(width).from_table_width(WIDE_TABLE),
+            width if field.name == "pid" => sized(width).up_to(width).from_table_width(NARROW_TABLE),
+            width if matches!(field.name, "ppid" | "duration") => {
+                sized(width).up_to(width).from_table_width(MEDIUM_TABLE)
+            }
+            width if matches!(field.name, "command" | "path") => sized(MIN_NAME_WIDTH).up_to(4 * width),
             width if width > MIN_TEXT_WIDTH => sized(MIN_TEXT_WIDTH).up_to(4 * width),
             // Leaves room for IPv6 addresses.
             MIN_TEXT_WIDTH => sized(MIN_TEXT_WIDTH).up_to(2 * MIN_TEXT_WIDTH),

@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use qd_core::{Bytes, Clock, Instant, Record, Severity, SourceId};
 use qd_kit::Series;
 use qd_probe_http::{Incomplete, ObservedFlow, Stats};
-use qd_proxy_content::escape;
+use qd_proxy::telemetry::Flow;
+use qd_proxy_content::{Rules, escape};
+use qd_redact::Redactor;
 use serde::Deserialize;
 
 use crate::proxy::shared::{FlowOrigin, FlowStore};
@@ -71,13 +73,17 @@ impl Feed {
 
     /// Handles a line, and returns the record of its flow.
     pub(super) fn receive(&self, line: &str) -> Option<Record> {
-        let observed = match serde_json::from_str(line).ok()? {
+        let mut observed = match serde_json::from_str(line).ok()? {
             Message::Flow(text) => ObservedFlow::decode(text)?,
-            Message::Stats(stats) => {
+            Message::Stats(mut stats) => {
+                if let Some(request) = &mut stats.oldest_pending {
+                    request.path = Redactor::configured().text(&request.path).into_owned();
+                }
                 *self.stats.lock() = Some(stats);
                 return None;
             }
         };
+        redact(&mut observed.flow);
         self.requests.add(1);
         self.server_errors
             .add(matches!(observed.flow.status, Some(500..600)).into());
@@ -121,5 +127,24 @@ impl Feed {
             .field("flow", flow.id)
             .body(escape(&format!("{} {} {status}", flow.method, flow.path)))
             .finish()
+    }
+}
+
+/// Redacts the URL, headers and trailers. The child has applied only the built-in rules, and only to the URL. As in the
+/// proxy, bodies are redacted when they are shown or exported.
+fn redact(flow: &mut Flow) {
+    let redactor = Redactor::configured();
+    for text in [&mut flow.host, &mut flow.path] {
+        *text = redactor.text(text).into_owned();
+    }
+    let rules = Rules::default().with_redactor(redactor);
+    for message in [&mut flow.request, &mut flow.response] {
+        for (name, value) in message.headers.iter_mut().chain(&mut message.trailers) {
+            let text = String::from_utf8_lossy(value);
+            let redacted = rules.header(name, &text);
+            if redacted != text {
+                *value = redacted.as_bytes().to_vec();
+            }
+        }
     }
 }
