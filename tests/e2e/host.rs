@@ -220,6 +220,25 @@ fn a_process_is_described_signalled_after_confirmation_and_stays_selected() {
 }
 
 #[test]
+fn a_process_name_cannot_add_lines_to_the_confirmation() {
+    let house = House::new();
+    let script = "printf 'a (1)?\\nb' >/proc/$$/comm; read x";
+    let mut command = Command::new("sh");
+    let workload = Workload {
+        child: command.args(["-c", script]).stdin(Stdio::piped()).spawn().unwrap(),
+        marker: "a (1)?\\nb".to_owned(),
+    };
+    let t = open(&house, "processes", &workload.filter(), 80, 24);
+    t.wait_text(&format!("\u{258c} {}", workload.marker));
+    t.send("D");
+    t.wait_text(&format!(
+        "Send SIGTERM to {} ({})?",
+        workload.marker,
+        workload.child.id()
+    ));
+}
+
+#[test]
 fn one_key_opens_the_log_files_of_a_process() {
     let house = House::new();
     let workload = Workload::start(&house, &[]);

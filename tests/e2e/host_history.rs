@@ -163,6 +163,8 @@ fn a_bundle_replays_a_hidden_pane_without_secrets() {
     replay.wait_text("--password [redacted]");
     replay.send("D");
     replay.wait_text("this is a replay");
+    replay.send("t:0s\r");
+    replay.wait_text("(\u{2212}0s)");
     let sessions: serde_json::Value = serde_json::from_str(&elsewhere.ok(&["ls", "--json"])).unwrap();
     assert!(!is_sampling(sessions[0]["pid"].as_i64().unwrap()));
     replay.send("q");

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use qd_core::{Handle, Timestamp};
+use qd_core::{Handle, TimeContext, Timestamp};
 use qd_mux::Mode;
 use qd_tty::{InputEvent, KeyEvent, Rect, Size};
 
@@ -144,6 +144,11 @@ pub trait View: Sized {
 
     /// Moves to the time cursor, or back to live data, after something else moved the cursor.
     fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {}
+
+    /// Returns the time that typed times such as `-10m` are relative to. In a replay it is the end of the recording.
+    fn present(&self) -> TimeContext {
+        crate::now()
+    }
 
     /// Returns the timestamp of the selection.
     fn selected_time(&self, cx: &Context<Self>) -> Option<Timestamp> {

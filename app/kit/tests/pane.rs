@@ -1,9 +1,9 @@
 //! Drives a small table pane by keys and checks what is drawn.
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use qd_core::{Timestamp, filter::FieldType};
+use qd_core::{TimeContext, Timestamp, filter::FieldType};
 use qd_frame::{ColorDepth, Frame};
 use qd_kit::{
     ActionSpec, Column, Confirm, Context, Field, FieldKind, Focus, Form, InputError, Prompt, ResourcePane, Row, Tab,
@@ -97,6 +97,10 @@ impl View for Files {
 
     fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context<Self>) {
         self.followed.push(at);
+    }
+
+    fn present(&self) -> TimeContext {
+        TimeContext::utc(Timestamp(0).after(Duration::from_secs(3600)))
     }
 }
 
@@ -247,6 +251,17 @@ fn only_panes_with_the_same_time_cursor_move_together() {
     let followed = panes.each_mut().map(|pane| (draw(pane), pane.view.followed.clone()).1);
     assert_eq!(time.get(), Some(Timestamp(1_769_860_800_000_000_000)));
     assert_eq!(followed, [vec![time.get()], vec![time.get()], Vec::new()]);
+}
+
+#[test]
+fn typed_times_are_relative_to_the_present_of_the_view() {
+    let mut pane = pane();
+    for (keys, seconds) in [("t : -10m Enter", 3000), ("t : 00:03 Enter", 180)] {
+        press(&mut pane, keys);
+        assert_eq!(pane.cx.time(), Some(Timestamp(0).after(Duration::from_secs(seconds))));
+    }
+    press(&mut pane, "t : soon Enter");
+    assert_eq!(pane.mode(), Mode::Input, "an invalid time stays open");
 }
 
 #[test]

@@ -336,7 +336,7 @@ impl<V: View> ResourcePane<V> {
     }
 
     pub(super) fn set_time_from(&mut self, text: &str) -> Result<(), InputError> {
-        let now = crate::now();
+        let now = self.view.present();
         let when = TimeSpec::parse(text.trim(), &now).map_err(|error| error.to_string())?;
         self.set_time(Some(when.start(now.at)));
         Ok(())

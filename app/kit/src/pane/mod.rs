@@ -195,7 +195,7 @@ impl<V: View> ResourcePane<V> {
             self.view.set_filter(text, &mut self.cx)?;
             self.cx.detail.rewind();
         } else {
-            let filter = Filter::new(text, &Column::schema(&self.tab().columns), &crate::now())?;
+            let filter = Filter::new(text, &Column::schema(&self.tab().columns), &self.view.present())?;
             self.cx.state_mut().filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
         }
         self.cx.state_mut().version = None;

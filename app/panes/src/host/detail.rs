@@ -130,8 +130,12 @@ impl DetailLines<'_> {
                 name + &fill(" \u{b7} user {user} \u{b7} started {started}, {age} ago"),
             );
         } else {
-            let text = "not running; its last known figures \u{b7} user {user} \u{b7} started {started}";
-            self.styled("state", &fill(text), Role::TextWarn);
+            let note = match process.threads {
+                0 => "it ended before it was sampled",
+                _ => "its last known figures",
+            };
+            let origin = fill("user {user} \u{b7} started {started}");
+            self.styled("state", &format!("not running; {note} \u{b7} {origin}"), Role::TextWarn);
         }
         self.field(
             "cpu",

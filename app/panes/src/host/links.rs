@@ -41,8 +41,9 @@ pub(super) fn process_of<'a>(item: &'a Item, state: &'a HostState) -> Option<&'a
     })
 }
 
+/// Formats `name (pid)` on one line, so that a name cannot add lines to a confirmation.
 pub(super) fn process_label(process: &Process) -> String {
-    format!("{} ({})", process.info.name, process.id.pid)
+    format!("{} ({})", escape_line(&process.info.name), process.id.pid)
 }
 
 fn pane_spec(kind: &str, options: &[(&str, &str)]) -> PaneSpec {

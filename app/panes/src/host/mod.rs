@@ -102,7 +102,6 @@ struct HostView {
     /// Increases with every change of the snapshot, a query or the live details.
     version: u64,
     overview: RefCell<overview::OverviewCache>,
-
     requests: live::Requests,
     /// The finding to select once the state at its time is loaded.
     revealed: Option<hooks::FindingRecord>,
@@ -122,7 +121,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         .extend(alias.map(|name| ("view".to_owned(), name.to_owned())));
     let panel_filter = panel.and_then(|_| options.args.remove("filter"));
 
-    let source = HostSource::open(context, spec)?;
+    let source = HostSource::open(context)?;
     let with_columns = |(mut tab, kind): (Tab, TableKind)| {
         tab.set_columns(rows::columns(kind, None));
         tab
@@ -137,7 +136,6 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         wake: Arc::clone(&context.wake),
         version: 0,
         overview: RefCell::default(),
-
         requests: live::Requests::default(),
         revealed: None,
     };

@@ -91,7 +91,6 @@ impl RowSource<Item> for Rows {
 
     fn row(&self, index: usize) -> Option<Cow<'_, Row<Item>>> {
         let source = self.table.row(index)?;
-
         let (kind, mut row) = (self.table.kind(), Row::new(source.item.key(), source.item.clone()));
         if let Item::Finding(finding) = source.item {
             row.time = Some(finding.since);
@@ -127,6 +126,7 @@ fn has_meter(kind: TableKind, column: &Column) -> bool {
 /// Returns the kit's columns, with text columns as wide as the table's cells if there is room.
 pub(super) fn columns(kind: TableKind, table: Option<&Table>) -> Vec<qd_kit::Column> {
     let count = shown_columns(kind).count();
+    let is_tree = table.and_then(|table| table.row(0)?.depth).is_some();
     let convert = |(index, column): (usize, &'static Column)| {
         let new = |width: u16| qd_kit::Column::new(column.label, width + 2, column.format.field_type(), column.doc);
         let is_text = matches!(column.format, Format::Name | Format::Text | Format::Time);
@@ -137,7 +137,8 @@ pub(super) fn columns(kind: TableKind, table: Option<&Table>) -> Vec<qd_kit::Col
             new(column.width - 1)
         } else if index + 1 == count {
             new(column.width - 1).up_to(u16::MAX)
-        } else if kind == TableKind::Processes && index > 0 {
+        } else if kind == TableKind::Processes && (index > 0 || !is_tree) {
+            // The first rows change every second, and the columns must not jump with them.
             new(column.width - 1)
         } else {
             let rows = table.into_iter().flat_map(Table::rows).take(MEASURED_ROWS);
@@ -148,8 +149,6 @@ pub(super) fn columns(kind: TableKind, table: Option<&Table>) -> Vec<qd_kit::Col
                 .max(if is_partial { column.width.into() } else { 0 });
             let widest = widest.clamp(column.label.len(), 100) as u16;
             match kind {
-                // The first rows change every second, and the columns must not jump with them.
-                TableKind::Processes if table.and_then(|table| table.row(0)?.depth).is_none() => new(column.width - 1),
                 TableKind::Processes => new(column.width).up_to(widest.min(40) + 2),
                 _ if column.format == Format::Time => new(widest - 1),
                 _ => new(widest.min(column.width).max(2) - 1).up_to(widest + 2),
@@ -227,8 +226,11 @@ fn row_role(row: &TableRow<'_>) -> Role {
 
 /// Highlights the cells that need attention, and dims those without information.
 pub(super) fn accent(row: &TableRow<'_>, column: &Column) -> Option<Role> {
+    if matches!(column.label, "command" | "evidence" | "rule") {
+        return Some(Role::TextDim);
+    }
     match (row.item, column.label, row.value(column)) {
-        (_, _, Value::Null) | (_, "command" | "evidence" | "rule", _) => Some(Role::TextDim),
+        (_, _, Value::Null) => Some(Role::TextDim),
         (Item::Finding(finding), "problem", _) => Some(severity_role(finding.severity)),
         (Item::Process(process), "state", _) => match process.state {
             'D' | 'Z' | 'T' | 't' => Some(Role::TextWarn),

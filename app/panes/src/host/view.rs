@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_core::{Filter, Handle, HumanDuration};
+use qd_core::{Filter, Handle, HumanDuration, TimeContext};
 use qd_host_tables::{Item, Query, Row as TableRow, Table};
 use qd_kit::{ActionSpec, Chart, Choice, Detail, FilterPrompt, InputError, Line, RowSource, Tab, View, format, line};
 use qd_tty::Size;
@@ -118,6 +118,10 @@ impl View for HostView {
         }
     }
 
+    fn present(&self) -> TimeContext {
+        self.source.end().map_or_else(qd_kit::now, TimeContext::local)
+    }
+
     fn back(&mut self, cx: &mut Context) -> bool {
         self.lists[cx.tab()].filter_text.is_empty() && self.return_to_origin(cx)
     }
@@ -151,7 +155,7 @@ impl View for HostView {
     }
 
     fn set_filter(&mut self, text: &str, cx: &mut Context) -> Result<(), InputError> {
-        let filter = Filter::new(text, &self.lists[cx.tab()].kind.schema(), &qd_kit::now())?;
+        let filter = Filter::new(text, &self.lists[cx.tab()].kind.schema(), &self.present())?;
         // A misspelt field would match nothing, which looks like a healthy machine.
         if !filter.warnings().is_empty() {
             return Err(filter.warnings().to_vec().into());

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use qd_bus::Outlet;
-use qd_core::{EngineHandle, Handle as _, Instant, Policy, SourceId, Timestamp, WakeGuard};
+use qd_core::{EngineHandle, Handle as _, Instant, Mono, Policy, SourceId, Timestamp, WakeGuard};
 use qd_host::{
     HostConfig, HostEngine, Update, finding_record,
     history::{History, Storage, load},
@@ -17,6 +17,8 @@ use crate::{Refused, kind::OpenContext};
 /// For how long after a time its sample may still arrive, and the pause between attempts to load it.
 const SAMPLE_DELAY: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between commits that findings cause. A flapping finding would otherwise multiply the writes.
+const EARLY_COMMIT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Stores and publishes each update once, however many panes show it.
 #[derive(Default)]
@@ -24,6 +26,8 @@ struct Publisher {
     history: History,
     /// The panes' outlets, oldest first.
     outlets: Mutex<Vec<Arc<Outlet>>>,
+    /// When a finding last caused a commit of the history.
+    last_commit: Mutex<Option<Mono>>,
 }
 
 impl Publisher {
@@ -37,11 +41,17 @@ impl Publisher {
             .history
             .add(&update.state, &Redactor::configured(), recorder.as_deref());
         if !update.events.is_empty() {
-            recorder.inspect(|recorder| recorder.commit_streams());
             let at = Instant {
                 wall: update.state.sample.time,
                 mono: outlet.bus().clock().mono(),
             };
+            let mut last_commit = self.last_commit.lock();
+            if let Some(recorder) = recorder
+                && last_commit.is_none_or(|last| at.mono.since(last) >= EARLY_COMMIT_INTERVAL)
+            {
+                *last_commit = Some(at.mono);
+                recorder.commit_streams();
+            }
             outlet.publish(
                 update
                     .events

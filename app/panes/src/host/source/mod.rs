@@ -8,7 +8,6 @@ use std::sync::Arc;
 use qd_core::{Handle, Timestamp, Wake};
 use qd_host::history::{Storage, load};
 use qd_host_model::HostSnapshot;
-use qd_mux::PaneSpec;
 
 use crate::{Recording, Refused, history::PendingLoads, kind::OpenContext};
 use live::LiveSource;
@@ -30,7 +29,7 @@ pub(super) struct HostSource {
 
 impl HostSource {
     /// Connects to the session's host engine, or to the recording in a replay. New data wakes the session.
-    pub(super) fn open(context: &OpenContext<'_>, _spec: &PaneSpec) -> Result<Self, Refused> {
+    pub(super) fn open(context: &OpenContext<'_>) -> Result<Self, Refused> {
         let origin = match context.replay {
             Some(recording) => Origin::Replay(recording.clone()),
             None => Origin::Live(LiveSource::open(context)?),
@@ -49,11 +48,7 @@ impl HostSource {
 
     /// Moves to a time in the past, or back to live data. The state is loaded in the background.
     pub(super) fn set_time(&mut self, at: Option<Timestamp>) {
-        let at = match &self.origin {
-            Origin::Live(_) => at,
-            Origin::Replay(recording) => at.or(recording.end),
-        };
-        let Some(at) = at else {
+        let Some(at) = at.or(self.end()) else {
             self.loader = None;
             return;
         };
@@ -81,6 +76,14 @@ impl HostSource {
             (Some(loader), _) => loader.snapshot(),
             (None, Origin::Live(live)) => live.handle().snapshot(),
             (None, Origin::Replay(_)) => Arc::default(),
+        }
+    }
+
+    /// Returns the end of the recording in a replay.
+    pub(super) fn end(&self) -> Option<Timestamp> {
+        match &self.origin {
+            Origin::Live(_) => None,
+            Origin::Replay(recording) => recording.end,
         }
     }
 
