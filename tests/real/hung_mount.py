@@ -64,6 +64,10 @@ def main() -> None:
                 assert "does not respond" in text_of(pane), text_of(pane)
             for action in (["dump-screen", "--path", f"{hung}/screen"], ["new-tab", "--layout", f"{hung}/web.kdl"]):
                 assert "does not respond" in qd("action", *action).stderr, action
+            # More attempts than there are threads for such checks.
+            for number in range(70):
+                assert "does not respond" in qd("action", "dump-screen", "--path", f"{hung}/{number}").stderr
+            assert qd("action", "dump-screen", "--path", "screen").returncode == 0
             check_shell(21)
 
             # The form completes and checks a path while it is typed.

@@ -7,7 +7,7 @@ use std::{
 
 use qd_core::inlet::InletKind;
 use qd_mux::{PaneId, PaneSpec, PaneState};
-use qd_os::blocking::{BlockingCall, await_file_system};
+use qd_os::blocking::{BlockingCall, await_file_system, remote_mount};
 use qd_panes::IdlePane;
 
 use crate::{env, session::Session};
@@ -70,8 +70,9 @@ impl Session {
         }
         let names = Vec::from_iter(touched.iter().map(|path| path.display().to_string())).join(", ");
         let message = format!("cannot open {names}: timed out: the file system does not respond");
+        let checked = touched.clone();
         let check = move || {
-            touched.iter().for_each(|path| await_file_system(path));
+            checked.iter().for_each(|path| await_file_system(path));
             let is_pipe = |path: &&PathBuf| path.metadata().is_ok_and(|file| file.file_type().is_fifo());
             let pipe = read.iter().find(is_pipe);
             pipe.map_or(Ok(()), |pipe| {
@@ -79,11 +80,13 @@ impl Session {
             })
         };
         let wake = self.reactor.waker();
-        // A lack of threads must not prevent a shell.
-        let Ok(call) = BlockingCall::start(check, move |_| wake()) else {
-            return Ok(());
+        let call = match BlockingCall::start(check, move |_| wake()) {
+            Ok(call) => call,
+            // A lack of threads must not prevent a shell.
+            Err(_) if touched.iter().all(|path| remote_mount(path).is_none()) => return Ok(()),
+            Err(error) => return Err(PathProblem::Invalid(format!("cannot open {names}: {error}"))),
         };
-        match call.wait() {
+        match call.wait(&touched) {
             Some(result) => result.map_err(PathProblem::Invalid),
             None => Err(PathProblem::Blocked(message, call)),
         }

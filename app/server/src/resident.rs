@@ -102,6 +102,6 @@ mod tests {
         ]
         .concat();
         assert_eq!(clean_mappings(&smaps, 0x2800), [0x1000..0x2000, 0x2000..0x3000]);
-        assert_eq!(clean_mappings(&smaps, 0x7800), []);
+        assert!(clean_mappings(&smaps, 0x7800).is_empty());
     }
 }

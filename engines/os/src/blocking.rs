@@ -4,6 +4,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
+        Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
         mpsc,
     },
@@ -13,12 +14,16 @@ use std::{
 /// The limit on unfinished calls. A blocked thread cannot be cancelled.
 const MAX_CALLS: usize = 64;
 const TIMEOUT: Duration = Duration::from_millis(300);
-/// Added to [`TIMEOUT`] if no mount can hang, so that a busy machine is not mistaken for a hung mount.
+/// Added to [`TIMEOUT`] for paths on local file systems, so that a busy machine is not mistaken for a hung mount.
 const LOCAL_GRACE: Duration = Duration::from_secs(2);
 /// Prefixes of the file system types that depend on a server or daemon.
-const REMOTE_TYPES: [&str; 9] = ["9p", "afs", "ceph", "cifs", "fuse", "lustre", "nfs", "smb", "virtiofs"];
+const REMOTE_TYPES: [&str; 10] = [
+    "9p", "afs", "autofs", "ceph", "cifs", "fuse", "lustre", "nfs", "smb", "virtiofs",
+];
 
 static CALLS: AtomicUsize = AtomicUsize::new(0);
+/// The mount points whose check has timed out, so that each blocks only one thread.
+static HUNG_MOUNTS: Mutex<Vec<(PathBuf, BlockingCall<()>)>> = Mutex::new(Vec::new());
 
 struct CallGuard;
 
@@ -60,25 +65,34 @@ impl<T: Clone + Send + 'static> BlockingCall<T> {
         self.0.try_recv().ok()
     }
 
-    /// Waits briefly for the result.
+    /// Waits briefly for the result of a call that uses these paths.
     #[must_use]
-    pub fn wait(&self) -> Option<T> {
-        let longer = || self.0.recv_timeout(LOCAL_GRACE).ok();
+    pub fn wait(&self, paths: &[PathBuf]) -> Option<T> {
         self.0.recv_timeout(TIMEOUT).ok().or_else(|| {
-            let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
-            if has_remote_mount(&String::from_utf8_lossy(&mounts)) {
-                None
-            } else {
-                longer()
-            }
+            let is_local = paths.iter().all(|path| remote_mount(path).is_none());
+            is_local.then(|| self.0.recv_timeout(LOCAL_GRACE).ok()).flatten()
         })
     }
 }
 
-fn has_remote_mount(mounts: &str) -> bool {
-    let mut types = mounts.lines().filter_map(|line| line.split(' ').nth(2));
-    // These two only control FUSE and the NFS server.
-    types.any(|kind| !["fusectl", "nfsd"].contains(&kind) && REMOTE_TYPES.iter().any(|prefix| kind.starts_with(prefix)))
+/// Returns the mount point of the network or FUSE file system that contains `path`. Symbolic links are not followed.
+#[must_use]
+pub fn remote_mount(path: &Path) -> Option<PathBuf> {
+    let mounts = std::fs::read("/proc/self/mounts").ok()?;
+    find_remote_mount(&String::from_utf8_lossy(&mounts), &std::path::absolute(path).ok()?)
+}
+
+fn find_remote_mount(mounts: &str, path: &Path) -> Option<PathBuf> {
+    let above = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(1);
+        let point = PathBuf::from(fields.next()?.replace("\\040", " "));
+        path.starts_with(&point).then_some((point, fields.next()?))
+    });
+    let (point, kind) = above.max_by_key(|(point, _)| point.as_os_str().len())?;
+    REMOTE_TYPES
+        .iter()
+        .any(|prefix| kind.starts_with(prefix))
+        .then_some(point)
 }
 
 fn timed_out() -> io::Error {
@@ -95,12 +109,22 @@ pub fn await_file_system(path: &Path) {
 /// respond. A missing file is no error.
 pub fn check_responds(path: impl Into<PathBuf>) -> io::Result<()> {
     let path = path.into();
-    match BlockingCall::start(move || await_file_system(&path), drop) {
-        Ok(call) => call.wait().ok_or_else(timed_out),
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
-        // A lack of threads is no evidence against the file system.
-        Err(_) => Ok(()),
+    let hung_mounts = || HUNG_MOUNTS.lock().unwrap_or_else(PoisonError::into_inner);
+    hung_mounts().retain(|(_, call)| call.try_take().is_none());
+    if hung_mounts().iter().any(|(point, _)| path.starts_with(point)) {
+        return Err(timed_out());
     }
+    let checked = path.clone();
+    // A lack of threads is no evidence against a local file system.
+    let call = match BlockingCall::start(move || await_file_system(&checked), drop) {
+        Ok(call) => call,
+        Err(error) => return remote_mount(&path).map_or(Ok(()), |_| Err(error)),
+    };
+    call.wait(std::slice::from_ref(&path)).ok_or_else(|| {
+        let point = remote_mount(&path).unwrap_or(path);
+        hung_mounts().push((point, call));
+        timed_out()
+    })
 }
 
 #[cfg(test)]
@@ -120,10 +144,12 @@ mod tests {
 
     #[test]
     fn only_mounts_with_a_server_can_hang() {
-        let local = "/dev/vda / ext4 rw 0 0\nfusectl /sys/fs/fuse/connections fusectl rw 0 0\n";
-        assert!(!has_remote_mount(local));
         for kind in ["nfs4", "fuse.sshfs", "cifs"] {
-            assert!(has_remote_mount(&format!("{local}a:/b /mnt/a\\040b {kind} rw 0 0\n")));
+            let mounts =
+                format!("/dev/vda / ext4 rw 0 0\na:/b /a\\040b {kind} rw 0 0\nnone /a\\040b/tmp tmpfs rw 0 0\n");
+            let find = |path| find_remote_mount(&mounts, Path::new(path));
+            assert_eq!(find("/a b/logs/x"), Some("/a b".into()));
+            assert_eq!((find("/a bc"), find("/a b/tmp/x")), (None, None));
         }
     }
 }

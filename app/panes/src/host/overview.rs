@@ -120,7 +120,15 @@ impl HostView {
         }
         let mut lines = match (self.verdict(state), selected) {
             (Some(verdict), _) => vec![verdict],
-            (None, Some(Item::Finding(finding))) => evidence(finding, size),
+            (None, Some(Item::Finding(finding))) => {
+                // The lines stand below the last row, which may be another finding.
+                let label = if state.findings.len() > 1 {
+                    format!("{}: ", finding.rule)
+                } else {
+                    String::new()
+                };
+                evidence(finding, &label, size)
+            }
             _ => Vec::new(),
         };
         let mut figures = figures(state);
@@ -164,12 +172,14 @@ pub(super) fn wrapped(text: &str, columns: u16, role: Role) -> Vec<Line> {
 }
 
 /// Returns a finding's evidence and advice, one sentence per line, in at most a quarter of the rows.
-fn evidence(finding: &Finding, size: Size) -> Vec<Line> {
+fn evidence(finding: &Finding, label: &str, size: Size) -> Vec<Line> {
     let (limit, columns) = (usize::from(size.rows / 4).max(2), size.cols.saturating_sub(3));
     let advice = finding.advice.iter().filter(|text| width(text) <= usize::from(columns));
     let sentences = finding.evidence.iter().chain(advice).take(limit);
+    let labels = std::iter::once(label).chain(std::iter::repeat(""));
     sentences
-        .map(|text| line(format!("   {text}"), Role::TextDim))
+        .zip(labels)
+        .map(|(text, label)| line(format!("   {label}{text}"), Role::TextDim))
         .collect()
 }
 
