@@ -77,7 +77,9 @@ impl Iterator for Sampling {
 
 /// Samples for a duration. The rates of the result are averages over all of it.
 pub(super) fn observe(duration: Duration) -> Arc<HostState> {
-    let mut states = Sampling::new(Some(duration)).map(|(state, _)| state);
+    let mut sampling = Sampling::new(Some(duration));
+    sampling.sampler.list_all_sockets();
+    let mut states = sampling.map(|(state, _)| state);
     let first = states.next().unwrap_or_default();
     let with_first = |last| HostState {
         previous: Some(Arc::clone(&first.sample)),

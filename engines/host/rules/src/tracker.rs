@@ -211,7 +211,13 @@ impl Tracker {
             entry.is_folded = cause.is_some();
             if entry.is_folded {
                 let time = entry.absent_since.map_or(sample.time, |(_, time)| time);
-                events.extend(entry.finding.take().map(|finding| end(&mut self.ended, finding, time)));
+                // A problem that continues inside another finding must not be listed as over.
+                let listed = if entry.is_observed {
+                    &mut VecDeque::new()
+                } else {
+                    &mut self.ended
+                };
+                events.extend(entry.finding.take().map(|finding| end(listed, finding, time)));
             }
             if !entry.is_active || entry.is_folded || !entry.is_observed {
                 continue;

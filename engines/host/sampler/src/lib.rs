@@ -64,6 +64,7 @@ struct Context {
     sys: Dir,
     /// Whether `proc` is the procfs of this process's pid namespace, so that system calls agree with it.
     is_native: bool,
+    lists_all_sockets: bool,
     tick: u64,
 }
 
@@ -127,6 +128,7 @@ impl Sampler {
             is_native: process::is_own_procfs(&proc),
             proc,
             config,
+            lists_all_sockets: false,
             tick: 0,
         };
         Self {
@@ -142,6 +144,11 @@ impl Sampler {
             events: context.proc.is_procfs().then(EventWatcher::default),
             context,
         }
+    }
+
+    /// Removes the limit on sockets, for samples that are not stored.
+    pub fn list_all_sockets(&mut self) {
+        self.context.lists_all_sockets = true;
     }
 
     /// Takes a sample. Reads that can block run on other threads, so this returns even while a mount hangs.

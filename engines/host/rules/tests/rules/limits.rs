@@ -33,6 +33,11 @@ fn a_descriptor_leak_becomes_the_limit_finding_and_keeps_its_start() {
     machine.run(3, leak);
     machine.expect("descriptor-leak", Some(100));
     machine.run(27, leak);
+    let listed = machine.detector.findings();
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|finding| finding.rule.as_str())),
+        ["descriptor-limit"]
+    );
     machine.wait(30);
     assert_eq!(machine.expect("descriptor-limit", Some(100)).since, at(0.0));
 }

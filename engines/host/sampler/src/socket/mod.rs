@@ -106,13 +106,14 @@ fn state_from_code(code: u8) -> SocketState {
     }
 }
 
-/// The bounded result of one query.
+/// The result of one query.
 #[derive(Default)]
 struct Dump {
     sockets: Vec<Socket>,
     time_wait: usize,
     omitted: usize,
     is_from_procfs: bool,
+    is_unlimited: bool,
 }
 
 impl Dump {
@@ -122,7 +123,8 @@ impl Dump {
         let is_time_wait = socket.state == SocketState::TimeWait;
         self.time_wait += usize::from(is_time_wait);
         let limit = if is_notable { 2 * MAX_SOCKETS } else { MAX_SOCKETS };
-        if self.sockets.len() >= limit || (is_time_wait && self.time_wait > MAX_TIME_WAIT) {
+        let is_excess = self.sockets.len() >= limit || (is_time_wait && self.time_wait > MAX_TIME_WAIT);
+        if is_excess && !self.is_unlimited {
             self.omitted += 1;
         } else {
             self.sockets.push(socket);
@@ -181,7 +183,7 @@ impl SocketTable {
             let (listed, noun) = (state.dump.sockets.len(), query.noun());
             if state.dump.omitted > 0 {
                 sample.notices.push(format!(
-                    "Only {listed} of {} {noun} are listed.",
+                    "Only {listed} of {} {noun} are listed; `qd host ss` lists all.",
                     listed + state.dump.omitted
                 ));
             }
@@ -246,10 +248,14 @@ impl SocketTable {
 }
 
 fn run(cx: &Context, diag: &mut Option<DiagSocket>, query: Query) -> Dump {
+    let empty = || Dump {
+        is_unlimited: cx.lists_all_sockets,
+        ..Dump::default()
+    };
     if cx.is_native
         && let Some(mut socket) = diag.take().or_else(|| DiagSocket::open().ok())
     {
-        let mut dump = Dump::default();
+        let mut dump = empty();
         if socket.dump(query, &mut |socket| dump.add(socket)).is_ok() {
             *diag = Some(socket);
             return dump;
@@ -257,7 +263,7 @@ fn run(cx: &Context, diag: &mut Option<DiagSocket>, query: Query) -> Dump {
     }
     let mut dump = Dump {
         is_from_procfs: true,
-        ..Dump::default()
+        ..empty()
     };
     tables::read(&cx.proc, query, &mut |socket| dump.add(socket));
     dump

@@ -333,6 +333,10 @@ fn too_many_sockets_are_cut_with_a_notice_but_a_stuck_one_is_kept() {
         sample.notices
     );
     assert_eq!(sample.sockets.last().unwrap().receive_queue, 1);
+
+    let mut sampler = machine.sampler();
+    sampler.list_all_sockets();
+    assert_eq!(sampler.sample().sockets.len(), 5000);
 }
 
 #[test]
