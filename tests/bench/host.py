@@ -42,7 +42,7 @@ def drain(terminals: list[Terminal], seconds: float) -> None:
             if b"\x1b[c" in os.read(fd, 1 << 16):
                 os.write(fd, b"\x1b[?62;22c")
     for terminal in terminals:
-        assert terminal.process.poll() is None, f"{terminal.process.args} has exited"
+        assert terminal.process.poll() is None, f"{terminal.process.args!r} has exited"
 
 
 def stat(pid: int) -> list[str]:
