@@ -59,7 +59,7 @@ fn a_session_starts_without_home_and_runtime_directory() {
         .iter()
         .fold(House::new(), |house, name| house.env(name, &absent));
     start(&house);
-    assert_eq!(house.list("list-tabs").len(), 4, "the default layout");
+    assert_eq!(house.list("list-tabs").len(), 5, "the default layout");
 }
 
 fn limit_descriptors(pid: Pid, current: Option<u64>) {
