@@ -109,3 +109,21 @@ fn a_named_pipe_as_a_configuration_fails_only_its_pane() {
         assert!(screen.contains("it is a named pipe"), "{kind}: {screen}");
     }
 }
+
+#[test]
+fn a_command_in_the_low_default_shell_opens_its_pane_in_a_tab() {
+    let house = default_session();
+    let terminal = house.term(&[], 80, 24);
+    terminal.wait_prompt();
+    terminal.line(&format!(
+        "{} proxy --name front --listen 127.0.0.1:0 --to 127.0.0.1:1",
+        crate::harness::qd()
+    ));
+    let panes = house.wait_panes("the new pane", |panes| panes.len() == 9);
+    let opened = &panes[8];
+    assert_eq!(
+        (&opened["tab_name"], &opened["kind"], &opened["rows"]),
+        (&"front".into(), &"proxy".into(), &20.into())
+    );
+    house.ok(&["proxy", "stat", "--name", "front"]);
+}
