@@ -143,7 +143,8 @@ impl OomWatcher {
         OomKill {
             time,
             pid: Some(victim.pid),
-            name: Some(process.map_or(victim.name, |process| process.info.name.clone())),
+            // A sample can predate an exec, so the log has the better name.
+            name: Some(victim.name),
             cgroup,
             rss: victim.rss,
             process: process.cloned(),
