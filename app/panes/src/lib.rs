@@ -3,9 +3,12 @@
 
 #![cfg_attr(
     not(all(
+        feature = "container",
         feature = "host",
+        feature = "kube",
         feature = "kv",
         feature = "logs",
+        feature = "pod",
         feature = "probe",
         feature = "proxy",
         feature = "search",
@@ -21,6 +24,8 @@
 
 mod access;
 mod compat;
+#[cfg(feature = "container")]
+mod container;
 mod copy;
 mod crash_test;
 mod history;
@@ -30,6 +35,8 @@ mod idle;
 #[cfg(feature = "host")]
 mod kernel;
 mod kind;
+#[cfg(feature = "kube")]
+mod kube;
 #[cfg(feature = "kv")]
 mod kv;
 #[cfg(feature = "logs")]
@@ -37,6 +44,8 @@ mod logs;
 mod pane;
 #[cfg(feature = "logs")]
 mod pipeline;
+#[cfg(feature = "pod")]
+mod pod;
 #[cfg(feature = "probe")]
 mod probe;
 #[cfg(feature = "proxy")]
@@ -75,9 +84,12 @@ pub use timeline::{Recording, Request as TimelineRequest, Timeline};
 #[must_use]
 pub fn missing_engines() -> Vec<&'static str> {
     let engines = [
+        ("container", cfg!(feature = "container")),
         ("host", cfg!(feature = "host")),
+        ("kube", cfg!(feature = "kube")),
         ("kv", cfg!(feature = "kv")),
         ("logs", cfg!(feature = "logs")),
+        ("pod", cfg!(feature = "pod")),
         ("probe", cfg!(feature = "probe")),
         ("proxy", cfg!(feature = "proxy")),
         ("search", cfg!(feature = "search")),
@@ -94,6 +106,7 @@ pub fn missing_engines() -> Vec<&'static str> {
 #[must_use]
 pub fn engine_of(kind: &str) -> &str {
     match kind {
+        "image" | "oci" => "container",
         "kernel" => "host",
         "pipeline" => "logs",
         _ => kind,

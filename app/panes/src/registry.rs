@@ -18,16 +18,22 @@ use crate::{
 };
 
 const KINDS: &[PaneKind] = &[
+    #[cfg(feature = "container")]
+    crate::container::KIND,
     #[cfg(feature = "host")]
     crate::host::KIND,
     #[cfg(feature = "host")]
     crate::kernel::KIND,
+    #[cfg(feature = "kube")]
+    crate::kube::KIND,
     #[cfg(feature = "kv")]
     crate::kv::KIND,
     #[cfg(feature = "logs")]
     crate::logs::KIND,
     #[cfg(feature = "logs")]
     crate::pipeline::KIND,
+    #[cfg(feature = "pod")]
+    crate::pod::KIND,
     #[cfg(feature = "probe")]
     crate::probe::KIND,
     #[cfg(feature = "proxy")]

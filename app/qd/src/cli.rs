@@ -195,6 +195,21 @@ pub(crate) enum Command {
     /// Trace running processes with eBPF: programs, files, connections, signals, disks, CPU, HTTP and packets
     #[cfg(feature = "probe")]
     Probe(Box<crate::probe::ProbeArgs>),
+    /// List, run and control Docker, Podman and local containers
+    #[cfg(feature = "container")]
+    Container(Box<crate::container::ContainerArgs>),
+    /// Pull, list, unpack and remove OCI images
+    #[cfg(feature = "container")]
+    Image(Box<crate::image::ImageArgs>),
+    /// Run the OCI runtime qd-oci, which has runc's command line
+    #[cfg(feature = "container")]
+    Oci(Box<crate::oci::OciArgs>),
+    /// Show the pods, events and other resources of a Kubernetes cluster
+    #[cfg(feature = "kube")]
+    Kube(Box<crate::kube::KubeArgs>),
+    /// Run WASI programs as Kubernetes pods, with or without a cluster
+    #[cfg(feature = "pod")]
+    Pod(Box<crate::pod::PodArgs>),
     /// Run Vector-compatible log pipelines, and view or query log files
     #[cfg(feature = "logs")]
     #[command(subcommand)]

@@ -2,9 +2,12 @@
 
 #![cfg_attr(
     not(all(
+        feature = "container",
         feature = "host",
+        feature = "kube",
         feature = "kv",
         feature = "logs",
+        feature = "pod",
         feature = "probe",
         feature = "proxy",
         feature = "search",
@@ -20,14 +23,20 @@
 mod attach;
 mod cli;
 mod connect;
+#[cfg(feature = "container")]
+mod container;
 mod control;
 mod doctor;
 mod events;
 mod filter;
 #[cfg(feature = "host")]
 mod host;
+#[cfg(feature = "container")]
+mod image;
 #[cfg(feature = "host")]
 mod kernel;
+#[cfg(feature = "kube")]
+mod kube;
 #[cfg(feature = "kv")]
 mod kv;
 #[cfg(feature = "logs")]
@@ -35,8 +44,12 @@ mod logs;
 mod manual;
 #[cfg(all(target_arch = "x86_64", any(target_env = "musl", test)))]
 mod memory;
+#[cfg(feature = "container")]
+mod oci;
 mod output;
 mod pane;
+#[cfg(feature = "pod")]
+mod pod;
 #[cfg(feature = "probe")]
 mod probe;
 #[cfg(feature = "proxy")]
@@ -212,6 +225,16 @@ fn main() -> ExitCode {
         Some(Command::Kernel(a)) => kernel::run(&cli, &a),
         #[cfg(feature = "probe")]
         Some(Command::Probe(a)) => probe::run(&cli, &a),
+        #[cfg(feature = "container")]
+        Some(Command::Container(a)) => container::run(&cli, &a),
+        #[cfg(feature = "container")]
+        Some(Command::Image(a)) => image::run(&cli, &a),
+        #[cfg(feature = "container")]
+        Some(Command::Oci(a)) => oci::run(&cli, &a),
+        #[cfg(feature = "kube")]
+        Some(Command::Kube(a)) => kube::run(&cli, &a),
+        #[cfg(feature = "pod")]
+        Some(Command::Pod(a)) => pod::run(&cli, &a),
         #[cfg(feature = "logs")]
         Some(Command::Logs(c)) => logs::run(&cli, c),
         #[cfg(feature = "kv")]

@@ -1,0 +1,1 @@
+//! Containers that run without a daemon, on an OCI runtime.

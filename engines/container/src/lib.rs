@@ -1,0 +1,1 @@
+//! The engine that lists and controls Docker, Podman and local containers.

@@ -1,0 +1,1 @@
+//! The store of OCI images: pulls, verifies and unpacks them.

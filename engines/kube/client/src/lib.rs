@@ -1,0 +1,1 @@
+//! The Kubernetes API client: kubeconfig, errors, watches and log streams.

@@ -1,0 +1,1 @@
+//! The engine that shows the resources and events of a Kubernetes cluster.

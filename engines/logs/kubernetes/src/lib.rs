@@ -1,0 +1,1 @@
+//! The `kubernetes_logs` source.

@@ -1,0 +1,1 @@
+//! Runs Kubernetes pods whose containers are WASI programs.

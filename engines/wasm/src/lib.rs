@@ -1,0 +1,1 @@
+//! The shared WebAssembly engine, with its compilation cache and limits.

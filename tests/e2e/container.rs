@@ -1,0 +1,1 @@
+//! `qd container` and its pane.

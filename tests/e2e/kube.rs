@@ -1,0 +1,1 @@
+//! `qd kube` and its pane.

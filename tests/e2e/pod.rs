@@ -1,0 +1,1 @@
+//! `qd pod` and its pane.
