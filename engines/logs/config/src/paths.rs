@@ -25,6 +25,8 @@ const PATH_KEYS: &[&str] = &[
     "journal_directory",
     "key_file",
     "key_path",
+    "kube_config_file",
+    "pod_logs_dir",
     "working_directory",
 ];
 
