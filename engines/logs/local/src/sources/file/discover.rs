@@ -105,6 +105,9 @@ impl Server {
 
     /// Handles a matching path, which may be a new file or one that is already being read.
     pub(super) fn consider(&mut self, path: &Path, startup: bool) -> Result<(), PipelineClosed> {
+        if !self.plan.selects(path) {
+            return Ok(());
+        }
         let meta = match std::fs::metadata(path) {
             Ok(meta) if meta.is_file() => meta,
             Ok(_) => return Ok(()),
@@ -175,7 +178,7 @@ impl Server {
             return Ok(());
         };
         let id = id(&meta);
-        if !meta.is_file() || self.tails.contains_key(&id) {
+        if !meta.is_file() || !self.plan.selects(path) || self.tails.contains_key(&id) {
             return Ok(());
         }
         if let Some(c) = self.candidates.get_mut(&id) {
@@ -191,7 +194,7 @@ impl Server {
         let entries: Vec<Entry> = self.saved.iter().map(|p| p.entry()).collect();
         let mut looked: HashSet<PathBuf> = HashSet::new();
         for entry in entries.iter().rev() {
-            if !self.plan.finder.matches(&entry.path) {
+            if !self.plan.finder.matches(&entry.path) || !self.plan.selects(&entry.path) {
                 continue;
             }
             let Some(dir) = entry.path.parent().filter(|d| looked.insert(d.to_path_buf())) else {

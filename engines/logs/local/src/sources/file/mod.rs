@@ -8,6 +8,7 @@ mod checkpoint;
 pub mod config;
 mod content;
 mod discover;
+mod extension;
 mod finder;
 mod identify;
 mod mark;
@@ -36,6 +37,7 @@ use qd_logs_model::{
 };
 use rustix::event::{EventfdFlags, eventfd};
 
+pub use self::extension::Extension;
 use self::{
     checkpoint::{Store, StoreError},
     config::{FileConfig, Fingerprint, ReadFrom},
@@ -67,12 +69,17 @@ impl SourceConfig for FileConfig {
     }
 
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<Box<dyn Source>, BuildError>> {
-        Box::pin(async move { Ok(Box::new(self.source(cx)?) as Box<dyn Source>) })
+        Box::pin(async move { Ok(Box::new(self.source(cx, None)?) as Box<dyn Source>) })
     }
 }
 
 impl FileConfig {
-    fn source(&self, cx: Context) -> Result<FileSource, BuildError> {
+    /// Builds a source that reads only the files which `extension` selects, and sends the events that it decodes.
+    pub fn build_with(&self, cx: Context, extension: Box<dyn Extension>) -> Result<Box<dyn Source>, BuildError> {
+        Ok(Box::new(self.source(cx, Some(extension))?))
+    }
+
+    fn source(&self, cx: Context, extension: Option<Box<dyn Extension>>) -> Result<FileSource, BuildError> {
         legacy_namespace(self.log_namespace)?;
         let charset = match &self.encoding {
             Some(e) => Some(encoding_rs::Encoding::for_label(e.charset.as_bytes()).ok_or_else(|| {
@@ -114,6 +121,7 @@ impl FileConfig {
                 charset,
                 rules: multiline::rules(self)?,
                 pool: pool::Pool::default(),
+                extension,
             },
             origin: Origin {
                 source: cx.id.clone(),

@@ -17,6 +17,7 @@ use vrl::path::OwnedValuePath;
 use super::{
     checkpoint::{Progress, Store},
     discover::Candidate,
+    extension::Extension,
     finder::Finder,
     identify::RetiredFile,
     metrics::{Metrics, empty_event_size},
@@ -65,6 +66,16 @@ pub(crate) struct Plan {
     pub(crate) cooldown: Duration,
     pub(crate) remove_after: Option<Duration>,
     pub(crate) rotate_wait: Option<Duration>,
+}
+
+impl Plan {
+    /// Returns whether the extension, if there is one, wants a file that matches the globs.
+    pub(super) fn selects(&self, path: &Path) -> bool {
+        self.reading
+            .extension
+            .as_ref()
+            .is_none_or(|extension| extension.selects(path))
+    }
 }
 
 /// The reader of one source.
@@ -153,6 +164,7 @@ impl Server {
                     break;
                 }
             }
+            let _closed = self.send_held(|extension| extension.finish());
         }
         self.metrics.open(0);
         self.store.end();
@@ -197,6 +209,7 @@ impl Server {
                 last_turn = Instant::now();
                 continue;
             }
+            self.send_held(|extension| extension.expire())?;
             let pause = COALESCE.saturating_sub(last_turn.elapsed());
             if !pause.is_zero() && self.notify.is_some() {
                 self.wait(pause, false);
@@ -428,16 +441,35 @@ impl Server {
             let token = self
                 .store
                 .token(&self.aborted, &tail.known.progress, chunk.range, chunk.tail);
-            let mut batch = LogBatch::lines(Lines {
+            let lines = Lines {
                 block: chunk.block,
                 lines: chunk.lines,
                 read_at: Utc::now(),
                 origin: tail.origin.clone(),
-            });
-            batch.finalizers = Finalizers::one(token);
+            };
+            let finalizers = Finalizers::one(token);
+            let batch = match &mut self.plan.reading.extension {
+                Some(extension) => extension.decode(&tail.path, id, &lines, finalizers),
+                None => LogBatch {
+                    finalizers,
+                    ..LogBatch::lines(lines)
+                },
+            };
             self.out.send_blocking(Batch::Logs(batch))?;
         }
         Ok(())
+    }
+
+    /// Sends events that the extension held back.
+    fn send_held(&mut self, take: fn(&mut dyn Extension) -> Vec<LogBatch>) -> Result<(), PipelineClosed> {
+        let batches = self
+            .plan
+            .reading
+            .extension
+            .as_deref_mut()
+            .map(|extension| take(extension));
+        let mut batches = batches.into_iter().flatten();
+        batches.try_for_each(|batch| self.out.send_blocking(Batch::Logs(batch)))
     }
 
     /// Handles the timeouts of multiline groups, rotated files and `remove_after_secs`.
@@ -462,7 +494,8 @@ impl Server {
                     if !tail.check_changed().unwrap_or(false) {
                         done.push(*id);
                     }
-                } else if self.plan.rotate_wait.is_some_and(|w| lost > w) {
+                } else if self.plan.rotate_wait.is_some_and(|w| lost > w) || (at_end && !self.plan.selects(&tail.path))
+                {
                     done.push(*id);
                 }
             } else if at_end && tail.is_gzip() && tail.has_partial() {

@@ -24,6 +24,7 @@ use qd_logs_model::{Line, MAX_BATCH_EVENTS, Origin};
 use super::{
     checkpoint::Progress,
     content::{Gzip, Kind, OpenFile, head, kind, read_full},
+    extension::Extension,
     mark::{HEAD, Mark, last},
     multiline::{Group, Rules},
     pool::Pool,
@@ -43,6 +44,7 @@ pub(crate) struct ReadContext {
     pub(crate) charset: Option<&'static Encoding>,
     pub(crate) rules: Option<Rules>,
     pub(crate) pool: Pool,
+    pub(crate) extension: Option<Box<dyn Extension>>,
 }
 
 /// Lines to send, and the file range that they cover.

@@ -46,7 +46,13 @@ impl Tail {
             let data = block.get(..n).unwrap_or_default();
             let mut from = 0;
             while from < lines.len() {
-                let to = chunk_end(&lines, from);
+                let mut to = chunk_end(&lines, from);
+                if let Some(extension) = &cx.extension {
+                    let text = |line: &Line| data.get(line.start as usize..line.end as usize).unwrap_or_default();
+                    let chunk = lines.get(from..to).unwrap_or_default();
+                    let last_complete = chunk.iter().rposition(|line| !extension.is_partial(text(line)));
+                    to = last_complete.map_or(to, |index| from + index + 1);
+                }
                 let end = lines.get(to).map_or(all, |l| l.offset);
                 cuts.push((to, end, tail_at(data, at, end)));
                 from = to;
