@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use qd_core::Mono;
+use qd_host_discovery::ContainerNames;
 use qd_host_model::{FindingEvent, HostSnapshot, HostState, Sample, TrendPoint};
 use qd_host_rules::Detector;
 
@@ -28,6 +29,7 @@ pub struct Update {
 #[derive(Debug, Default)]
 pub struct Monitor {
     detector: Detector,
+    containers: ContainerNames,
     /// The last state, and the monotonic time of its sample.
     last: Option<(Arc<HostState>, Mono)>,
     trend: VecDeque<TrendPoint>,
@@ -42,7 +44,10 @@ impl Monitor {
             let is_continuous = elapsed <= MAX_INTERVAL && elapsed <= at.since(last_at) + SUSPEND_THRESHOLD;
             is_continuous.then(|| Arc::clone(&last.sample))
         });
-        let events = self.detector.update(&sample);
+        self.containers.update(&sample);
+        let events = self
+            .detector
+            .update_with_containers(&sample, &|id| self.containers.get(id));
         let state = Arc::new(HostState {
             sample,
             previous,

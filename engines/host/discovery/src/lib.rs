@@ -1,13 +1,15 @@
 //! Services, log files and details of processes, and signals to them.
 //!
 //! [`services`] only examines a sample. The other functions read /proc and can block while a mount hangs, so call them
-//! on a worker thread. Nothing here opens a connection.
+//! on a worker thread. Only [`ContainerNames`] opens a connection, to a Docker daemon that is already running.
 
+mod containers;
 mod details;
 mod logs;
 mod process;
 mod services;
 
+pub use containers::ContainerNames;
 pub use details::{FileKind, Limit, Namespace, OpenFile, ProcessDetails, Thread, inspect};
 pub use logs::{LogKind, LogSource, log_sources};
 pub use process::{Error, signal};

@@ -2,11 +2,12 @@
 
 use std::{collections::HashSet, fs::File, io::Read, path::Path};
 
-use qd_host_model::ProcessId;
+use qd_host_model::{ProcessId, container_id, short_container_id};
 use serde::Serialize;
 
 use crate::{
     FileKind, OpenFile,
+    containers::kubelet_log,
     details::{cached_attributes, open_files},
     process::{Error, ProcessDir, numbered_entries},
 };
@@ -29,7 +30,7 @@ pub enum LogKind {
     Output,
     /// The systemd journal.
     Journal,
-    /// The output of its Docker container.
+    /// The output of its container.
     Container,
 }
 
@@ -38,7 +39,7 @@ pub enum LogKind {
 pub struct LogSource {
     /// The way in which it is written.
     pub kind: LogKind,
-    /// The `path` option for a log pane: a path, `journal://UNIT` or `docker://ID`.
+    /// The `path` option for a log pane: a path, `journal://UNIT`, `docker://ID` or `container://ID`.
     pub location: String,
     /// The `filter` option for a log pane, if the location also holds the logs of other processes.
     pub filter: Option<String>,
@@ -195,21 +196,25 @@ fn collected(dir: &ProcessDir, kind: LogKind, location: String, label: String) -
     }
 }
 
-/// Returns the log that Docker keeps of the process's container, or the journal of its service.
+/// Returns the log that its runtime keeps of the process's container, or the journal of its service.
 fn container_or_unit_log(dir: &ProcessDir) -> Option<LogSource> {
     let cgroups = dir.text("cgroup").ok()?;
     let paths = || cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
     // From inside a container, its own Docker daemon is out of reach.
     let own_cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    if let Some(id) = paths()
-        .find_map(docker_container)
-        .filter(|id| !own_cgroups.contains(id))
-    {
+    let container = paths().find_map(|path| Some((path, container_id(path)?)));
+    if let Some((path, id)) = container.filter(|(_, id)| !own_cgroups.contains(id)) {
+        let short_id = short_container_id(id);
+        let location = match kubelet_log(id) {
+            Some(file) => file.display().to_string(),
+            None if is_docker(path) => format!("docker://{short_id}"),
+            None => format!("container://{short_id}"),
+        };
         return Some(collected(
             dir,
             LogKind::Container,
-            format!("docker://{id}"),
-            format!("output of container {id}"),
+            location,
+            format!("output of container {short_id}"),
         ));
     }
     let unit = paths()
@@ -245,14 +250,9 @@ fn journal_stream_log(dir: &ProcessDir, files: &[OpenFile]) -> Option<LogSource>
     })
 }
 
-/// Returns the short container ID in `/docker/ID` or `/system.slice/docker-ID.scope`.
-fn docker_container(cgroup: &str) -> Option<&str> {
-    let (_, rest) = cgroup
-        .split_once("/docker/")
-        .or_else(|| cgroup.split_once("/docker-"))?;
-    rest.get(..64)
-        .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))?
-        .get(..12)
+/// Returns whether a container's cgroup is `/docker/ID` or `/system.slice/docker-ID.scope`.
+fn is_docker(cgroup: &str) -> bool {
+    cgroup.contains("/docker/") || cgroup.contains("/docker-")
 }
 
 /// Returns the service of the system's manager that a cgroup belongs to. A user's manager holds many programs.
@@ -300,14 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn cgroups_name_containers_and_services() {
-        let id = "0123456789abcdef".repeat(4);
-        assert_eq!(
-            docker_container(&format!("/system.slice/docker-{id}.scope")),
-            Some("0123456789ab")
-        );
-        assert_eq!(docker_container(&format!("/docker/{id}")), Some("0123456789ab"));
-        assert_eq!(docker_container("/system.slice/docker-compose.service"), None);
+    fn cgroups_name_services() {
         assert_eq!(
             system_service("/system.slice/system-getty.slice/getty@tty1.service"),
             Some("getty@tty1.service")

@@ -4,6 +4,7 @@
 //! never shown as zero. Sizes are in bytes. Names come from other programs and may contain control characters.
 
 mod cgroup;
+mod container;
 mod finding;
 mod interval;
 mod network;
@@ -14,6 +15,7 @@ mod storage;
 mod system;
 
 pub use cgroup::{Cgroup, Throttling, Unit};
+pub use container::{container_id, short_container_id};
 pub use finding::{Culprit, Finding, FindingEvent};
 pub use interval::Interval;
 pub use network::{Interface, Protocol, Socket, SocketState, TcpCounters};

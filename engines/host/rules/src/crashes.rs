@@ -84,6 +84,8 @@ struct FailureSeries {
     id: u64,
     /// `None` under a container's monitor.
     parent: Option<u32>,
+    /// The container of the most recent monitor that named one.
+    container: Option<String>,
     /// The most recent failure whose program is known, or else the most recent one.
     example: ProcessExit,
     /// The failed child whose status the example passed on, if it is a wrapper.
@@ -260,6 +262,9 @@ impl CrashLoops {
             let inner = inner.filter(|inner| inner.name.is_some());
             let series = self.series_for((!is_container).then_some(ppid), exit, time);
             series.push(exit, inner.cloned(), time);
+            if let Some(id) = parent.and_then(|parent| parent.info.monitored_container_id()) {
+                series.container = Some(id.to_owned());
+            }
             series.is_loop |= series.has_loop_pattern(series.is_older(context));
         }
         self.series.retain(|series| !series.is_expired(context.now));
@@ -282,6 +287,7 @@ impl CrashLoops {
             self.series.push(FailureSeries {
                 id: self.next_id,
                 parent,
+                container: None,
                 example: exit.clone(),
                 inner: None,
                 failures: VecDeque::new(),
@@ -346,6 +352,7 @@ fn describe(context: &Context<'_>, series: &FailureSeries) -> Observation {
     let subject = parent.map_or(name.to_owned(), |parent| format!("{name} under {}", label(parent)));
     let mut observation = Observation::new(&CRASH_LOOP, &subject, summary);
     observation.key = format!("{}@{}", series.id, context.first_time);
+    observation.container.clone_from(&series.container);
     observation.involved = series.pids.iter().copied().chain(series.parent).collect();
     if exit.signal.or(exit.code).is_none() {
         observation.severity = Severity::Warn;

@@ -5,6 +5,7 @@
 //! since boot, so a step of the wall clock changes nothing.
 
 mod activity;
+mod containers;
 mod cpu;
 mod crashes;
 mod disks;
@@ -58,6 +59,15 @@ struct RecentState {
 impl Detector {
     /// Adds the next sample, and returns the findings that began or ended.
     pub fn update(&mut self, sample: &Arc<Sample>) -> Vec<FindingEvent> {
+        self.update_with_containers(sample, &|_| None)
+    }
+
+    /// Adds the next sample as [`Detector::update`] does. `name_of` returns the name of the container with a full ID.
+    pub fn update_with_containers(
+        &mut self,
+        sample: &Arc<Sample>,
+        name_of: &dyn Fn(&str) -> Option<String>,
+    ) -> Vec<FindingEvent> {
         let mut events = Vec::new();
         let mut previous = self.previous.replace(Arc::clone(sample));
         if let Some(old) =
@@ -96,6 +106,9 @@ impl Detector {
         network::observe(&context, &mut found);
         self.recent.crash_loops.observe(&context, &mut found);
         system::observe(&context, &mut found);
+        for observation in &mut found {
+            containers::annotate(observation, sample, name_of);
+        }
 
         events.extend(self.tracker.update(interval, self.first_time, found));
         events

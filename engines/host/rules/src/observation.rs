@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{Bytes, HumanDuration, Severity};
-use qd_host_model::{Cgroup, Culprit, Interval, Process, Sample};
+use qd_host_model::{Cgroup, Culprit, Interval, Process, Sample, container_id, short_container_id};
 
 use crate::{
     activity::{Activities, Changes},
@@ -59,6 +59,8 @@ pub(crate) struct Observation {
     pub(crate) involved: Vec<u32>,
     pub(crate) cgroup: Option<Arc<str>>,
     pub(crate) unit: Option<String>,
+    /// The ID of the affected container, where neither the cgroup nor the culprit tells it.
+    pub(crate) container: Option<String>,
     /// When the condition began, if there is evidence for it. The onset time counts from then.
     pub(crate) started: Option<f64>,
     /// Whether that time was recorded when it happened, rather than estimated.
@@ -80,6 +82,7 @@ impl Observation {
             involved: Vec::new(),
             cgroup: None,
             unit: None,
+            container: None,
             started: None,
             is_start_exact: false,
             is_certain: false,
@@ -176,10 +179,15 @@ pub(crate) fn label(process: &Process) -> String {
     format!("{}[{}]", process.info.name, process.id.pid)
 }
 
-/// Returns the last component of a cgroup's path, with a container's long ID shortened.
+/// Returns the last component of a cgroup's path, or the container that it stands for.
 pub(crate) fn cgroup_name(path: &str) -> String {
     const MAX_CHARS: usize = 28;
     let name = path.rsplit('/').find(|part| !part.is_empty()).unwrap_or(path);
+    // crun puts the processes in a child of the container's scope.
+    let scope = path.strip_suffix("/container").unwrap_or(path);
+    if let Some(id) = scope.rsplit('/').next().and_then(container_id) {
+        return format!("container {}", short_container_id(id));
+    }
     match name.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", &name[..end]),
         None => name.to_owned(),

@@ -186,3 +186,26 @@ fn the_victims_of_a_saturated_machine_are_not_hogs() {
     saturated(&[(100, 0.5), (sampler, 0.5)]).expect("cpu-hog", Some(100));
     assert_eq!(saturated(&[(100, 0.33), (101, 0.33), (102, 0.33)]).active().len(), 3);
 }
+
+#[test]
+fn findings_name_the_container() {
+    for (digit, name) in [("a", "container web"), ("b", "container bbbbbbbbbbbb")] {
+        let path = format!("/system.slice/docker-{}.scope", digit.repeat(64));
+        let mut machine = Simulation::new();
+        machine.spawn(100, "yes", 600.0).cpu_time = secs(598.0);
+        machine.info(100).cgroup = Some(path.as_str().into());
+        machine.step(0.25, |machine| machine.spin(100, 0.25));
+        let summary = &machine.expect("cpu-hog", Some(100)).summary;
+        assert!(summary.ends_with(&format!(" ({name})")), "{summary}");
+
+        let mut machine = Simulation::new();
+        machine.spawn(100, "server", 600.0);
+        machine.info(100).cgroup = Some(path.as_str().into());
+        machine.run(10, |machine, _| {
+            machine.spin(100, 0.2);
+            throttle(machine, &path, 10);
+        });
+        let summary = &machine.expect("cpu-throttled", Some(100)).summary;
+        assert_eq!(*summary, format!("{name} is CPU-throttled in 100 % of periods"));
+    }
+}

@@ -170,3 +170,14 @@ fn a_failing_health_check_is_not_a_restarting_container() {
         assert_eq!(machine.active().len(), usize::from(is_loop), "{cgroup}");
     }
 }
+
+#[test]
+fn a_restarting_container_is_named_through_its_monitor() {
+    let mut machine = Simulation::new();
+    machine.info(SCRIPT).name = "conmon".to_owned();
+    machine.info(SCRIPT).command = Some(vec!["conmon".to_owned(), "-c".to_owned(), "a".repeat(64)]);
+    machine.wait(10);
+    machine.run(3, |machine, second| _ = fail(machine, 100 + second, "app"));
+    let summary = &machine.expect("crash-loop", Some(102)).summary;
+    assert_eq!(summary, "Crash loop: 3 exits with status 1 (container web)");
+}

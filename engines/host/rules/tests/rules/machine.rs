@@ -165,7 +165,11 @@ impl Simulation {
     }
 
     fn take_sample(&mut self) {
-        self.events.extend(self.detector.update(&Arc::new(self.sample.clone())));
+        let name_of = |id: &str| id.starts_with('a').then(|| "web".to_owned());
+        self.events.extend(
+            self.detector
+                .update_with_containers(&Arc::new(self.sample.clone()), &name_of),
+        );
         self.sample.exits.clear();
         self.sample.oom_kills.clear();
     }

@@ -49,6 +49,8 @@ pub(crate) const PROCESSES: &[Column] = &[
     column!("wchan", "wait_channel", Name, "the kernel function that it waits in",
         |Process(p), _| p.wait_channel.clone()).detail(),
     column!("cgroup", "cgroup", Text, "its cgroup", |Process(p), _| p.info.cgroup.clone()).detail(),
+    column!("container", "container_id", Name, "the short ID of its container",
+        |Process(p), _| p.info.container_id().map(qd_host_model::short_container_id)).detail(),
     column!("unit", "unit", Name, "its systemd unit", |Process(p), _| p.info.unit.as_deref()).detail(),
     column!("kernel", "kernel_thread", Bool, "whether it is a kernel thread", |Process(p), _| p.info.is_kernel_thread)
         .detail(),
