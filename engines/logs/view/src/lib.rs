@@ -97,7 +97,7 @@ pub use format::{Field, FieldValue, Format, Parsed};
 pub use histogram::{Histogram, MAX_BUCKETS};
 pub use marks::{MAX_MARKS, Mark, MarkKey, Marks};
 pub use pretty::{Column, MAX_PRETTY, columns, pretty, relative};
-pub use program::is_location;
+pub use program::{LogPipe, is_location};
 pub use query::{Aggregate, MAX_GROUPS, Table};
 pub use row::{Entry, LineNumber, Pos, Predicate, Row, Screen, SharedPredicate, Span};
 pub use sanitize::{Colour, Style, StyledText, TAB, plain, sanitize};

@@ -112,13 +112,13 @@ fn command_spec(location: &str) -> Result<CommandSpec> {
             })
         }
         other => Err(error_for(&format!(
-            "unsupported scheme `{other}://`: expected docker://name, journal://unit, ssh://host/path or, in a session, pane://name"
+            "unsupported scheme `{other}://`: expected docker://name, journal://unit, ssh://host/path or, in a log pane, container://name, kube://namespace/pod or pane://name"
         ))),
     }
 }
 
-/// A running or exited child process.
-#[derive(Debug)]
+/// A running or exited child process. The default value has no process, and only holds the state of a [`LogPipe`].
+#[derive(Debug, Default)]
 pub(crate) struct ChildProcess {
     program: String,
     pid: Option<Pid>,
@@ -194,6 +194,20 @@ impl ChildProcess {
 
 /// Called on new stderr output and on exit.
 pub(crate) type ChangeCallback = Arc<dyn Fn() + Send + Sync>;
+
+/// The state of a source that the caller writes to. See [`crate::View::add_pipe`].
+pub struct LogPipe {
+    pub(crate) state: Arc<ChildProcess>,
+    pub(crate) changed: ChangeCallback,
+}
+
+impl LogPipe {
+    /// Records why the source ended, for [`crate::SourceState::ended`].
+    pub fn finish(self, reason: String) {
+        *self.state.ended.lock() = Some(reason);
+        (self.changed)();
+    }
+}
 
 /// A child's output. Reaps the child at EOF.
 struct Output<R> {

@@ -217,14 +217,7 @@ impl View {
         if !crate::program::is_location(text) {
             return self.add_path(Path::new(text));
         }
-        let weak = Arc::downgrade(self.shared());
-        let changed: crate::program::ChangeCallback = Arc::new(move || {
-            if let Some(view) = weak.upgrade() {
-                view.changed_soon();
-                view.notify_growth();
-            }
-        });
-        let (running, reader) = crate::program::start(text, &changed)?;
+        let (running, reader) = crate::program::start(text, &self.change_callback())?;
         match self.add_reader(text, reader) {
             Ok(id) => {
                 self.shared().programs.lock().push((id, running));
@@ -236,6 +229,25 @@ impl View {
                 Err(error)
             }
         }
+    }
+
+    /// Adds a log that is followed, like a program's output, until the other end of `reader` closes. Returns its ID.
+    pub fn add_pipe(&self, name: &str, reader: Box<dyn Read + Send>) -> Result<(u32, crate::LogPipe)> {
+        let (id, state) = (self.add_reader(name, reader)?, Arc::default());
+        self.shared().programs.lock().push((id, Arc::clone(&state)));
+        self.shared().notify_growth();
+        let changed = self.change_callback();
+        Ok((id, crate::LogPipe { state, changed }))
+    }
+
+    fn change_callback(&self) -> crate::program::ChangeCallback {
+        let weak = Arc::downgrade(self.shared());
+        Arc::new(move || {
+            if let Some(view) = weak.upgrade() {
+                view.changed_soon();
+                view.notify_growth();
+            }
+        })
     }
 
     /// Adds a stream. Its data is spooled to an unnamed temporary file, up to the spill limit.
