@@ -1,1 +1,20 @@
 //! The Kubernetes API client: kubeconfig, errors, watches and log streams.
+//!
+//! A [`Client`] is pinned to one context and never writes a kubeconfig. Requests take API paths such as
+//! `/api/v1/namespaces/default/pods/web`, and exchange raw JSON. [`Client::watch`] keeps a collection current across
+//! outages, and [`LogLocation`] follows a container's log.
+
+mod client;
+mod config;
+mod credentials;
+mod error;
+mod logs;
+mod percent;
+mod watch;
+
+pub use client::{Client, PatchType};
+pub use config::ClientConfig;
+pub use error::Error;
+pub use logs::LogLocation;
+pub use percent::percent_encode;
+pub use watch::{List, ListQuery, TableColumn, Watch, WatchEvent};

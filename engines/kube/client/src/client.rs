@@ -1,0 +1,260 @@
+//! Requests to one cluster.
+
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+
+use http::{Method, Request, header};
+use http_body_util::BodyExt;
+use jiff::{SignedDuration, Timestamp};
+use kube::client::Body;
+use serde_json::Value;
+use tokio::{sync::Mutex, time::timeout};
+
+use crate::{ClientConfig, Error, config::LoadedConfig, credentials};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest wait for a response's headers, and for each part of its body.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+/// A line of a stream that is longer than this is split.
+const MAX_LINE_BYTES: usize = 16 << 20;
+/// Credentials are renewed this long before they expire.
+const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_secs(10);
+pub(crate) const JSON: &str = "application/json";
+
+/// The format of a patch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PatchType {
+    /// JSON merge patch (RFC 7386), which replaces lists.
+    Merge,
+    /// Strategic merge patch, which merges the lists of built-in kinds by key.
+    Strategic,
+}
+
+/// A client for one context. Clones share connections and credentials.
+///
+/// A request fails when the server is silent for 30 s, and is never repeated. Paths may include a query.
+#[derive(Clone)]
+pub struct Client(Arc<Shared>);
+
+struct Shared {
+    loaded: LoadedConfig,
+    server: String,
+    /// Created on first use, and again after the credentials expire or are rejected.
+    transport: Mutex<Option<kube::Client>>,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("context", &self.context())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Reads the kubeconfig and pins its context. The server and any credential plugin are first used by a request.
+    pub async fn connect(config: &ClientConfig) -> Result<Client, Error> {
+        let config = config.clone();
+        let task = tokio::task::spawn_blocking(move || config.load());
+        let mut loaded = task.await.map_err(|error| Error::Config(error.to_string()))??;
+        loaded.config.connect_timeout = Some(CONNECT_TIMEOUT);
+        loaded.config.default_retry = false;
+        let url = &loaded.config.cluster_url;
+        let host = url
+            .authority()
+            .and_then(|authority| authority.as_str().rsplit('@').next())
+            .unwrap_or_default();
+        let Some(scheme) = url.scheme_str() else {
+            return Err(Error::Config(format!(
+                "invalid server `{host}`: expected https://HOST[:PORT]"
+            )));
+        };
+        let server = format!("{scheme}://{host}");
+        Ok(Client(Arc::new(Shared {
+            loaded,
+            server,
+            transport: Mutex::new(None),
+        })))
+    }
+
+    /// Returns the name of the pinned context, which is `in-cluster` for a pod's service account.
+    pub fn context(&self) -> &str {
+        &self.0.loaded.context
+    }
+
+    /// Returns the context's namespace, or `default`.
+    pub fn namespace(&self) -> &str {
+        Some(self.0.loaded.config.default_namespace.trim())
+            .filter(|name| !name.is_empty())
+            .unwrap_or("default")
+    }
+
+    /// Returns the server's URL, without credentials or path.
+    pub fn server(&self) -> &str {
+        &self.0.server
+    }
+
+    /// Returns the absolute paths of the kubeconfig files that were read; none for a pod's service account.
+    pub fn kubeconfig_files(&self) -> &[PathBuf] {
+        &self.0.loaded.files
+    }
+
+    /// Reads the object at `path`.
+    pub async fn get(&self, path: &str) -> Result<Value, Error> {
+        self.exchange(Method::GET, path, JSON, None).await
+    }
+
+    /// Creates `object` in the collection at `path`, and returns it as stored.
+    pub async fn post(&self, path: &str, object: &Value) -> Result<Value, Error> {
+        self.exchange(Method::POST, path, JSON, Some(object)).await
+    }
+
+    /// Patches the object at `path`, and returns it as stored.
+    pub async fn patch(&self, path: &str, patch_type: PatchType, patch: &Value) -> Result<Value, Error> {
+        let content_type = match patch_type {
+            PatchType::Merge => "application/merge-patch+json",
+            PatchType::Strategic => "application/strategic-merge-patch+json",
+        };
+        self.exchange(Method::PATCH, path, content_type, Some(patch)).await
+    }
+
+    /// Deletes the object at `path`. `options` are `DeleteOptions`, such as `{"preconditions": {"uid": "…"}}`.
+    pub async fn delete(&self, path: &str, options: &Value) -> Result<Value, Error> {
+        self.exchange(Method::DELETE, path, JSON, Some(options)).await
+    }
+
+    /// Reads `path` in the representation that the `Accept` header `accept` selects.
+    pub async fn get_bytes(&self, path: &str, accept: &str) -> Result<Vec<u8>, Error> {
+        self.open(path, accept).await?.read_to_end().await
+    }
+
+    pub(crate) async fn open(&self, path: &str, accept: &str) -> Result<ResponseBody, Error> {
+        self.send(Request::get(path).header(header::ACCEPT, accept), Vec::new())
+            .await
+    }
+
+    async fn exchange(&self, method: Method, path: &str, content: &str, body: Option<&Value>) -> Result<Value, Error> {
+        let request = Request::builder().method(method).uri(path).header(header::ACCEPT, JSON);
+        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
+        let response = self.send(request.header(header::CONTENT_TYPE, content), body).await?;
+        Ok(serde_json::from_slice(&response.read_to_end().await?)?)
+    }
+
+    async fn send(&self, request: http::request::Builder, body: Vec<u8>) -> Result<ResponseBody, Error> {
+        let request = request
+            .header(header::USER_AGENT, concat!("qd/", env!("CARGO_PKG_VERSION")))
+            .body(Body::from(body))
+            .map_err(|error| Error::InvalidInput(format!("invalid API path: {error}")))?;
+        let transport = self.transport().await?;
+        let response = timeout(REQUEST_TIMEOUT, transport.send(request))
+            .await
+            .map_err(|_| self.timed_out(REQUEST_TIMEOUT))?
+            .map_err(|error| Error::from_transport(&error, self.server()))?;
+        let status = response.status();
+        let body = ResponseBody {
+            client: self.clone(),
+            body: response.into_body(),
+            partial: Vec::new(),
+        };
+        if status.is_success() {
+            return Ok(body);
+        }
+        if status == http::StatusCode::UNAUTHORIZED {
+            *self.0.transport.lock().await = None;
+        }
+        Err(Error::from_response(
+            status.as_u16(),
+            &body.read_to_end().await.unwrap_or_default(),
+            self.context(),
+        ))
+    }
+
+    async fn transport(&self) -> Result<kube::Client, Error> {
+        let mut slot = self.0.transport.lock().await;
+        let is_valid = |expiry: Timestamp| expiry.duration_since(Timestamp::now()) > EXPIRY_MARGIN;
+        if let Some(transport) = slot
+            .as_ref()
+            .filter(|transport| transport.valid_until().is_none_or(is_valid))
+        {
+            return Ok(transport.clone());
+        }
+        let mut config = self.0.loaded.config.clone();
+        let user = &mut config.auth_info;
+        // As in kubectl, a token in the kubeconfig takes precedence over a plugin.
+        let expiry = match user
+            .exec
+            .take()
+            .filter(|_| user.token.is_none() && user.token_file.is_none())
+        {
+            Some(plugin) => credentials::run_plugin(&plugin, user).await?,
+            None => None,
+        };
+        qd_tls::install_default_provider();
+        let unusable = |cause: String| Error::Config(format!("cannot use context `{}`: {cause}", self.context()));
+        // This reads key files, and panics on a token that is not a valid header value.
+        let transport = tokio::task::spawn_blocking(move || kube::Client::try_from(config).map_err(|e| e.to_string()))
+            .await
+            .map_err(|_| unusable("invalid token".to_owned()))?
+            .map_err(unusable)?;
+        Ok(slot.insert(transport.with_valid_until(expiry)).clone())
+    }
+
+    fn timed_out(&self, limit: Duration) -> Error {
+        Error::Unreachable {
+            server: self.server().to_owned(),
+            cause: format!("timed out after {} s", limit.as_secs()),
+        }
+    }
+}
+
+/// The body of a successful response.
+pub(crate) struct ResponseBody {
+    client: Client,
+    body: Body,
+    /// Bytes that were received and not yet returned.
+    partial: Vec<u8>,
+}
+
+impl ResponseBody {
+    /// Appends the next chunk to `partial`. Returns `false` at the end of the body.
+    async fn fill(&mut self, idle: Duration) -> Result<bool, Error> {
+        let frame = timeout(idle, self.body.frame())
+            .await
+            .map_err(|_| self.client.timed_out(idle))?;
+        let Some(frame) = frame else { return Ok(false) };
+        if let Some(data) = frame
+            .map_err(|error| Error::from_transport(&error, self.client.server()))?
+            .data_ref()
+        {
+            self.partial.extend_from_slice(data);
+        }
+        Ok(true)
+    }
+
+    async fn read_to_end(mut self) -> Result<Vec<u8>, Error> {
+        while self.fill(REQUEST_TIMEOUT).await? {
+            if self.partial.len() > MAX_RESPONSE_BYTES {
+                return Err(Error::InvalidResponse(format!(
+                    "larger than {} MiB",
+                    MAX_RESPONSE_BYTES >> 20
+                )));
+            }
+        }
+        Ok(self.partial)
+    }
+
+    /// Returns one or more whole lines, or `None` at the end. The last line of the body may lack its newline.
+    pub(crate) async fn read_lines(&mut self, idle: Duration) -> Result<Option<Vec<u8>>, Error> {
+        while self.partial.len() < MAX_LINE_BYTES {
+            let searched = self.partial.len();
+            if !self.fill(idle).await? {
+                break;
+            }
+            if let Some(offset) = self.partial[searched..].iter().rposition(|byte| *byte == b'\n') {
+                let rest = self.partial.split_off(searched + offset + 1);
+                return Ok(Some(std::mem::replace(&mut self.partial, rest)));
+            }
+        }
+        Ok(Some(std::mem::take(&mut self.partial)).filter(|rest| !rest.is_empty()))
+    }
+}
