@@ -1,10 +1,182 @@
-//! `qd image`.
+//! `qd image`: pulls, lists, unpacks and removes OCI images.
 
-use crate::{Failure, cli::Cli};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicBool},
+    time::UNIX_EPOCH,
+};
+
+use qd_core::units::Bytes;
+use qd_image::{Error, Image, Platform, PullOptions, PullPolicy, Store};
+use qd_os::text::escape_line;
+use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use crate::{
+    Failure,
+    cli::Cli,
+    output::{print_data, print_json, print_stderr, table},
+};
+
+const REFERENCE_HELP: &str =
+    "[HOST/]NAME[:TAG][@DIGEST], oci:DIR[:TAG], oci-archive:FILE[:TAG] or docker-archive:FILE[:NAME]";
 
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct ImageArgs {}
+#[command(after_help = "Images are stored in $QD_IMAGE_DIR (default: $XDG_DATA_HOME/quarterdeck/images).")]
+pub(crate) struct ImageArgs {
+    #[command(subcommand)]
+    command: Option<ImageCommand>,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
 
-pub(crate) fn run(_: &Cli, _: &ImageArgs) -> Result<(), Failure> {
-    Err(Failure::usage("unsupported"))
+#[derive(Debug, Clone, clap::Subcommand)]
+enum ImageCommand {
+    /// Download and verify an image, or update a stored one
+    Pull(SourceArgs),
+    /// List the stored images (the default)
+    #[command(alias = "list")]
+    Ls,
+    /// Remove images, and the layers that no other image needs
+    #[command(alias = "remove")]
+    Rm {
+        /// Image name, or at least 12 digits of its digest
+        #[arg(required = true, value_name = "IMAGE")]
+        images: Vec<String>,
+    },
+    /// Write an image's files to a directory
+    Unpack {
+        #[command(flatten)]
+        source: SourceArgs,
+        /// Destination, which must be new or empty
+        dir: PathBuf,
+        /// When to pull the image: missing, always or never
+        #[arg(long, value_name = "WHEN", default_value = "missing")]
+        pull: PullPolicy,
+    },
+}
+
+#[derive(Debug, Clone, clap::Args)]
+struct SourceArgs {
+    #[arg(help = REFERENCE_HELP)]
+    image: String,
+    /// Platform, such as linux/arm64 or wasip1/wasm (default: this machine's)
+    #[arg(long, value_name = "OS/ARCH[/VARIANT]")]
+    platform: Option<Platform>,
+    /// Connect to the registry over unencrypted HTTP
+    #[arg(long)]
+    plain_http: bool,
+    /// Also trust the CA certificates in this PEM file
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+}
+
+pub(crate) fn run(_: &Cli, args: &ImageArgs) -> Result<(), Failure> {
+    let store = Store::open(&Store::default_dir()).map_err(failure)?;
+    match args.command.as_ref().unwrap_or(&ImageCommand::Ls) {
+        ImageCommand::Pull(source) => {
+            print_image(&get(&store, source, PullPolicy::Always)?, args.json);
+            Ok(())
+        }
+        ImageCommand::Ls => list(&store, args.json),
+        ImageCommand::Rm { images } => remove(&store, images, args.json),
+        ImageCommand::Unpack { source, dir, pull } => {
+            let (image, cancelled) = (get(&store, source, *pull)?, Arc::new(AtomicBool::new(false)));
+            // Unlike the store's, the temporary files beside the destination would never be collected.
+            for signal in [SIGINT, SIGTERM] {
+                signal_hook::flag::register(signal, cancelled.clone()).map_err(Failure::failed)?;
+            }
+            for notice in image.unpack(dir, &cancelled).map_err(failure)? {
+                print_stderr(&notice);
+            }
+            print_image(&image, args.json);
+            Ok(())
+        }
+    }
+}
+
+fn failure(error: Error) -> Failure {
+    match error {
+        Error::InvalidReference { .. } => Failure::usage(error),
+        _ => Failure::failed(error),
+    }
+}
+
+fn get(store: &Store, source: &SourceArgs, policy: PullPolicy) -> Result<Image, Failure> {
+    let options = PullOptions {
+        policy,
+        platforms: source.platform.iter().cloned().collect(),
+        plain_http: source.plain_http,
+        ca_file: source.ca_file.clone(),
+        progress: qd_image::terminal_progress(&source.image),
+        ..PullOptions::default()
+    };
+    let image = crate::runtime("qd-image", 1)?.block_on(store.get(&source.image, &options));
+    let (image, host) = (image.map_err(failure)?, Platform::host());
+    let is_foreign = |platform: &&Platform| platform.architecture != "wasm" && !platform.matches(&host);
+    if let (None, Some(platform)) = (&source.platform, image.platform().filter(is_foreign)) {
+        print_stderr(&format!("the image is for {platform}, but this machine is {host}"));
+    }
+    Ok(image)
+}
+
+fn print_image(image: &Image, as_json: bool) {
+    let (name, digest, platform) = (image.name(), image.digest(), image.platform().map(ToString::to_string));
+    if as_json {
+        print_json(&json!({"name": name, "digest": digest, "platform": platform, "config": image.config()}));
+    } else {
+        print_data(&format!("{name} {digest}\n"));
+    }
+}
+
+fn list(store: &Store, as_json: bool) -> Result<(), Failure> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let (mut objects, mut rows) = (Vec::new(), Vec::new());
+    for image in store.list().map_err(failure)? {
+        let platform = image.platform.as_ref().map(ToString::to_string);
+        rows.push(vec![
+            escape_line(&image.name),
+            image.digest.trim_start_matches("sha256:").chars().take(12).collect(),
+            escape_line(platform.as_deref().unwrap_or("-")),
+            Bytes(image.size).to_string(),
+            format!("{} ago", qd_server::age(now.saturating_sub(image.pulled))),
+        ]);
+        let (name, digest) = (image.name, image.digest);
+        objects.push(
+            json!({"name": name, "digest": digest, "platform": platform, "size": image.size, "pulled": image.pulled}),
+        );
+    }
+    if as_json {
+        print_json(&json!(objects));
+    } else if rows.is_empty() {
+        print_stderr("no images; get one with `qd image pull IMAGE`");
+    } else {
+        print_data(&table(&["NAME", "DIGEST", "PLATFORM", "SIZE", "PULLED"], &rows, 3..4));
+    }
+    Ok(())
+}
+
+/// Removes as many of the images as possible, and fails if one remains.
+fn remove(store: &Store, images: &[String], as_json: bool) -> Result<(), Failure> {
+    let (mut names, mut result) = (Vec::new(), Ok(()));
+    for image in images {
+        match store.remove(image) {
+            Ok(removed) => names.extend(removed.into_iter().map(|image| image.name)),
+            Err(error) => {
+                print_stderr(&error.to_string());
+                result = Err(Failure::failed(""));
+            }
+        }
+    }
+    names.dedup();
+    if as_json {
+        print_json(&json!(names));
+    } else {
+        names.iter().for_each(|name| print_data(&format!("removed {name}\n")));
+    }
+    if !store.collect_garbage().map_err(failure)? && !names.is_empty() {
+        print_stderr("a pull or unpack is running; the next pull or rm frees the space");
+    }
+    result
 }

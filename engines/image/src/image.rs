@@ -74,10 +74,10 @@ impl Image {
 
     /// Applies the layers in a temporary directory. The result is the same with and without root, and is not cached.
     pub fn merge(&self) -> Result<MergedTree> {
-        self.merge_in(self.store.temp_dir()?)
+        self.merge_in(self.store.temp_dir()?, &AtomicBool::new(false))
     }
 
-    fn merge_in(&self, contents: TempDir) -> Result<MergedTree> {
+    fn merge_in(&self, contents: TempDir, cancelled: &AtomicBool) -> Result<MergedTree> {
         let layers = &self.metadata.layers;
         if !layers.is_empty() && layers.iter().all(|layer| layer.diff_id.is_none()) {
             return Err(Error::Invalid(format!(
@@ -85,11 +85,12 @@ impl Image {
                 self.name
             )));
         }
-        MergedTree::new(Some(contents)).build(&self.store, layers, &AtomicBool::new(false))
+        MergedTree::new(Some(contents)).build(&self.store, layers, cancelled)
     }
 
     /// Writes the image's files to a new or empty directory, all at once or not at all. Returns notices of losses.
-    pub fn unpack(&self, destination: &Path) -> Result<Vec<String>> {
+    /// Setting `cancelled` stops the reading of layers.
+    pub fn unpack(&self, destination: &Path, cancelled: &AtomicBool) -> Result<Vec<String>> {
         let path: PathBuf = std::path::absolute(destination)
             .context("unpack to", destination)?
             .components()
@@ -101,7 +102,7 @@ impl Image {
             return Err(io::ErrorKind::DirectoryNotEmpty).context("unpack to", destination);
         }
         let parent = path.parent().unwrap_or(&path);
-        let (tree, staging) = (self.merge_in(TempDir::new(parent)?)?, TempDir::new(parent)?);
+        let (tree, staging) = (self.merge_in(TempDir::new(parent)?, cancelled)?, TempDir::new(parent)?);
         let notices = write_tree(tree, &staging.path)?;
         fs::rename(&staging.path, &path)
             .context("unpack to", destination)

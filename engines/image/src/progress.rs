@@ -9,6 +9,8 @@ use std::{
     },
 };
 
+use qd_core::units::Bytes;
+
 /// A receiver of [`Progress`]. It runs on the pull's task and must not block.
 pub type ProgressCallback = Arc<dyn Fn(Progress) + Send + Sync>;
 
@@ -28,17 +30,8 @@ pub struct Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (unit, scale) = if self.bytes < 1 << 20 {
-            ("KiB", 1024.0)
-        } else {
-            ("MiB", 1_048_576.0)
-        };
-        let (done, all) = (self.bytes_done as f64 / scale, self.bytes as f64 / scale);
-        write!(
-            f,
-            "{}/{} layers, {done:.1} of {all:.1} {unit}",
-            self.layers_done, self.layers
-        )
+        let (done, all) = (Bytes(self.bytes_done), Bytes(self.bytes));
+        write!(f, "{}/{} layers, {done} of {all}", self.layers_done, self.layers)
     }
 }
 
