@@ -1,0 +1,364 @@
+//! Requests to one endpoint, and to the set of selected ones.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use bollard::query_parameters::{
+    KillContainerOptions, RemoveContainerOptions, RestartContainerOptions, StopContainerOptions,
+};
+use futures::{FutureExt, StreamExt, future::join_all, stream};
+use qd_container_local::Store;
+use serde_json::{Value, json};
+
+use crate::{
+    Container, ContainerRow, Endpoint, Error, Usage,
+    daemon::{Daemon, REQUEST_TIMEOUT},
+    discovery, local,
+    model::{normalize_state, text},
+    run_command,
+    usage::Sample,
+};
+
+/// The most containers that are listed for one endpoint. Running ones are preferred.
+const MAX_CONTAINERS: usize = 5000;
+pub(crate) const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// Docker answers all waiting requests for statistics once a second, so many must wait together.
+pub(crate) const MAX_CONCURRENT_SAMPLES: usize = 64;
+/// The time to wait for a stop whose grace period only the daemon knows.
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Containers by ID.
+pub(crate) type ContainerMap = HashMap<String, Arc<Container>>;
+
+/// A change of a container's state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Starts it.
+    Start,
+    /// Stops it, and kills it after the grace period (default: the container's own, usually 10 s).
+    Stop(Option<Duration>),
+    /// Stops and starts it.
+    Restart(Option<Duration>),
+    /// Sends a signal, given by name or number.
+    Kill(String),
+    /// Freezes its processes.
+    Pause,
+    /// Resumes its processes.
+    Unpause,
+    /// Removes it. Its volumes stay.
+    Remove {
+        /// Whether to kill it first if it runs.
+        force: bool,
+    },
+}
+
+impl Operation {
+    /// Returns the verb for messages.
+    #[must_use]
+    pub fn verb(&self) -> &'static str {
+        match self {
+            Self::Start => "start",
+            Self::Stop(_) => "stop",
+            Self::Restart(_) => "restart",
+            Self::Kill(_) => "kill",
+            Self::Pause => "pause",
+            Self::Unpause => "unpause",
+            Self::Remove { .. } => "remove",
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) enum Backend {
+    Daemon(Daemon),
+    Local(Store),
+}
+
+/// A client of one endpoint.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) backend: Backend,
+    source: &'static str,
+}
+
+/// Runs a blocking call on another thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(call).await.map_err(std::io::Error::from)?
+}
+
+/// Returns whether text can be a container's name or ID, and is therefore safe in a URL.
+pub(crate) fn is_valid_key(key: &str) -> bool {
+    key.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && key.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
+}
+
+impl Client {
+    /// Connects and negotiates the API version.
+    pub async fn connect(endpoint: &Endpoint) -> Result<Self, Error> {
+        let backend = match endpoint {
+            Endpoint::Local(dir) => Backend::Local(Store::new(dir)),
+            _ => Backend::Daemon(Daemon::connect(endpoint).boxed().await?),
+        };
+        let is_rootless = matches!(endpoint, Endpoint::Unix(path) if discovery::is_user_socket(path));
+        let source = match (&backend, is_rootless) {
+            (Backend::Local(_), _) => "local",
+            (Backend::Daemon(daemon), false) if daemon.is_podman => "podman",
+            (Backend::Daemon(daemon), true) if daemon.is_podman => "podman-user",
+            (Backend::Daemon(_), false) => "docker",
+            (Backend::Daemon(_), true) => "docker-user",
+        };
+        Ok(Self {
+            endpoint: endpoint.clone(),
+            backend,
+            source,
+        })
+    }
+
+    /// Returns the JSON of `docker inspect`, with its secrets. `key` is a name, an ID or a unique ID prefix.
+    pub async fn inspect_json(&self, key: &str) -> Result<Value, Error> {
+        let result = match self.backend.clone() {
+            _ if !is_valid_key(key) => Err(Error::NotFound(key.to_owned())),
+            Backend::Daemon(daemon) => daemon.get(&format!("/containers/{key}/json")).boxed().await,
+            Backend::Local(store) => {
+                let key = key.to_owned();
+                blocking(move || Ok(local::inspection(&store.inspect(&key)?))).await
+            }
+        };
+        result.map_err(|error| {
+            if error.is_not_found() {
+                Error::NotFound(key.to_owned())
+            } else {
+                error
+            }
+        })
+    }
+
+    fn parse(&self, json: &Value) -> Result<Arc<Container>, Error> {
+        Container::parse(json, &self.endpoint, self.source).map(Arc::new)
+    }
+
+    /// Returns `None` for a container that does not exist.
+    pub(crate) async fn inspect(&self, key: &str) -> Result<Option<Arc<Container>>, Error> {
+        match self.inspect_json(key).await {
+            Err(Error::NotFound(_)) => Ok(None),
+            result => self.parse(&result?).map(Some),
+        }
+    }
+
+    /// Returns the containers, and a notice if some were left out. One in `known` is reused if its state is the same.
+    pub(crate) async fn list(&self, known: &ContainerMap) -> Result<(ContainerMap, Option<String>), Error> {
+        let (mut containers, total);
+        match self.backend.clone() {
+            Backend::Local(store) => {
+                let all = blocking(move || Ok(store.list()?)).await?;
+                containers = Vec::from_iter(all.iter().map(|one| self.parse(&local::inspection(one)).map(Some)));
+                total = all.len();
+            }
+            Backend::Daemon(daemon) => {
+                let mut summaries = match daemon.get("/containers/json?all=true").boxed().await? {
+                    Value::Array(summaries) => summaries,
+                    _ => return Err(Error::protocol("the list of containers is not an array")),
+                };
+                total = summaries.len();
+                summaries.sort_by_key(|summary| summary["State"] != "running");
+                summaries.truncate(MAX_CONTAINERS);
+                let requests = Vec::from_iter(summaries.iter().map(|summary| self.complete(summary, known).boxed()));
+                let mut responses = stream::iter(requests).buffer_unordered(MAX_CONCURRENT_REQUESTS);
+                containers = Vec::new();
+                while let Some(response) = responses.next().await {
+                    containers.push(Ok(response?));
+                }
+            }
+        }
+        let notice = (total > containers.len()).then(|| {
+            format!(
+                "{}: only {MAX_CONTAINERS} of {total} containers are listed",
+                self.source
+            )
+        });
+        let found = containers.into_iter().filter_map(Result::transpose);
+        let map = found.map(|found| found.map(|container| (container.id.clone(), container)));
+        Ok((map.collect::<Result<_, _>>()?, notice))
+    }
+
+    /// Inspects an entry of the daemon's list, which lacks the restarts, the OOM flag and the details.
+    async fn complete(&self, summary: &Value, known: &ContainerMap) -> Result<Option<Arc<Container>>, Error> {
+        let id = text(&summary["Id"]).ok_or_else(|| Error::protocol("a container has no ID"))?;
+        let state = normalize_state(&summary["State"]);
+        if let Some(container) = known.get(id).filter(|container| container.state == state) {
+            return Ok(Some(Arc::clone(container)));
+        }
+        match self.inspect(id).await {
+            // One damaged container must not hide the others.
+            Err(error @ Error::Rejected { .. }) => {
+                let json = json!({
+                    "Id": id, "Name": summary["Names"][0],
+                    "Config": {"Image": summary["Image"], "Labels": summary["Labels"]},
+                    "State": {"Status": state, "Error": format!("cannot inspect it: {error}")},
+                });
+                self.parse(&json).map(Some)
+            }
+            result => result,
+        }
+    }
+
+    /// Reads a container's counters. After a failure, they are unknown.
+    pub(crate) async fn sample(&self, id: String) -> Sample {
+        let result = match self.backend.clone() {
+            Backend::Daemon(daemon) => {
+                let path = format!("/containers/{id}/stats?stream=false&one-shot=true");
+                daemon.get(&path).boxed().await.map(|stats| Sample::from_stats(&stats))
+            }
+            Backend::Local(store) => blocking(move || local::sample(&store, &id)).await,
+        };
+        result.unwrap_or_else(|_| Sample::empty())
+    }
+
+    /// Changes a container's state, and waits for the result.
+    pub async fn perform(&self, container: &Container, operation: &Operation) -> Result<(), Error> {
+        let (id, operation) = (container.id.clone(), operation.clone());
+        let docker = match self.backend.clone() {
+            Backend::Daemon(daemon) => daemon.docker,
+            Backend::Local(store) => return blocking(move || local::perform(&store, &id, &operation)).await,
+        };
+        let grace = match operation {
+            Operation::Stop(grace) | Operation::Restart(grace) => grace,
+            _ => None,
+        };
+        let docker = docker.with_timeout(grace.map_or(STOP_TIMEOUT, |grace| grace.saturating_add(REQUEST_TIMEOUT)));
+        let t = grace.map(|grace| grace.as_secs_f64().ceil() as i32);
+        let request = match operation {
+            Operation::Start => docker.start_container(&id, None).boxed(),
+            Operation::Stop(_) => (docker.stop_container(&id, Some(StopContainerOptions { t, signal: None }))).boxed(),
+            Operation::Restart(_) => {
+                (docker.restart_container(&id, Some(RestartContainerOptions { t, signal: None }))).boxed()
+            }
+            Operation::Kill(signal) => docker
+                .kill_container(&id, Some(KillContainerOptions { signal }))
+                .boxed(),
+            Operation::Pause => docker.pause_container(&id).boxed(),
+            Operation::Unpause => docker.unpause_container(&id).boxed(),
+            Operation::Remove { force } => {
+                let options = RemoveContainerOptions {
+                    force,
+                    ..Default::default()
+                };
+                docker.remove_container(&id, Some(options)).boxed()
+            }
+        };
+        Ok(request.await?)
+    }
+
+    /// Returns a shell command that creates a similar container. Secrets are redacted unless `shows_secrets` is set.
+    pub async fn run_command(&self, container: &Container, shows_secrets: bool) -> Result<String, Error> {
+        let json = self.inspect_json(&container.id).await?;
+        let (program, image) = match &self.backend {
+            Backend::Local(_) => (&["qd", "container"][..], Value::Null),
+            Backend::Daemon(daemon) => {
+                // Without the image, its defaults are repeated in the command.
+                let path = format!("/images/{}/json", text(&json["Image"]).unwrap_or_default());
+                let program: &[&str] = if daemon.is_podman { &["podman"] } else { &["docker"] };
+                (program, daemon.get(&path).boxed().await.unwrap_or_default())
+            }
+        };
+        Ok(run_command::format(program, &json, &image["Config"], shows_secrets))
+    }
+}
+
+/// The containers of a [`ClientSet`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The containers, ordered by name.
+    pub rows: Vec<ContainerRow>,
+    /// Limits that were reached.
+    pub notices: Vec<String>,
+}
+
+/// Orders rows by name, and removes those that a second socket of the same daemon has listed.
+pub(crate) fn sort_rows(rows: &mut Vec<ContainerRow>) {
+    rows.sort_by(|a, b| {
+        let key = |row: &ContainerRow| row.is_stale;
+        (&a.container.name, &a.container.id, key(a)).cmp(&(&b.container.name, &b.container.id, key(b)))
+    });
+    rows.dedup_by(|a, b| a.container.id == b.container.id);
+}
+
+/// Clients of all selected endpoints.
+#[non_exhaustive]
+pub struct ClientSet {
+    clients: Vec<Client>,
+    /// The errors of discovered daemons that are unreachable.
+    pub errors: Vec<Error>,
+    /// Advice about daemons that are installed but have no socket.
+    pub notices: Vec<String>,
+}
+
+impl ClientSet {
+    /// Connects to the endpoints in `setting`, which commas separate (default: those of the environment, the Docker
+    /// context or the standard sockets, and the local containers). Fails if one that was named is unreachable.
+    pub async fn connect(setting: Option<String>) -> Result<Self, Error> {
+        let selection = blocking(move || discovery::select(setting.as_deref())).await?;
+        let mut set = Self {
+            clients: Vec::new(),
+            errors: Vec::new(),
+            notices: selection.notices,
+        };
+        for result in join_all(selection.endpoints.iter().map(Client::connect)).await {
+            match result {
+                Ok(client) => set.clients.push(client),
+                Err(error) if selection.is_explicit => return Err(error),
+                Err(error) => set.errors.push(error),
+            }
+        }
+        Ok(set)
+    }
+
+    /// Finds a container by name, ID or ID prefix. Fails if several endpoints have one.
+    pub async fn find(&self, key: &str) -> Result<(&Client, Arc<Container>), Error> {
+        let (key, mut matches) = (key.trim_start_matches('/'), Vec::new());
+        for client in &self.clients {
+            matches.extend(client.inspect(key).await?.map(|container| (client, container)));
+        }
+        // A name such as `db` is also an ID prefix.
+        if matches.iter().any(|(_, container)| container.name == key) {
+            matches.retain(|(_, container)| container.name == key);
+        }
+        matches.dedup_by(|a, b| a.1.id == b.1.id);
+        if matches.len() > 1 {
+            let describe = |(_, found): &(_, Arc<Container>)| format!("{} ({})", found.short_id(), found.endpoint);
+            let list = Vec::from_iter(matches.iter().map(describe)).join(", ");
+            let message = format!("container `{key}` is ambiguous: {list}; use its ID or name the endpoint");
+            return Err(Error::Invalid(message));
+        }
+        matches.pop().ok_or_else(|| Error::NotFound(key.to_owned()))
+    }
+
+    /// Lists all containers. With `measures_usage`, it takes two samples of each active one, a second apart.
+    pub async fn list(&self, measures_usage: bool) -> Result<Listing, Error> {
+        let (mut listing, mut requests) = (Listing::default(), Vec::new());
+        for client in &self.clients {
+            let (containers, notice) = client.list(&ContainerMap::new()).await?;
+            listing.notices.extend(notice);
+            requests.extend(containers.into_values().map(|container| async move {
+                let mut usage = Usage::default();
+                if measures_usage && container.is_active() {
+                    let first = client.sample(container.id.clone()).await;
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    usage = client.sample(container.id.clone()).await.with_rates(&first).usage;
+                }
+                ContainerRow {
+                    container,
+                    usage,
+                    is_stale: false,
+                }
+            }));
+        }
+        listing.rows = stream::iter(requests).buffered(MAX_CONCURRENT_SAMPLES).collect().await;
+        sort_rows(&mut listing.rows);
+        Ok(listing)
+    }
+}

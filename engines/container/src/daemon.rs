@@ -1,0 +1,229 @@
+//! The connection to a Docker or Podman daemon.
+
+use std::{io, path::Path, sync::Arc, time::Duration};
+
+use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
+use http_body_util::{BodyExt, Either, Full, Limited};
+use hyper::{
+    Request, Response, StatusCode,
+    body::{Bytes, Incoming},
+    header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue, UPGRADE},
+    upgrade::Upgraded,
+};
+use hyper_util::rt::TokioIo;
+use qd_http::client::Connection;
+use serde_json::Value;
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
+
+use crate::{Endpoint, Error, TlsConfig, client::blocking, discovery};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+/// Opens one connection for each request.
+#[derive(Clone)]
+struct Transport {
+    endpoint: Endpoint,
+    tls: Option<TlsConnector>,
+    /// The negotiated version as a prefix of paths, such as `/v1.41`. bollard sends none.
+    prefix: String,
+}
+
+/// A daemon whose API version has been negotiated.
+#[derive(Clone)]
+pub(crate) struct Daemon {
+    pub(crate) docker: Docker,
+    pub(crate) is_podman: bool,
+    transport: Arc<Transport>,
+}
+
+fn tls_connector(config: &TlsConfig) -> Result<TlsConnector, Error> {
+    let invalid = |path: &Path, error: &dyn std::error::Error| {
+        Error::Invalid(format!("cannot load TLS certificates from {}: {error}", path.display()))
+    };
+    let dir = config.certs.as_deref().unwrap_or(Path::new("the system"));
+    if config.certs.is_some() {
+        dir.read_dir().map_err(|error| invalid(dir, &error))?;
+    }
+    let file = |name: &str| Some(config.certs.as_ref()?.join(name)).filter(|path| path.exists());
+    let certificates = |name: &str| {
+        let read = file(name).map(|path| qd_tls::read_certificates(&path).map_err(|error| invalid(&path, &error)));
+        read.transpose()
+    };
+    let mut verifier = qd_tls::ServerVerifier {
+        strict: None,
+        any_name: false,
+        name: None,
+    };
+    if !config.skips_verification {
+        let strict = qd_tls::roots(certificates("ca.pem")?).and_then(qd_tls::webpki_verifier);
+        verifier.strict = Some(strict.map_err(|error| invalid(dir, &error))?);
+    }
+    let builder = qd_tls::client_builder().map_err(|error| invalid(dir, &error))?;
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let config = match certificates("cert.pem")? {
+        Some(chain) => {
+            let path = dir.join("key.pem");
+            let key = qd_tls::read_key(&path).map_err(|error| invalid(&path, &error))?;
+            (builder.with_client_auth_cert(chain, key)).map_err(|error| invalid(&path, &error))?
+        }
+        None => builder.with_no_client_auth(),
+    };
+    Ok(Arc::new(config).into())
+}
+
+/// Describes a failure to connect to a socket, with the fix.
+fn explain(socket: &Path, error: &io::Error) -> String {
+    let start = discovery::start_command(socket);
+    match error.kind() {
+        io::ErrorKind::NotFound => format!("socket not found; check the path, or run `{start}`"),
+        io::ErrorKind::ConnectionRefused => format!("connection refused; start the daemon, for example with `{start}`"),
+        io::ErrorKind::PermissionDenied if start.contains("podman") => {
+            "permission denied; run qd as the socket's owner, or use your own Podman socket".to_owned()
+        }
+        io::ErrorKind::PermissionDenied => {
+            "permission denied; run qd as root, or run `sudo usermod -aG docker $USER` and log in again".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}
+
+impl Transport {
+    async fn open(&self) -> Result<Connection, String> {
+        let handshake = match &self.endpoint {
+            Endpoint::Unix(path) | Endpoint::Local(path) => {
+                let stream = UnixStream::connect(path).await.map_err(|error| explain(path, &error))?;
+                qd_http::client::connect(stream).await
+            }
+            Endpoint::Tcp { address, .. } => {
+                let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
+                let _only_affects_latency = stream.set_nodelay(true);
+                if let Some(tls) = &self.tls {
+                    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+                    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+                    let stream = tls.connect(name.map_err(|error| error.to_string())?, stream).await;
+                    qd_http::client::connect(stream.map_err(|error| error.to_string())?).await
+                } else {
+                    qd_http::client::connect(stream).await
+                }
+            }
+        };
+        handshake.map_err(|error| error.to_string())
+    }
+
+    fn connect_error(&self, cause: String) -> Error {
+        let endpoint = self.endpoint.to_string();
+        Error::Connect { endpoint, cause }
+    }
+
+    async fn send(&self, mut request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Error> {
+        let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+        *request.uri_mut() = format!("{}{path}", self.prefix).parse().map_err(Error::protocol)?;
+        let host = match &self.endpoint {
+            Endpoint::Tcp { address, .. } => HeaderValue::from_str(address).map_err(Error::protocol)?,
+            _ => HeaderValue::from_static("localhost"),
+        };
+        request.headers_mut().insert(HOST, host);
+        let connection = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
+        let connection = connection.unwrap_or_else(|_| Err("timed out".to_owned()));
+        let mut connection = connection.map_err(|cause| self.connect_error(cause))?;
+        connection.send_request(request).await.map_err(|error| {
+            // A server's rejection of the client certificate arrives here, as the source.
+            let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
+            self.connect_error(cause)
+        })
+    }
+
+    async fn get(&self, path: &str, timeout: Duration) -> Result<Value, Error> {
+        let request = Request::get(path).body(Full::default()).map_err(Error::protocol)?;
+        let response = tokio::time::timeout(timeout, async { read_json(self.send(request).await?).await }).await;
+        response.unwrap_or_else(|_| Err(self.connect_error(format!("timed out after {} s", timeout.as_secs()))))
+    }
+}
+
+async fn read_json(response: Response<Incoming>) -> Result<Value, Error> {
+    let status = response.status();
+    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
+    let body = body.await.map_err(Error::protocol)?.to_bytes();
+    let json = serde_json::from_slice::<Value>(&body);
+    if status.is_success() {
+        return json.map_err(Error::protocol);
+    }
+    let message = json.ok().and_then(|json| Some(json["message"].as_str()?.to_owned()));
+    Err(Error::Rejected {
+        status: status.as_u16(),
+        message: message.unwrap_or_else(|| format!("{status}: {:.200}", String::from_utf8_lossy(&body).trim())),
+    })
+}
+
+fn parse_version(text: &Value) -> Option<(usize, usize)> {
+    let (major, minor) = text.as_str()?.split_once('.')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
+impl Daemon {
+    pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Self, Error> {
+        let mut transport = Transport {
+            endpoint: endpoint.clone(),
+            tls: None,
+            prefix: String::new(),
+        };
+        if let Endpoint::Tcp { tls: Some(config), .. } = endpoint.clone() {
+            transport.tls = Some(blocking(move || tls_connector(&config)).await?);
+        }
+        let about = transport.get("/version", CONNECT_TIMEOUT).await;
+        let about = about.map_err(|error| match error {
+            Error::Connect { .. } => error,
+            other => transport.connect_error(other.to_string()),
+        })?;
+        let newest = parse_version(&about["ApiVersion"]);
+        let newest = newest.ok_or_else(|| transport.connect_error("not a Docker or Podman API".to_owned()))?;
+        let known = (API_DEFAULT_VERSION.major_version, API_DEFAULT_VERSION.minor_version);
+        let oldest = parse_version(&about["MinAPIVersion"]).unwrap_or_default();
+        let (major, minor) = newest.min(known).max(oldest);
+        transport.prefix = format!("/v{major}.{minor}");
+
+        let transport = Arc::new(transport);
+        let shared = Arc::clone(&transport);
+        let send = move |request: BollardRequest| {
+            let transport = Arc::clone(&shared);
+            // Only uploads have a streamed body, and this crate makes none.
+            let request = request.map(|body| match body {
+                Either::Left(full) => full,
+                Either::Right(_) => Full::default(),
+            });
+            async move { Ok(transport.send(request).await.map_err(io::Error::other)?) }
+        };
+        let (address, timeout) = (Some("http://localhost"), REQUEST_TIMEOUT.as_secs());
+        let mut components = about["Components"].as_array().into_iter().flatten();
+        Ok(Self {
+            docker: Docker::connect_with_custom_transport(send, address, timeout, API_DEFAULT_VERSION)?,
+            is_podman: components.any(|component| component["Name"] == "Podman Engine"),
+            transport,
+        })
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<Value, Error> {
+        self.transport.get(path, REQUEST_TIMEOUT).await
+    }
+
+    /// Starts an exec with a terminal and returns its raw stream.
+    ///
+    /// bollard takes output that starts with a byte below 3 for a frame header, so a binary file would hang the shell.
+    pub(crate) async fn start_terminal(&self, exec: &str) -> Result<TokioIo<Upgraded>, Error> {
+        let request = Request::post(format!("/exec/{exec}/start"))
+            .header(CONTENT_TYPE, "application/json")
+            .header(CONNECTION, "Upgrade")
+            .header(UPGRADE, "tcp")
+            .body(Full::from(r#"{"Detach":false,"Tty":true}"#));
+        let response = self.transport.send(request.map_err(Error::protocol)?).await?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            read_json(response).await?;
+            return Err(Error::protocol("the connection was not upgraded"));
+        }
+        let upgraded = hyper::upgrade::on(response).await;
+        Ok(TokioIo::new(upgraded.map_err(Error::protocol)?))
+    }
+}

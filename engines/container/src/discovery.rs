@@ -1,0 +1,276 @@
+//! Selects endpoints from the settings, the environment, the Docker context and the standard sockets.
+
+use std::{
+    fs,
+    io::ErrorKind,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use qd_container_local::Store;
+use serde_json::Value;
+
+use crate::{Endpoint, Error, TlsConfig};
+
+/// The endpoints to use.
+#[derive(Debug, Default)]
+pub(crate) struct Selection {
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// Whether the user named them, so that an unreachable one is an error.
+    pub(crate) is_explicit: bool,
+    /// Advice about daemons that are installed but have no socket.
+    pub(crate) notices: Vec<String>,
+}
+
+struct Environment<'a> {
+    lookup: &'a dyn Fn(&str) -> Option<String>,
+    /// The directory that stands for `/`.
+    root: &'a Path,
+    uid: u32,
+}
+
+/// Returns the endpoints that a setting, the environment or the Docker context names, as a setting for another process.
+/// Returns `None` if endpoints are to be discovered.
+pub fn configured_endpoints(setting: Option<&str>) -> Result<Option<String>, Error> {
+    let selection = select(setting)?;
+    let texts = Vec::from_iter(selection.endpoints.iter().map(Endpoint::to_string));
+    Ok(selection.is_explicit.then(|| texts.join(",")))
+}
+
+/// Selects endpoints. `setting` lists them, separated by commas. Blocks on the file system.
+pub(crate) fn select(setting: Option<&str>) -> Result<Selection, Error> {
+    let environment = Environment {
+        lookup: &|name| std::env::var(name).ok(),
+        root: Path::new("/"),
+        uid: rustix::process::geteuid().as_raw(),
+    };
+    environment.select(setting, Store::default_dir())
+}
+
+/// Returns the command that starts the daemon which usually listens on `socket`.
+pub(crate) fn start_command(socket: &Path) -> &'static str {
+    let is_podman = socket.file_name().is_some_and(|name| name == "podman.sock");
+    match (is_podman, is_user_socket(socket)) {
+        (true, true) => "systemctl --user enable --now podman.socket",
+        (true, false) => "sudo systemctl enable --now podman.socket",
+        (false, true) => "systemctl --user start docker",
+        (false, false) => "sudo systemctl start docker",
+    }
+}
+
+/// Returns whether a socket is in a user's runtime directory, as that of a rootless daemon is.
+pub(crate) fn is_user_socket(socket: &Path) -> bool {
+    socket.starts_with("/run/user")
+}
+
+fn read_json(path: &Path) -> Result<Value, Error> {
+    let invalid = |cause: String| Error::Invalid(format!("cannot read {}: {cause}", path.display()));
+    match fs::read(path) {
+        Ok(bytes) if bytes.trim_ascii().is_empty() => Ok(Value::Null),
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| invalid(error.to_string())),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Value::Null),
+        Err(error) => Err(invalid(error.to_string())),
+    }
+}
+
+impl Environment<'_> {
+    fn var(&self, name: &str) -> Option<String> {
+        (self.lookup)(name).filter(|value| !value.is_empty())
+    }
+
+    fn dir(&self, name: &str) -> Option<PathBuf> {
+        std::path::absolute(self.var(name)?).ok()
+    }
+
+    fn docker_dir(&self) -> Option<PathBuf> {
+        self.dir("DOCKER_CONFIG")
+            .or_else(|| Some(self.dir("HOME")?.join(".docker")))
+    }
+
+    fn select(&self, setting: Option<&str>, local: Option<PathBuf>) -> Result<Selection, Error> {
+        let tls = self.var("DOCKER_TLS_VERIFY").or_else(|| self.var("DOCKER_TLS"));
+        let tls = tls.map(|_| TlsConfig {
+            certs: (self.dir("DOCKER_CERT_PATH")).or_else(|| self.docker_dir().filter(|dir| dir.is_dir())),
+            skips_verification: self.var("DOCKER_TLS_VERIFY").is_none(),
+        });
+        let mut selection = Selection::default();
+        if let Some(setting) = setting {
+            for text in setting.split(',') {
+                selection.endpoints.push(Endpoint::parse(text.trim(), tls.clone())?);
+            }
+            selection.is_explicit = true;
+            return Ok(selection);
+        }
+        let from_variable = |name: &str, tls| {
+            let parsed = self.var(name).map(|text| Endpoint::parse(&text, tls)).transpose();
+            parsed.map_err(|error| Error::Invalid(format!("{name}: {error}")))
+        };
+        let daemon = match from_variable("DOCKER_HOST", tls)? {
+            None => from_variable("CONTAINER_HOST", None)?.map_or_else(|| self.context(), |found| Ok(Some(found)))?,
+            found => found,
+        };
+        match daemon {
+            Some(daemon) => (selection.endpoints, selection.is_explicit) = (vec![daemon], true),
+            None => self.find_sockets(&mut selection),
+        }
+        selection.endpoints.extend(local.map(Endpoint::Local));
+        Ok(selection)
+    }
+
+    /// Returns the endpoint of the current Docker context, unless that is the default one.
+    fn context(&self) -> Result<Option<Endpoint>, Error> {
+        let Some(dir) = self.docker_dir() else { return Ok(None) };
+        let name = match self.var("DOCKER_CONTEXT") {
+            // `sudo docker login` often leaves a file that the user cannot read. Docker then uses the default too.
+            None if fs::File::open(dir.join("config.json")).is_err() => None,
+            None => (read_json(&dir.join("config.json"))?["currentContext"].as_str()).map(str::to_owned),
+            name => name,
+        };
+        let Some(name) = name.filter(|name| !name.is_empty() && name != "default") else {
+            return Ok(None);
+        };
+        for entry in fs::read_dir(dir.join("contexts/meta")).into_iter().flatten().flatten() {
+            let meta = read_json(&entry.path().join("meta.json")).unwrap_or_default();
+            if meta["Name"] != name.as_str() {
+                continue;
+            }
+            let (docker, certs) = (&meta["Endpoints"]["docker"], dir.join("contexts/tls"));
+            let tls = TlsConfig {
+                certs: Some(certs.join(entry.file_name()).join("docker")).filter(|dir| dir.is_dir()),
+                skips_verification: docker["SkipTLSVerify"] == true,
+            };
+            let tls = Some(tls).filter(|tls| tls.certs.is_some() || tls.skips_verification);
+            let parsed = Endpoint::parse(docker["Host"].as_str().unwrap_or_default(), tls);
+            return (parsed.map(Some)).map_err(|error| Error::Invalid(format!("Docker context `{name}`: {error}")));
+        }
+        let dir = dir.display();
+        Err(Error::Invalid(format!("Docker context `{name}` not found in {dir}")))
+    }
+
+    fn is_installed(&self, program: &str) -> bool {
+        let path = self.var("PATH").unwrap_or_default();
+        std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
+    }
+
+    fn find_sockets(&self, selection: &mut Selection) {
+        let user_dir = self.dir("XDG_RUNTIME_DIR");
+        let user_dir = user_dir.unwrap_or_else(|| self.root.join(format!("run/user/{}", self.uid)));
+        let podman = [
+            self.root.join("run/podman/podman.sock"),
+            user_dir.join("podman/podman.sock"),
+        ];
+        let docker = [self.root.join("var/run/docker.sock"), user_dir.join("docker.sock")];
+        // Podman's come first, since docker.sock may be a link to one of them.
+        let mut seen = Vec::new();
+        for path in podman.iter().chain(&docker) {
+            let identity = fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
+            if identity.is_some() && !seen.contains(&identity) {
+                seen.push(identity);
+                selection.endpoints.push(Endpoint::Unix(path.clone()));
+            }
+        }
+        let is_root = self.uid == 0;
+        if self.is_installed("podman") && !podman[usize::from(!is_root)].exists() {
+            let scope = if is_root { "" } else { " --user" };
+            selection.notices.push(format!(
+                "Podman's API socket is off; enable it with `systemctl{scope} enable --now podman.socket`"
+            ));
+        }
+        if self.is_installed("dockerd") && !docker.iter().any(|path| path.exists()) {
+            let advice = "Docker is not running; start it with `sudo systemctl start docker`";
+            selection.notices.push(advice.to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Selects endpoints below `root`, for which `@` stands in all texts.
+    fn select_in(
+        root: &Path,
+        setting: Option<&str>,
+        variables: &[(&str, &str)],
+    ) -> Result<(String, Selection), String> {
+        let root_text = root.to_str().unwrap();
+        let variables = [variables, &[("HOME", "@"), ("PATH", "@/bin")]].concat();
+        let lookup = |name: &str| {
+            Some(
+                variables
+                    .iter()
+                    .find(|(key, _)| *key == name)?
+                    .1
+                    .replace('@', root_text),
+            )
+        };
+        let environment = Environment {
+            lookup: &lookup,
+            root,
+            uid: 1000,
+        };
+        let selection = environment.select(setting, Some("/state".into()));
+        let selection = selection.map_err(|error| error.to_string())?;
+        let texts = Vec::from_iter(selection.endpoints.iter().map(Endpoint::to_string));
+        Ok((texts.join(" ").replace(root_text, "@"), selection))
+    }
+
+    fn write(root: &Path, path: &str, text: &str) {
+        fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
+        fs::write(root.join(path), text).unwrap();
+    }
+
+    #[test]
+    fn a_linked_socket_is_found_once_and_a_missing_one_gets_advice() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        write(root, "bin/podman", "");
+        let (found, selection) = select_in(root, None, &[]).unwrap();
+        assert_eq!((found.as_str(), selection.is_explicit), ("local:///state", false));
+        assert!(selection.notices[0].contains("`systemctl --user enable --now podman.socket`"));
+
+        write(root, "run/user/1000/podman/podman.sock", "");
+        fs::create_dir_all(root.join("var/run")).unwrap();
+        let socket = root.join("run/user/1000/podman/podman.sock");
+        std::os::unix::fs::symlink(socket, root.join("var/run/docker.sock")).unwrap();
+        let (found, selection) = select_in(root, None, &[]).unwrap();
+        assert_eq!(found, "unix://@/run/user/1000/podman/podman.sock local:///state");
+        assert!(selection.notices.is_empty());
+    }
+
+    #[test]
+    fn the_setting_precedes_variables_and_variables_precede_the_context() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        write(root, "var/run/docker.sock", "");
+        write(root, ".docker/config.json", r#"{"currentContext": "prod"}"#);
+        let meta = r#"{"Name": "prod", "Endpoints": {"docker": {"Host": "tcp://prod.test"}}}"#;
+        write(root, ".docker/contexts/meta/ab/meta.json", meta);
+        write(root, ".docker/contexts/tls/ab/docker/ca.pem", "");
+        let first = |setting, variables| match select_in(root, setting, variables) {
+            Ok((found, _)) => found.replace(" local:///state", " +"),
+            Err(error) => error,
+        };
+        let host = ("DOCKER_HOST", "tcp://a.test:1");
+        assert_eq!(
+            first(Some("/a.sock, /b.sock"), &[host]),
+            "unix:///a.sock unix:///b.sock"
+        );
+        let podman = ("CONTAINER_HOST", "unix:///p");
+        let both = [host, podman];
+        assert_eq!(first(None, &both), "http://a.test:1 +");
+        assert_eq!(first(None, &both[1..]), "unix:///p +");
+        let secure = [host, ("DOCKER_TLS_VERIFY", "1"), ("DOCKER_CERT_PATH", "/certs")];
+        assert_eq!(first(None, &secure), "https://a.test:1?certs=/certs +");
+        assert_eq!(
+            first(None, &[]),
+            "https://prod.test:2376?certs=@/.docker/contexts/tls/ab/docker +"
+        );
+        assert_eq!(
+            first(None, &[("DOCKER_CONTEXT", "default")]),
+            "unix://@/var/run/docker.sock +"
+        );
+        assert!(first(None, &[("DOCKER_CONTEXT", "gone")]).starts_with("Docker context `gone` not found"));
+        assert!(first(None, &[("DOCKER_HOST", "ssh://a.test")]).contains("ssh -NL"));
+    }
+}

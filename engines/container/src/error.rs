@@ -1,0 +1,77 @@
+//! The crate's error type.
+
+use std::io;
+
+use bollard::errors::Error as BollardError;
+
+/// An error of an endpoint or a container.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A setting or an argument cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    /// The daemon is unreachable.
+    #[error("cannot connect to {endpoint}: {cause}")]
+    Connect {
+        /// The daemon's address.
+        endpoint: String,
+        /// The cause, with advice if there is any.
+        cause: String,
+    },
+    /// No container has this name or ID.
+    #[error("container `{0}` not found")]
+    NotFound(String),
+    /// The daemon rejected a request.
+    #[error("{message}")]
+    Rejected {
+        /// The HTTP status.
+        status: u16,
+        /// The daemon's explanation.
+        message: String,
+    },
+    /// A response was invalid, late or cut short.
+    #[error("{0}")]
+    Protocol(String),
+    /// An operation on a local container failed.
+    #[error(transparent)]
+    Local(qd_container_local::Error),
+    /// Reading or writing a stream failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl Error {
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Self::NotFound(_) | Self::Rejected { status: 404, .. })
+    }
+
+    pub(crate) fn protocol(cause: impl std::fmt::Display) -> Self {
+        Self::Protocol(format!("invalid or incomplete response from the daemon: {cause}"))
+    }
+}
+
+impl From<BollardError> for Error {
+    fn from(error: BollardError) -> Self {
+        match error {
+            BollardError::DockerResponseServerError { status_code, message } => Self::Rejected {
+                status: status_code,
+                message,
+            },
+            BollardError::DockerStreamError { error } => Self::Protocol(error),
+            BollardError::RequestTimeoutError => Self::Protocol("the request to the daemon timed out".to_owned()),
+            // The transport wraps its errors in this variant.
+            BollardError::IOError { err } => err.downcast::<Self>().unwrap_or_else(Self::protocol),
+            other => Self::protocol(other),
+        }
+    }
+}
+
+impl From<qd_container_local::Error> for Error {
+    fn from(error: qd_container_local::Error) -> Self {
+        match error {
+            qd_container_local::Error::NotFound(key) => Self::NotFound(key),
+            other => Self::Local(other),
+        }
+    }
+}

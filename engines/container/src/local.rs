@@ -1,0 +1,65 @@
+//! Adapts the containers of `qd container run` to Docker's formats.
+
+use qd_container_local::{Container, Store};
+use serde_json::{Value, json};
+
+use crate::{Error, Operation, usage::Sample};
+
+/// Describes a container with the field names of `docker inspect`.
+pub(crate) fn inspection(container: &Container) -> Value {
+    let config = &container.config;
+    let time = |time: Option<qd_core::Timestamp>| time.map(|time| time.to_string());
+    let (mut mounts, mut binds) = (Vec::new(), Vec::new());
+    for mount in &config.mounts {
+        let (source, destination) = (mount.source.to_string_lossy(), mount.destination.to_string_lossy());
+        binds.push(format!(
+            "{source}:{destination}{}",
+            if mount.read_only { ":ro" } else { "" }
+        ));
+        mounts.push(json!({"Type": "bind", "Source": source, "Destination": destination, "RW": !mount.read_only}));
+    }
+    let state = json!({
+        "Status": container.state.as_str(), "Running": container.state.is_active(), "Pid": container.pid,
+        "ExitCode": container.exit_code, "OOMKilled": container.oom_killed, "Error": container.error,
+        "StartedAt": time(container.started_at), "FinishedAt": time(container.finished_at),
+    });
+    let (program, arguments) = config.command.split_at(config.command.len().min(1));
+    let settings = json!({
+        "Image": config.image, "Entrypoint": program, "Cmd": arguments, "Env": config.env, "User": config.user,
+        "WorkingDir": config.workdir, "Hostname": config.hostname, "Tty": config.tty, "OpenStdin": config.interactive,
+    });
+    let host = json!({
+        "Binds": binds, "NetworkMode": config.network.to_string(), "AutoRemove": config.auto_remove,
+        "PidMode": config.pid_container.as_ref().map(|id| format!("container:{id}")),
+        "CapAdd": config.cap_add, "CapDrop": config.cap_drop, "ReadonlyRootfs": config.read_only,
+        "Memory": config.limits.memory, "PidsLimit": config.limits.pids,
+        "NanoCpus": config.limits.cpus.map(|cpus| (cpus * 1e9).round() as u64),
+    });
+    json!({
+        "Id": container.id, "Name": container.name, "Created": time(Some(container.created_at)),
+        "RestartCount": container.restarts, "LogPath": container.log_file.to_string_lossy(),
+        "State": state, "Config": settings, "HostConfig": host, "Mounts": mounts,
+    })
+}
+
+pub(crate) fn sample(store: &Store, id: &str) -> Result<Sample, Error> {
+    let (counters, mut sample) = (store.inspect(id)?.usage(), Sample::empty());
+    sample.cpu_time = counters.cpu_time;
+    (sample.usage.memory, sample.usage.pids) = (counters.memory, counters.pids);
+    (sample.usage.read, sample.usage.written) = (counters.read_bytes, counters.written_bytes);
+    Ok(sample)
+}
+
+pub(crate) fn perform(store: &Store, id: &str, operation: &Operation) -> Result<(), Error> {
+    let default = std::time::Duration::from_secs(10);
+    let result = match operation {
+        Operation::Start => store.start(id),
+        Operation::Stop(timeout) => store.stop(id, timeout.unwrap_or(default)),
+        Operation::Restart(timeout) => store.restart(id, timeout.unwrap_or(default)),
+        Operation::Kill(signal) => store.kill(id, qd_container_local::parse_signal(signal)?),
+        Operation::Pause => store.pause(id),
+        Operation::Unpause => store.resume(id),
+        Operation::Remove { force } => store.remove(id, *force),
+    };
+    Ok(result?)
+}

@@ -1,0 +1,179 @@
+//! Reads a log from a daemon, whose stream ends whenever the container or the daemon stops.
+
+use std::{
+    hash::{DefaultHasher, Hasher},
+    time::Duration,
+};
+
+use bollard::{container::LogOutput, query_parameters::LogsOptions};
+use futures::StreamExt;
+use qd_core::{Clock, RealClock, Timestamp};
+use tokio::sync::mpsc;
+
+use super::{LineJoiner, LogLine, LogOptions};
+use crate::{Client, Error, daemon::Daemon, model::parse_time};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How far a new stream starts before the last chunk, since the two output streams are not ordered between them.
+const REPLAY_OVERLAP: Duration = Duration::from_secs(2);
+
+/// The last chunk that was read from one output stream.
+///
+/// A timestamp alone cannot identify it: Docker gives the chunks of one line the same, and Podman 4 rounds to seconds.
+#[derive(Debug, Clone, Copy, Default)]
+struct Position {
+    time: Timestamp,
+    /// The number of chunks that were read with this time.
+    count: u64,
+    hash: u64,
+    /// While a new stream repeats earlier chunks: the number with this time that it has repeated.
+    replayed: Option<u64>,
+}
+
+impl Position {
+    /// Advances, and returns false for a chunk that was already read.
+    fn advance(&mut self, time: Timestamp, chunk: &[u8]) -> bool {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(chunk);
+        let hash = hasher.finish();
+        match self.replayed {
+            Some(_) if time < self.time => return false,
+            Some(replayed) if time == self.time && self.count > 0 => {
+                // `count` is too low if the first stream began in the middle of these chunks.
+                let is_last = replayed + 1 >= self.count && hash == self.hash;
+                self.count = self.count.max(replayed + 1);
+                self.replayed = (!is_last).then_some(replayed + 1);
+                return false;
+            }
+            _ => {}
+        }
+        *self = Self {
+            time,
+            count: if time == self.time { self.count + 1 } else { 1 },
+            hash,
+            replayed: None,
+        };
+        true
+    }
+}
+
+struct Reader {
+    options: LogOptions,
+    /// The positions in standard output and standard error, once the log's start is known.
+    positions: Option<[Position; 2]>,
+    joiner: LineJoiner,
+}
+
+fn starting_at(time: Timestamp) -> [Position; 2] {
+    [Position {
+        time,
+        ..Position::default()
+    }; 2]
+}
+
+impl Reader {
+    /// Reads one stream to its end.
+    async fn read(&mut self, daemon: &Daemon, id: &str, lines: &mpsc::Sender<LogLine>) -> Result<(), Error> {
+        let mut last = self.positions.map(|[stdout, stderr]| stdout.time.max(stderr.time));
+        let since = last.map_or(0, |time| time.before(REPLAY_OVERLAP).0 / 1_000_000_000);
+        let tail = self.options.tail.filter(|_| last.is_none());
+        for position in self.positions.iter_mut().flatten() {
+            position.replayed = Some(0);
+        }
+        let options = LogsOptions {
+            follow: self.options.follow,
+            stdout: true,
+            stderr: true,
+            timestamps: true,
+            since: since.try_into().unwrap_or(i32::MAX),
+            tail: tail.map_or("all".to_owned(), |count| count.to_string()),
+            ..LogsOptions::default()
+        };
+        let mut stream = daemon.docker.logs(id, Some(options)).boxed();
+        while let Some(output) = stream.next().await.transpose()? {
+            let (is_stderr, frame) = (matches!(output, LogOutput::StdErr { .. }), output.into_bytes());
+            let split = frame.iter().position(|byte| *byte == b' ').and_then(|end| {
+                let (stamp, rest) = frame.split_at(end);
+                Some((parse_time(str::from_utf8(stamp).ok()?)?, &rest[1..]))
+            });
+            // A frame without a timestamp is an error message of the daemon, or the remains of a cut stream.
+            let Some((time, chunk)) = split else {
+                let text = String::from_utf8_lossy(&frame);
+                return Err(Error::protocol(format!("{:.200}", text.trim_matches(char::is_control))));
+            };
+            let positions = self
+                .positions
+                .get_or_insert_with(|| starting_at(*last.get_or_insert(time)));
+            if !positions[usize::from(is_stderr)].advance(time, chunk) {
+                continue;
+            }
+            for part in chunk.split_inclusive(|byte| *byte == b'\n') {
+                let whole = part.strip_suffix(b"\n");
+                if let Some(line) = self
+                    .joiner
+                    .push(time, is_stderr, whole.unwrap_or(part), whole.is_some())
+                {
+                    let _caller_watches_for_closing = lines.send(line).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self, lines: &mpsc::Sender<LogLine>) {
+        for line in self.joiner.flush() {
+            let _caller_watches_for_closing = lines.send(line).await;
+        }
+    }
+}
+
+pub(super) async fn send(
+    client: &Client,
+    daemon: &Daemon,
+    id: &str,
+    options: LogOptions,
+    lines: &mpsc::Sender<LogLine>,
+) -> Result<(), Error> {
+    let mut reader = Reader {
+        options,
+        positions: None,
+        joiner: LineJoiner::default(),
+    };
+    if !options.follow {
+        let result = reader.read(daemon, id, lines).await;
+        reader.flush(lines).await;
+        return result;
+    }
+    let opened_at = RealClock::new().now().wall;
+    // The exit time of the last run whose log has been read completely.
+    let mut complete_until = None;
+    loop {
+        match client.inspect(id).await {
+            Ok(None) => break,
+            Ok(Some(container)) if !container.is_active() && complete_until == Some(container.finished) => {}
+            Ok(Some(container)) => {
+                match reader.read(daemon, id, lines).await {
+                    Ok(()) if !container.is_active() => {
+                        complete_until = Some(container.finished);
+                        reader.flush(lines).await;
+                    }
+                    // The logging driver does not support reading, or access is denied.
+                    Err(error @ Error::Rejected { status, .. }) if !matches!(status, 404 | 409) => {
+                        if reader.positions.is_none() {
+                            return Err(error);
+                        }
+                    }
+                    _ => {}
+                }
+                if options.tail == Some(0) {
+                    reader.positions.get_or_insert(starting_at(opened_at));
+                }
+            }
+            // The daemon may be restarting.
+            Err(_) => {}
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    reader.flush(lines).await;
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Reads the log of a local container: a file in the CRI format, which is renamed with the suffix `.1` when it is full.
+
+use std::{
+    collections::VecDeque,
+    fs::File,
+    io::{self, BufRead, BufReader},
+    path::PathBuf,
+    time::Duration,
+};
+
+use qd_container_local::Store;
+use qd_os::socket::is_same_file;
+use tokio::sync::mpsc;
+
+use super::{LineJoiner, LogLine, LogOptions};
+use crate::{Error, model::parse_time};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+struct Reader {
+    path: PathBuf,
+    /// The files that remain to be read, oldest first. The last one stays open at its end.
+    files: VecDeque<BufReader<File>>,
+    /// The start of a record whose end has not been written yet.
+    record: Vec<u8>,
+    joiner: LineJoiner,
+}
+
+impl Reader {
+    /// Queues the current file, after the rotated one unless that is queued already.
+    fn open_files(&mut self) -> io::Result<()> {
+        let (current, rotated) = (File::open(&self.path)?, self.path.with_added_extension("1"));
+        if let Ok(file) = File::open(&rotated) {
+            let is_queued = self.files.iter().any(|known| is_same_file(known.get_ref(), &rotated));
+            if !is_queued && !is_same_file(&current, &rotated) {
+                self.files.push_back(BufReader::new(file));
+            }
+        }
+        self.files.push_back(BufReader::new(current));
+        Ok(())
+    }
+
+    /// Returns the next line, or `None` at the end of what has been written.
+    fn next_line(&mut self) -> io::Result<Option<LogLine>> {
+        loop {
+            let is_last = self.files.len() == 1;
+            let Some(file) = self.files.front_mut() else {
+                return Ok(None);
+            };
+            file.read_until(b'\n', &mut self.record)?;
+            if self.record.pop_if(|byte| *byte == b'\n').is_some() {
+                let line = self.parse_record();
+                self.record.clear();
+                if line.is_some() {
+                    return Ok(line);
+                }
+            } else if !is_last {
+                self.files.pop_front();
+                self.record.clear();
+            } else if is_same_file(file.get_ref(), &self.path) || self.open_files().is_err() {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn parse_record(&mut self) -> Option<LogLine> {
+        let mut fields = self.record.splitn(4, |byte| *byte == b' ');
+        let time = parse_time(str::from_utf8(fields.next()?).ok()?)?;
+        let (is_stderr, is_last) = (fields.next()? == b"stderr", fields.next()? != b"P");
+        self.joiner
+            .push(time, is_stderr, fields.next().unwrap_or_default(), is_last)
+    }
+}
+
+pub(super) fn send(store: &Store, id: &str, options: LogOptions, lines: &mpsc::Sender<LogLine>) -> Result<(), Error> {
+    let mut reader = Reader {
+        path: store.inspect(id)?.log_file,
+        files: VecDeque::new(),
+        record: Vec::new(),
+        joiner: LineJoiner::default(),
+    };
+    reader.open_files()?;
+    let mut history = VecDeque::new();
+    // The size of the files bounds the history.
+    while let Some(tail) = options.tail
+        && let Some(line) = reader.next_line()?
+    {
+        history.push_back(line);
+        if history.len() as u64 > tail {
+            history.pop_front();
+        }
+    }
+    loop {
+        let is_final = !options.follow || store.name_of(id).is_none();
+        while let Some(line) = history.pop_front().map(Ok).or_else(|| reader.next_line().transpose()) {
+            if lines.blocking_send(line?).is_err() {
+                return Ok(());
+            }
+        }
+        if is_final || lines.is_closed() {
+            let mut unfinished = reader.joiner.flush().into_iter();
+            let _receiver_may_be_gone = unfinished.try_for_each(|line| lines.blocking_send(line));
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

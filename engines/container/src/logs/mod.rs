@@ -1,0 +1,174 @@
+//! A container's output, as whole lines.
+
+mod daemon;
+mod file;
+
+use std::{fmt, io::Write, str::FromStr};
+
+use futures::FutureExt;
+use qd_core::Timestamp;
+use tokio::{
+    io::{AsyncWrite, AsyncWriteExt},
+    sync::mpsc,
+};
+
+use crate::{
+    Client, ClientSet, Container, Endpoint, Error,
+    client::{Backend, blocking, is_valid_key},
+};
+
+const SCHEME: &str = "container://";
+/// The number of earlier lines that [`LogLocation::copy_to`] writes.
+const MAX_HISTORY_LINES: u64 = 100_000;
+/// The length at which a line is split.
+const MAX_LINE_BYTES: usize = 1 << 20;
+const MAX_QUEUED_LINES: usize = 128;
+
+/// One line of a container's output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogLine {
+    /// The time at which it was logged.
+    pub time: Timestamp,
+    /// `stdout` or `stderr`.
+    pub stream: &'static str,
+    /// The text, without the line ending.
+    pub text: Vec<u8>,
+}
+
+/// The part of a log to read.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LogOptions {
+    /// The number of earlier lines (default: all).
+    pub tail: Option<u64>,
+    /// Whether to wait for new lines, also across restarts, until the container is removed.
+    pub follow: bool,
+}
+
+/// Joins the chunks into which runtimes split long lines, separately for standard output and standard error.
+#[derive(Default)]
+struct LineJoiner([Option<LogLine>; 2]);
+
+impl LineJoiner {
+    fn push(&mut self, time: Timestamp, is_stderr: bool, chunk: &[u8], is_last: bool) -> Option<LogLine> {
+        let slot = &mut self.0[usize::from(is_stderr)];
+        let line = slot.get_or_insert_with(|| LogLine {
+            time,
+            stream: if is_stderr { "stderr" } else { "stdout" },
+            text: Vec::new(),
+        });
+        line.text.extend_from_slice(chunk);
+        line.text.pop_if(|byte| is_last && *byte == b'\r');
+        slot.take_if(|line| is_last || line.text.len() >= MAX_LINE_BYTES)
+    }
+
+    /// Takes the lines that have no end.
+    fn flush(&mut self) -> Vec<LogLine> {
+        self.0.iter_mut().filter_map(Option::take).collect()
+    }
+}
+
+impl Client {
+    /// Sends a container's log to `lines`. Returns at its end, or when the receiver is dropped.
+    pub async fn send_logs(
+        &self,
+        container: &Container,
+        options: LogOptions,
+        lines: mpsc::Sender<LogLine>,
+    ) -> Result<(), Error> {
+        let id = container.id.clone();
+        match self.backend.clone() {
+            Backend::Local(store) => blocking(move || file::send(&store, &id, options, &lines)).await,
+            Backend::Daemon(daemon) => tokio::select! {
+                result = daemon::send(self, &daemon, &id, options, &lines).boxed() => result,
+                () = lines.closed() => Ok(()),
+            },
+        }
+    }
+}
+
+/// The location of a container's log: `container://NAME_OR_ID[?endpoint=ENDPOINT]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogLocation {
+    key: String,
+    endpoint: Option<Endpoint>,
+}
+
+impl LogLocation {
+    /// Returns the location of a container's log. It uses the name, which outlasts a recreation.
+    #[must_use]
+    pub fn new(container: &Container) -> Self {
+        let key = Some(&container.name).filter(|name| is_valid_key(name));
+        Self {
+            key: key.unwrap_or(&container.id).clone(),
+            endpoint: Some(container.endpoint.clone()),
+        }
+    }
+
+    /// Returns the name, or the short ID.
+    #[must_use]
+    pub fn label(&self) -> String {
+        let is_id = self.key.len() == 64 && self.key.bytes().all(|byte| byte.is_ascii_hexdigit());
+        self.key.chars().take(if is_id { 12 } else { usize::MAX }).collect()
+    }
+
+    /// Writes the last 100,000 lines and then follows the log, in the CRI format (`TIME stdout|stderr F TEXT`).
+    ///
+    /// It continues across restarts of the container and the daemon. It returns when the container is removed or a write
+    /// fails.
+    pub async fn copy_to(self, mut out: impl AsyncWrite + Unpin + Send) -> Result<(), Error> {
+        let (sender, mut receiver) = mpsc::channel::<LogLine>(MAX_QUEUED_LINES);
+        let write = async move {
+            let (mut lines, mut bytes) = (Vec::new(), Vec::new());
+            while receiver.recv_many(&mut lines, MAX_QUEUED_LINES).await > 0 {
+                for line in lines.drain(..) {
+                    let time = jiff::Timestamp::from_nanosecond(line.time.0.into()).unwrap_or_default();
+                    write!(bytes, "{time:.9} {} F ", line.stream)?;
+                    bytes.extend(line.text);
+                    bytes.push(b'\n');
+                }
+                out.write_all(&bytes).await?;
+                out.flush().await?;
+                bytes.clear();
+            }
+            Ok(())
+        };
+        let (sent, written) = tokio::join!(self.send(sender).boxed(), write);
+        sent.and(written)
+    }
+
+    async fn send(self, lines: mpsc::Sender<LogLine>) -> Result<(), Error> {
+        let clients = ClientSet::connect(self.endpoint.map(|endpoint| endpoint.to_string())).await?;
+        let (client, container) = clients.find(&self.key).await?;
+        let options = LogOptions {
+            tail: Some(MAX_HISTORY_LINES),
+            follow: true,
+        };
+        client.send_logs(&container, options, lines).await
+    }
+}
+
+impl FromStr for LogLocation {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let rest = text.strip_prefix(SCHEME).unwrap_or_default();
+        let parts = rest.split_once("?endpoint=");
+        let key = parts.map_or(rest, |(key, _)| key);
+        if !is_valid_key(key) {
+            let message = format!("invalid location `{text}`: expected {SCHEME}NAME[?endpoint=ENDPOINT]");
+            return Err(Error::Invalid(message));
+        }
+        Ok(Self {
+            key: key.to_owned(),
+            endpoint: parts.map(|(_, endpoint)| endpoint.parse()).transpose()?,
+        })
+    }
+}
+
+impl fmt::Display for LogLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{SCHEME}{}", self.key)?;
+        (self.endpoint.iter()).try_for_each(|endpoint| write!(f, "?endpoint={endpoint}"))
+    }
+}
