@@ -17,6 +17,7 @@ pub fn full_catalog() -> Catalog {
     {
         all.extend(qd_logs_local::catalog());
         all.extend(qd_logs_net::catalog());
+        all.sources.push(qd_logs_kubernetes::entry());
     }
     all.extend(qd_logs_vrl::catalog());
     all
