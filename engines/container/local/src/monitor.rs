@@ -88,7 +88,7 @@ impl Store {
         let is_restarting = self.read(id)?.run.is_some_and(|run| run.is_restarting);
         let recorded = self.update(id, &finish);
         if container.config.auto_remove && !is_restarting {
-            // A full disk must not prevent the removal. The record goes anyway, so its error does not matter.
+            // This does not depend on the update, which fails on a full disk.
             let _not_mounted = rustix::mount::unmount("rootfs", rustix::mount::UnmountFlags::DETACH);
             self.delete(&Container { run: None, ..container })?;
         } else if let (Err(error), Ok(_)) = (recorded, &result) {
@@ -156,6 +156,9 @@ impl Store {
         };
         let result = self.supervise(&runtime, task, log, forward, &terminated);
         let deleted = runtime.delete();
+        if deleted.is_err() {
+            cgroup::remove(&container.id);
+        }
         result.map(|exit| Exit {
             error: exit.error.or(deleted.err().map(|error| error.to_string())),
             ..exit

@@ -50,7 +50,8 @@ const ALLOWED: &[&str] = &[
      geteuid32 getgid32 getgroups32 getresgid32 getresuid32 getuid32 ipc lchown32 lstat64 mmap2 ppoll_time64 \
      pselect6_time64 recv rt_sigtimedwait_time64 send sendfile64 set_tls setfsgid32 setfsuid32 setgid32 setgroups32 \
      setregid32 setresgid32 setresuid32 setreuid32 setuid32 sigprocmask sigreturn socketcall stat64 statfs64 \
-     timer_gettime64 timer_settime64 timerfd_gettime64 timerfd_settime64 truncate64 ugetrlimit utimensat_time64 waitpid",
+     timer_gettime64 timer_settime64 timerfd_gettime64 timerfd_settime64 truncate64 ugetrlimit utimensat_time64 waitpid \
+     mq_timedreceive_time64 mq_timedsend_time64 recvmmsg_time64 sched_rr_get_interval_time64 semtimedop_time64",
 ];
 
 /// Calls and the capabilities of which one is needed. Those without any are always refused.

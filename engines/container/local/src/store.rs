@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::ErrorKind,
-    os::fd::OwnedFd,
+    os::{fd::OwnedFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
 };
 
@@ -126,7 +126,19 @@ impl Store {
     /// Locks the store. Every holder only reads and writes records.
     pub(crate) fn lock(&self) -> Result<LockGuard, Error> {
         let lock = File::open(&self.dir).and_then(|dir| dir.lock().map(|()| LockGuard(dir)));
-        lock.context(format_args!("lock {}", self.dir.display()))
+        let lock = lock.context(format_args!("lock {}", self.dir.display()))?;
+        // Records name programs and mounts, so root must not act on a user's, as it would after `sudo -E`.
+        if !lock
+            .0
+            .metadata()
+            .is_ok_and(|meta| meta.uid() == rustix::process::geteuid().as_raw())
+        {
+            return Err(Error::Invalid(format!(
+                "cannot use {}: it belongs to another user; set XDG_STATE_HOME",
+                self.dir.display()
+            )));
+        }
+        Ok(lock)
     }
 
     /// Takes the exclusive right to start or remove an inactive container.
