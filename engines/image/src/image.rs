@@ -101,6 +101,12 @@ impl Image {
         {
             return Err(io::ErrorKind::DirectoryNotEmpty).context("unpack to", destination);
         }
+        // The rename would leave the user's shell in a deleted directory.
+        if fs::canonicalize(&path).is_ok_and(|path| std::env::current_dir().is_ok_and(|dir| dir == path)) {
+            return Err(Error::Invalid(
+                "cannot unpack to the working directory: name a new directory".into(),
+            ));
+        }
         let parent = path.parent().unwrap_or(&path);
         let (tree, staging) = (self.merge_in(TempDir::new(parent)?, cancelled)?, TempDir::new(parent)?);
         let notices = write_tree(tree, &staging.path)?;

@@ -187,7 +187,14 @@ impl MergedTree {
         while let Some(mut member) = read_member(&mut input, self.contents_path(self.count as u64))? {
             self.check_count()?;
             member.entry.inode = self.count as u64;
-            self.count += 1;
+            // Large metadata counts as several entries, so that the limit also bounds memory.
+            let xattr_size: usize = member
+                .entry
+                .xattrs
+                .iter()
+                .map(|(name, value)| name.len() + value.len())
+                .sum();
+            self.count += 1 + (member.entry.path.as_os_str().len() + xattr_size) / 256;
             members.push(member);
         }
         io::copy(&mut input, &mut io::sink())?;
@@ -268,7 +275,7 @@ impl MergedTree {
     }
 
     fn check_count(&self) -> io::Result<()> {
-        let error = || invalid(format!("more than {MAX_ENTRIES} entries"));
+        let error = || invalid(format!("too many entries or attributes (limit: {MAX_ENTRIES})"));
         (self.count < MAX_ENTRIES).then_some(()).ok_or_else(error)
     }
 

@@ -145,7 +145,13 @@ impl Registry {
             ))
         };
         match error {
-            ClientError::UnauthorizedError { .. } | ClientError::AuthenticationFailure(_) => denied(),
+            ClientError::UnauthorizedError { .. } => denied(),
+            // The client drops the token service's status, so its text must tell an outage from a wrong password.
+            ClientError::AuthenticationFailure(text) => Error::Invalid(format!(
+                "cannot get a token for {host}: {:.200}; {}",
+                text.trim(),
+                self.auth_note
+            )),
             ClientError::ServerError { code: 404, .. } => Error::Invalid(format!("not found on {host}")),
             ClientError::ServerError { code, message, .. } => {
                 let text = format!(

@@ -39,16 +39,13 @@ pub(crate) fn write_tree(tree: MergedTree, root: &Path) -> Result<Vec<String>> {
         set_metadata(&root_dir, root, entry, &mut losses).context("set the metadata of", &image_path(entry))?;
     }
     let notices = [
-        (
-            losses.owners,
-            "files that belong to the current user instead of their owner",
-        ),
+        (losses.owners, "owners replaced by the current user"),
         (losses.devices, "devices skipped"),
         (losses.xattrs, "extended attributes skipped"),
     ];
     let notices = notices.into_iter().filter(|&(count, _)| count > 0);
     Ok(notices
-        .map(|(count, text)| format!("{text} for lack of privileges or support: {count}"))
+        .map(|(count, text)| format!("{text}: {count} (not permitted for this user or file system)"))
         .collect())
 }
 
