@@ -1,1 +1,43 @@
 //! The engine that shows the resources and events of a Kubernetes cluster.
+//!
+//! The server computes kubectl's columns, so every kind that discovery finds is shown by the same code. A [`Table`]
+//! stores only those cells. Whole objects are read on demand, by a [`Command`] that names its object's context and UID.
+
+mod actions;
+mod age;
+mod describe;
+mod discovery;
+mod engine;
+mod events;
+mod table;
+
+pub use actions::{LogMode, ObjectRef, Operation, Reply, Tool};
+pub use age::format_age;
+pub use describe::{Description, Fact};
+pub use discovery::{Catalog, Resource};
+pub use engine::{Command, KubeConfig, KubeEngine, Outage, Scope, Snapshot, Target, fetch_table};
+pub use events::Event;
+pub use table::{Column, ColumnType, Row, RowFields, RowHealth, Table};
+
+/// A failure to show a kind or to act on an object.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The kubeconfig is unusable, or a request failed.
+    #[error(transparent)]
+    Client(#[from] qd_kube_client::Error),
+    /// Discovery found no such kind.
+    #[error("resource type `{name}` not found on the server{}", discovery::failure_note(.failed_groups))]
+    UnknownResource {
+        /// The name as given.
+        name: String,
+        /// The API groups that could not be searched.
+        failed_groups: Vec<String>,
+    },
+    /// The operation could change the cluster, and the engine is read-only.
+    #[error("refused: this pane is read-only")]
+    ReadOnly,
+    /// The operation does not apply to the object, for the given reason.
+    #[error("{0}")]
+    Unavailable(String),
+}

@@ -1,0 +1,324 @@
+//! Operations on single objects.
+
+use std::{path::PathBuf, sync::Arc};
+
+use qd_kube_client::{Client, Error as ClientError, LogLocation, percent_encode};
+use serde_json::{Value, json};
+
+use crate::{
+    Description, Error, Resource, Scope, Target, describe,
+    discovery::{array, text},
+};
+
+/// Each stream holds a connection to the server and to a kubelet.
+const MAX_LOG_STREAMS: usize = 50;
+const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
+
+/// The identity of an object. A later object with the same name is a different one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectRef {
+    /// The context in which it was listed.
+    pub context: String,
+    /// Its kind.
+    pub resource: Arc<Resource>,
+    /// Its namespace; empty for a cluster-wide object.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its UID.
+    pub uid: String,
+}
+
+impl ObjectRef {
+    /// Returns `KIND/NAME`, such as `pod/web-0`.
+    pub fn label(&self) -> String {
+        format!("{}/{}", self.resource.kind.to_lowercase(), self.name)
+    }
+
+    fn path(&self) -> String {
+        format!("{}/{}", self.resource.path(&self.namespace), percent_encode(&self.name))
+    }
+
+    fn replaced(&self) -> Error {
+        Error::Unavailable(format!(
+            "{} was replaced by another object with the same name",
+            self.label()
+        ))
+    }
+
+    async fn read(&self, client: &Client) -> Result<Value, Error> {
+        let object = client.get(&self.path()).await?;
+        if text(&object["metadata"]["uid"]) == self.uid {
+            Ok(object)
+        } else {
+            Err(self.replaced())
+        }
+    }
+}
+
+/// The containers whose logs are opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogMode {
+    /// Each pod's default container, and any init container that holds it up.
+    Current,
+    /// The previous run of each container that has restarted.
+    Previous,
+    /// All containers.
+    AllContainers,
+}
+
+/// An interactive use of kubectl.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Tool {
+    /// `kubectl exec` of a shell in this container, or in the default one.
+    Shell(Option<String>),
+    /// `kubectl debug` with this image.
+    Debug(String),
+    /// `kubectl edit`.
+    Edit,
+    /// `kubectl port-forward` with these `[LOCAL:]REMOTE` ports.
+    PortForward(Vec<String>),
+}
+
+/// An operation on an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Returns [`Reply::Description`].
+    Describe,
+    /// Returns the [`Reply::Target`] of the pods of a workload, service, node or namespace.
+    FindPods,
+    /// Returns the [`Reply::Logs`] of a pod or of an object's pods, merged with those of the listed objects.
+    FindLogs(LogMode, Vec<ObjectRef>),
+    /// Returns the [`Reply::CommandLine`] that runs a tool. Refused by a read-only engine.
+    Kubectl(Tool),
+    /// Deletes the object if its UID is unchanged. Refused by a read-only engine.
+    Delete,
+}
+
+impl Operation {
+    pub(crate) fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Operation::Describe | Operation::FindPods | Operation::FindLogs(..)
+        )
+    }
+}
+
+/// The result of a command.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Reply {
+    /// The command was carried out.
+    Done,
+    /// An object's details.
+    Description(Description),
+    /// The pods of an object.
+    Target(Target),
+    /// The logs to open; never empty.
+    Logs(Vec<LogLocation>),
+    /// A program and its arguments, for a terminal.
+    CommandLine(Vec<String>),
+}
+
+pub(crate) async fn run(client: &Client, target: &ObjectRef, operation: Operation) -> Result<Reply, Error> {
+    match operation {
+        Operation::Describe => Ok(Reply::Description(
+            describe::describe(client, target, target.read(client).await?).await,
+        )),
+        Operation::FindPods => Ok(Reply::Target(pods_of(target, &target.read(client).await?)?)),
+        Operation::FindLogs(mode, others) => find_logs(client, target, &others, mode).await.map(Reply::Logs),
+        Operation::Kubectl(tool) => tool_command(client, target, &target.read(client).await?, tool),
+        Operation::Delete => {
+            let options = json!({"preconditions": {"uid": target.uid}, "propagationPolicy": "Background"});
+            match client.delete(&target.path(), &options).await {
+                Ok(_) => Ok(Reply::Done),
+                Err(ClientError::Conflict(cause)) if cause.contains("UID") => Err(target.replaced()),
+                Err(error) => Err(error.into()),
+            }
+        }
+    }
+}
+
+fn pods_of(owner: &ObjectRef, object: &Value) -> Result<Target, Error> {
+    let mut pods = Target {
+        owner: Some(owner.label()),
+        ..Target::default()
+    };
+    if owner.resource.is("nodes") {
+        (pods.scope, pods.node) = (Scope::All, Some(owner.name.clone()));
+    } else if owner.resource.is("namespaces") {
+        (pods.scope, pods.owner) = (Scope::Namespace(owner.name.clone()), None);
+    } else {
+        (pods.scope, pods.selector) = (
+            Scope::Namespace(owner.namespace.clone()),
+            selector_text(&object["spec"]["selector"]),
+        );
+        if pods.selector.is_empty() {
+            return Err(Error::Unavailable(format!("{} has no pod selector", owner.label())));
+        }
+    }
+    Ok(pods)
+}
+
+/// Formats a `LabelSelector`, or the plain map of a Service or ReplicationController.
+fn selector_text(selector: &Value) -> String {
+    let labels = selector["matchLabels"]
+        .as_object()
+        .or(selector.as_object())
+        .into_iter()
+        .flatten();
+    let mut terms = Vec::from_iter(labels.filter_map(|(key, value)| Some(format!("{key}={}", value.as_str()?))));
+    for expression in array(&selector["matchExpressions"]) {
+        let (key, values) = (
+            text(&expression["key"]),
+            Vec::from_iter(array(&expression["values"]).iter().map(text)),
+        );
+        terms.push(match text(&expression["operator"]) {
+            "Exists" => key.to_owned(),
+            "DoesNotExist" => format!("!{key}"),
+            operator => format!("{key} {} ({})", operator.to_lowercase(), values.join(",")),
+        });
+    }
+    terms.join(",")
+}
+
+/// Returns the client's files in the form of `KUBECONFIG`, or `None` for a pod's service account.
+fn kubeconfig(client: &Client) -> Option<PathBuf> {
+    match client.kubeconfig_files() {
+        [] => None,
+        [file] => Some(file.clone()),
+        files => std::env::join_paths(files).ok().map(PathBuf::from),
+    }
+}
+
+async fn find_logs(
+    client: &Client,
+    first: &ObjectRef,
+    others: &[ObjectRef],
+    mode: LogMode,
+) -> Result<Vec<LogLocation>, Error> {
+    let mut locations = Vec::new();
+    for target in std::iter::once(first).chain(others) {
+        let object = target.read(client).await?;
+        let pods = if target.resource.is("pods") {
+            vec![object]
+        } else {
+            client
+                .list(&pods_of(target, &object)?.query(&Resource::pods(), false))
+                .await?
+                .items
+        };
+        for pod in &pods {
+            for container in log_containers(pod, mode) {
+                let location = LogLocation {
+                    namespace: text(&pod["metadata"]["namespace"]).to_owned(),
+                    pod: text(&pod["metadata"]["name"]).to_owned(),
+                    container: container.map(str::to_owned),
+                    context: Some(client.context().to_owned()),
+                    kubeconfig: kubeconfig(client),
+                    previous: mode == LogMode::Previous,
+                };
+                if !locations.contains(&location) {
+                    locations.push(location);
+                }
+                if locations.len() > MAX_LOG_STREAMS {
+                    return Err(Error::Unavailable(format!(
+                        "cannot merge more than {MAX_LOG_STREAMS} logs; mark fewer pods"
+                    )));
+                }
+            }
+        }
+    }
+    if locations.is_empty() {
+        let missing = if mode == LogMode::Previous {
+            "container that has restarted"
+        } else {
+            "pods"
+        };
+        return Err(Error::Unavailable(format!("{} has no {missing}", first.label())));
+    }
+    Ok(locations)
+}
+
+/// Returns the names of containers. `None` stands for the default one.
+fn log_containers(pod: &Value, mode: LogMode) -> Vec<Option<&str>> {
+    let (spec, status) = (&pod["spec"], &pod["status"]);
+    let (init, main) = (
+        array(&status["initContainerStatuses"]),
+        array(&status["containerStatuses"]),
+    );
+    let containers: Vec<&Value> = match mode {
+        LogMode::Current => init.iter().filter(|status| status["ready"] != true).take(1).collect(),
+        LogMode::Previous => init
+            .iter()
+            .chain(main)
+            .filter(|status| status["lastState"]["terminated"].is_object())
+            .collect(),
+        LogMode::AllContainers => array(&spec["initContainers"])
+            .iter()
+            .chain(array(&spec["containers"]))
+            .collect(),
+    };
+    let named = containers.into_iter().map(|container| container["name"].as_str());
+    named.chain((mode == LogMode::Current).then_some(None)).collect()
+}
+
+/// Returns a kubectl command line that is pinned to the client's kubeconfig and context.
+pub(crate) fn kubectl(client: &Client, namespace: &str, arguments: &[&str]) -> Result<Reply, Error> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if !std::env::split_paths(&path).any(|directory| directory.join("kubectl").is_file()) {
+        return Err(Error::Unavailable(
+            "kubectl not found in the session's PATH; this action needs it".to_owned(),
+        ));
+    }
+    let mut words = vec!["kubectl".to_owned()];
+    if let Some(files) = kubeconfig(client) {
+        // kubectl's flag takes only one file.
+        if client.kubeconfig_files().len() == 1 {
+            words.push(format!("--kubeconfig={}", files.display()));
+        } else {
+            words.splice(..0, ["env".to_owned(), format!("KUBECONFIG={}", files.display())]);
+        }
+        words.push(format!("--context={}", client.context()));
+    }
+    words.extend((!namespace.is_empty()).then(|| format!("--namespace={namespace}")));
+    words.extend(arguments.iter().map(|word| (*word).to_owned()));
+    Ok(Reply::CommandLine(words))
+}
+
+fn tool_command(client: &Client, target: &ObjectRef, object: &Value, tool: Tool) -> Result<Reply, Error> {
+    let name = format!("{}/{}", target.resource.full_name(), target.name);
+    let run = |arguments: &[&str]| kubectl(client, &target.namespace, arguments);
+    let containers = Vec::from_iter(
+        array(&object["spec"]["containers"])
+            .iter()
+            .map(|entry| text(&entry["name"])),
+    );
+    let annotated = text(&object["metadata"]["annotations"]["kubectl.kubernetes.io/default-container"]);
+    let default = containers
+        .iter()
+        .find(|name| **name == annotated)
+        .or(containers.first())
+        .copied()
+        .unwrap_or_default();
+    match tool {
+        Tool::Shell(container) => {
+            let container = format!("--container={}", container.as_deref().unwrap_or(default));
+            run(&["exec", "-it", &name, &container, "--", "sh", "-c", SHELL])
+        }
+        Tool::Debug(image) => run(&[
+            "debug",
+            "-it",
+            &name,
+            &format!("--image={image}"),
+            &format!("--target={default}"),
+        ]),
+        Tool::Edit => run(&["edit", &name]),
+        Tool::PortForward(ports) => run(&Vec::from_iter(
+            ["port-forward", &name, "--"]
+                .into_iter()
+                .chain(ports.iter().map(String::as_str)),
+        )),
+    }
+}

@@ -1,0 +1,421 @@
+//! Server-side tables, with cells that are typed for filters and ages that advance without the server.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{Fields, Filter, Schema, Timestamp, ValueRef, filter::FieldType};
+use qd_kube_client::{List, TableColumn};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{
+    ObjectRef, Resource,
+    age::{self, format_age, parse_age},
+};
+
+/// The allowed difference between the server's age of an object and ours, for latency and clock skew.
+const AGE_TOLERANCE: Duration = Duration::from_secs(5);
+
+/// A row as the server sends it, without the metadata that is not stored.
+#[derive(Deserialize)]
+pub(crate) struct RawRow {
+    cells: Vec<Value>,
+    pub(crate) object: RawObject,
+    #[serde(skip, default = "age::now")]
+    received: Timestamp,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct RawObject {
+    pub(crate) metadata: Metadata,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Metadata {
+    pub(crate) name: String,
+    pub(crate) namespace: String,
+    pub(crate) uid: String,
+    pub(crate) resource_version: String,
+    pub(crate) creation_timestamp: Option<String>,
+}
+
+/// The meaning of a column's cells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ColumnType {
+    /// Any text.
+    Text,
+    /// A number.
+    Number,
+    /// `1/2`, whose value is the fraction.
+    Ratio,
+    /// `3 (5m ago)`, whose value is the count.
+    Restarts,
+    /// A duration, which usually advances with time.
+    Age,
+}
+
+/// A column of a [`Table`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Column {
+    /// The server's heading, in lower case.
+    pub title: String,
+    /// The name in filters and JSON, such as `last_seen`.
+    pub field: String,
+    /// The meaning of its cells.
+    pub column_type: ColumnType,
+    /// Whether kubectl shows it only with `-o wide`. Such columns come last.
+    pub is_wide: bool,
+    /// The index among the server's cells; `None` for the namespace.
+    source: Option<usize>,
+}
+
+impl Column {
+    fn new(definition: &TableColumn, source: Option<usize>, resource: &Resource) -> Column {
+        let (title, is_built_in) = (definition.name.to_lowercase(), resource.is_built_in());
+        let column_type = match (&*title, &*definition.data_type) {
+            (_, "integer" | "number") => ColumnType::Number,
+            ("age", _) | (_, "date") => ColumnType::Age,
+            ("last seen" | "first seen", _) if resource.name == "events" => ColumnType::Age,
+            ("last schedule" | "duration", _) if is_built_in => ColumnType::Age,
+            ("ready" | "completions", _) if is_built_in => ColumnType::Ratio,
+            ("restarts", _) if is_built_in => ColumnType::Restarts,
+            _ => ColumnType::Text,
+        };
+        let field = title
+            .replace("(s)", "s")
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        Column {
+            title,
+            field,
+            column_type,
+            is_wide: definition.priority > 0,
+            source,
+        }
+    }
+}
+
+/// How well an object is doing, judged by its cells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RowHealth {
+    /// No cell shows a problem.
+    Ok,
+    /// It has completed successfully.
+    Finished,
+    /// It is starting, terminating or not fully ready, or is a warning event.
+    Warning,
+    /// It has crashed or cannot start.
+    Failing,
+}
+
+impl RowHealth {
+    /// Returns the value of the `health` field.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            RowHealth::Ok => "ok",
+            RowHealth::Finished => "finished",
+            RowHealth::Warning => "warning",
+            RowHealth::Failing => "failing",
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Cell {
+    /// The part that does not change with time.
+    text: Box<str>,
+    /// The start of an age that is shown in place of the text, or after it if there is one.
+    since: Option<Timestamp>,
+}
+
+/// One object of a [`Table`].
+#[derive(Debug)]
+pub struct Row {
+    /// `NAMESPACE/NAME`, which orders rows as the server does. The namespace may be empty.
+    pub key: Box<str>,
+    /// The object's UID; empty for kinds that the server computes.
+    pub uid: Box<str>,
+    /// The object's creation time.
+    pub created: Option<Timestamp>,
+    /// Its health.
+    pub health: RowHealth,
+    cells: Box<[Cell]>,
+}
+
+impl Row {
+    /// Returns the namespace, which is empty for a cluster-wide object.
+    pub fn namespace(&self) -> &str {
+        self.key.split_once('/').unwrap_or_default().0
+    }
+
+    /// Returns the object's name.
+    pub fn name(&self) -> &str {
+        self.key.split_once('/').unwrap_or_default().1
+    }
+
+    /// Returns a cell as kubectl would print it at `now`. It may contain control characters.
+    pub fn text(&self, column: usize, now: Timestamp) -> String {
+        match self.cells.get(column) {
+            Some(Cell {
+                text,
+                since: Some(since),
+            }) if text.is_empty() => format_age(now.since(*since)),
+            Some(Cell {
+                text,
+                since: Some(since),
+            }) => format!("{text} ({} ago)", format_age(now.since(*since))),
+            cell => cell.map(|cell| cell.text.to_string()).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the most bytes that [`Row::text`] needs at any time.
+    pub fn max_len(&self, column: usize) -> usize {
+        self.cells.get(column).map_or(0, |cell| match cell.since {
+            None => cell.text.len(),
+            Some(_) if cell.text.is_empty() => "2y364d".len(),
+            Some(_) => cell.text.len() + " (9m59s ago)".len(),
+        })
+    }
+}
+
+/// The objects of one kind in one context.
+#[derive(Debug, Clone)]
+pub struct Table {
+    /// The context that the rows came from.
+    pub context: String,
+    /// Their kind.
+    pub resource: Arc<Resource>,
+    /// The columns. A table of several namespaces starts with the namespace.
+    pub columns: Vec<Column>,
+    /// The rows, ordered by key. Successive tables share the unchanged ones.
+    pub rows: Vec<Arc<Row>>,
+}
+
+impl Table {
+    pub(crate) fn new(context: &str, resource: Arc<Resource>, list: List<RawRow>, has_namespace: bool) -> Table {
+        let namespace = TableColumn {
+            name: "Namespace".to_owned(),
+            ..TableColumn::default()
+        };
+        let mut columns = Vec::from_iter(has_namespace.then(|| Column::new(&namespace, None, &resource)));
+        let all = list
+            .columns
+            .iter()
+            .enumerate()
+            .map(|(index, column)| Column::new(column, Some(index), &resource));
+        let (wide, default): (Vec<_>, Vec<_>) = all.partition(|column| column.is_wide);
+        columns.extend(default.into_iter().chain(wide));
+        let mut table = Table {
+            context: context.to_owned(),
+            resource,
+            columns,
+            rows: Vec::new(),
+        };
+        table.rows = list
+            .items
+            .into_iter()
+            .map(|raw| Arc::new(table.convert(&raw)))
+            .collect();
+        table.rows.sort_by(|a, b| a.key.cmp(&b.key));
+        table
+    }
+
+    pub(crate) fn apply(&mut self, raw: &RawRow, is_deleted: bool) {
+        let row = self.convert(raw);
+        match (self.rows.binary_search_by(|known| known.key.cmp(&row.key)), is_deleted) {
+            (Ok(index), false) => self.rows[index] = Arc::new(row),
+            (Err(index), false) => self.rows.insert(index, Arc::new(row)),
+            (Ok(index), true) => drop(self.rows.remove(index)),
+            (Err(_), true) => {}
+        }
+    }
+
+    fn convert(&self, raw: &RawRow) -> Row {
+        let metadata = &raw.object.metadata;
+        let created = metadata.creation_timestamp.as_deref().and_then(age::parse_time);
+        let source_text = |field: &str| {
+            let column = self.columns.iter().find(|column| column.field == field);
+            column
+                .and_then(|column| raw.cells.get(column.source?)?.as_str())
+                .unwrap_or_default()
+        };
+        let is_job_running = !matches!(source_text("status"), "" | "Complete");
+        let cell = |column: &Column| {
+            let text = column
+                .source
+                .map_or_else(|| metadata.namespace.clone(), |index| cell_text(raw.cells.get(index)));
+            let (fixed, age) = match column.column_type {
+                ColumnType::Age if column.field != "duration" || is_job_running => ("", &*text),
+                ColumnType::Restarts => text.trim_end_matches(" ago)").split_once(" (").unwrap_or_default(),
+                _ => ("", ""),
+            };
+            let since =
+                parse_age(age).map(|age| start_of(age, raw.received, created.filter(|_| column.field == "age")));
+            Cell {
+                text: if since.is_some() { fixed } else { &text }.into(),
+                since,
+            }
+        };
+        Row {
+            key: format!("{}/{}", metadata.namespace, metadata.name).into(),
+            uid: metadata.uid.as_str().into(),
+            created,
+            health: health(
+                &self.resource,
+                source_text("status"),
+                source_text("ready"),
+                source_text("type"),
+            ),
+            cells: self.columns.iter().map(cell).collect(),
+        }
+    }
+
+    /// Returns the identity of a row's object, for a command.
+    pub fn object(&self, row: &Row) -> ObjectRef {
+        ObjectRef {
+            context: self.context.clone(),
+            resource: Arc::clone(&self.resource),
+            namespace: row.namespace().to_owned(),
+            name: row.name().to_owned(),
+            uid: row.uid.to_string(),
+        }
+    }
+
+    /// Returns the fields for filters: the columns, `name`, `namespace` and `health`.
+    pub fn schema(&self) -> Schema {
+        let common = Schema::empty()
+            .with("name", FieldType::Keyword, "the object's name")
+            .with("namespace", FieldType::Keyword, "the object's namespace")
+            .with("health", FieldType::Keyword, "ok, finished, warning or failing");
+        self.columns.iter().fold(common, |schema, column| {
+            let (field_type, doc) = match column.column_type {
+                ColumnType::Text if column.field == "message" => (FieldType::Text, ""),
+                ColumnType::Text => (FieldType::Keyword, ""),
+                ColumnType::Number | ColumnType::Restarts => (FieldType::Number, "a number"),
+                ColumnType::Ratio => (FieldType::Number, "a fraction from 0 to 1"),
+                ColumnType::Age => (FieldType::Duration, "a duration such as 5m"),
+            };
+            schema.with(column.field.clone(), field_type, doc)
+        })
+    }
+
+    /// Returns a row as input for a filter that is evaluated at `now`.
+    pub fn fields<'a>(&'a self, row: &'a Row, now: Timestamp) -> RowFields<'a> {
+        RowFields {
+            columns: &self.columns,
+            row,
+            now,
+        }
+    }
+
+    /// Applies the terms, order and limit of `filter` to `rows` of this table.
+    pub fn select(&self, rows: &mut Vec<Arc<Row>>, filter: &Filter, now: Timestamp) {
+        let filter = filter.at(now);
+        rows.retain(|row| filter.matches(&self.fields(row, now)));
+        if !filter.sort().is_empty() {
+            rows.sort_by(|a, b| filter.compare(&self.fields(a, now), &self.fields(b, now)));
+        }
+        rows.truncate(
+            filter
+                .limit()
+                .and_then(|limit| limit.try_into().ok())
+                .unwrap_or(usize::MAX),
+        );
+    }
+}
+
+/// Formats a cell as kubectl does, which cuts a text at its first line break.
+fn cell_text(value: Option<&Value>) -> String {
+    match value {
+        None | Some(Value::Null) => String::new(),
+        Some(Value::String(text)) => match text.split_once(['\n', '\r', '\x0c']) {
+            Some((first, _)) => format!("{first}..."),
+            None => text.clone(),
+        },
+        Some(other) => other.to_string(),
+    }
+}
+
+/// Returns the start of an age that the server rounded down. `created` is exact, if it agrees with the server.
+fn start_of(age: Duration, received: Timestamp, created: Option<Timestamp>) -> Timestamp {
+    let agrees = |created: &Timestamp| {
+        let own = received.since(*created);
+        parse_age(&format_age(own.saturating_sub(AGE_TOLERANCE))) <= Some(age)
+            && age <= own + AGE_TOLERANCE
+            && *created <= received
+    };
+    created.filter(agrees).unwrap_or(received.before(age))
+}
+
+fn parse_ratio(text: &str) -> Option<f64> {
+    // A job without a completion count shows `0/1 of 3`.
+    let (part, whole) = text.split(' ').next()?.split_once('/')?;
+    let (part, whole): (u32, u32) = (part.parse().ok()?, whole.parse().ok()?);
+    Some(if whole == 0 {
+        1.0
+    } else {
+        f64::from(part) / f64::from(whole)
+    })
+}
+
+fn health(resource: &Resource, status: &str, ready: &str, event_type: &str) -> RowHealth {
+    let is_initializing = status.strip_prefix("Init:").and_then(parse_ratio).is_some();
+    match status.split(',').next().unwrap_or_default() {
+        "Completed" | "Complete" | "Succeeded" => RowHealth::Finished,
+        "Pending" | "ContainerCreating" | "PodInitializing" | "SchedulingGated" | "Terminating" => RowHealth::Warning,
+        "NotReady" if resource.is("pods") => RowHealth::Warning,
+        "Failed" | "Error" | "NotReady" | "Unknown" | "Lost" => RowHealth::Failing,
+        _ if resource.is("pods") && status != "Running" && !is_initializing => RowHealth::Failing,
+        _ if ready == "False" || parse_ratio(ready).is_some_and(|ratio| ratio < 1.0) => RowHealth::Warning,
+        _ if resource.name == "events" && event_type == "Warning" => RowHealth::Warning,
+        _ => RowHealth::Ok,
+    }
+}
+
+/// A [`Row`] as input for a filter.
+#[derive(Debug, Clone, Copy)]
+pub struct RowFields<'a> {
+    columns: &'a [Column],
+    row: &'a Row,
+    now: Timestamp,
+}
+
+impl Fields for RowFields<'_> {
+    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        let Some((column, cell)) = self
+            .columns
+            .iter()
+            .zip(&self.row.cells)
+            .find(|(column, _)| column.field == name)
+        else {
+            return Some(ValueRef::Str(match name {
+                "name" => self.row.name(),
+                "namespace" => self.row.namespace(),
+                "health" => self.row.health.as_str(),
+                _ => return None,
+            }));
+        };
+        Some(match column.column_type {
+            ColumnType::Text => ValueRef::Str(&cell.text),
+            ColumnType::Number | ColumnType::Restarts => ValueRef::Float(cell.text.parse().ok()?),
+            ColumnType::Ratio => ValueRef::Float(parse_ratio(&cell.text)?),
+            ColumnType::Age => ValueRef::Duration(
+                cell.since
+                    .map(|since| self.now.since(since))
+                    .or_else(|| parse_age(&cell.text))?,
+            ),
+        })
+    }
+
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        self.row.cells.iter().any(|cell| found(&cell.text))
+    }
+
+    fn time(&self) -> Option<Timestamp> {
+        match self.field("last_seen") {
+            Some(ValueRef::Duration(age)) => Some(self.now.before(age)),
+            _ => self.row.created,
+        }
+    }
+}

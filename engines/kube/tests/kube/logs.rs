@@ -1,0 +1,116 @@
+//! Log locations and following.
+
+use qd_kube_client::{Error, LogLocation};
+use serde_json::{Value, json};
+
+use crate::server::{DEADLINE, Response, Server, ok, status};
+
+fn pod(state: &str, restarts: u32) -> Response {
+    ok(&json!({
+        "metadata": {"name": "web", "uid": "1", "annotations": {"kubectl.kubernetes.io/default-container": "app"}},
+        "spec": {"containers": [{"name": "proxy"}, {"name": "app"}]},
+        "status": {"containerStatuses": [{"name": "app", "restartCount": restarts, "state": Value::from_iter([(state, json!({}))])}]},
+    }))
+}
+
+fn lines(entries: &[(&str, &str)]) -> String {
+    entries
+        .iter()
+        .map(|(second, text)| format!("2026-01-31T12:00:{second}Z {text}\n"))
+        .collect()
+}
+
+async fn copy(server: &Server, location: &str) -> Result<String, Error> {
+    let location = LogLocation {
+        kubeconfig: server.config().kubeconfig,
+        ..location.parse().unwrap()
+    };
+    let mut out = Vec::new();
+    tokio::time::timeout(DEADLINE, location.copy_to(&mut out))
+        .await
+        .unwrap()?;
+    Ok(String::from_utf8(out).unwrap())
+}
+
+#[test]
+fn locations_round_trip() {
+    let text = "kube://shop/web-0/app?context=arn:aws:eks/a%26b&kubeconfig=/my%20dir/a:/b&previous";
+    let location: LogLocation = text.parse().unwrap();
+    assert_eq!(location.context.as_deref(), Some("arn:aws:eks/a&b"));
+    assert_eq!(
+        (location.to_string(), location.label()),
+        (text.to_owned(), "web-0/app (previous)".to_owned())
+    );
+    for invalid in [
+        "kube://a",
+        "kube://a/",
+        "kube://a/../b",
+        "kube://a/b/c/d",
+        "kube://a/b?x=1",
+        "kube://a/b?context=%4",
+    ] {
+        assert!(invalid.parse::<LogLocation>().is_err(), "{invalid}");
+    }
+}
+
+#[tokio::test]
+async fn a_log_continues_across_a_disconnect_and_a_restart_without_duplicates_or_gaps() {
+    let server = Server::start();
+    server.route(
+        "previous=true",
+        [Response::Complete(200, lines(&[("02", "c"), ("03", "last words")]))],
+    );
+    server.route(
+        "follow=true",
+        [
+            Response::Broken(lines(&[("01.1", "a"), ("01.5", "same"), ("01.5", "same")]) + "2026-01-31T12:00:01.5Z sa"),
+            Response::Broken(lines(&[
+                ("01.1", "a"),
+                ("01.5", "same"),
+                ("01.5", "same"),
+                ("01.5", "same"),
+                ("02", "c"),
+            ])),
+            Response::Complete(200, lines(&[("04", ""), ("05", "again")])),
+        ],
+    );
+    let states = [
+        pod("waiting", 0),
+        pod("running", 0),
+        status(503, ""),
+        pod("running", 0),
+        pod("running", 1),
+        status(404, ""),
+    ];
+    server.route("/pods/web ", states);
+    let text = copy(&server, "kube://shop/web").await.unwrap();
+    assert!(
+        text.starts_with("2026-01-31T12:00:01.100000000Z stdout F a\n"),
+        "{text}"
+    );
+    let messages = Vec::from_iter(text.lines().map(|line| line.split_once(" F ").unwrap().1));
+    assert_eq!(messages, ["a", "same", "same", "same", "c", "last words", "", "again"]);
+    assert_eq!(
+        server
+            .requests("container=app&timestamps=true&follow=true&sinceTime=2026-01-31T12:00:01Z")
+            .len(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_log_that_cannot_be_read_is_an_error() {
+    let server = Server::start();
+    server.route("/pods/web ", [pod("running", 0)]);
+    server.route("/log?", [status(403, "pods/log")]);
+    assert!(matches!(
+        copy(&server, "kube://shop/gone").await,
+        Err(Error::NotFound(_))
+    ));
+    assert!(matches!(
+        copy(&server, "kube://shop/web").await,
+        Err(Error::Forbidden(_))
+    ));
+    let error = copy(&server, "kube://shop/web/db").await.unwrap_err().to_string();
+    assert_eq!(error, "container `db` not found in pod web (known: proxy, app)");
+}

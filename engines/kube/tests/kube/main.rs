@@ -1,0 +1,8 @@
+//! The client and the engine against a scripted API server. `tests/real/kube_pane.py` uses a real one.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod client;
+mod engine;
+mod logs;
+mod server;
