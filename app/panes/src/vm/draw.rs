@@ -3,7 +3,7 @@
 use qd_kit::{Canvas, Cursor, Focus, indent, row_at};
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
-use qd_vm_host::LifecycleState;
+use qd_vm_host::{LifecycleState, linux};
 
 use super::{Context, VmView, stats};
 
@@ -36,7 +36,14 @@ impl VmView {
     /// Returns why the guest is not running. The keys get their own line if one row of `width` is not enough.
     fn notice(&self, width: u16) -> Option<(String, Role)> {
         let state = self.state(&self.current);
-        let reason = qd_os::text::escape_line(&state.reason().unwrap_or_default());
+        let status = match state {
+            LifecycleState::Ended(_) => self.console().and_then(|console| linux::exit_status(&console.instance)),
+            _ => None,
+        };
+        let reason = status
+            .map(|status| format!("exit status {status}"))
+            .or_else(|| state.reason());
+        let reason = qd_os::text::escape_line(&reason.unwrap_or_default());
         let stopped = |next| {
             let (cause, keys) = (
                 format!("{}: {reason}", state.as_str()),

@@ -46,6 +46,7 @@ pub(crate) const KIND: PaneKind = PaneKind {
     has_handover_state: true,
     has_control_socket: true,
     drain_order: None,
+    needs_confirmation: |spec| spec.args.contains_key("image"),
     ..PaneKind::new("vm", "a microVM with its console, metrics and snapshots", open)
 };
 

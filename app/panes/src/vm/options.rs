@@ -102,6 +102,10 @@ pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, String> {
     let config = value("kernel").map(|_| quick_config(value, &base));
     let source = match (value("config"), &config, value("snapshot")) {
         (Some(_), Some(_), _) => return Err("the `config` and `kernel` options cannot be used together".to_owned()),
+        // The option only marks the initrd that `qd vm run --image` has built.
+        _ if value("image").is_some() && value("initrd").and(value("kernel")).is_none() => {
+            return Err("a layout cannot boot an image; use the command `qd vm run --image IMAGE`".to_owned());
+        }
         (Some(file), ..) => Source::File(base.join(file).display().to_string()),
         (_, Some(config), _) => Source::Config(Box::new(config.config()?)),
         (.., Some(dir)) => Source::Snapshot(base.join(dir), split_list(value("net"))),
@@ -170,6 +174,7 @@ mod tests {
         assert!(parse(&spec(&[("kernel", "k"), ("config", "c")])).is_err());
         assert!(parse(&spec(&[("kernel", "k"), ("cpus", "no")])).is_err());
         assert!(parse(&spec(&[("config", "c"), ("id", "a b")])).is_err());
+        assert!(parse(&spec(&[("image", "alpine")])).is_err());
         if Demo::new().is_ok() {
             let o = parse(&spec(&[])).unwrap();
             assert!(o.starts_when_shown && !o.spec.start && o.spec.id == "demo");

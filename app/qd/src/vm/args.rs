@@ -7,7 +7,7 @@ use qd_vm_host::{OnReboot, QuickConfig};
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum VmCommand {
-    /// Run a microVM from a Firecracker JSON configuration, or from a kernel and drives.
+    /// Run a microVM from a Firecracker JSON configuration, a kernel and drives, or an OCI image.
     ///
     /// Inside a session it opens in a pane. Elsewhere, or with --headless, this terminal is its serial console until
     /// the guest exits. Ctrl-] shuts the guest down.
@@ -77,30 +77,31 @@ pub(crate) struct LinuxArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(group = clap::ArgGroup::new("guest").multiple(true))]
 pub(crate) struct RunArgs {
     /// VM configuration in Firecracker's JSON format
     #[arg(short, long, value_name = "FILE", conflicts_with_all = ["kernel", "initrd", "drive", "net", "cpus", "memory", "append"])]
     pub(crate) config_file: Option<PathBuf>,
     /// Kernel to boot, an ELF vmlinux or a bzImage
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", group = "guest")]
     pub(crate) kernel: Option<PathBuf>,
     /// Initial RAM disk
     #[arg(long, value_name = "FILE", requires = "kernel")]
     pub(crate) initrd: Option<PathBuf>,
     /// Drive image, read-only with :ro; repeatable. Without an initrd, the first is the root device
-    #[arg(long, value_name = "FILE[:ro]", requires = "kernel")]
+    #[arg(long, value_name = "FILE[:ro]", requires = "guest")]
     pub(crate) drive: Vec<String>,
     /// Host tap device for a network interface; repeatable
-    #[arg(long, value_name = "TAP", requires = "kernel")]
+    #[arg(long, value_name = "TAP", requires = "guest")]
     pub(crate) net: Vec<String>,
     /// Number of vCPUs (default: 1)
-    #[arg(long, value_name = "N", requires = "kernel")]
+    #[arg(long, value_name = "N", requires = "guest")]
     pub(crate) cpus: Option<String>,
-    /// Guest memory, such as 512M or 1G; a bare number is MiB (default: 128M)
-    #[arg(short, long, value_name = "SIZE", requires = "kernel")]
+    /// Guest memory, such as 512M or 1G; a bare number is MiB (default: 128M, or enough for the image)
+    #[arg(short, long, value_name = "SIZE", requires = "guest")]
     pub(crate) memory: Option<String>,
     /// Extra kernel command-line arguments
-    #[arg(long, value_name = "WORDS", requires = "kernel", allow_hyphen_values = true)]
+    #[arg(long, value_name = "WORDS", requires = "guest", allow_hyphen_values = true)]
     pub(crate) append: Option<String>,
     /// VM name (default: vm)
     #[arg(long)]
@@ -113,6 +114,9 @@ pub(crate) struct RunArgs {
     pub(crate) on_reboot: OnReboot,
     #[command(flatten)]
     pub(crate) place: PlacementArgs,
+    #[cfg(feature = "container")]
+    #[command(flatten)]
+    pub(crate) image: super::image::ImageArgs,
 }
 
 impl RunArgs {

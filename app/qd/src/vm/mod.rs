@@ -2,8 +2,12 @@
 
 mod args;
 mod firecracker;
+#[cfg(feature = "container")]
+mod image;
 mod jail;
 mod manage;
+#[cfg(feature = "container")]
+mod pipes;
 mod run;
 mod terminal;
 
@@ -16,6 +20,8 @@ use crate::{Failure, cli::Cli, control};
 
 pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
     match c {
+        #[cfg(feature = "container")]
+        VmCommand::Run(a) if a.image.reference.is_some() => image::boot(cli, *a),
         VmCommand::Run(a) => run::run(cli, &a),
         VmCommand::Demo(p) => run::demo(cli, &p),
         VmCommand::Linux(a) => run::linux(cli, a),

@@ -24,8 +24,8 @@ use super::{
 use crate::{Failure, cli::Cli, connect, pane, print_stderr};
 
 /// How long a guest may take to shut down before it is killed.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn open_pane(cli: &Cli, place: &PlacementArgs, settings: &[(&str, Option<String>)]) -> Result<(), Failure> {
     pane::open(cli, "vm", settings, None, place.direction.as_deref())
@@ -58,6 +58,11 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
             config.map_or(Ok(()), |c| boot(vm, c))
         });
     }
+    open_machine_pane(cli, a, None)
+}
+
+/// Opens the pane that the arguments describe. `image` names the image that the initrd was built from.
+pub(super) fn open_machine_pane(cli: &Cli, a: &RunArgs, image: Option<&str>) -> Result<(), Failure> {
     let paths = |all: &[String]| -> Result<Option<String>, Failure> {
         let all: Result<Vec<String>, Failure> = all.iter().map(|p| absolute_path(Path::new(p))).collect();
         Ok(pane::list_setting(&all?, ","))
@@ -77,6 +82,7 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
             (a.on_reboot == OnReboot::Restart).then(|| "restart".to_owned()),
         ),
         ("id", a.id.clone()),
+        ("image", image.map(str::to_owned)),
         ("api-sock", path(a.api_sock.as_ref())?),
     ];
     open_pane(cli, &a.place, &settings)
@@ -110,6 +116,8 @@ pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
         api_sock: None,
         on_reboot: OnReboot::Stop,
         place: a.place,
+        #[cfg(feature = "container")]
+        image: Default::default(),
     };
     run(cli, &arguments)
 }
@@ -144,7 +152,7 @@ pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
     })
 }
 
-fn boot(instance: &Instance, file: ConfigFile) -> Result<(), Failure> {
+pub(super) fn boot(instance: &Instance, file: ConfigFile) -> Result<(), Failure> {
     instance
         .configure_from(file)
         .and_then(|()| instance.act(Action::Start))
@@ -159,15 +167,36 @@ fn headless(
     api_sock: Option<&Path>,
     begin: impl FnOnce(&Instance) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    let settings = |id: &str| Settings {
+        on_reboot,
+        ..Settings::new(id, Arc::new(|| ()))
+    };
+    with_instance(id, settings, api_sock, async |instance| {
+        begin(instance)?;
+        serve(instance, &hint(instance)).await
+    })
+}
+
+pub(super) fn hint(instance: &Instance) -> String {
+    format!(
+        "{}: press Ctrl-] to shut down the guest, twice to kill it",
+        instance.id()
+    )
+}
+
+/// Creates an instance in this process, and serves its sockets during `work`. `settings` gets the name that was free.
+pub(super) fn with_instance(
+    id: &str,
+    settings: impl FnOnce(&str) -> Settings,
+    api_sock: Option<&Path>,
+    work: impl AsyncFnOnce(&Arc<Instance>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let runtime = runtime()?;
     runtime.block_on(async {
         let dir = sockets()?;
         let fail = |e: std::io::Error| Failure::failed(format!("{}: {e}", dir.display()));
         let (id, path, listener) = names::enter(&dir, id).map_err(fail)?;
-        let instance = Instance::new(Settings {
-            on_reboot,
-            ..Settings::new(&id, Arc::new(|| ()))
-        });
+        let instance = Instance::new(settings(&id));
         let _own = Api::serve(&path, listener, &instance, Paths::Ours, api::PAYLOAD).map_err(fail)?;
         let _api = api_sock
             .map(|p| {
@@ -175,12 +204,7 @@ fn headless(
                     .map_err(|e| Failure::failed(format!("cannot bind the API socket {}: {e}", p.display())))
             })
             .transpose()?;
-        begin(&instance)?;
-        serve(
-            &instance,
-            &format!("{id}: press Ctrl-] to shut down the guest, twice to kill it"),
-        )
-        .await
+        work(&instance).await
     })
 }
 

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::Instance;
+
 /// The warning for a host on which [`qd_vm::Host::emulates_guest_kernel`] holds.
 pub const EMULATED_KERNEL: &str =
     "this KVM emulates guest kernels, so stock Linux crashes while booting; `qd vm demo` works";
@@ -57,6 +59,18 @@ pub fn find_kernel(chosen: Option<&Path>) -> Result<PathBuf, LinuxError> {
         Ok(_) => Ok(path),
         Err(source) => Err(LinuxError::Unreadable { path, source }),
     }
+}
+
+/// Returns the exit status that the init of an OCI image sent last, as `ESC ] 7770 ; x NNNN BEL`.
+/// Meaningful only after the machine has stopped.
+pub fn exit_status(instance: &Instance) -> Option<u8> {
+    const PREFIX: &str = "\x1b]7770;x";
+    // Leaves room for the kernel's last messages.
+    const TAIL_BYTES: u16 = 256;
+    let console = &instance.output()?.console;
+    let tail = console.read(console.end().saturating_sub(TAIL_BYTES.into()), TAIL_BYTES.into());
+    let tail = String::from_utf8_lossy(&tail.bytes);
+    tail.rsplit_once(PREFIX)?.1.split_once('\x07')?.0.parse().ok()
 }
 
 /// Returns whether this is an x86-64 ELF file that names no dynamic loader.
