@@ -208,7 +208,7 @@ fn pull(args: &RunArgs, reference: &str) -> Result<Image, Failure> {
 fn config(args: &RunArgs) -> Result<Config, Failure> {
     if args.publish_all || !args.publish.is_empty() {
         return Err(failure(
-            "publishing ports is unsupported: the container shares the host's network, so its ports are already open there",
+            "publishing ports is unsupported: with --network host (the default), a container's ports are the host's",
         ));
     }
     let mut config = Config::default();

@@ -25,6 +25,13 @@ pub(crate) fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
+/// Covers the version 1 hierarchies with a read-only version 2 one, in the caller's own mount namespace.
+///
+/// An ordinary user has no cgroup in either. libcontainer continues without one only under version 2.
+pub(crate) fn mount_unified_view() -> Result<(), Error> {
+    rustix::mount::mount("cgroup2", ROOT, "cgroup2", rustix::mount::MountFlags::RDONLY, None).context("mount cgroup2")
+}
+
 /// Returns whether a systemd instance manages cgroups for this user.
 pub(crate) fn has_systemd(is_rootless: bool) -> bool {
     let has_user_bus = || std::env::var_os("XDG_RUNTIME_DIR").is_some_and(|dir| Path::new(&dir).join("bus").exists());
@@ -150,7 +157,7 @@ impl Cgroup {
         ] {
             if limit.is_some_and(|limit| self.number(v1, v2).is_none_or(|active| active > limit)) {
                 return Err(Error::run(format!(
-                    "cannot apply the {controller} limit: that cgroup controller is missing or not delegated to this user"
+                    "cannot apply the {controller} limit: the cgroup controller is missing or not delegated"
                 )));
             }
         }

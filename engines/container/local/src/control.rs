@@ -14,7 +14,7 @@ use rustix::{
 use crate::{
     Container, Error, Network, State, Store, cgroup,
     error::IoContext,
-    process::{Process, is_rootless, kill_by_mount, wait_until},
+    process::{Process, create_mount_namespace, is_rootless, kill_by_mount, wait_until},
     protocol::MonitorClient,
     rootfs, runtime,
 };
@@ -183,7 +183,13 @@ impl Store {
     pub fn exec(&self, key: &str, command: &[String], tty: bool) -> Result<std::convert::Infallible, Error> {
         let container = self.running(key, "run a command in")?;
         if is_rootless() {
-            active_process(&container, "run a command in")?.join_user_namespace()?;
+            let process = active_process(&container, "run a command in")?;
+            process.join_namespace("user")?;
+            if !cgroup::is_unified() {
+                create_mount_namespace()?;
+                process.join_namespace("cgroup")?;
+                cgroup::mount_unified_view()?;
+            }
         }
         let uses_systemd = container.run.as_ref().is_some_and(|run| run.uses_systemd);
         let mut exec = runtime::command(&container, &self.bundle(&container.id), uses_systemd);

@@ -32,7 +32,8 @@ fn check_name(kind: &str, name: &str, max_length: usize) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Invalid(format!(
-        "invalid {kind} `{name}`: expected up to {max_length} letters, digits, `_`, `.` and `-`, starting with a letter or digit"
+        "invalid {kind} `{name}`: expected up to {max_length} letters, digits, `_`, `.` and `-`, \
+         starting with a letter or digit"
     )))
 }
 
@@ -74,8 +75,8 @@ impl Store {
         Ok(())
     }
 
-    /// Unpacks the image if necessary and records a container, without starting it. The default name is the image's with
-    /// a random suffix.
+    /// Unpacks the image if necessary and records a container, without starting it. The default name is the image's
+    /// with a random suffix.
     ///
     /// # Errors
     /// As [`Self::validate`], and when the name is in use or the image has no such user or no command.

@@ -3,9 +3,9 @@
 //! A [`Store`] is a directory. Its methods block, and any number of processes may use it at once. A `key` is a
 //! container's name, its ID or a unique prefix of that.
 //!
-//! Each running container has a monitor: the current executable, started as `container monitor`. It holds the overlay in
-//! a mount namespace of its own, calls the runtime, writes the log and records the exit. Without root it first enters a
-//! user namespace in which the user is root. Readers never trust a record whose monitor is gone; they check the process.
+//! Each running container has a monitor: the current executable, started as `container monitor`. It holds the overlay
+//! in a mount namespace of its own, calls the runtime, writes the log and records the exit. Without root it first
+//! enters a user namespace in which the user is root. If a monitor is gone, readers check the recorded process instead.
 //!
 //! # Format 1
 //!

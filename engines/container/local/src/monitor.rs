@@ -15,7 +15,6 @@ use std::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::{Errno, retry_on_intr},
-    mount::MountPropagationFlags,
     process::WaitOptions,
     thread::UnshareFlags,
 };
@@ -111,16 +110,18 @@ impl Store {
         let network_target = network_target.filter(|_| network != Network::Host);
         match pid_target.as_ref().or(network_target.as_ref()) {
             _ if !is_rootless => {}
-            Some(target) => target.join_user_namespace()?,
+            Some(target) => target.join_namespace("user")?,
             None => process::create_user_namespace()?,
         }
-        let downstream = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
-        process::unshare(UnshareFlags::NEWNS)
-            .and_then(|()| rustix::mount::mount_change("/", downstream))
-            .context("create a mount namespace (it needs CAP_SYS_ADMIN or unrestricted user namespaces)")?;
+        process::create_mount_namespace()?;
+        let uses_systemd = cgroup::has_systemd(is_rootless);
+        if is_rootless && !cgroup::is_unified() {
+            process::unshare(UnshareFlags::NEWCGROUP).context("create a cgroup namespace")?;
+            cgroup::mount_unified_view()?;
+        }
         Ok(Placement {
             is_rootless,
-            uses_systemd: cgroup::has_systemd(is_rootless),
+            uses_systemd,
             pid_target: pid_target.map(|target| target.pid),
             network_target: network_target.map(|target| target.pid),
             network,

@@ -8,15 +8,16 @@ use std::{
 
 use qd_core::{Clock, RealClock, Timestamp};
 use rustix::{
+    mount::MountPropagationFlags,
     process::{Pid, PidfdFlags, Signal},
-    thread::{LinkNameSpaceType, UnshareFlags},
+    thread::UnshareFlags,
 };
 
 use crate::{Container, Error, error::IoContext};
 
 /// The names of signals 1 to 31 on x86-64 and aarch64.
-const SIGNAL_NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP \
-    TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+const SIGNAL_NAMES: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT \
+    STOP TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
 /// `SIGRTMIN` as Docker and glibc number it.
 const FIRST_REALTIME_SIGNAL: i32 = 34;
 const LAST_SIGNAL: i32 = 64;
@@ -114,11 +115,11 @@ impl Process {
         }
     }
 
-    /// Joins the user namespace of a rootless container. The caller must have one thread.
-    pub(crate) fn join_user_namespace(&self) -> Result<(), Error> {
-        let operation = "join the container's user namespace";
-        let namespace = File::open(format!("/proc/{}/ns/user", self.pid)).context(operation)?;
-        rustix::thread::move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::User)).context(operation)
+    /// Joins the namespace `/proc/PID/ns/KIND`. The caller must have one thread.
+    pub(crate) fn join_namespace(&self, kind: &str) -> Result<(), Error> {
+        let operation = format!("join the container's {kind} namespace");
+        let namespace = File::open(format!("/proc/{}/ns/{kind}", self.pid)).context(&operation)?;
+        rustix::thread::move_into_link_name_space(namespace.as_fd(), None).context(&operation)
     }
 }
 
@@ -145,6 +146,14 @@ pub(crate) fn unshare(flags: UnshareFlags) -> rustix::io::Result<()> {
     }
 }
 
+/// Creates a mount namespace that follows the host's mounts and keeps its own private.
+pub(crate) fn create_mount_namespace() -> Result<(), Error> {
+    let downstream = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
+    unshare(UnshareFlags::NEWNS)
+        .and_then(|()| rustix::mount::mount_change("/", downstream))
+        .context("create a mount namespace (it needs CAP_SYS_ADMIN or unrestricted user namespaces)")
+}
+
 /// Creates a user namespace whose root is the current user. The caller must have one thread.
 pub(crate) fn create_user_namespace() -> Result<(), Error> {
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
@@ -162,7 +171,7 @@ pub(crate) fn create_user_namespace() -> Result<(), Error> {
     })
 }
 
-/// Continues in a child with its own session, default signal actions and no inherited descriptors beyond the first three.
+/// Continues in a child with its own session, default signal actions and only the standard streams open.
 ///
 /// The process must have one thread and must not own further descriptors.
 #[allow(unsafe_code)]

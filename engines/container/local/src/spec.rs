@@ -8,12 +8,13 @@ use serde_json::{Value, json};
 use crate::{Config, Container, Error, Network, cgroup, rootfs, seccomp};
 
 /// All capabilities, in the kernel's order.
-const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE \
-    NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO SYS_CHROOT SYS_PTRACE \
-    SYS_PACCT SYS_ADMIN SYS_BOOT SYS_NICE SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG MKNOD LEASE AUDIT_WRITE AUDIT_CONTROL \
-    SETFCAP MAC_OVERRIDE MAC_ADMIN SYSLOG WAKE_ALARM BLOCK_SUSPEND AUDIT_READ PERFMON BPF CHECKPOINT_RESTORE";
-const DEFAULT_CAPABILITIES: &str = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP NET_BIND_SERVICE NET_RAW \
-    SYS_CHROOT MKNOD AUDIT_WRITE SETFCAP";
+const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP \
+    LINUX_IMMUTABLE NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO \
+    SYS_CHROOT SYS_PTRACE SYS_PACCT SYS_ADMIN SYS_BOOT SYS_NICE SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG MKNOD LEASE \
+    AUDIT_WRITE AUDIT_CONTROL SETFCAP MAC_OVERRIDE MAC_ADMIN SYSLOG WAKE_ALARM BLOCK_SUSPEND AUDIT_READ PERFMON BPF \
+    CHECKPOINT_RESTORE";
+const DEFAULT_CAPABILITIES: &str = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP NET_BIND_SERVICE \
+    NET_RAW SYS_CHROOT MKNOD AUDIT_WRITE SETFCAP";
 const MASKED_PATHS: &str = "/proc/acpi /proc/asound /proc/interrupts /proc/kcore /proc/keys /proc/latency_stats \
     /proc/sched_debug /proc/scsi /proc/timer_list /proc/timer_stats /sys/devices/virtual/powercap /sys/firmware";
 const READ_ONLY_PATHS: &str = "/proc/bus /proc/fs /proc/irq /proc/sys /proc/sysrq-trigger";
@@ -72,8 +73,11 @@ fn has_recursive_read_only() -> bool {
     (numbers.next(), numbers.next()) >= (Some(5), Some(12))
 }
 
+fn mount(destination: &str, kind: &str, source: &str, options: &str) -> Value {
+    json!({"destination": destination, "type": kind, "source": source, "options": words(options)})
+}
+
 fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Value> {
-    let mount = |destination: &str, kind: &str, source: &str, options: &str| json!({"destination": destination, "type": kind, "source": source, "options": words(options)});
     let terminal_group = if placement.is_rootless { "" } else { "gid=5" };
     let terminals = format!("nosuid noexec newinstance ptmxmode=0666 mode=0620 {terminal_group}");
     let label = cgroup::label(&container.id);
@@ -90,7 +94,8 @@ fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Va
     } else {
         mount("/sys", "sysfs", "sysfs", "nosuid noexec nodev ro")
     });
-    if !placement.is_rootless {
+    // libcontainer cannot mount version 1 hierarchies from inside another container's PID namespace.
+    if !placement.is_rootless && placement.pid_target.is_none() {
         mounts.push(mount("/sys/fs/cgroup", "cgroup", "cgroup", "nosuid noexec nodev ro"));
     }
     let config = &container.config;
