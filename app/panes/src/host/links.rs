@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_host_discovery::{LogSource, Service, ServiceKind};
-use qd_host_model::{HostState, Process, Protocol};
+use qd_host_model::{HostState, Process, Protocol, container_id, short_container_id};
 use qd_host_tables::Item;
 use qd_kit::{ActionSpec, PaneEvent};
 use qd_mux::PaneSpec;
@@ -142,7 +142,17 @@ impl HostView {
         Some(spec.hint("logs").disabled(self.live_blocker()))
     }
 
-    /// Returns the panes about the whole machine: the kernel's log, disk latency, and an interface's packets.
+    fn selected_container<'a>(&'a self, cx: &'a Context) -> Option<&'a str> {
+        let item = cx.selected()?;
+        let cgroup = match item {
+            Item::Finding(finding) => finding.cgroup.as_deref(),
+            Item::Cgroup(cgroup) => Some(&*cgroup.path),
+            _ => None,
+        };
+        (cgroup.and_then(container_id)).or_else(|| process_of(item, self.state()?)?.info.container_id())
+    }
+
+    /// Returns the panes for the kernel's log, disk latency, the selection's container, and an interface's packets.
     pub(super) fn machine_actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         let rule = match cx.selected() {
             Some(Item::Finding(finding)) => finding.rule.as_str(),
@@ -154,6 +164,14 @@ impl HostView {
         kernel.hint = KERNEL_RULES.contains(&rule).then_some("kernel log");
         let block = open("block".to_owned(), "probe", &[("probe", "block")]);
         let mut all = vec![kernel, spec_or_reason("", "trace the latency of all disks", block)];
+        if let Some(id) = self.selected_container(cx).map(short_container_id) {
+            let container = open(
+                "containers".to_owned(),
+                "container",
+                &[("filter", &format!("id:{id}*"))],
+            );
+            all.push(spec_or_reason("O", "open its container", container).hint("container"));
+        }
         if let Some(Item::Interface(interface)) = cx.selected() {
             let options = [("probe", "xdp"), ("interface", &interface.name)];
             let packets = open(format!("xdp {}", interface.name), "probe", &options);
@@ -194,6 +212,11 @@ impl HostView {
         let offers = match service.kind {
             ServiceKind::Etcd => vec![Some(store("etcd"))],
             ServiceKind::Pd | ServiceKind::Tikv => vec![Some(store("pd"))],
+            ServiceKind::Containers if ["dockerd", "podman"].contains(&name) => {
+                let socket = endpoint.map(|path| format!("unix://{path}")).unwrap_or_default();
+                let action = open("containers".to_owned(), "container", &[("endpoint", &socket)]);
+                vec![Some(("open its containers".to_owned(), action)), logs]
+            }
             ServiceKind::Firecracker | ServiceKind::Containers => vec![logs],
             ServiceKind::Http => vec![traffic, proxy_to("reverse")],
             ServiceKind::Database => vec![logs, proxy_to("opaque")],

@@ -14,7 +14,9 @@ use qd_ui::{ResolvedTheme, Role, fit};
 use unicode_width::UnicodeWidthStr;
 
 use super::{
-    Context, LogView, histogram, show_error,
+    Context, LogView,
+    containers::cri_message,
+    histogram, show_error,
     sources::exit_message,
     text::{from_column, relative, split_at_matches, value_text},
     view_state::TimeDisplay,
@@ -82,6 +84,8 @@ struct Gutter {
     /// The style of each source colour. Empty with a single source.
     source_styles: Vec<Style>,
     has_marks: bool,
+    /// The width of the containers' labels, or 0 with a single source.
+    label_width: usize,
     width: u16,
     /// The origin of relative times.
     origin: Option<Timestamp>,
@@ -202,7 +206,10 @@ impl LogView {
                 ..style
             }),
         };
+        let label_widths = self.feeds.labels.values().map(|label| label.width());
+        let label_width = label_widths.max().filter(|_| has_sources).unwrap_or(0);
         Gutter {
+            label_width: label_width.min(usize::from(self.body_size.cols / 4)),
             source_styles: SOURCE_COLORS.iter().filter(|_| has_sources).map(source_style).collect(),
             has_marks,
             width: u16::from(has_sources)
@@ -247,12 +254,10 @@ impl LogView {
         if self.wraps() {
             let (text_width, mut used) = (usize::from(area.w.saturating_sub(gutter.width).max(1)), 0);
             let overflows = |row: &Row| {
-                used += sanitize(&row.text())
-                    .iter()
-                    .map(|chunk| chunk.text.width())
-                    .sum::<usize>()
-                    .div_ceil(text_width)
-                    .max(1);
+                let text = row.text();
+                let (prefix, text) = self.line_parts(row, &text, gutter);
+                let width: usize = sanitize(text).iter().map(|chunk| chunk.text.width()).sum();
+                used += (prefix.width() + width).div_ceil(text_width).max(1);
                 used > usize::from(area.h)
             };
             first = screen.rows[..=screen.at]
@@ -268,7 +273,7 @@ impl LogView {
             self.drawn_rows.push((rest.y, row.pos));
             let base = canvas.theme.style(severity_role(row.level));
             self.draw_gutter(canvas, rest, row, gutter, base);
-            let height = self.draw_text(canvas, indent(rest, gutter.width), row, base, index == screen.at);
+            let height = self.draw_text(canvas, indent(rest, gutter.width), row, gutter, index == screen.at);
             if index == screen.at && focus == Focus::Focused && !self.nav.is_following {
                 canvas.theme.highlight(canvas.frame, Rect { h: height, ..rest });
             }
@@ -314,8 +319,33 @@ impl LogView {
         }
     }
 
+    /// Returns the prefix and the text to show. A container's line gets its label and time instead of the CRI prefix.
+    fn line_parts<'t>(&self, row: &Row, text: &'t str, gutter: &Gutter) -> (String, &'t str) {
+        let Some((label, message)) = self.feeds.labels.get(&row.pos.source).zip(cri_message(text)) else {
+            return (String::new(), text);
+        };
+        let mut prefix = String::new();
+        if let Some(time) = row.time.filter(|_| self.layout.times == TimeDisplay::Hidden) {
+            prefix = format!("{:.8} ", time.time_of_day(&gutter.zone));
+        }
+        if gutter.label_width > 0 {
+            // The names of replicas differ at their ends.
+            let label = plain(label);
+            let label = from_column(&label, label.width().saturating_sub(gutter.label_width)).0;
+            prefix += &format!("{label:0$} ", gutter.label_width);
+        }
+        (prefix, message)
+    }
+
     /// Returns a line's text, or its columns, as styled spans with the search matches highlighted.
-    fn spans(&self, row: &Row, theme: &ResolvedTheme, base: Style, is_selected: bool) -> Vec<(String, Style)> {
+    fn spans(
+        &self,
+        row: &Row,
+        gutter: &Gutter,
+        theme: &ResolvedTheme,
+        base: Style,
+        is_selected: bool,
+    ) -> Vec<(String, Style)> {
         let match_style = theme.style(if is_selected {
             Role::SearchCurrent
         } else {
@@ -340,7 +370,9 @@ impl LogView {
         };
         let text = row.text();
         if self.layout.columns.is_empty() || row.continues {
-            return styled(&text).collect();
+            let (prefix, text) = self.line_parts(row, &text, gutter);
+            let prefix = Some((prefix, theme.style(Role::TextDim))).filter(|(prefix, _)| !prefix.is_empty());
+            return prefix.into_iter().chain(styled(text)).collect();
         }
         let (parsed, mut spans) = (row.parse(&text), Vec::new());
         for column in &self.layout.columns {
@@ -355,14 +387,15 @@ impl LogView {
     }
 
     /// Returns the number of rows that the line took.
-    fn draw_text(&self, canvas: &mut Canvas<'_>, area: Rect, row: &Row, base: Style, is_selected: bool) -> u16 {
+    fn draw_text(&self, canvas: &mut Canvas<'_>, area: Rect, row: &Row, gutter: &Gutter, is_selected: bool) -> u16 {
+        let base = canvas.theme.style(severity_role(row.level));
         let (theme, mut x, mut y) = (canvas.theme, area.x, area.y);
         let mut skip = if self.layout.is_wrapped || !self.layout.columns.is_empty() {
             0
         } else {
             self.nav.left_column
         };
-        'spans: for (span, style) in self.spans(row, theme, base, is_selected) {
+        'spans: for (span, style) in self.spans(row, gutter, theme, base, is_selected) {
             let (mut text, skipped) = from_column(&span, skip);
             skip = skip.saturating_sub(skipped);
             while !text.is_empty() {

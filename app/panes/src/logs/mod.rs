@@ -4,6 +4,7 @@
 //! Log text reaches the screen only through `sanitize` or `plain`.
 
 mod actions;
+mod containers;
 mod draw;
 #[cfg(feature = "search")]
 mod haystack;
@@ -44,7 +45,7 @@ const TEMPLATE: PaneTemplate = PaneTemplate {
         Field::new(
             "path",
             FieldKind::Path,
-            "A file, directory, glob or URL: /var/log/*.log, docker://web, journal://nginx, ssh://host/path. Default: the machine's logs",
+            "A file, directory, glob or URL: /var/log/*.log, container://web, kube://default/web-0, journal://nginx, ssh://host/path. Default: the machine's logs",
         ),
         Field::new(
             "filter",

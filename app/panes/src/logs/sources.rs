@@ -1,6 +1,6 @@
 //! Opens sources: paths, the output of programs, and the records of other panes.
 
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use qd_core::Overflow;
 use qd_kit::{PaneEvent, format::plural};
@@ -9,16 +9,20 @@ use qd_logs_view::{LineNumber, Live, Options, SourceState, View, is_location, pl
 use qd_mux::{Action, PaneSpec};
 use tokio::{runtime::Handle, task::JoinSet};
 
-use super::{Context, Fallible, LogView, NO_LINE, navigate::Navigation, publish::Publisher, view_state::add_filter};
+use super::{
+    Context, Fallible, LogView, NO_LINE, containers, navigate::Navigation, publish::Publisher, view_state::add_filter,
+};
 
 const MAX_LIVE_RECORDS: usize = 100_000;
 const MAX_QUEUED_RECORDS: usize = 2000;
 const BATCH_RECORDS: usize = 1000;
 
-/// The tasks that copy other panes' records into the view. Dropping it stops them.
+/// The tasks that copy other panes' records and containers' logs into the view. Dropping it stops them.
 pub(super) struct Feeds {
-    runtime: Handle,
-    tasks: JoinSet<()>,
+    pub(super) runtime: Handle,
+    pub(super) tasks: JoinSet<()>,
+    /// The names of the containers, by source ID.
+    pub(super) labels: BTreeMap<u32, String>,
 }
 
 impl Feeds {
@@ -90,6 +94,7 @@ pub(super) fn open_all(locations: &[String], options: &Options, runtime: &Handle
     let mut feeds = Feeds {
         runtime: runtime.clone(),
         tasks: JoinSet::new(),
+        labels: BTreeMap::new(),
     };
     for location in locations {
         open_one(&view, location, &mut feeds)?;
@@ -100,6 +105,10 @@ pub(super) fn open_all(locations: &[String], options: &Options, runtime: &Handle
 /// Opens a path or URL and returns the number of new sources. `pane://NAME` is the channel of the engine pane, or of
 /// a pipeline's `pane` sink, with that name.
 fn open_one(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<usize> {
+    if let Some((id, label)) = containers::open(view, location, feeds)? {
+        feeds.labels.insert(id, label);
+        return Ok(1);
+    }
     match location.strip_prefix("pane://") {
         Some("") => Err("missing pane name: expected pane://NAME".into()),
         Some(name) => {
@@ -194,11 +203,13 @@ impl LogView {
         };
         self.reported_exits.push(source.id);
         let message = plain(&exit_message(source).unwrap_or_default());
-        cx.report(if message.contains("exit status 0") {
-            Ok(message)
-        } else {
-            Err(message)
-        });
+        cx.report(
+            if message.contains("exit status 0") || message.ends_with(containers::END_OF_LOG) {
+                Ok(message)
+            } else {
+                Err(message)
+            },
+        );
     }
 
     /// Opens the selected line in the user's editor.
@@ -219,6 +230,13 @@ impl LogView {
 
     /// Opens a shell in the directory, in the container or on the host of the selected line's source.
     pub(super) fn open_shell(&self, cx: &mut Context) {
+        if self
+            .nav
+            .cursor
+            .is_some_and(|pos| self.feeds.labels.contains_key(&pos.source))
+        {
+            return cx.error("press s in the containers or Kubernetes pane for a shell in this container");
+        }
         let name = self
             .nav
             .cursor

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_host_discovery::ContainerNames;
 use qd_host_model::{FindingEvent, HostState, Sample};
 use qd_host_rules::Detector;
 use qd_host_sampler::Sampler;
@@ -19,6 +20,7 @@ const UPTIME_TICK: Duration = Duration::from_millis(10);
 pub(super) struct Sampling {
     sampler: Sampler,
     detector: Detector,
+    containers: ContainerNames,
     /// The time that the samples must span. Without one they never end.
     duration: Option<Duration>,
     /// The uptime of the first sample.
@@ -32,6 +34,7 @@ impl Sampling {
         Self {
             sampler: Sampler::default(),
             detector: Detector::default(),
+            containers: ContainerNames::default(),
             duration,
             start: None,
             last: None,
@@ -64,7 +67,10 @@ impl Iterator for Sampling {
         }
         let (started, sample) = (Instant::now(), Arc::new(self.sampler.sample()));
         self.start.get_or_insert(sample.uptime);
-        let events = self.detector.update(&sample);
+        self.containers.update(&sample);
+        let events = self
+            .detector
+            .update_with_containers(&sample, &|id| self.containers.get(id));
         let previous = self.last.replace((Arc::clone(&sample), started));
         let state = HostState {
             sample,

@@ -211,7 +211,8 @@ impl ReadingArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ViewArgs {
-    /// Files, directories, `-`, `docker://name`, `journal://[unit]` or `ssh://host/path` (default: this host's logs)
+    /// Files, directories, `-`, `container://name`, `docker://name`, `kube://namespace/pod[/container]`,
+    /// `journal://[unit]` or `ssh://host/path` (default: this host's logs)
     pub(crate) paths: Vec<String>,
     /// Show only entries that match this filter
     #[arg(short, long, value_name = "FILTER")]
