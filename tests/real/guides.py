@@ -161,6 +161,8 @@ class Reader:
 def check_mention(command: str) -> None:
     """Checks that the subcommands and long flags of a command in running text exist."""
     words = command.split(" -- ")[0].split()[1:]
+    if words[0] == "oci":
+        return  # Its help comes from qd-oci, which is built separately.
     path, text = [], session.qd("--help")
     for word in words:
         is_action = path == ["action"] and re.fullmatch("[a-z-]+", word)
