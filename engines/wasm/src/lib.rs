@@ -1,1 +1,62 @@
-//! The shared WebAssembly engine, with its compilation cache and limits.
+//! The process's one WebAssembly engine, with its compilation caches and limits.
+//!
+//! [`load`] compiles a file on a thread of its own. Create a store on [`engine`], give it a [`Limiter`], call
+//! `epoch_deadline_async_yield_and_update`, and run the guest inside [`preemptible`].
+//!
+//! # Cache format
+//!
+//! An entry is the file `v1-SOURCE-ENGINE.cwasm`. SOURCE is the SHA-256 of the program, and ENGINE identifies the
+//! wasmtime version, its settings and the CPU. The file holds wasmtime's artifact, then the little-endian CRC-32C of
+//! the file name and the artifact. Any entry may be deleted at any time.
+
+mod compile;
+mod disk_cache;
+mod epoch;
+mod limiter;
+
+use std::{io, path::PathBuf, sync::LazyLock};
+
+pub use compile::{Program, load};
+pub use disk_cache::default_cache_dir;
+pub use epoch::preemptible;
+pub use limiter::{Limiter, MemoryLimitError};
+use wasmtime::{Config, Engine};
+
+/// Native stack that a guest may use.
+const GUEST_STACK_BYTES: usize = 1 << 20;
+
+/// The guest's stack plus space for host calls. Under 2 MiB, so that it never occupies a transparent huge page.
+const FIBER_STACK_BYTES: usize = 1792 << 10;
+
+/// An error in creating the engine or loading a program.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The engine or one of its threads could not be created.
+    #[error("cannot start the WebAssembly engine: {0}")]
+    Engine(String),
+    /// The program's file could not be read.
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, #[source] io::Error),
+    /// The file is in neither the binary nor the text format.
+    #[error("not a WebAssembly module or component")]
+    NotWasm,
+    /// The program is malformed or needs a disabled feature.
+    #[error("invalid WebAssembly: {0}")]
+    Invalid(String),
+}
+
+/// Returns the engine, which the first call creates.
+pub fn engine() -> Result<&'static Engine, Error> {
+    static ENGINE: LazyLock<Result<Engine, String>> = LazyLock::new(|| {
+        let mut config = Config::new();
+        config
+            .epoch_interruption(true)
+            .max_wasm_stack(GUEST_STACK_BYTES)
+            .async_stack_size(FIBER_STACK_BYTES);
+        let engine = Engine::new(&config).map_err(|error| format!("{error:#}"))?;
+        epoch::start_ticker(engine.clone()).map_err(|error| error.to_string())?;
+        Ok(engine)
+    });
+    ENGINE.as_ref().map_err(|error| Error::Engine(error.clone()))
+}

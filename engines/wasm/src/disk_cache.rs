@@ -1,0 +1,119 @@
+//! Compiled code on disk. Every failure is a cache miss.
+
+use std::{
+    fs::{self, File, Metadata},
+    hash::{DefaultHasher, Hash, Hasher},
+    io::{self, Read, Write},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use wasmtime::{Engine, Module, Precompiled, component::Component};
+
+use crate::Program;
+
+const MAX_CACHE_BYTES: u64 = 1 << 30;
+const MAX_CACHE_FILES: usize = 1024;
+const SUFFIX: &str = ".cwasm";
+
+/// Returns `$XDG_CACHE_HOME/quarterdeck/wasm`, by default below `~/.cache`, or `None` without either variable.
+pub fn default_cache_dir() -> Option<PathBuf> {
+    let absolute = |name| {
+        std::env::var_os(name)
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute())
+    };
+    let base = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")))?;
+    Some(base.join("quarterdeck/wasm"))
+}
+
+/// The cache entry of one program.
+pub(crate) struct DiskEntry<'a> {
+    dir: &'a Path,
+    name: String,
+}
+
+/// Entries are native code, so they are trusted only if no other user can have written them.
+fn is_private(metadata: &Metadata) -> bool {
+    metadata.uid() == rustix::process::geteuid().as_raw() && metadata.mode() & 0o022 == 0
+}
+
+impl<'a> DiskEntry<'a> {
+    pub(crate) fn new(dir: &'a Path, engine: &Engine, source_hash: &[u8]) -> Self {
+        let mut hasher = DefaultHasher::new();
+        engine.precompile_compatibility_hash().hash(&mut hasher);
+        let source = String::from_iter(source_hash.iter().map(|byte| format!("{byte:02x}")));
+        Self {
+            dir,
+            name: format!("v1-{source}-{:016x}{SUFFIX}", hasher.finish()),
+        }
+    }
+
+    fn checksum(&self, artifact: &[u8]) -> [u8; 4] {
+        crc32c::crc32c_append(crc32c::crc32c(self.name.as_bytes()), artifact).to_le_bytes()
+    }
+
+    #[allow(unsafe_code)]
+    pub(crate) fn load(&self, engine: &Engine) -> Option<Program> {
+        if !is_private(&self.dir.metadata().ok()?) {
+            return None;
+        }
+        let mut file = File::open(self.dir.join(&self.name)).ok()?;
+        file.metadata()
+            .ok()
+            .filter(|metadata| is_private(metadata) && metadata.len() <= MAX_CACHE_BYTES)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).ok()?;
+        let (artifact, _) = bytes
+            .split_last_chunk()
+            .filter(|(artifact, sum)| self.checksum(artifact) == **sum)?;
+        let _evicted_earlier = file.set_modified(SystemTime::now());
+        // SAFETY: Only this user can have written the file, and the checksum shows that these are the bytes that
+        // `store` got from wasmtime for this name. They are copied, so a later change of the file has no effect.
+        unsafe {
+            match Engine::detect_precompiled(artifact)? {
+                Precompiled::Module => Module::deserialize(engine, artifact).ok().map(Program::Module),
+                Precompiled::Component => Component::deserialize(engine, artifact).ok().map(Program::Component),
+            }
+        }
+    }
+
+    /// Writes the entry without `fsync`, since the checksum detects a torn file.
+    pub(crate) fn store(&self, program: &Program) -> io::Result<()> {
+        qd_os::private::create_dir_all(self.dir)?;
+        if !is_private(&self.dir.metadata()?) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let artifact = match program {
+            Program::Module(module) => module.serialize(),
+            Program::Component(component) => component.serialize(),
+        };
+        let artifact = artifact.map_err(|error| io::Error::other(error.to_string()))?;
+        // With this suffix, the leftover of a killed process is evicted like any entry.
+        let mut file = tempfile::Builder::new().suffix(SUFFIX).tempfile_in(self.dir)?;
+        file.write_all(&artifact)?;
+        file.write_all(&self.checksum(&artifact))?;
+        file.persist(self.dir.join(&self.name))?;
+        self.evict()
+    }
+
+    /// Deletes the least recently used entries that exceed the limits.
+    fn evict(&self) -> io::Result<()> {
+        let entries = fs::read_dir(self.dir)?.flatten().filter_map(|entry| {
+            let metadata = entry.metadata().ok()?;
+            let is_entry = entry.file_name().to_str()?.ends_with(SUFFIX);
+            is_entry.then_some((metadata.modified().ok()?, metadata.len(), entry.path()))
+        });
+        let mut entries = Vec::from_iter(entries);
+        entries.sort_unstable();
+        let mut total = 0;
+        for (index, (_, size, path)) in entries.iter().rev().enumerate() {
+            total += size;
+            if total > MAX_CACHE_BYTES || index >= MAX_CACHE_FILES {
+                let _already_evicted = fs::remove_file(path);
+            }
+        }
+        Ok(())
+    }
+}
