@@ -1,1 +1,54 @@
-//! Containers that run without a daemon.
+//! `qd container run` without a runtime. tests/real/container_run.py runs containers.
+
+use crate::harness::House;
+
+#[test]
+fn invalid_settings_are_refused_before_the_image_is_read() {
+    let house = House::new();
+    house.file("vars", "# comment\nA=1\nsecret value\n");
+    for (flags, expected) in [
+        ("-p 80:80", "publishing ports is unsupported"),
+        ("--network bridge", "unsupported network `bridge`"),
+        ("--pid host", "unsupported --pid `host`"),
+        ("-v data:/data", "named volumes are unsupported"),
+        ("-v ./missing:/data", "cannot mount ./missing: No such file"),
+        ("-v .:data", "must be absolute"),
+        ("-v .:/data:z", "supported options are ro and rw"),
+        ("-v .:/a -v /:/a/", "duplicate mount point /a"),
+        ("--name ../x", "invalid name `../x`"),
+        ("--hostname a/b", "invalid host name"),
+        ("-w tmp", "invalid working directory"),
+        ("--cap-add FLY", "invalid capability `FLY`"),
+        ("--memory 1k", "the minimum is 6m"),
+        ("--cpus NaN", "invalid CPU limit"),
+        ("-e =x", "invalid --env"),
+        ("--env-file vars", "vars:3: invalid variable"),
+        ("-it", "not a TTY"),
+        ("--runtime ./missing", "runtime `./missing` not found"),
+    ] {
+        let line = format!("container run {flags} --pull never app true");
+        let error = house.fails(&Vec::from_iter(line.split(' ')), 125);
+        assert!(
+            error.contains(expected) && !error.contains("secret"),
+            "{flags}: {error}"
+        );
+    }
+}
+
+#[test]
+fn flags_after_the_image_belong_to_the_command() {
+    let house = House::new().env("QD_OCI", "/bin/false");
+    let line = "container run --pull never app sh -p 1 --help -l -s --config x";
+    let error = house.fails(&Vec::from_iter(line.split(' ')), 125);
+    assert!(error.contains("library/app"), "{error}");
+}
+
+#[test]
+fn an_explicit_runtime_never_falls_back() {
+    let house = House::new().env("QD_OCI", "/missing/qd-oci");
+    let error = house.fails(&["container", "run", "--pull", "never", "app"], 125);
+    assert!(
+        error.contains("invalid QD_OCI: runtime `/missing/qd-oci` not found"),
+        "{error}"
+    );
+}
