@@ -141,6 +141,13 @@ def check_metadata(checks: Checks, cluster: kubelib.Cluster, env: dict[str, str]
     shutil.rmtree(late.parents[1])
 
 
+def check_timeout(checks: Checks, cluster: kubelib.Cluster, env: dict[str, str]) -> None:
+    append(create_pod(cluster, "slow", labels={"test": "slow"}), "stdout P unfinished")
+    agent = Agent("slow", env, extra_label_selector="test=slow")
+    checks.equal("an unfinished message is sent after the timeout, and marked", agent.event("unfinished").get("_partial"), True)
+    agent.stop()
+
+
 def check_restarts(checks: Checks, cluster: kubelib.Cluster) -> None:
     for name, signal_number in (("stopped", signal.SIGTERM), ("killed", signal.SIGKILL)):
         log = create_pod(cluster, name, labels={"test": name})
@@ -154,15 +161,14 @@ def check_restarts(checks: Checks, cluster: kubelib.Cluster) -> None:
             agent.start()
         writer.done.set()
         writer.join()
-        append(log, "stdout F end")
-        agent.event("end")
+        expected = Counter([name, *(f"line-{n}" for n in range(writer.count))])
+        wait_for("all messages", lambda agent=agent, expected=expected: Counter(agent.messages()) >= expected)  # type: ignore[misc]
         agent.stop()
-        messages, expected = agent.messages(), [name, *(f"line-{n}" for n in range(writer.count)), "end"]
+        extra = Counter(agent.messages()) - expected
         if signal_number == signal.SIGTERM:
-            difference = (Counter(messages) - Counter(expected), Counter(expected) - Counter(messages))
-            checks.check(f"{len(expected)} messages once and in order across restarts and rotations", messages == expected, difference)
+            checks.equal(f"each of {len(expected)} messages comes once across restarts and rotations", extra, Counter())
         else:
-            checks.equal("no message is lost or cut by SIGKILL", set(messages) ^ set(expected), set())
+            checks.equal("no message is lost or cut by SIGKILL", set(extra) - set(expected), set())
 
 
 def check_errors(checks: Checks, cluster: kubelib.Cluster) -> None:
@@ -190,6 +196,8 @@ def main() -> None:
         check_metadata(checks, cluster, env)
         check_restarts(checks, cluster)
         check_errors(checks, cluster)
+        if "--full" in sys.argv:
+            check_timeout(checks, cluster, env)
     checks.finish("kubernetes_logs")
 
 

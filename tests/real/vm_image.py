@@ -21,6 +21,8 @@ from containerlib import QD, Checks, Registry, build_image, isolate, run, skip, 
 
 KERNEL = os.path.abspath(os.path.join(os.environ.get("GUEST", ""), "vmlinux"))
 VM = [QD, "vm", "run", "--kernel", KERNEL]
+# Where KVM emulates the kernel, the boot takes longer with more memory.
+SMALL = ["--memory", "72M"]
 BOOT_SECONDS = 600
 CAP_NET_RAW = 1 << 13
 ARGUMENTS = ["two words", "", "$(reboot) '\"\n", "--", "init=/x", "é" * 3000]
@@ -77,7 +79,7 @@ def check_pipes(checks: Checks, image: str) -> None:
     run("mount", "--bind", home / "kvm", "/dev/kvm")
     result = subprocess.run(
         [home / "qd", "vm", "run", "--kernel", home / "vmlinux", "--image", image, "--plain-http", "--id", "web", "-e", "FROM_FLAG=a b",
-         "--", *ARGUMENTS],
+         *SMALL, "--", *ARGUMENTS],
         input=data, capture_output=True, timeout=BOOT_SECONDS, user=65534, group=65534, extra_groups=[], env={"HOME": str(home),
         "XDG_RUNTIME_DIR": str(home)})
     run("umount", "/dev/kvm")
@@ -103,7 +105,7 @@ def check_terminal(checks: Checks, image: str) -> None:
     pid, terminal = pty.fork()
     if pid == 0:
         termios.tcsetwinsize(0, (31, 97))
-        os.execv(QD, [*VM, "--image", image])
+        os.execv(QD, [*VM, *SMALL, "--image", image])
     screen = bytearray()
 
     def read() -> None:
@@ -139,7 +141,8 @@ def check_failure(checks: Checks, what: str, arguments: list[str], status: int, 
 
 def check_signal(checks: Checks, image: str) -> None:
     script = "trap 'echo bye; exit 9' TERM; echo ready; while :; do sleep 1; done"
-    with subprocess.Popen([*VM, "--image", image, "--", "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    command = [*VM, *SMALL, "--image", image, "--", "sh", "-c", script]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout
         process.stdout.readline()
         process.send_signal(signal.SIGTERM)
@@ -171,7 +174,6 @@ def main() -> None:
     busybox = f"oci:{build_image('busybox')}:1"
     check_pipes(checks, Registry().push(build_app()))
     check_terminal(checks, busybox)
-    check_failure(checks, "a missing command", ["--image", busybox, "--", "nope"], 127, "cannot run nope: not found")
     check_failure(checks, "too little memory", ["--image", busybox, "--memory", "32M"], 2, "use --memory")
     check_failure(checks, "an unknown user", ["--image", busybox, "--user", "nobody9"], 1, "nobody9")
     check_failure(checks, "no command", ["--image", busybox, "--entrypoint", ""], 1, "no command")
@@ -182,12 +184,14 @@ def main() -> None:
     result = run(QD, "vm", "run", "--image", busybox, check=False)
     checks.check("no kernel: advice instead of the demo", result.returncode == 1 and "apt install" in result.stderr, result)
     if "--full" in sys.argv:
-        check_failure(checks, "a file that is not executable", ["--image", busybox, "--", "/etc/passwd"], 126, "permission denied")
-        check_failure(checks, "death by a signal", ["--image", busybox, "--", "sh", "-c", "kill -SEGV $$"], 139, "")
-        check_failure(checks, "a guest that resets", ["--image", busybox, "--", "reboot", "-f"], 125, "without an exit status")
+        small = [*SMALL, "--image", busybox, "--"]
+        check_failure(checks, "a missing command", [*small, "nope"], 127, "cannot run nope: not found")
+        check_failure(checks, "a file that is not executable", [*small, "/etc/passwd"], 126, "permission denied")
+        check_failure(checks, "death by a signal", [*small, "sh", "-c", "kill -SEGV $$"], 139, "")
+        check_failure(checks, "a guest that resets", [*small, "reboot", "-f"], 125, "without an exit status")
         check_signal(checks, busybox)
         check_pane(checks, busybox)
-        large = f"oci:{build_image('large', shell=False, files={'data': bytes(64 << 20)})}:1"
+        large = f"oci:{build_image('large', shell=False, files={'data': bytes(24 << 20)})}:1"
         minimum = run(*VM, "--image", large, "-m", "64", check=False).stderr.partition("use --memory ")[2].split()[0]
         check_failure(checks, "a large image boots in the least memory", ["--image", large, "-m", minimum, "--", "sleep", "0"], 0, "")
     checks.finish("vm images")

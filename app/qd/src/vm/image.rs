@@ -159,18 +159,23 @@ pub(super) fn boot(cli: &Cli, mut args: RunArgs) -> Result<(), Failure> {
         match status {
             Some(0) => Ok(()),
             Some(status) => Err(Failure::new(status, "")),
-            None => Err(early_stop(instance)),
+            None => Err(early_stop(instance, is_emulated)),
         }
     })
 }
 
 /// Describes a machine that stopped before its command did.
-fn early_stop(instance: &Instance) -> Failure {
+fn early_stop(instance: &Instance, is_emulated: bool) -> Failure {
     match instance.life() {
         LifecycleState::Ended(StopReason::Stopped) => Failure::new(KILLED, ""),
         state => {
             let reason = state.reason().unwrap_or_else(|| state.as_str().to_owned());
-            let advice = "--append loglevel=7 shows the kernel's messages";
+            let advice =
+                if is_emulated && !matches!(state, LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff)) {
+                    linux::EMULATED_KERNEL
+                } else {
+                    "--append loglevel=7 shows the kernel's messages"
+                };
             Failure::new(
                 GUEST_FAILED,
                 format!("the VM stopped without an exit status: {reason}; {advice}"),

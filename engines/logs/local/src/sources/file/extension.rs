@@ -18,8 +18,7 @@ pub trait Extension: Debug + Send + Sync {
     /// of `finalizers` is dropped.
     fn decode(&mut self, path: &Path, file_id: (u64, u64), lines: &Lines, finalizers: Finalizers) -> LogBatch;
 
-    /// Returns the events that were held back too long. Called about once a second or more while all files are at
-    /// their end.
+    /// Returns the events that were held back too long. Called at least once a second while all files are at their end.
     fn expire(&mut self) -> Vec<LogBatch>;
 
     /// Returns the events to send before the source stops.
