@@ -1,10 +1,23 @@
 //! `qd pod`.
 
+mod run;
+
 use crate::{Failure, cli::Cli};
 
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct PodArgs {}
+pub(crate) struct PodArgs {
+    #[command(subcommand)]
+    command: PodCommand,
+}
 
-pub(crate) fn run(_: &Cli, _: &PodArgs) -> Result<(), Failure> {
-    Err(Failure::usage("unsupported"))
+#[derive(Debug, Clone, clap::Subcommand)]
+enum PodCommand {
+    /// Run the pods of Kubernetes manifests on this machine, without a cluster
+    Run(run::RunArgs),
+}
+
+pub(crate) fn run(cli: &Cli, args: &PodArgs) -> Result<(), Failure> {
+    match &args.command {
+        PodCommand::Run(args) => run::run(cli, args),
+    }
 }
