@@ -1,9 +1,9 @@
 //! Crash loops: the same command failing again and again under a supervisor.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use qd_core::{HumanDuration, Severity};
-use qd_host_model::{Culprit, ProcessExit, Sample};
+use qd_host_model::{Culprit, Process, ProcessExit, Sample};
 
 use crate::{
     observation::{Context, Observation, is_shell, label, seconds, start_time},
@@ -139,7 +139,16 @@ fn is_failure(exit: &ProcessExit, inner: Option<&ProcessExit>) -> bool {
         Some(inner) => inner.name.is_none() && !is_crash(inner),
         None => exit.lifetime.is_some_and(|it| it.as_secs_f64() < MIN_SUBSHELL_LIFETIME),
     };
-    !(was_stopped || is_predicate(exit) || inner.is_some_and(is_predicate) || is_subshell && is_condition)
+    // conmon passes on its container's status, and a fork of a Go program ends with 253 if it cannot run a program.
+    let is_helper = exit.name.as_deref() == Some("conmon") || exit.is_fork && exit.code == Some(253);
+    !(was_stopped || is_helper || is_predicate(exit) || inner.is_some_and(is_predicate) || is_subshell && is_condition)
+}
+
+/// Returns whether a process entered a container from outside. Its parent is a monitor, or a runtime that has exited.
+fn is_started_by_runtime(exit: &ProcessExit, parent: Option<&Arc<Process>>) -> bool {
+    let container = exit.process.as_ref().and_then(|process| process.info.container_id());
+    parent.is_some_and(|parent| CONTAINER_MONITORS.contains(&parent.info.name.as_str()))
+        || container.is_some() && container != parent.and_then(|parent| parent.info.container_id())
 }
 
 /// Returns whether a process was started in a container that is still running, as a health check is.
@@ -248,13 +257,13 @@ impl CrashLoops {
                 continue;
             };
             let inner = innermost_failure(&sample.exits[..index], exit);
-            let is_wrapped = sample.exits[index..].iter().any(|outer| outer.pid == ppid);
-            if is_wrapped || !is_failure(exit, inner) {
-                continue;
-            }
+            let outer = sample.exits[index..].iter().find(|outer| outer.pid == ppid);
             let parent = sample.process_by_pid(ppid);
             let parent = parent.or_else(|| context.interval.previous?.process_by_pid(ppid));
-            let is_container = parent.is_some_and(|parent| CONTAINER_MONITORS.contains(&parent.info.name.as_str()));
+            let is_container = is_started_by_runtime(exit, parent.or_else(|| outer?.process.as_ref()));
+            if outer.is_some() && !is_container || !is_failure(exit, inner) {
+                continue;
+            }
             if is_container && is_container_exec(sample, exit) {
                 continue;
             }

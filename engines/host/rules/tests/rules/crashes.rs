@@ -181,3 +181,18 @@ fn a_restarting_container_is_named_through_its_monitor() {
     let summary = &machine.expect("crash-loop", Some(102)).summary;
     assert_eq!(summary, "Crash loop: 3 exits with status 1 (container web)");
 }
+
+#[test]
+fn a_restarting_container_is_found_when_its_monitor_was_never_sampled() {
+    let mut machine = Simulation::new();
+    machine.wait(10);
+    machine.run(3, |machine, second| {
+        let exit = fail(machine, 100 + second, "app");
+        exit.ppid = Some(200 + second);
+        let process = Arc::make_mut(exit.process.as_mut().unwrap());
+        Arc::make_mut(&mut process.info).cgroup = Some(format!("/libpod-{}", "a".repeat(64)).into());
+        fail(machine, 200 + second, "conmon");
+    });
+    let summary = &machine.expect("crash-loop", Some(102)).summary;
+    assert_eq!(summary, "Crash loop: 3 exits with status 1 (container web)");
+}
