@@ -127,7 +127,7 @@ fn facts(object: &Value) -> Vec<Fact> {
         ],
         ": ",
     );
-    add("status", phase, status["phase"] == "Failed");
+    add("phase", phase, status["phase"] == "Failed");
     if metadata["deletionTimestamp"].is_string() {
         let finalizers = Vec::from_iter(array(&metadata["finalizers"]).iter().map(text)).join(", ");
         add("deletion", join(&["requested", &finalizers], "; waits for "), true);

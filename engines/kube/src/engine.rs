@@ -155,7 +155,7 @@ pub struct Snapshot {
     pub lacks_events: bool,
 }
 
-/// A command of a [`KubeEngine`].
+/// A command of a [`KubeEngine`]. Its effect on the snapshot is published before its reply.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Command {
@@ -202,8 +202,6 @@ impl Engine for KubeEngine {
                 request = cx.next() => {
                     let Some(request) = request else { return Ok(()) };
                     viewer.handle(request, &mut cx).await;
-                    publish_at = time::Instant::now();
-                    is_dirty = true;
                 }
                 change = next(&mut viewer.rows) => {
                     viewer.update_table(change, cx.now().wall);
@@ -215,9 +213,7 @@ impl Engine for KubeEngine {
                     is_dirty = true;
                 }
                 () = time::sleep_until(publish_at), if is_dirty => {
-                    let outage = viewer.snapshot.outage.as_ref();
-                    cx.set_health(outage.map_or_else(Health::healthy, |outage| Health::failing(outage.error.to_string())));
-                    cx.publish(viewer.snapshot.clone());
+                    viewer.publish(&cx);
                     (is_dirty, publish_at) = (false, time::Instant::now() + PUBLISH_INTERVAL);
                 }
             }
@@ -286,7 +282,14 @@ impl Viewer {
                 });
             }
         }
+        self.publish(cx);
         reply.send(Ok(Reply::Done));
+    }
+
+    fn publish(&self, cx: &Context<KubeEngine>) {
+        let outage = self.snapshot.outage.as_ref();
+        cx.set_health(outage.map_or_else(Health::healthy, |outage| Health::failing(outage.error.to_string())));
+        cx.publish(self.snapshot.clone());
     }
 
     fn client(&self) -> Result<Client, Error> {

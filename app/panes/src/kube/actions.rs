@@ -64,13 +64,14 @@ impl KubeView {
     }
 
     fn object_actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        let mut all = vec![
-            ActionSpec::new("S", "sort by the next column", Action::Sort),
+        let of_table = [
             ActionSpec::new("F", "show only failing objects, or all", Action::ShowFailing),
+            ActionSpec::new("S", "sort by the next column", Action::Sort),
         ];
         let Some((object, _)) = self.selected_object(cx) else {
-            return all;
+            return of_table.into();
         };
+        let mut all = Vec::new();
         let (resource, spec) = (Arc::clone(&object.resource), ActionSpec::new);
         let run = |operation| Action::Run(object.clone(), operation);
         let ask = |question: fn(ObjectRef) -> Question| Action::Ask(question(object.clone()));
@@ -124,6 +125,7 @@ impl KubeView {
         ];
         all.extend(changes.map(|spec| spec.require(!self.is_read_only, "this pane is read-only")));
         all.push(spec("y", "copy the name", Action::CopyName));
+        all.extend(of_table);
         all
     }
 
@@ -135,8 +137,7 @@ impl KubeView {
                 Some(Item::Namespace(scope)) => self.show_scope(scope, cx)?,
                 Some(Item::Context(name)) => {
                     self.history.clear();
-                    cx.show_tab(OBJECTS);
-                    self.send(Command::UseContext(name), String::new())?;
+                    self.switch(Command::UseContext(name), cx)?;
                 }
                 _ => {}
             },
@@ -322,7 +323,6 @@ impl KubeView {
     fn show(&mut self, target: Target, cx: &mut Context) -> Result<(), String> {
         cx.show_tab(OBJECTS);
         if target != self.snapshot.target {
-            self.send(Command::Show(target), String::new())?;
             self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
             let key = cx.selected_row().map(|row| row.key.clone());
             self.history.push(Position {
@@ -330,12 +330,13 @@ impl KubeView {
                 filter: self.list.filter_text.clone(),
                 key,
             });
+            self.switch(Command::Show(target), cx)?;
         }
         Ok(())
     }
 
     /// Sends a command. `label` names the pane that its reply opens, or is the message for its success.
-    pub(super) fn send(&mut self, command: Command, label: String) -> Result<(), String> {
+    fn send(&mut self, command: Command, label: String) -> Result<(), String> {
         if self.pending.len() >= MAX_PENDING {
             return Err("too many requests are waiting for the server".to_owned());
         }

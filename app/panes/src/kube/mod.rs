@@ -87,8 +87,8 @@ struct KubeView {
     list: ObjectList,
     details: DetailLoader,
     history: Vec<Position>,
-    /// The filter and selection to restore when the engine has switched to their target.
-    returning: Option<Position>,
+    /// The reply to a change of the table. Snapshots are ignored until it arrives.
+    switching: Option<PendingReply<Result<Reply, Error>>>,
     pending: Vec<(PendingReply<Result<Reply, Error>>, String)>,
     /// The tab at the last change of the selection.
     last_tab: usize,
@@ -144,7 +144,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         list: ObjectList::default(),
         details: DetailLoader::default(),
         history: Vec::new(),
-        returning: None,
+        switching: None,
         pending: Vec::new(),
         last_tab: OBJECTS,
         version: 0,
@@ -180,25 +180,19 @@ impl KubeView {
         Some((self.list.table.as_ref()?.object(row), Arc::clone(row)))
     }
 
+    /// Sends a command that replaces the table, and empties the table so that no key acts on the old rows.
+    fn switch(&mut self, command: Command, cx: &mut Context) -> Result<(), String> {
+        self.switching = Some(self.handle.call(command).map_err(|error| error.to_string())?);
+        self.list = ObjectList::default();
+        cx.show_tab(OBJECTS);
+        cx.reset_table();
+        cx.close_detail();
+        Ok(())
+    }
+
     fn use_snapshot(&mut self, snapshot: Arc<Snapshot>, cx: &mut Context) {
         let old = std::mem::replace(&mut self.snapshot, snapshot);
         let (new, list) = (&self.snapshot, &mut self.list);
-        if old.context.is_some() && (old.context != new.context || old.target != new.target) {
-            *list = ObjectList {
-                now: list.now,
-                ..ObjectList::default()
-            };
-            let position = self.returning.take().filter(|position| position.target == new.target);
-            if cx.tab() == OBJECTS {
-                cx.reset_table();
-                cx.close_detail();
-                position
-                    .iter()
-                    .flat_map(|position| &position.key)
-                    .for_each(|key| cx.select(key));
-            }
-            list.filter_text = position.map(|position| position.filter).unwrap_or_default();
-        }
         let is_first = list.table.is_none();
         (list.table, list.is_stale) = (new.table.clone(), new.outage.is_some());
         // The filter can be checked only now that its fields are known.
@@ -213,7 +207,7 @@ impl KubeView {
 
     fn empty_objects_text(&self) -> String {
         let (snapshot, target) = (&self.snapshot, &self.snapshot.target);
-        let Some(table) = &snapshot.table else {
+        let Some(table) = &self.list.table else {
             let failure = |outage: &Outage| format!("{}\n{}", outage.error, advice(outage));
             return snapshot
                 .outage
@@ -293,9 +287,10 @@ impl View for KubeView {
 
     fn update(&mut self, cx: &mut Context) {
         self.collect_replies(cx);
+        self.switching.take_if(|reply| reply.try_take().is_some());
         let (snapshot, now) = (self.handle.snapshot(), qd_kit::now().at);
         let is_new_second = std::mem::replace(&mut self.list.now, now).0 / 1_000_000_000 != now.0 / 1_000_000_000;
-        if !Arc::ptr_eq(&snapshot, &self.snapshot) {
+        if self.switching.is_none() && !Arc::ptr_eq(&snapshot, &self.snapshot) {
             self.use_snapshot(snapshot, cx);
         } else if is_new_second && !self.list.filter_text.is_empty() {
             // The filter may refer to ages.
@@ -326,9 +321,13 @@ impl View for KubeView {
         let Some(position) = self.history.pop() else {
             return false;
         };
-        self.send(Command::Show(position.target.clone()), String::new())
-            .unwrap_or_else(|error| cx.error(error));
-        self.returning = Some(position);
+        match self.switch(Command::Show(position.target), cx) {
+            Ok(()) => {
+                position.key.into_iter().for_each(|key| cx.select(key));
+                cx.set_filter(position.filter);
+            }
+            Err(error) => cx.error(error),
+        }
         true
     }
 
@@ -425,7 +424,7 @@ impl View for KubeView {
 
     fn summary(&self, cx: &Context) -> Option<Line> {
         let (snapshot, catalog) = (&self.snapshot, &self.snapshot.catalog);
-        Some(match (cx.tab(), &snapshot.table) {
+        Some(match (cx.tab(), &self.list.table) {
             (OBJECTS, Some(table)) => {
                 let resource = &table.resource;
                 let noun = if table.rows.len() == 1 {
@@ -437,17 +436,14 @@ impl View for KubeView {
                     format!("{} {noun}", format::grouped(table.rows.len() as u64)),
                     Role::TextDim,
                 );
+                let warning = if resource.name == "events" {
+                    "of type Warning"
+                } else {
+                    "not ready"
+                };
                 for (health, label, role) in [
                     (RowHealth::Failing, "failing (F shows them)", Role::TextError),
-                    (
-                        RowHealth::Warning,
-                        if resource.name == "events" {
-                            "warnings"
-                        } else {
-                            "not ready"
-                        },
-                        Role::TextWarn,
-                    ),
+                    (RowHealth::Warning, warning, Role::TextWarn),
                 ] {
                     let count = table.rows.iter().filter(|row| row.health == health).count() as u64;
                     summary.extend((count > 0).then(|| (format!(" \u{b7} {} {label}", format::grouped(count)), role)));

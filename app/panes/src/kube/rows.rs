@@ -38,7 +38,7 @@ pub(super) struct ObjectList {
     pub(super) table: Option<Arc<Table>>,
     pub(super) shown: Vec<Arc<qd_kube::Row>>,
     pub(super) filter_text: String,
-    pub(super) filter: Filter,
+    filter: Filter,
     pub(super) sort_column: Option<usize>,
     /// The marked rows by key.
     pub(super) marked: BTreeMap<Box<str>, Arc<qd_kube::Row>>,

@@ -164,7 +164,13 @@ async fn follow(location: LogLocation, out: &mut (dyn AsyncWrite + Unpin + Send)
     let mut interval = MIN_POLL_INTERVAL;
     loop {
         let before = follower.cursor.newest;
+        let has_ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
         match follower.attach(&pod).await {
+            result if has_ended && follower.run.is_none() => {
+                let (container, pod) = (&follower.container, &location.pod);
+                let never_started = format!("pod {pod} ended before container `{container}` started");
+                return result.and(Err(Error::InvalidInput(never_started)));
+            }
             // The container is not ready yet, or the pod has just been deleted.
             Ok(()) | Err(Error::Api { code: 400, .. } | Error::NotFound(_)) => {}
             Err(error) if follower.run.is_none() => return Err(error),

@@ -102,6 +102,10 @@ async fn a_log_continues_across_a_disconnect_and_a_restart_without_duplicates_or
 async fn a_log_that_cannot_be_read_is_an_error() {
     let server = Server::start();
     server.route("/pods/web ", [pod("running", 0)]);
+    let evicted = json!({"spec": {"containers": [{"name": "app"}]}, "status": {"phase": "Failed"}});
+    server.route("/pods/evicted ", [ok(&evicted)]);
+    let error = copy(&server, "kube://shop/evicted").await.unwrap_err().to_string();
+    assert_eq!(error, "pod evicted ended before container `app` started");
     server.route("/log?", [status(403, "pods/log")]);
     assert!(matches!(
         copy(&server, "kube://shop/gone").await,
