@@ -6,6 +6,7 @@ Usage: tests/real/images.py [--full]   (as root; --full has more random stacks a
 from __future__ import annotations
 
 import base64
+import contextlib
 import gzip
 import hashlib
 import io
@@ -21,7 +22,7 @@ import sys
 import tarfile
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -29,7 +30,6 @@ from containerlib import QD, Checks, Podman, Registry, Result, build_image, isol
 
 HOME = isolate("docker-registry", "skopeo", "umoci", "podman", "runc", "openssl", "tar", "setpriv")
 FULL = "--full" in sys.argv
-STARTED = time.time() - 5
 STORE = HOME / "store"
 os.environ["QD_IMAGE_DIR"] = str(STORE)
 os.umask(0o022)
@@ -92,16 +92,15 @@ def layer_digests(path: Path) -> list[str]:
     return [entry["digest"] for entry in manifest["layers"]]
 
 
-def snapshot(root: Path) -> dict[str, object]:
-    """Describes each file. The first name of its inode stands for its hard-link group."""
+def snapshot(root: Path, untimed: Container[str] = ()) -> dict[str, object]:
+    """Describes each file, without the time of those in `untimed`. The first name of its inode stands for its hard-link group."""
     files: dict[str, object] = {}
     first_names: dict[int, str] = {}
     for path in sorted([str(root), *(os.path.join(d, n) for d, dirs, names in os.walk(root) for n in dirs + names)]):
         s, name = os.lstat(path), os.path.relpath(path, root)
         data = digest(Path(path).read_bytes()) if stat.S_ISREG(s.st_mode) else os.readlink(path) if stat.S_ISLNK(s.st_mode) else s.st_rdev
         xattrs = {key: os.getxattr(path, key, follow_symlinks=False) for key in os.listxattr(path, follow_symlinks=False)}
-        # A directory that no layer lists gets the current time from umoci, and 0 from qd.
-        mtime = 0 if stat.S_ISDIR(s.st_mode) and STARTED < s.st_mtime < time.time() + 1 else s.st_mtime_ns
+        mtime = None if name in untimed else s.st_mtime_ns
         files[name] = (oct(s.st_mode), s.st_uid, s.st_gid, mtime, data, xattrs, first_names.setdefault(s.st_ino, name))
     return files
 
@@ -117,8 +116,11 @@ def differences(source: Path, reference: str) -> list[object]:
     result = image("unpack", "--plain-http", reference, "ours")
     if result.returncode or result.stderr:
         return [result.stderr]
+    began = time.time() - 0.1
     run("umoci", "raw", "unpack", "--image", f"{source}:1", "theirs", seconds=900)
-    ours, theirs = snapshot(Path("ours")), snapshot(Path("theirs"))
+    # umoci leaves the current time on implied directories and on a few that a layer lists with another time.
+    untimed = {os.path.relpath(path, "theirs") for path, _, _ in os.walk("theirs") if os.stat(path).st_mtime >= began}
+    ours, theirs = snapshot(Path("ours"), untimed), snapshot(Path("theirs"), untimed)
     return [(name, ours.get(name), theirs.get(name)) for name in sorted({*ours, *theirs}) if ours.get(name) != theirs.get(name)][:5]
 
 
@@ -158,12 +160,11 @@ def edge_cases() -> Path:
         member("f", "again", "new"), member("f", ".wh.again"), member("f", ".wh.nothing"), member("f", "tofile", "file"),
         member("l", "todir/f", "x"), member("d", "todir/f"), member("f", "readonly/more"), member("f", "/rooted"),
         member("d", "shared", mode=0o2775, xattrs={"user.new": b"2"}), member("f", "twice", "1"), member("f", "twice", "2"))
-    # umoci loses the times of directories in which it implies a directory or applies a late opaque whiteout.
-    times = layer(member("d", ".", mode=0o555), member("d", "opaque/sub"))
     gnu = layer(member("f", long + "2", "gnu", owner=5_000_000, mtime=-5), member("l", "longlink", long), member("h", "longhard", long),
                 form=tarfile.GNU_FORMAT)
-    source = layout("edge", [base, upper, layer(), gnu, layer(), times])
+    source = layout("edge", [base, upper, layer(), gnu, layer()])
     compare("edge cases", source)
+    checks.equal("times that umoci loses", [os.stat(f"ours/{name}").st_mtime for name in (".", "opaque/sub", "implied")], [1e9, 1e9, 0])
     checks.equal("security.capability with a newline", os.getxattr("ours/ping", "security.capability"), CAPABILITY)
     return source
 
@@ -391,8 +392,9 @@ class Mock(BaseHTTPRequestHandler):
 
     def do_CONNECT(self) -> None:
         def copy(source: socket.socket, sink: socket.socket) -> None:
-            while data := source.recv(65536):
-                sink.sendall(data)
+            with contextlib.suppress(OSError):
+                while data := source.recv(65536):
+                    sink.sendall(data)
 
         self.log.append(f"CONNECT {self.path}")
         upstream = socket.create_connection(("127.0.0.1", 5443))
