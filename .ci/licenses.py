@@ -1,4 +1,4 @@
-"""Prints the licence texts of everything that is linked into qd for a target: licenses.py TARGET"""
+"""Prints the licence texts of everything that is linked into qd and qd-oci: licenses.py QD_TARGET QD_OCI_TARGET"""
 
 import io
 import json
@@ -8,9 +8,12 @@ import sys
 import zlib
 from collections import defaultdict
 from pathlib import Path
+from typing import Any
 
 LICENSE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs|py|sh)$)", re.IGNORECASE)
 MUSL_LICENSE = Path("/usr/share/doc/musl/copyright")
+# libbpf-sys ships the sources of these libraries, but qd-oci uses the system's.
+UNUSED_SOURCES = re.compile(r"/libbpf-sys-[^/]+/(elfutils|zlib)/")
 RULE = "=" * 100
 
 
@@ -21,7 +24,7 @@ def cargo(*arguments: str) -> str:
 def license_texts(crate: Path) -> list[str]:
     """Returns a crate's licence files, including those of the C libraries and data that it bundles."""
     files = (path for path in sorted(crate.rglob("*")) if path.is_file() and LICENSE_FILE.match(path.name))
-    return [path.read_text(errors="replace").strip() for path in files]
+    return [path.read_text(errors="replace").strip() for path in files if not UNUSED_SOURCES.search(str(path))]
 
 
 def syntax_licenses(two_face: Path) -> list[tuple[str, str]]:
@@ -38,20 +41,26 @@ def syntax_licenses(two_face: Path) -> list[tuple[str, str]]:
     return licenses
 
 
-def main(target: str) -> None:
-    tree = cargo("tree", "--target", target, "--edges", "normal,no-proc-macro", "--prefix", "none")
+def linked_crates(manifest: str, target: str) -> dict[str, Any]:
+    """Returns the metadata of the third-party crates in a workspace's executable, by name and version."""
+    tree = cargo("tree", "--manifest-path", manifest, "--target", target, "--edges", "normal,no-proc-macro", "--prefix", "none")
     linked = {" ".join(line.split()[:2]) for line in tree.splitlines()}
+    metadata = json.loads(cargo("metadata", "--manifest-path", manifest, "--format-version", "1", "--filter-platform", target))
+    packages = {f"{package['name']} v{package['version']}": package for package in metadata["packages"] if package["source"]}
+    return {name: package for name, package in packages.items() if name in linked}
+
+
+def main(target: str, oci_target: str) -> None:
+    crates = linked_crates("Cargo.toml", target) | linked_crates("app/oci/Cargo.toml", oci_target)
     users: defaultdict[str, list[str]] = defaultdict(list)
-    print("qd contains the following third-party code and data. The source of each crate is at https://crates.io.\n")
-    for package in json.loads(cargo("metadata", "--format-version", "1", "--filter-platform", target))["packages"]:
-        name = f"{package['name']} v{package['version']}"
-        if name in linked and package["source"]:
-            print(f"{name}: {package['license'] or 'see below'}  {package['repository'] or ''}".rstrip())
-            crate = Path(package["manifest_path"]).parent
-            for text in dict.fromkeys(license_texts(crate)):
-                users[text].append(name)
-            for path, text in syntax_licenses(crate) if package["name"] == "two-face" else []:
-                users[text].append(path)
+    print("qd and qd-oci contain the following third-party code and data. The source of each crate is at https://crates.io.\n")
+    for name, package in sorted(crates.items()):
+        print(f"{name}: {package['license'] or 'see below'}  {package['repository'] or ''}".rstrip())
+        crate = Path(package["manifest_path"]).parent
+        for text in dict.fromkeys(license_texts(crate)):
+            users[text].append(name)
+        for path, text in syntax_licenses(crate) if package["name"] == "two-face" else []:
+            users[text].append(path)
     print("The Rust standard library: MIT OR Apache-2.0\nmusl: MIT\n")
     users[MUSL_LICENSE.read_text().strip()].append("musl")
     for theme in sorted(Path("themes").glob("*.toml")):
@@ -62,4 +71,4 @@ def main(target: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(sys.argv[1], sys.argv[2])

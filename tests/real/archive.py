@@ -31,6 +31,10 @@ for name in ["man/man1/qd.1.gz", "bash-completion/completions/qd", "zsh/vendor-c
     assert Path("tar/share", name).stat().st_size > 500, name
 size = Path("tar/bin/qd").stat().st_size
 assert size <= MAX_BYTES, f"qd has {size} bytes"
+assert json.loads(shell("env -u QD_OCI tar/bin/qd oci features"))["linux"]["seccomp"]["enabled"]
+assert "libcontainer v" in Path("tar/share/doc/quarterdeck/THIRD-PARTY-LICENSES").read_text()
+assert "libseccomp2" in shell(f"dpkg-deb --field '{dist}'/*.deb Recommends")
+print("qd finds qd-oci")
 
 shell("mkdir -p root/bin root/dev root/proc root/etc root/home/ops root/root && mkdir -m 1777 root/tmp && chown 4242 root/home/ops")
 shutil.copy(shutil.which("busybox"), "root/bin/")
