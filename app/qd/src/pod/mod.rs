@@ -1,5 +1,6 @@
 //! `qd pod`.
 
+mod node;
 mod run;
 
 use crate::{Failure, cli::Cli};
@@ -14,10 +15,13 @@ pub(crate) struct PodArgs {
 enum PodCommand {
     /// Run the pods of Kubernetes manifests on this machine, without a cluster
     Run(run::RunArgs),
+    /// Join a Kubernetes cluster as a node that runs WASI pods
+    Node(Box<node::NodeArgs>),
 }
 
 pub(crate) fn run(cli: &Cli, args: &PodArgs) -> Result<(), Failure> {
     match &args.command {
         PodCommand::Run(args) => run::run(cli, args),
+        PodCommand::Node(args) => node::run(cli, args),
     }
 }

@@ -1,0 +1,150 @@
+//! The table and the details of the pod pane.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{Bytes, filter::FieldType};
+use qd_kit::{Column, Detail, Line, Row, field, format, line};
+use qd_pod::{
+    PodSnapshot,
+    k8s_openapi::{api::core::v1::ContainerState, apimachinery::pkg::apis::meta::v1::Time},
+};
+use qd_ui::Role;
+
+pub(super) const COLUMNS: &[Column] = &[
+    Column::new("name", 16, FieldType::Keyword, "the pod's name").up_to(48),
+    Column::new(
+        "ready",
+        6,
+        FieldType::Keyword,
+        "ready containers, of all that keep running",
+    ),
+    Column::new("status", 18, FieldType::Keyword, "the status as kubectl shows it").up_to(32),
+    Column::new("restarts", 9, FieldType::Number, "restarts of all containers"),
+    Column::new("age", 7, FieldType::Duration, "the time since the pod was created"),
+    Column::new("memory", 10, FieldType::Bytes, "the memory of the running containers"),
+    Column::new("namespace", 12, FieldType::Keyword, "the pod's namespace")
+        .up_to(24)
+        .from_table_width(100),
+];
+
+fn age(time: Option<&Time>) -> Option<Duration> {
+    let seconds = qd_kit::now().at.0 / 1_000_000_000 - time?.0.as_second();
+    Some(Duration::from_secs(seconds.try_into().unwrap_or(0)))
+}
+
+pub(super) fn row(pod: &Arc<PodSnapshot>) -> Row<Arc<PodSnapshot>> {
+    let total = pod.pod.spec.as_ref().map_or(0, |spec| {
+        let sidecars = spec
+            .init_containers
+            .iter()
+            .flatten()
+            .filter(|container| container.restart_policy.as_deref() == Some("Always"));
+        spec.containers.len() + sidecars.count()
+    });
+    let ready = pod
+        .container_statuses()
+        .filter(|status| status.ready && status.state.as_ref().is_some_and(|state| state.running.is_some()));
+    let status = pod.display_status();
+    let role = match status.trim_start_matches("Init:") {
+        "Running" => Role::TextOk,
+        "Completed" => Role::TextDim,
+        "Pending" | "ContainerCreating" | "PodInitializing" => Role::TextWarn,
+        progress if progress.contains('/') => Role::TextWarn,
+        _ => Role::TextError,
+    };
+    Row::new(format!("{}/{}", pod.namespace, pod.name), Arc::clone(pod))
+        .text(&pod.name)
+        .text(format!("{}/{total}", ready.count()))
+        .text(status)
+        .accent(role)
+        .count(
+            pod.container_statuses()
+                .map(|status| u64::from(status.restart_count.unsigned_abs()))
+                .sum::<u64>(),
+        )
+        .value(
+            age(pod
+                .pod
+                .metadata
+                .creation_timestamp
+                .as_ref()
+                .or(pod.status.start_time.as_ref())),
+            short_duration,
+        )
+        .bytes(
+            pod.containers
+                .iter()
+                .filter_map(|container| container.memory)
+                .reduce(u64::saturating_add),
+        )
+        .text(&pod.namespace)
+}
+
+fn short_duration(duration: Duration) -> String {
+    if duration.as_secs() < 60 {
+        format!("{}s", duration.as_secs())
+    } else {
+        format::duration(duration)
+    }
+}
+
+fn state_lines(label: &str, state: &ContainerState, lines: &mut Vec<Line>) {
+    let ago = |time: &Option<Time>| {
+        age(time.as_ref())
+            .map(|age| format!(", {} ago", short_duration(age)))
+            .unwrap_or_default()
+    };
+    let (text, message) = match (&state.waiting, &state.running, &state.terminated) {
+        (Some(waiting), _, _) => (
+            format!("waiting: {}", waiting.reason.as_deref().unwrap_or("-")),
+            &waiting.message,
+        ),
+        (_, Some(running), _) => (format!("started{}", ago(&running.started_at)), &None),
+        (_, _, Some(ended)) => {
+            let reason = ended.reason.as_deref().unwrap_or("terminated");
+            (
+                format!("{reason}, exit code {}{}", ended.exit_code, ago(&ended.finished_at)),
+                &ended.message,
+            )
+        }
+        _ => return,
+    };
+    lines.push(field(label, text));
+    lines.extend(
+        message
+            .iter()
+            .flat_map(|message| message.lines())
+            .map(|text| field("", text)),
+    );
+}
+
+/// Describes a pod, without the arguments and the environment, which may be secret.
+pub(super) fn detail(pod: &PodSnapshot) -> Detail {
+    let mut lines = vec![field("status", pod.display_status())];
+    lines.extend(
+        pod.status
+            .message
+            .iter()
+            .flat_map(|message| message.lines())
+            .map(|text| field("", text)),
+    );
+    for (container, status) in pod.containers.iter().zip(pod.container_statuses()) {
+        lines.push(line(
+            format!(
+                "{}container {}",
+                if container.is_init { "init " } else { "" },
+                container.name
+            ),
+            Role::TextInfo,
+        ));
+        for (label, state) in [("state", &status.state), ("last state", &status.last_state)] {
+            state.iter().for_each(|state| state_lines(label, state, &mut lines));
+        }
+        let used = container
+            .memory
+            .map_or_else(|| "-".to_owned(), |bytes| Bytes(bytes).to_string());
+        lines.push(field("image", &status.image));
+        lines.push(field("memory", format!("{used} of {}", Bytes(container.memory_limit))));
+    }
+    Detail::new(format!("{}/{}", pod.namespace, pod.name), lines)
+}
