@@ -102,6 +102,7 @@ PREPARE = {
 # The files that a guide shows, as (name, language) in the order of its blocks.
 FILES = {
     "logs": [("vector.yaml", "yaml")],
+    "pods": [("hello.wat", "wat"), ("hello.yaml", "yaml")],
     "proxy": [("proxy.yaml", "yaml"), ("gateway.yaml", "yaml")],
     "terminal": [("web.kdl", "kdl")],
     "vm": [("vm.json", "json")],
