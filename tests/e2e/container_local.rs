@@ -8,6 +8,7 @@ fn invalid_settings_are_refused_before_the_image_is_read() {
     house.file("vars", "# comment\nA=1\nsecret value\n");
     for (flags, expected) in [
         ("-p 80:80", "publishing ports is unsupported"),
+        ("-l a=b", "labels (-l) and layouts are unsupported"),
         ("--network bridge", "unsupported network `bridge`"),
         ("--pid host", "unsupported --pid `host`"),
         ("-v data:/data", "named volumes are unsupported"),

@@ -261,9 +261,12 @@ def pane(user: User) -> None:
         session.type("echo pid=$$ size=$(stty size)")
         rows = int(session.wait(r"pid=1 size=(\d+) \d+").group(1))
         session.tmux("resize-window", "-x", "200", "-y", "100")
-        session.type(f"until [ $(stty size | cut -d' ' -f1) -gt {rows} ]; do sleep 0.1; done; echo resized$?; sleep 600")
+        session.type(f"until [ $(stty size | cut -d' ' -f1) -gt {rows} ]; do sleep 0.1; done; echo resized$?")
         session.wait("resized0")
+        session.type("awk 'BEGIN { print 6 * 7 \"ready\"; fflush() } {}'")
+        session.wait("42ready")
         session.keys("C-c")
+        session.wait(r"(?s)\^C.*/ #")
         session.type("echo interrupted$?")
         session.wait("interrupted130")
         panes = run(*user.prefix, QD, "--session", session.name, "action", "list-panes", "--json").stdout
