@@ -12,8 +12,8 @@ use crate::{
     table::RawRow,
 };
 
-/// Changes of rows are collected for this long before the next snapshot.
-const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
+/// The least time between two snapshots that only change rows.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 const DISCOVERY_RETRY: Duration = Duration::from_secs(15);
 
 /// The namespaces to list.

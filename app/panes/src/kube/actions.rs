@@ -291,10 +291,17 @@ impl KubeView {
     }
 
     fn show_kind(&mut self, resource: String, cx: &mut Context) -> Result<(), String> {
+        // A node's pods span all namespaces, which the user did not choose.
+        let earlier = self.history.iter().rev().map(|position| &position.target);
+        let chosen = [&self.snapshot.target]
+            .into_iter()
+            .chain(earlier)
+            .find(|target| target.node.is_none());
+        let scope = chosen.map(|target| target.scope.clone()).unwrap_or_default();
         self.show(
             Target {
                 resource,
-                scope: self.snapshot.target.scope.clone(),
+                scope,
                 ..Target::default()
             },
             cx,
