@@ -1,1 +1,156 @@
-//! `qd container` and its pane.
+//! `qd container` and its pane, against a mock daemon.
+
+#[path = "../../engines/container/tests/container/mock.rs"]
+mod mock;
+
+use serde_json::{Value, json};
+
+use crate::harness::{House, until};
+use mock::MockDaemon;
+
+/// Returns a home whose DOCKER_HOST is a mock daemon with these containers.
+fn setup(names: &[&str]) -> (House, MockDaemon) {
+    let house = House::new();
+    let daemon = MockDaemon::start(house.path(), names);
+    (house.env("DOCKER_HOST", &daemon.endpoint), daemon)
+}
+
+#[test]
+fn containers_are_listed_filtered_and_inspected() {
+    let (house, daemon) = setup(&["web", "job"]);
+    daemon
+        .state()
+        .change("job", "die", json!({"Status": "exited", "ExitCode": 3}));
+    daemon.state().find("job").unwrap()["Config"]["Image"] = json!("odd\x1b[2J");
+    let table = house.ok(&["container"]);
+    let rows = Vec::from_iter(
+        table
+            .lines()
+            .map(|line| Vec::from_iter(line.split_whitespace()).join(" ")),
+    );
+    assert_eq!(
+        rows,
+        [
+            "NAME ID SOURCE STATUS RESTARTS IMAGE PROJECT PORTS",
+            "job 6a6f626a6f62 docker exited 3 0 odd\\x1b[2J - -",
+            "web 776562776562 docker running 0 shop/app:1 - -"
+        ]
+    );
+    assert_eq!(
+        house.ok(&["container", "ps", "-aq", "--filter", "exit_code:>0"]),
+        "6a6f626a6f62\n"
+    );
+    let busy: Value = serde_json::from_str(&house.ok(&["container", "--json", "--filter", "cpu:>10"])).unwrap();
+    assert_eq!(
+        (&busy[0]["name"], &busy[0]["cpu"], &busy[1]),
+        (&json!("web"), &json!(25.0), &Value::Null)
+    );
+    assert!(
+        house
+            .fails(&["container", "ls", "--filter", "helth:x"], 2)
+            .contains("the fields are")
+    );
+
+    let masked = house.ok(&["container", "inspect", "web"]);
+    assert!(
+        masked.contains("MODE=[redacted]") && !masked.contains("hunter2"),
+        "{masked}"
+    );
+    assert!(masked.contains(&"776562".repeat(10)), "{masked}");
+    assert!(
+        house
+            .ok(&["container", "inspect", "--show-secrets", "web"])
+            .contains("hunter2")
+    );
+}
+
+#[test]
+fn commands_act_on_each_container_and_report_failures() {
+    let (house, daemon) = setup(&["web", "db"]);
+    let frames = [(1, "2026-01-31T12:00:00Z ready\n"), (2, "2026-01-31T12:00:01Z oops\n")];
+    daemon.state().log = frames.map(|(stream, text)| (stream, text.to_owned())).into();
+    assert_eq!(house.ok(&["container", "logs", "web"]), "ready\noops\n");
+    assert_eq!(
+        house.ok(&["container", "logs", "-tn1", "web"]),
+        "2026-01-31T12:00:01Z oops\n"
+    );
+
+    assert_eq!(house.ok(&["container", "stop", "-t", "2", "7765"]), "web\n");
+    assert!(daemon.state().requests.last().unwrap().ends_with("/stop?t=2"));
+    assert!(house.fails(&["container", "shell", "web"], 1).contains("not running"));
+    let errors = house.fails(&["container", "rm", "db", "absent", "web"], 1);
+    assert!(errors.contains("cannot remove db: the container is running") && errors.contains("`absent` not found"));
+    assert_eq!(daemon.state().containers.len(), 1);
+}
+
+#[test]
+fn an_explicit_endpoint_never_falls_back() {
+    let (house, daemon) = setup(&["web"]);
+    let absent = house.path().join("absent.sock");
+    let error = house.fails(&["container", "ls", "--endpoint", absent.to_str().unwrap()], 1);
+    assert!(error.contains("socket not found"), "{error}");
+    let error = house.fails(&["container", "ls", "--endpoint", "ssh://host.invalid"], 1);
+    assert!(error.contains("ssh:// is unsupported"), "{error}");
+    assert_eq!(house.ok(&["container", "ls", "--json", "--endpoint", "local"]), "[]\n");
+    assert!(daemon.state().requests.is_empty());
+}
+
+#[test]
+fn the_pane_follows_events_and_acts_on_marked_rows() {
+    let (house, daemon) = setup(&["api", "db", "web"]);
+    daemon
+        .state()
+        .log
+        .push((1, "2026-01-31T12:00:00Z accepting connections\n".to_owned()));
+    let t = house.term(&["--layout", "single"], 200, 50);
+    t.wait_prompt();
+    t.line(&format!("{} container", crate::harness::qd()));
+    t.wait_text("25.0%");
+    daemon
+        .state()
+        .change("web", "die", json!({"Status": "exited", "ExitCode": 3}));
+    t.wait_text("exited 3");
+    until("the record", || {
+        let records = house.run(&["records", "level:warn container:web"]).stdout;
+        String::from_utf8_lossy(&records)
+            .contains("exited with code 3")
+            .then_some(())
+    });
+
+    t.send("y");
+    t.wait_text("copied: docker run -d --name api");
+    t.send("\r");
+    t.wait_text("[summary]");
+    t.send("\x1b[C");
+    t.wait_text("MODE=[redacted]");
+    assert!(!t.text().contains("hunter2"));
+    t.send("\x1b");
+    t.wait_gone("DB_PASSWORD");
+
+    t.send(" jjVX");
+    t.wait_text("stop 2 containers (api, db)?");
+    t.send("y");
+    t.wait_text("stop 2 containers: done");
+    assert!((daemon.state().containers.iter()).all(|one| one["State"]["Status"] == "exited"));
+    t.send("l");
+    t.wait("three merged logs", |screen| {
+        screen.contents().matches("accepting connections").count() == 3
+    });
+}
+
+#[test]
+fn the_pane_samples_rows_out_of_sight_only_to_sort_by_usage() {
+    let names = Vec::from_iter((100..200).map(|number| format!("app-{number}")));
+    let (house, daemon) = setup(&Vec::from_iter(names.iter().map(String::as_str)));
+    let last = format!("{}/stats", mock::container("app-199")["Id"].as_str().unwrap());
+    let is_sampled = || daemon.state().requests.iter().any(|request| request.contains(&last));
+    let t = house.term(&["--layout", "single"], 200, 24);
+    t.wait_prompt();
+    house.act("new-pane --kind container");
+    t.wait_text("25.0%");
+    assert!(!is_sampled());
+    t.send("S");
+    until("a sample of the last row", || is_sampled().then_some(()));
+    daemon.state().set_down(true);
+    t.wait_text("stale: running");
+}

@@ -99,7 +99,10 @@ impl Client {
     /// Connects and negotiates the API version.
     pub async fn connect(endpoint: &Endpoint) -> Result<Self, Error> {
         let backend = match endpoint {
-            Endpoint::Local(dir) => Backend::Local(Store::new(dir)),
+            Endpoint::Local(dir) => {
+                let store = Store::new(dir);
+                blocking(move || Ok(store.list().map(|_| Backend::Local(store))?)).await?
+            }
             _ => Backend::Daemon(Daemon::connect(endpoint).boxed().await?),
         };
         let is_rootless = matches!(endpoint, Endpoint::Unix(path) if discovery::is_user_socket(path));
@@ -188,7 +191,11 @@ impl Client {
     async fn complete(&self, summary: &Value, known: &ContainerMap) -> Result<Option<Arc<Container>>, Error> {
         let id = text(&summary["Id"]).ok_or_else(|| Error::protocol("a container has no ID"))?;
         let state = normalize_state(&summary["State"]);
-        if let Some(container) = known.get(id).filter(|container| container.state == state) {
+        // No event reports a new output of a health check.
+        if let Some(container) = known
+            .get(id)
+            .filter(|known| known.state == state && known.health.is_none())
+        {
             return Ok(Some(Arc::clone(container)));
         }
         match self.inspect(id).await {
@@ -280,10 +287,7 @@ pub struct Listing {
 
 /// Orders rows by name, and removes those that a second socket of the same daemon has listed.
 pub(crate) fn sort_rows(rows: &mut Vec<ContainerRow>) {
-    rows.sort_by(|a, b| {
-        let key = |row: &ContainerRow| row.is_stale;
-        (&a.container.name, &a.container.id, key(a)).cmp(&(&b.container.name, &b.container.id, key(b)))
-    });
+    rows.sort_by_cached_key(|row| (row.container.name.clone(), row.container.id.clone(), row.is_stale));
     rows.dedup_by(|a, b| a.container.id == b.container.id);
 }
 
@@ -310,6 +314,8 @@ impl ClientSet {
         for result in join_all(selection.endpoints.iter().map(Client::connect)).await {
             match result {
                 Ok(client) => set.clients.push(client),
+                // A local store that cannot be read must not hide the daemon that DOCKER_HOST names.
+                Err(error @ Error::Local(_)) if selection.endpoints.len() > 1 => set.errors.push(error),
                 Err(error) if selection.is_explicit => return Err(error),
                 Err(error) => set.errors.push(error),
             }

@@ -173,7 +173,7 @@ impl Environment<'_> {
         if self.is_installed("podman") && !podman[usize::from(!is_root)].exists() {
             let scope = if is_root { "" } else { " --user" };
             selection.notices.push(format!(
-                "Podman's API socket is off; enable it with `systemctl{scope} enable --now podman.socket`"
+                "Podman's socket is off: run `systemctl{scope} enable --now podman.socket`"
             ));
         }
         if self.is_installed("dockerd") && !docker.iter().any(|path| path.exists()) {
@@ -247,7 +247,7 @@ mod tests {
         let meta = r#"{"Name": "prod", "Endpoints": {"docker": {"Host": "tcp://prod.test"}}}"#;
         write(root, ".docker/contexts/meta/ab/meta.json", meta);
         write(root, ".docker/contexts/tls/ab/docker/ca.pem", "");
-        let first = |setting, variables| match select_in(root, setting, variables) {
+        let first = |setting, variables: &[(&str, &str)]| match select_in(root, setting, variables) {
             Ok((found, _)) => found.replace(" local:///state", " +"),
             Err(error) => error,
         };

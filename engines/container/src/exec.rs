@@ -49,7 +49,7 @@ pub struct ExecIo {
 
 /// A temporary container in the PID and network namespaces of another.
 ///
-/// Its first process waits on an attached input. If this process dies, that input ends and the daemon removes it.
+/// Its first process waits on an attached input. If this process dies, Docker ends that input and removes it.
 pub struct Toolbox {
     id: String,
     daemon: Daemon,

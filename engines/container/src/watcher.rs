@@ -65,7 +65,6 @@ impl State {
             let both = containers.get(id).zip(self.containers.get(id));
             both.is_some_and(|(after, before)| after.is_active() && after.started == before.started)
         });
-        self.stopping.retain(|id| containers.contains_key(id));
         std::mem::replace(&mut self.containers, containers)
     }
 }
@@ -168,6 +167,7 @@ impl Watcher {
         if state.is_loaded && state.error.is_none() && state.containers == containers {
             return Ok(());
         }
+        state.stopping.retain(|id| containers.contains_key(id));
         let before = state.replace(containers);
         if derives_events {
             let gone = before.keys().filter(|id| !state.containers.contains_key(*id));
@@ -301,7 +301,7 @@ impl Watcher {
         state.stopping.extend(stopping.map(|event| event.id.clone()));
         for event in events.iter().chain(&health) {
             self.emit(event, &state);
-            if event.kind == "start" {
+            if matches!(event.kind, "start" | "remove") {
                 state.stopping.remove(&event.id);
             }
         }

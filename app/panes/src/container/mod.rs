@@ -180,7 +180,10 @@ impl View for ContainerView {
         } else {
             let was_empty = self.snapshot.rows.is_empty();
             cx.redraw_in(if was_empty { RENEW_INTERVAL / 20 } else { RENEW_INTERVAL });
-            (self.marks).retain(|id| !snapshot.is_loaded || snapshot.rows.iter().any(|row| row.container.id == *id));
+            if snapshot.is_loaded && !self.marks.is_empty() {
+                let ids = snapshot.rows.iter().map(|row| &row.container.id);
+                self.marks = ids.filter(|id| self.marks.contains(*id)).cloned().collect();
+            }
             self.snapshot = snapshot;
             self.version += 1;
         }

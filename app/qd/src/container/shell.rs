@@ -3,6 +3,7 @@
 use std::{
     io::{self, IsTerminal, Write},
     os::unix::process::CommandExt,
+    process::{Child, Command, Stdio},
     sync::Arc,
 };
 
@@ -178,7 +179,7 @@ fn replace_process(command: Result<Vec<String>, qd_container_local::Error>) -> R
     let (program, arguments) = command
         .split_first()
         .ok_or_else(|| Failure::failed("the command is empty"))?;
-    let error = std::process::Command::new(program).args(arguments).exec();
+    let error = Command::new(program).args(arguments).exec();
     Err(Failure::failed(format!("cannot run {program}: {error}")))
 }
 
@@ -237,6 +238,19 @@ fn confirm_toolbox(name: &str, image: &str) -> Result<(), Failure> {
         .ok_or_else(refusal)
 }
 
+/// Starts a process that removes a toolbox when this one dies. Podman 4 does not end an attached input by itself.
+fn spawn_watchdog(endpoint: &Endpoint, id: &str) -> io::Result<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", "trap '' HUP TERM; read line; exec \"$@\"", "sh"])
+        .arg(std::env::current_exe()?)
+        .args(["container", "rm", "--force", &format!("--endpoint={endpoint}"), id])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0)
+        .spawn()
+}
+
 pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
     let (client, container) = find_running(&args.endpoint, &args.container, args.user.as_deref()).await?;
     let (id, name, has_tty) = (&container.id, &container.name, io::stdin().is_terminal());
@@ -260,6 +274,9 @@ pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
     let command = ["sh", "-c", START_SHELL].map(str::to_owned).to_vec();
     if let Endpoint::Local(dir) = &container.endpoint {
         if needs_toolbox {
+            if !has_tty {
+                return Err(Failure::usage("a toolbox for a local container needs a terminal"));
+            }
             announce_toolbox();
             return replace_process(Store::new(dir).toolbox_command(id, image));
         }
@@ -296,8 +313,12 @@ pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
             "cannot start a toolbox from {image}: {error}\n--toolbox-image or {TOOLBOX_VARIABLE} selects another image"
         ))
     })?;
+    let watchdog = spawn_watchdog(&container.endpoint, toolbox.id());
     announce_toolbox();
     let outcome = attach(&client, toolbox.id(), options, true, has_tty).await;
     toolbox.remove().await;
+    if let Ok(mut watchdog) = watchdog {
+        let _already_exited = watchdog.kill().and_then(|()| watchdog.wait());
+    }
     outcome?.into_result()
 }

@@ -2,7 +2,7 @@
 
 use std::{
     hash::{DefaultHasher, Hasher},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bollard::{container::LogOutput, query_parameters::LogsOptions};
@@ -14,6 +14,9 @@ use super::{LineJoiner, LogLine, LogOptions};
 use crate::{Client, Error, daemon::Daemon, model::parse_time};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of streams in a row that may fail within [`MIN_STREAM_TIME`] before the error is reported.
+const MAX_FAILURES: u32 = 3;
+const MIN_STREAM_TIME: Duration = Duration::from_secs(10);
 /// How far a new stream starts before the last chunk, since the two output streams are not ordered between them.
 const REPLAY_OVERLAP: Duration = Duration::from_secs(2);
 
@@ -104,7 +107,13 @@ impl Reader {
             let positions = self
                 .positions
                 .get_or_insert_with(|| starting_at(*last.get_or_insert(time)));
-            if !positions[usize::from(is_stderr)].advance(time, chunk) {
+            let (other, own) = (
+                positions[usize::from(!is_stderr)],
+                &mut positions[usize::from(is_stderr)],
+            );
+            // This stream has had no chunk yet, and this one precedes the tail that the other stream began with.
+            let precedes_tail = own.count == 0 && time == own.time && other.count > 0 && other.replayed.is_some();
+            if precedes_tail || !own.advance(time, chunk) {
                 continue;
             }
             for part in chunk.split_inclusive(|byte| *byte == b'\n') {
@@ -147,23 +156,27 @@ pub(super) async fn send(
     let opened_at = RealClock::new().now().wall;
     // The exit time of the last run whose log has been read completely.
     let mut complete_until = None;
+    let mut failures = 0;
     loop {
         match client.inspect(id).await {
             Ok(None) => break,
             Ok(Some(container)) if !container.is_active() && complete_until == Some(container.finished) => {}
             Ok(Some(container)) => {
-                match reader.read(daemon, id, lines).await {
-                    Ok(()) if !container.is_active() => {
-                        complete_until = Some(container.finished);
-                        reader.flush(lines).await;
-                    }
-                    // The logging driver does not support reading, or access is denied.
-                    Err(error @ Error::Rejected { status, .. }) if !matches!(status, 404 | 409) => {
-                        if reader.positions.is_none() {
+                let (began, result) = (Instant::now(), reader.read(daemon, id, lines).await);
+                let is_early = began.elapsed() < MIN_STREAM_TIME;
+                match result {
+                    // The log is corrupt, or its driver does not support reading.
+                    Err(error @ (Error::Rejected { .. } | Error::Protocol(_))) if is_early => {
+                        failures += 1;
+                        if failures == MAX_FAILURES {
                             return Err(error);
                         }
                     }
-                    _ => {}
+                    Ok(()) if !container.is_active() => {
+                        (complete_until, failures) = (Some(container.finished), 0);
+                        reader.flush(lines).await;
+                    }
+                    _ => failures = 0,
                 }
                 if options.tail == Some(0) {
                     reader.positions.get_or_insert(starting_at(opened_at));
