@@ -72,6 +72,16 @@ const ENGINES: &[&str] = &[
     "qd-os",
     "qd-terminal",
     "qd-tty",
+    "qd-container",
+    "qd-container-local",
+    "qd-image",
+    "qd-kube",
+    "qd-kube-client",
+    "qd-pod",
+    "qd-pod-node",
+    "qd-wasm",
+    "qd-vm-image",
+    "qd-logs-kubernetes",
     "qd-host",
     "qd-host-discovery",
     "qd-host-events",
@@ -300,7 +310,13 @@ fn every_crate_takes_the_workspace_lints() {
                 continue;
             }
             let text = std::fs::read_to_string(&manifest).expect("a manifest");
-            assert!(text.contains("[lints]\nworkspace = true"), "{}", manifest.display());
+            // A workspace of its own repeats the lints.
+            let own_lints = text.contains("\n[workspace]\n") && text.contains("unwrap_used = \"deny\"");
+            assert!(
+                own_lints || text.contains("[lints]\nworkspace = true"),
+                "{}",
+                manifest.display()
+            );
             seen += 1;
         }
     }
@@ -310,8 +326,11 @@ fn every_crate_takes_the_workspace_lints() {
 #[test]
 fn a_feature_brings_only_its_own_engine() {
     let engines = [
+        ("container", "qd-container"),
+        ("kube", "qd-kube"),
         ("kv", "qd-kv-model"),
         ("logs", "qd-logs-model"),
+        ("pod", "wasmtime"),
         ("proxy", "qd-proxy"),
         ("search", "qd-search-index"),
         ("vm", "qd-vm-model"),
@@ -340,5 +359,16 @@ fn a_crate_has_at_most_one_integration_test_binary() {
         let targets = package["targets"].as_array().expect("targets");
         let tests = targets.iter().filter(|target| target["kind"][0] == "test");
         assert!(tests.count() <= 1, "{}", package["name"]);
+    }
+}
+
+#[test]
+fn qd_needs_no_system_library_for_containers() {
+    let tree = cargo(&["tree", "--workspace", "--prefix=none"]);
+    for package in ["libcontainer", "libseccomp-sys", "libbpf-sys"] {
+        assert!(
+            !tree.lines().any(|line| line.split(' ').next() == Some(package)),
+            "{package}"
+        );
     }
 }

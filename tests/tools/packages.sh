@@ -59,10 +59,10 @@ rust_tool_install() {
   ln -sf "$prefix/bin/$program" "$tools/bin/"
 }
 
-# Installs PROGRAM of a conda-forge PACKAGE into $tools. Needs micromamba.
+# Installs PROGRAM of a conda-forge PACKAGE into $tools, optionally at VERSION. Needs micromamba.
 conda_install() {
   local program=$1 prefix="$tools/$2"
-  [ -x "$prefix/bin/$program" ] || micromamba create -q -y -p "$prefix" -c conda-forge "$2" || return
+  [ -x "$prefix/bin/$program" ] || micromamba create -q -y -p "$prefix" -c conda-forge "$2${3:+=$3}" || return
   mkdir -p "$tools/bin"
   ln -sf "$prefix/bin/$program" "$tools/bin/"
 }

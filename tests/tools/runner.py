@@ -21,6 +21,7 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 # The reason of an ignored test that is only the entry point of another test's child process.
 HELPER = "helper process of other tests"
 BUILD_GUEST = ["tests/guest/build", str(TARGET / "tools/guest")]
+BUILD_OCI_RUNTIME = ["cargo", "build", "--release", "--locked", "--manifest-path", "app/oci/Cargo.toml", "--target-dir", str(TARGET)]
 SHORT_TIMEOUT = 15 * 60
 FULL_TIMEOUT = 3 * 60 * 60
 
@@ -63,11 +64,18 @@ def has_kvm() -> bool:
     return platform.machine() == "x86_64" and os.access("/dev/kvm", os.W_OK)
 
 
+def has_oci_libraries() -> bool:
+    command = ["pkg-config", "--exists", "libseccomp", "libelf", "zlib"]
+    return shutil.which(command[0]) is not None and subprocess.run(command, check=False).returncode == 0
+
+
 def missing_requirement(suite: Suite) -> str | None:
     if missing := [program for program in suite.programs if not shutil.which(program)]:
         return f"{', '.join(missing)} is not installed"
     if suite.needs_root and os.geteuid() != 0:
         return "needs root"
+    if suite.needs_oci_runtime and not has_oci_libraries():
+        return "needs pkg-config and the headers of libseccomp, libelf and zlib"
     if not suite.needs_guest:
         return None
     if not has_kvm():
@@ -85,6 +93,9 @@ def run_suite(suite: Suite, command: str, timeout: int, results: Results) -> Non
     print(f"\n-- {name}", flush=True)
     if reason := missing_requirement(suite):
         results.skip(name, reason)
+        return
+    if suite.needs_oci_runtime and subprocess.run(BUILD_OCI_RUNTIME, check=False).returncode != 0:
+        results.failed.append(f"{name}: cannot build qd-oci")
         return
     qd = TARGET / "release/qd"
     start = time.monotonic()

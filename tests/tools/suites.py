@@ -13,14 +13,34 @@ class Suite:
     programs: tuple[str, ...] = ()
     needs_root: bool = False
     needs_guest: bool = False
+    needs_oci_runtime: bool = False
 
     def command(self, is_full: bool) -> str | None:
         return (self.full or self.short) if is_full else self.short
 
 
 REAL = "python3 tests/real"
+REGISTRY = ("docker-registry", "skopeo", "umoci", "busybox")
+DAEMONS = (*REGISTRY, "podman", "dockerd", "docker", "runc", "tmux")
+CLUSTER = ("etcd", "kube-apiserver", "kube-scheduler", "kube-controller-manager", "kubectl", "openssl", "tmux")
+
+
+def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, needs_oci_runtime: bool = False) -> Suite:
+    """Returns a script that runs in namespaces of its own, and whose long form is `--full`."""
+    script = f"{REAL}/{name.replace('-', '_')}.py"
+    return Suite(name, script, f"{script} --full", programs, True, needs_guest, needs_oci_runtime)
+
 
 SUITES = [
+    isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
+    isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
+    isolated("container-run", (*REGISTRY, "runc", "tmux"), needs_oci_runtime=True),
+    isolated("containers", DAEMONS, needs_oci_runtime=True),
+    isolated("host-containers", DAEMONS, needs_oci_runtime=True),
+    isolated("kube-pane", CLUSTER),
+    isolated("kube-logs", CLUSTER),
+    isolated("pod-run", REGISTRY),
+    isolated("pod-node", (*CLUSTER, *REGISTRY)),
     Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True),
     Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True),
     Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True),
@@ -61,6 +81,7 @@ SUITES = [
     Suite("s3", None, f"{REAL}/logs_services.py s3", ("weed", "curl")),
     Suite("vm-linux", f"{REAL}/vm_boot.py", f"{REAL}/vm_linux.py", needs_root=True, needs_guest=True),
     Suite("vm-firecracker", f"{REAL}/vm_firecracker.py", needs_root=True, needs_guest=True),
+    isolated("vm-image", (*REGISTRY, "tmux"), needs_guest=True),
     Suite("vm-faults", None, f"{REAL}/vm_faults.py", needs_root=True, needs_guest=True),
     Suite("vm-upgrade", None, f"{REAL}/upgrade.py", needs_root=True, needs_guest=True),
     Suite("guides", f"{REAL}/guides.py", programs=("tmux", "make", "busybox", "htop", "pgrep"), needs_root=True, needs_guest=True),

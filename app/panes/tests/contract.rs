@@ -1,8 +1,11 @@
 //! The contract of every registered kind of pane: readable cells in every theme, and one meaning for each verb's key.
 #![cfg(all(
+    feature = "container",
     feature = "host",
+    feature = "kube",
     feature = "kv",
     feature = "logs",
+    feature = "pod",
     feature = "probe",
     feature = "proxy",
     feature = "search",
@@ -53,6 +56,11 @@ fn fixture(kind: &str) -> Fixture {
             &[("file", "kernel.log")],
             "sysrq",
             &["2 Enter", "2 Enter Right", "3 Enter", "i"],
+        ),
+        "kube" => (
+            &[("kubeconfig", "missing")],
+            "no kubeconfig found",
+            &["2", "3", "4", "K"],
         ),
         "kv" => (
             &[("listen", "127.0.0.1:0")],

@@ -123,6 +123,14 @@ fn probes() -> CheckResult {
     }
 }
 
+#[cfg(feature = "container")]
+fn oci_runtime() -> CheckResult {
+    match qd_container_local::find_runtime() {
+        Ok(path) => Passed(format!("containers run on {}", path.display())),
+        Err(e) => Warning(e.to_string()),
+    }
+}
+
 fn logout() -> CheckResult {
     match qd_server::logind::login_warning() {
         Some(warning) => Warning(warning.to_owned()),
@@ -191,6 +199,8 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         ("probes", probes()),
         #[cfg(all(feature = "vm", target_arch = "x86_64"))]
         ("kvm", kvm()),
+        #[cfg(feature = "container")]
+        ("oci", oci_runtime()),
         ("logout", logout()),
     ];
     for (what, finding) in &findings {
