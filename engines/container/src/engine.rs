@@ -112,7 +112,8 @@ impl Engine for ContainerEngine {
                     (base.errors, base.notices, base.is_loaded) = (errors, selection.notices, true);
                     for endpoint in selection.endpoints {
                         if watchers.iter().all(|watcher| watcher.endpoint != endpoint) {
-                            let watcher = Arc::new(Watcher::new(endpoint, &cx, Arc::clone(&changed), sampled.subscribe()));
+                            let watcher = Watcher::new(endpoint, &cx, Arc::clone(&changed), sampled.subscribe());
+                            let watcher = Arc::new(watcher);
                             cx.spawn(Arc::clone(&watcher).run());
                             watchers.push(watcher);
                         }

@@ -114,8 +114,8 @@ impl LogLocation {
 
     /// Writes the last 100,000 lines and then follows the log, in the CRI format (`TIME stdout|stderr F TEXT`).
     ///
-    /// It continues across restarts of the container and the daemon. It returns when the container is removed or a write
-    /// fails.
+    /// It continues across restarts of the container and the daemon. It returns when the container is removed or a
+    /// write fails.
     pub async fn copy_to(self, mut out: impl AsyncWrite + Unpin + Send) -> Result<(), Error> {
         let (sender, mut receiver) = mpsc::channel::<LogLine>(MAX_QUEUED_LINES);
         let write = async move {
