@@ -149,7 +149,7 @@ impl ContainerRun<'_> {
         let guest = guest::start(GuestSpec {
             program,
             arguments,
-            variables: env.variables,
+            variables: env.variables.into_iter().collect(),
             working_dir,
             mounts,
             allow_network: config.allow_network,
@@ -182,9 +182,14 @@ impl ContainerRun<'_> {
         Ok(guest)
     }
 
-    /// Publishes the guest's memory use until it exits.
+    /// Runs the guest, and publishes its memory use until it exits.
     async fn wait(&self, guest: Guest) -> Exit {
-        let Guest { exit, mut memory } = guest;
+        let Guest {
+            release,
+            exit,
+            mut memory,
+        } = guest;
+        let _reported_by_exit = release.send(());
         let publish = async {
             while memory.changed().await.is_ok() {
                 let bytes = Some(*memory.borrow_and_update());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use indexmap::IndexMap;
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, ObjectFieldSelector, Pod, ResourceFieldSelector};
 use qd_image::RunConfig;
 
@@ -13,7 +14,7 @@ const MAX_EXPANDED_BYTES: usize = 4 << 20;
 /// Environment variables in the order of their first definition.
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
-    pub(crate) variables: Vec<(String, String)>,
+    pub(crate) variables: IndexMap<String, String>,
     expanded_bytes: usize,
 }
 
@@ -55,46 +56,45 @@ impl Environment {
                 "invalid value of variable {name}: expected UTF-8 without NUL bytes"
             )));
         };
-        match self.variables.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, old)) => *old = value,
-            None => self.variables.push((name, value)),
+        self.count(name.len() + value.len())?;
+        self.variables.insert(name, value);
+        Ok(())
+    }
+
+    fn count(&mut self, bytes: usize) -> Result<(), ResourceError> {
+        self.expanded_bytes += bytes;
+        if self.expanded_bytes > MAX_EXPANDED_BYTES {
+            return Err(ResourceError(
+                "the variables and their expansions exceed 4 MiB".to_owned(),
+            ));
         }
         Ok(())
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
-        self.variables
-            .iter()
-            .find(|(known, _)| known == name)
-            .map(|(_, value)| value.as_str())
-    }
-
     /// Adds a variable that the manifest may override and cannot refer to.
     pub(crate) fn set_default(&mut self, name: &str, value: &str) {
-        if self.get(name).is_none() {
-            self.variables.push((name.to_owned(), value.to_owned()));
-        }
+        self.variables
+            .entry(name.to_owned())
+            .or_insert_with(|| value.to_owned());
     }
 
     /// Replaces `$(NAME)` as the kubelet does: an unknown name stays as written, and `$$` becomes `$`.
     pub(crate) fn expand(&mut self, mut text: &str) -> Result<String, ResourceError> {
         let mut result = String::new();
+        // Searching for `)` after the last one would take quadratic time.
+        let tail = text.rsplit(')').next().map_or(0, str::len);
         while let Some((before, after)) = text.split_once('$') {
             result += before;
-            text = if let Some((name, rest)) = after.strip_prefix('(').and_then(|rest| rest.split_once(')')) {
-                result += self.get(name).unwrap_or(&format!("$({name})"));
+            let reference = after.strip_prefix('(').filter(|rest| rest.len() > tail);
+            text = if let Some((name, rest)) = reference.and_then(|rest| rest.split_once(')')) {
+                self.count(self.variables.get(name).map_or(0, String::len))?;
+                result += self.variables.get(name).unwrap_or(&format!("$({name})"));
                 rest
             } else {
                 result.push('$');
                 after.strip_prefix('$').unwrap_or(after)
             };
-            if self.expanded_bytes + result.len() > MAX_EXPANDED_BYTES {
-                return Err(ResourceError(
-                    "the expanded variables and arguments exceed 4 MiB".to_owned(),
-                ));
-            }
         }
-        self.expanded_bytes += result.len();
         Ok(result + text)
     }
 

@@ -167,13 +167,15 @@ impl Exit {
     }
 }
 
-/// A running guest. Dropping it stops the guest.
+/// A guest that is ready to run. Dropping `exit` stops it.
 pub(crate) struct Guest {
+    /// Lets it begin, which the caller does once it has recorded the start.
+    pub(crate) release: oneshot::Sender<()>,
     pub(crate) exit: oneshot::Receiver<Exit>,
     pub(crate) memory: watch::Receiver<u64>,
 }
 
-/// Starts a guest. An error means that none of its code has run.
+/// Creates a guest and its thread.
 pub(crate) async fn start(spec: GuestSpec) -> wasmtime::Result<Guest> {
     let (started, receiver) = oneshot::channel();
     let thread = std::thread::Builder::new()
@@ -181,14 +183,10 @@ pub(crate) async fn start(spec: GuestSpec) -> wasmtime::Result<Guest> {
         .stack_size(THREAD_STACK_BYTES);
     thread.spawn(move || match Prepared::new(&spec) {
         Ok(prepared) => {
-            let (sender, exit) = oneshot::channel();
-            if started
-                .send(Ok(Guest {
-                    exit,
-                    memory: prepared.store.data().limiter.usage(),
-                }))
-                .is_ok()
-            {
+            let ((sender, exit), (release, released)) = (oneshot::channel(), oneshot::channel());
+            let memory = prepared.store.data().limiter.usage();
+            drop(started.send(Ok(Guest { release, exit, memory })));
+            if released.blocking_recv().is_ok() {
                 prepared.run(&spec, sender);
             }
         }

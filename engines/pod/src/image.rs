@@ -28,9 +28,16 @@ fn registry(reference: &str) -> Option<&str> {
         .filter(|host| host.contains(['.', ':']) || *host == "localhost")
 }
 
-fn is_file(reference: &str) -> bool {
+/// Returns whether a reference names a file. One like `v1.0/app.wasm` does only if that file exists.
+async fn is_file(reference: &str, base_dir: Option<&Path>) -> bool {
     let has_extension = reference.ends_with(".wasm") || reference.ends_with(".wat");
-    reference.starts_with(['/', '.']) || has_extension && registry(reference).is_none() && !reference.contains(':')
+    if reference.starts_with(['/', '.']) || has_extension && registry(reference).is_none() && !reference.contains(':') {
+        return true;
+    }
+    let Some(path) = base_dir.filter(|_| has_extension).map(|dir| dir.join(reference)) else {
+        return false;
+    };
+    blocking(move || path.metadata()).await.is_ok()
 }
 
 /// Returns `imagePullPolicy`, whose default is `Always` only for the tag `latest`.
@@ -56,7 +63,7 @@ pub(crate) async fn resolve(
             format!("image \"{reference}\" is a local file, which a node does not run"),
         )
     });
-    if is_file(&reference) {
+    if is_file(&reference, pod.base_dir.as_deref()).await {
         let path: PathBuf = base_dir?.join(&reference).components().collect();
         return Ok(ResolvedImage {
             id: format!("file://{}", path.display()),

@@ -165,7 +165,7 @@ impl Loader {
                 .push(match error.span.and_then(|span| self.files.position(span)) {
                     Some(at) if is_secret => {
                         format!(
-                            "{error}\n  --> {}:{}:{} {}\n",
+                            "{error}\n --> {}:{}:{} ({})\n",
                             at.file,
                             at.line,
                             at.column,
@@ -180,8 +180,11 @@ impl Loader {
     fn add(&mut self, mut node: Node, base_dir: &Path) {
         let kind = node.get("kind").and_then(Node::as_str).unwrap_or_default().to_owned();
         node.take("status");
+        if kind == "Pod" {
+            read_octal_modes(&mut node, "", false);
+        }
         let result = match kind.as_str() {
-            _ if node.value == NodeValue::Null => return,
+            _ if node.value == NodeValue::Null || node.entries() == Some(&[]) => return,
             "List" => {
                 if let Some((
                     _,
@@ -267,6 +270,25 @@ impl Loader {
             }
         }
         errors
+    }
+}
+
+/// Converts file modes such as `0644`, which are numbers in Kubernetes' YAML 1.1 and strings in YAML 1.2.
+fn read_octal_modes(node: &mut Node, key: &str, is_in_volume: bool) {
+    let is_in_volume = is_in_volume || key == "volumes";
+    match &mut node.value {
+        NodeValue::Array(items) => items
+            .iter_mut()
+            .for_each(|item| read_octal_modes(item, key, is_in_volume)),
+        NodeValue::Table(entries) => entries
+            .iter_mut()
+            .for_each(|(key, value)| read_octal_modes(value, &key.name, is_in_volume)),
+        NodeValue::String(text) if is_in_volume && matches!(key, "mode" | "defaultMode") => {
+            if let Ok(mode) = i64::from_str_radix(text, 8) {
+                node.value = NodeValue::Int(mode);
+            }
+        }
+        _ => {}
     }
 }
 

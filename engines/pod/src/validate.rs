@@ -153,7 +153,9 @@ impl Checker<'_> {
         for (name, field) in fields.iter().filter(|(_, field)| is_set(field)) {
             let path = format!("{path}.{name}");
             if accepted_fields(key).is_some_and(|accepted| !accepted.split_whitespace().any(|word| word == name)) {
-                self.report(path, format!("unsupported field `{name}`"));
+                if field.as_object().is_none_or(|fields| !fields.is_empty()) {
+                    self.report(path, format!("unsupported field `{name}`"));
+                }
             } else if let Some(text) = field.as_str() {
                 if let Some(expected) = self.expected(key, name, text) {
                     self.report(path, format!("invalid {name} `{text}`: expected {expected}"));
