@@ -16,7 +16,7 @@ use libcgroups::{
         manager::V2ManagerError,
     },
 };
-use libcontainer::oci_spec::runtime::{Linux, LinuxDeviceCgroup, LinuxDeviceType, LinuxResources};
+use libcontainer::oci_spec::runtime::{Linux, LinuxDeviceCgroup, LinuxDeviceType, LinuxResources, Mount};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -45,6 +45,7 @@ pub(crate) struct Cgroup {
     unit: Option<PathBuf>,
     /// The `linux.resources` in effect, without devices and unset values.
     limits: Value,
+    /// Deny all, the configured rules, then the default devices. The last match decides.
     devices: Vec<LinuxDeviceCgroup>,
 }
 
@@ -83,6 +84,11 @@ impl Cgroup {
                 .flatten()
                 .cloned(),
         );
+        let defaults = DEFAULT_DEVICES.map(|(major, minor)| ("c", major, minor, "rwm"));
+        for (kind, major, minor, access) in defaults.into_iter().chain([("c", -1, -1, "m"), ("b", -1, -1, "m")]) {
+            let rule = json!({"allow": true, "type": kind, "major": major, "minor": minor, "access": access});
+            devices.push(serde_json::from_value(rule)?);
+        }
         for rule in &mut devices {
             *rule.major_mut() = rule.major().filter(|&n| n >= 0);
             *rule.minor_mut() = rule.minor().filter(|&n| n >= 0);
@@ -125,7 +131,9 @@ impl Cgroup {
             .is_some_and(|names| !names.trim().is_empty());
         let path = match (&self.path, child.filter(|child| *child != "/")) {
             (Some(path), Some(child)) => path.join(below_root(Path::new(child))?),
-            (Some(_), None) if !is_delegated => return Ok(self.config("")),
+            // Only systemd can move a user's process to another of its units.
+            (Some(_), None) if !is_delegated && is_rootless() => return Ok(self.config("")),
+            (Some(path), None) if !is_delegated => path.clone(),
             _ => current_path(&init.to_string(), "").context("cannot find the container's cgroup")?,
         };
         ensure!(
@@ -138,6 +146,37 @@ impl Cgroup {
             systemd_cgroup: false,
             container_name: String::new(),
         })
+    }
+
+    /// Replaces a mount of type `cgroup` on a v1 host by a bind mount of this cgroup in each hierarchy.
+    ///
+    /// libcontainer would leave the hierarchies writable, and fails to find them when a PID namespace is shared.
+    pub(crate) fn expand_mount(&self, mount: &Mount) -> Vec<Mount> {
+        let Some(path) = self
+            .path
+            .as_ref()
+            .filter(|_| mount.typ().as_deref() == Some("cgroup") && !is_v2())
+        else {
+            return vec![mount.clone()];
+        };
+        let derive = |kind: &str, source: PathBuf, destination: PathBuf| {
+            let mut mount = mount.clone();
+            mount
+                .set_typ(Some(kind.into()))
+                .set_source(Some(source))
+                .set_destination(destination);
+            mount
+        };
+        let mut mounts = vec![derive("tmpfs", "tmpfs".into(), mount.destination().clone())];
+        mounts[0].set_options(Some(["nosuid", "nodev", "noexec", "mode=755"].map(String::from).into()));
+        for root in subdirectories(Path::new(ROOT)) {
+            if let Some(name) = root.file_name().filter(|name| *name != "unified")
+                && fs::create_dir_all(root.join(path)).is_ok()
+            {
+                mounts.push(derive("bind", root.join(path), mount.destination().join(name)));
+            }
+        }
+        mounts
     }
 
     /// Calls `spawn` from within the v1 host's hierarchies that have no controller, because libcgroups omits those.
@@ -163,7 +202,7 @@ impl Cgroup {
         if self.unit.is_some() {
             self.path = current_path(&init.to_string(), "");
         } else if is_rootless() && self.pids().is_none_or(|pids| !pids.contains(&init)) {
-            self.remove()?;
+            self.directories().iter().for_each(|dir| _ = fs::remove_dir(dir));
             self.path = None;
         }
         self.apply(true)
@@ -175,19 +214,15 @@ impl Cgroup {
         self.apply(false)
     }
 
-    fn apply(&self, is_new: bool) -> Result<()> {
-        let enforces_devices = !is_rootless();
-        if !enforces_devices && self.limits == json!({}) {
-            return Ok(());
-        }
+    fn apply_limits(&self) -> Result<()> {
         let mut resources: LinuxResources = serde_json::from_value(self.limits.clone()).context("invalid resources")?;
         ensure!(resources.rdma().is_none(), "RDMA limits are unsupported");
         ensure!(
             is_v2() || resources.unified().is_none(),
             "resources.unified requires cgroup v2"
         );
-        // On v2 each call replaces the rules. On v1 they stay, and writing them again would briefly deny every device.
-        resources.set_devices((is_new || is_v2()).then(|| self.devices.clone()));
+        // On v2 each call replaces the device rules. On v1 they stay.
+        resources.set_devices(is_v2().then(|| self.devices.clone()));
         let unified = resources.unified_mut().take();
         let disable_oom_killer = self.limits["memory"]["disableOOMKiller"] == true;
         let options = ControllerOpt {
@@ -197,7 +232,7 @@ impl Cgroup {
             freezer_state: None,
         };
         match self.manager()?.apply(&options) {
-            // Devices come last there and need CAP_SYS_RESOURCE. They are attached below in any case.
+            // That step comes last and needs CAP_SYS_RESOURCE. `apply_devices` repeats it.
             Ok(()) | Err(AnyManagerError::V2(V2ManagerError::DevicesController(_))) => {}
             Err(e) => anyhow::bail!("cannot set the cgroup's limits: {e}"),
         }
@@ -206,51 +241,62 @@ impl Cgroup {
             fs::write(self.directory("")?.join(name), value)
                 .with_context(|| format!("cannot set {name} to {value:?}"))?;
         }
-        if enforces_devices {
-            self.restrict_devices().context("cannot apply the device rules")
-        } else {
-            Ok(())
-        }
+        Ok(())
     }
 
-    /// Corrects libcgroups, which allows the host's console and applies no device rules under systemd.
-    fn restrict_devices(&self) -> Result<()> {
+    /// Sets the device rules. libcgroups allows the host's console, and applies no rules under systemd.
+    fn apply_devices(&self, is_new: bool) -> Result<()> {
         let dir = self.directory("devices")?;
-        if !is_v2() {
-            let is_console = |rule: &&LinuxDeviceCgroup| {
-                rule.typ() != Some(LinuxDeviceType::B)
-                    && (rule.major().unwrap_or(5), rule.minor().unwrap_or(1)) == (5, 1)
-                    && rule.access().as_deref() != Some("m")
-            };
-            if !self
+        if is_v2() {
+            let mut rules = Emulator::with_default_allow(false);
+            rules.add_rules(&self.devices);
+            // Only kernels before 5.11 need this.
+            let _ = prog::bump_memlock_rlimit();
+            let program = prog::load(
+                "Apache\0",
+                Program::from_rules(&rules.rules, rules.default_allow)?.bytecodes(),
+            )?;
+            let dir = File::open(dir)?;
+            let previous = prog::query(dir.as_raw_fd())?;
+            prog::attach(program, dir.as_raw_fd())?;
+            return Ok(previous
+                .iter()
+                .try_for_each(|old| prog::detach2(old.fd, dir.as_raw_fd()))?);
+        }
+        if is_new {
+            let file = |rule: &LinuxDeviceCgroup| dir.join(if rule.allow() { "devices.allow" } else { "devices.deny" });
+            return self
                 .devices
                 .iter()
-                .rfind(is_console)
-                .is_some_and(LinuxDeviceCgroup::allow)
-            {
-                fs::write(dir.join("devices.deny"), "c 5:1 rw")?;
-            }
-            return Ok(());
+                .try_for_each(|rule| fs::write(file(rule), rule.to_string()).context(rule.to_string()));
         }
-        let mut rules = Emulator::with_default_allow(false);
-        rules.add_rules(&self.devices);
-        let defaults = DEFAULT_DEVICES.map(|(major, minor)| ("c", major, minor, "rwm"));
-        for (kind, major, minor, access) in defaults.into_iter().chain([("c", -1, -1, "m"), ("b", -1, -1, "m")]) {
-            let rule = json!({"allow": true, "type": kind, "major": major, "minor": minor, "access": access});
-            rules.add_rule(&serde_json::from_value(rule)?);
-        }
-        // Only kernels before 5.11 need this.
-        let _ = prog::bump_memlock_rlimit();
-        let program = prog::load(
-            "Apache\0",
-            Program::from_rules(&rules.rules, rules.default_allow)?.bytecodes(),
-        )?;
-        let dir = File::open(dir)?;
-        let previous = prog::query(dir.as_raw_fd())?;
-        prog::attach(program, dir.as_raw_fd())?;
-        Ok(previous
+        // Writing all rules again would briefly deny every device to the running container.
+        let is_console = |rule: &&LinuxDeviceCgroup| {
+            let numbers = (rule.major().unwrap_or(5), rule.minor().unwrap_or(1));
+            numbers == (5, 1) && rule.typ() != Some(LinuxDeviceType::B) && rule.access().as_deref() != Some("m")
+        };
+        if !self
+            .devices
             .iter()
-            .try_for_each(|old| prog::detach2(old.fd, dir.as_raw_fd()))?)
+            .rfind(is_console)
+            .is_some_and(LinuxDeviceCgroup::allow)
+        {
+            fs::write(dir.join("devices.deny"), "c 5:1 rw")?;
+        }
+        Ok(())
+    }
+
+    fn apply(&self, is_new: bool) -> Result<()> {
+        let limited = if self.limits == json!({}) {
+            Ok(())
+        } else {
+            self.apply_limits()
+        };
+        // Only root can set device rules, and only root can create devices.
+        if !is_rootless() {
+            self.apply_devices(is_new).context("cannot apply the device rules")?;
+        }
+        limited
     }
 
     pub(crate) fn manager(&self) -> Result<AnyCgroupManager> {

@@ -125,9 +125,16 @@ pub(crate) fn create(
         // Relative mount sources start at the bundle.
         env::set_current_dir(&container.bundle)?;
         let workload = Workload::new(&config, process.clone(), preserved, !args.no_new_keyring, true)?;
+        let mounts = config
+            .mounts()
+            .iter()
+            .flatten()
+            .flat_map(|mount| container.cgroup.expand_mount(mount));
+        let mut expanded = config.clone();
+        expanded.set_mounts(Some(mounts.collect()));
         let mut request = request(
             &container,
-            &config,
+            &expanded,
             workload,
             &streams,
             container.cgroup.config(&container.id),
@@ -164,9 +171,7 @@ pub(crate) fn run(root: &Path, systemd: bool, args: &liboci_cli::Run) -> Result<
         .map(Pid::from_raw)
         .context("the container's process has exited");
     let status = pid.and_then(|pid| finish(pid, args.detach, relay, &|| container.start()));
-    // The container may have been deleted meanwhile, and its ID used again.
-    let is_ours = Container::load(root, &container.id).is_ok_and(|current| current.created == container.created);
-    if is_ours && (status.is_err() || !(args.detach || args.keep)) {
+    if status.is_err() || !(args.detach || args.keep) {
         container.destroy()?;
     }
     status
@@ -175,11 +180,13 @@ pub(crate) fn run(root: &Path, systemd: bool, args: &liboci_cli::Run) -> Result<
 /// Returns the exit status of the process, or 0 if it was detached.
 pub(crate) fn exec(container: &Container, args: &liboci_cli::Exec) -> Result<u8> {
     let init = container.pid().context("cannot exec in a stopped container")?;
-    let is_paused = container.status() == Status::Paused;
-    ensure!(
-        !is_paused || args.ignore_paused,
-        "cannot exec in a paused container (use --ignore-paused to override)"
-    );
+    match container.status() {
+        Status::Paused if !args.ignore_paused => {
+            bail!("cannot exec in a paused container (use --ignore-paused to override)")
+        }
+        Status::Running => container.wait_for_program(),
+        _ => {}
+    }
     let process = spec::exec_process(spec::process(&container.spec)?, args)?;
     let streams = Streams::new(
         &process,
@@ -271,7 +278,9 @@ fn spawn(container: &Container, request: &ContainerArgs) -> Result<Pid> {
                 other => format!("{:#}", anyhow!(other)),
             };
             match errors.first() {
-                _ if is_rootless() && !is_v2() => anyhow!("{message} (without root, cgroup v2 is required)"),
+                _ if message.contains("cgroup") && is_rootless() && !is_v2() => {
+                    anyhow!("{message} (without root, cgroup v2 is required)")
+                }
                 Some(detail) if !detail.contains(&message) => anyhow!("{message}: {detail}"),
                 _ => anyhow!(message),
             }

@@ -51,9 +51,11 @@ struct Cli {
 
 #[derive(clap::Subcommand)]
 enum Command {
+    /// Create a container, which waits for `start`
     Create(cli::Create),
     Start(cli::Start),
     Run(cli::Run),
+    /// Run another process in a container
     Exec(cli::Exec),
     State(cli::State),
     List(cli::List),
@@ -64,7 +66,9 @@ enum Command {
     Update(cli::Update),
     Kill(cli::Kill),
     Delete(cli::Delete),
+    /// Write an example config.json
     Spec(cli::Spec),
+    /// Print the supported features as JSON
     Features(cli::Features),
 }
 

@@ -4,7 +4,7 @@ use std::{
     fs,
     os::{
         fd::AsRawFd,
-        unix::fs::{MetadataExt, lchown, symlink},
+        unix::fs::{MetadataExt, PermissionsExt, lchown, symlink},
     },
     path::{Path, PathBuf},
 };
@@ -38,20 +38,36 @@ pub(crate) fn finish(spec: &Spec, cwd: &Path) -> Result<()> {
         .map(|mount| Path::new("/").join(mount.destination()))
         .collect();
     for (index, (mount, target)) in mounts.iter().zip(&targets).enumerate() {
-        let is_hidden = |path: &Path| targets[index + 1..].iter().any(|later| path.starts_with(later));
-        if !is_hidden(target) {
-            finish_mount(mount, target, &is_hidden).with_context(|| format!("cannot mount {}", target.display()))?;
+        let is_hidden = targets[index + 1..].iter().any(|later| target.starts_with(later));
+        if !is_hidden {
+            finish_mount(mount, target).with_context(|| format!("cannot mount {}", target.display()))?;
         }
     }
-    // A failure is reported when the directory is entered.
-    let _ = fs::create_dir_all(cwd);
+    create_working_directory(cwd);
+    for path in crate::spec::linux(spec)?
+        .readonly_paths()
+        .iter()
+        .flatten()
+        .map(Path::new)
+        .filter(|path| path.exists())
+    {
+        let bound = mount(
+            Some(path),
+            path,
+            None::<&str>,
+            MsFlags::MS_BIND | MsFlags::MS_REC,
+            None::<&str>,
+        );
+        let restricted = bound.and_then(|()| restrict(path, MsFlags::MS_RDONLY));
+        restricted.with_context(|| format!("cannot make {} read-only", path.display()))?;
+    }
     if spec.root().as_ref().is_some_and(|root| root.readonly() == Some(true)) {
         restrict(Path::new("/"), MsFlags::MS_RDONLY).context("cannot make the root read-only")?;
     }
     Ok(())
 }
 
-fn finish_mount(entry: &Mount, target: &Path, is_hidden: &dyn Fn(&Path) -> bool) -> Result<()> {
+fn finish_mount(entry: &Mount, target: &Path) -> Result<()> {
     let flags = parse_mount(entry)?.flags;
     let is_filled = has_option(entry, "tmpcopyup") && entry.typ().as_deref() == Some("tmpfs");
     if is_filled {
@@ -72,14 +88,15 @@ fn finish_mount(entry: &Mount, target: &Path, is_hidden: &dyn Fn(&Path) -> bool)
     if flags.contains(MsFlags::MS_RDONLY) && (is_filled || target == Path::new("/dev")) {
         restrict(target, MsFlags::MS_RDONLY)?;
     }
-    // libcontainer leaves v1 hierarchies writable, which would let the container raise its own limits.
     if entry.typ().as_deref() == Some("cgroup") && statfs::statfs(target)?.filesystem_type() == statfs::TMPFS_MAGIC {
-        for hierarchy in crate::cgroup::subdirectories(target)
-            .iter()
-            .filter(|dir| !is_hidden(dir))
-        {
-            restrict(hierarchy, flags)?;
+        // The hierarchy `cpu,cpuacct` is also `cpu` and `cpuacct`.
+        for hierarchy in crate::cgroup::subdirectories(target) {
+            let name = hierarchy.file_name().unwrap_or_default().to_string_lossy();
+            for controller in name.split(',').filter(|controller| *controller != name) {
+                symlink(&*name, target.join(controller))?;
+            }
         }
+        fs::set_permissions(target, fs::Permissions::from_mode(0o555))?;
     }
     for option in entry.options().iter().flatten() {
         let kind = match option.trim_start_matches('r') {
@@ -99,6 +116,15 @@ fn finish_mount(entry: &Mount, target: &Path, is_hidden: &dyn Fn(&Path) -> bool)
         )?;
     }
     Ok(())
+}
+
+/// Creates missing directories. A failure is reported when the directory is entered.
+fn create_working_directory(cwd: &Path) {
+    cwd.iter().try_fold(PathBuf::new(), |parent, name| {
+        let _ = fs::create_dir(parent.join(name));
+        // Resolving links as text keeps /proc/PID/root from leading out of the container.
+        fs::canonicalize(parent.join(name)).ok()
+    });
 }
 
 fn change(target: &Path, flags: MsFlags) -> nix::Result<()> {

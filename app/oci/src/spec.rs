@@ -106,6 +106,7 @@ pub(crate) fn for_library(spec: &Spec, process: &Process) -> Result<Spec> {
         linux
             .set_seccomp(None)
             .set_resources(None)
+            .set_readonly_paths(None)
             .set_rootfs_propagation(propagation.filter(|name| !name.is_empty()));
     }
     let rootfs = spec

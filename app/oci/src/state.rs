@@ -2,7 +2,7 @@
 //!
 //! `state.json` is a [`Container`], and is written before any process or cgroup exists. The status is never stored:
 //! it follows from the init process, the freezer, and `start.sock`, which exists until the container is started.
-//! `create.lock` is locked during creation. Cloned processes share that lock, so it outlasts a killed `create`.
+//! `lock` is locked during creation and deletion. Cloned processes share that lock, so it outlasts a killed `create`.
 
 use std::{
     fs::{self, File},
@@ -27,9 +27,11 @@ use crate::cgroup::Cgroup;
 
 const FORMAT_VERSION: u32 = 1;
 const STATE_FILE: &str = "state.json";
-const LOCK_FILE: &str = "create.lock";
+const LOCK_FILE: &str = "lock";
 pub(crate) const START_SOCKET: &str = "start.sock";
-const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The name that libcontainer gives its init process.
+const INIT_NAME: &[u8] = b"youki:[2:INIT]\n";
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Container {
@@ -151,8 +153,22 @@ impl Container {
             status.to_string().to_lowercase()
         );
         release(&self.dir.join(START_SOCKET))?;
+        if self
+            .spec
+            .hooks()
+            .as_ref()
+            .is_some_and(|hooks| hooks.poststart().is_some())
+        {
+            self.wait_for_program();
+        }
         self.notify_hooks("poststart", Hooks::poststart, Status::Running);
         Ok(())
+    }
+
+    /// Waits until the started init process has executed its program. Before that, only root can open its namespaces.
+    pub(crate) fn wait_for_program(&self) {
+        let name = |pid| fs::read(format!("/proc/{pid}/comm")).ok();
+        retry(|| self.pid().and_then(name).is_none_or(|name| name != INIT_NAME));
     }
 
     /// Sends a signal to the init process, or to all processes in the cgroup.
@@ -205,9 +221,15 @@ impl Container {
 
     /// Kills all processes, then removes the cgroup and the state.
     pub(crate) fn destroy(&self) -> Result<()> {
-        if let Ok(lock) = File::open(self.dir.join(LOCK_FILE)) {
+        let is_gone = || read_json::<Self>(&self.dir.join(STATE_FILE)).map_or(true, |now| now.created != self.created);
+        let lock = File::open(self.dir.join(LOCK_FILE));
+        if let Ok(lock) = &lock {
             // A process that a killed `create` has left may have yet to join the cgroup.
-            retry(|| lock.try_lock().is_ok() || self.cgroup.remove().is_err());
+            retry(|| lock.try_lock().is_ok() || is_gone() || self.cgroup.remove().is_err());
+        }
+        // Another call may have deleted the container, and its ID may be in use again.
+        if is_gone() {
+            return Ok(());
         }
         self.pid().map_or(Ok(()), |pid| send_signal(pid, libc::SIGKILL))?;
         self.cgroup.remove()?;
@@ -265,11 +287,11 @@ pub(crate) fn send_signal(pid: i32, signal: i32) -> nix::Result<()> {
     }
 }
 
-/// Polls until `is_done`, and returns false if killed processes should have exited long ago.
+/// Polls until `is_done`, and returns false on timeout.
 pub(crate) fn retry(mut is_done: impl FnMut() -> bool) -> bool {
     let started = Instant::now();
     while !is_done() {
-        if started.elapsed() > KILL_TIMEOUT {
+        if started.elapsed() > RETRY_TIMEOUT {
             return false;
         }
         std::thread::sleep(Duration::from_micros(200) + started.elapsed() / 16);
