@@ -78,6 +78,7 @@ struct PodView {
     /// The name of the first manifest, or `None` for a node.
     manifest: Option<String>,
     replies: Vec<PendingReply<Result<String, Error>>>,
+    is_first_update: bool,
 }
 
 #[derive(Clone)]
@@ -105,6 +106,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         handle,
         manifest,
         replies: Vec::new(),
+        is_first_update: true,
     };
     Ok(Box::new(context.pane(view, spec)?))
 }
@@ -211,6 +213,7 @@ impl View for PodView {
     }
 
     fn update(&mut self, cx: &mut Context<Self>) {
+        cx.detail.is_wrapped |= std::mem::take(&mut self.is_first_update);
         self.replies.retain_mut(|pending| {
             match pending.try_take() {
                 None => return true,
@@ -251,19 +254,28 @@ impl View for PodView {
         cx.selected().map(|pod| rows::detail(pod))
     }
 
+    fn status(&self, _: &Context<Self>) -> String {
+        let state = self
+            .handle
+            .snapshot()
+            .node
+            .as_ref()
+            .map(|node| match (node.is_connected, node.is_cordoned) {
+                (false, _) => "disconnected, retrying",
+                (true, true) => "connected, cordoned",
+                (true, false) => "connected",
+            });
+        state.unwrap_or_default().to_owned()
+    }
+
     fn summary(&self, _: &Context<Self>) -> Option<Line> {
-        let Some(node) = self.handle.snapshot().node.clone() else {
-            return Some(Vec::new());
-        };
-        let (state, role) = match (node.is_connected, node.is_cordoned) {
-            (false, _) => ("disconnected, retrying", Role::TextError),
-            (true, true) => ("connected, cordoned", Role::TextWarn),
-            (true, false) => ("connected", Role::TextOk),
-        };
-        Some(vec![
-            (state.to_owned(), role),
-            (format!(" \u{b7} {}", node.server), Role::TextDim),
-        ])
+        let server = self
+            .handle
+            .snapshot()
+            .node
+            .as_ref()
+            .map(|node| line(&node.server, Role::TextDim));
+        Some(server.unwrap_or_default())
     }
 
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {
@@ -279,6 +291,8 @@ impl View for PodView {
         let snapshot = self.handle.snapshot();
         BTreeSet::from_iter(snapshot.problems.values())
             .into_iter()
+            // Banners do not wrap, so the advice gets a line of its own.
+            .flat_map(|text| text.split("; "))
             .map(|text| line(text, Role::TextWarn))
             .collect()
     }
@@ -293,8 +307,14 @@ impl SessionHooks for PodView {
     }
 
     fn upgrade_blocker(&self) -> Option<String> {
-        let has_work = self.handle.snapshot().pods.iter().any(|pod| pod.phase() == "Running");
-        has_work.then(|| "WASI pods are running, and would be killed".to_owned())
+        let has_running_pods = self
+            .handle
+            .snapshot()
+            .pods
+            .iter()
+            .any(|pod| !pod.is_finished() && !pod.containers.is_empty());
+        let would_rerun = self.manifest.is_some() && self.handle.state().is_running();
+        (has_running_pods || would_rerun).then(|| "WASI pods would be killed or run again".to_owned())
     }
 }
 

@@ -12,6 +12,7 @@ use qd_core::{Clock, EngineHandle, RealClock, Timestamp};
 use qd_http::HttpServer;
 use qd_kube_client::Client;
 use qd_pod::{LogError, LogOptions, LogReader, Runner};
+use serde_json::json;
 use tokio::{
     net::{TcpListener, TcpStream},
     task::JoinSet,
@@ -216,10 +217,11 @@ fn respond(uri: &Uri, runner: &EngineHandle<Runner>) -> Response<Body> {
         },
         [operation @ ("exec" | "attach" | "portForward" | "run"), ..] => {
             let reason = "a WASI container has no shell, terminal or network namespace; use kubectl logs";
-            return text(
-                StatusCode::NOT_IMPLEMENTED,
-                &format!("{operation} is unsupported: {reason}"),
-            );
+            // Clients parse this body as a Status object.
+            let message = format!("{operation} is unsupported: {reason}");
+            let status =
+                json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 501, "message": message});
+            return text(StatusCode::NOT_IMPLEMENTED, &status.to_string());
         }
         ["healthz"] => return text(StatusCode::OK, "ok"),
         _ => return text(StatusCode::NOT_FOUND, "not found: this node serves only container logs"),

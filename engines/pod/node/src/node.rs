@@ -68,13 +68,7 @@ pub(crate) async fn run(
 ) -> Result<(), Error> {
     let (events, event_queue) = qd_core::stream::channel(EVENT_QUEUE_CAPACITY, Overflow::DropOldest);
     let start = async {
-        let (kubeconfig, context) = (Some(config.kubeconfig.clone()), config.context.clone());
-        let client = Client::connect(&ClientConfig {
-            kubeconfig,
-            context,
-            in_cluster: false,
-        })
-        .await?;
+        let client = connect(config).await?;
         let endpoint = Endpoint::bind(config, &client).await?;
         let name = retry(&reporter, || node_name(&client, config.name.as_deref())).await?;
         let dir = config.state_dir.join(&name);
@@ -124,6 +118,21 @@ pub(crate) async fn run(
     })
     .await;
     Ok(())
+}
+
+async fn connect(config: &NodeConfig) -> Result<Client, Error> {
+    let (kubeconfig, context) = (Some(config.kubeconfig.clone()), config.context.clone());
+    Client::connect(&ClientConfig {
+        kubeconfig,
+        context,
+        in_cluster: false,
+    })
+    .await
+    .map_err(|error| match error {
+        // The client's message suggests KUBECONFIG, which a node ignores.
+        KubeError::NoKubeconfig(path) => Error::Config(format!("no kubeconfig found at {path}")),
+        other => other.into(),
+    })
 }
 
 /// Repeats a step of the start until the server can be reached. Other errors need the user, and end the node.
@@ -333,7 +342,7 @@ impl Node {
             // The cluster marks the pods of a silent node as not ready, and only the node reverts that.
             assignment
                 .reported
-                .take_if(|status| is_ready(status) != is_ready(&listed));
+                .take_if(|status| is_ready(status) != is_ready(&listed) || status.phase != listed.phase);
             assignment.refused.clone()
         };
         if is_foreign_daemon(&pod) {
