@@ -32,6 +32,7 @@ def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, ne
 
 
 SUITES = [
+    Suite("oci-unit", "cargo test --release --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*}", needs_oci_runtime=True),
     isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
     isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
     isolated("container-run", (*REGISTRY, "runc", "tmux"), needs_oci_runtime=True),
@@ -39,8 +40,8 @@ SUITES = [
     isolated("host-containers", DAEMONS, needs_oci_runtime=True),
     isolated("kube-pane", CLUSTER),
     isolated("kube-logs", CLUSTER),
-    isolated("pod-run", REGISTRY),
-    isolated("pod-node", (*CLUSTER, *REGISTRY)),
+    isolated("pod-run", (*REGISTRY, "clang")),
+    isolated("pod-node", (*CLUSTER, *REGISTRY, "clang")),
     Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True),
     Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True),
     Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True),

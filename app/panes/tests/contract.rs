@@ -13,6 +13,9 @@
 ))]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers")]
 
+#[path = "../../../engines/container/tests/container/mock.rs"]
+mod mock;
+
 use std::{
     collections::BTreeSet,
     io::{Read, Write},
@@ -38,6 +41,9 @@ const LOG: &str = "2026-01-31T12:00:00Z DEBUG starting\n\
     2026-01-31T12:00:02Z WARN \x1b[41;35mon red\x1b[0m \x1b[2mdim\x1b[0m\n2026-01-31T12:00:03Z ERROR needle\n";
 const PIPELINE: &str = "sources: {demo: {type: demo_logs, format: json, interval: 0.05}}\n\
     sinks: {out: {type: blackhole, inputs: [demo]}}\n";
+const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: a}, \
+    spec: {restartPolicy: Never, containers: [{name: a, image: a.wat}]}}";
+const PROGRAM: &str = r#"(module (memory (export "memory") 1) (func (export "_start")))"#;
 
 const KERNEL_LOG: &str = include_str!("../../../engines/kernel/tests/kernel/data/debian.log");
 const STACKS: &str = "app;main;parse 6\napp;main;[libc.so.6];vfs_write_[k] 3\napp;fib_[j] 1\n";
@@ -51,6 +57,11 @@ type Fixture = (
 
 fn fixture(kind: &str) -> Fixture {
     match kind {
+        "container" => (
+            &[("endpoint", "unix://DIR/docker.sock")],
+            "running",
+            &["Enter", "Space", "D"],
+        ),
         "host" => (&[], "pressure", &["2 x", "2 Enter", "4 B", "5 I", "6", "8", "2 D"]),
         "kernel" => (
             &[("file", "kernel.log")],
@@ -73,6 +84,7 @@ fn fixture(kind: &str) -> Fixture {
             &["k", "k k", "k k k", "t h", "x", "c", "/ Ctrl-t needle Enter"],
         ),
         "pipeline" => (&[("config", "pipeline.yaml")], "blackhole", &["x", "l", "Tab"]),
+        "pod" => (&[("file", "pod.yaml")], "Completed", &["Enter", "D"]),
         "probe" => (
             &[("probe", "profile"), ("file", "a.folded")],
             "parse",
@@ -135,7 +147,7 @@ fn open(factories: &Factories, kind: &str, dir: &Path) -> Box<dyn Pane> {
     let args = options
         .iter()
         .chain(&[("state", dir)])
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+        .map(|(k, v)| ((*k).to_owned(), v.replace("DIR/", &format!("{dir}/"))))
         .collect();
     let spec = PaneSpec {
         kind: kind.to_owned(),
@@ -170,6 +182,9 @@ fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String
     std::fs::write(dir.path().join("kernel.log"), KERNEL_LOG).unwrap();
     std::fs::write(dir.path().join("a.folded"), STACKS).unwrap();
     std::fs::write(dir.path().join("pipeline.yaml"), PIPELINE).unwrap();
+    std::fs::write(dir.path().join("pod.yaml"), POD).unwrap();
+    std::fs::write(dir.path().join("a.wat"), PROGRAM).unwrap();
+    mock::MockDaemon::start(dir.path(), &["web"]);
     let context = PaneContext {
         state: Some(dir.path().to_owned()),
         ..PaneContext::default()

@@ -32,9 +32,9 @@ impl View for LogView {
     fn title(&self, _: &Context) -> String {
         let subject = match self.snapshot().sources.as_slice() {
             [] => "no sources".to_owned(),
-            [one] => one.name.clone(),
+            [one] => self.display_name(one.id),
             all if self.locations.len() == 1 => format!("{} \u{b7} {} logs", self.locations.concat(), all.len()),
-            [first, rest @ ..] => format!("{} and {} more", first.name, rest.len()),
+            [first, rest @ ..] => format!("{} and {} more", self.display_name(first.id), rest.len()),
         };
         let filter = self.filter_text();
         let filter = if filter.is_empty() {
@@ -252,10 +252,16 @@ impl LogView {
         self.report_problems(cx);
     }
 
+    /// Returns a container's label, or any other source's name.
+    fn display_name(&self, source: u32) -> String {
+        let label = self.feeds.labels.get(&source).cloned();
+        label.unwrap_or_else(|| self.source_name(source))
+    }
+
     /// Returns the source, number, comment, time and format of the selected line.
     fn position_summary(&self) -> Option<String> {
         let row = self.selected()?;
-        let name = self.source_name(row.pos.source);
+        let name = self.display_name(row.pos.source);
         let mut parts = vec![
             name.rsplit('/').next().unwrap_or(&name).to_owned(),
             line_label(row.number),
