@@ -40,6 +40,14 @@ fn containers_are_listed_filtered_and_inspected() {
         house.ok(&["container", "ps", "-aq", "--filter", "exit_code:>0"]),
         "6a6f626a6f62\n"
     );
+    for id in [
+        "776562",
+        "776562776562*",
+        mock::container("web")["Id"].as_str().unwrap(),
+    ] {
+        let found = house.ok(&["container", "-q", "--filter", &format!("id:{id}")]);
+        assert_eq!(found, "776562776562\n", "{id}");
+    }
     let busy: Value = serde_json::from_str(&house.ok(&["container", "--json", "--filter", "cpu:>10"])).unwrap();
     assert_eq!(
         (&busy[0]["name"], &busy[0]["cpu"], &busy[1]),

@@ -162,6 +162,12 @@ def check_logs(target: Target) -> None:
     target.equal("long lines are whole", [len(line) for line in whole if line.startswith("x")], [40000] * 4)
     target.equal("a tail is not repeated", [line for line in later if re.match(r"\w+-1\b", line)], tail)
 
+    target.create("terminal", "printf 'typed '; sleep 1; echo slowly; head -c 40000 /dev/zero | tr '\\0' x; echo", "-t")
+    target.client("wait", "terminal")
+    lines = target.qd("logs", "terminal").stdout.replace("x" * 40000, "long").splitlines()
+    target.equal("a terminal's lines contain no timestamps", [line[:80] for line in lines], ["typed slowly", "long"])
+    target.qd("rm", "terminal")
+
 
 def kill_shell_commands() -> None:
     """Sends SIGKILL to `qd container shell`. /proc lists only this script's PID namespace."""

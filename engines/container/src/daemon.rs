@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
-use crate::{Endpoint, Error, TlsConfig, client::blocking, discovery};
+use crate::{Endpoint, Error, TlsConfig, client::blocking, discovery, model::items};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,6 +29,7 @@ struct Transport {
     tls: Option<TlsConnector>,
     /// The negotiated version as a prefix of paths, such as `/v1.41`. bollard sends none.
     prefix: String,
+    is_podman: bool,
 }
 
 /// A daemon whose API version has been negotiated.
@@ -120,7 +121,11 @@ impl Transport {
 
     async fn send(&self, mut request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Error> {
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-        *request.uri_mut() = format!("{}{path}", self.prefix).parse().map_err(Error::protocol)?;
+        // For a container with a terminal, only Podman's own API frames the log. Without frames, the timestamp of each
+        // partial write, such as an echoed key, would land in the middle of a line.
+        let is_podman_log = self.is_podman && request.uri().path().ends_with("/logs");
+        let api = if is_podman_log { "/libpod" } else { "" };
+        *request.uri_mut() = format!("{}{api}{path}", self.prefix).parse().map_err(Error::protocol)?;
         let host = match &self.endpoint {
             Endpoint::Tcp { address, .. } => HeaderValue::from_str(address).map_err(Error::protocol)?,
             _ => HeaderValue::from_static("localhost"),
@@ -169,6 +174,7 @@ impl Daemon {
             endpoint: endpoint.clone(),
             tls: None,
             prefix: String::new(),
+            is_podman: false,
         };
         if let Endpoint::Tcp { tls: Some(config), .. } = endpoint.clone() {
             transport.tls = Some(blocking(move || tls_connector(&config)).await?);
@@ -184,6 +190,7 @@ impl Daemon {
         let oldest = parse_version(&about["MinAPIVersion"]).unwrap_or_default();
         let (major, minor) = newest.min(known).max(oldest);
         transport.prefix = format!("/v{major}.{minor}");
+        transport.is_podman = items(&about["Components"]).any(|component| component["Name"] == "Podman Engine");
 
         let transport = Arc::new(transport);
         let shared = Arc::clone(&transport);
@@ -197,10 +204,9 @@ impl Daemon {
             async move { Ok(transport.send(request).await.map_err(io::Error::other)?) }
         };
         let (address, timeout) = (Some("http://localhost"), REQUEST_TIMEOUT.as_secs());
-        let mut components = about["Components"].as_array().into_iter().flatten();
         Ok(Self {
             docker: Docker::connect_with_custom_transport(send, address, timeout, API_DEFAULT_VERSION)?,
-            is_podman: components.any(|component| component["Name"] == "Podman Engine"),
+            is_podman: transport.is_podman,
             transport,
         })
     }

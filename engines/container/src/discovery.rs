@@ -12,10 +12,15 @@ use serde_json::Value;
 
 use crate::{Endpoint, Error, TlsConfig};
 
+/// The setting that stands for the standard sockets.
+const AUTO: &str = "auto";
+
 /// The endpoints to use.
 #[derive(Debug, Default)]
 pub(crate) struct Selection {
     pub(crate) endpoints: Vec<Endpoint>,
+    /// Those of `endpoints` that are not discovered sockets.
+    named: Vec<Endpoint>,
     /// Whether the user named them, so that an unreachable one is an error.
     pub(crate) is_explicit: bool,
     /// Advice about daemons that are installed but have no socket.
@@ -29,12 +34,16 @@ struct Environment<'a> {
     uid: u32,
 }
 
-/// Returns the endpoints that a setting, the environment or the Docker context names, as a setting for another process.
-/// Returns `None` if endpoints are to be discovered.
-pub fn configured_endpoints(setting: Option<&str>) -> Result<Option<String>, Error> {
-    let selection = select(setting)?;
-    let texts = Vec::from_iter(selection.endpoints.iter().map(Endpoint::to_string));
-    Ok(selection.is_explicit.then(|| texts.join(",")))
+impl Selection {
+    fn to_setting(&self) -> String {
+        let (named, auto) = (self.named.iter(), (!self.is_explicit).then(|| AUTO.to_owned()));
+        Vec::from_iter(auto.into_iter().chain(named.map(Endpoint::to_string))).join(",")
+    }
+}
+
+/// Returns a setting that selects the same endpoints in a process with other variables or another Docker context.
+pub fn configured_endpoints(setting: Option<&str>) -> Result<String, Error> {
+    Ok(select(setting)?.to_setting())
 }
 
 /// Selects endpoints. `setting` lists them, separated by commas. Blocks on the file system.
@@ -93,13 +102,11 @@ impl Environment<'_> {
             certs: (self.dir("DOCKER_CERT_PATH")).or_else(|| self.docker_dir().filter(|dir| dir.is_dir())),
             skips_verification: self.var("DOCKER_TLS_VERIFY").is_none(),
         });
-        let mut selection = Selection::default();
         if let Some(setting) = setting {
-            for text in setting.split(',') {
-                selection.endpoints.push(Endpoint::parse(text.trim(), tls.clone())?);
-            }
-            selection.is_explicit = true;
-            return Ok(selection);
+            let texts = Vec::from_iter(setting.split(',').map(str::trim));
+            let named = texts.iter().filter(|text| **text != AUTO);
+            let named = named.map(|text| Endpoint::parse(text, tls.clone()));
+            return Ok(self.complete(named.collect::<Result<_, _>>()?, !texts.contains(&AUTO)));
         }
         let from_variable = |name: &str, tls| {
             let parsed = self.var(name).map(|text| Endpoint::parse(&text, tls)).transpose();
@@ -109,12 +116,25 @@ impl Environment<'_> {
             None => from_variable("CONTAINER_HOST", None)?.map_or_else(|| self.context(), |found| Ok(Some(found)))?,
             found => found,
         };
-        match daemon {
-            Some(daemon) => (selection.endpoints, selection.is_explicit) = (vec![daemon], true),
-            None => self.find_sockets(&mut selection),
+        let is_explicit = daemon.is_some();
+        Ok(self.complete(
+            daemon.into_iter().chain(local.map(Endpoint::Local)).collect(),
+            is_explicit,
+        ))
+    }
+
+    /// Selects the named endpoints, after the standard sockets unless `is_explicit` is set.
+    fn complete(&self, named: Vec<Endpoint>, is_explicit: bool) -> Selection {
+        let mut selection = Selection {
+            named,
+            is_explicit,
+            ..Selection::default()
+        };
+        if !is_explicit {
+            self.find_sockets(&mut selection);
         }
-        selection.endpoints.extend(local.map(Endpoint::Local));
-        Ok(selection)
+        selection.endpoints.extend_from_slice(&selection.named);
+        selection
     }
 
     /// Returns the endpoint of the current Docker context, unless that is the default one.
@@ -270,6 +290,10 @@ mod tests {
             first(None, &[("DOCKER_CONTEXT", "default")]),
             "unix://@/var/run/docker.sock +"
         );
+        // A session's variables and context must not replace the choice of the shell that opens the pane.
+        let (found, in_shell) = select_in(root, None, &[("DOCKER_CONTEXT", "default")]).unwrap();
+        let (in_session, selection) = select_in(root, Some(&in_shell.to_setting()), &[host]).unwrap();
+        assert_eq!((in_session, selection.is_explicit), (found, false));
         assert!(first(None, &[("DOCKER_CONTEXT", "gone")]).starts_with("Docker context `gone` not found"));
         assert!(first(None, &[("DOCKER_HOST", "ssh://a.test")]).contains("ssh -NL"));
     }

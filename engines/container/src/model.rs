@@ -255,7 +255,7 @@ impl ContainerRow {
         use FieldType::{Bool, Keyword, Number, Text};
         let fields = [
             ("name", Keyword, "the container's name"),
-            ("id", Keyword, "the first 12 digits of the ID"),
+            ("id", Text, "the ID, or a part of it"),
             ("image", Text, "the image's name"),
             ("source", Keyword, "docker, podman or local"),
             ("project", Keyword, "the Compose project"),
@@ -309,7 +309,7 @@ impl Fields for ContainerRow {
         let (container, usage) = (&self.container, &self.usage);
         Some(match name {
             "name" => ValueRef::Str(&container.name),
-            "id" => ValueRef::Str(container.short_id()),
+            "id" => ValueRef::Str(&container.id),
             "image" => ValueRef::Str(&container.image),
             "source" => ValueRef::Str(container.source),
             "project" => ValueRef::Str(container.project.as_ref()?),

@@ -107,3 +107,29 @@ impl Sample {
         self
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn both_cgroup_versions_give_the_same_usage() {
+        let v1 = json!({"inactive_file": 1, "total_inactive_file": 30});
+        for (memory, operations) in [
+            (v1, ["Read", "Write", "Total"]),
+            (json!({"inactive_file": 30}), ["read", "write", "rios"]),
+        ] {
+            let disk = operations.iter().zip([5, 7, 12]).cycle().take(6);
+            let disk = Vec::from_iter(disk.map(|(op, value)| json!({"op": op, "value": value})));
+            let Sample { usage, .. } = Sample::from_stats(&json!({
+                "memory_stats": {"usage": 100, "stats": memory}, "blkio_stats": {"io_service_bytes_recursive": disk},
+            }));
+            assert_eq!(
+                (usage.memory, usage.read, usage.written),
+                (Some(70), Some(10), Some(14))
+            );
+        }
+    }
+}

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_container::{Command, Container, ContainerEngine, ContainerRow, Reply, Snapshot};
+use qd_container::{Command, Container, ContainerEngine, ContainerRow, Endpoint, Reply, Snapshot};
 use qd_core::{EngineHandle, Filter, Handle, Policy, Record, WakeGuard, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, View, format, line,
@@ -147,8 +147,11 @@ impl View for ContainerView {
     const KIND: &'static str = "container";
 
     fn title(&self, _: &Context) -> String {
-        let first = self.endpoint.as_ref().and_then(|text| text.split([',', '?']).next());
-        match first.filter(|text| !text.contains('@')) {
+        // Without a setting, the session's variables or Docker context may have selected another machine.
+        let remote = (self.snapshot.connected.iter()).find(|endpoint| matches!(endpoint, Endpoint::Tcp { .. }));
+        let setting = self.endpoint.clone().or_else(|| remote.map(Endpoint::to_string));
+        let first = setting.as_ref().and_then(|text| text.split([',', '?']).next());
+        match first.filter(|text| !text.contains('@') && *text != "auto") {
             Some(endpoint) => format!("containers \u{25b8} {endpoint}"),
             None => "containers".to_owned(),
         }
@@ -225,7 +228,15 @@ impl View for ContainerView {
         let problems = Vec::from_iter(snapshot.errors.iter().chain(&snapshot.notices).cloned()).join(" \u{b7} ");
         match (snapshot.is_loaded, snapshot.errors.is_empty()) {
             (false, true) => "connecting".to_owned(),
-            (true, true) if problems.is_empty() => "no containers \u{b7} qd container run IMAGE starts one".to_owned(),
+            (true, true) if problems.is_empty() => {
+                let has_daemon = snapshot.connected.iter().any(|one| !matches!(one, Endpoint::Local(_)));
+                let daemon = if has_daemon {
+                    ""
+                } else {
+                    ", and no connection to Docker or Podman"
+                };
+                format!("no containers{daemon} \u{b7} qd container run IMAGE starts one")
+            }
             (true, true) => format!("no containers \u{b7} {problems}"),
             (_, false) => problems,
         }

@@ -6,7 +6,8 @@ use qd_kit::{Column, Row, format};
 use qd_ui::Role;
 
 pub(super) const COLUMNS: &[Column] = &[
-    Column::new("name", 16, FieldType::Keyword, "").up_to(32),
+    // The names of a project's containers differ at their ends.
+    Column::new("name", 16, FieldType::Keyword, "").up_to(32).keep_end(),
     Column::new("status", 15, FieldType::Keyword, ""),
     Column::new("restarts", 9, FieldType::Number, ""),
     Column::new("cpu", 7, FieldType::Number, ""),

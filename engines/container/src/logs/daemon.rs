@@ -19,6 +19,8 @@ const MAX_FAILURES: u32 = 3;
 const MIN_STREAM_TIME: Duration = Duration::from_secs(10);
 /// How far a new stream starts before the last chunk, since the two output streams are not ordered between them.
 const REPLAY_OVERLAP: Duration = Duration::from_secs(2);
+/// The length at which Docker splits a line.
+const DOCKER_CHUNK_BYTES: usize = 16 << 10;
 
 /// The last chunk that was read from one output stream.
 ///
@@ -74,6 +76,17 @@ fn starting_at(time: Timestamp) -> [Position; 2] {
     }; 2]
 }
 
+/// Removes the repetitions of a line's timestamp. A terminal's log has no frames, so each chunk's is inside the line.
+fn join_chunks(line: &[u8]) -> Vec<u8> {
+    let stamp = line.split_inclusive(|byte| *byte == b' ').next().unwrap_or_default();
+    let (mut joined, mut rest) = (Vec::with_capacity(line.len()), line);
+    while let Some((byte, after)) = rest.split_first() {
+        joined.push(*byte);
+        rest = after.strip_prefix(stamp).unwrap_or(after);
+    }
+    joined
+}
+
 impl Reader {
     /// Reads one stream to its end.
     async fn read(&mut self, daemon: &Daemon, id: &str, lines: &mpsc::Sender<LogLine>) -> Result<(), Error> {
@@ -94,7 +107,11 @@ impl Reader {
         };
         let mut stream = daemon.docker.logs(id, Some(options)).boxed();
         while let Some(output) = stream.next().await.transpose()? {
-            let (is_stderr, frame) = (matches!(output, LogOutput::StdErr { .. }), output.into_bytes());
+            let is_stderr = matches!(output, LogOutput::StdErr { .. });
+            let frame = match output {
+                LogOutput::Console { message } if message.len() > DOCKER_CHUNK_BYTES => join_chunks(&message).into(),
+                other => other.into_bytes(),
+            };
             let split = frame.iter().position(|byte| *byte == b' ').and_then(|end| {
                 let (stamp, rest) = frame.split_at(end);
                 Some((parse_time(str::from_utf8(stamp).ok()?)?, &rest[1..]))

@@ -27,6 +27,16 @@ struct Reader {
 }
 
 impl Reader {
+    fn open(path: PathBuf) -> io::Result<Self> {
+        let mut reader = Self {
+            path,
+            files: VecDeque::new(),
+            record: Vec::new(),
+            joiner: LineJoiner::default(),
+        };
+        reader.open_files().map(|()| reader)
+    }
+
     /// Queues the current file, after the rotated one unless that is queued already.
     fn open_files(&mut self) -> io::Result<()> {
         let (current, rotated) = (File::open(&self.path)?, self.path.with_added_extension("1"));
@@ -73,13 +83,7 @@ impl Reader {
 }
 
 pub(super) fn send(store: &Store, id: &str, options: LogOptions, lines: &mpsc::Sender<LogLine>) -> Result<(), Error> {
-    let mut reader = Reader {
-        path: store.inspect(id)?.log_file,
-        files: VecDeque::new(),
-        record: Vec::new(),
-        joiner: LineJoiner::default(),
-    };
-    reader.open_files()?;
+    let mut reader = Reader::open(store.inspect(id)?.log_file)?;
     let mut history = VecDeque::new();
     // The size of the files bounds the history.
     while let Some(tail) = options.tail
@@ -103,5 +107,43 @@ pub(super) fn send(store: &Store, id: &str, options: LogOptions, lines: &mpsc::S
             return Ok(());
         }
         std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, io::Write};
+
+    use super::*;
+
+    #[test]
+    fn no_line_is_lost_or_repeated_when_the_file_is_rotated() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let append = |text: &str| {
+            let mut file = File::options().append(true).create(true).open(&path).unwrap();
+            writeln!(file, "2026-01-31T12:00:00Z stdout {text}").unwrap();
+        };
+        let rotate = || fs::rename(&path, path.with_added_extension("1")).unwrap();
+        let read = |reader: &mut Reader| {
+            let lines = std::iter::from_fn(|| reader.next_line().unwrap());
+            Vec::from_iter(lines.map(|line| String::from_utf8(line.text).unwrap())).join(" ")
+        };
+        append("F a");
+        rotate();
+        append("F b");
+        let mut reader = Reader::open(path.clone()).unwrap();
+        assert_eq!(read(&mut reader), "a b");
+        append("P c");
+        rotate();
+        assert_eq!(read(&mut reader), "");
+        append("F d");
+        assert_eq!(read(&mut reader), "cd");
+        append("F e");
+        for text in ["F f", "F g"] {
+            rotate();
+            append(text);
+        }
+        assert_eq!(read(&mut reader), "e f g");
     }
 }
