@@ -1,6 +1,6 @@
 //! Server-side tables, with cells that are typed for filters and ages that advance without the server.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use qd_core::{Fields, Filter, Schema, Timestamp, ValueRef, filter::FieldType};
 use qd_kube_client::{List, TableColumn};
@@ -96,7 +96,7 @@ impl Column {
 }
 
 /// How well an object is doing, judged by its cells.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum RowHealth {
     /// No cell shows a problem.
@@ -127,6 +127,16 @@ struct Cell {
     text: Box<str>,
     /// The start of an age that is shown in place of the text, or after it if there is one.
     since: Option<Timestamp>,
+}
+
+impl Cell {
+    fn max_len(&self) -> usize {
+        match self.since {
+            None => self.text.len(),
+            Some(_) if self.text.is_empty() => "2y364d".len(),
+            Some(_) => self.text.len() + " (9m59s ago)".len(),
+        }
+    }
 }
 
 /// One object of a [`Table`].
@@ -168,14 +178,31 @@ impl Row {
             cell => cell.map(|cell| cell.text.to_string()).unwrap_or_default(),
         }
     }
+}
 
-    /// Returns the most bytes that [`Row::text`] needs at any time.
-    pub fn max_len(&self, column: usize) -> usize {
-        self.cells.get(column).map_or(0, |cell| match cell.since {
-            None => cell.text.len(),
-            Some(_) if cell.text.is_empty() => "2y364d".len(),
-            Some(_) => cell.text.len() + " (9m59s ago)".len(),
-        })
+/// The number of rows with each health and cell length. Updating it per event spares readers a scan of all rows.
+#[derive(Debug, Clone)]
+struct RowCounts {
+    by_health: BTreeMap<RowHealth, usize>,
+    /// One histogram for each column.
+    by_len: Vec<BTreeMap<usize, usize>>,
+}
+
+impl RowCounts {
+    /// Adds a row if `change` is 1, and removes it if it is -1.
+    fn update(&mut self, row: &Row, change: isize) {
+        adjust(&mut self.by_health, row.health, change);
+        for (histogram, cell) in self.by_len.iter_mut().zip(&row.cells) {
+            adjust(histogram, cell.max_len(), change);
+        }
+    }
+}
+
+fn adjust<K: Ord + Copy>(histogram: &mut BTreeMap<K, usize>, key: K, change: isize) {
+    let count = histogram.entry(key).or_default();
+    *count = count.saturating_add_signed(change);
+    if *count == 0 {
+        histogram.remove(&key);
     }
 }
 
@@ -190,6 +217,7 @@ pub struct Table {
     pub columns: Vec<Column>,
     /// The rows, ordered by key. Successive tables share the unchanged ones.
     pub rows: Vec<Arc<Row>>,
+    counts: RowCounts,
 }
 
 impl Table {
@@ -209,6 +237,10 @@ impl Table {
         let mut table = Table {
             context: context.to_owned(),
             resource,
+            counts: RowCounts {
+                by_health: BTreeMap::new(),
+                by_len: vec![BTreeMap::new(); columns.len()],
+            },
             columns,
             rows: Vec::new(),
         };
@@ -218,17 +250,41 @@ impl Table {
             .map(|raw| Arc::new(table.convert(&raw)))
             .collect();
         table.rows.sort_by(|a, b| a.key.cmp(&b.key));
+        table.rows.iter().for_each(|row| table.counts.update(row, 1));
         table
     }
 
     pub(crate) fn apply(&mut self, raw: &RawRow, is_deleted: bool) {
         let row = self.convert(raw);
-        match (self.rows.binary_search_by(|known| known.key.cmp(&row.key)), is_deleted) {
+        let position = self.position(&row.key);
+        if let Ok(index) = position {
+            self.counts.update(&self.rows[index], -1);
+        }
+        if !is_deleted {
+            self.counts.update(&row, 1);
+        }
+        match (position, is_deleted) {
             (Ok(index), false) => self.rows[index] = Arc::new(row),
             (Err(index), false) => self.rows.insert(index, Arc::new(row)),
             (Ok(index), true) => drop(self.rows.remove(index)),
             (Err(_), true) => {}
         }
+    }
+
+    /// Returns the index of the row with this key, or else the index at which it would be.
+    pub fn position(&self, key: &str) -> Result<usize, usize> {
+        self.rows.binary_search_by(|row| (*row.key).cmp(key))
+    }
+
+    /// Returns the number of rows with this health, without visiting them.
+    pub fn count(&self, health: RowHealth) -> usize {
+        self.counts.by_health.get(&health).copied().unwrap_or(0)
+    }
+
+    /// Returns the most bytes that [`Row::text`] needs in a column at any time, without visiting the rows.
+    pub fn max_len(&self, column: usize) -> usize {
+        let longest = self.counts.by_len.get(column).and_then(BTreeMap::last_key_value);
+        longest.map_or(0, |(len, _)| *len)
     }
 
     fn convert(&self, raw: &RawRow) -> Row {

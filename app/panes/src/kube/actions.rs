@@ -193,11 +193,9 @@ impl KubeView {
                 if self.list.marked.remove(&row.key).is_none() {
                     self.list.marked.insert(row.key.clone(), row);
                 }
-                self.list
-                    .shown
-                    .get(cx.selected_index() + 1)
-                    .into_iter()
-                    .for_each(|next| cx.select(&*next.key));
+                if let Some(next) = self.list.shown().get(cx.selected_index() + 1) {
+                    cx.select(&*next.key);
+                }
             }
             Action::Sort => {
                 let table = self.list.table.clone().ok_or("there are no rows to sort")?;
@@ -384,10 +382,9 @@ impl KubeView {
                 ..PaneSpec::default()
             },
             _ => {
-                Some(label)
-                    .filter(|label| !label.is_empty())
-                    .into_iter()
-                    .for_each(|label| cx.info(label));
+                if !label.is_empty() {
+                    cx.info(label);
+                }
                 return Ok(());
             }
         };

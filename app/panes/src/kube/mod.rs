@@ -292,12 +292,11 @@ impl View for KubeView {
         let is_new_second = std::mem::replace(&mut self.list.now, now).0 / 1_000_000_000 != now.0 / 1_000_000_000;
         if self.switching.is_none() && !Arc::ptr_eq(&snapshot, &self.snapshot) {
             self.use_snapshot(snapshot, cx);
-        } else if is_new_second && !self.list.filter_text.is_empty() {
-            // The filter may refer to ages.
+        } else if is_new_second && self.list.has_age_filter() {
             self.list.sync();
         }
         self.selection_changed(cx);
-        if !self.list.shown.is_empty() || !self.list.filter_text.is_empty() || self.snapshot.outage.is_some() {
+        if !self.list.shown().is_empty() || !self.list.filter_text.is_empty() || self.snapshot.outage.is_some() {
             cx.redraw_in(TICK);
         }
     }
@@ -414,7 +413,7 @@ impl View for KubeView {
         let (list, total) = (&self.list, self.list.table.as_ref().map_or(0, |table| table.rows.len()));
         let is_filtered = cx.tab() == OBJECTS && !list.filter_text.is_empty();
         let parts = [
-            is_filtered.then(|| format::filter_status(&list.filter_text, list.shown.len() as u64, total as u64)),
+            is_filtered.then(|| format::filter_status(&list.filter_text, list.shown().len() as u64, total as u64)),
             (!list.marked.is_empty()).then(|| format!("{} marked", list.marked.len())),
             self.is_read_only.then(|| "read-only".to_owned()),
             (list.is_stale && list.table.is_some()).then(|| "stale".to_owned()),
@@ -445,7 +444,7 @@ impl View for KubeView {
                     (RowHealth::Failing, "failing (F shows them)", Role::TextError),
                     (RowHealth::Warning, warning, Role::TextWarn),
                 ] {
-                    let count = table.rows.iter().filter(|row| row.health == health).count() as u64;
+                    let count = table.count(health) as u64;
                     summary.extend((count > 0).then(|| (format!(" \u{b7} {} {label}", format::grouped(count)), role)));
                 }
                 summary.extend(

@@ -36,7 +36,8 @@ pub(super) enum Item {
 #[derive(Default)]
 pub(super) struct ObjectList {
     pub(super) table: Option<Arc<Table>>,
-    pub(super) shown: Vec<Arc<qd_kube::Row>>,
+    /// The rows after filtering and sorting; `None` if the table is shown as it is.
+    selection: Option<Vec<Arc<qd_kube::Row>>>,
     pub(super) filter_text: String,
     filter: Filter,
     pub(super) sort_column: Option<usize>,
@@ -61,26 +62,42 @@ impl ObjectList {
         Ok(())
     }
 
+    pub(super) fn shown(&self) -> &[Arc<qd_kube::Row>] {
+        let all = self.table.as_ref().map(|table| &table.rows);
+        self.selection.as_ref().or(all).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether the filter's result may change with time alone.
+    pub(super) fn has_age_filter(&self) -> bool {
+        let mut columns = self.table.iter().flat_map(|table| &table.columns);
+        self.filter.slides()
+            || columns.any(|column| column.column_type == ColumnType::Age && self.filter_text.contains(&column.field))
+    }
+
     /// Applies the filter and the order, and forgets the marks of deleted objects.
     pub(super) fn sync(&mut self) {
-        self.shown.clear();
+        self.selection = None;
         let Some(table) = &self.table else { return };
-        self.shown.clone_from(&table.rows);
-        table.select(&mut self.shown, &self.filter, self.now);
-        if let Some(column) = self.sort_column.and_then(|index| table.columns.get(index)) {
-            let sign = if matches!(column.column_type, ColumnType::Number | ColumnType::Restarts) {
-                "-"
-            } else {
-                ""
-            };
-            if let Ok(order) = Filter::new(&format!("sort:{sign}{}", column.field), &table.schema(), &qd_kit::now()) {
-                table.select(&mut self.shown, &order, self.now);
-            }
+        let order = self.sort_column.and_then(|index| {
+            let column = table.columns.get(index)?;
+            let is_count = matches!(column.column_type, ColumnType::Number | ColumnType::Restarts);
+            let text = format!("sort:{}{}", if is_count { "-" } else { "" }, column.field);
+            Filter::new(&text, &table.schema(), &qd_kit::now()).ok()
+        });
+        for filter in [&self.filter]
+            .into_iter()
+            .chain(&order)
+            .filter(|filter| !filter.is_empty())
+        {
+            table.select(
+                self.selection.get_or_insert_with(|| table.rows.clone()),
+                filter,
+                self.now,
+            );
         }
         self.marked.retain(|key, marked| {
             table
-                .rows
-                .binary_search_by(|row| row.key.cmp(key))
+                .position(key)
                 .is_ok_and(|index| table.rows[index].uid == marked.uid)
         });
     }
@@ -92,11 +109,7 @@ impl ObjectList {
         };
         let mut used = 2_u16;
         let column = |(index, column): (usize, &qd_kube::Column)| {
-            let longest = table
-                .rows
-                .iter()
-                .map(|row| row.max_len(index))
-                .fold(column.title.len(), usize::max);
+            let longest = table.max_len(index).max(column.title.len());
             let full = longest.min(MAX_COLUMN_WIDTH) as u16 + 2;
             let least = if column.field == "namespace" {
                 MIN_NAMESPACE_WIDTH
@@ -117,11 +130,11 @@ impl ObjectList {
 
 impl RowSource<Item> for ObjectList {
     fn row_count(&self) -> usize {
-        self.shown.len()
+        self.shown().len()
     }
 
     fn row(&self, index: usize) -> Option<Cow<'_, Row<Item>>> {
-        let (table, object) = (self.table.as_ref()?, self.shown.get(index)?);
+        let (table, object) = (self.table.as_ref()?, self.shown().get(index)?);
         let role = match object.health {
             _ if self.is_stale => Role::TextDim,
             RowHealth::Failing => Role::TextError,
@@ -139,7 +152,10 @@ impl RowSource<Item> for ObjectList {
     }
 
     fn position(&self, key: &str) -> Option<usize> {
-        self.shown.iter().position(|row| &*row.key == key)
+        match &self.selection {
+            Some(rows) => rows.iter().position(|row| &*row.key == key),
+            None => self.table.as_ref()?.position(key).ok(),
+        }
     }
 }
 

@@ -1,6 +1,11 @@
 //! Requests to one cluster.
 
-use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use http::{Method, Request, header};
 use http_body_util::BodyExt;
@@ -39,8 +44,15 @@ pub struct Client(Arc<Shared>);
 struct Shared {
     loaded: LoadedConfig,
     server: String,
+    transport: Mutex<TransportState>,
+}
+
+#[derive(Default)]
+struct TransportState {
     /// Created on first use, and again after the credentials expire or are rejected.
-    transport: Mutex<Option<kube::Client>>,
+    current: Option<kube::Client>,
+    /// The last failure to get credentials. Requests that waited for that attempt share it instead of making their own.
+    failure: Option<(Instant, Error)>,
 }
 
 impl fmt::Debug for Client {
@@ -60,10 +72,7 @@ impl Client {
         loaded.config.connect_timeout = Some(CONNECT_TIMEOUT);
         loaded.config.default_retry = false;
         let url = &loaded.config.cluster_url;
-        let host = url
-            .authority()
-            .and_then(|authority| authority.as_str().rsplit('@').next())
-            .unwrap_or_default();
+        let host = host_and_port(url);
         let Some(scheme) = url.scheme_str() else {
             return Err(Error::Config(format!(
                 "invalid server `{host}`: expected https://HOST[:PORT]"
@@ -73,7 +82,7 @@ impl Client {
         Ok(Client(Arc::new(Shared {
             loaded,
             server,
-            transport: Mutex::new(None),
+            transport: Mutex::default(),
         })))
     }
 
@@ -149,7 +158,7 @@ impl Client {
         let response = timeout(REQUEST_TIMEOUT, transport.send(request))
             .await
             .map_err(|_| self.timed_out(REQUEST_TIMEOUT))?
-            .map_err(|error| Error::from_transport(&error, self.server()))?;
+            .map_err(|error| Error::from_transport(&error, self.route()))?;
         let status = response.status();
         let body = ResponseBody {
             client: self.clone(),
@@ -160,7 +169,7 @@ impl Client {
             return Ok(body);
         }
         if status == http::StatusCode::UNAUTHORIZED {
-            *self.0.transport.lock().await = None;
+            self.0.transport.lock().await.current = None;
         }
         Err(Error::from_response(
             status.as_u16(),
@@ -170,41 +179,61 @@ impl Client {
     }
 
     async fn transport(&self) -> Result<kube::Client, Error> {
-        let mut slot = self.0.transport.lock().await;
+        let requested = Instant::now();
+        let mut state = self.0.transport.lock().await;
         let is_valid = |expiry: Timestamp| expiry.duration_since(Timestamp::now()) > EXPIRY_MARGIN;
-        if let Some(transport) = slot
+        if let Some(transport) = state
+            .current
             .as_ref()
             .filter(|transport| transport.valid_until().is_none_or(is_valid))
         {
             return Ok(transport.clone());
         }
+        if let Some((_, error)) = state.failure.as_ref().filter(|(failed, _)| *failed > requested) {
+            return Err(error.clone());
+        }
         let mut config = self.0.loaded.config.clone();
-        let user = &mut config.auth_info;
-        // As in kubectl, a token in the kubeconfig takes precedence over a plugin.
-        let expiry = match user
-            .exec
-            .take()
-            .filter(|_| user.token.is_none() && user.token_file.is_none())
-        {
-            Some(plugin) => credentials::run_plugin(&plugin, user).await?,
-            None => None,
-        };
+        let expiry = credentials::resolve(&mut config.auth_info)
+            .await
+            .inspect_err(|error| state.failure = Some((Instant::now(), error.clone())))?;
         qd_tls::install_default_provider();
         let unusable = |cause: String| Error::Config(format!("cannot use context `{}`: {cause}", self.context()));
         // This reads key files, and panics on a token that is not a valid header value.
         let transport = tokio::task::spawn_blocking(move || kube::Client::try_from(config).map_err(|e| e.to_string()))
             .await
             .map_err(|_| unusable("invalid token".to_owned()))?
-            .map_err(unusable)?;
-        Ok(slot.insert(transport.with_valid_until(expiry)).clone())
+            .map_err(|cause| {
+                // rustls reports this as an invalid private key.
+                if cause.contains("UnsupportedCertVersion") {
+                    unusable("unsupported X.509 v1 client certificate; issue a v3 one".to_owned())
+                } else {
+                    unusable(cause)
+                }
+            })?;
+        Ok(state.current.insert(transport.with_valid_until(expiry)).clone())
+    }
+
+    /// Returns the server's URL and any proxy, for errors.
+    fn route(&self) -> String {
+        match &self.0.loaded.config.proxy_url {
+            Some(proxy) => format!("{} through proxy {}", self.server(), host_and_port(proxy)),
+            None => self.server().to_owned(),
+        }
     }
 
     fn timed_out(&self, limit: Duration) -> Error {
         Error::Unreachable {
-            server: self.server().to_owned(),
+            server: self.route(),
             cause: format!("timed out after {} s", limit.as_secs()),
         }
     }
+}
+
+/// Returns a URL's authority without its user name and password.
+fn host_and_port(url: &http::Uri) -> &str {
+    url.authority()
+        .and_then(|authority| authority.as_str().rsplit('@').next())
+        .unwrap_or_default()
 }
 
 /// The body of a successful response.
@@ -223,7 +252,7 @@ impl ResponseBody {
             .map_err(|_| self.client.timed_out(idle))?;
         let Some(frame) = frame else { return Ok(false) };
         if let Some(data) = frame
-            .map_err(|error| Error::from_transport(&error, self.client.server()))?
+            .map_err(|error| Error::from_transport(&error, self.client.route()))?
             .data_ref()
         {
             self.partial.extend_from_slice(data);

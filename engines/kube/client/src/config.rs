@@ -2,10 +2,14 @@
 
 use std::{
     env,
+    net::IpAddr,
     path::{Path, PathBuf},
 };
 
+use http::Uri;
 use kube::config::{Kubeconfig, KubeconfigError};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
 
 use crate::Error;
 
@@ -77,11 +81,13 @@ impl ClientConfig {
         };
         let mut merged = merge(&files)?;
         let names = context_names(&merged);
-        let known = if names.is_empty() {
-            "none".to_owned()
-        } else {
-            names.join(", ")
-        };
+        if names.is_empty() {
+            return Err(Error::Config(format!(
+                "kubeconfig {} has no contexts",
+                files[0].display()
+            )));
+        }
+        let known = names.join(", ");
         let Some(context) = self.context.clone().or(merged.current_context) else {
             return Err(Error::Config(format!(
                 "the kubeconfig has no current context; choose one (known: {known})"
@@ -93,9 +99,49 @@ impl ClientConfig {
             )));
         }
         merged.current_context = Some(context.clone());
-        let config = kube::Config::try_from(merged)
-            .map_err(|error| Error::Config(format!("invalid context `{context}`: {error}")))?;
+        let invalid = |cause: String| Error::Config(format!("invalid context `{context}`: {cause}"));
+        let proxy = proxy_setting(&merged, &context).and_then(|url| url.parse().ok());
+        let mut config = kube::Config::try_from(merged).map_err(|error| invalid(error.to_string()))?;
+        // As in kubectl, `NO_PROXY` does not override `proxy-url`.
+        config.proxy_url = proxy.or(config.proxy_url.filter(|_| uses_https_proxy(&config.cluster_url)));
+        // The library's message would quote the URL with its password.
+        let is_supported = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https" | "socks5"));
+        if !config.proxy_url.as_ref().is_none_or(is_supported) {
+            return Err(invalid(
+                "unsupported proxy URL: expected http://, https:// or socks5://".to_owned(),
+            ));
+        }
         Ok(LoadedConfig { config, context, files })
+    }
+}
+
+/// Returns the `proxy-url` of a context's cluster.
+fn proxy_setting<'a>(config: &'a Kubeconfig, context: &str) -> Option<&'a str> {
+    let context = config
+        .contexts
+        .iter()
+        .find(|entry| entry.name == context)?
+        .context
+        .as_ref()?;
+    let cluster = config.clusters.iter().find(|entry| entry.name == context.cluster)?;
+    cluster.cluster.as_ref()?.proxy_url.as_deref()
+}
+
+/// Returns whether `HTTPS_PROXY` applies to a server. kubectl exempts loopback addresses, which kind and k3s use.
+fn uses_https_proxy(server: &Uri) -> bool {
+    let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
+    server.scheme_str() == Some("https")
+        && host != "localhost"
+        && !host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// Unsets the fields that are empty strings, which kubectl treats as missing.
+fn remove_empty_fields<T: Serialize + DeserializeOwned>(section: &mut T) {
+    if let Ok(Value::Object(mut fields)) = serde_json::to_value(&*section) {
+        fields.retain(|_, value| value != "");
+        if let Ok(cleaned) = serde_json::from_value(fields.into()) {
+            *section = cleaned;
+        }
     }
 }
 
@@ -121,6 +167,12 @@ fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
         let mut next = Kubeconfig::read_from(file).map_err(|error| read_error(file, &error))?;
         // kubectl writes an empty string for an unset context.
         next.current_context.take_if(|name| name.is_empty());
+        for entry in &mut next.clusters {
+            remove_empty_fields(&mut entry.cluster);
+        }
+        for entry in &mut next.auth_infos {
+            remove_empty_fields(&mut entry.auth_info);
+        }
         merged.merge(next).map_err(|error| read_error(file, &error))
     })
 }
@@ -136,4 +188,20 @@ fn read_error(file: &Path, error: &KubeconfigError) -> Error {
         other => other.to_string(),
     };
     Error::Config(format!("cannot read kubeconfig {}: {cause}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn https_proxy_does_not_apply_to_loopback_or_plain_http() {
+        for (server, expected) in [
+            ("https://127.0.0.1:6443", false),
+            ("https://[::1]:6443", false),
+            ("https://localhost", false),
+            ("http://api.example.test", false),
+            ("https://api.example.test", true),
+        ] {
+            assert_eq!(super::uses_https_proxy(&server.parse().unwrap()), expected, "{server}");
+        }
+    }
 }

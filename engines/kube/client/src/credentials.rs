@@ -1,20 +1,38 @@
-//! Credential plugins (`users[].user.exec`).
+//! Token files and credential plugins (`users[].user.exec`).
 //!
-//! `kube` would run a plugin several times per client, with no timeout, so they are run here instead.
+//! `kube` would run a plugin several times per client, with no timeout, and would keep a token file's final newline.
 
 use std::{process::Stdio, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kube::config::{AuthInfo, ExecConfig};
 use serde_json::{Value, json};
 
 use crate::Error;
 
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time after which a token file is read again. The kubelet rotates those of service accounts.
+const TOKEN_FILE_LIFETIME: SignedDuration = SignedDuration::from_secs(60);
+const MAX_MESSAGE_CHARS: usize = 600;
 
-/// Runs the plugin without a terminal and stores its token or certificate in `user`. Returns their expiry, if any.
-pub(crate) async fn run_plugin(plugin: &ExecConfig, user: &mut AuthInfo) -> Result<Option<Timestamp>, Error> {
+/// Replaces the token file or plugin of `user` by the token or certificate that it yields. Returns their expiry, if any.
+pub(crate) async fn resolve(user: &mut AuthInfo) -> Result<Option<Timestamp>, Error> {
+    match (user.token_file.take(), user.exec.take()) {
+        (Some(file), _) => {
+            let token = tokio::fs::read_to_string(&file).await;
+            let token = token.map_err(|error| Error::Credentials(format!("cannot read {file}: {error}")))?;
+            user.token = Some(token.trim().into());
+            Ok(Timestamp::now().checked_add(TOKEN_FILE_LIFETIME).ok())
+        }
+        // As in kubectl, a token in the kubeconfig takes precedence over a plugin.
+        (None, Some(plugin)) if user.token.is_none() => run_plugin(&plugin, user).await,
+        _ => Ok(None),
+    }
+}
+
+/// Runs the plugin without a terminal.
+async fn run_plugin(plugin: &ExecConfig, user: &mut AuthInfo) -> Result<Option<Timestamp>, Error> {
     let program = plugin.command.as_deref().unwrap_or_default();
     let failure = |cause: String| Error::Credentials(format!("plugin `{program}` {}", cause.trim_end()));
     let mut request =
@@ -41,21 +59,11 @@ pub(crate) async fn run_plugin(plugin: &ExecConfig, user: &mut AuthInfo) -> Resu
             ))
         })?
         .map_err(|error| {
-            failure(format!(
-                "cannot start: {error} {}",
-                plugin.install_hint.as_deref().unwrap_or("")
-            ))
+            let hint = plugin.install_hint.as_ref().map(|hint| format!("; {}", one_line(hint)));
+            failure(format!("cannot start: {error}{}", hint.unwrap_or_default()))
         })?;
     if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let reason: String = stderr
-            .trim()
-            .lines()
-            .last()
-            .unwrap_or("no message")
-            .chars()
-            .take(300)
-            .collect();
+        let reason = one_line(&String::from_utf8_lossy(&output.stderr));
         return Err(failure(format!("failed ({}): {reason}", output.status)));
     }
     let response: Value = serde_json::from_slice(&output.stdout).map_err(|_| failure("printed invalid JSON".into()))?;
@@ -70,4 +78,10 @@ pub(crate) async fn run_plugin(plugin: &ExecConfig, user: &mut AuthInfo) -> Resu
         user.client_key_data = Some(BASE64_STANDARD.encode(key).into());
     }
     Ok(field("expirationTimestamp").and_then(|text| text.parse().ok()))
+}
+
+/// Joins the lines of a message. Cloud tools print the cause first, and then several lines of advice.
+fn one_line(text: &str) -> String {
+    let joined = Vec::from_iter(text.split_whitespace()).join(" ");
+    joined.chars().take(MAX_MESSAGE_CHARS).collect()
 }

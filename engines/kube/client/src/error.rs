@@ -85,7 +85,7 @@ impl Error {
         }
     }
 
-    pub(crate) fn from_transport(error: &kube::Error, server: &str) -> Error {
+    pub(crate) fn from_transport(error: &kube::Error, server: String) -> Error {
         if let kube::Error::Auth(cause) = error {
             return Error::Credentials(cause.to_string());
         }
@@ -93,7 +93,7 @@ impl Error {
         while let Some(source) = innermost.source() {
             innermost = source;
         }
-        let (server, cause) = (server.to_owned(), innermost.to_string());
+        let cause = innermost.to_string();
         // rustls's error is wrapped in `io::Error`s, whose `source` skips it.
         if cause.to_ascii_lowercase().contains("certificate") || cause.contains("UnknownCA") {
             Error::Certificate { server, cause }

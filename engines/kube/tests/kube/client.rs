@@ -36,6 +36,50 @@ async fn kubeconfigs_are_merged_and_their_errors_name_the_cause() {
 }
 
 #[tokio::test]
+async fn token_files_are_trimmed_and_empty_fields_are_unset() {
+    let server = Server::start();
+    server.route("/x", [ok(&json!(1))]);
+    std::fs::write(server.directory.path().join("token"), "from-file\n").unwrap();
+    let plugin = json!({"command": "echo", "args": [r#"{"status": {"token": "from-plugin"}}"#]});
+    for (user, token) in [
+        (json!({"tokenFile": "token"}), "from-file"),
+        (json!({"token": "", "exec": plugin}), "from-plugin"),
+    ] {
+        let client = Client::connect(&from_file(server.kubeconfig(&["a"], &user)))
+            .await
+            .unwrap();
+        client.get("/x").await.unwrap();
+        assert_eq!(server.requests(&format!("Bearer {token}")).len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn proxy_errors_name_the_proxy_but_not_its_password() {
+    let server = Server::start();
+    server.route("CONNECT", [status(403, "")]);
+    let (file, proxy) = (
+        server.directory.path().join("config"),
+        server.url.trim_start_matches("http://"),
+    );
+    for (scheme, expected) in [
+        ("http", &*format!("through proxy {proxy}")),
+        ("ftp", "unsupported proxy URL"),
+    ] {
+        let cluster = json!({"server": server.url, "proxy-url": format!("{scheme}://me:hunter2@{proxy}")});
+        let config = json!({
+            "current-context": "a",
+            "clusters": [{"name": "c", "cluster": cluster}],
+            "contexts": [{"name": "a", "context": {"cluster": "c"}}],
+            "users": null,
+        });
+        std::fs::write(&file, config.to_string()).unwrap();
+        let result = async { Client::connect(&from_file(&file)).await?.get("/x").await };
+        let error = result.await.unwrap_err().to_string();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn each_status_has_its_own_error() {
     let server = Server::start();
     let client = server.client().await;
@@ -83,15 +127,21 @@ async fn a_plugin_runs_without_a_terminal_and_again_after_a_rejection() {
         [2, 1]
     );
 
-    let error = connect("echo session expired >&2; exit 3")
+    let error = connect(r"printf 'session expired\n\n  Log in.\n' >&2; exit 3")
         .await
         .get("/x")
         .await
         .unwrap_err();
     assert!(
-        matches!(&error, Error::Credentials(cause) if cause.ends_with("session expired")),
+        matches!(&error, Error::Credentials(cause) if cause.ends_with("session expired Log in.")),
         "{error}"
     );
+
+    // Requests that wait for the same run of the plugin share its failure.
+    let client = connect(r#"echo >>"$COUNT"; wc -l <"$COUNT" >&2; exit 1"#).await;
+    let (first, second) = tokio::join!(client.get("/x"), client.get("/x"));
+    assert_eq!(first, second);
+    assert_ne!(client.get("/x").await, first);
 
     let client = connect("exec sleep 600").await;
     tokio::time::pause();

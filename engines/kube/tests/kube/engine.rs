@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::{Clock, EngineHandle, Filter, Handle, Overflow, Policy, RealClock, Supervisor, TimeContext, Timestamp};
 use qd_kube::{
-    Command, Error, KubeConfig, KubeEngine, LogMode, Operation, Reply, Snapshot, Table, Target, Tool, fetch_table,
-    format_age,
+    Command, Error, KubeConfig, KubeEngine, LogMode, Operation, Reply, RowHealth, Snapshot, Table, Target, Tool,
+    fetch_table, format_age,
 };
 use serde_json::{Value, json};
 
@@ -151,6 +151,34 @@ async fn cells_tick_and_are_filtered_by_their_meaning() {
             "{filter}"
         );
     }
+}
+
+#[tokio::test]
+async fn counts_and_widths_follow_changes() {
+    let server = Server::start();
+    let event = |kind: &str, name: &str, status: &str| {
+        let row = json!({"cells": [name, status], "object": {"metadata": {"name": name, "namespace": "shop"}}});
+        format!("{}\n", json!({"type": kind, "object": {"metadata": {}, "rows": [row]}}))
+    };
+    let changes = [
+        event("MODIFIED", "a", "Running"),
+        event("DELETED", "longest", "Pending"),
+        event("DELETED", "unknown", "Error"),
+        event("ADDED", "cc", "Error"),
+    ];
+    server.route("/pods?watch", [Response::Open(changes.concat())]);
+    let rows: &[&[&str]] = &[&["a", "CrashLoopBackOff"], &["b", "Error"], &["longest", "Pending"]];
+    server.route("/pods?limit", [table(&["Name", "Status"], rows)]);
+    let (_supervisor, engine) = start(&server, "pods", false);
+    let table = until(&engine, |snapshot| {
+        snapshot.table.clone().filter(|table| table.position("shop/cc").is_ok())
+    })
+    .await;
+    let counts = [RowHealth::Ok, RowHealth::Warning, RowHealth::Failing].map(|health| table.count(health));
+    assert_eq!(
+        (counts, [0, 1].map(|column| table.max_len(column))),
+        ([1, 0, 2], [2, 7])
+    );
 }
 
 #[tokio::test]
