@@ -74,6 +74,8 @@ def observe_daemon(client: Client, image: str, flags: list[str]) -> Observations
         "run with options": once(f"{IDENTITY}; {MOUNTS}; {FILES}; ls /etc; mkdir /tmp/a; echo ok >/dev/stdout", "--user", "app",
                                  "--read-only", "--tmpfs", "/tmp", "-v", f"{HOME}/volume:/volume:ro", "--workdir", "/volume",
                                  "--group-add", "50", "--security-opt", "no-new-privileges", "--security-opt", "seccomp=deny.json"),
+        "run with a tmpfs on /dev/shm": once("stat -c '%n %a' /dev/shm /dev/new; touch /dev/shm/a", "--user", "app", "--tmpfs", "/dev/shm",
+                                             "--device", "/dev/zero:/dev/new/zero"),
         "run with a terminal": once("tty; stat -c '%u %a' /dev/console; echo ok >/dev/tty", "-t", "--user", "app"),
         "run with a device": once(f"{DEVICES}; grep ^Cap /proc/self/status", "--cap-drop", "ALL", "--cap-add", "MKNOD",
                                   "--device-cgroup-rule", "c 10:237 rwm"),
@@ -157,6 +159,12 @@ def odd_mounts(config: Config) -> None:
         {"destination": "/tmp", "type": "tmpfs", "source": "tmpfs", "options": ["shared"]},
         {"destination": "/dev/shm/file", "source": "config.json", "options": ["bind", "ro"]},
     ]
+
+
+def nested_private_mount(config: Config) -> None:
+    config["linux"]["rootfsPropagation"] = "rshared"
+    config["mounts"] += [{"destination": "/tmp", "source": ".", "options": ["rbind", "rprivate"]},
+                         {"destination": "/tmp/nested", "type": "tmpfs", "source": "tmpfs"}]
 
 
 def observe_runtime(runtime: Runtime) -> Observations:
@@ -290,6 +298,7 @@ def bad_input() -> None:
         "--console-socket": lambda c: c["process"].update(terminal=True),
         "invalid cgroup path": lambda c: c["linux"].update(cgroupsPath="/"),
         "mount namespace": lambda c: c["linux"].update(namespaces=[{"type": "uts"}], maskedPaths=[], readonlyPaths=[]),
+        "below the bind mount": nested_private_mount,
         "SELinux": lambda c: c["process"].update(selinuxLabel="system_u:system_r:container_t:s0"),
     }
     for message, edit in edits.items():

@@ -281,7 +281,7 @@ impl Cgroup {
             .rfind(is_console)
             .is_some_and(LinuxDeviceCgroup::allow)
         {
-            fs::write(dir.join("devices.deny"), "c 5:1 rw")?;
+            fs::write(dir.join("devices.deny"), "c 5:1 rwm")?;
         }
         Ok(())
     }

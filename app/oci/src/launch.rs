@@ -277,6 +277,7 @@ fn spawn(container: &Container, request: &ContainerArgs) -> Result<Pid> {
                 ProcessError::Channel(ChannelError::ExecError(message) | ChannelError::OtherError(message)) => message,
                 other => format!("{:#}", anyhow!(other)),
             };
+            let message = message.trim_start_matches("error in executing process : ").to_owned();
             match errors.first() {
                 _ if message.contains("cgroup") && is_rootless() && !is_v2() => {
                     anyhow!("{message} (without root, cgroup v2 is required)")

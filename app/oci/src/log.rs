@@ -24,6 +24,10 @@ pub(crate) fn init(path: Option<&Path>, json: bool) {
 pub(crate) fn write(level: &str, error: &anyhow::Error) {
     // Errors quote file names from images.
     let message = format!("{error:#}").replace(char::is_control, " ");
+    // Docker and Podman derive the exit codes 126 and 127 from Go's spelling of these errors.
+    let message = message
+        .replace("No such file or", "no such file or")
+        .replace("Permission denied", "permission denied");
     let _ = writeln!(std::io::stderr(), "qd-oci: {message}");
     if let Some((path, json)) = LOG.get() {
         let time = crate::state::now();

@@ -10,6 +10,7 @@ mod inspect;
 mod launch;
 mod log;
 mod mounts;
+mod seccomp;
 mod spec;
 mod state;
 mod workload;

@@ -29,14 +29,31 @@ pub(crate) fn has_option(mount: &Mount, name: &str) -> bool {
     mount.options().iter().flatten().any(|option| option == name)
 }
 
+/// Returns the absolute path of a mount in the container.
+pub(crate) fn target(mount: &Mount) -> PathBuf {
+    Path::new("/").join(mount.destination())
+}
+
 pub(crate) fn finish(spec: &Spec, cwd: &Path) -> Result<()> {
     // Other runtimes name this link `core`.
     let _ = fs::rename("/dev/kcore", "/dev/core");
+    // libcontainer creates the directories of devices with mode 777.
+    for device in crate::spec::linux(spec)?.devices().iter().flatten() {
+        for dir in device
+            .path()
+            .ancestors()
+            .skip(1)
+            .take_while(|dir| *dir != Path::new("/dev"))
+        {
+            if let (Ok(own), Ok(dev)) = (fs::symlink_metadata(dir), fs::metadata("/dev"))
+                && (own.mode(), own.dev()) == (libc::S_IFDIR | 0o777, dev.dev())
+            {
+                fs::set_permissions(dir, fs::Permissions::from_mode(0o755))?;
+            }
+        }
+    }
     let mounts = spec.mounts().as_deref().unwrap_or_default();
-    let targets: Vec<PathBuf> = mounts
-        .iter()
-        .map(|mount| Path::new("/").join(mount.destination()))
-        .collect();
+    let targets: Vec<_> = mounts.iter().map(target).collect();
     for (index, (mount, target)) in mounts.iter().zip(&targets).enumerate() {
         let is_hidden = targets[index + 1..].iter().any(|later| target.starts_with(later));
         if !is_hidden {
@@ -97,6 +114,7 @@ fn finish_mount(entry: &Mount, target: &Path) -> Result<()> {
             }
         }
         fs::set_permissions(target, fs::Permissions::from_mode(0o555))?;
+        change(target, MsFlags::MS_PRIVATE | MsFlags::MS_REC)?;
     }
     for option in entry.options().iter().flatten() {
         let kind = match option.trim_start_matches('r') {

@@ -1,6 +1,11 @@
 //! The bundle's configuration: checks, the example, and the process for `exec`.
 
-use std::{fs, io::Write, os::unix::fs::PermissionsExt, path::Path};
+use std::{
+    fs,
+    io::Write,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use libcontainer::{
@@ -11,7 +16,10 @@ use libcontainer::{
 use nix::unistd::{getegid, geteuid};
 use serde_json::json;
 
-use crate::{mounts::has_option, state::read_json};
+use crate::{
+    mounts::{has_option, target},
+    state::read_json,
+};
 
 /// Reads `config.json`, and refuses the settings that would otherwise be ignored.
 pub(crate) fn load(bundle: &Path) -> Result<Spec> {
@@ -40,7 +48,20 @@ pub(crate) fn load(bundle: &Path) -> Result<Spec> {
         !linux.seccomp().iter().any(libcontainer::seccomp::is_notify),
         "SCMP_ACT_NOTIFY is unsupported"
     );
-    for mount in spec.mounts().iter().flatten() {
+    let mounts = spec.mounts().as_deref().unwrap_or_default();
+    let is_shared = matches!(linux.rootfs_propagation().as_deref(), Some("shared" | "rshared"));
+    for (index, mount) in mounts.iter().enumerate() {
+        // A bind mount becomes private only after all mounts exist, so those below it would appear on the host.
+        if is_shared && is_bind(mount) && !has_option(mount, "shared") && !has_option(mount, "rshared") {
+            let masks = linux.masked_paths().iter().flatten().map(PathBuf::from);
+            let mut later = mounts[index + 1..].iter().map(target).chain(masks);
+            if let Some(nested) = later.find(|path| path.starts_with(target(mount))) {
+                bail!(
+                    "cannot mount {nested:?} below the bind mount {:?}: unsupported when another mount is shared",
+                    mount.destination()
+                );
+            }
+        }
         let is_mapped = mount.uid_mappings().is_some() || has_option(mount, "idmap") || has_option(mount, "ridmap");
         ensure!(
             !is_mapped,
@@ -48,7 +69,7 @@ pub(crate) fn load(bundle: &Path) -> Result<Spec> {
             mount.destination()
         );
         // libcontainer would create its links and devices in the source.
-        let binds_dev = is_bind(mount) && Path::new("/").join(mount.destination()) == Path::new("/dev");
+        let binds_dev = is_bind(mount) && target(mount) == Path::new("/dev");
         ensure!(
             !binds_dev,
             "a bind mount on /dev is unsupported: list the devices, or mount it elsewhere"
@@ -114,23 +135,35 @@ pub(crate) fn for_library(spec: &Spec, process: &Process) -> Result<Spec> {
         .as_mut()
         .map(|root| root.set_readonly(None).path().clone())
         .unwrap_or_default();
-    spec.mounts_mut()
-        .get_or_insert_default()
-        .iter_mut()
-        .for_each(|mount| adapt_mount(mount, &rootfs));
+    let mounts = spec.mounts_mut().get_or_insert_default();
+    for index in 0..mounts.len() {
+        let covered = covered_path(&mounts[..index], &target(&mounts[index]), &rootfs);
+        adapt_mount(&mut mounts[index], covered);
+    }
     Ok(spec)
 }
 
-fn adapt_mount(mount: &mut Mount, rootfs: &Path) {
+/// Returns the host's path for `path` after the `earlier` mounts, or None if it is on a new file system.
+fn covered_path(earlier: &[Mount], path: &Path, rootfs: &Path) -> Option<PathBuf> {
+    match earlier
+        .iter()
+        .rev()
+        .find_map(|mount| Some((mount, path.strip_prefix(target(mount)).ok()?)))
+    {
+        Some((mount, rest)) => Some(mount.source().as_ref().filter(|_| is_bind(mount))?.join(rest)),
+        None => Some(rootfs.join(path.strip_prefix("/").ok()?)),
+    }
+}
+
+fn adapt_mount(mount: &mut Mount, covered: Option<PathBuf>) {
     let is_tmpfs = mount.typ().as_deref() == Some("tmpfs");
-    let covered =
-        fs::symlink_metadata(rootfs.join(mount.destination().strip_prefix("/").unwrap_or(mount.destination())));
+    let covered = covered.and_then(|path| fs::symlink_metadata(path).ok());
     let is_filled = has_option(mount, "tmpcopyup");
     mount.source_mut().get_or_insert_with(|| "none".into());
     let options = mount.options_mut().get_or_insert_default();
     options.retain(|option| !(is_filled && matches!(option.as_str(), "tmpcopyup" | "ro")));
     // As with runc, a tmpfs has the permissions of the directory that it covers.
-    if let Some(covered) = covered.ok().filter(|covered| is_tmpfs && covered.is_dir()) {
+    if let Some(covered) = covered.filter(|covered| is_tmpfs && covered.is_dir()) {
         options.insert(0, format!("mode={:o}", covered.permissions().mode() & 0o7777));
     }
 }

@@ -16,11 +16,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use libcontainer::{
     capabilities::drop_privileges,
     network::{link::LinkClient, wrapper::create_network_client},
-    oci_spec::runtime::{
-        LinuxCapabilities, LinuxNamespaceType, LinuxSeccomp, LinuxSeccompArgBuilder, LinuxSeccompOperator, Process,
-        Spec,
-    },
-    seccomp::initialize_seccomp,
+    oci_spec::runtime::{LinuxCapabilities, LinuxNamespaceType, Process, Spec},
     syscall::syscall::create_syscall,
     workload::{Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError},
 };
@@ -30,7 +26,7 @@ use nix::{
     unistd::{self, AccessFlags, Gid},
 };
 
-use crate::{foreground::set_window_size, mounts, spec};
+use crate::{foreground::set_window_size, mounts, seccomp::Filter, spec};
 
 const LOOPBACK_INDEX: u32 = 1;
 const MAX_PASSWD_BYTES: u64 = 16 << 20;
@@ -40,7 +36,7 @@ const MAX_OWN_DESCRIPTORS: i32 = 64;
 #[derive(Clone)]
 pub(crate) struct Workload {
     pub(crate) process: Process,
-    seccomp: Option<LinuxSeccomp>,
+    seccomp: Option<Filter>,
     /// The configuration, if this is the container's first process.
     container: Option<Spec>,
     preserved_fds: i32,
@@ -64,7 +60,8 @@ impl Workload {
         new_keyring: bool,
         is_first: bool,
     ) -> Result<Self> {
-        let seccomp = spec::linux(config)?.seccomp().as_ref().map(swap_masks).transpose()?;
+        let seccomp = spec::linux(config)?.seccomp().as_ref().map(Filter::compile);
+        let seccomp = seccomp.transpose().context("invalid seccomp profile")?;
         let container = is_first.then(|| config.clone());
         Ok(Self {
             process,
@@ -109,14 +106,9 @@ impl Workload {
             .with_context(|| format!("cannot become user {uid}:{gid}"))?;
         // Without no_new_privs, loading a filter needs CAP_SYS_ADMIN.
         let mut seccomp = self.seccomp.as_ref();
-        let load = |profile| {
-            initialize_seccomp(profile)
-                .map(drop)
-                .context("cannot load the seccomp profile")
-        };
         seccomp
             .take_if(|_| self.process.no_new_privileges() != Some(true))
-            .map_or(Ok(()), load)?;
+            .map_or(Ok(()), Filter::load)?;
         drop_privileges(&capabilities(&self.process), &*syscall)?;
         entered
             .or_else(|_| env::set_current_dir(cwd))
@@ -131,7 +123,7 @@ impl Workload {
             args: convert(args)?,
             env: convert(env)?,
         };
-        seccomp.map_or(Ok(()), load)?;
+        seccomp.map_or(Ok(()), Filter::load)?;
         Ok(command)
     }
 
@@ -224,27 +216,6 @@ pub(crate) fn capabilities(process: &Process) -> LinuxCapabilities {
         .set_inheritable(get(LinuxCapabilities::inheritable));
     sets.set_ambient(get(LinuxCapabilities::ambient));
     sets
-}
-
-/// Swaps the operands of masked comparisons. Profiles have the mask in `value`, and libcontainer reads `valueTwo`.
-fn swap_masks(profile: &LinuxSeccomp) -> Result<LinuxSeccomp> {
-    let mut rules = profile.syscalls().clone();
-    for rule in rules.iter_mut().flatten() {
-        let mut args = rule.args().clone();
-        for arg in args
-            .iter_mut()
-            .flatten()
-            .filter(|arg| arg.op() == LinuxSeccompOperator::ScmpCmpMaskedEq)
-        {
-            let swapped = LinuxSeccompArgBuilder::default().index(arg.index()).op(arg.op());
-            *arg = swapped
-                .value(arg.value_two().unwrap_or(0))
-                .value_two(arg.value())
-                .build()?;
-        }
-        rule.set_args(args);
-    }
-    Ok(profile.clone().set_syscalls(rules).clone())
 }
 
 /// Returns the variables in order, each with its last value, and with a default for HOME.
