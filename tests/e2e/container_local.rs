@@ -45,6 +45,18 @@ fn flags_after_the_image_belong_to_the_command() {
 }
 
 #[test]
+fn an_image_for_another_platform_gets_a_warning() {
+    let house = House::new().env("QD_OCI", "/bin/false");
+    house.file("config.json", r#"{"os": "linux", "architecture": "s390x"}"#);
+    house.file("manifest.json", r#"[{"Config": "config.json", "Layers": []}]"#);
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["-cf", "app.tar", "manifest.json", "config.json"]);
+    assert!(tar.current_dir(house.path()).status().unwrap().success());
+    let error = house.fails(&["container", "run", "docker-archive:app.tar"], 125);
+    assert!(error.contains("the image is for linux/s390x"), "{error}");
+}
+
+#[test]
 fn an_explicit_runtime_never_falls_back() {
     let house = House::new().env("QD_OCI", "/missing/qd-oci");
     let error = house.fails(&["container", "run", "--pull", "never", "app"], 125);

@@ -138,7 +138,7 @@ def foreground(user: User) -> None:
     equal("a terminal", user.out("tty; echo $TERM", "-t").split(), ["/dev/pts/0", "xterm"])
     for command, status in (("missing", 127), ("/etc/passwd", 126)):
         result = user("run", "--rm", user.image, command)
-        check(f"{command} gives {status}", result.returncode == status and command in result.stderr, result)
+        check(f"{command} gives {status}", result.returncode == status and f'cannot run "{command}"' in result.stderr, result)
     equal("a missing image gives 125", user("run", "--plain-http", f"{user.image}x").returncode, 125)
     variables = user.home / "work/variables"
     variables.write_text('# comment\nA="a b"\nB=file\n')
@@ -156,6 +156,7 @@ def foreground(user: User) -> None:
                                  "--network none"), "lo\n1")
     equal("capabilities and seccomp", user.out("grep -E '^(CapEff|Seccomp):' /proc/1/status").split(), CONFINED)
     equal("changed capabilities", user.out("grep CapEff /proc/1/status", "--cap-drop ALL --cap-add NET_ADMIN")[-16:], f"{1 << 12:016x}")
+    equal("nothing below /sys is writable", user.out("""awk '$2 ~ "^/sys" && $3 != "tmpfs" && $4 ~ "^rw"' /proc/mounts"""), "")
     equal("masked paths", user.out("cat /proc/keys /proc/timer_list 2>&- | wc -c; grep -c ' /proc/sys proc ro' /proc/mounts"), "0\n1")
     if Path("probe").exists():
         equal("refused calls", user.out("/probe", f"-v {Path('probe').absolute()}:/probe"), "38 38 1 38 0")
@@ -182,6 +183,7 @@ def privileges(user: User) -> None:
         return
     equal("another user", user.out("id -u; id -g; echo $HOME >/dev/stdout; grep CapEff /proc/1/status", "-u app").split(),
           ["1000", "1000", "/tmp", "CapEff:", "0" * 16])
+    equal("the primary group is also a supplementary one", user.out("grep Groups /proc/1/status", "-u 7:8").split(), ["Groups:", "8"])
     equal("devices are denied", user.out("mknod /dev/loop b 7 250 && head -c0 /dev/loop 2>&1 | grep -c 'not permitted'"), "1")
     files = "memory.max cpu.max pids.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us pids/pids.max"
     limits = f"cd /sys/fs/cgroup; cat {files} 2>&- | cut -d' ' -f1"

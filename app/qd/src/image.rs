@@ -73,16 +73,15 @@ struct SourceArgs {
 }
 
 pub(crate) fn run(_: &Cli, args: &ImageArgs) -> Result<(), Failure> {
-    let store = Store::open(&Store::default_dir()).map_err(failure)?;
     match args.command.as_ref().unwrap_or(&ImageCommand::Ls) {
         ImageCommand::Pull(source) => {
-            print_image(&get(&store, source, PullPolicy::Always)?, args.json);
+            print_image(&source.get(PullPolicy::Always)?, args.json);
             Ok(())
         }
-        ImageCommand::Ls => list(&store, args.json),
-        ImageCommand::Rm { images } => remove(&store, images, args.json),
+        ImageCommand::Ls => list(&open_store()?, args.json),
+        ImageCommand::Rm { images } => remove(&open_store()?, images, args.json),
         ImageCommand::Unpack { source, dir, pull } => {
-            let (image, cancelled) = (get(&store, source, *pull)?, Arc::new(AtomicBool::new(false)));
+            let (image, cancelled) = (source.get(*pull)?, Arc::new(AtomicBool::new(false)));
             // Unlike the store's, the temporary files beside the destination would never be collected.
             for signal in [SIGINT, SIGTERM] {
                 signal_hook::flag::register(signal, cancelled.clone()).map_err(Failure::failed)?;
@@ -103,19 +102,30 @@ fn failure(error: Error) -> Failure {
     }
 }
 
-fn get(store: &Store, source: &SourceArgs, policy: PullPolicy) -> Result<Image, Failure> {
-    let options = PullOptions {
-        policy,
-        platforms: source.platform.iter().cloned().collect(),
-        plain_http: source.plain_http,
-        ca_file: source.ca_file.clone(),
-        progress: qd_image::terminal_progress(&source.image),
-        ..PullOptions::default()
-    };
-    let image = crate::runtime("qd-image", 1)?.block_on(store.get(&source.image, &options));
+impl SourceArgs {
+    fn get(&self, policy: PullPolicy) -> Result<Image, Failure> {
+        let options = PullOptions {
+            policy,
+            platforms: self.platform.iter().cloned().collect(),
+            plain_http: self.plain_http,
+            ca_file: self.ca_file.clone(),
+            ..PullOptions::default()
+        };
+        get(&self.image, options)
+    }
+}
+
+fn open_store() -> Result<Store, Failure> {
+    Store::open(&Store::default_dir()).map_err(failure)
+}
+
+/// Returns an image from the user's store. Shows a pull's progress, and warns of a platform that was not requested.
+pub(crate) fn get(reference: &str, mut options: PullOptions) -> Result<Image, Failure> {
+    options.progress = qd_image::terminal_progress(reference);
+    let image = crate::runtime("qd-image", 1)?.block_on(open_store()?.get(reference, &options));
     let (image, host) = (image.map_err(failure)?, Platform::host());
     let is_foreign = |platform: &&Platform| platform.architecture != "wasm" && !platform.matches(&host);
-    if let (None, Some(platform)) = (&source.platform, image.platform().filter(is_foreign)) {
+    if let ([], Some(platform)) = (&options.platforms[..], image.platform().filter(is_foreign)) {
         print_stderr(&format!("the image is for {platform}, but this machine is {host}"));
     }
     Ok(image)

@@ -31,12 +31,13 @@ pub(crate) fn write_tree(tree: MergedTree, root: &Path) -> Result<Vec<String>> {
                 first_paths.insert(entry.inode, entry.path.as_path());
                 created.push(entry);
             }
-            other => other.context("create", &image_path(entry))?,
+            other => other.context("unpack the image's", &image_path(entry))?,
         }
     }
     // Children come first, so that a directory becomes read-only and gets its time last.
     for entry in created.into_iter().rev() {
-        set_metadata(&root_dir, root, entry, &mut losses).context("set the metadata of", &image_path(entry))?;
+        set_metadata(&root_dir, root, entry, &mut losses)
+            .context("set the metadata of the image's", &image_path(entry))?;
     }
     let notices = [
         (losses.owners, "owners replaced by the current user"),

@@ -7,7 +7,7 @@ use std::{
 
 use qd_container_local::{Config, Error, Store, find_runtime, resolve_runtime};
 use qd_core::Bytes;
-use qd_image::{Image, Platform, PullOptions};
+use qd_image::{Platform, PullOptions, PullPolicy};
 
 use crate::{Failure, cli::Cli, connect, output, pane};
 
@@ -76,15 +76,15 @@ pub(crate) struct RunArgs {
     /// Remove a capability from the default set, or ALL
     #[arg(long, value_name = "CAPABILITY", value_delimiter = ',')]
     cap_drop: Vec<String>,
-    /// When to download the image
-    #[arg(long, value_name = "POLICY", default_value = "missing", value_parser = ["missing", "always", "never"])]
-    pull: String,
+    /// When to pull the image: missing, always or never
+    #[arg(long, value_name = "WHEN", default_value = "missing")]
+    pull: PullPolicy,
     /// Connect to the registry without TLS
     #[arg(long)]
     plain_http: bool,
     /// Platform of the image, such as linux/arm64 (default: this machine's)
     #[arg(long, value_name = "OS/ARCH")]
-    platform: Option<String>,
+    platform: Option<Platform>,
     /// OCI runtime, such as runc (default: qd-oci)
     #[arg(long, value_name = "PROGRAM")]
     runtime: Option<PathBuf>,
@@ -156,7 +156,13 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
     let store = Store::new(dir.ok_or_else(|| failure("no home directory: set XDG_STATE_HOME"))?);
     store.validate(args.name.as_deref(), &config)?;
     config.runtime = args.runtime.as_deref().map_or_else(find_runtime, resolve_runtime)?;
-    let image = pull(args, &config.image)?;
+    let options = PullOptions {
+        policy: args.pull,
+        platforms: args.platform.iter().cloned().collect(),
+        plain_http: args.plain_http,
+        ..PullOptions::default()
+    };
+    let image = crate::image::get(&config.image, options).map_err(|error| failure(error.text))?;
     for notice in image.rootfs().map_err(failure)?.notices() {
         output::print_stderr(notice);
     }
@@ -193,20 +199,6 @@ fn run_attached(store: &Store, id: &str) -> Result<(), Failure> {
         0 => Ok(()),
         status => Err(Failure::new(status, "")),
     }
-}
-
-fn pull(args: &RunArgs, reference: &str) -> Result<Image, Failure> {
-    let platform = args.platform.as_deref().map(str::parse::<Platform>).transpose();
-    let options = PullOptions {
-        policy: args.pull.parse().map_err(failure)?,
-        platforms: Vec::from_iter(platform.map_err(failure)?),
-        plain_http: args.plain_http,
-        progress: qd_image::terminal_progress(reference),
-        ..PullOptions::default()
-    };
-    let images = qd_image::Store::open(&qd_image::Store::default_dir()).map_err(failure)?;
-    let runtime = crate::runtime("qd-pull", 1)?;
-    runtime.block_on(images.get(reference, &options)).map_err(failure)
 }
 
 fn config(args: &RunArgs) -> Result<Config, Failure> {

@@ -2,11 +2,11 @@
 
 use std::{io::IsTerminal, os::fd::AsRawFd, sync::Arc};
 
-use qd_image::{PullOptions, PullPolicy, Store};
+use qd_image::{PullOptions, PullPolicy};
 use qd_vm_host::{Instance, LifecycleState, Settings, linux, names, vm::StopReason};
 use qd_vm_image::{Launch, RootArchive, Streams};
 
-use super::{args::RunArgs, pipes, run, runtime};
+use super::{args::RunArgs, pipes, run};
 use crate::{Failure, cli::Cli, connect, pane, print_stderr};
 
 /// The memory besides the image that a small kernel needs, and the memory that a guest gets by default.
@@ -72,13 +72,9 @@ impl ImageArgs {
         let options = PullOptions {
             policy: self.pull.unwrap_or_default(),
             plain_http: self.plain_http,
-            progress: qd_image::terminal_progress(reference),
             ..PullOptions::default()
         };
-        let store = Store::open(&Store::default_dir()).map_err(Failure::failed)?;
-        let image = runtime()?
-            .block_on(store.get(reference, &options))
-            .map_err(Failure::failed)?;
+        let image = crate::image::get(reference, options)?;
         let cache = connect::paths()?.state_dir.join("vm-images");
         RootArchive::open(&cache, &image, self.user.as_deref()).map_err(Failure::failed)
     }

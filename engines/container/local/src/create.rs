@@ -102,6 +102,13 @@ impl Store {
             )));
         }
         set_default(&mut config.env, "HOME", &user.home);
+        // As in Docker, the list includes the primary group, so that a setgid program cannot drop that group.
+        let mut additional_gids = user.additional_gids;
+        additional_gids.retain(|gid| *gid != user.gid);
+        additional_gids.insert(0, user.gid);
+        if is_rootless() {
+            additional_gids.clear();
+        }
         let container = Container {
             name: name.map_or_else(|| default_name(&config.image, &id), str::to_owned),
             log_file: self.bundle(&id).join(log::FILE_NAME),
@@ -111,11 +118,7 @@ impl Store {
             identity: Identity {
                 uid: user.uid,
                 gid: user.gid,
-                additional_gids: if is_rootless() {
-                    Vec::new()
-                } else {
-                    user.additional_gids
-                },
+                additional_gids,
             },
             stop_signal: match image.config().stop_signal.as_str() {
                 "" => libc::SIGTERM,

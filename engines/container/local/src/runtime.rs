@@ -178,10 +178,13 @@ impl Runtime<'_> {
         let text = String::from_utf8_lossy(stderr);
         let text = Some(text.trim()).filter(|text| !text.is_empty());
         let text = text.unwrap_or("it reported no error; is the memory or process limit too low?");
-        Error::Run {
-            status: failure_status(text),
-            message: format!("{} failed: {text}", self.container.config.runtime.display()),
-        }
+        let status = failure_status(text);
+        // For a command that cannot be run, the runtime's chain of causes adds nothing.
+        let message = match text.rsplit_once("exec: \"").filter(|_| status != ENGINE_FAILURE) {
+            Some((_, cause)) => format!("cannot run \"{cause}"),
+            None => format!("{} failed: {text}", self.container.config.runtime.display()),
+        };
+        Error::Run { status, message }
     }
 }
 

@@ -65,12 +65,16 @@ fn bounding_set() -> u64 {
         .unwrap_or(u64::MAX)
 }
 
-/// Returns whether the kernel can make the mounts below a bind mount read-only too (Linux 5.12).
-fn has_recursive_read_only() -> bool {
+/// Returns the options of a read-only bind mount of a directory. They cover the mounts below it since Linux 5.12.
+fn read_only_options() -> &'static str {
     let system = rustix::system::uname();
     let release = system.release().to_string_lossy();
     let mut numbers = release.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
-    (numbers.next(), numbers.next()) >= (Some(5), Some(12))
+    if (numbers.next(), numbers.next()) >= (Some(5), Some(12)) {
+        "rbind rprivate ro rro"
+    } else {
+        "rbind rprivate ro"
+    }
 }
 
 fn mount(destination: &str, kind: &str, source: &str, options: &str) -> Value {
@@ -90,7 +94,13 @@ fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Va
     ];
     // Mounting sysfs needs privileges over the network namespace.
     mounts.push(if placement.is_rootless && placement.network == Network::Host {
-        mount("/sys", "bind", "/sys", "rbind nosuid noexec nodev ro")
+        // A writable /sys/fs/cgroup would give the container control of all the user's cgroups, including its own.
+        mount(
+            "/sys",
+            "bind",
+            "/sys",
+            &format!("nosuid noexec nodev {}", read_only_options()),
+        )
     } else {
         mount("/sys", "sysfs", "sysfs", "nosuid noexec nodev ro")
     });
@@ -119,7 +129,7 @@ fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Va
     binds.sort();
     mounts.extend(binds.iter().map(|(destination, source, read_only)| {
         let options = match read_only {
-            true if source.is_dir() && has_recursive_read_only() => "rbind rprivate ro rro",
+            true if source.is_dir() => read_only_options(),
             true => "rbind rprivate ro",
             false => "rbind rprivate",
         };
