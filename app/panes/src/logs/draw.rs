@@ -86,6 +86,7 @@ struct Gutter {
     has_marks: bool,
     /// The width of the containers' labels, or 0 with a single source.
     label_width: usize,
+    ellipsis: &'static str,
     width: u16,
     /// The origin of relative times.
     origin: Option<Timestamp>,
@@ -209,6 +210,7 @@ impl LogView {
         let label_widths = self.feeds.labels.values().map(|label| label.width());
         let label_width = label_widths.max().filter(|_| has_sources).unwrap_or(0);
         Gutter {
+            ellipsis: theme.marks().ellipsis,
             label_width: label_width.min(usize::from(self.body_size.cols / 4)),
             source_styles: SOURCE_COLORS.iter().filter(|_| has_sources).map(source_style).collect(),
             has_marks,
@@ -330,8 +332,11 @@ impl LogView {
         }
         if gutter.label_width > 0 {
             // The names of replicas differ at their ends.
-            let label = plain(label);
-            let label = from_column(&label, label.width().saturating_sub(gutter.label_width)).0;
+            let mut label = plain(label);
+            if label.width() > gutter.label_width {
+                let excess = label.width() + gutter.ellipsis.width() - gutter.label_width;
+                label = [gutter.ellipsis, from_column(&label, excess).0].concat();
+            }
             prefix += &format!("{label:0$} ", gutter.label_width);
         }
         (prefix, message)

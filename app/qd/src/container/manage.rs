@@ -14,8 +14,8 @@ const MAX_QUEUED_LINES: usize = 128;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct EndpointArgs {
-    /// Use only this source: unix:///PATH, tcp://HOST:PORT or local; separate several by commas (default: DOCKER_HOST,
-    /// CONTAINER_HOST, the Docker context or the standard sockets, and local)
+    /// Use only this source: unix:///PATH, tcp://HOST:PORT, auto (the standard sockets) or local; separate several by
+    /// commas (default: DOCKER_HOST, CONTAINER_HOST, the Docker context or the standard sockets, and local)
     #[arg(long, short = 'H', value_name = "ENDPOINT")]
     endpoint: Option<String>,
 }
@@ -171,7 +171,7 @@ pub(super) fn open_or_list(cli: &Cli, args: &ListArgs, is_headless: bool) -> Res
         // The session may have been started with other variables than this shell's.
         (
             "endpoint",
-            qd_container::configured_endpoints(args.endpoint.endpoint.as_deref())?,
+            Some(qd_container::configured_endpoints(args.endpoint.endpoint.as_deref())?),
         ),
         ("toolbox", std::env::var(shell::TOOLBOX_VARIABLE).ok()),
         ("filter", (!filter.is_empty()).then(|| filter.to_string())),
