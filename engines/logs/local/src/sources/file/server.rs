@@ -462,8 +462,10 @@ impl Server {
 
     /// Sends events that the extension held back.
     fn send_held(&mut self, take: fn(&mut dyn Extension) -> Vec<LogBatch>) -> Result<(), PipelineClosed> {
-        let batches = self.plan.reading.extension.as_deref_mut().map(take);
-        let mut batches = batches.into_iter().flatten();
+        let Some(extension) = self.plan.reading.extension.as_deref_mut() else {
+            return Ok(());
+        };
+        let mut batches = take(extension).into_iter();
         batches.try_for_each(|batch| self.out.send_blocking(Batch::Logs(batch)))
     }
 
