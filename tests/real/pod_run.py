@@ -110,6 +110,17 @@ def check_failures(checks: Checks) -> None:
             else:
                 process.stdout.close()
             checks.equal(f"{name} ends the run and removes its files", (process.wait(120), os.listdir("tmp")), (status, []))
+    with subprocess.Popen(command(pod("p", "sleep")), stdout=subprocess.PIPE) as process:
+        assert process.stdout and process.stdout.readline()
+        process.kill()
+    abandoned = len(os.listdir("tmp"))
+    run_pods(pod("p", "fine"))
+    checks.equal("the next run removes the files of a killed one", (abandoned, os.listdir("tmp")), (1, []))
+    with subprocess.Popen(["nohup", *command(pod("p", "sleep"))], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+        assert process.stdout and process.stdout.readline()
+        process.send_signal(signal.SIGHUP)
+        process.terminate()
+        checks.equal("nohup protects a run from SIGHUP", process.wait(120), 143)
 
 
 def check_registry(checks: Checks) -> None:

@@ -184,6 +184,10 @@ fn main() -> ExitCode {
     }
     // A process that is started through /proc/self/exe would be named `exe`. Discovery also relies on this name.
     let _unchanged = rustix::thread::set_name(c"qd");
+    #[cfg(feature = "pod")]
+    if let Some(result) = pod::run_early() {
+        return exit_code(result);
+    }
     let mut cli = match parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -256,6 +260,11 @@ fn main() -> ExitCode {
         Some(Command::Hold(s)) => serve::hold(&cli, &s),
         Some(Command::Server(s)) => serve::run(&cli, &s),
     };
+    exit_code(result)
+}
+
+/// Prints a command's error, if it has one, and returns the exit status.
+fn exit_code(result: Result<(), Failure>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(f) => {

@@ -31,8 +31,10 @@ pub struct RunnerConfig {
     /// The first back-off delay. It doubles up to 30 times this value.
     pub backoff: Duration,
     /// Whether every line of output becomes a record, so that a slow subscriber with a blocking queue pauses the
-    /// container. Otherwise lines over a rate limit are only logged.
+    /// container, and no log files are written. Otherwise lines over a rate limit are only logged.
     pub lossless_output: bool,
+    /// Whether the pod's Secret values and tokens are replaced in records of its output. Log files are never changed.
+    pub redact_output: bool,
     /// The source of ConfigMaps, Secrets and tokens.
     pub resources: Arc<dyn Resources>,
     /// Pods to start with every run of the engine.
@@ -55,6 +57,7 @@ impl RunnerConfig {
             default_memory_limit: 256 << 20,
             backoff: Duration::from_secs(10),
             lossless_output: false,
+            redact_output: true,
             resources,
             pods: Vec::new(),
         }

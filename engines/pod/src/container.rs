@@ -1,6 +1,6 @@
 //! The lifecycle of one container: start, wait, back off and restart.
 
-use std::{fmt::Display, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateRunning, ContainerStatus};
 use qd_core::{HumanDuration, Severity};
@@ -122,7 +122,7 @@ impl ContainerRun<'_> {
         let image = image::resolve(pod, container, &self.emitter).await?;
         let mut env = Environment::resolve(pod, container).await?;
         let arguments = env.arguments(container, &image.config)?;
-        let mounts = mounts::resolve(pod, container, &mut env)?;
+        let mut mounts = mounts::resolve(pod, container, &mut env)?;
         let working_dir = container.working_dir.clone().filter(|dir| !dir.is_empty());
         for (name, value) in image.config.env.iter().filter_map(|variable| variable.split_once('=')) {
             env.set_default(name, value);
@@ -142,9 +142,10 @@ impl ContainerRun<'_> {
                 _ => StartError::create(format!("{reference}: {error}")),
             })?;
         let (scratch, dir) = (pod.dir.join("files").join(&self.name), working_dir.clone());
-        let mounts = blocking(move || mounts::adapt(mounts, &scratch, dir.as_deref()))
-            .await
-            .map_err(StartError::create)?;
+        if !mounts.is_empty() {
+            let adapted = blocking(move || mounts::adapt(mounts, &scratch, dir.as_deref())).await;
+            mounts = adapted.map_err(StartError::create)?;
+        }
         let cpu_millis = quantity::limit(container, "cpu").and_then(|millis| u32::try_from(millis).ok());
         let guest = guest::start(GuestSpec {
             program,
@@ -157,6 +158,11 @@ impl ContainerRun<'_> {
             cpu_millis: cpu_millis.filter(|millis| *millis < 1000),
             log: status::log_path(&pod.dir, &self.name, run),
             emitter: self.emitter.clone(),
+            secrets: if config.redact_output {
+                Arc::clone(&pod.secrets)
+            } else {
+                Arc::default()
+            },
             _liveness: [pod.guests.subscribe(), pod.shared.guests.subscribe()],
         });
         let guest = guest.await.map_err(StartError::create)?;

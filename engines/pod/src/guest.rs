@@ -29,6 +29,7 @@ use crate::{
     events::Emitter,
     log::{Log, Output, Stream},
     mounts::Mount,
+    secrets::SecretValues,
 };
 
 /// The exit code of a killed process.
@@ -138,6 +139,7 @@ pub(crate) struct GuestSpec {
     pub(crate) cpu_millis: Option<u32>,
     pub(crate) log: PathBuf,
     pub(crate) emitter: Emitter,
+    pub(crate) secrets: Arc<SecretValues>,
     /// Held until the thread ends, so that their senders can wait for that.
     pub(crate) _liveness: [watch::Receiver<()>; 2],
 }
@@ -243,7 +245,7 @@ impl Prepared {
         wasi.allow_blocking_current_thread(false);
         let failed = |error: io::Error| wasmtime::format_err!("cannot create {}: {error}", spec.log.display());
         let log = Arc::new(Mutex::new(
-            Log::create(spec.log.clone(), spec.emitter.clone()).map_err(failed)?,
+            Log::create(spec.log.clone(), spec.emitter.clone(), Arc::clone(&spec.secrets)).map_err(failed)?,
         ));
         wasi.stdout(Output(Arc::clone(&log), Stream::Stdout))
             .stderr(Output(Arc::clone(&log), Stream::Stderr));

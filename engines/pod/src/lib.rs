@@ -17,6 +17,7 @@ mod pod;
 mod quantity;
 mod resources;
 mod runner;
+mod secrets;
 mod snapshot;
 mod state_dir;
 mod status;

@@ -17,7 +17,7 @@ use wasmtime_wasi::{
     p2::{OutputStream, Pollable, StreamResult},
 };
 
-use crate::events::Emitter;
+use crate::{events::Emitter, secrets::SecretValues};
 
 /// A longer line is split into partial entries, as in containerd.
 const MAX_LINE_BYTES: usize = 16 << 10;
@@ -39,7 +39,8 @@ pub(crate) enum Stream {
 /// The log of one run of a container. It is used on the guest's thread only, where it may block.
 pub(crate) struct Log {
     path: PathBuf,
-    file: File,
+    /// `None` if the records are lossless, and so replace the file.
+    file: Option<File>,
     file_bytes: usize,
     has_failed: bool,
     /// The unfinished line of each stream.
@@ -47,6 +48,7 @@ pub(crate) struct Log {
     /// Entries that are not yet in the file.
     entries: Vec<u8>,
     emitter: Emitter,
+    secrets: Arc<SecretValues>,
     window: RateWindow,
 }
 
@@ -60,9 +62,12 @@ struct RateWindow {
 }
 
 impl Log {
-    pub(crate) fn create(path: PathBuf, emitter: Emitter) -> io::Result<Self> {
-        path.parent().map_or(Ok(()), qd_os::private::create_dir_all)?;
-        let file = qd_os::private::create(&path)?;
+    pub(crate) fn create(path: PathBuf, emitter: Emitter, secrets: Arc<SecretValues>) -> io::Result<Self> {
+        let mut file = None;
+        if !emitter.is_lossless {
+            path.parent().map_or(Ok(()), qd_os::private::create_dir_all)?;
+            file = Some(qd_os::private::create(&path)?);
+        }
         let (lines, entries, window) = Default::default();
         Ok(Self {
             path,
@@ -72,6 +77,7 @@ impl Log {
             lines,
             entries,
             emitter,
+            secrets,
             window,
         })
     }
@@ -112,19 +118,22 @@ impl Log {
 
     fn add(&mut self, now: Instant, stream: Stream, line: &[u8], is_partial: bool) {
         let name = ["stdout", "stderr"][stream as usize];
-        let time = jiff::Timestamp::from_nanosecond(now.wall.0.into()).unwrap_or_default();
-        let _infallible = write!(self.entries, "{time:.9} {name} {} ", if is_partial { 'P' } else { 'F' });
-        self.entries.extend_from_slice(line);
-        self.entries.push(b'\n');
+        if self.file.is_some() {
+            let time = jiff::Timestamp::from_nanosecond(now.wall.0.into()).unwrap_or_default();
+            let _infallible = write!(self.entries, "{time:.9} {name} {} ", if is_partial { 'P' } else { 'F' });
+            self.entries.extend_from_slice(line);
+            self.entries.push(b'\n');
+        }
         if !self.emitter.hub.is_read() || !self.emitter.is_lossless && !self.admit(now, line.len()) {
             return;
         }
-        let text = String::from_utf8_lossy(line);
+        let original = String::from_utf8_lossy(line);
+        let text = self.secrets.redact(&original);
         let mut record = self.emitter.record(now, Severity::Info).field("stream", name);
         if is_partial {
             record = record.field("partial", true);
         }
-        if self.emitter.is_lossless && text.as_bytes() != line {
+        if self.emitter.is_lossless && text == original && text.as_bytes() != line {
             record = record.field("bytes", Value::Blob(line.into()));
         }
         self.emitter.send_blocking(record.body(text).finish());
@@ -171,7 +180,11 @@ impl Log {
 
     /// Appends the entries to the file. The guest keeps running if that fails.
     fn flush(&mut self) {
-        let result = self.rotate().and_then(|()| self.file.write_all(&self.entries));
+        let result = self.rotate().and_then(|()| {
+            self.file
+                .as_ref()
+                .map_or(Ok(()), |mut file| file.write_all(&self.entries))
+        });
         match &result {
             Ok(()) => self.file_bytes += self.entries.len(),
             Err(_) if self.has_failed => {}
@@ -189,7 +202,7 @@ impl Log {
             let _first_rotation = fs::remove_file(rotated(&self.path));
             fs::hard_link(&self.path, rotated(&self.path))?;
             fs::rename(next, &self.path)?;
-            (self.file, self.file_bytes) = (file, 0);
+            (self.file, self.file_bytes) = (Some(file), 0);
         }
         Ok(())
     }

@@ -13,7 +13,10 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use qd_tree::{ConfigError, Files, Format, Node, NodeValue, Span};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{
+    Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::Value;
 
 use crate::{PodRequest, ResourceFuture, Resources, RunnerConfig, TokenRequest, runner::MAX_PODS, validate};
@@ -55,14 +58,22 @@ impl Manifests {
             base_dir.pop();
             let file = loader.files.add(path.display().to_string(), text.as_str());
             let file = file.ok_or_else(|| ManifestError("too many manifest files".to_owned()))?;
-            let format = Format::from_path(path)
-                .filter(|format| *format == Format::Json)
-                .unwrap_or(Format::Yaml);
+            // The YAML parser rejects JSON's surrogate pairs, and a pipe has no extension.
+            let is_json =
+                Format::from_path(path) == Some(Format::Json) || serde_json::from_str::<IgnoredAny>(&text).is_ok();
+            let format = if is_json { Format::Json } else { Format::Yaml };
             match qd_tree::parse_documents(&text, format, file) {
                 Ok(documents) => documents
                     .into_iter()
                     .for_each(|document| loader.add(document, &base_dir)),
-                Err(errors) => loader.report(errors, text.contains("Secret")),
+                Err(mut errors) if text.contains("Secret") => {
+                    // The parser quotes the text that it rejects, such as a password that starts with `!`.
+                    for ConfigError { message, .. } in &mut errors {
+                        message.truncate(message.find(" `").unwrap_or(message.len()));
+                    }
+                    loader.report(errors, true);
+                }
+                Err(errors) => loader.report(errors, false),
             }
         }
         match loader.manifests.pods.len() {
@@ -130,19 +141,18 @@ impl Resources for Manifests {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let input: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(io::stdin())
-    } else {
-        Box::new(std::fs::File::open(path)?)
-    };
-    let mut bytes = Vec::new();
-    input.take(qd_tree::MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.starts_with(b"\0asm") || path.extension().is_some_and(|extension| extension == "wat") {
-        return Err(io::Error::other(
+    if path
+        .extension()
+        .is_some_and(|extension| extension == "wasm" || extension == "wat")
+    {
+        Err(io::Error::other(
             "expected a Pod manifest; name this program as a container's `image` in one",
-        ));
+        ))
+    } else if path == Path::new("-") {
+        io::read_to_string(io::stdin().take(qd_tree::MAX_FILE_BYTES as u64 + 1))
+    } else {
+        qd_os::input::read_text(path, qd_tree::MAX_FILE_BYTES)
     }
-    String::from_utf8(bytes).map_err(|_| io::Error::other("expected YAML or JSON in UTF-8"))
 }
 
 #[derive(Default)]
@@ -161,19 +171,26 @@ impl Loader {
             .iter()
             .take(qd_tree::MAX_ERRORS.saturating_sub(self.errors.len()))
         {
-            self.errors
-                .push(match error.span.and_then(|span| self.files.position(span)) {
-                    Some(at) if is_secret => {
-                        format!(
-                            "{error}\n --> {}:{}:{} ({})\n",
-                            at.file,
-                            at.line,
-                            at.column,
-                            error.path.join(".")
-                        )
+            // In JSON, a Pod can share its line with a Secret.
+            let has_secret = |span: Span, line: usize| {
+                let line = self
+                    .files
+                    .text(span.file)
+                    .and_then(|text| text.lines().nth(line.saturating_sub(1)));
+                line.is_some_and(|line| line.contains("Secret"))
+            };
+            self.errors.push(
+                match error.span.and_then(|span| Some((span, self.files.position(span)?))) {
+                    Some((span, at)) if is_secret || has_secret(span, at.line) => {
+                        // A mistyped value can become a key.
+                        let path = error.path.iter().take(if is_secret { 1 } else { usize::MAX });
+                        let path = Vec::from_iter(path.map(String::as_str)).join(".");
+                        let field = if path.is_empty() { path } else { format!(" ({path})") };
+                        format!("{error}\n --> {}:{}:{}{field}\n", at.file, at.line, at.column)
                     }
                     _ => self.files.render(error),
-                });
+                },
+            );
         }
     }
 
@@ -185,19 +202,11 @@ impl Loader {
         }
         let result = match kind.as_str() {
             _ if node.value == NodeValue::Null || node.entries() == Some(&[]) => return,
-            "List" => {
-                if let Some((
-                    _,
-                    Node {
-                        value: NodeValue::Array(items),
-                        ..
-                    },
-                )) = node.take("items")
-                {
-                    items.into_iter().for_each(|item| self.add(item, base_dir));
-                }
-                return;
-            }
+            "List" => match node.take("items").map(|(_, items)| items.value) {
+                Some(NodeValue::Array(items)) => return items.into_iter().for_each(|item| self.add(item, base_dir)),
+                Some(NodeValue::Null) => return,
+                _ => Err(vec![locate(&node, "", "invalid List: expected an array in `items`")]),
+            },
             "Pod" => decode(&node).and_then(|pod| self.add_pod(pod, &node, base_dir)),
             "ConfigMap" => decode(&node).map(|map| self.manifests.config_maps.push(map)),
             "Secret" => decode(&node).map(|secret| self.manifests.secrets.push(secret)),

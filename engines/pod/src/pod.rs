@@ -23,6 +23,7 @@ use crate::{
     events::Emitter,
     quantity,
     runner::{STOP_TIMEOUT, Shared},
+    secrets::SecretValues,
     state_dir::blocking,
     status, validate,
     volumes::{self, Projector},
@@ -58,6 +59,7 @@ pub(crate) struct PodRun {
     pub(crate) dir: PathBuf,
     pub(crate) base_dir: Option<PathBuf>,
     pub(crate) emitter: Emitter,
+    pub(crate) secrets: Arc<SecretValues>,
     /// The pod's task has the only receiver, so the channel closes when the pod has ended.
     pub(crate) stop: watch::Sender<bool>,
     /// Each guest thread of this pod has a receiver.
@@ -126,6 +128,7 @@ impl PodRun {
             stop: watch::Sender::new(snapshot.pod.metadata.deletion_timestamp.is_some()),
             guests: watch::Sender::new(()),
             state: Arc::new(Mutex::new(Arc::new(snapshot))),
+            secrets: Arc::default(),
             saving: Arc::default(),
             deadline_changed: Notify::new(),
             shared,
@@ -302,6 +305,10 @@ impl PodRun {
     }
 
     async fn set_up(&self, projector: &mut Projector) -> Result<(), String> {
+        let has_volumes = self.object().spec.as_ref().is_some_and(|spec| spec.volumes.is_some());
+        if !has_volumes && self.shared.config.state_dir.is_none() {
+            return Ok(());
+        }
         let dir = self.dir.clone();
         let created = blocking(move || qd_os::private::create_dir_all(dir)).await;
         created.map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;

@@ -85,9 +85,12 @@ impl<'a> DataRef<'a> {
         }
         let (binary, text) = parts.unwrap_or_default();
         let binary = binary.into_iter().flatten().map(|(key, value)| (key, value.0));
-        Ok(binary
-            .chain(text.into_iter().flatten().map(|(key, value)| (key, value.into_bytes())))
-            .collect())
+        let text = text.into_iter().flatten().map(|(key, value)| (key, value.into_bytes()));
+        let data = Data::from_iter(binary.chain(text));
+        if self.is_secret {
+            data.values().for_each(|value| pod.secrets.add(value));
+        }
+        Ok(data)
     }
 
     /// Returns a key's value. A missing key is an error unless the reference is optional.

@@ -101,11 +101,19 @@ impl Engine for Runner {
         for request in requests {
             pods.apply(request).await?;
         }
-        while let Some(request) = pods.cx.next().await {
-            pods.handle(request).await;
-        }
+        let is_temporary = pods.shared.config.state_dir.is_none();
+        let clean_up = async {
+            if is_temporary {
+                state_dir::remove_abandoned(std::env::temp_dir()).await;
+            }
+        };
+        tokio::join!(clean_up, async {
+            while let Some(request) = pods.cx.next().await {
+                pods.handle(request).await;
+            }
+        });
         let _abandoned = tokio::time::timeout(STOP_TIMEOUT, pods.shared.guests.closed()).await;
-        if pods.shared.config.state_dir.is_none() {
+        if is_temporary {
             state_dir::remove(dir.pods.clone()).await;
         }
         Ok(())

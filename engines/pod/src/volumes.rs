@@ -150,6 +150,7 @@ impl Projector {
                 expiration,
             }));
             let Some(token) = token.await? else { return Ok(None) };
+            pod.secrets.add(token.as_bytes());
             self.tokens.insert(key.clone(), (token, now.after(expiration / 2)));
         }
         Ok(self.tokens.get(&key).map(|(token, _)| token.clone()))

@@ -151,6 +151,7 @@ fn touch(cache: &mut [Arc<CacheEntry>], matches: &dyn Fn(&CacheEntry) -> bool) -
 }
 
 fn compile(engine: &Engine, source: &[u8], path: &Path) -> Result<Program, Error> {
+    let source = source.strip_prefix("\u{feff}".as_bytes()).unwrap_or(source);
     if !source.starts_with(b"\0asm") && !matches!(source.trim_ascii_start().first(), Some(b'(' | b';')) {
         return Err(Error::NotWasm);
     }

@@ -3,6 +3,8 @@
 mod node;
 mod run;
 
+pub(crate) use run::run_early;
+
 use crate::{Failure, cli::Cli};
 
 #[derive(Debug, Clone, clap::Args)]

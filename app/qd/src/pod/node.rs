@@ -95,6 +95,7 @@ pub(crate) fn run(cli: &Cli, args: &NodeArgs) -> Result<(), Failure> {
 }
 
 fn serve(config: HostConfig, is_json: bool) -> Result<(), Failure> {
+    crate::raise_descriptor_limit();
     let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]).map_err(Failure::failed)?;
     let runtime = crate::runtime("qd-node", 2)?;
     let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));

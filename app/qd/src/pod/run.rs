@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use clap::{Args as _, FromArgMatches as _};
 use qd_core::{
     Context, Engine, EngineHandle, Handle, Overflow, Policy, RealClock, Receiver, Record, Severity, SourceId,
     Supervisor, Value, supervise::Restart,
@@ -47,7 +48,19 @@ pub(crate) struct RunArgs {
     headless: bool,
 }
 
-pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
+/// Runs a plain headless `qd pod run` without building the parser of all commands, which takes milliseconds.
+/// Returns `None` for any other command line, including one with global options or errors.
+pub(crate) fn run_early() -> Option<Result<(), Failure>> {
+    let mut words = std::env::args_os().skip(1);
+    if words.next()? != "pod" || words.next()? != "run" {
+        return None;
+    }
+    let parser = RunArgs::augment_args(clap::Command::new("run").no_binary_name(true));
+    let args = RunArgs::from_arg_matches(&parser.try_get_matches_from(words).ok()?).ok()?;
+    (!pane::should_open(args.headless || args.json)).then(|| run_headless(load(&args)?, args.json))
+}
+
+fn load(args: &RunArgs) -> Result<RunnerConfig, Failure> {
     let mut config = Manifests::load(&args.files).map_err(Failure::usage)?.into_config();
     (config.allow_network, config.plain_http) = (args.allow_network, args.plain_http);
     for dir in &args.allow_host_path {
@@ -61,6 +74,11 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
     }
     config.allowed_host_paths.dedup();
     config.check_permissions().map_err(Failure::usage)?;
+    Ok(config)
+}
+
+pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
+    let config = load(args)?;
     // The session cannot read this process's pipes.
     let is_shared = |path: &PathBuf| {
         path.is_file()
@@ -86,7 +104,7 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
 
 fn run_headless(mut config: RunnerConfig, is_json: bool) -> Result<(), Failure> {
     crate::raise_descriptor_limit();
-    config.lossless_output = true;
+    (config.lossless_output, config.redact_output) = (true, is_json);
     let pod_count = config.pods.len();
     let mut specs = config.pods.iter().filter_map(|request| request.pod.spec.as_ref());
     let mut printer = Printer {
@@ -96,7 +114,10 @@ fn run_headless(mut config: RunnerConfig, is_json: bool) -> Result<(), Failure> 
             .any(|spec| spec.containers.len() + spec.init_containers.as_ref().map_or(0, Vec::len) > 1),
         ..Printer::default()
     };
-    let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP]).map_err(Failure::failed)?;
+    let signals = [SIGINT, SIGTERM]
+        .into_iter()
+        .chain((!is_hangup_ignored()).then_some(SIGHUP));
+    let mut signals = signal_hook::iterator::Signals::new(signals).map_err(Failure::failed)?;
     let runtime = crate::runtime("qd-pod", 1)?;
     let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
     // The engine waits for its subscriber, which would otherwise miss the first records.
@@ -135,6 +156,13 @@ fn run_headless(mut config: RunnerConfig, is_json: bool) -> Result<(), Failure> 
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Failure::new(128 + SIGPIPE as u8, "")),
         Err(error) => Err(Failure::failed(format!("cannot write the pods' output: {error}"))),
     }
+}
+
+/// Returns whether the process was started with `nohup`, which a handler would defeat.
+fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & (1 << (SIGHUP - 1)) != 0))
 }
 
 /// Prints records until all pods have finished or the engine has stopped, and returns the exit code.
@@ -177,6 +205,7 @@ async fn follow(
             return Ok(codes.find(|code| *code != Some(0)).flatten().unwrap_or(0));
         }
         tokio::select! {
+            biased;
             Some(record) = records.recv() => batch.push(record),
             _ = snapshots.changed() => {}
             _ = &mut ended => return Ok(1),

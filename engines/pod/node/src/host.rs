@@ -22,7 +22,7 @@ pub struct PodHost;
 pub struct Snapshot {
     /// The pods, including those that a node refuses to start.
     pub pods: Vec<Arc<PodSnapshot>>,
-    /// The node, once its pods have been listed.
+    /// The node, once it is registered.
     pub node: Option<NodeState>,
     /// The current error of each activity that has one. Several activities may have the same.
     pub problems: BTreeMap<&'static str, String>,

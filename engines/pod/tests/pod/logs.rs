@@ -78,6 +78,21 @@ async fn options_select_lines() {
     ));
 }
 
+#[tokio::test]
+async fn secret_values_are_redacted_in_records_only() {
+    let fixture = Fixture::new();
+    fixture.program("leak", "hunter2-long true second\n", PRINT);
+    let secret =
+        r#"{kind: Secret, metadata: {name: s}, stringData: {A: hunter2, B: r2-long, C: "true", D: "first\nsecond"}}"#;
+    let pod = job("p", "leak", "envFrom: [{secretRef: {name: s}}]", "");
+    let mut runner = fixture.run(&format!("{secret}\n{pod}")).await;
+    assert_eq!(
+        runner.record("stream", "stdout").await.body(),
+        "[redacted] true [redacted]"
+    );
+    assert_eq!(runner.output("p").await, "hunter2-long true second\n");
+}
+
 /// Returns a program that writes `count` lines of 20,000 bytes after a short pause.
 fn long_lines(count: u32) -> String {
     format!(

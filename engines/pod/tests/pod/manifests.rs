@@ -88,6 +88,7 @@ fn errors_name_the_file_line_and_field() {
             "{apiVersion: v1, kind: ConfigMap, metadata: {name: m}, data: {../a: b}}".to_owned(),
             "invalid key",
         ),
+        ("{kind: List, item: []}".to_owned(), "invalid List"),
         (String::new(), "no Pod found"),
     ] {
         assert!(error(&manifest).contains(expected), "{expected}: {}", error(&manifest));
@@ -101,6 +102,8 @@ fn errors_do_not_quote_secrets() {
         "stringData: {pin: 73914}",
         "stringDta: {pin: '73914'}",
         "data: {pin: 73914",
+        "stringData: {pin: !73914 }",
+        "stringData: {pin:73914}",
     ] {
         let text = error(&format!(
             "apiVersion: v1\nkind: Secret\nmetadata: {{name: s}}\n{field}\n"
@@ -111,6 +114,34 @@ fn errors_do_not_quote_secrets() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn a_pod_error_does_not_quote_a_secret_on_its_line() {
+    let text = error(
+        r#"{"kind":"List","items":[{"kind":"Secret","metadata":{"name":"s"},"stringData":{"a":"p-73914"}},{"kind":"Pod","x":1}]}"#,
+    );
+    assert!(
+        text.contains("unknown field `x`") && !text.contains("p-73914"),
+        "{text}"
+    );
+}
+
+#[test]
+fn utf16_and_json_without_its_extension_are_read() {
+    let json = r#"{"kind": "Pod", "metadata": {"name": "a"},
+        "spec": {"containers": [{"name": "a", "image": "a", "args": ["\ud83d\ude00"]}]}}"#;
+    let fixture = Fixture::new();
+    let bytes = Vec::from_iter(format!("\u{feff}{json}").encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(fixture.path("pod"), bytes).unwrap();
+    let spec = Manifests::load(&[fixture.path("pod")])
+        .unwrap()
+        .pods
+        .remove(0)
+        .pod
+        .spec
+        .unwrap();
+    assert_eq!(spec.containers[0].args.as_ref().unwrap(), &["\u{1f600}"]);
 }
 
 #[tokio::test]

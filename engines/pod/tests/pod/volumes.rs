@@ -225,5 +225,7 @@ async fn tokens_are_renewed_and_survive_an_outage() {
     assert!(runner.record("reason", "FailedMount").await.body().ends_with("outage"));
     // The first read may have begun before the renewal.
     runner.record("stream", "stdout").await;
-    assert_eq!(runner.record("stream", "stdout").await.body(), "token 1");
+    assert_eq!(runner.record("stream", "stdout").await.body(), "[redacted]");
+    let log = runner.log("p", qd_pod::LogOptions::default()).await;
+    assert_eq!(log.lines().last(), Some("token 1"), "{log}");
 }
