@@ -162,3 +162,20 @@ fn the_pane_samples_rows_out_of_sight_only_to_sort_by_usage() {
     daemon.state().set_down(true);
     t.wait_text("stale: running");
 }
+
+#[test]
+fn a_log_pane_reads_from_the_daemon_of_the_shell() {
+    let house = House::new();
+    let daemon = MockDaemon::start(house.path(), &["web"]);
+    let line = "2026-01-31T12:00:07Z accepting connections\n";
+    daemon.state().log.push((1, line.to_owned()));
+    let house = house.env("DOCKER_HOST", "unix:///nonexistent").env("TZ", "UTC");
+    let t = house.term(&["--layout", "single"], 160, 40);
+    t.wait_prompt();
+    let qd = crate::harness::qd();
+    t.line(&format!(
+        "DOCKER_HOST={} {qd} logs view container://web",
+        daemon.endpoint
+    ));
+    t.wait_text("12:00:07 accepting connections");
+}

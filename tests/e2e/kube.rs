@@ -44,3 +44,17 @@ fn the_pane_offers_the_contexts_and_a_login() {
     term.wait_text("login expired");
     term.wait_text("I logs in");
 }
+
+#[test]
+fn a_log_pane_uses_the_kubeconfig_of_the_shell() {
+    let house = House::new();
+    let kubeconfig = house.file("other", &format!("{KUBECONFIG}current-context: staging\n"));
+    let term = house.term(&["--layout", "single"], 200, 40);
+    term.wait_prompt();
+    let qd = crate::harness::qd();
+    term.line(&format!(
+        "KUBECONFIG={} {qd} logs view kube://shop/web",
+        kubeconfig.display()
+    ));
+    term.wait_text("login expired");
+}

@@ -23,7 +23,7 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
             copying = Some(copy);
             path.to_string_lossy().into_owned()
         } else if qd_logs_view::is_location(p) {
-            p.clone()
+            pin_source(p)?
         } else {
             absolute(p)?
         });
@@ -42,6 +42,43 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
         let _panicked = copying.join();
     }
     Ok(())
+}
+
+/// Adds the daemon or cluster that this shell selects to a location, because the session has its own environment.
+fn pin_source(location: &str) -> Result<String, Failure> {
+    #[cfg(feature = "container")]
+    if let Some(key) = location.strip_prefix("container://").filter(|key| !key.contains('?')) {
+        let find = async {
+            let clients = qd_container::ClientSet::connect(None).await?;
+            let found = clients.find(key).await;
+            found.map(|(_, container)| qd_container::LogLocation::new(&container).to_string())
+        };
+        return crate::runtime("qd-container", 1)?
+            .block_on(find)
+            .map_err(Failure::failed);
+    }
+    #[cfg(feature = "kube")]
+    if location.starts_with("kube://") {
+        let mut log: qd_kube_client::LogLocation = location.parse().map_err(Failure::usage)?;
+        let config = qd_kube_client::ClientConfig {
+            kubeconfig: log.kubeconfig.take(),
+            context: log.context.take(),
+            in_cluster: false,
+        };
+        let client = crate::runtime("qd-kube", 1)?.block_on(qd_kube_client::Client::connect(&config));
+        let client = client.map_err(Failure::failed)?;
+        // A pod's service account has no kubeconfig and no context.
+        if !client.kubeconfig_files().is_empty() {
+            log.kubeconfig = Some(
+                std::env::join_paths(client.kubeconfig_files())
+                    .map_err(Failure::failed)?
+                    .into(),
+            );
+            log.context = Some(client.context().to_owned());
+        }
+        return Ok(log.to_string());
+    }
+    Ok(location.to_owned())
 }
 
 /// Returns an absolute path, because the session has its own working directory.
