@@ -51,7 +51,7 @@ def linked_crates(manifest: str, target: str) -> dict[str, Any]:
 
 
 def main(target: str, oci_target: str) -> None:
-    crates = linked_crates("Cargo.toml", target) | linked_crates("app/oci/Cargo.toml", oci_target)
+    crates = linked_crates("Cargo.toml", target) | linked_crates("app/oci/.package/Cargo.toml", oci_target)
     users: defaultdict[str, list[str]] = defaultdict(list)
     print("qd and qd-oci contain the following third-party code and data. The source of each crate is at https://crates.io.\n")
     for name, package in sorted(crates.items()):

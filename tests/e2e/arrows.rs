@@ -372,3 +372,25 @@ fn qd_needs_no_system_library_for_containers() {
         );
     }
 }
+
+#[test]
+fn cargo_install_from_git_finds_one_executable() {
+    let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    let (mut directories, mut found) = (
+        Vec::from(["app", "engines", "tests"].map(|dir| root.join(dir))),
+        Vec::new(),
+    );
+    while let Some(dir) = directories.pop() {
+        let manifest = std::fs::read_to_string(dir.join("Cargo.toml")).unwrap_or_default();
+        let has_main = ["src/main.rs", "src/bin"].iter().any(|path| dir.join(path).exists());
+        if manifest.contains("[package]") && (has_main || manifest.contains("[[bin]]")) {
+            found.push(dir.strip_prefix(root).expect("below the root").display().to_string());
+        }
+        let entries = std::fs::read_dir(&dir).expect("readable").flatten();
+        let is_searched = |name: &str| !name.starts_with('.') && name != "target";
+        let entries =
+            entries.filter(|entry| entry.path().is_dir() && entry.file_name().to_str().is_some_and(is_searched));
+        directories.extend(entries.map(|entry| entry.path()));
+    }
+    assert_eq!(found, ["app/qd"]);
+}

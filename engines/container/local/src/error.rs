@@ -22,7 +22,7 @@ pub enum Error {
     #[error(
         "the container runtime qd-oci was not found in $QD_OCI, beside qd or in PATH. It is in the release archive. To \
          build it, run `apt-get install libseccomp-dev libelf-dev zlib1g-dev pkg-config make` and then `cargo install \
-         --locked --path app/oci`. Or use another runtime: `qd container run --runtime runc`"
+         --locked --path app/oci/.package`. Or use another runtime: `qd container run --runtime runc`"
     )]
     RuntimeNotFound,
     /// The monitor or the runtime could not run the container.

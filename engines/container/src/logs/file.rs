@@ -9,6 +9,7 @@ use std::{
 };
 
 use qd_container_local::Store;
+use qd_core::{Clock, RealClock};
 use qd_os::socket::is_same_file;
 use tokio::sync::mpsc;
 
@@ -16,6 +17,7 @@ use super::{LineJoiner, LogLine, LogOptions};
 use crate::{Error, model::parse_time};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const GAP_NOTICE: &str = "qd: the log was rotated faster than it was read; lines may be missing here";
 
 struct Reader {
     path: PathBuf,
@@ -24,6 +26,8 @@ struct Reader {
     /// The start of a record whose end has not been written yet.
     record: Vec<u8>,
     joiner: LineJoiner,
+    /// Whether rotation may have removed a whole file after the first one of `files`.
+    may_have_gap: bool,
 }
 
 impl Reader {
@@ -33,6 +37,7 @@ impl Reader {
             files: VecDeque::new(),
             record: Vec::new(),
             joiner: LineJoiner::default(),
+            may_have_gap: false,
         };
         reader.open_files().map(|()| reader)
     }
@@ -43,6 +48,7 @@ impl Reader {
         if let Ok(file) = File::open(&rotated) {
             let is_queued = self.files.iter().any(|known| is_same_file(known.get_ref(), &rotated));
             if !is_queued && !is_same_file(&current, &rotated) {
+                self.may_have_gap = !self.files.is_empty();
                 self.files.push_back(BufReader::new(file));
             }
         }
@@ -67,6 +73,13 @@ impl Reader {
             } else if !is_last {
                 self.files.pop_front();
                 self.record.clear();
+                if std::mem::take(&mut self.may_have_gap) {
+                    return Ok(Some(LogLine {
+                        time: RealClock::new().now().wall,
+                        stream: "stderr",
+                        text: GAP_NOTICE.into(),
+                    }));
+                }
             } else if is_same_file(file.get_ref(), &self.path) || self.open_files().is_err() {
                 return Ok(None);
             }
@@ -144,6 +157,6 @@ mod tests {
             rotate();
             append(text);
         }
-        assert_eq!(read(&mut reader), "e f g");
+        assert_eq!(read(&mut reader), format!("e {GAP_NOTICE} f g"));
     }
 }
