@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures cached WASI pods: pod.py [ROUNDS]
 
-The goals are a start in under 10 ms, not counting the time to load qd itself, and under 5 MB for each added pod. The program is
+The goals are a start in under 10 ms, also of a new process, and under 5 MB for each added pod. The program is
 C with wasi-libc, and the peer is the same program as a native process. Needs clang and wasi-libc.
 """
 import contextlib
@@ -109,7 +109,7 @@ def measure(rounds: int) -> bool:
             late = sorted(numbers(output, 300))
         print(f"lateness of a 5 ms sleep      {late[150]:7.2f} ms median, {late[296]:.2f} ms p99, {label}")
     print(f"goals: a start in under {START_GOAL_MS} ms, and under {MEMORY_GOAL_MB} MB per pod")
-    return max(process - startup, added, serial) < START_GOAL_MS and memory < MEMORY_GOAL_MB
+    return max(process, added, serial) < START_GOAL_MS and memory < MEMORY_GOAL_MB
 
 
 def main() -> None:
