@@ -30,6 +30,20 @@ fn needs_tab(session: &str) -> bool {
     std::io::stdout().is_terminal() && panes().is_some_and(|panes| panes.iter().any(is_low))
 }
 
+/// Returns the start of the action that opens a pane: a split, or a tab that is called `name` or else `kind`.
+pub(crate) fn placement(session: &str, kind: &str, name: Option<&str>, direction: Option<&str>) -> Vec<String> {
+    let mut words = Vec::new();
+    if direction.is_none() && needs_tab(session) {
+        words.extend(["new-tab".to_owned(), format!("--name={}", name.unwrap_or(kind))]);
+        words.extend(name.map(|name| format!("--pane-name={name}")));
+    } else {
+        words.push("new-pane".to_owned());
+        words.extend(name.map(|name| format!("--name={name}")));
+        words.extend(direction.map(|side| format!("--direction={side}")));
+    }
+    words
+}
+
 /// Opens an engine pane with the settings that have a value. Outside a session, also creates one and attaches to it.
 pub(crate) fn open(
     cli: &Cli,
@@ -47,15 +61,7 @@ pub(crate) fn open(
     if is_outside {
         connect::ensure(&cli, &session)?;
     }
-    let mut words = Vec::new();
-    if direction.is_none() && needs_tab(&session) {
-        words.extend(["new-tab".to_owned(), format!("--name={}", name.unwrap_or(kind))]);
-        words.extend(name.map(|name| format!("--pane-name={name}")));
-    } else {
-        words.push("new-pane".to_owned());
-        words.extend(name.map(|name| format!("--name={name}")));
-        words.extend(direction.map(|side| format!("--direction={side}")));
-    }
+    let mut words = placement(&session, kind, name, direction);
     words.push(format!("--kind={kind}"));
     words.extend(
         settings

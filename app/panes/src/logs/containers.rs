@@ -12,6 +12,7 @@ use super::{Fallible, sources::Feeds};
 pub(super) const END_OF_LOG: &str = "end of log";
 
 /// Opens a location, unless it has none of these schemes. Returns the source's ID and label.
+#[cfg_attr(not(any(feature = "container", feature = "kube")), allow(unused_variables))]
 pub(super) fn open(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<Option<(u32, String)>> {
     let Some((scheme, rest)) = location.split_once("://") else {
         return Ok(None);

@@ -173,7 +173,13 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
         Ok(())
     } else if in_pane {
         // The pane's command names only the ID, which keeps environment values out of the saved session.
-        let mut words = vec!["new-pane".into(), format!("--name={}", container.name), "--".into()];
+        let session = cli
+            .session
+            .clone()
+            .or_else(connect::current_session)
+            .unwrap_or_default();
+        let mut words = pane::placement(&session, "container", Some(&container.name), None);
+        words.push("--".into());
         words.extend(store.attached_command(&container.id)?);
         connect::action(cli, words).inspect_err(|_| drop(store.remove(&container.id, false)))
     } else {
