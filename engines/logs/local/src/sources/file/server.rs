@@ -209,6 +209,7 @@ impl Server {
                 last_turn = Instant::now();
                 continue;
             }
+            self.close_deselected()?;
             self.send_held(|extension| extension.expire())?;
             let pause = COALESCE.saturating_sub(last_turn.elapsed());
             if !pause.is_zero() && self.notify.is_some() {
@@ -460,6 +461,19 @@ impl Server {
         Ok(())
     }
 
+    /// Closes the files that the extension no longer selects. It runs when all files have just been read to their end,
+    /// because a busy file has new data again by every [`Server::tick`].
+    fn close_deselected(&mut self) -> Result<(), PipelineClosed> {
+        let is_done = |tail: &Tail| !tail.ready && tail.lost_since.is_some() && !self.plan.selects(&tail.path);
+        let done: Vec<Id> = self
+            .tails
+            .iter()
+            .filter(|(_, tail)| is_done(tail))
+            .map(|(id, _)| *id)
+            .collect();
+        done.into_iter().try_for_each(|id| self.close_rotated(id))
+    }
+
     /// Sends events that the extension held back.
     fn send_held(&mut self, take: fn(&mut dyn Extension) -> Vec<LogBatch>) -> Result<(), PipelineClosed> {
         let Some(extension) = self.plan.reading.extension.as_deref_mut() else {
@@ -491,8 +505,7 @@ impl Server {
                     if !tail.check_changed().unwrap_or(false) {
                         done.push(*id);
                     }
-                } else if self.plan.rotate_wait.is_some_and(|w| lost > w) || (at_end && !self.plan.selects(&tail.path))
-                {
+                } else if self.plan.rotate_wait.is_some_and(|w| lost > w) {
                     done.push(*id);
                 }
             } else if at_end && tail.is_gzip() && tail.has_partial() {
