@@ -58,7 +58,11 @@ fn parse_help(help: &str) -> (Vec<String>, Vec<String>) {
 fn add_command(all: &mut Interface, house: &House, words: &[&str]) {
     let (commands, names) = parse_help(&house.ok(&[words, &["--help"]].concat()));
     add(all, &[&["qd"], words].concat().join(" "), names);
-    for command in commands.iter().filter(|command| *command != "search") {
+    // `search` has a help of its own, and `oci` runs an executable that may be absent.
+    for command in commands
+        .iter()
+        .filter(|command| !["search", "oci"].contains(&command.as_str()))
+    {
         add_command(all, house, &[words, &[command.as_str()]].concat());
     }
 }
