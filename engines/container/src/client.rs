@@ -21,7 +21,7 @@ use crate::{
 /// The most containers that are listed for one endpoint. Running ones are preferred.
 const MAX_CONTAINERS: usize = 5000;
 pub(crate) const MAX_CONCURRENT_REQUESTS: usize = 8;
-/// Docker answers all waiting requests for statistics once a second, so many must wait together.
+/// Docker responds to all pending statistics requests once a second, so they must run concurrently.
 pub(crate) const MAX_CONCURRENT_SAMPLES: usize = 64;
 /// The time to wait for a stop whose grace period only the daemon knows.
 const STOP_TIMEOUT: Duration = Duration::from_secs(600);
