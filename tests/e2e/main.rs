@@ -51,6 +51,7 @@ mod panes;
 #[path = "../peers/etcd.rs"]
 mod peers;
 mod pipeline;
+mod plugin;
 mod pod;
 mod portability;
 mod probe;
@@ -69,3 +70,4 @@ mod survive;
 mod term;
 mod upgrade;
 mod vm;
+mod worker;

@@ -8,11 +8,13 @@
         feature = "kube",
         feature = "kv",
         feature = "logs",
+        feature = "plugin",
         feature = "pod",
         feature = "probe",
         feature = "proxy",
         feature = "search",
         feature = "vm",
+        feature = "worker",
         target_arch = "x86_64"
     )),
     allow(
@@ -89,11 +91,13 @@ pub fn missing_engines() -> Vec<&'static str> {
         ("kube", cfg!(feature = "kube")),
         ("kv", cfg!(feature = "kv")),
         ("logs", cfg!(feature = "logs")),
+        ("plugin", cfg!(feature = "plugin")),
         ("pod", cfg!(feature = "pod")),
         ("probe", cfg!(feature = "probe")),
         ("proxy", cfg!(feature = "proxy")),
         ("search", cfg!(feature = "search")),
         ("vm", cfg!(all(feature = "vm", target_arch = "x86_64"))),
+        ("worker", cfg!(feature = "worker")),
     ];
     engines
         .into_iter()

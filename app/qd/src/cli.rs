@@ -210,6 +210,9 @@ pub(crate) enum Command {
     /// Run WASI programs as Kubernetes pods, with or without a cluster
     #[cfg(feature = "pod")]
     Pod(Box<crate::pod::PodArgs>),
+    /// Run a Cloudflare-style Worker or a wasi:http component locally
+    #[cfg(feature = "worker")]
+    Worker(Box<crate::worker::WorkerArgs>),
     /// Run Vector-compatible log pipelines, and view or query log files
     #[cfg(feature = "logs")]
     #[command(subcommand)]

@@ -7,11 +7,13 @@
         feature = "kube",
         feature = "kv",
         feature = "logs",
+        feature = "plugin",
         feature = "pod",
         feature = "probe",
         feature = "proxy",
         feature = "search",
         feature = "vm",
+        feature = "worker",
         target_arch = "x86_64"
     )),
     allow(
@@ -64,6 +66,8 @@ mod setup;
 mod upgrade;
 #[cfg(all(feature = "vm", target_arch = "x86_64"))]
 mod vm;
+#[cfg(feature = "worker")]
+mod worker;
 
 use std::{io::IsTerminal, process::ExitCode};
 
@@ -239,6 +243,8 @@ fn main() -> ExitCode {
         Some(Command::Kube(a)) => kube::run(&cli, &a),
         #[cfg(feature = "pod")]
         Some(Command::Pod(a)) => pod::run(&cli, &a),
+        #[cfg(feature = "worker")]
+        Some(Command::Worker(a)) => worker::run(&cli, &a),
         #[cfg(feature = "logs")]
         Some(Command::Logs(c)) => logs::run(&cli, c),
         #[cfg(feature = "kv")]

@@ -1,0 +1,1 @@
+//! The messages of zellij's plugin interface.

@@ -1,0 +1,1 @@
+//! Runs zellij's WebAssembly plugins.

@@ -1,0 +1,1 @@
+//! Runs JavaScript Workers on QuickJS.

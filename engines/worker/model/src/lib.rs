@@ -1,0 +1,1 @@
+//! The requests, responses and services that Workers and their hosts exchange.

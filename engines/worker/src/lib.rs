@@ -1,0 +1,1 @@
+//! Loads a Workers project, runs it and reloads it on change.

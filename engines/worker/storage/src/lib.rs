@@ -1,0 +1,1 @@
+//! The KV and D1 bindings of Workers, on SQLite.

@@ -1,0 +1,1 @@
+//! `qd worker`, and Workers behind the proxy.
