@@ -1,1 +1,173 @@
 //! The requests, responses and services that Workers and their hosts exchange.
+//!
+//! A runtime implements [`Handler`]. Its host supplies a [`Console`] when it starts, and an [`Outbound`] with each
+//! request. Futures and streams of this crate may be polled on any thread.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{future::BoxFuture, stream::BoxStream};
+
+/// Header fields in their original order. A repeated name, such as `Set-Cookie`, has several entries.
+pub type Headers = Vec<(Bytes, Bytes)>;
+
+/// A request to a Worker, or from it.
+#[derive(Debug)]
+pub struct Request {
+    /// The method, such as `GET`.
+    pub method: String,
+    /// The absolute URL.
+    pub url: String,
+    /// The end-to-end header fields.
+    pub headers: Headers,
+    /// The body.
+    pub body: Body,
+}
+
+/// A response from a Worker, or to it.
+#[derive(Debug)]
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The reason phrase; empty for the usual one.
+    pub reason: String,
+    /// The end-to-end header fields. The body alone decides the framing, except for `HEAD` and 304.
+    pub headers: Headers,
+    /// The body, encoded as `Content-Encoding` states.
+    pub body: Body,
+}
+
+/// A message body.
+#[derive(Default)]
+pub enum Body {
+    /// No body.
+    #[default]
+    Empty,
+    /// A complete body.
+    Full(Bytes),
+    /// A body that is produced as it is read. Dropping it cancels the producer.
+    Stream {
+        /// The total size in bytes, if known.
+        length: Option<u64>,
+        /// The data. An error means that the body is truncated.
+        chunks: BoxStream<'static, Result<Bytes, NetworkError>>,
+    },
+}
+
+impl fmt::Debug for Body {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Body::Empty => f.write_str("Empty"),
+            Body::Full(data) => write!(f, "Full({} bytes)", data.len()),
+            Body::Stream { length, .. } => write!(f, "Stream({length:?})"),
+        }
+    }
+}
+
+/// A failed outbound request or an interrupted body. The Worker sees the message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct NetworkError(pub String);
+
+/// The reason that a Worker produced no response. The runtime has already logged the details to its [`Console`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HandlerError {
+    /// It threw, trapped, returned something else, or waits for something that cannot happen.
+    #[error("worker exception")]
+    Exception,
+    /// It exceeded [`Limits::cpu`].
+    #[error("worker exceeded its CPU limit")]
+    CpuLimit,
+    /// It exceeded [`Limits::memory`].
+    #[error("worker exceeded its memory limit")]
+    MemoryLimit,
+    /// It is stopped or restarting, or has too many requests.
+    #[error("worker unavailable")]
+    Unavailable,
+}
+
+impl HandlerError {
+    /// Returns the HTTP status that the client receives.
+    pub fn status(self) -> u16 {
+        match self {
+            HandlerError::Exception => 500,
+            _ => 503,
+        }
+    }
+}
+
+/// The resources that a Worker may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// CPU time per request, and for loading the script. Waiting does not count.
+    pub cpu: Duration,
+    /// Memory in bytes, per isolate or component instance.
+    pub memory: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Limits {
+            cpu: Duration::from_secs(1),
+            memory: 128 << 20,
+        }
+    }
+}
+
+/// The severity of a [`LogEntry`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogLevel {
+    /// `console.debug`.
+    Debug,
+    /// `console.log`, `console.info` and a component's standard output.
+    Info,
+    /// `console.warn`.
+    Warn,
+    /// `console.error`, a component's standard error, exceptions and exceeded limits.
+    Error,
+}
+
+/// The origin of a [`LogEntry`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LogKind {
+    /// The Worker's own output.
+    Console,
+    /// An uncaught exception, an unhandled rejection or a trap.
+    Exception,
+    /// An exceeded limit.
+    Limit,
+    /// The result of loading or reloading the Worker.
+    Load,
+}
+
+/// One message of a Worker or its runtime.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogEntry {
+    /// The severity.
+    pub level: LogLevel,
+    /// The origin.
+    pub kind: LogKind,
+    /// The text, with the stack of an exception. It may contain newlines and control characters.
+    pub message: String,
+}
+
+/// Receives a Worker's messages on the Worker's thread. It must not block.
+pub type Console = Arc<dyn Fn(LogEntry) + Send + Sync>;
+
+/// Sends the requests that a Worker makes while it handles one of its own.
+pub trait Outbound: Send + Sync {
+    /// Sends one request, without following redirects or decoding the body. Dropping the future cancels it.
+    fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>>;
+}
+
+/// A loaded Worker. After it is dropped, requests in flight and their background work still finish.
+pub trait Handler: Send + Sync {
+    /// Handles a request without blocking the caller. Dropping the future tells the Worker that the client is gone.
+    fn fetch(
+        &self,
+        request: Request,
+        outbound: Arc<dyn Outbound>,
+    ) -> BoxFuture<'static, Result<Response, HandlerError>>;
+}
