@@ -1,1 +1,101 @@
 //! The KV and D1 bindings of Workers, on SQLite.
+//!
+//! Every call blocks. Any number of threads and processes may open the same [`KvNamespace`] or [`Database`]. Readers
+//! never wait, and a writer waits at most 5 seconds for another.
+//!
+//! # Files
+//!
+//! Below the caller's directory, a namespace is `kv/ID.sqlite` and a database `d1/ID.sqlite`, with mode 0600. Bytes of
+//! the ID other than letters, digits, `-` and `_` are percent-encoded. Both are SQLite databases in WAL mode, so a
+//! power failure can lose the last writes but leaves the file consistent. `application_id` is `qdkv` or `qdd1` in
+//! ASCII, and `user_version` is the format version, 1. A namespace has the table `entries`: `key` (UTF-8 as a blob),
+//! `expiration` (Unix seconds), `metadata` (JSON) and `value`. A database has only its user's tables.
+
+mod d1;
+mod file;
+mod kv;
+mod math;
+mod migrations;
+mod sandbox;
+
+use std::{io, path::PathBuf};
+
+pub use d1::{Database, Meta, Query, QueryResult, Value};
+pub use kv::{KvEntry, KvKey, KvNamespace, KvPage, PutOptions};
+pub use migrations::{MIGRATIONS_TABLE, Migration};
+pub use sandbox::Budget;
+
+/// A failed storage operation.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The namespace or database could not be opened.
+    #[error("cannot open {}: {reason}", path.display())]
+    Open {
+        /// Its file.
+        path: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// An SQL file or the directory of migrations could not be read.
+    #[error("cannot read {}: {cause}", path.display())]
+    Read {
+        /// The file or directory.
+        path: PathBuf,
+        /// The cause.
+        cause: io::Error,
+    },
+    /// A KV request is invalid. The status and the message are Cloudflare's.
+    #[error("{status} {message}")]
+    InvalidRequest {
+        /// The HTTP status.
+        status: u16,
+        /// The explanation.
+        message: String,
+    },
+    /// A statement failed or was refused, and its transaction was rolled back. The message is in D1's format.
+    #[error("{0}")]
+    Sql(String),
+    /// A statement of an SQL file failed, and the whole file was rolled back.
+    #[error("{}:{line}: {message}", path.display())]
+    SqlFile {
+        /// The file.
+        path: PathBuf,
+        /// The line, from 1.
+        line: usize,
+        /// The explanation.
+        message: String,
+    },
+    /// The queries exceeded [`Budget::cpu`].
+    #[error("the query exceeded the CPU limit")]
+    CpuLimit,
+    /// The queries exceeded [`Budget::memory`].
+    #[error("the query exceeded the memory limit")]
+    MemoryLimit,
+}
+
+impl From<rusqlite::Error> for Error {
+    fn from(error: rusqlite::Error) -> Self {
+        use rusqlite::{Error::*, ErrorCode::*};
+        let (code, message) = match error {
+            SqlInputError { error, msg, offset, .. } => (error.code, format!("{msg} at offset {offset}")),
+            SqliteFailure(error, message) => (error.code, message.unwrap_or_else(|| error.to_string())),
+            other => return Error::Sql(other.to_string()),
+        };
+        let name = match code {
+            OutOfMemory => return Error::MemoryLimit,
+            AuthorizationForStatementDenied => "AUTH",
+            ConstraintViolation => "CONSTRAINT",
+            DatabaseBusy => "BUSY",
+            DatabaseCorrupt => "CORRUPT",
+            DatabaseLocked => "LOCKED",
+            DiskFull => "FULL",
+            ReadOnly => "READONLY",
+            SystemIoFailure => "IOERR",
+            TooBig => "TOOBIG",
+            TypeMismatch => "MISMATCH",
+            _ => "ERROR",
+        };
+        Error::Sql(format!("{message}: SQLITE_{name}"))
+    }
+}

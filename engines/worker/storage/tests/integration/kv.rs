@@ -1,0 +1,71 @@
+use std::{fs, os::unix::fs::PermissionsExt};
+
+use qd_worker_storage::{KvNamespace, PutOptions};
+
+#[test]
+fn expired_entries_are_hidden_and_later_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut kv = KvNamespace::open(dir.path(), "a").unwrap();
+    let options = PutOptions {
+        expiration_ttl: Some(3600),
+        ..PutOptions::default()
+    };
+    kv.put("old", b"1", &options).unwrap();
+    assert_eq!(kv.get("old", None).unwrap().unwrap().value, b"1");
+    let file = rusqlite::Connection::open(dir.path().join("kv/a.sqlite")).unwrap();
+    file.execute("UPDATE entries SET expiration = expiration - 3600", [])
+        .unwrap();
+    assert_eq!(kv.get("old", None).unwrap(), None);
+    assert_eq!(kv.list("", None, "").unwrap().keys, []);
+    kv.put("new", b"2", &options).unwrap();
+    assert_eq!(
+        file.query_row("SELECT count(*) FROM entries", [], |row| row.get(0)),
+        Ok(1)
+    );
+}
+
+#[test]
+fn bulk_reads_are_bounded() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut kv = KvNamespace::open(dir.path(), "a").unwrap();
+    kv.put("k", &vec![0; 1 << 20], &PutOptions::default()).unwrap();
+    assert_eq!(kv.get_many(&vec!["k".to_owned(); 25], None).unwrap().len(), 25);
+    assert!(
+        kv.get_many(&vec!["k".to_owned(); 26], None)
+            .unwrap_err()
+            .to_string()
+            .starts_with("413 ")
+    );
+}
+
+#[test]
+fn files_are_private_and_stay_in_the_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut kv = KvNamespace::open(dir.path(), "../é").unwrap();
+    kv.put("k", b"v", &PutOptions::default()).unwrap();
+    for suffix in ["", "-wal", "-shm"] {
+        let file = dir.path().join(format!("kv/%2E%2E%2F%C3%A9.sqlite{suffix}"));
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+}
+
+#[test]
+fn unknown_files_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(KvNamespace::open(dir.path(), "newer").unwrap());
+    let edit = |id, sql| rusqlite::Connection::open(dir.path().join(format!("kv/{id}.sqlite")))?.execute_batch(sql);
+    edit("newer", "PRAGMA user_version = 2").unwrap();
+    edit("foreign", "CREATE TABLE t (a)").unwrap();
+    fs::write(dir.path().join("kv/text.sqlite"), "x".repeat(1000)).unwrap();
+    for (id, reason) in [
+        ("newer", "format version 2"),
+        ("foreign", "another program"),
+        ("text", "not a database"),
+    ] {
+        let message = KvNamespace::open(dir.path(), id).unwrap_err().to_string();
+        assert!(
+            message.contains(&format!("{id}.sqlite")) && message.contains(reason),
+            "{message}"
+        );
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests of what the comparison with Miniflare, `tests/real/worker_bindings.py`, cannot reach.
+
+#![allow(clippy::unwrap_used)]
+
+mod d1;
+mod kv;
