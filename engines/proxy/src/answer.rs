@@ -39,7 +39,7 @@ pub(crate) async fn send(down: &mut Down<'_>, head: &mut ResponseHead, body: Byt
     // An unread body prevents reuse of the connection.
     let unread = match down {
         Down::H1(side) => !side.decoder.is_over(),
-        Down::H2(_) => false,
+        Down::H2(_) | Down::H3(_) => false,
     };
     let keep = kind.keep && !unread;
     let bodiless = matches!(head.status, 204 | 304);
@@ -73,7 +73,7 @@ pub(crate) async fn send(down: &mut Down<'_>, head: &mut ResponseHead, body: Byt
     })
     .await;
     match (sent, keep, &down) {
-        (true, true, _) | (true, _, Down::H2(_)) => ConnAction::Keep,
+        (true, true, _) | (true, _, Down::H2(_) | Down::H3(_)) => ConnAction::Keep,
         _ => ConnAction::Close,
     }
 }

@@ -52,9 +52,11 @@ impl AttemptRunner<'_> {
             (UpstreamProtocol::Http2, _) => WantedProtocol::Http2,
             _ if self.options.upgrade.is_some() => WantedProtocol::Http1,
             (UpstreamProtocol::Http1, _) => WantedProtocol::Http1,
-            (_, Version::Http2) if self.cluster.tls.is_some() => WantedProtocol::Either,
-            (UpstreamProtocol::Auto, Version::Http2) if crate::router::is_grpc(head) => WantedProtocol::Http2,
-            (UpstreamProtocol::Same, Version::Http2) => WantedProtocol::Http2,
+            (_, Version::Http2 | Version::Http3) if self.cluster.tls.is_some() => WantedProtocol::Either,
+            (UpstreamProtocol::Auto, Version::Http2 | Version::Http3) if crate::router::is_grpc(head) => {
+                WantedProtocol::Http2
+            }
+            (UpstreamProtocol::Same, Version::Http2 | Version::Http3) => WantedProtocol::Http2,
             (UpstreamProtocol::Same | UpstreamProtocol::Auto, _) => WantedProtocol::Http1,
         }
     }
@@ -302,6 +304,8 @@ impl AttemptRunner<'_> {
                 match exchange.down {
                     Down::H1(side) => side.tunnel(),
                     Down::H2(stream) => stream.body.receive(stream.later.take()),
+                    // HTTP/3 requests cannot ask for a switch.
+                    Down::H3(_) => {}
                 }
                 match exchange.up {
                     Up::H1(conn) => conn.side.tunnel(),
@@ -353,7 +357,7 @@ impl AttemptRunner<'_> {
         }
         let after = match (&*down, keep && done) {
             (Down::H1(side), true) if side.decoder.is_over() && side.encoder != Encoder::Raw => ConnAction::Keep,
-            (Down::H2(_), _) => ConnAction::Keep,
+            (Down::H2(_) | Down::H3(_), _) => ConnAction::Keep,
             _ => ConnAction::Close,
         };
         Ok(AttemptResult::Done(after))

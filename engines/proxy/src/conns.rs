@@ -36,13 +36,16 @@ pub enum ConnProtocol {
     Http2,
     /// Opaque TCP.
     Opaque,
+    /// HTTP/3.
+    Http3,
 }
 
-const PROTOCOLS: [ConnProtocol; 4] = [
+const PROTOCOLS: [ConnProtocol; 5] = [
     ConnProtocol::Detecting,
     ConnProtocol::Http1,
     ConnProtocol::Http2,
     ConnProtocol::Opaque,
+    ConnProtocol::Http3,
 ];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! One request and response between a client ([`Down`]) and an upstream ([`Up`]), each HTTP/1 or HTTP/2.
+//! One request and response between a client ([`Down`]) and an upstream ([`Up`]).
 //!
 //! An [`Exchange`] polls both directions together, and ends on a client disconnect or a timeout. It buffers nothing
 //! itself: data waits in the bounded buffers of the two ends.
@@ -23,6 +23,7 @@ use crate::{
     fault::Fault,
     forward::ConnAction,
     grpc_web::{Web, WebBody},
+    http3::DownH3,
     side::{
         Encoder, Filled, H1, H2, PumpError, PumpState, Replay, Replayed, Sink, Source, TransferError, Watch, poll_pump,
     },
@@ -36,12 +37,15 @@ pub(crate) struct DownH2 {
     pub(crate) respond: SendResponse<Bytes>,
     /// The stream to read after a protocol switch.
     pub(crate) later: Option<RecvStream>,
+    /// The listener's `Alt-Svc` value, if it serves HTTP/3.
+    pub(crate) alt_svc: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
 pub(crate) enum Down<'a> {
     H1(&'a mut H1),
     H2(&'a mut DownH2),
+    H3(&'a mut DownH3),
 }
 
 /// An HTTP/2 upstream stream.
@@ -69,41 +73,42 @@ pub(crate) enum Up {
 }
 
 macro_rules! either {
-    ($self:ident, $one:ident => $first:expr, $two:ident => $second:expr) => {
+    ($self:ident, $one:ident => $first:expr, $two:ident => $second:expr $(, $three:ident => $third:expr)?) => {
         match $self {
             Self::H1($one) => $first,
             Self::H2($two) => $second,
+            $(Self::H3($three) => $third,)?
         }
     };
 }
 
 impl Source for Down<'_> {
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
-        either!(self, a => a.poll_fill(cx), b => b.body.poll_fill(cx))
+        either!(self, a => a.poll_fill(cx), b => b.body.poll_fill(cx), c => c.poll_fill(cx))
     }
     fn front(&self) -> &[u8] {
-        either!(self, a => a.front(), b => b.body.front())
+        either!(self, a => a.front(), b => b.body.front(), c => c.front())
     }
     fn consume(&mut self, n: usize) {
-        either!(self, a => a.consume(n), b => b.body.consume(n))
+        either!(self, a => a.consume(n), b => b.body.consume(n), c => c.consume(n))
     }
     fn take(&mut self, n: usize) -> Bytes {
-        either!(self, a => a.take(n), b => b.body.take(n))
+        either!(self, a => a.take(n), b => b.body.take(n), c => c.take(n))
     }
 }
 
 impl Sink for Down<'_> {
     fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, TransferError>> {
-        either!(self, a => a.poll_room(cx), b => b.body.poll_room(cx))
+        either!(self, a => a.poll_room(cx), b => b.body.poll_room(cx), c => c.poll_room(cx))
     }
     fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
-        either!(self, a => a.put(from, n), b => b.body.put(from, n))
+        either!(self, a => a.put(from, n), b => b.body.put(from, n), c => c.put(from, n))
     }
     fn end(&mut self, trailers: Option<Box<qd_proxy_wire::Fields>>) -> Result<(), TransferError> {
-        either!(self, a => a.end(trailers), b => b.body.end(trailers))
+        either!(self, a => a.end(trailers), b => b.body.end(trailers), c => c.end(trailers))
     }
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
-        either!(self, a => a.poll_flush(cx), b => b.body.poll_flush(cx))
+        either!(self, a => a.poll_flush(cx), b => b.body.poll_flush(cx), c => c.poll_flush(cx))
     }
 }
 
@@ -167,6 +172,7 @@ impl Down<'_> {
                 true => stream.body.poll_reset(cx).map(|_| ()),
                 false => stream.respond.poll_reset(cx).map(|_| ()),
             },
+            Down::H3(stream) => stream.poll_gone(cx),
         }
     }
 
@@ -178,6 +184,7 @@ impl Down<'_> {
                 side.conn.wbuf.extend_from_slice(b"\r\n");
             }
             Down::H1(_) => {}
+            Down::H3(stream) => drop(stream.send_head(head, false)),
             Down::H2(stream) => {
                 if let Some(response) = translate::response_to_h2(head) {
                     let _ = stream.respond.send_informational(response);
@@ -202,6 +209,9 @@ impl Down<'_> {
                     if !clash {
                         fields::line(buf, name, value);
                     }
+                }
+                if let Some(value) = &side.alt_svc {
+                    fields::line(buf, b"Alt-Svc", value.as_bytes());
                 }
                 let mut keep = out.keep;
                 side.encoder = match out.framing {
@@ -239,13 +249,17 @@ impl Down<'_> {
                 Ok(())
             }
             Down::H2(stream) => {
-                let response = translate::response_to_h2(head).ok_or(Fault::Protocol)?;
+                let mut response = translate::response_to_h2(head).ok_or(Fault::Protocol)?;
+                if let Some(value) = stream.alt_svc.as_deref().and_then(|value| value.parse().ok()) {
+                    response.headers_mut().append(http::header::ALT_SVC, value);
+                }
                 let end = out.framing == Framing::None;
                 let send = stream.respond.send_response(response, end);
                 let send = send.map_err(|_| Fault::ClientGone)?;
                 stream.body.send = (!end).then_some(send);
                 Ok(())
             }
+            Down::H3(stream) => stream.send_head(head, out.framing == Framing::None),
         }
     }
 
@@ -260,6 +274,10 @@ impl Down<'_> {
             Down::H2(stream) => {
                 stream.body.reset(Reason::INTERNAL_ERROR);
                 stream.respond.send_reset(Reason::INTERNAL_ERROR);
+                ConnAction::Cut
+            }
+            Down::H3(stream) => {
+                stream.reset(h3::error::Code::H3_INTERNAL_ERROR);
                 ConnAction::Cut
             }
         }

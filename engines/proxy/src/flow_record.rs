@@ -105,6 +105,7 @@ impl Flow {
                     FlowProtocol::WebSocket
                 }
                 (_, "HTTP/2.0") => FlowProtocol::Http2,
+                (_, "HTTP/3.0") => FlowProtocol::Http3,
                 _ => FlowProtocol::Http1,
             },
             method: text(request.method()),

@@ -139,7 +139,7 @@ impl<'c> PlanBuilder<'c> {
         let mut made = Listener::new(name.clone(), bind(&l.address.value));
         made.protocol = match (l.protocol.value, l.mode.value) {
             (_, config::Mode::Opaque) | (config::Protocol::Tcp, _) => Protocol::Opaque,
-            (config::Protocol::Http | config::Protocol::Https, _) => Protocol::Http,
+            (config::Protocol::Http | config::Protocol::Https | config::Protocol::Http3, _) => Protocol::Http,
             (config::Protocol::Auto | config::Protocol::Tls, _) => Protocol::Auto,
         };
         match l.mode.value {
@@ -171,6 +171,9 @@ impl<'c> PlanBuilder<'c> {
                 }
                 [] => self.refuse("TLS termination needs a certificate", tls.span),
             }
+        }
+        if let (Some(tls), config::Protocol::Http3) = (&mut made.tls, l.protocol.value) {
+            tls.alpn.push(crate::http3::ALPN.to_vec());
         }
         made.access = self.access(l.access.as_ref());
         made.opaque = l.backend.as_ref().map(|b| Split::from(b.value.as_str()));

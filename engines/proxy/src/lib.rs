@@ -1,6 +1,6 @@
 //! The proxy's data plane, which forwards traffic from listeners to cluster endpoints. Observers never slow it down.
 //!
-//! HTTP/1 uses [`qd_proxy_wire`] and HTTP/2 the `h2` crate. A request is polled as one exchange, with no task or
+//! HTTP/1 uses [`qd_proxy_wire`], HTTP/2 the `h2` crate and HTTP/3 `h3`. A request is one exchange, with no task or
 //! channel between client and upstream. Each worker thread has its own reactor and connection pool. Workers share
 //! counters and the plan, which [`Proxy::apply`] replaces atomically.
 
@@ -31,6 +31,7 @@ mod from_config;
 mod grpc_web;
 mod handover;
 mod hold;
+mod http3;
 mod identity;
 mod inject;
 mod inlet;

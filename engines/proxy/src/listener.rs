@@ -16,9 +16,10 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use crate::{
     handover::Phase,
+    http3::{self, QuicListener},
     io::{Conn, Io},
     owner,
-    plan::Bind,
+    plan::{self, Bind},
     serve,
     shared::{Shared, Slot},
 };
@@ -142,6 +143,24 @@ pub(crate) fn bind(scope: Option<&str>, listener: &str, bind: &Bind) -> Result<B
             },
         }
     })
+}
+
+/// Binds a listener, and its UDP port if it serves HTTP/3.
+pub(crate) fn bind_with_quic(
+    shared: &Shared,
+    listener: &plan::Listener,
+) -> Result<(BoundSocket, Option<Arc<QuicListener>>), BindError> {
+    // The free TCP port that the system picks may be in use for UDP.
+    let is_any_port = matches!(listener.bind, Bind::Tcp(address) if address.port() == 0);
+    let mut retries = if is_any_port { 3 } else { 0 };
+    loop {
+        let socket = bind(shared.session.scope.as_deref(), &listener.name, &listener.bind)?;
+        let quic = http3::is_enabled(listener).then(|| QuicListener::bind(shared, listener, socket.local()));
+        match quic.transpose() {
+            Err(_) if retries > 0 => retries -= 1,
+            quic => return Ok((socket, quic?)),
+        }
+    }
 }
 
 /// Initial and maximum accept backoff when out of descriptors.

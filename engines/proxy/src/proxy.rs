@@ -29,6 +29,7 @@ use crate::{
     flow::Flow,
     handover::SessionOptions,
     hold::{HeldFlow, Hold, HoldError, Release, ReleaseError},
+    http3::{self, QuicListener},
     listener::{self, BindError, BoundSocket},
     listener_state::build_state,
     plan::{Bind, Plan},
@@ -94,6 +95,7 @@ impl Default for Options {
 
 enum DataPlaneCommand {
     Listen(Arc<Slot>, BoundSocket),
+    ListenQuic(Arc<Slot>, Arc<QuicListener>),
     Replay(Box<Job>),
     /// Drops the sender once the worker has finished the step that it is in.
     Barrier(oneshot::Sender<()>),
@@ -165,6 +167,9 @@ fn work(shared: Arc<Shared>, worker: usize, mut commands: mpsc::UnboundedReceive
                 command = commands.recv() => match command {
                     Some(DataPlaneCommand::Listen(slot, bound)) => {
                         tokio::spawn(listener::accept(Arc::clone(&shared), worker, slot, bound));
+                    }
+                    Some(DataPlaneCommand::ListenQuic(slot, quic)) => {
+                        tokio::spawn(http3::accept(Arc::clone(&shared), worker, slot, quic));
                     }
                     Some(DataPlaneCommand::Replay(job)) => {
                         tokio::spawn(replay::run(Arc::clone(&shared), worker, *job));
@@ -270,13 +275,19 @@ impl Proxy {
             )?);
         }
         // Bind last, because clients would notice a rollback.
-        let mut bound = Vec::new();
+        let (mut bound, mut quics) = (Vec::new(), Vec::new());
         for listener in &plan.listeners {
             let kept = slots.get(&listener.name).filter(|s| s.bind == listener.bind);
             bound.push(match kept {
-                Some(_) => None,
+                Some(slot) => {
+                    if http3::is_enabled(listener) && slot.quic.load().is_none() {
+                        quics.push((&listener.name, QuicListener::bind(shared, listener, slot.local)?));
+                    }
+                    None
+                }
                 None => {
-                    let socket = listener::bind(shared.session.scope.as_deref(), &listener.name, &listener.bind)?;
+                    let (socket, quic) = listener::bind_with_quic(shared, listener)?;
+                    quics.extend(quic.map(|quic| (&listener.name, quic)));
                     let workers = self.0.workers.lock();
                     let copies = (1..workers.len()).map(|_| socket.try_clone());
                     let copies: std::io::Result<Vec<BoundSocket>> = copies.collect();
@@ -305,6 +316,9 @@ impl Proxy {
                     if slot.state.load().plan != state.plan {
                         changes.changed.push(listener.name.clone());
                     }
+                    if !http3::is_enabled(listener) {
+                        slot.close_quic();
+                    }
                     slot.state.store(Arc::new(state));
                     next.insert(listener.name.clone(), Arc::clone(slot));
                 }
@@ -325,6 +339,7 @@ impl Proxy {
                         bind: listener.bind.clone(),
                         local: sockets.iter().flatten().find_map(BoundSocket::local),
                         state: ArcSwap::from_pointee(state),
+                        quic: None.into(),
                         closed: false.into(),
                         handover: sockets.iter().flatten().find_map(|s| s.registration().connections()),
                         handing_over: false.into(),
@@ -343,6 +358,16 @@ impl Proxy {
                     next.insert(listener.name.clone(), slot);
                 }
             }
+        }
+        for (slot, quic) in quics
+            .into_iter()
+            .filter_map(|(name, quic)| Some((next.get(name)?, quic)))
+        {
+            for worker in self.0.workers.lock().iter() {
+                let command = DataPlaneCommand::ListenQuic(Arc::clone(slot), Arc::clone(&quic));
+                let _ = worker.commands.send(command);
+            }
+            slot.quic.store(Some(quic));
         }
         for (name, slot) in slots.iter() {
             let goes_on = next.get(name).is_some_and(|n| Arc::ptr_eq(n, slot));

@@ -520,6 +520,7 @@ async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
     cx.entry.speaks(ConnProtocol::Http1);
     let mut state = cx.slot.state.load_full();
     let mut side = H1::new(conn, state.plan.bounds.head);
+    side.alt_svc = cx.slot.alt_svc();
     let mut scratch = RequestScratch::default();
     loop {
         let read = read_head(&cx, &mut side, &mut scratch, &state, idle).await;

@@ -119,6 +119,7 @@ async fn stream(cx: ConnCx, request: Request<RecvStream>, respond: SendResponse<
         body: H2::new(None, now),
         respond,
         later,
+        alt_svc: cx.slot.alt_svc(),
     };
     let framing = match (ended, body::request_framing(&scratch.head)) {
         // What follows is the other protocol's.

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 use qd_core::Clock;
 use qd_proxy_config::Router;
@@ -24,6 +24,7 @@ use crate::{
     cluster::Cluster,
     conns::Conns,
     hold::Holds,
+    http3::QuicListener,
     intercept::Authority,
     meter::Meter,
     plan::{self, Address, UpstreamProtocol},
@@ -57,6 +58,8 @@ pub(crate) struct Slot {
     /// The bound address.
     pub(crate) local: Option<SocketAddr>,
     pub(crate) state: ArcSwap<ListenerState>,
+    /// Present while the listener serves HTTP/3.
+    pub(crate) quic: ArcSwapOption<QuicListener>,
     pub(crate) closed: AtomicBool,
     pub(crate) close: Notify,
     /// Passes connections between servers. Absent outside a session.
@@ -76,6 +79,19 @@ impl Slot {
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.close.notify_waiters();
+        self.close_quic();
+    }
+
+    /// Stops accepting HTTP/3. Its connections drain.
+    pub(crate) fn close_quic(&self) {
+        if let Some(quic) = self.quic.swap(None) {
+            quic.closed.cancel();
+        }
+    }
+
+    /// Returns the `Alt-Svc` value that announces HTTP/3.
+    pub(crate) fn alt_svc(&self) -> Option<Arc<str>> {
+        self.quic.load().as_ref().map(|quic| Arc::clone(&quic.alt_svc))
     }
 }
 

@@ -77,6 +77,8 @@ pub(crate) struct H1 {
     pub(crate) decoder: Decoder,
     pub(crate) encoder: Encoder,
     pub(crate) limits: Limits,
+    /// The listener's `Alt-Svc` value, on a client's connection.
+    pub(crate) alt_svc: Option<std::sync::Arc<str>>,
     closing: bool,
 }
 
@@ -87,6 +89,7 @@ impl H1 {
             decoder: Decoder::new(Framing::None),
             encoder: Encoder::None,
             limits,
+            alt_svc: None,
             closing: false,
         }
     }

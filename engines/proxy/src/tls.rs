@@ -33,7 +33,7 @@ pub struct ServerTls {
     pub client_ca: Option<PathBuf>,
     /// Whether clients must have one, if they are asked.
     pub client_auth: ClientAuth,
-    /// Protocols in order of preference.
+    /// Protocols in order of preference. With `h3`, the listener also serves HTTP/3 on the UDP port of the same number.
     pub alpn: Vec<Vec<u8>>,
 }
 
@@ -162,6 +162,7 @@ impl ServerTls {
         }
         let mut config = builder.with_cert_resolver(Arc::new(ByName(keys)));
         config.alpn_protocols = self.alpn.clone();
+        config.alpn_protocols.retain(|name| name != crate::http3::ALPN);
         Ok(Arc::new(config))
     }
 

@@ -87,7 +87,7 @@ pub(crate) async fn connect(
             side.conn.wbuf.extend_from_slice(ESTABLISHED);
             side.tunnel();
         }
-        Down::H2(_) => {
+        Down::H2(_) | Down::H3(_) => {
             let out = Outgoing {
                 framing: Framing::UntilClose,
                 version: Version::Http2,
@@ -106,7 +106,7 @@ pub(crate) async fn connect(
     result?;
     Ok(match down {
         Down::H1(_) => ConnAction::Close,
-        Down::H2(_) => ConnAction::Keep,
+        Down::H2(_) | Down::H3(_) => ConnAction::Keep,
     })
 }
 

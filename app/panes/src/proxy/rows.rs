@@ -331,6 +331,7 @@ pub(super) fn connection_row(connection: &ConnView) -> Row<Item> {
         ConnProtocol::Detecting => "detecting",
         ConnProtocol::Http1 => "HTTP/1",
         ConnProtocol::Http2 => "HTTP/2",
+        ConnProtocol::Http3 => "HTTP/3",
         ConnProtocol::Opaque => "opaque",
     };
     Row::new(id.to_string(), Item::Connection { id, peer })

@@ -130,6 +130,7 @@ impl StoredFlow {
             Some(flow) => flow.version,
             None if let Some(origin) = &self.origin => origin.http_version(),
             None if self.record().spoken == FlowProtocol::Http2 => "HTTP/2.0",
+            None if self.record().spoken == FlowProtocol::Http3 => "HTTP/3.0",
             None => "HTTP/1.1",
         }
     }

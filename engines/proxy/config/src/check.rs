@@ -145,6 +145,15 @@ impl<'a> Checker<'a> {
             Protocol::Https if !ends => {
                 self.error("HTTPS needs `tls` with `certificates`", l.protocol.span.or(l.name.span));
             }
+            Protocol::Http3 if !ends => {
+                self.error("HTTP3 needs `tls` with `certificates`", l.protocol.span);
+            }
+            Protocol::Http3 if matches!(l.address.value, crate::Bind::Unix(_)) => {
+                self.error("HTTP3 needs an IP address", l.address.span);
+            }
+            Protocol::Http3 if l.mode.value != Mode::Reverse => {
+                self.error("HTTP3 needs `mode: reverse`", l.mode.span);
+            }
             Protocol::Tls if l.tls.is_none() => {
                 self.error(
                     "TLS needs `tls`: with `certificates`, or `mode: Passthrough`",
@@ -322,7 +331,7 @@ impl<'a> Checker<'a> {
                     && listener.mode.value != Mode::Opaque
                     && matches!(
                         listener.protocol.value,
-                        Protocol::Auto | Protocol::Http | Protocol::Https
+                        Protocol::Auto | Protocol::Http | Protocol::Https | Protocol::Http3
                     )
             }
             Route::Tcp(_) => matches!(listener.protocol.value, Protocol::Auto | Protocol::Tcp | Protocol::Tls),

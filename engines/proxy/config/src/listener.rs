@@ -30,6 +30,9 @@ pub enum Protocol {
     /// Opaque TCP.
     #[serde(rename = "TCP")]
     Tcp,
+    /// Like `HTTPS`, with HTTP/3 on the UDP port of the same number.
+    #[serde(rename = "HTTP3")]
+    Http3,
 }
 
 /// The way a listener chooses a request's destination.

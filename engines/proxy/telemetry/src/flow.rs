@@ -42,7 +42,7 @@ pub fn schema() -> Schema {
         .with("dst", FieldType::Keyword, "the endpoint's address")
         .with("error", FieldType::Keyword, "the cause of a proxy error")
         .with("class", FieldType::Keyword, "success or failure")
-        .with("protocol", FieldType::Keyword, "http1, http2, websocket, tcp")
+        .with("protocol", FieldType::Keyword, "http1, http2, http3, websocket, tcp")
         .with("marked", FieldType::Bool, "marked in the pane")
         .with("comment", FieldType::Text, "the comment on the flow")
         .with("replay", FieldType::Bool, "replayed from the pane")
@@ -93,6 +93,8 @@ pub enum FlowProtocol {
     WebSocket,
     /// Opaque TCP.
     Tcp,
+    /// HTTP/3.
+    Http3,
 }
 
 impl FlowProtocol {
@@ -101,6 +103,7 @@ impl FlowProtocol {
         match self {
             FlowProtocol::Http1 => "http1",
             FlowProtocol::Http2 => "http2",
+            FlowProtocol::Http3 => "http3",
             FlowProtocol::WebSocket => "websocket",
             FlowProtocol::Tcp => "tcp",
         }

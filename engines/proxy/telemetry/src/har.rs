@@ -257,6 +257,7 @@ impl Har {
 fn version(flow: &Flow) -> String {
     match flow.spoken {
         crate::flow::FlowProtocol::Http2 => "HTTP/2".to_owned(),
+        crate::flow::FlowProtocol::Http3 => "HTTP/3".to_owned(),
         _ => "HTTP/1.1".to_owned(),
     }
 }
@@ -356,12 +357,11 @@ fn flow(id: u64, entry: &Entry) -> Flow {
     Flow {
         id,
         started: started.unwrap_or_default(),
-        spoken: if entry.request.http_version.to_ascii_lowercase().contains("2")
-            && !entry.request.http_version.contains("1.")
-        {
-            crate::flow::FlowProtocol::Http2
-        } else {
-            crate::flow::FlowProtocol::Http1
+        spoken: match entry.request.http_version.as_str() {
+            version if version.contains("1.") => crate::flow::FlowProtocol::Http1,
+            version if version.contains('2') => crate::flow::FlowProtocol::Http2,
+            version if version.contains('3') => crate::flow::FlowProtocol::Http3,
+            _ => crate::flow::FlowProtocol::Http1,
         },
         method: entry.request.method.clone(),
         scheme: scheme.to_owned(),

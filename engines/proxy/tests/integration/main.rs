@@ -19,6 +19,7 @@ mod harness;
 mod headers;
 mod hold;
 mod hop;
+mod http3;
 mod limits;
 mod modes;
 mod policies;

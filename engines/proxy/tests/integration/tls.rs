@@ -62,7 +62,7 @@ pub(crate) fn identity(dir: &Path, file: &str) -> (Vec<CertificateDer<'static>>,
     )
 }
 
-fn client_config(ca: &Authority, own: Option<(&Path, &str)>, alpn: &[&str]) -> Arc<ClientConfig> {
+pub(crate) fn client_config(ca: &Authority, own: Option<(&Path, &str)>, alpn: &[&str]) -> Arc<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()

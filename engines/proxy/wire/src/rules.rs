@@ -191,6 +191,7 @@ pub fn via(fields: &mut Fields, version: Version, pseudonym: &str) {
         Version::Http10 => b"1.0 ",
         Version::Http11 => b"1.1 ",
         Version::Http2 => b"2.0 ",
+        Version::Http3 => b"3.0 ",
     });
     value.extend_from_slice(pseudonym.as_bytes());
     match fields.has(KnownHeader::Via) {
