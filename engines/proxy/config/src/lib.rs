@@ -7,6 +7,7 @@
 //! This crate opens no sockets and reads no certificates: those can change independently of the configuration.
 
 mod address;
+mod cache;
 mod check;
 mod cluster;
 mod compat;
@@ -25,6 +26,7 @@ mod short;
 mod value;
 
 pub use address::{Address, BadAddress, Bind};
+pub use cache::{CacheConfig, CompressionConfig, ContentCoding};
 pub use cluster::{
     Balance, Check, CheckKind, Cluster, ClusterTimeouts, ClusterTls, Endpoint, HashOn, Pool, SendPreamble,
     UpstreamProtocol, Verify,
