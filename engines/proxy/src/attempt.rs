@@ -97,6 +97,11 @@ impl AttemptRunner<'_> {
             capture.times.upstream_handshake = opened.and_then(|o| o.handshake);
             capture.flow.set_stage(Stage::Waiting);
         }
+        if let Ok(conn) = &mut link
+            && let crate::io::Io::Memory(worker) = &mut conn.side.conn.io
+        {
+            worker.set_caller(self.cx);
+        }
         let upgrade = self.options.upgrade.as_deref();
         if let (Some(protocol), Ok(_)) = (upgrade, &link) {
             switch::for_h1(head, protocol);

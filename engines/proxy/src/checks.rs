@@ -116,7 +116,7 @@ async fn check(shared: Arc<Shared>, cluster: Arc<Cluster>, endpoint: Arc<Endpoin
 fn host(address: &Address) -> String {
     match address {
         Address::Tcp(..) => address.to_string(),
-        Address::Unix(_) => "localhost".to_owned(),
+        Address::Unix(_) | Address::Worker(_) => "localhost".to_owned(),
     }
 }
 

@@ -168,6 +168,10 @@ pub(crate) struct Endpoint {
     pub(crate) dialling: Box<[tokio::sync::Mutex<()>]>,
     /// The time and result of the last DNS lookup.
     pub(crate) resolved: Mutex<Option<(Instant, Arc<[std::net::SocketAddr]>)>>,
+    /// Set for [`Address::Worker`].
+    pub(crate) worker: arc_swap::ArcSwapOption<crate::workers::Backend>,
+    /// Set for a destination of a Worker's `fetch`: the only private addresses that it may connect to.
+    pub(crate) fetch_rules: std::sync::OnceLock<Vec<qd_proxy_config::FetchRule>>,
 }
 
 impl Endpoint {
@@ -202,6 +206,8 @@ impl Endpoint {
             shards: (0..workers).map(|_| Mutex::default()).collect(),
             dialling: (0..workers).map(|_| tokio::sync::Mutex::default()).collect(),
             resolved: Mutex::default(),
+            worker: Default::default(),
+            fetch_rules: Default::default(),
         }
     }
 

@@ -27,6 +27,7 @@ use crate::{
     names,
     plan::{Address, SendPreamble},
     side::H1,
+    workers::{self, WorkerIo},
 };
 
 const CONNECT_STAGGER: Duration = Duration::from_millis(250);
@@ -78,11 +79,12 @@ async fn race(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 }
 
 /// Opens a socket. Also returns the endpoint's address generation.
-async fn dial(cluster: &Cluster, endpoint: &Endpoint) -> Result<(Io, u32), Fault> {
+async fn dial(cluster: &Cluster, endpoint: &Arc<Endpoint>, worker: usize) -> Result<(Io, u32), Fault> {
     let failed = |e: io::Error| Fault::Connect(Arc::clone(&endpoint.name), e.kind());
     match &endpoint.address {
         Address::Tcp(host, port) => {
             let addresses = names::addresses(endpoint, host, *port, cluster.plan.resolve).await?;
+            let addresses = workers::admit(endpoint, host, addresses)?;
             let era = endpoint.era();
             let stream = race(&addresses).await.map_err(failed)?;
             let _ = stream.set_nodelay(true);
@@ -92,6 +94,7 @@ async fn dial(cluster: &Cluster, endpoint: &Endpoint) -> Result<(Io, u32), Fault
             let stream = UnixStream::connect(socket_path(path)).await.map_err(failed)?;
             Ok((Io::Unix(stream), endpoint.era()))
         }
+        Address::Worker(_) => Ok((Io::Memory(Box::new(WorkerIo::new(endpoint, worker))), endpoint.era())),
     }
 }
 
@@ -109,7 +112,7 @@ async fn secure(cluster: &Cluster, endpoint: &Endpoint, io: Io, want: WantedProt
     };
     let host = match &endpoint.address {
         Address::Tcp(host, _) => host.as_str(),
-        Address::Unix(_) => "localhost",
+        Address::Unix(_) | Address::Worker(_) => "localhost",
     };
     let name = tls.plan.server_name(host)?;
     let mut config = rustls_config(&tls.live.get(), want);
@@ -152,7 +155,7 @@ pub(crate) async fn connect(
     endpoint.tally.connects.fetch_add(1, Ordering::Relaxed);
     let work = async {
         let began = Instant::now();
-        let (mut io, era) = dial(cluster, &endpoint).await?;
+        let (mut io, era) = dial(cluster, &endpoint, worker).await?;
         let dialled = Instant::now();
         if !cluster.plan.is_shared() {
             let mut header = Vec::new();

@@ -23,6 +23,7 @@ use crate::{
     handover::{EndpointState, SessionOptions},
     policy,
     policy::fault::FaultError,
+    workers::WorkerEvent,
 };
 
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
@@ -205,6 +206,18 @@ pub fn record(flow: &Flow, cx: &Context<ProxyEngine>) -> Option<Record> {
     Some(record.body(line).finish())
 }
 
+fn worker_record(event: &WorkerEvent, cx: &Context<ProxyEngine>) -> Record {
+    let at = qd_core::Instant {
+        wall: event.time,
+        mono: cx.now().mono,
+    };
+    Record::build(cx.source(), at, event.severity)
+        .field("worker", &*event.worker)
+        .field("event", event.event)
+        .body(event.message.clone())
+        .finish()
+}
+
 fn health(snapshot: &Snapshot) -> Health {
     if let Some(l) = snapshot.listeners.iter().find(|l| l.tls_problem.is_some()) {
         let why = l.tls_problem.as_deref().unwrap_or_default();
@@ -305,6 +318,12 @@ impl Engine for ProxyEngine {
             .with("tls", FieldType::Bool, "whether the client used TLS")
             .with("src", FieldType::Keyword, "the client's address")
             .with("cause", FieldType::Keyword, "the cause of a proxy error")
+            .with("worker", FieldType::Keyword, "the Worker that logged the message")
+            .with(
+                "event",
+                FieldType::Keyword,
+                "console, exception, limit, load, dropped or endpoints",
+            )
     }
 
     async fn run(config: EngineConfig, cx: Context<Self>) -> Result<(), PlanError> {
@@ -321,6 +340,9 @@ impl ProxyEngine {
         mut cx: Context<Self>,
     ) -> Result<(), PlanError> {
         let scope = session.scope.clone();
+        let mut worker_log = session.workers.log();
+        // The events of an earlier run have their records already.
+        worker_log.take();
         let inherited = scope.as_deref().and_then(EndpointState::take).unwrap_or_default();
         let (plan, options) = (config.plan, config.options);
         let mut deadline = config.deadline;
@@ -367,6 +389,7 @@ impl ProxyEngine {
                         // The last requests get their records too.
                         let last = std::iter::from_fn(|| flows.as_mut()?.try_next());
                         last.filter_map(|flow| record(&flow, &cx)).for_each(|r| records.offer(r));
+                        worker_log.take().iter().for_each(|event| records.offer(worker_record(event, &cx)));
                         if cut > 0 {
                             let body = format!("shutdown timed out; closed {cut} connections");
                             records.offer(cx.record(Severity::Warn).body(body).finish());
@@ -426,6 +449,9 @@ impl ProxyEngine {
                         cx.publish(snapshot);
                     }
                     moved = moves;
+                }
+                () = worker_log.changed(), if records.is_read() => {
+                    yielding(worker_log.take()).for_each(|event| records.offer(worker_record(&event, &cx)));
                 }
                 // Records are made only for those who read them.
                 () = records.wanted(), if !recording => {

@@ -398,7 +398,9 @@ impl Up {
                         Ok(0) if side.conn.rbuf.is_empty() => return Poll::Ready(Err(Fault::Closed)),
                         Ok(0) => return Poll::Ready(Err(Fault::Io(io::ErrorKind::UnexpectedEof))),
                         Ok(_) => {}
-                        Err(_) if side.conn.rbuf.is_empty() => return Poll::Ready(Err(Fault::Closed)),
+                        Err(e) if side.conn.rbuf.is_empty() => {
+                            return Poll::Ready(Err(e.downcast().map_or(Fault::Closed, Fault::Worker)));
+                        }
                         Err(e) => return Poll::Ready(Err(Fault::Io(e.kind()))),
                     }
                 }

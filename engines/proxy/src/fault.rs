@@ -5,6 +5,7 @@
 use std::{io, sync::Arc};
 
 use qd_proxy_wire::{BodyError, HeadError};
+use qd_worker_model::HandlerError;
 
 use crate::{side::TransferError, tls::TlsError, translate::Untranslatable};
 
@@ -84,6 +85,8 @@ pub(crate) enum Fault {
     NoSwitch,
     #[error("the upstream's certificate is not accepted: {0}")]
     Untrusted(Arc<str>),
+    #[error("{0}")]
+    Worker(HandlerError),
 }
 
 impl From<TlsError> for Fault {
@@ -135,6 +138,10 @@ impl Fault {
             Fault::Loop => "loop",
             Fault::Killed => "killed",
             Fault::NoSwitch => "no-switch",
+            Fault::Worker(HandlerError::Exception) => "worker-exception",
+            Fault::Worker(HandlerError::CpuLimit) => "worker-cpu-limit",
+            Fault::Worker(HandlerError::MemoryLimit) => "worker-memory-limit",
+            Fault::Worker(_) => "worker-unavailable",
         }
     }
 
@@ -153,6 +160,7 @@ impl Fault {
             Fault::Injected(status) => *status,
             Fault::Timeout | Fault::AttemptTimeout | Fault::Idle | Fault::ConnectTimeout(_) => 504,
             Fault::Loop => 508,
+            Fault::Worker(error) => error.status(),
             _ => 502,
         }
     }
@@ -189,6 +197,7 @@ impl Fault {
                     | Fault::BadHead(_)
                     | Fault::Protocol
                     | Fault::AttemptTimeout
+                    | Fault::Worker(_)
             )
     }
 

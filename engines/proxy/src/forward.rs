@@ -387,8 +387,10 @@ async fn route(
         let target = router::edit_path(edit, prefix, head);
         head.set_target(&target);
     }
-    rules::forwarded(head, client, trust(state, client));
-    rules::via(&mut head.fields, head.version, &cx.shared.pseudonym);
+    if !cx.shared.session.workers.is_dev() {
+        rules::forwarded(head, client, trust(state, client));
+        rules::via(&mut head.fields, head.version, &cx.shared.pseudonym);
+    }
     if let (Some(tracer), Some(info)) = (&state.sinks.tracer, &mut sum.info) {
         info.span = Some(cx.shared.with_rng(cx.worker, |rng| tracer.begin(head, rng)));
     }

@@ -15,6 +15,7 @@ use crate::{
         Listener, Mirror, Network, Plan, Protocol, Retry, Route, Split, Tracing, Transparent, UpstreamProtocol,
     },
     tls::{Check, ClientAuth, ClientTls, ServerTls},
+    workers::WorkerSpec,
 };
 
 /// Unsupported settings with their positions, for [`config::Files::render`].
@@ -176,7 +177,9 @@ impl<'c> PlanBuilder<'c> {
             tls.alpn.push(crate::http3::ALPN.to_vec());
         }
         made.access = self.access(l.access.as_ref());
-        made.opaque = l.backend.as_ref().map(|b| Split::from(b.value.as_str()));
+        let is_worker = |name: &str| self.config.cluster(name).and_then(config::Cluster::worker).is_some();
+        let stream_backend = l.backend.as_ref().filter(|name| !is_worker(name));
+        made.opaque = stream_backend.map(|b| Split::from(b.value.as_str()));
         made.preamble_from = networks(&l.proxy_protocol_from);
         made.trusted = networks(&l.trust_forwarded_from);
         made.bounds = Bounds {
@@ -336,6 +339,9 @@ impl<'c> PlanBuilder<'c> {
     }
 
     fn cluster(&mut self, c: &config::Cluster) -> Cluster {
+        if let Some(worker) = c.worker() {
+            return WorkerSpec::new(worker).into_cluster();
+        }
         let mut made = Cluster::new(c.name.value.clone(), []);
         made.endpoints = c
             .endpoints
@@ -386,6 +392,7 @@ fn address(a: &config::Address) -> Address {
         config::Address::Ip(a) => Address::Tcp(a.ip().to_string(), a.port()),
         config::Address::Name { host, port } => Address::Tcp(host.clone(), *port),
         config::Address::Unix(p) => Address::Unix(p.clone()),
+        config::Address::Worker(worker) => Address::Worker(Arc::new(WorkerSpec::new(worker))),
     }
 }
 

@@ -39,6 +39,7 @@ pub struct SessionOptions {
     pub(crate) admin_access: Access,
     /// The current run of the proxy, shared between clones.
     pub(crate) running: Arc<Mutex<Weak<Shared>>>,
+    pub(crate) workers: crate::workers::Workers,
 }
 
 impl SessionOptions {
@@ -48,13 +49,16 @@ impl SessionOptions {
             scope: handover::scope(),
             access,
             admin_access,
-            running: Arc::default(),
+            ..Self::default()
         }
     }
 
     /// Describes traffic that an upgrade can neither drain nor hand over. Flows are seen only while a tap is open.
     pub fn upgrade_blocker(&self) -> Option<String> {
         let shared = self.running.lock().upgrade()?;
+        if let Some(blocker) = self.workers.upgrade_blocker() {
+            return Some(blocker);
+        }
         let going = shared.taps.add(crate::TapRequest { queue: 1, body: 0 }).going();
         going.list(Duration::ZERO, usize::MAX).iter().find_map(|flow| {
             let kind = undrainable(flow)?;
@@ -142,7 +146,7 @@ impl ConnCx {
         let socket = match &conn.io {
             Io::Tcp(stream) => stream.as_fd(),
             Io::Unix(stream) => stream.as_fd(),
-            Io::Tls(_) | Io::Null => return,
+            Io::Tls(_) | Io::Memory(_) | Io::Null => return,
         };
         if self.drain_mode() == Some(DrainMode::HandOver)
             && let Some(connections) = &self.slot.handover

@@ -28,6 +28,8 @@ pub(crate) enum Io {
     Tcp(TcpStream),
     Unix(UnixStream),
     Tls(Box<TlsStream<Rewound>>),
+    /// A Worker, as the upstream or as the client.
+    Memory(Box<dyn crate::workers::MemoryIo>),
     /// Discards writes and never yields data. Stands in for the client of a replay.
     Null,
 }
@@ -81,6 +83,7 @@ impl AsyncRead for Io {
         match self.get_mut() {
             Io::Tcp(s) => Pin::new(s).poll_read(cx, buf),
             Io::Unix(s) => Pin::new(s).poll_read(cx, buf),
+            Io::Memory(s) => Pin::new(s).poll_read(cx, buf),
             Io::Tls(s) => Pin::new(s).poll_read(cx, buf),
             Io::Null => Poll::Pending,
         }
@@ -92,6 +95,7 @@ impl AsyncWrite for Io {
         match self.get_mut() {
             Io::Tcp(s) => Pin::new(s).poll_write(cx, buf),
             Io::Unix(s) => Pin::new(s).poll_write(cx, buf),
+            Io::Memory(s) => Pin::new(s).poll_write(cx, buf),
             Io::Tls(s) => Pin::new(s).poll_write(cx, buf),
             Io::Null => Poll::Ready(Ok(buf.len())),
         }
@@ -105,6 +109,7 @@ impl AsyncWrite for Io {
         match self.get_mut() {
             Io::Tcp(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Io::Unix(s) => Pin::new(s).poll_write_vectored(cx, bufs),
+            Io::Memory(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Io::Tls(s) => Pin::new(s).poll_write_vectored(cx, bufs),
             Io::Null => Poll::Ready(Ok(bufs.iter().map(|b| b.len()).sum())),
         }
@@ -115,7 +120,7 @@ impl AsyncWrite for Io {
             Io::Tcp(s) => s.is_write_vectored(),
             Io::Unix(s) => s.is_write_vectored(),
             Io::Tls(s) => s.is_write_vectored(),
-            Io::Null => false,
+            Io::Memory(_) | Io::Null => false,
         }
     }
 
@@ -123,6 +128,7 @@ impl AsyncWrite for Io {
         match self.get_mut() {
             Io::Tcp(s) => Pin::new(s).poll_flush(cx),
             Io::Unix(s) => Pin::new(s).poll_flush(cx),
+            Io::Memory(s) => Pin::new(s).poll_flush(cx),
             Io::Tls(s) => Pin::new(s).poll_flush(cx),
             Io::Null => Poll::Ready(Ok(())),
         }
@@ -132,6 +138,7 @@ impl AsyncWrite for Io {
         match self.get_mut() {
             Io::Tcp(s) => Pin::new(s).poll_shutdown(cx),
             Io::Unix(s) => Pin::new(s).poll_shutdown(cx),
+            Io::Memory(s) => Pin::new(s).poll_shutdown(cx),
             Io::Tls(s) => Pin::new(s).poll_shutdown(cx),
             Io::Null => Poll::Ready(Ok(())),
         }
@@ -144,7 +151,7 @@ impl Io {
         match self {
             Io::Tcp(s) => access.admits(s),
             Io::Unix(s) => access.admits(s),
-            Io::Tls(_) | Io::Null => false,
+            Io::Tls(_) | Io::Memory(_) | Io::Null => false,
         }
     }
 
@@ -154,7 +161,7 @@ impl Io {
             Io::Tcp(s) => {
                 let _ = s.set_zero_linger();
             }
-            Io::Unix(_) | Io::Null => {}
+            Io::Unix(_) | Io::Memory(_) | Io::Null => {}
             Io::Tls(s) => s.get_ref().0.io.reset_on_close(),
         }
     }

@@ -62,6 +62,7 @@ mod tap;
 mod tls;
 mod translate;
 mod tunnel;
+pub mod workers;
 
 pub use access::AccessError;
 pub use admin::LogLevel;

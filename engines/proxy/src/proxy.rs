@@ -39,6 +39,7 @@ use crate::{
     stats::RouteStats,
     tap::{Tap, TapRequest},
     tls::TlsError,
+    workers::{Prepared, WorkerError, Workers},
 };
 
 /// The reason that a plan was rejected. The current plan stays active.
@@ -77,6 +78,9 @@ pub enum PlanError {
     /// A thread can't be started, or the proxy has stopped.
     #[error("the proxy is not running: {0}")]
     Stopped(String),
+    /// A Worker cannot be loaded.
+    #[error(transparent)]
+    Worker(#[from] WorkerError),
 }
 
 /// Runtime options.
@@ -131,6 +135,7 @@ pub(crate) struct Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
+        Workers::stop(&self.shared);
         for worker in self.workers.get_mut() {
             let (reply, _) = oneshot::channel();
             let _ = worker.commands.send(DataPlaneCommand::Stop(reply));
@@ -230,8 +235,12 @@ impl Proxy {
     }
 
     /// Applies a plan atomically. Requests in flight finish on the old plan.
-    /// Fails if the plan is invalid or a socket or file cannot be opened.
+    /// Fails if the plan is invalid, a socket or file cannot be opened, or a new Worker does not load.
     pub fn apply(&self, plan: &Plan) -> Result<Changes, PlanError> {
+        self.0.shared.session.workers.apply(self, plan)
+    }
+
+    pub(crate) fn apply_prepared(&self, plan: &Plan, prepared: &Prepared) -> Result<Changes, PlanError> {
         let shared = &self.0.shared;
         let mut slots = shared.slots.lock();
         let old = shared.clusters.load_full();
@@ -308,6 +317,7 @@ impl Proxy {
         }
         *shared.sinks.lock() = sinks;
         shared.room.set_limit(plan.max_in_flight);
+        prepared.attach(shared, plan, &clusters);
         shared.clusters.store(Arc::new(clusters));
         let mut next = HashMap::new();
         for ((listener, state), bound) in plan.listeners.iter().zip(states).zip(bound) {
@@ -594,6 +604,7 @@ impl Proxy {
         if let Some(admin) = self.0.shared.admin.lock().take() {
             admin.close();
         }
+        Workers::stop(&self.0.shared);
         self.0.background.stop().await;
         let workers = std::mem::take(&mut *self.0.workers.lock());
         for mut worker in workers {

@@ -231,7 +231,7 @@ impl Shared {
         )
     }
 
-    fn named(
+    pub(crate) fn named(
         &self,
         key: String,
         to: (&str, u16),

@@ -50,6 +50,8 @@ pub enum Address {
     },
     /// A unix socket.
     Unix(PathBuf),
+    /// A Worker inside the proxy. Only an entry of `workers` yields this.
+    Worker(std::sync::Arc<crate::Worker>),
 }
 
 /// Returns the path of `unix:/path`, or `None` without that prefix.
@@ -166,6 +168,7 @@ impl fmt::Display for Address {
             Address::Ip(address) => address.fmt(f),
             Address::Name { host, port } => write!(f, "{host}:{port}"),
             Address::Unix(path) => write!(f, "unix:{}", path.display()),
+            Address::Worker(worker) => write!(f, "worker:{}", worker.name),
         }
     }
 }

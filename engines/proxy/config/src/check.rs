@@ -439,8 +439,11 @@ impl<'a> Checker<'a> {
                 .listeners
                 .iter()
                 .any(|l| l.backend.as_ref() == Some(&cluster.name));
-            if !by_route && !by_listener {
-                self.warn(format!("cluster `{}` is unused", cluster.name), cluster.name.span);
+            let mut workers = config.clusters.iter().filter_map(Cluster::worker);
+            let by_worker = workers.any(|worker| worker.origin.as_ref() == Some(&cluster.name.value));
+            if !by_route && !by_listener && !by_worker {
+                let kind = cluster.worker().map_or("cluster", |_| "Worker");
+                self.warn(format!("{kind} `{}` is unused", cluster.name), cluster.name.span);
             }
         }
     }

@@ -24,6 +24,7 @@ mod route;
 mod router;
 mod short;
 mod value;
+mod worker;
 
 pub use address::{Address, BadAddress, Bind};
 pub use cache::{CacheConfig, CompressionConfig, ContentCoding};
@@ -53,3 +54,4 @@ pub use route::{
 };
 pub use router::{RequestView, RouteMatch, Router, RouterRule};
 pub use short::{ShortConfig, ShortError};
+pub use worker::{FetchRule, FetchRuleError, Worker, WorkerLimits};

@@ -15,6 +15,7 @@ use crate::listener::{Admin, Listener};
 use crate::policy::Access;
 use crate::route::Route;
 use crate::value;
+use crate::worker::{self, WorkerEntries};
 
 /// Span export settings.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -208,9 +209,12 @@ fn parse_in(dir: &Path, name: &str, text: &str, format: Format) -> Result<Loaded
             }
             manifests.extend(more);
         }
+        let workers = WorkerEntries::take_from(&mut root)?;
         let mut warnings = gateway::translate(&mut root, manifests)?;
-        let config: Config = decode_all(&root)?;
-        let findings = check(&config);
+        let mut config: Config = decode_all(&root)?;
+        let worker_errors = workers.complete(&mut config, dir);
+        let mut findings = check(&config);
+        findings.errors.extend(worker_errors);
         if !findings.errors.is_empty() {
             return Err(findings.errors);
         }
@@ -352,5 +356,10 @@ pub fn load(path: &Path) -> Result<LoadedConfig, LoadError> {
         ))));
     }
     resolve_paths(&mut loaded.config, dir);
+    let errors = worker::missing_files(&loaded.config);
+    if !errors.is_empty() {
+        let files = loaded.files;
+        return Err(LoadError { errors, files });
+    }
     Ok(loaded)
 }

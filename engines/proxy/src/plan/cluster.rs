@@ -16,6 +16,8 @@ pub enum Address {
     Tcp(String, u16),
     /// A unix socket.
     Unix(PathBuf),
+    /// A Worker inside the proxy.
+    Worker(std::sync::Arc<crate::workers::WorkerSpec>),
 }
 
 impl Address {
@@ -38,6 +40,7 @@ impl fmt::Display for Address {
             Address::Tcp(host, port) if host.contains(':') => write!(f, "[{host}]:{port}"),
             Address::Tcp(host, port) => write!(f, "{host}:{port}"),
             Address::Unix(path) => write!(f, "unix:{}", path.display()),
+            Address::Worker(worker) => write!(f, "worker:{}", worker.name()),
         }
     }
 }

@@ -1,0 +1,383 @@
+//! A Worker's outbound requests. Each takes the proxy's own path, with the Worker as its in-memory client.
+
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    io,
+    net::SocketAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::BytesMut;
+use futures::{StreamExt, channel::oneshot, future::BoxFuture};
+use qd_proxy_wire::{
+    Authority, Decoder, Framing, KnownHeader, RequestHead, ResponseHead, Version, body, head::is_method, rules,
+};
+use qd_worker_model::{Body, NetworkError, Outbound, Request, Response};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    runtime::Handle,
+    time::Instant,
+};
+
+use super::{
+    Backend, MemoryIo,
+    codec::{self, LIMITS, Parser, Serializer},
+};
+use crate::{
+    answer,
+    conns::Conns,
+    exchange::Down,
+    fault::Fault,
+    forward::{self, ConnCx, ConnTimes, HopOptions, RequestScratch, RequestSummary},
+    io::{Conn, Io},
+    plan::UpstreamProtocol,
+    retries::attempts,
+    route_state::RouteState,
+    shared::{Shared, Slot},
+    side::H1,
+    stats::Outcome,
+    tls::Connector,
+};
+
+/// The flow of a Worker's `fetch` has this prefix and the Worker's name as its route.
+pub const FETCH_ROUTE_PREFIX: &str = "fetch:";
+
+/// The client for which a Worker runs. The flows of its `fetch` calls show the same client.
+#[derive(Clone)]
+pub(super) struct Caller {
+    slot: Arc<Slot>,
+    peer: Option<SocketAddr>,
+    pub(super) tls: bool,
+}
+
+impl Caller {
+    pub(super) fn new(cx: &ConnCx) -> Caller {
+        Caller {
+            slot: Arc::clone(&cx.slot),
+            peer: cx.peer,
+            tls: cx.tls,
+        }
+    }
+}
+
+/// Sends the requests that a Worker makes for one of its own.
+#[derive(Clone)]
+pub(super) struct Fetcher {
+    pub(super) backend: Arc<Backend>,
+    /// The scheme and authority of the Worker's own request.
+    pub(super) origin: String,
+    pub(super) thread: usize,
+    pub(super) runtime: Handle,
+    /// `None` for a request that the proxy originates, such as a mirrored one.
+    pub(super) caller: Option<Caller>,
+}
+
+/// The origin of a URL.
+#[derive(Debug, PartialEq, Eq)]
+struct Origin {
+    is_tls: bool,
+    host: String,
+    port: u16,
+}
+
+/// Splits a URL into its origin, its authority as written, and its request target.
+fn split_url(url: &str) -> Option<(Origin, &str, String)> {
+    let (scheme, rest) = url.split('#').next()?.split_once("://")?;
+    let is_tls = scheme.eq_ignore_ascii_case("https");
+    if !is_tls && !scheme.eq_ignore_ascii_case("http") || rest.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
+        return None;
+    }
+    let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let Authority { host, port } = Authority::parse(authority.as_bytes())?;
+    let port = port.unwrap_or(if is_tls { 443 } else { 80 });
+    let slash = if target.starts_with('/') { "" } else { "/" };
+    Some((Origin { is_tls, host, port }, authority, format!("{slash}{target}")))
+}
+
+fn stopped() -> NetworkError {
+    NetworkError("cannot fetch: the proxy is not running".to_owned())
+}
+
+impl Outbound for Fetcher {
+    fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
+        let fetcher = self.clone();
+        Box::pin(async move {
+            let (reply, replied) = oneshot::channel();
+            let (reader, reading) = oneshot::channel();
+            let task = fetcher.runtime.clone().spawn(fetcher.send(request, reply, reader));
+            let Ok(mut response) = replied.await else {
+                return Err(task.await.ok().and_then(Result::err).unwrap_or_else(stopped));
+            };
+            if let Body::Stream { length, chunks } = response.body {
+                // The body owns the guard, so dropping it cancels the request even while no data arrives.
+                let chunks = chunks
+                    .inspect(move |_| {
+                        let _guard = &reading;
+                    })
+                    .boxed();
+                response.body = Body::Stream { length, chunks };
+            }
+            Ok(response)
+        })
+    }
+}
+
+impl Fetcher {
+    async fn send(
+        self,
+        request: Request,
+        reply: oneshot::Sender<Response>,
+        reader: oneshot::Sender<()>,
+    ) -> Result<(), NetworkError> {
+        let invalid = |what: &str| NetworkError(format!("cannot fetch: invalid {what}"));
+        let (to, authority, target) = split_url(&request.url).ok_or_else(|| invalid("or unsupported URL"))?;
+        if !is_method(request.method.as_bytes()) || request.method == "CONNECT" {
+            return Err(invalid("method"));
+        }
+        let shared = self.backend.shared.upgrade().ok_or_else(stopped)?;
+        let mut scratch = RequestScratch::default();
+        let (head, framing) = (&mut scratch.head, codec::framing(&request.body));
+        head.scheme = rules::scheme(to.is_tls);
+        head.set_method(request.method.as_bytes());
+        head.set_target(target.as_bytes());
+        head.fields.push(b"Host", b"");
+        codec::push_headers(&request.headers, &mut head.fields)?;
+        complete_head(head, authority, framing, &shared.pseudonym);
+
+        let failure = |cause: &str| NetworkError(format!("cannot fetch {authority}: {cause}"));
+        let cx = self.context(shared, to.is_tls).ok_or_else(stopped)?;
+        let is_own_origin = split_url(&self.origin).is_some_and(|(own, ..)| own == to);
+        let direct;
+        let route = if is_own_origin {
+            let missing = "it is the Worker's own origin, and the Worker has no `origin` to send it to";
+            self.backend.origin.as_ref().ok_or_else(|| failure(missing))?
+        } else {
+            direct = self
+                .direct_route(&cx, &to)
+                .await
+                .map_err(|fault| failure(&fault.to_string()))?;
+            &direct
+        };
+
+        let mut io = FetchIo {
+            is_head: request.method == "HEAD",
+            serializer: Serializer::default(),
+            parser: Parser::new(),
+            reply: Some(reply),
+            reader,
+        };
+        io.serializer.set_body(request.body);
+        let mut side = H1::new(Conn::new(Io::Memory(Box::new(io)), BytesMut::new()), LIMITS);
+        side.decoder = Decoder::new(framing);
+        let mut down = Down::H1(&mut side);
+        match self
+            .exchange(&cx, route, &mut scratch, &mut down, framing, is_own_origin)
+            .await
+        {
+            None => Ok(()),
+            Some(Fault::ClientGone) => Err(failure("the request body failed")),
+            Some(Fault::Refused(cause)) => {
+                let allowed = Authority {
+                    host: to.host,
+                    port: Some(to.port),
+                };
+                Err(failure(&format!("{cause}; {}", self.backend.how_to_allow(&allowed))))
+            }
+            Some(fault) => Err(failure(&fault.to_string())),
+        }
+    }
+
+    fn context(&self, shared: Arc<Shared>, tls: bool) -> Option<ConnCx> {
+        let (slot, peer) = match &self.caller {
+            Some(caller) => (Arc::clone(&caller.slot), caller.peer),
+            None => (Arc::clone(shared.slots.lock().values().next()?), None),
+        };
+        let entry = Conns::apart(&slot.name, &slot.counted, peer);
+        Some(ConnCx {
+            entry,
+            local: slot.local,
+            shared,
+            worker: self.thread,
+            slot,
+            peer,
+            tls,
+            names: Arc::from([]),
+            times: ConnTimes::now(),
+            again: None,
+            destination: None,
+        })
+    }
+
+    /// Returns a route to a host. Its connections are shared only between Workers with the same `allowFetch`.
+    async fn direct_route(&self, cx: &ConnCx, to: &Origin) -> Result<RouteState, Fault> {
+        let (shared, rules) = (&cx.shared, &self.backend.spec.config.allow_fetch);
+        let config = match to.is_tls {
+            true => Some(shared.session.workers.tls_config().await?),
+            false => None,
+        };
+        let tls = config.map(|config| move || Connector::of(&to.host, Arc::clone(&config)));
+        let mut hasher = DefaultHasher::new();
+        (rules, to.is_tls).hash(&mut hasher);
+        let key = format!("{}:{} fetch {:x}", to.host, to.port, hasher.finish());
+        let tls = tls.as_ref().map(|tls| tls as &dyn Fn() -> Connector);
+        let cluster = shared.named(key, (&to.host, to.port), UpstreamProtocol::Http1, tls);
+        let cluster = cluster.ok_or_else(|| Fault::NoEndpoint(Arc::from(to.host.as_str())))?;
+        for member in &cluster.members {
+            member.endpoint.fetch_rules.get_or_init(|| rules.clone());
+        }
+        Ok(RouteState::direct(cluster, &cx.slot.unrouted, &shared.clock))
+    }
+
+    /// Forwards the request and publishes its flow. The statistics of routes and totals count only clients' requests.
+    async fn exchange(
+        &self,
+        cx: &ConnCx,
+        route: &RouteState,
+        scratch: &mut RequestScratch,
+        down: &mut Down<'_>,
+        framing: Framing,
+        is_own_origin: bool,
+    ) -> Option<Fault> {
+        let (begun, state) = (Instant::now(), cx.slot.state.load_full());
+        let mut sum = RequestSummary {
+            capture: forward::begin(cx, &scratch.head, begun, Version::Http11.name()),
+            ..RequestSummary::default()
+        };
+        let options = HopOptions {
+            hop: rules::Hop::default(),
+            upgrade: None,
+            web: None,
+            keep: false,
+        };
+        let result = attempts(cx, &state, route, scratch, down, framing, begun, &options, &mut sum).await;
+        let fault = result.err();
+        if let Some(fault) = fault.as_ref().filter(|_| !sum.started) {
+            sum.status = fault.status();
+            // As on Cloudflare, a failed origin is an error response rather than an exception.
+            if is_own_origin && !matches!(fault, Fault::ClientGone) {
+                answer::fault(down, fault, answer::Kind::of(&scratch.head, false)).await;
+            }
+        }
+        let (shared, label) = (&cx.shared, &self.backend.fetch_route);
+        if let Some(endpoint) = &sum.endpoint {
+            endpoint.stats.begin();
+            endpoint.stats.over(&Outcome {
+                status: sum.status,
+                grpc: sum.grpc,
+                faulty: fault.is_some(),
+                took: sum.sent_at.unwrap_or(begun).elapsed(),
+            });
+        }
+        if let Some(fault) = &fault {
+            let endpoint = sum.endpoint.as_ref().map(|endpoint| &endpoint.name);
+            shared.errors.add(fault, shared.clock.now().wall, Some(label), endpoint);
+        }
+        if let Some(mut capture) = sum.capture.take() {
+            let mut outcome = sum.ended(fault.clone());
+            outcome.route = Some(Arc::clone(label));
+            outcome.cluster.take_if(|_| !is_own_origin);
+            capture.finish(begun.elapsed(), outcome);
+        }
+        fault
+    }
+}
+
+/// Sets the fields that a Worker cannot choose.
+fn complete_head(head: &mut RequestHead, authority: &str, framing: Framing, pseudonym: &str) {
+    let fields = &mut head.fields;
+    fields.set(b"Host", authority.as_bytes());
+    fields.remove(KnownHeader::Expect);
+    fields.remove(KnownHeader::ContentLength);
+    if let Framing::Length(n) = framing {
+        fields.push(b"Content-Length", n.to_string().as_bytes());
+    }
+    // A request that reaches this proxy again under another name then gets 508 instead of looping.
+    if rules::passed(fields, pseudonym) == 0 {
+        rules::via(fields, Version::Http11, pseudonym);
+    }
+}
+
+/// A Worker as the client of one request: reads yield the request's body, and writes become the response.
+struct FetchIo {
+    is_head: bool,
+    serializer: Serializer,
+    parser: Parser,
+    reply: Option<oneshot::Sender<Response>>,
+    /// Cancelled when the Worker drops the request or the response.
+    reader: oneshot::Sender<()>,
+}
+
+impl FetchIo {
+    fn is_abandoned(&mut self, cx: &mut Context<'_>) -> bool {
+        (self.reply.is_some() || self.parser.is_in_body()) && self.reader.poll_canceled(cx).is_ready()
+    }
+}
+
+impl MemoryIo for FetchIo {}
+
+impl AsyncRead for FetchIo {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.is_abandoned(cx) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        self.serializer.poll_read(cx, buf).map_err(io::Error::other)
+    }
+}
+
+impl AsyncWrite for FetchIo {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        if self.is_abandoned(cx) {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        ready!(self.parser.poll_write(cx, data))?;
+        while let Some(text) = self.parser.head()? {
+            let mut head = ResponseHead::default();
+            head.parse(&text, &LIMITS).map_err(io::Error::other)?;
+            let framing = body::response_framing(&head, if self.is_head { b"HEAD" } else { b"GET" });
+            let body = self.parser.body(framing.map_err(io::Error::other)?)?;
+            if let Some(reply) = self.reply.take_if(|_| head.status >= 200) {
+                rules::strip_response(&mut head.fields);
+                let _ = reply.send(Response {
+                    status: head.status,
+                    reason: String::from_utf8_lossy(head.reason()).into_owned(),
+                    headers: codec::to_headers(&head.fields),
+                    body,
+                });
+            }
+        }
+        Poll::Ready(Ok(data.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_split_strictly() {
+        let (origin, authority, target) = split_url("https://A.example?q=1#part").unwrap();
+        assert_eq!((authority, target.as_str()), ("A.example", "/?q=1"));
+        assert_eq!(origin, split_url("https://a.example:443/x").unwrap().0);
+        assert_ne!(origin, split_url("http://a.example:443/x").unwrap().0);
+        for bad in [
+            "/a",
+            "ftp://a/",
+            "http://",
+            "http://u@a/",
+            "http://a/ b",
+            "http://a/\r\nX: y",
+        ] {
+            assert!(split_url(bad).is_none(), "{bad}");
+        }
+    }
+}

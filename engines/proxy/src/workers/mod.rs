@@ -1,0 +1,60 @@
+//! Workers as the backends of routes.
+//!
+//! A Worker is a cluster with one [`Address::Worker`](crate::plan::Address::Worker) endpoint. Its connections are in
+//! memory, so pools, retries, timeouts, mirrors, holds and replay treat it like any HTTP/1 upstream.
+//!
+//! [`dev_plan`] builds the plan of `qd worker dev` from named options. The proxy pane takes the same options, and runs
+//! that plan when it has `worker`. Without a pane, pass the plan to [`Proxy::start`](crate::Proxy::start):
+//!
+//! ```no_run
+//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+//! use qd_proxy::{Options, Proxy, workers};
+//!
+//! let options = [("worker".to_owned(), "app".to_owned())].into();
+//! let proxy = Proxy::start(&workers::dev_plan(&options, "/srv".as_ref())?, Options { workers: 1 })?;
+//! println!("listening on {:?}", proxy.address("main"));
+//! let mut log = proxy.workers().log();
+//! loop {
+//!     log.changed().await;
+//!     log.take().iter().for_each(|event| println!("{event}"));
+//! }
+//! # }
+//! ```
+//!
+//! An engine's [`Workers`] come from [`SessionOptions::workers`](crate::SessionOptions::workers).
+
+mod allow;
+mod codec;
+mod dev;
+mod fetch;
+mod handlers;
+mod inbound;
+mod log;
+mod registry;
+#[path = "unsupported.rs"]
+mod script;
+mod spec;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+pub(crate) use allow::admit;
+pub use dev::{DevError, dev_plan};
+pub use fetch::FETCH_ROUTE_PREFIX;
+pub use handlers::{HandlerError, RouteHandler};
+pub(crate) use inbound::WorkerIo;
+pub use log::{LogReader, WorkerEvent};
+pub use registry::Workers;
+pub(crate) use registry::{Backend, Prepared};
+pub use spec::{WorkerError, WorkerSpec, WorkerView, check};
+
+/// An HTTP/1 stream whose other end is a Worker.
+pub(crate) trait MemoryIo: AsyncRead + AsyncWrite + Send + Unpin {
+    /// Names the client of the next request that is written.
+    fn set_caller(&mut self, _: &crate::forward::ConnCx) {}
+}
+
+impl std::fmt::Debug for dyn MemoryIo {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("MemoryIo")
+    }
+}

@@ -1,0 +1,185 @@
+//! A Worker in a plan, its status and its errors.
+
+use std::{
+    hash::{Hash, Hasher},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+
+use qd_proxy_config as config;
+use qd_proxy_content::escape;
+use qd_proxy_policy::BreakerConfig;
+
+use super::{WorkerEvent, script::Script};
+use crate::{
+    Plan,
+    plan::{Action, Address, Backend, Cluster, Retry, Route},
+};
+
+/// A Worker as an endpoint of a plan.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WorkerSpec {
+    pub(super) config: Arc<config::Worker>,
+    pub(super) origin: Option<OriginRoute>,
+    pub(super) state_dir: Option<PathBuf>,
+    pub(super) role: Role,
+}
+
+/// The parts of a route that apply to a `fetch` of the request's own origin.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct OriginRoute {
+    backends: Vec<Backend>,
+    timeout: Option<Duration>,
+    attempt_timeout: Option<Duration>,
+    idle_timeout: Option<Duration>,
+    retry: Retry,
+}
+
+impl OriginRoute {
+    pub(super) fn from_route(mut route: Route) -> OriginRoute {
+        OriginRoute {
+            backends: backends(&mut route.action).map(std::mem::take).unwrap_or_default(),
+            timeout: route.timeout,
+            attempt_timeout: route.attempt_timeout,
+            idle_timeout: route.idle_timeout,
+            retry: route.retry,
+        }
+    }
+
+    pub(super) fn to_route(&self, name: &Arc<str>) -> Route {
+        Route {
+            name: Arc::clone(name),
+            action: Action::Forward(self.backends.clone()),
+            timeout: self.timeout,
+            attempt_timeout: self.attempt_timeout,
+            idle_timeout: self.idle_timeout,
+            retry: self.retry.clone(),
+            ..Route::to("")
+        }
+    }
+}
+
+/// Returns the backends of an action, inside its wrappers.
+pub(super) fn backends(action: &mut Action) -> Option<&mut Vec<Backend>> {
+    match action {
+        Action::Forward(backends) => Some(backends),
+        Action::Cors(_, inner) => backends(inner),
+        Action::Redirect { .. } | Action::Respond { .. } => None,
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// An entry of `workers`.
+    Configured,
+    /// The Worker of `qd worker dev`.
+    Dev,
+    /// A route's handler.
+    Handler,
+}
+
+// The fractions in `origin` come from a validated configuration, so they are never NaN.
+impl Eq for WorkerSpec {}
+
+impl Hash for WorkerSpec {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.config.hash(state);
+    }
+}
+
+impl WorkerSpec {
+    pub(crate) fn new(config: &Arc<config::Worker>) -> WorkerSpec {
+        WorkerSpec {
+            config: Arc::clone(config),
+            origin: config
+                .origin
+                .as_ref()
+                .map(|name| OriginRoute::from_route(Route::to(name))),
+            state_dir: None,
+            role: Role::Configured,
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.config.name
+    }
+
+    /// Returns the Worker's cluster. It has no circuit breaker, which would keep corrected code from serving.
+    pub(crate) fn into_cluster(self) -> Cluster {
+        let breaker = BreakerConfig {
+            consecutive: None,
+            ..BreakerConfig::default()
+        };
+        Cluster {
+            breaker,
+            ..Cluster::new(self.name().to_owned(), [Address::Worker(Arc::new(self))])
+        }
+    }
+}
+
+/// Returns the Workers of a plan.
+pub(super) fn specs(plan: &Plan) -> impl Iterator<Item = &Arc<WorkerSpec>> {
+    let endpoints = plan.clusters.iter().flat_map(|cluster| &cluster.endpoints);
+    endpoints.filter_map(|(address, _)| match address {
+        Address::Worker(spec) => Some(spec),
+        _ => None,
+    })
+}
+
+/// Loads every Worker of a plan without serving it, and returns the warnings. Blocks the thread.
+pub fn check(plan: &Plan) -> Result<Vec<String>, WorkerError> {
+    let mut warnings = Vec::new();
+    for spec in specs(plan) {
+        let named = |warning: String| format!("Worker `{}`: {}", spec.name(), escape(&warning));
+        warnings.extend(Script::check(spec)?.into_iter().map(named));
+    }
+    Ok(warnings)
+}
+
+/// The reason that a Worker cannot be loaded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("cannot load Worker `{worker}`: {cause}")]
+#[non_exhaustive]
+pub struct WorkerError {
+    /// The Worker's name.
+    pub worker: String,
+    /// The cause with its file position, redacted and escaped. It may have several lines.
+    pub cause: String,
+    /// The line of the first problem, from 1.
+    pub line: Option<u32>,
+}
+
+impl WorkerError {
+    pub(super) fn new(spec: &WorkerSpec, cause: &str) -> WorkerError {
+        WorkerError {
+            worker: spec.name().to_owned(),
+            cause: Vec::from_iter(qd_redact::Redactor::configured().text(cause).lines().map(escape)).join("\n"),
+            line: None,
+        }
+    }
+}
+
+/// A snapshot of a Worker.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct WorkerView {
+    /// Its name.
+    pub name: String,
+    /// Its entry file.
+    pub main: PathBuf,
+    /// `loading`, `running`, `stale` (a reload failed, and the previous code serves) or `failed`.
+    pub state: &'static str,
+    /// The error of the last load, if it failed.
+    pub load_error: Option<WorkerError>,
+    /// The last exception or exceeded limit of the code that is loaded.
+    pub last_error: Option<Arc<WorkerEvent>>,
+    /// Total requests.
+    pub requests: u64,
+    /// Total exceptions.
+    pub exceptions: u64,
+    /// Times that it exceeded a limit.
+    pub overruns: u64,
+    /// Times that it was reloaded.
+    pub reloads: u64,
+}

@@ -1,0 +1,39 @@
+//! Stands in for `script.rs` in builds without Workers, where none can start.
+
+use qd_worker_model::{Console, Handler};
+
+use super::{WorkerError, WorkerSpec, WorkerView};
+
+const UNSUPPORTED: &str = "Workers are unsupported in this build; build with the `worker` feature";
+
+pub(super) enum Script {}
+
+impl Script {
+    pub(super) fn start(spec: &WorkerSpec, _: Console) -> Result<Script, WorkerError> {
+        Err(WorkerError::new(spec, UNSUPPORTED))
+    }
+
+    pub(super) fn check(spec: &WorkerSpec) -> Result<Vec<String>, WorkerError> {
+        Err(WorkerError::new(spec, UNSUPPORTED))
+    }
+
+    pub(super) fn runs(&self, _: &WorkerSpec) -> bool {
+        match *self {}
+    }
+
+    pub(super) fn is_loaded(&self, _: &WorkerSpec) -> Result<bool, WorkerError> {
+        match *self {}
+    }
+
+    pub(super) fn handler(&self) -> &dyn Handler {
+        match *self {}
+    }
+
+    pub(super) fn reload(&self) {
+        match *self {}
+    }
+
+    pub(super) fn view(&self, _: &WorkerSpec) -> WorkerView {
+        match *self {}
+    }
+}
