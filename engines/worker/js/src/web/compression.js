@@ -1,0 +1,49 @@
+// Compression streams (https://compression.spec.whatwg.org/).
+const { tag, toBytes } = require("core");
+const { ReadableStream, sourceOf } = require("streams");
+const { WritableStream, sinkOf } = require("writable");
+
+// The input per native call, and the output that may wait for a reader, in bytes.
+const INPUT_SIZE = 64 << 10, HIGH_WATER_MARK = 256 << 10;
+
+class CodecStream {
+  #readable; #writable;
+  get readable() { return this.#readable; }
+  get writable() { return this.#writable; }
+
+  constructor(format, compress) {
+    const step = native.createCodec(`${format}`, compress);
+    let resume;
+    async function convert(input, isLast) {
+      for (let output; source.isOpen && (output = step(input, isLast)); input = undefined) {
+        source.enqueue(output);
+        // As in workerd, a Worker may write everything before it starts to read.
+        const hasConsumer = source.lock || sink.lock?.isPipe;
+        if (source.desiredSize <= 0 && hasConsumer) await new Promise((resolve) => (resume = resolve));
+      }
+    }
+    const forwardError = (error) => { source.error(error); throw error; };
+    async function write(chunk) {
+      const bytes = toBytes(chunk);
+      if (!bytes) throw new TypeError("This stream accepts only ArrayBuffers and their views.");
+      for (let at = 0; at < bytes.length; at += INPUT_SIZE) await convert(bytes.subarray(at, at + INPUT_SIZE), false);
+    }
+    this.#readable = new ReadableStream({
+      type: "bytes",
+      pull: () => resume?.(),
+      cancel(reason) { sink.error(reason); resume?.(); },
+    }, { highWaterMark: HIGH_WATER_MARK });
+    this.#writable = new WritableStream({
+      write: (chunk) => write(chunk).catch(forwardError),
+      close: () => convert(undefined, true).then(() => source.isOpen && source.close(), forwardError),
+      abort: (reason) => source.error(reason),
+    });
+    const source = sourceOf(this.#readable), sink = sinkOf(this.#writable);
+  }
+}
+
+class CompressionStream extends CodecStream { constructor(format) { super(format, true); } }
+class DecompressionStream extends CodecStream { constructor(format) { super(format, false); } }
+
+tag(CompressionStream, DecompressionStream);
+return { CompressionStream, DecompressionStream };

@@ -1,0 +1,98 @@
+//! Native functions of `compression.js`.
+
+use std::io::{self, BufRead, Cursor, ErrorKind, Read};
+
+use flate2::{Compression, bufread};
+use rquickjs::{
+    Ctx, Exception, Function, Object, Result,
+    function::{Func, MutFn},
+};
+
+use crate::runtime::{Binary, Text};
+
+/// The most bytes that one step returns, however well its input is compressed.
+const OUTPUT_SIZE: usize = 64 << 10;
+
+pub(super) fn register(native: &Object<'_>) -> Result<()> {
+    native.set("createCodec", Func::from(create_codec))
+}
+
+/// The current chunk of a stream. After it, reads fail with `WouldBlock` unless it is the last.
+#[derive(Default)]
+struct Input {
+    chunk: Cursor<Vec<u8>>,
+    is_last: bool,
+}
+
+impl Read for Input {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.fill_buf()?;
+        self.chunk.read(buffer)
+    }
+}
+
+impl BufRead for Input {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        match self.chunk.fill_buf()? {
+            [] if !self.is_last => Err(ErrorKind::WouldBlock.into()),
+            rest => Ok(rest),
+        }
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.chunk.consume(count);
+    }
+}
+
+/// An encoder or a decoder.
+trait Codec: Read {
+    fn input(&mut self) -> &mut Input;
+}
+
+macro_rules! impl_codec {
+    ($($name:ident)*) => {
+        $(impl Codec for bufread::$name<Input> {
+            fn input(&mut self) -> &mut Input {
+                self.get_mut()
+            }
+        })*
+    };
+}
+impl_codec!(GzEncoder GzDecoder ZlibEncoder ZlibDecoder DeflateEncoder DeflateDecoder);
+
+/// Returns `step(chunk, isLast)`. Call it again without a chunk until it returns `undefined` instead of output.
+fn create_codec<'js>(ctx: Ctx<'js>, Text(format): Text, compress: bool) -> Result<Function<'js>> {
+    let (input, level) = (Input::default(), Compression::default());
+    let mut codec: Box<dyn Codec> = match (format.as_str(), compress) {
+        ("gzip", true) => Box::new(bufread::GzEncoder::new(input, level)),
+        ("gzip", false) => Box::new(bufread::GzDecoder::new(input)),
+        ("deflate", true) => Box::new(bufread::ZlibEncoder::new(input, level)),
+        ("deflate", false) => Box::new(bufread::ZlibDecoder::new(input)),
+        ("deflate-raw", true) => Box::new(bufread::DeflateEncoder::new(input, level)),
+        ("deflate-raw", false) => Box::new(bufread::DeflateDecoder::new(input)),
+        _ => {
+            return Err(Exception::throw_type(
+                &ctx,
+                "The format must be 'deflate', 'deflate-raw' or 'gzip'.",
+            ));
+        }
+    };
+    let step = move |ctx: Ctx<'js>, chunk: Option<Binary>, is_last: bool| {
+        codec.input().is_last = is_last;
+        if let Some(Binary(chunk)) = chunk {
+            codec.input().chunk = Cursor::new(chunk);
+        }
+        let mut output = vec![0; OUTPUT_SIZE];
+        let cause = match codec.read(&mut output) {
+            Ok(0) if codec.input().fill_buf().is_ok_and(|rest| !rest.is_empty()) => "trailing bytes".to_owned(),
+            Ok(count) => {
+                output.truncate(count);
+                return Ok((count > 0).then_some(Binary(output)));
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+            Err(error) => error.to_string(),
+        };
+        Err(Exception::throw_type(&ctx, &format!("Decompression failed: {cause}")))
+    };
+    Function::new(ctx, MutFn::new(step))
+}
