@@ -1,1 +1,43 @@
-//! Runs zellij's WebAssembly plugins.
+//! Runs zellij's WebAssembly plugins, unmodified.
+//!
+//! A [`Plugin`] runs on a thread of its own, and none of its methods blocks. The session supplies a [`SessionState`],
+//! executes [`Request`]s and answers [`PermissionRequest`]s; the pane supplies input and draws the [`Picture`].
+//!
+//! # Permissions
+//!
+//! Commands and events need the same permissions as in zellij. zellij's own plugins never request any, so a plugin
+//! that has made no request causes a prompt when it first needs one. No file is trusted for its name or directory.
+//!
+//! # Files
+//!
+//! `/host` is the pane's working directory. It is read-only until the plugin has a permission that lets it write
+//! files anyway. `/data` and `/tmp` are private and last for one run. `/cache` is `cache/ID` in
+//! [`PluginConfig::state_dir`], where ID is the SHA-256 of the plugin's canonical path.
+//!
+//! Grants are stored there as `grants/ID.json`, with mode 0600:
+//! `{"version":1,"path":"…","sha256":"…","permissions":["RunCommands"]}`. A file with another version or another
+//! `sha256` than the plugin's content grants nothing. Deleting it revokes the grants from the next run on.
+
+mod actions;
+mod commands;
+mod components;
+mod error;
+mod events;
+mod files;
+mod grants;
+mod guest;
+mod keys;
+mod location;
+mod log;
+mod mailbox;
+mod plugin;
+mod process;
+mod run;
+mod state;
+
+pub use components::{BACKGROUND, FOREGROUND, ORANGE, SELECTION};
+pub use grants::PermissionRequest;
+pub use location::{is_installed, plugin_name, same_location};
+pub use plugin::{Picture, Plugin, PluginConfig};
+pub use qd_plugin_protocol::Permission;
+pub use state::*;

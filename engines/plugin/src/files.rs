@@ -1,0 +1,102 @@
+//! The directories that a plugin sees.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use parking_lot::Mutex;
+use qd_plugin_protocol::{Files, Metadata};
+
+use crate::log::Log;
+
+const MAX_SCANNED_ENTRIES: usize = 50_000;
+
+pub(crate) struct Dirs {
+    host: Mutex<PathBuf>,
+    cache: PathBuf,
+    /// Holds `/data` and `/tmp`.
+    scratch: tempfile::TempDir,
+}
+
+impl Dirs {
+    pub(crate) fn create(host: PathBuf, cache: PathBuf, log: &Log) -> io::Result<Self> {
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("qd-plugin-").permissions(Permissions::from_mode(0o700));
+        let scratch = builder.tempdir()?;
+        for name in ["data", "tmp", "cache"] {
+            fs::create_dir(scratch.path().join(name))?;
+        }
+        let created = qd_os::private::create_dir_all(&cache).map(|()| cache.clone());
+        let cache = created.unwrap_or_else(|error| {
+            log.warn_once(format!(
+                "/cache is temporary: cannot create {}: {error}",
+                cache.display()
+            ));
+            scratch.path().join("cache")
+        });
+        let host = Mutex::new(host);
+        Ok(Self { host, cache, scratch })
+    }
+
+    pub(crate) fn host(&self) -> PathBuf {
+        self.host.lock().clone()
+    }
+
+    /// Returns the guest and host paths. The order fixes the descriptors, which the guest reads only once.
+    pub(crate) fn mounts(&self) -> [(&'static str, PathBuf); 4] {
+        [
+            ("/host", self.host()),
+            ("/data", self.scratch.path().join("data")),
+            ("/cache", self.cache.clone()),
+            ("/tmp", self.scratch.path().join("tmp")),
+        ]
+    }
+
+    /// Converts a path in a command to the host's. As in zellij, a path outside the mounts is already the host's.
+    pub(crate) fn translate(&self, path: &str) -> PathBuf {
+        let below = |(guest, host): (&str, PathBuf)| Some(host.join(Path::new(path).strip_prefix(guest).ok()?));
+        let mounted = self.mounts().into_iter().find_map(below);
+        mounted.unwrap_or_else(|| self.host().join(path)).components().collect()
+    }
+
+    /// Changes `/host`, and returns its new path.
+    pub(crate) fn change_host(&self, path: &str) -> io::Result<PathBuf> {
+        let path = self.host().join(path);
+        fs::read_dir(&path)?;
+        self.host.lock().clone_from(&path);
+        Ok(path)
+    }
+
+    /// Lists a directory in `/host`, without following its links.
+    pub(crate) fn scan(&self, path: &str, log: &Log) -> io::Result<Files> {
+        let outside = |_| io::Error::other(format!("cannot scan {path}: it is outside /host"));
+        let root = self.host().canonicalize()?;
+        let dir = root
+            .join(Path::new(path).strip_prefix("/host").map_err(outside)?)
+            .canonicalize()?;
+        let guest_dir = Path::new("/host").join(dir.strip_prefix(&root).map_err(outside)?);
+        let mut files = Files::default();
+        for entry in fs::read_dir(&dir)?.flatten() {
+            if files.paths.len() == MAX_SCANNED_ENTRIES {
+                log.warn_once(format!(
+                    "only {MAX_SCANNED_ENTRIES} entries of {} are listed",
+                    dir.display()
+                ));
+                break;
+            }
+            (files.paths).push(guest_dir.join(entry.file_name()).to_string_lossy().into_owned());
+            let metadata = entry.metadata().map(|metadata| Metadata {
+                is_set: true,
+                is_dir: metadata.is_dir(),
+                is_file: metadata.is_file(),
+                is_symlink: metadata.is_symlink(),
+                len: metadata.len(),
+            });
+            files.metadata.push(metadata.unwrap_or_default());
+        }
+        Ok(files)
+    }
+}
