@@ -71,6 +71,8 @@ function importPublicKey(format, data, parameters, name) {
   if (name.startsWith("RSA")) {
     const [n, e] = readPublicKey(format, data, "RSA").map((bytes) => bytes.subarray(bytes.findIndex(Boolean)));
     const modulusLength = n.length * 8 - (Math.clz32(n[0]) - 24), hash = { name: selectHash(parameters.hash) };
+    const alg = `${name === "RSA-PSS" ? "PS" : "RS"}${hash.name.slice(4)}`;
+    if ((data.alg ?? alg) !== alg) fail("DataError", `Invalid JSON Web Key: expected ${alg}.`);
     if (modulusLength < 2048 || modulusLength > 8192) unsupported(`An RSA key of ${modulusLength} bits`);
     return [{ name, modulusLength, publicExponent: e.slice(), hash }, [n, e]];
   }

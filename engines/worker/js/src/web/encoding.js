@@ -32,9 +32,10 @@ class TextDecoder {
     if (!bytes) throw new TypeError("The input must be an ArrayBuffer or a view of one.");
     if (isLast && !this.#step && !this.#fatal && this.#encoding === "utf-8" && bytes[0] !== 0xef) return decode(bytes);
     const step = this.#step ?? native.createDecoder(this.#encoding, this.#fatal, this.#ignoreBOM);
+    this.#step = undefined;
     const text = step(bytes, isLast);
-    this.#step = isLast || text == null ? undefined : step;
     if (text == null) throw new TypeError("Failed to decode input.");
+    if (!isLast) this.#step = step;
     return text;
   }
 }

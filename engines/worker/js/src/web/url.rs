@@ -1,7 +1,7 @@
 //! Native functions of `url.js`.
 
 use rquickjs::{Array, Ctx, Exception, Object, Result, function::Func};
-use url::{Url, form_urlencoded, quirks};
+use url::{ParseError, Url, form_urlencoded, quirks};
 
 use crate::runtime::Text;
 
@@ -29,7 +29,13 @@ fn parts<'js>(ctx: Ctx<'js>, url: &Url) -> Result<Array<'js>> {
 
 fn parse<'js>(ctx: Ctx<'js>, input: Text, base: Option<Text>) -> Result<Option<Array<'js>>> {
     let url = match base {
-        Some(base) => Url::parse(&base.0).and_then(|base| base.join(&input.0)),
+        Some(base) => Url::parse(&base.0).and_then(|base| match base.join(&input.0) {
+            // The standard ignores extra slashes before a host, as in `///host`.
+            Err(ParseError::EmptyHost) if base.is_special() && input.0.starts_with("//") => {
+                base.join(&format!("//{}", input.0.trim_start_matches(['/', '\\'])))
+            }
+            result => result,
+        }),
         None => Url::parse(&input.0),
     };
     url.ok().map(|url| parts(ctx, &url)).transpose()
