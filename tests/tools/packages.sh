@@ -66,3 +66,17 @@ conda_install() {
   mkdir -p "$tools/bin"
   ln -sf "$prefix/bin/$program" "$tools/bin/"
 }
+
+# Installs npm packages into $tools/npm/node_modules, unless the same list is installed. Their install scripts do not run.
+npm_install() {
+  local prefix="$tools/npm"
+  [ "$(cat "$prefix/installed" 2>/dev/null)" != "$*" ] || return 0
+  mkdir -p "$prefix"
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$prefix" "$@" && echo "$*" >"$prefix/installed"
+}
+
+# Downloads the crate NAME at VERSION without building it, and prints the directory of its files.
+crate_files() {
+  (cd / && cargo info --quiet "$1@$2" >/dev/null) || return
+  realpath -e "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$1-$2" | head -n 1
+}

@@ -24,12 +24,15 @@ BUILD_GUEST = ["tests/guest/build", str(TARGET / "tools/guest")]
 BUILD_OCI_RUNTIME = ["cargo", "build", "--release", "--locked", "--manifest-path", "app/oci/Cargo.toml", "--target-dir", str(TARGET)]
 SHORT_TIMEOUT = 15 * 60
 FULL_TIMEOUT = 3 * 60 * 60
+# Lines of a failure's output that are repeated at the end, where a truncated log still has them.
+EXCERPT_LINES = 12
 
 
 @dataclass
 class Results:
     passed: int = 0
     failed: list[str] = field(default_factory=list)
+    excerpts: dict[str, list[str]] = field(default_factory=dict)
     # Reasons by test. A test that ran in part is here, and not among the passed.
     skipped: dict[str, set[str]] = field(default_factory=dict)
 
@@ -44,9 +47,16 @@ def run_cargo(arguments: list[str], results: Results) -> None:
     with tempfile.NamedTemporaryFile("r") as log:
         with subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "QD_SKIP_LOG": log.name}, text=True,
                               errors="replace") as cargo:
+            excerpt: list[str] | None = None
             for line in cargo.stdout or []:
                 print(line, end="", flush=True)
-                if match := re.match(r"test result: \w+\. (\d+) passed", line):
+                if excerpt is not None and len(excerpt) < EXCERPT_LINES and not line.startswith(("----", "failures:")):
+                    excerpt.append(line.rstrip("\n"))
+                else:
+                    excerpt = None
+                if match := re.match(r"thread '(.+)'.* panicked at", line):
+                    excerpt = results.excerpts[match[1]] = [line.rstrip("\n")]
+                elif match := re.match(r"test result: \w+\. (\d+) passed", line):
                     results.passed += int(match[1])
                 elif match := re.match(r"test (.+) \.\.\. FAILED", line):
                     results.failed.append(match[1])
@@ -120,6 +130,10 @@ def run_suite(suite: Suite, command: str, timeout: int, results: Results) -> Non
         results.skip(name, reason)
     if status != 0:
         results.failed.append(name)
+        lines = output.splitlines()
+        # A script that waited for a screen prints it after the reason.
+        marked = [line for line in lines if line.startswith(("FAILED", "no `", "timed out"))]
+        results.excerpts[name] = marked[:EXCERPT_LINES] + lines[-EXCERPT_LINES:]
     elif not reasons:
         results.passed += 1
 
@@ -135,6 +149,8 @@ def report(results: Results, expected: list[str], is_strict: bool) -> int:
                 failed.append(f"unexpected skip of {line}")
     for failure in failed:
         print(f"FAILED {failure}")
+        for line in results.excerpts.get(failure, []):
+            print(f"    {line[:400]}")
     print(f"{results.passed} passed, {len(failed)} failed, {len(results.skipped)} skipped")
     return 1 if failed else 0
 

@@ -63,6 +63,7 @@ SUITES = [
     Suite("ssh-slow-link", None, f"{REAL}/ssh.py --qd $QD"),
     Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
     Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),
+    isolated("http3", ("gtlsclient", "openssl", "curl", "tmux")),
     Suite("proxy-curl", f"{REAL}/proxy_curl.py"),
     Suite("proxy-load", f"{REAL}/proxy_load.py 2000", f"{REAL}/proxy_load.py"),
     Suite("proxy-process", None, f"{REAL}/proxy_process.py memory reloads transparent bad_input"),
