@@ -46,6 +46,8 @@ mod logs;
 mod pane;
 #[cfg(feature = "logs")]
 mod pipeline;
+#[cfg(feature = "plugin")]
+mod plugin;
 #[cfg(feature = "pod")]
 mod pod;
 #[cfg(feature = "probe")]

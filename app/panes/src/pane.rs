@@ -151,6 +151,12 @@ pub trait Pane {
         None
     }
 
+    /// Returns the zellij plugin that the pane runs.
+    #[cfg(feature = "plugin")]
+    fn plugin(&self) -> Option<&qd_plugin::Plugin> {
+        None
+    }
+
     /// Returns the screen of a terminal or a VM console.
     fn screen(&mut self) -> Option<&mut dyn Screen> {
         None

@@ -32,6 +32,8 @@ const KINDS: &[PaneKind] = &[
     crate::logs::KIND,
     #[cfg(feature = "logs")]
     crate::pipeline::KIND,
+    #[cfg(feature = "plugin")]
+    crate::plugin::KIND,
     #[cfg(feature = "pod")]
     crate::pod::KIND,
     #[cfg(feature = "probe")]
