@@ -1,9 +1,6 @@
 //! D1 databases.
 
-use std::{
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{path::Path, time::Instant};
 
 use rusqlite::{
     Batch, Connection, Statement,
@@ -16,7 +13,7 @@ use crate::{
     Budget, Error,
     file::{self, BUSY_TIMEOUT, Format},
     math,
-    sandbox::{self, Meter, Sandbox, Source},
+    sandbox::{self, Sandbox, Source},
 };
 
 const FORMAT: Format = Format {
@@ -26,10 +23,10 @@ const FORMAT: Format = Format {
 };
 
 /// The budget of files and commands, which the user can interrupt.
-const SCRIPT_BUDGET: Budget = Budget {
-    cpu: Duration::MAX,
-    memory: 512 << 20,
-};
+const SCRIPT_BUDGET: Budget = |bytes| bytes > 512 << 20;
+
+/// The growth of the results after which the budget is checked.
+const BYTES_PER_CHECK: usize = 64 << 10;
 
 /// A connection to a D1 database.
 #[derive(Debug)]
@@ -186,16 +183,16 @@ impl Database {
 
     /// Calls `work` in a transaction, and once more if it has to start again with the write lock.
     fn transaction(&mut self, source: Source, budget: Budget, work: &mut Work<'_>) -> Result<Vec<QueryResult>, Error> {
-        let meter = Meter::start(budget);
+        let started = Instant::now();
         let mut begin = "BEGIN";
         loop {
             self.connection.execute_batch(begin)?;
-            let outcome = Sandbox::enter(&mut self.connection, source, meter)
+            let outcome = Sandbox::enter(&mut self.connection, source, budget)
                 .map_err(Failure::from)
                 .and_then(|sandbox| {
                     let mut run = Run {
                         sandbox,
-                        memory: budget.memory,
+                        results: ResultMeter { budget, bytes: 0 },
                         offset: 0,
                     };
                     work(&mut run).map_err(|failure| run.sandbox.violation().map_or(failure, Failure::Other))
@@ -210,7 +207,7 @@ impl Database {
             }
             match failure {
                 // A transaction that has read cannot wait for another writer.
-                Failure::Sqlite(error) if file::is_busy(&error) && meter.started.elapsed() < BUSY_TIMEOUT => {
+                Failure::Sqlite(error) if file::is_busy(&error) && started.elapsed() < BUSY_TIMEOUT => {
                     begin = "BEGIN IMMEDIATE";
                 }
                 Failure::Sqlite(error) => return Err(error.into()),
@@ -263,8 +260,7 @@ fn line_at(sql: &str, offset: usize) -> usize {
 /// The state of one transaction.
 struct Run<'a> {
     sandbox: Sandbox<'a>,
-    /// The bytes left for results.
-    memory: usize,
+    results: ResultMeter,
     /// The position in the latest SQL of the statement or token that failed, or its end.
     offset: usize,
 }
@@ -304,7 +300,7 @@ impl Run<'_> {
             }
             let (changes, is_read_only) = (connection.total_changes(), statement.readonly());
             let schema_version = self.sandbox.pragma("schema_version")?;
-            let mut result = query(&mut statement, &params[..bound], &mut self.memory)?;
+            let mut result = query(&mut statement, &params[..bound], &mut self.results)?;
             let changes = connection.total_changes() - changes;
             result.meta = Meta {
                 duration: started.elapsed().as_secs_f64() * 1000.0,
@@ -314,7 +310,7 @@ impl Run<'_> {
                 size_after: self.sandbox.pragma("page_count")? * self.sandbox.pragma("page_size")?,
             };
             results.push(result);
-            self.sandbox.violation().map_or(Ok(()), Err)?;
+            self.results.check()?;
         }
         if bound != params.len() && !results.is_empty() {
             return Err(refused(WRONG_COUNT));
@@ -336,8 +332,29 @@ fn skip_comments(mut sql: &str) -> &str {
     }
 }
 
-/// Runs a statement and subtracts the size of its result from `memory`.
-fn query(statement: &mut Statement<'_>, params: &[Value], memory: &mut usize) -> Result<QueryResult, Failure> {
+/// The size of a transaction's results.
+struct ResultMeter {
+    budget: Budget,
+    bytes: usize,
+}
+
+impl ResultMeter {
+    fn add(&mut self, bytes: usize) -> Result<(), Error> {
+        let is_due = self.bytes % BYTES_PER_CHECK + bytes >= BYTES_PER_CHECK;
+        self.bytes += bytes;
+        if is_due { self.check() } else { Ok(()) }
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        if (self.budget)(self.bytes) {
+            Err(Error::OverBudget)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn query(statement: &mut Statement<'_>, params: &[Value], meter: &mut ResultMeter) -> Result<QueryResult, Failure> {
     for (index, param) in params.iter().enumerate() {
         let value = match param {
             Value::Null => ValueRef::Null,
@@ -348,34 +365,28 @@ fn query(statement: &mut Statement<'_>, params: &[Value], memory: &mut usize) ->
         };
         statement.raw_bind_parameter(index + 1, ToSqlOutput::Borrowed(value))?;
     }
-    let mut spend = |bytes: usize| {
-        memory
-            .checked_sub(bytes)
-            .map(|left| *memory = left)
-            .ok_or(Error::MemoryLimit)
-    };
     let mut result = QueryResult::default();
     let mut rows = statement.raw_query();
     while let Some(row) = rows.next()? {
         // The first step prepares the statement again if another connection changed the schema.
         let width = row.as_ref().column_count();
-        spend((width + 2) * size_of::<Value>())?;
+        meter.add((width + 2) * size_of::<Value>())?;
         let mut cells = Vec::with_capacity(width);
         for index in 0..width {
             cells.push(match row.get_ref(index)? {
                 ValueRef::Null => Value::Null,
                 ValueRef::Integer(number) => Value::Integer(number),
                 ValueRef::Real(number) => Value::Real(number),
-                ValueRef::Text(text) => {
-                    spend(text.len()).map(|()| Value::Text(String::from_utf8_lossy(text).into()))?
-                }
-                ValueRef::Blob(bytes) => spend(bytes.len()).map(|()| Value::Blob(bytes.to_vec()))?,
+                ValueRef::Text(text) => meter
+                    .add(text.len())
+                    .map(|()| Value::Text(String::from_utf8_lossy(text).into()))?,
+                ValueRef::Blob(bytes) => meter.add(bytes.len()).map(|()| Value::Blob(bytes.to_vec()))?,
             });
         }
         result.rows.push(cells);
     }
     drop(rows);
     result.columns = statement.column_names().map(str::to_owned).collect();
-    spend(result.columns.iter().map(|name| size_of::<String>() + name.len()).sum())?;
+    meter.add(result.columns.iter().map(|name| size_of::<String>() + name.len()).sum())?;
     Ok(result)
 }

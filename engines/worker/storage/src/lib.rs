@@ -66,12 +66,9 @@ pub enum Error {
         /// The explanation.
         message: String,
     },
-    /// The queries exceeded [`Budget::cpu`].
-    #[error("the query exceeded the CPU limit")]
-    CpuLimit,
-    /// The queries exceeded [`Budget::memory`].
-    #[error("the query exceeded the memory limit")]
-    MemoryLimit,
+    /// The queries exceeded their [`Budget`], and their transaction was rolled back.
+    #[error("the query exceeded its CPU or memory limit")]
+    OverBudget,
 }
 
 impl From<rusqlite::Error> for Error {
@@ -83,7 +80,7 @@ impl From<rusqlite::Error> for Error {
             other => return Error::Sql(other.to_string()),
         };
         let name = match code {
-            OutOfMemory => return Error::MemoryLimit,
+            OutOfMemory => "NOMEM",
             AuthorizationForStatementDenied => "AUTH",
             ConstraintViolation => "CONSTRAINT",
             DatabaseBusy => "BUSY",

@@ -1,9 +1,6 @@
 //! The restrictions on a user's SQL: D1's limits, the permitted statements, and the budget.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::{Duration, Instant},
-};
+use std::sync::{Arc, OnceLock};
 
 use rusqlite::{
     Connection,
@@ -11,7 +8,6 @@ use rusqlite::{
     hooks::{AuthAction, AuthContext, Authorization, TransactionOperation},
     limits::Limit,
 };
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::Error;
 
@@ -34,7 +30,7 @@ const MAX_PAGES: i64 = 10_000_000_000 / 4096;
 /// this is what stops a statement that builds thousands of large values without one.
 const MAX_HEAP_BYTES: i64 = 1 << 30;
 
-const INSTRUCTIONS_PER_CHECK: i32 = 200;
+const INSTRUCTIONS_PER_CHECK: i32 = 1000;
 
 const PRAGMAS: &str = "case_sensitive_like defer_foreign_keys foreign_key_check foreign_key_list foreign_keys \
     ignore_check_constraints index_info index_list index_xinfo legacy_alter_table optimize quick_check \
@@ -46,14 +42,10 @@ const READ_ONLY_PRAGMAS: &str = "data_version page_count page_size schema_versio
 const TRANSACTION_MESSAGE: &str =
     "BEGIN, COMMIT, ROLLBACK and SAVEPOINT are unsupported: use batch() for a transaction";
 
-/// The resources that one transaction may use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Budget {
-    /// CPU time of the calling thread.
-    pub cpu: Duration,
-    /// Bytes for the results, and as many for SQLite's working memory.
-    pub memory: usize,
-}
+/// A check that stops a transaction by returning true, because the caller is out of CPU time or memory.
+///
+/// It is called often on the calling thread, with the bytes of the results so far or of SQLite's working memory.
+pub type Budget = fn(bytes: usize) -> bool;
 
 /// The author of the SQL.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,8 +57,7 @@ pub(crate) enum Source {
 
 #[derive(Clone, Copy)]
 enum Violation {
-    Cpu,
-    Memory,
+    Budget,
     Transaction,
 }
 
@@ -85,18 +76,25 @@ pub(crate) fn configure(connection: &Connection) -> rusqlite::Result<()> {
 pub(crate) struct Sandbox<'a> {
     pub(crate) connection: &'a mut Connection,
     violation: Arc<OnceLock<Violation>>,
-    meter: Meter,
 }
 
 impl<'a> Sandbox<'a> {
-    pub(crate) fn enter(connection: &'a mut Connection, source: Source, meter: Meter) -> rusqlite::Result<Self> {
-        let sandbox = Sandbox {
-            connection,
-            violation: Arc::default(),
-            meter,
-        };
+    pub(crate) fn enter(connection: &'a mut Connection, source: Source, budget: Budget) -> rusqlite::Result<Self> {
+        let (sandbox, heap) = (
+            Sandbox {
+                connection,
+                violation: Arc::default(),
+            },
+            heap_bytes(),
+        );
         let violation = Arc::clone(&sandbox.violation);
-        let is_exhausted = move || meter.check().map(|found| violation.set(found)).is_some();
+        let is_exhausted = move || {
+            let is_over = budget(heap_bytes().saturating_sub(heap));
+            if is_over {
+                violation.get_or_init(|| Violation::Budget);
+            }
+            is_over
+        };
         sandbox
             .connection
             .progress_handler(INSTRUCTIONS_PER_CHECK, Some(is_exhausted))?;
@@ -123,11 +121,10 @@ impl<'a> Sandbox<'a> {
         self.connection.pragma_query_value(None, name, |row| row.get(0))
     }
 
-    /// Returns the reason for which the sandbox stopped a statement or would stop the next.
+    /// Returns the reason for which the sandbox stopped a statement.
     pub(crate) fn violation(&self) -> Option<Error> {
-        Some(match self.violation.get().copied().or_else(|| self.meter.check())? {
-            Violation::Cpu => Error::CpuLimit,
-            Violation::Memory => Error::MemoryLimit,
+        Some(match self.violation.get()? {
+            Violation::Budget => Error::OverBudget,
             Violation::Transaction => Error::Sql(TRANSACTION_MESSAGE.to_owned()),
         })
     }
@@ -159,38 +156,6 @@ fn is_allowed(context: &AuthContext<'_>) -> bool {
         DropIndex { .. } | DropTable { .. } | DropTrigger { .. } | DropView { .. } | DropVtable { .. } => true,
         _ => false,
     }
-}
-
-/// A [`Budget`] and the usage at its start.
-#[derive(Clone, Copy)]
-pub(crate) struct Meter {
-    budget: Budget,
-    pub(crate) started: Instant,
-    cpu: Duration,
-    heap: usize,
-}
-
-impl Meter {
-    pub(crate) fn start(budget: Budget) -> Self {
-        Meter {
-            budget,
-            started: Instant::now(),
-            cpu: thread_cpu(),
-            heap: heap_bytes(),
-        }
-    }
-
-    fn check(&self) -> Option<Violation> {
-        // The wall clock is far cheaper to read, and never behind.
-        if self.started.elapsed() > self.budget.cpu && thread_cpu().saturating_sub(self.cpu) > self.budget.cpu {
-            return Some(Violation::Cpu);
-        }
-        (heap_bytes().saturating_sub(self.heap) > self.budget.memory).then_some(Violation::Memory)
-    }
-}
-
-fn thread_cpu() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 /// Returns the memory of all connections, because SQLite has no figure for one.

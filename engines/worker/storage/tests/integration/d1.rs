@@ -1,11 +1,8 @@
-use std::{fs, path::Path, thread, time::Duration};
+use std::{cell::Cell, fs, path::Path, thread};
 
 use qd_worker_storage::{Budget, Database, Error, MIGRATIONS_TABLE, Query, QueryResult, Value};
 
-const BUDGET: Budget = Budget {
-    cpu: Duration::from_secs(60),
-    memory: 64 << 20,
-};
+const BUDGET: Budget = |bytes| bytes > 64 << 20;
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
 
 fn open(dir: &Path) -> Database {
@@ -59,22 +56,20 @@ fn an_exceeded_budget_rolls_back() {
     let dir = tempfile::tempdir().unwrap();
     let mut db = open(dir.path());
     db.execute("CREATE TABLE t (a)").unwrap();
-    let short = Budget {
-        cpu: Duration::from_millis(50),
-        ..BUDGET
-    };
+    thread_local!(static CHECKS: Cell<u32> = const { Cell::new(0) });
+    let short = |_| CHECKS.replace(CHECKS.get() + 1) > 100;
     let endless = batch(
         &mut db,
         &format!("INSERT INTO t VALUES (1); {ENDLESS} SELECT count(*) FROM n"),
         short,
     );
-    assert!(matches!(endless, Err(Error::CpuLimit)), "{endless:?}");
+    assert!(matches!(endless, Err(Error::OverBudget)), "{endless:?}");
     let huge = batch(
         &mut db,
         &format!("INSERT INTO t VALUES (1); {ENDLESS} SELECT zeroblob(1000000) FROM n"),
         BUDGET,
     );
-    assert!(matches!(huge, Err(Error::MemoryLimit)));
+    assert!(matches!(huge, Err(Error::OverBudget)));
     assert_eq!(value(&mut db, "SELECT count(*) FROM t"), Value::Integer(0));
 }
 

@@ -1,0 +1,115 @@
+//! The properties of `env`: variables, KV namespaces and D1 databases.
+//!
+//! Storage calls run on the isolate's thread, so their CPU time counts towards the request's limit.
+
+mod d1;
+mod kv;
+
+use std::{
+    any::Any,
+    cell::{Cell, RefCell},
+    path::{Path, PathBuf},
+    rc::{Rc, Weak},
+};
+
+use qd_worker_storage::{Database, KvNamespace};
+use rquickjs::{Ctx, Function, IntoJs, Object, Result};
+
+use crate::runtime::{Extension, require};
+
+/// A property of `env`.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Binding {
+    /// A string, such as a variable or a secret.
+    Text(String),
+    /// A value that is passed as JSON.
+    Json(serde_json::Value),
+    /// A KV namespace. Its file is created on first use.
+    Kv {
+        /// The storage directory, as for [`qd_worker_storage::KvNamespace::open`].
+        dir: PathBuf,
+        /// The ID of the namespace.
+        id: String,
+    },
+    /// A D1 database. Its file is created on first use.
+    D1 {
+        /// The storage directory, as for [`qd_worker_storage::Database::open`].
+        dir: PathBuf,
+        /// The ID of the database.
+        id: String,
+    },
+}
+
+pub(crate) const EXTENSIONS: &[Extension] = &[
+    Extension {
+        name: "kv",
+        source: include_str!("kv.js"),
+        globals: &[],
+        natives: |_| Ok(()),
+    },
+    Extension {
+        name: "d1",
+        source: include_str!("d1.js"),
+        globals: &[],
+        natives: |_| Ok(()),
+    },
+];
+
+thread_local! {
+    /// Owns the connections of this thread's isolate, because a discarded isolate never drops its native functions.
+    static CONNECTIONS: RefCell<Vec<Rc<dyn Any>>> = RefCell::default();
+}
+
+/// Creates the `env` of an isolate, and closes the connections of the thread's previous one.
+pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, bindings: &[(String, Binding)]) -> Result<Object<'js>> {
+    CONNECTIONS.take();
+    let env = Object::new(ctx.clone())?;
+    let wrap = |extension, store: Object<'js>| {
+        require(ctx, extension)?
+            .get::<_, Function<'js>>("create")?
+            .call((store,))
+    };
+    for (name, binding) in bindings {
+        let value = match binding {
+            Binding::Text(text) => text.as_str().into_js(ctx)?,
+            Binding::Json(json) => ctx.json_parse(json.to_string())?,
+            Binding::Kv { dir, id } => wrap("kv", kv::natives(ctx, Store::new(dir, id, KvNamespace::open))?)?,
+            Binding::D1 { dir, id } => wrap("d1", d1::natives(ctx, Store::new(dir, id, Database::open))?)?,
+        };
+        env.set(name.as_str(), value)?;
+    }
+    Ok(env)
+}
+
+type StorageResult<T> = std::result::Result<T, qd_worker_storage::Error>;
+
+/// A connection that is opened on first use.
+struct Store<T> {
+    dir: PathBuf,
+    id: String,
+    open: fn(&Path, &str) -> StorageResult<T>,
+    connection: Weak<Cell<Option<T>>>,
+}
+
+impl<T: 'static> Store<T> {
+    fn new(dir: &Path, id: &str, open: fn(&Path, &str) -> StorageResult<T>) -> Rc<Self> {
+        let slot = Rc::new(Cell::new(None));
+        let connection = Rc::downgrade(&slot);
+        CONNECTIONS.with_borrow_mut(|connections| connections.push(slot));
+        Rc::new(Store {
+            dir: dir.to_owned(),
+            id: id.to_owned(),
+            open,
+            connection,
+        })
+    }
+
+    fn with<R>(&self, operation: impl FnOnce(&mut T) -> StorageResult<R>) -> StorageResult<R> {
+        let slot = self.connection.upgrade().unwrap_or_default();
+        let mut connection = slot.take().map_or_else(|| (self.open)(&self.dir, &self.id), Ok)?;
+        let result = operation(&mut connection);
+        slot.set(Some(connection));
+        result
+    }
+}
