@@ -1,1 +1,93 @@
 //! Runs JavaScript Workers on QuickJS.
+//!
+//! [`load`] starts one thread with one isolate and returns its [`Handler`]. The web APIs are JavaScript sources over
+//! a few native functions, and each source is compiled only when a Worker first uses it.
+//!
+//! A request that exceeds a limit gets [`qd_worker_model::HandlerError::CpuLimit`] or `MemoryLimit`, and the isolate
+//! is replaced from the sources that were read at first. Requests that the old isolate had already started fail with
+//! `Unavailable`; those that were still queued run in the new one.
+
+mod bindings;
+mod fetch;
+mod runtime;
+mod web;
+
+use std::{fmt, path::PathBuf, sync::Arc};
+
+pub use bindings::Binding;
+use qd_worker_model::{Console, Handler, Limits};
+
+/// The code, bindings and limits of a Worker.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct WorkerConfig {
+    /// The main ES module. Imports are relative to it: `.json` files are parsed, `.txt`, `.html` and `.sql` files
+    /// are strings, `.bin` files are `ArrayBuffer`s. Stacks and errors name files relative to its directory.
+    pub main: PathBuf,
+    /// The text of the main module, such as a bundle (default: read from `main`).
+    pub source: Option<String>,
+    /// The properties of `env`.
+    pub bindings: Vec<(String, Binding)>,
+    /// The CPU and memory limits.
+    pub limits: Limits,
+    /// The receiver of console output, exceptions and exceeded limits. A [`LoadError`] is returned, not logged.
+    pub console: Console,
+}
+
+impl WorkerConfig {
+    /// Creates a configuration without bindings and with the default limits.
+    pub fn new(main: impl Into<PathBuf>, console: Console) -> Self {
+        WorkerConfig {
+            main: main.into(),
+            source: None,
+            bindings: Vec::new(),
+            limits: Limits::default(),
+            console,
+        }
+    }
+}
+
+/// A running Worker.
+pub struct LoadedWorker {
+    /// The entry point. The thread stops after the last reference is dropped and all work has finished.
+    pub handler: Arc<dyn Handler>,
+    /// The files that were read while loading, to watch for changes.
+    pub files: Vec<PathBuf>,
+}
+
+/// A position in a Worker's source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Location {
+    /// The module: `main` as it was given, or a path derived from it.
+    pub file: PathBuf,
+    /// The line, from 1.
+    pub line: u32,
+    /// The column, from 1.
+    pub column: u32,
+}
+
+/// The reason that a Worker could not be loaded. It is displayed as `file:line:column: message`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub struct LoadError {
+    /// The cause, such as `SyntaxError: expecting ';'`.
+    pub message: String,
+    /// The innermost position in the Worker's own code, if known.
+    pub location: Option<Location>,
+    /// The files that were read or looked for, to watch for a fix.
+    pub files: Vec<PathBuf>,
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(Location { file, line, column }) = &self.location {
+            write!(f, "{}:{line}:{column}: ", file.display())?;
+        }
+        f.write_str(&self.message)
+    }
+}
+
+/// Starts a Worker. Blocks until its top-level code has run, which [`Limits::cpu`] bounds.
+pub fn load(config: WorkerConfig) -> Result<LoadedWorker, LoadError> {
+    runtime::start(config)
+}

@@ -1,0 +1,47 @@
+// The fetch function.
+const { find, remove, toList, toText } = require("headers");
+const messages = require("messages");
+const { INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Response, isInMemory, resolveUrl } = messages;
+const { NativeSource, perform } = require("sources");
+const MAX_REDIRECTS = 20;
+const BODY_HEADERS = ["content-encoding", "content-language", "content-location", "content-type"];
+const CREDENTIALS = ["authorization", "cookie", "proxy-authorization"];
+
+const originOf = (url) => /^[^/]*\/\/[^/]*/.exec(url)?.[0];
+
+async function fetch(input, init = undefined) {
+  const request = messages.requestState(input, init), { signal } = request;
+  let { method, url, fields } = request, source = messages.take(request);
+  for (let redirects = 0; ; redirects++) {
+    url = url.split("#", 1)[0];
+    if (!url.startsWith("http://") && !url.startsWith("https://")) throw new TypeError(`Fetch API cannot load: ${url}`);
+    const send = (done) => native.fetch(method, url, toText(fields), messages.toNative(source), done);
+    const [status, reason, received, resource] = await perform(send, signal);
+    const hasBody = method !== "HEAD" && !NULL_BODY_STATUSES.includes(status);
+    const body = resource && new NativeSource(resource, signal);
+    const list = request.redirect === "follow" && REDIRECT_STATUSES.includes(status) ? toList(received) : [];
+    const index = find(list, "location", 0);
+    if (index < 0) {
+      return new Response(INTERNAL, {
+        status, statusText: reason || undefined, fields: received, isImmutable: true, url, isRedirected: redirects > 0,
+        source: hasBody ? body ?? "" : null,
+      });
+    }
+
+    body?.cancel();
+    if (redirects === MAX_REDIRECTS) throw new TypeError(`Too many redirects: ${request.url}`);
+    const next = resolveUrl(list[index + 1], url);
+    if (!next) throw new TypeError(`Invalid Location header; unable to follow redirect: ${list[index + 1]}`);
+    fields = toList(fields);
+    if (status === 303 ? method !== "HEAD" : status < 303 && method === "POST") {
+      [method, source] = ["GET", null];
+      for (const name of BODY_HEADERS) remove(fields, name, 0);
+    } else if (!isInMemory(source)) {
+      throw new TypeError("A request with a one-time-use body (it was initialized from a stream, not a buffer) encountered a redirect requiring the body to be retransmitted.");
+    }
+    if (originOf(next) !== originOf(url)) for (const name of CREDENTIALS) remove(fields, name, 0);
+    url = next;
+  }
+}
+
+return { fetch };

@@ -1,0 +1,112 @@
+// Calls the Worker's handler and returns its response to the host.
+const { report, tag } = require("core");
+const { toText } = require("headers");
+const { INTERNAL, Request, Response, stateOf, take, toNative } = require("messages");
+const { respond } = native;
+const listeners = [];
+// The AbortControllers of requests whose `signal` was read. Those of finished requests are removed in batches.
+const controllers = new Map();
+let handler, env, pruneAt = 64;
+
+function waitUntil(id, promise) {
+  id = native.addBackground(id, 1);
+  Promise.resolve(promise).catch(report).finally(() => native.addBackground(id, -1));
+}
+
+class ExecutionContext {
+  #call;
+
+  constructor(call) { this.#call = call; }
+  get props() { return this.#call.props ??= {}; }
+  waitUntil(promise) { waitUntil(this.#call.id, promise); }
+  passThroughOnException() { this.#call.passesThrough = true; }
+}
+tag(ExecutionContext);
+
+function signalOf(id) {
+  if (!controllers.has(id)) {
+    if (!native.isPending(id ?? 0)) return new AbortController().signal;
+    if (controllers.size >= pruneAt) {
+      for (const key of controllers.keys()) if (!native.isPending(key)) controllers.delete(key);
+      pruneAt = controllers.size * 2 + 64;
+    }
+    controllers.set(id, new AbortController());
+  }
+  return controllers.get(id).signal;
+}
+
+function disconnect(id) {
+  controllers.get(id)?.abort(new DOMException("The client has disconnected", "AbortError"));
+  controllers.delete(id);
+}
+
+function succeed(call, response) {
+  try {
+    if (!(response instanceof Response)) throw new TypeError("Incorrect type for Promise: the Promise did not resolve to 'Response'.");
+    const state = stateOf(response);
+    if (state.status === 0) throw new TypeError("The handler returned Response.error().");
+    const source = take(state);
+    respond(call.id, state.status, state.statusText ?? "", toText(state.fields), toNative(source), state.isEncoded === true);
+  } catch (error) {
+    fail(call, error);
+  }
+}
+
+function fail(call, error) {
+  report(error);
+  if (!call.passesThrough) return native.fail(call.id);
+  call.passesThrough = false;
+  settle(call, require("client").fetch(new Request(INTERNAL, call)));
+}
+
+function settle(call, promise) {
+  // Only the reactions refer to this, so the host notices when the promise is freed without having settled.
+  const watched = { call, watch: native.watch(call.id) };
+  promise.then((response) => succeed(watched.call, response), (error) => fail(watched.call, error));
+}
+
+function dispatch(id, method, url, fields, body) {
+  let source = method === "GET" || method === "HEAD" ? null : "";
+  if (body !== undefined) source = new (require("sources").NativeSource)(body);
+  const call = { id, method, url, fields, source, redirect: "manual", isImmutable: true };
+  let result;
+  try {
+    result = handler.fetch(new Request(INTERNAL, call), env, new ExecutionContext(call));
+  } catch (error) {
+    return fail(call, error);
+  }
+  if (result instanceof Response) succeed(call, result);
+  else settle(call, Promise.resolve(result));
+}
+
+function addEventListener(type, listener) {
+  if (type === "fetch") listeners.push(listener);
+}
+
+// The handler of the older service worker syntax. Without a response, the request continues to the origin.
+function dispatchEvent(request, _, context) {
+  let response;
+  const event = {
+    type: "fetch",
+    request,
+    respondWith(value) { response = Promise.resolve(value); },
+    waitUntil: (promise) => context.waitUntil(promise),
+    passThroughOnException: () => context.passThroughOnException(),
+  };
+  for (const listener of listeners) {
+    if (typeof listener === "function") listener(event);
+    else listener.handleEvent(event);
+    if (response) return response;
+  }
+  return require("client").fetch(request);
+}
+
+function setHandler(module, bindings) {
+  [handler, env] = [module.default, bindings];
+  if (typeof handler?.fetch === "function") return;
+  if (listeners.length === 0) throw new Error("the Worker has no fetch handler: expected `export default { fetch(request, env, ctx) { ... } }`");
+  handler = { fetch: dispatchEvent };
+  Object.assign(globalThis, env);
+}
+
+return { addEventListener, disconnect, dispatch, setHandler, signalOf, waitUntil };

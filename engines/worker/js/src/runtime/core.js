@@ -1,0 +1,52 @@
+// Helpers for all extensions, and the lazy globals.
+const { encode, decode } = native;
+const { defineProperty } = Object;
+const ignore = () => {};
+
+function toBytes(value) {
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+}
+
+function concat(chunks) {
+  const result = new Uint8Array(chunks.reduce((size, chunk) => size + chunk.length, 0));
+  let offset = 0;
+  for (const chunk of chunks) {
+    result.set(chunk, offset);
+    offset += chunk.length;
+  }
+  return result;
+}
+
+function report(error) {
+  native.report(`Uncaught ${require("console").describe(error)}`);
+}
+
+function markHandled(promise) {
+  promise.catch(ignore);
+  return promise;
+}
+
+function tag(...classes) {
+  for (const { name, prototype } of classes) {
+    defineProperty(prototype, Symbol.toStringTag, { value: name, configurable: true });
+  }
+}
+
+function defineGlobals(extension, names) {
+  for (const name of names) {
+    const set = (value) => defineProperty(globalThis, name, { value, writable: true, configurable: true })[name];
+    defineProperty(globalThis, name, { get: () => set(require(extension)[name]), set, configurable: true });
+  }
+}
+
+globalThis.self = globalThis;
+// QuickJS counts from the start of the machine instead of the Unix epoch.
+defineProperty(globalThis, "performance", { value: { now: performance.now, timeOrigin: Date.now() - performance.now() } });
+// Libraries select their Workers code by this value.
+const navigator = { userAgent: "Cloudflare-Workers" };
+
+return {
+  concat, decode, defineGlobals, encode, inspect: Symbol("inspect"), markHandled, navigator, report,
+  reportError: report, tag, toBytes,
+};

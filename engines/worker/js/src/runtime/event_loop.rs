@@ -1,0 +1,275 @@
+//! Runs the requests, timers and futures of one isolate.
+
+use std::{
+    cell::RefCell,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::{Duration, Instant},
+};
+
+use qd_worker_model::{HandlerError, LogKind, LogLevel};
+use rquickjs::{Ctx, Error, Function, Persistent, Value, qjs};
+
+use super::{
+    console,
+    extension::describe,
+    inbox::{Inbox, Job},
+    limits,
+    scope::{self, STATE, Scope, Trigger},
+};
+
+/// The time after a response for which `waitUntil` may continue.
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time after which a batch of requests ends, so that its responses are sent and timers run.
+const BATCH_TIME: Duration = Duration::from_micros(500);
+const MAX_IN_FLIGHT: usize = 10_000;
+
+/// A turn's outcome. An error is an exceeded limit, after which the isolate must not run again.
+type Outcome = Result<(), HandlerError>;
+type Saved = Persistent<Value<'static>>;
+
+thread_local! {
+    /// The rejected promises of this turn that have no handler yet, with their reasons.
+    static REJECTIONS: RefCell<Vec<(Saved, Saved)>> = const { RefCell::new(Vec::new()) };
+}
+
+pub(super) fn track_rejection<'js>(ctx: Ctx<'js>, promise: Value<'js>, reason: Value<'js>, is_handled: bool) {
+    let promise = Persistent::save(&ctx, promise);
+    REJECTIONS.with_borrow_mut(|list| {
+        if !is_handled {
+            list.push((promise, Persistent::save(&ctx, reason)));
+        } else if let Some(index) = list.iter().rposition(|entry| entry.0 == promise) {
+            list.swap_remove(index);
+        }
+    });
+}
+
+/// Returns the thrown value that an error stands for.
+pub(super) fn thrown<'js>(ctx: &Ctx<'js>, error: Error) -> Value<'js> {
+    if !error.is_exception() {
+        rquickjs::Exception::throw_message(ctx, &error.to_string());
+    }
+    ctx.catch()
+}
+
+fn report<'js>(ctx: &Ctx<'js>, prefix: &str, value: Value<'js>) {
+    if !limits::is_over_limit() {
+        console::log(
+            LogLevel::Error,
+            LogKind::Exception,
+            format!("{prefix} {}", describe(ctx, value)),
+        );
+    }
+}
+
+/// Runs one promise job, if there is one. `Ctx::drain_jobs` would not stop at an overrun that a script has caught.
+#[allow(unsafe_code)]
+fn run_job<'js>(ctx: &Ctx<'js>) -> Option<Result<(), Value<'js>>> {
+    let mut job_context = std::ptr::null_mut();
+    // SAFETY: `ctx` proves that the runtime is alive and locked by this thread, and it is the only context.
+    match unsafe { qjs::JS_ExecutePendingJob(qjs::JS_GetRuntime(ctx.as_raw().as_ptr()), &raw mut job_context) } {
+        0 => None,
+        1 => Some(Ok(())),
+        _ => Some(Err(ctx.catch())),
+    }
+}
+
+/// Runs promise jobs until there are none or a limit is exceeded.
+pub(super) fn run_jobs(ctx: &Ctx<'_>) {
+    while limits::overrun().is_none()
+        && let Some(result) = run_job(ctx)
+    {
+        result.unwrap_or_else(|thrown| report(ctx, "Uncaught", thrown));
+    }
+}
+
+pub(super) fn discard_jobs(ctx: &Ctx<'_>) {
+    while run_job(ctx).is_some() {}
+}
+
+pub(super) fn report_rejections(ctx: &Ctx<'_>) {
+    for reason in REJECTIONS
+        .take()
+        .into_iter()
+        .filter_map(|(_, reason)| reason.restore(ctx).ok())
+    {
+        report(ctx, "Uncaught (in promise)", reason);
+    }
+}
+
+/// Fails the remaining requests and releases every value of the isolate.
+pub(super) fn clear() {
+    drop(REJECTIONS.take());
+    STATE.with_borrow_mut(|state| {
+        while let Some(&id) = state.scopes.keys().next() {
+            state.remove_scope(id);
+        }
+        state.current = 0;
+    });
+    scope::flush();
+}
+
+pub(super) struct EventLoop<'js> {
+    pub(super) ctx: Ctx<'js>,
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) cpu_limit: Duration,
+    /// `dispatch(id, method, url, headers, body)` starts a request.
+    pub(super) dispatch: Function<'js>,
+    /// `disconnect(id)` aborts its signal.
+    pub(super) disconnect: Function<'js>,
+}
+
+impl EventLoop<'_> {
+    /// Runs until the handler is dropped and all work is done, or until a limit is exceeded.
+    pub(super) fn run(&self) -> Outcome {
+        let waker = self.inbox.waker(0);
+        loop {
+            for id in self.inbox.take_woken() {
+                self.poll(id)?;
+            }
+            let now = Instant::now();
+            while let Some((_, id)) = STATE.with_borrow(|state| state.timers.first().copied().filter(|t| t.0 <= now)) {
+                if let Some(timer) = STATE.with_borrow_mut(|state| state.remove_operation(id)) {
+                    self.turn(timer.owner, || timer.callback.restore(&self.ctx)?.call(()))?;
+                }
+            }
+            while let Some(job) = self.inbox.pop() {
+                self.start(job)?;
+                if now.elapsed() > BATCH_TIME {
+                    break;
+                }
+            }
+            self.check_clients(&waker)?;
+            let expiry = STATE.with_borrow_mut(|state| sweep(state, now));
+            scope::flush();
+            let (timer, is_idle) =
+                STATE.with_borrow(|state| (state.timers.first().map(|t| t.0), state.scopes.is_empty()));
+            if !self.inbox.wait(
+                [timer, expiry, console::flush(now)].into_iter().flatten().min(),
+                is_idle,
+            ) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Calls JavaScript and runs the resulting jobs on behalf of a request.
+    fn turn(&self, id: u64, call: impl FnOnce() -> rquickjs::Result<()>) -> Outcome {
+        let used = STATE.with_borrow_mut(|state| {
+            state.current = id;
+            state.scopes.get(&id).map_or(Duration::ZERO, |scope| scope.cpu)
+        });
+        limits::start_turn(self.cpu_limit.saturating_sub(used));
+        if let Err(error) = call() {
+            report(&self.ctx, "Uncaught", thrown(&self.ctx, error));
+        }
+        run_jobs(&self.ctx);
+        report_rejections(&self.ctx);
+        let used = used + limits::measure_turn();
+        STATE.with_borrow_mut(|state| state.scopes.get_mut(&id).map(|scope| scope.cpu = used));
+        limits::overrun().map_or(Ok(()), Err)
+    }
+
+    fn start(
+        &self,
+        Job {
+            request,
+            outbound,
+            reply,
+        }: Job,
+    ) -> Outcome {
+        let id = STATE.with_borrow_mut(|state| {
+            if reply.is_canceled() || state.scopes.len() >= MAX_IN_FLIGHT {
+                return None;
+            }
+            state.last_id += 1;
+            state.scopes.insert(state.last_id, Scope::new(reply, outbound));
+            Some(state.last_id)
+        });
+        id.map_or(Ok(()), |id| {
+            self.turn(id, || crate::fetch::dispatch(&self.dispatch, id, request))
+        })
+    }
+
+    fn poll(&self, id: u64) -> Outcome {
+        let ready = STATE.with_borrow_mut(|state| {
+            let Trigger::Future(future, waker) = &mut state.operations.get_mut(&id)?.trigger else {
+                return None;
+            };
+            let Poll::Ready(completion) = future.as_mut().poll(&mut Context::from_waker(waker)) else {
+                return None;
+            };
+            Some((state.remove_operation(id)?, completion))
+        });
+        let Some((operation, completion)) = ready else {
+            return Ok(());
+        };
+        self.turn(operation.owner, || {
+            let callback = operation.callback.restore(&self.ctx)?;
+            match completion(&self.ctx) {
+                Ok(value) => callback.call((true, value)),
+                Err(error) => callback.call((false, thrown(&self.ctx, error))),
+            }
+        })
+    }
+
+    /// Notifies the requests whose clients are gone.
+    fn check_clients(&self, waker: &Waker) -> Outcome {
+        let mut cx = Context::from_waker(waker);
+        let mut is_gone = |scope: &mut Scope| scope.reply.take_if(|reply| reply.poll_canceled(&mut cx).is_ready());
+        let gone: Vec<u64> = STATE.with_borrow_mut(|state| {
+            state
+                .scopes
+                .iter_mut()
+                .filter_map(|(&id, scope)| is_gone(scope).map(|_| id))
+                .collect()
+        });
+        gone.into_iter()
+            .try_for_each(|id| self.turn(id, || self.disconnect.call((id,))))
+    }
+}
+
+/// Removes the scopes that have finished, expired or can never continue. Returns the next expiry.
+fn sweep(state: &mut scope::State, now: Instant) -> Option<Instant> {
+    // A request without operations may wait for a promise that another one settles, even a finished one.
+    let is_abandoned =
+        |scope: &Scope| scope.reply.is_some() && scope.watch.as_ref().is_some_and(|w| w.strong_count() == 0);
+    let is_shared = state
+        .scopes
+        .values()
+        .any(|s| s.has_client() && s.operations.is_empty() && !is_abandoned(s));
+    let is_wanted = |scope: &Scope| scope.has_client() || scope.background > 0 || is_shared;
+    let is_expired = |scope: &Scope| !scope.has_client() && scope.expires.is_some_and(|expiry| expiry <= now);
+    let is_running = |scope: &Scope| !scope.operations.is_empty() && is_wanted(scope) && !is_expired(scope);
+    let can_progress = state.scopes.values().any(is_running);
+
+    let mut ended = Vec::new();
+    let mut next_expiry: Option<Instant> = None;
+    for (&id, scope) in &mut state.scopes {
+        let is_needed = scope.has_client() || scope.background > 0;
+        let can_wait = is_needed && can_progress && !is_abandoned(scope) && !is_expired(scope);
+        if !is_running(scope) && !can_wait {
+            let problem = if scope.reply.is_some() {
+                Some("the Worker will never generate a response: it waits for a promise that cannot settle")
+            } else if !scope.streams.is_empty() {
+                Some("the Worker will never finish a body: its stream waits for a promise that cannot settle")
+            } else {
+                is_needed.then_some("waitUntil() tasks were cancelled: they cannot finish within 30 s of the response")
+            };
+            ended.push((id, problem));
+        } else if !scope.has_client() {
+            let expiry = *scope.expires.get_or_insert(now + BACKGROUND_TIMEOUT);
+            next_expiry = Some(next_expiry.map_or(expiry, |next| next.min(expiry)));
+        }
+    }
+    for (id, problem) in ended {
+        if let Some(problem) = problem {
+            console::log(LogLevel::Error, LogKind::Exception, problem.into());
+            state.settle(id, Err(HandlerError::Exception));
+            // Finished scopes may have been kept only for this one, so sweep again.
+            next_expiry = Some(now);
+        }
+        state.remove_scope(id);
+    }
+    next_expiry
+}

@@ -1,0 +1,138 @@
+//! The queue between a Worker's callers and its thread.
+
+use std::{
+    collections::VecDeque,
+    future::{poll_fn, ready},
+    mem,
+    sync::Arc,
+    task::{Poll, Wake, Waker},
+    time::Instant,
+};
+
+use futures::{FutureExt, channel::oneshot, future::BoxFuture};
+use parking_lot::{Condvar, Mutex};
+use qd_worker_model::{Handler, HandlerError, Outbound, Request, Response};
+
+const MAX_QUEUED: usize = 8192;
+
+/// The sender of a request's result. Dropping it reports [`HandlerError::Unavailable`].
+pub(super) type Reply = oneshot::Sender<Result<Response, HandlerError>>;
+
+pub(super) struct Job {
+    pub(super) request: Request,
+    pub(super) outbound: Arc<dyn Outbound>,
+    pub(super) reply: Reply,
+}
+
+#[derive(Default)]
+struct Queues {
+    jobs: VecDeque<Job>,
+    /// The IDs of operations whose futures can make progress.
+    woken: Vec<u64>,
+    is_closed: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    queues: Mutex<Queues>,
+    changed: Condvar,
+}
+
+impl Inbox {
+    pub(super) fn pop(&self) -> Option<Job> {
+        self.queues.lock().jobs.pop_front()
+    }
+
+    pub(super) fn take_woken(&self) -> Vec<u64> {
+        mem::take(&mut self.queues.lock().woken)
+    }
+
+    /// Waits for work or the deadline. Returns false instead if the Worker is idle and no request can arrive.
+    pub(super) fn wait(&self, deadline: Option<Instant>, is_idle: bool) -> bool {
+        let mut queues = self.queues.lock();
+        if queues.jobs.is_empty() && queues.woken.is_empty() {
+            match deadline {
+                _ if is_idle && queues.is_closed => return false,
+                Some(deadline) => drop(self.changed.wait_until(&mut queues, deadline)),
+                None => self.changed.wait(&mut queues),
+            }
+        }
+        true
+    }
+
+    /// Waits for a request. Returns false if none can arrive.
+    pub(super) fn wait_for_job(&self) -> bool {
+        let mut queues = self.queues.lock();
+        self.changed
+            .wait_while(&mut queues, |queues| queues.jobs.is_empty() && !queues.is_closed);
+        !queues.jobs.is_empty()
+    }
+
+    /// Refuses further requests.
+    pub(super) fn close(&self) {
+        self.queues.lock().is_closed = true;
+        self.changed.notify_one();
+    }
+
+    pub(super) fn waker(self: &Arc<Self>, operation: u64) -> Waker {
+        Arc::new(OperationWaker(self.clone(), operation)).into()
+    }
+}
+
+struct OperationWaker(Arc<Inbox>, u64);
+
+impl Wake for OperationWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.queues.lock().woken.push(self.1);
+        self.0.changed.notify_one();
+    }
+}
+
+/// Wakes the Worker's thread when it is dropped.
+struct NotifyGuard(Arc<Inbox>);
+
+impl Drop for NotifyGuard {
+    fn drop(&mut self) {
+        self.0.changed.notify_one();
+    }
+}
+
+pub(super) struct JsHandler(pub(super) Arc<Inbox>);
+
+impl Handler for JsHandler {
+    fn fetch(
+        &self,
+        request: Request,
+        outbound: Arc<dyn Outbound>,
+    ) -> BoxFuture<'static, Result<Response, HandlerError>> {
+        let (reply, mut result) = oneshot::channel();
+        let mut queues = self.0.queues.lock();
+        if queues.is_closed || queues.jobs.len() >= MAX_QUEUED {
+            return ready(Err(HandlerError::Unavailable)).boxed();
+        }
+        queues.jobs.push_back(Job {
+            request,
+            outbound,
+            reply,
+        });
+        let (mut notify, mut has_yielded) = (Some(NotifyGuard(self.0.clone())), false);
+        poll_fn(move |cx| {
+            // Yielding once lets the caller's other tasks queue their requests, so one wake-up serves them all.
+            if !mem::replace(&mut has_yielded, true) {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            notify.take();
+            result
+                .poll_unpin(cx)
+                .map(|result| result.unwrap_or(Err(HandlerError::Unavailable)))
+        })
+        .boxed()
+    }
+}
+
+impl Drop for JsHandler {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}

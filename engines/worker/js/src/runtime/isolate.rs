@@ -1,0 +1,177 @@
+//! The Worker's thread, which creates its isolate and replaces it after an overrun.
+
+use std::{
+    cell::RefCell,
+    mem,
+    panic::{AssertUnwindSafe, catch_unwind},
+    rc::Rc,
+    sync::{Arc, mpsc},
+    thread,
+};
+
+use qd_worker_model::{HandlerError, Limits, LogKind, LogLevel};
+use rquickjs::{Context, Ctx, Exception, Function, Runtime};
+
+use super::{
+    console,
+    event_loop::{self, EventLoop},
+    extension::{self, describe, require},
+    inbox::{Inbox, JsHandler},
+    limits::{self, Heap},
+    modules::{ModuleLoader, Sources},
+    scope::{self, STATE},
+};
+use crate::{LoadError, LoadedWorker, WorkerConfig};
+
+/// The stack that JavaScript may use before it gets a `RangeError`.
+const JS_STACK_BYTES: usize = 4 << 20;
+/// The thread's stack, with room for native functions that are called at the limit.
+const THREAD_STACK_BYTES: usize = 2 * JS_STACK_BYTES;
+
+pub(crate) fn start(config: WorkerConfig) -> Result<LoadedWorker, LoadError> {
+    let inbox = Arc::new(Inbox::default());
+    let handler = Arc::new(JsHandler(inbox.clone()));
+    let (loaded, result) = mpsc::channel();
+    let failure = |message| LoadError {
+        message,
+        location: None,
+        files: Vec::new(),
+    };
+    let thread = thread::Builder::new()
+        .name("qd-worker-js".into())
+        .stack_size(THREAD_STACK_BYTES);
+    thread
+        .spawn(move || serve(config, &inbox, loaded))
+        .map_err(|error| failure(format!("cannot start the Worker's thread: {error}")))?;
+    let files = result
+        .recv()
+        .map_err(|_| failure("the Worker's thread stopped".into()))??;
+    Ok(LoadedWorker { handler, files })
+}
+
+fn serve(
+    mut config: WorkerConfig,
+    inbox: &Arc<Inbox>,
+    loaded: mpsc::Sender<Result<Vec<std::path::PathBuf>, LoadError>>,
+) {
+    console::install(config.console.clone());
+    STATE.with_borrow_mut(|state| state.inbox = inbox.clone());
+    let sources = Rc::new(RefCell::new(Sources::new(&config.main, config.source.take())));
+    let mut loaded = Some(loaded);
+    loop {
+        let result = with_context(config.limits, &sources, |ctx| {
+            let event_loop = evaluate(ctx, &config, inbox, &sources)?;
+            if let Some(loaded) = loaded.take() {
+                let _ = loaded.send(Ok(sources.borrow_mut().finish_loading()));
+            }
+            if let Err(overrun) = event_loop.run() {
+                let message = format!("{}; the isolate restarts", overrun_message(overrun, config.limits));
+                console::log(LogLevel::Error, LogKind::Limit, message);
+                STATE.with_borrow_mut(|state| state.settle(state.current, Err(overrun)));
+            }
+            Ok(())
+        });
+        if let Err(text) = result {
+            let error = sources.borrow_mut().error(&text);
+            if let Some(loaded) = loaded.take() {
+                let _ = loaded.send(Err(error));
+                break;
+            }
+            console::log(
+                LogLevel::Error,
+                LogKind::Load,
+                format!("cannot restart the Worker: {error}"),
+            );
+            while inbox.pop().is_some() {}
+        }
+        if !inbox.wait_for_job() {
+            break;
+        }
+    }
+    console::close();
+}
+
+fn overrun_message(overrun: HandlerError, limits: Limits) -> String {
+    match overrun {
+        HandlerError::CpuLimit => format!("{overrun} of {} ms", limits.cpu.as_millis()),
+        _ => format!("{overrun} of {} MiB", limits.memory as f64 / f64::from(1 << 20)),
+    }
+}
+
+/// Runs `work` in a new isolate and destroys it. An error is a message, possibly followed by a stack.
+#[allow(unsafe_code)]
+fn with_context(
+    limits: Limits,
+    sources: &Rc<RefCell<Sources>>,
+    work: impl for<'js> FnOnce(Ctx<'js>) -> Result<(), String>,
+) -> Result<(), String> {
+    limits::reset();
+    let failure = |error| format!("cannot create an isolate: {error}");
+    let runtime = Runtime::new_with_alloc(Heap).map_err(failure)?;
+    let context = Context::full(&runtime).map_err(failure)?;
+    runtime.set_max_stack_size(JS_STACK_BYTES);
+    runtime.set_loader(ModuleLoader(sources.clone()), ModuleLoader(sources.clone()));
+    runtime.set_host_promise_rejection_tracker(Some(Box::new(event_loop::track_rejection)));
+    runtime.set_interrupt_handler(Some(Box::new(|| {
+        // A long turn must not delay the responses that are ready.
+        scope::flush();
+        limits::is_over_limit()
+    })));
+    limits::set_memory_limit(limits.memory);
+    let result = catch_unwind(AssertUnwindSafe(|| context.with(work)));
+
+    limits::reset();
+    event_loop::clear();
+    // Pending jobs keep everything alive. Without a stack they fail before they run any code.
+    runtime.set_host_promise_rejection_tracker(None);
+    runtime.set_max_stack_size(1);
+    context.with(|ctx| event_loop::discard_jobs(&ctx));
+    extension::clear();
+    drop(context);
+    runtime.run_gc();
+    // QuickJS aborts the process if it is freed while an object is alive, as one can be after an interruption.
+    let usage = runtime.memory_usage();
+    if usage.obj_count + usage.js_func_count + usage.shape_count > 0 {
+        mem::forget(runtime);
+        // SAFETY: the runtime is forgotten, and the thread-local holders of its values were cleared above.
+        unsafe { Heap::free_all() };
+    }
+    result.unwrap_or_else(|_| Err("internal error in the JavaScript runtime".into()))
+}
+
+/// Runs the Worker's top-level code.
+fn evaluate<'js>(
+    ctx: Ctx<'js>,
+    config: &WorkerConfig,
+    inbox: &Arc<Inbox>,
+    sources: &RefCell<Sources>,
+) -> Result<EventLoop<'js>, String> {
+    let run = || {
+        extension::install(&ctx)?;
+        let server = require(&ctx, "server")?;
+        let env = crate::bindings::create_env(&ctx, &config.bindings)?;
+        limits::start_turn(config.limits.cpu);
+        let (module, promise) = Sources::declare_main(sources, &ctx)?.eval()?;
+        event_loop::run_jobs(&ctx);
+        let unsettled = || Exception::throw_message(&ctx, "top-level await can never finish");
+        promise.result::<()>().ok_or_else(unsettled)??;
+        server
+            .get::<_, Function<'js>>("setHandler")?
+            .call::<_, ()>((module.namespace()?, env))?;
+        event_loop::report_rejections(&ctx);
+        let (dispatch, disconnect) = (server.get("dispatch")?, server.get("disconnect")?);
+        Ok(EventLoop {
+            ctx: ctx.clone(),
+            inbox: inbox.clone(),
+            cpu_limit: config.limits.cpu,
+            dispatch,
+            disconnect,
+        })
+    };
+    let result = run().map_err(|error| event_loop::thrown(&ctx, error));
+    limits::measure_turn();
+    match limits::overrun() {
+        Some(overrun) => Err(format!("{} while loading", overrun_message(overrun, config.limits))),
+        None => result.map_err(|thrown| describe(&ctx, thrown)),
+    }
+}

@@ -1,0 +1,213 @@
+//! CPU and memory accounting for this thread's isolate. An overrun is recorded here, where no script can clear it.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashSet,
+    ptr::null_mut,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use qd_worker_model::HandlerError;
+use rquickjs::allocator::{Allocator, RustAllocator};
+use rustix::time::{ClockId, clock_gettime};
+
+/// Reading the CPU clock is a system call, so a shorter turn is charged its elapsed time instead.
+const CLOCK_INTERVAL: Duration = Duration::from_micros(250);
+/// QuickJS takes its small objects from blocks of this size. It handles their failure less reliably than that of
+/// strings and arrays, so they may exceed the limit by [`GRACE_BYTES`] while the script is being interrupted.
+const SMALL_BLOCK: usize = 4096;
+const GRACE_BYTES: usize = 8 << 20;
+/// Allocations from this size also check the CPU limit, because they indicate a slow built-in function.
+const LARGE_BLOCK: usize = 64 << 10;
+
+#[derive(Clone, Copy)]
+struct Turn {
+    start: Instant,
+    budget: Duration,
+    /// The thread's CPU time at `sampled`, which is at most [`CLOCK_INTERVAL`] before `start`.
+    cpu: Duration,
+    sampled: Instant,
+}
+
+thread_local! {
+    static OVERRUN: Cell<Option<HandlerError>> = const { Cell::new(None) };
+    static TURN: Cell<Option<Turn>> = const { Cell::new(None) };
+    static MEMORY_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
+    static HEAP_BYTES: Cell<usize> = const { Cell::new(0) };
+    static NATIVE_BYTES: RefCell<Arc<AtomicUsize>> = RefCell::default();
+    static BLOCKS: RefCell<HashSet<*mut u8>> = RefCell::default();
+}
+
+/// Clears the overrun and the reservations of the previous isolate.
+pub(super) fn reset() {
+    OVERRUN.set(None);
+    MEMORY_LIMIT.set(usize::MAX);
+    NATIVE_BYTES.take();
+    start_turn(Duration::MAX);
+}
+
+pub(super) fn set_memory_limit(bytes: usize) {
+    MEMORY_LIMIT.set(bytes);
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+/// Starts measuring one entry into JavaScript, which may take `budget`.
+pub(super) fn start_turn(budget: Duration) {
+    let start = Instant::now();
+    TURN.set(Some(match TURN.get() {
+        Some(last) if start - last.sampled < CLOCK_INTERVAL => Turn { start, budget, ..last },
+        _ => Turn {
+            start,
+            budget,
+            cpu: cpu_time(),
+            sampled: start,
+        },
+    }));
+}
+
+/// Returns the CPU time of the current turn so far, and records an overrun.
+pub(super) fn measure_turn() -> Duration {
+    let Some(turn) = TURN.get() else { return Duration::ZERO };
+    let mut used = turn.start.elapsed();
+    if used > CLOCK_INTERVAL {
+        used = used.min(cpu_time().saturating_sub(turn.cpu));
+    }
+    if used > turn.budget {
+        OVERRUN.set(overrun().or(Some(HandlerError::CpuLimit)));
+    }
+    used
+}
+
+/// Returns the first limit that was found to be exceeded.
+pub(super) fn overrun() -> Option<HandlerError> {
+    OVERRUN.get()
+}
+
+/// Checks both limits. After it returns true, the isolate is discarded whatever the script does.
+pub(crate) fn is_over_limit() -> bool {
+    measure_turn();
+    overrun().is_some()
+}
+
+/// Returns by how many bytes an allocation would exceed the limit, and records the overrun.
+fn excess(size: usize) -> usize {
+    let used = HEAP_BYTES.get() + NATIVE_BYTES.with_borrow(|bytes| bytes.load(Relaxed));
+    let excess = used.saturating_add(size).saturating_sub(MEMORY_LIMIT.get());
+    if excess > 0 {
+        OVERRUN.set(overrun().or(Some(HandlerError::MemoryLimit)));
+    }
+    excess
+}
+
+/// Native memory that counts towards the isolate's limit until this is dropped, on any thread.
+pub(crate) struct Reservation(Arc<AtomicUsize>, usize);
+
+impl Reservation {
+    pub(crate) fn new(size: usize) -> Self {
+        excess(size);
+        let counter = NATIVE_BYTES.with_borrow(Arc::clone);
+        counter.fetch_add(size, Relaxed);
+        Reservation(counter, size)
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+/// The allocator of this thread's isolate.
+pub(super) struct Heap;
+
+#[allow(unsafe_code)]
+impl Heap {
+    fn admits(size: usize, growth: usize) -> bool {
+        let grace = if size <= SMALL_BLOCK { GRACE_BYTES } else { 0 };
+        excess(growth) <= grace && !(size >= LARGE_BLOCK && is_over_limit())
+    }
+
+    /// Records a block that [`RustAllocator`] has just returned.
+    fn track(block: *mut u8) -> *mut u8 {
+        if !block.is_null() {
+            // SAFETY: the block is a live allocation of `RustAllocator`.
+            HEAP_BYTES.set(HEAP_BYTES.get() + unsafe { RustAllocator::usable_size(block) });
+            BLOCKS.with_borrow_mut(|blocks| blocks.insert(block));
+        }
+        block
+    }
+
+    fn untrack(block: *mut u8) {
+        if BLOCKS.with_borrow_mut(|blocks| blocks.remove(&block)) {
+            // SAFETY: every tracked block is a live allocation of `RustAllocator`.
+            HEAP_BYTES.set(HEAP_BYTES.get() - unsafe { RustAllocator::usable_size(block) });
+        }
+    }
+
+    /// Frees every block.
+    ///
+    /// # Safety
+    /// Nothing may use the runtime or any of its values afterwards, not even to drop them.
+    pub(super) unsafe fn free_all() {
+        HEAP_BYTES.set(0);
+        for block in BLOCKS.take() {
+            // SAFETY: the block is live, and the caller guarantees that it is no longer used.
+            unsafe { RustAllocator.dealloc(block) };
+        }
+    }
+}
+
+// SAFETY: every block comes from `RustAllocator` and returns to it; this only counts and refuses allocations.
+#[allow(unsafe_code)]
+unsafe impl Allocator for Heap {
+    fn alloc(&mut self, size: usize) -> *mut u8 {
+        if Heap::admits(size, size) {
+            Heap::track(RustAllocator.alloc(size))
+        } else {
+            null_mut()
+        }
+    }
+
+    fn calloc(&mut self, count: usize, size: usize) -> *mut u8 {
+        let size = count.saturating_mul(size);
+        if Heap::admits(size, size) {
+            Heap::track(RustAllocator.calloc(1, size))
+        } else {
+            null_mut()
+        }
+    }
+
+    unsafe fn dealloc(&mut self, block: *mut u8) {
+        Heap::untrack(block);
+        // SAFETY: the caller passes a live block of this allocator.
+        unsafe { RustAllocator.dealloc(block) }
+    }
+
+    unsafe fn realloc(&mut self, block: *mut u8, size: usize) -> *mut u8 {
+        if block.is_null() {
+            return self.alloc(size);
+        }
+        // SAFETY: the caller passes a live block of this allocator.
+        let growth = size.saturating_sub(unsafe { RustAllocator::usable_size(block) });
+        if growth > 0 && !Heap::admits(size, growth) {
+            return null_mut();
+        }
+        Heap::untrack(block);
+        // SAFETY: as above. The old block stays valid if this fails.
+        let moved = unsafe { RustAllocator.realloc(block, size) };
+        Heap::track(if moved.is_null() { block } else { moved });
+        moved
+    }
+
+    unsafe fn usable_size(block: *mut u8) -> usize {
+        // SAFETY: the caller passes a live block of this allocator.
+        unsafe { RustAllocator::usable_size(block) }
+    }
+}

@@ -1,0 +1,214 @@
+//! Finds and reads a Worker's modules. They are read once, so a restart runs the same code.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    rc::Rc,
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use rquickjs::{
+    Ctx, Exception, Module, Result,
+    loader::{ImportAttributes, Loader, Resolver},
+};
+
+use crate::{LoadError, Location};
+
+const MAX_MODULE_BYTES: u64 = 64 << 20;
+
+pub(super) struct Sources {
+    directory: PathBuf,
+    main: String,
+    /// JavaScript by module name, which is a path relative to `directory`.
+    modules: BTreeMap<String, String>,
+    files: BTreeSet<PathBuf>,
+    /// The position of the latest import that failed, and its error.
+    failed_import: Option<(Location, String)>,
+    is_running: bool,
+}
+
+impl Sources {
+    pub(super) fn new(main: &Path, source: Option<String>) -> Self {
+        let name = main.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        Sources {
+            directory: main.parent().unwrap_or(main).to_owned(),
+            modules: source.map(|source| (name.clone(), source)).into_iter().collect(),
+            main: name,
+            files: BTreeSet::new(),
+            failed_import: None,
+            is_running: false,
+        }
+    }
+
+    pub(super) fn declare_main<'js>(this: &RefCell<Self>, ctx: &Ctx<'js>) -> Result<Module<'js>> {
+        let name = this.borrow().main.clone();
+        let read = this.borrow_mut().read(&name);
+        read.map_err(|error| Exception::throw_message(ctx, &format!("cannot read {name}: {error}")))?;
+        Self::declare(this, ctx, &name)
+    }
+
+    fn declare<'js>(this: &RefCell<Self>, ctx: &Ctx<'js>, name: &str) -> Result<Module<'js>> {
+        // Compiling resolves the module's imports, which borrows `this` again.
+        let source = this.borrow().modules.get(name).cloned().unwrap_or_default();
+        Module::declare(ctx.clone(), name, source)
+    }
+
+    /// Returns the files that were read. Later imports cannot leave the main module's directory.
+    pub(super) fn finish_loading(&mut self) -> Vec<PathBuf> {
+        self.is_running = true;
+        self.files.iter().cloned().collect()
+    }
+
+    /// Splits an exception's description into its message and its innermost position in a module.
+    pub(super) fn error(&mut self, text: &str) -> LoadError {
+        let (message, stack) = text.split_once("\n    at ").unwrap_or((text, ""));
+        let frame = |frame: &str| {
+            let (rest, column) = frame.trim_end_matches(')').rsplit_once(':')?;
+            let (rest, line) = rest.rsplit_once(':')?;
+            let name = self
+                .modules
+                .keys()
+                .find(|name| rest == *name || rest.ends_with(&format!("({name}")))?;
+            Some(Location {
+                file: self.directory.join(name),
+                line: line.parse().ok()?,
+                column: column.parse().ok()?,
+            })
+        };
+        let location = match &self.failed_import {
+            Some((location, error)) if message.ends_with(error) => Some(location.clone()),
+            _ => stack.split("\n    at ").find_map(frame),
+        };
+        let message = message.strip_prefix("Error: ").unwrap_or(message).to_owned();
+        LoadError {
+            message,
+            location,
+            files: self.files.iter().cloned().collect(),
+        }
+    }
+
+    fn read(&mut self, name: &str) -> io::Result<()> {
+        if self.modules.contains_key(name) {
+            return Ok(());
+        }
+        let path = self.directory.join(name);
+        if !self.is_running {
+            self.files.insert(path.clone());
+        }
+        let metadata = fs::metadata(&path)?;
+        if !metadata.is_file() {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "not a file"));
+        } else if metadata.len() > MAX_MODULE_BYTES {
+            return Err(io::Error::other("larger than 64 MiB"));
+        }
+        let quoted = |text: &str| serde_json::Value::from(text).to_string();
+        let source = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("wasm") => {
+                return Err(io::Error::other(
+                    "WebAssembly modules are unsupported in JavaScript Workers",
+                ));
+            }
+            Some("ts" | "mts" | "tsx" | "jsx") => return Err(io::Error::other("TypeScript and JSX need esbuild")),
+            Some("txt" | "html" | "sql") => format!("export default {}", quoted(&fs::read_to_string(&path)?)),
+            Some("bin") => {
+                format!(
+                    "export default Uint8Array.fromBase64('{}').buffer",
+                    BASE64_STANDARD.encode(fs::read(&path)?)
+                )
+            }
+            Some("json") => {
+                let text = fs::read_to_string(&path)?;
+                let text = text.trim_start_matches('\u{feff}');
+                serde_json::from_str::<serde::de::IgnoredAny>(text)?;
+                format!("export default JSON.parse({})", quoted(text))
+            }
+            _ => fs::read_to_string(&path)?,
+        };
+        self.modules.insert(name.to_owned(), source);
+        Ok(())
+    }
+
+    /// Reads the module that `importer` calls `specifier`, and returns its name.
+    fn resolve(&mut self, importer: &str, specifier: &str) -> io::Result<String> {
+        if let Some((scheme, _)) = specifier.split_once(':') {
+            return Err(io::Error::other(format!("`{scheme}:` modules are unsupported")));
+        } else if !specifier.starts_with("./") && !specifier.starts_with("../") {
+            return Err(io::Error::other(
+                "only relative imports work without bundling; packages need esbuild",
+            ));
+        }
+        let mut parts: Vec<&str> = importer.split('/').collect();
+        parts.pop();
+        for part in specifier.split('/') {
+            match part {
+                "" | "." => {}
+                ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
+                _ => parts.push(part),
+            }
+        }
+        let name = if parts.is_empty() {
+            "index".into()
+        } else {
+            parts.join("/")
+        };
+        if self.is_running && name.starts_with("..") && !self.modules.contains_key(&name) {
+            return Err(io::Error::other(
+                "a request cannot import files outside the main module's directory",
+            ));
+        }
+        for name in ["", ".js", ".mjs", "/index.js"].map(|suffix| format!("{name}{suffix}")) {
+            match self.read(&name) {
+                Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
+                result => return result.map(|()| name),
+            }
+        }
+        Err(io::Error::other("file not found"))
+    }
+
+    /// Returns the position of the quoted specifier, which QuickJS does not report.
+    fn find_import(&self, importer: &str, specifier: &str) -> Option<Location> {
+        let source = self.modules.get(importer)?;
+        let offset = ['"', '\'']
+            .iter()
+            .filter_map(|quote| source.find(&format!("{quote}{specifier}{quote}")))
+            .min()?;
+        let before = &source[..offset];
+        let (line, column) = (
+            before.split('\n').count(),
+            before.rsplit('\n').next()?.chars().count() + 1,
+        );
+        Some(Location {
+            file: self.directory.join(importer),
+            line: line as u32,
+            column: column as u32,
+        })
+    }
+}
+
+pub(super) struct ModuleLoader(pub(super) Rc<RefCell<Sources>>);
+
+impl Resolver for ModuleLoader {
+    fn resolve<'js>(
+        &mut self,
+        ctx: &Ctx<'js>,
+        base: &str,
+        name: &str,
+        _: Option<ImportAttributes<'js>>,
+    ) -> Result<String> {
+        let result = self.0.borrow_mut().resolve(base, name);
+        result.map_err(|error| {
+            let message = format!("cannot import `{name}`: {error}");
+            let location = self.0.borrow().find_import(base, name);
+            self.0.borrow_mut().failed_import = location.map(|location| (location, message.clone()));
+            Exception::throw_message(ctx, &message)
+        })
+    }
+}
+
+impl Loader for ModuleLoader {
+    fn load<'js>(&mut self, ctx: &Ctx<'js>, name: &str, _: Option<ImportAttributes<'js>>) -> Result<Module<'js>> {
+        Sources::declare(&self.0, ctx, name)
+    }
+}

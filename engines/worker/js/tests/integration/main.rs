@@ -1,0 +1,6 @@
+//! Tests of JavaScript Workers through their `Handler`.
+
+#![allow(clippy::unwrap_used, clippy::panic)]
+
+mod harness;
+mod web;
