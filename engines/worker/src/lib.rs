@@ -1,1 +1,23 @@
 //! Loads a Workers project, runs it and reloads it on change.
+//!
+//! [`Worker::start`] takes [`Settings`] and returns a [`Handler`]. [`check`] loads a project without serving it, and
+//! [`Project::read`] only reads its configuration.
+
+mod bundle;
+mod dotenv;
+mod error;
+mod load;
+mod project;
+mod settings;
+mod source_map;
+mod watch;
+mod worker;
+mod wrangler;
+
+pub use error::{LoadError, Position};
+pub use load::check;
+pub use project::{D1Binding, Project};
+pub use qd_worker_model::{Console, Handler, LogEntry, LogKind, LogLevel};
+pub use qd_worker_storage as storage;
+pub use settings::Settings;
+pub use worker::{State, Status, Worker};

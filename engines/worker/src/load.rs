@@ -1,0 +1,214 @@
+//! Loads a project into its runtime.
+
+use std::{path::Path, sync::Arc, time::SystemTime};
+
+use qd_worker_js::{Binding, WorkerConfig};
+use qd_worker_model::{Console, Handler, LogEntry};
+use qd_worker_wasi::{WasiConfig, WasiWorker};
+
+use crate::{
+    LoadError, Position, Project, Settings,
+    bundle::{self, Bundle, Script},
+    project::has_extension,
+    source_map::BUNDLE_NAME,
+    watch::{Inputs, SETTLE_TIME},
+};
+
+/// Files that are still being written after this many reads are loaded as they are.
+const MAX_READS: usize = 10;
+/// Shorter secrets would match ordinary text.
+const MIN_SECRET_BYTES: usize = 8;
+const SCRIPT_EXTENSIONS: [&str; 8] = ["js", "mjs", "cjs", "jsx", "ts", "mts", "cts", "tsx"];
+const COMPONENT_EXTENSIONS: [&str; 2] = ["wasm", "wat"];
+
+/// The result of one load.
+pub(crate) struct Attempt {
+    pub(crate) inputs: Inputs,
+    /// `None` if the configuration is invalid.
+    pub(crate) project: Option<Project>,
+    pub(crate) handler: Result<Arc<dyn Handler>, LoadError>,
+}
+
+/// Bundles a project and runs its top-level code, without serving it or changing its data. Blocks.
+pub fn check(settings: &Settings) -> Result<Project, LoadError> {
+    let Attempt { project, handler, .. } = load(settings, &(Arc::new(drop) as Console));
+    handler?;
+    project.map_or_else(|| Project::read(settings), Ok)
+}
+
+pub(crate) fn load(settings: &Settings, console: &Console) -> Attempt {
+    let mut reads = 1;
+    loop {
+        let (mut inputs, begun) = (Inputs::default(), SystemTime::now());
+        let read = Project::read_watched(settings, &mut inputs).map(|project| {
+            let script = prepare(&project, &mut inputs);
+            (project, script)
+        });
+        if reads < MAX_READS && inputs.is_unsettled(begun) {
+            reads += 1;
+            std::thread::sleep(SETTLE_TIME);
+            continue;
+        }
+        let (project, handler) = match read {
+            Ok((project, script)) => {
+                let handler = script.and_then(|script| start(&project, script, console, &mut inputs));
+                (Some(project), handler)
+            }
+            Err(error) => {
+                // The path may be a directory that does not exist yet.
+                inputs.is_incomplete = true;
+                (None, Err(error))
+            }
+        };
+        return Attempt {
+            inputs,
+            project,
+            handler,
+        };
+    }
+}
+
+fn main_file(project: &Project) -> Result<&Path, LoadError> {
+    let missing = || {
+        format!(
+            "the wrangler file in {} has no `main`: add it, or name the script",
+            project.root.display()
+        )
+    };
+    project.main.as_deref().ok_or_else(|| LoadError::new(missing(), None))
+}
+
+/// Checks that the project can run, and bundles it. Returns `None` for a component.
+fn prepare(project: &Project, inputs: &mut Inputs) -> Result<Option<Script>, LoadError> {
+    if let Some(error) = LoadError::join(project.config.refusals.iter().cloned()) {
+        return Err(error);
+    }
+    let main = main_file(project)?;
+    let refuse = |reason: &str| {
+        let message = format!("cannot load {}: {reason}", main.display());
+        Err(LoadError::new(message, project.config.main_position.clone()))
+    };
+    if !inputs.add(main) {
+        return refuse(match project.config.build.command {
+            Some(_) => "file not found; run the project's `build.command` first",
+            None => "file not found",
+        });
+    }
+    if has_extension(main, &SCRIPT_EXTENSIONS) {
+        bundle::prepare(project, main, inputs).map(Some)
+    } else if !has_extension(main, &COMPONENT_EXTENSIONS) {
+        refuse("unsupported file type: expected JavaScript, TypeScript or a .wasm component")
+    } else if project.config.stores().next().is_some() {
+        refuse("KV and D1 bindings are unsupported in a component")
+    } else {
+        Ok(None)
+    }
+}
+
+fn start(
+    project: &Project,
+    script: Option<Script>,
+    console: &Console,
+    inputs: &mut Inputs,
+) -> Result<Arc<dyn Handler>, LoadError> {
+    let main = main_file(project)?;
+    let (source, map, unresolved) = match script {
+        None => return start_component(project, main, filter_console(project, console, str::to_owned)),
+        Some(Script::Plain(unresolved)) => (None, None, unresolved),
+        Some(Script::Bundled(Bundle { code, map })) => (Some(code), Some(Arc::new(map)), Vec::new()),
+    };
+    let (root, frames) = (project.root.clone(), map.clone());
+    let rewrite = move |text: &str| {
+        frames
+            .as_ref()
+            .map_or_else(|| text.to_owned(), |map| map.rewrite(text, &root))
+    };
+    let entry = if source.is_some() {
+        main.with_file_name(BUNDLE_NAME)
+    } else {
+        main.to_owned()
+    };
+    let mut config = WorkerConfig::new(entry, filter_console(project, console, rewrite.clone()));
+    (config.source, config.limits, config.bindings) = (source, project.limits, bindings(project));
+    let loaded = qd_worker_js::load(config);
+    for file in loaded
+        .as_ref()
+        .map_or_else(|error| &error.files, |loaded| &loaded.files)
+    {
+        inputs.add(file);
+    }
+    loaded.map(|loaded| loaded.handler).map_err(|error| {
+        let is_cause = |specifier: &str| {
+            ['`', '"', '\'']
+                .iter()
+                .any(|q| error.message.contains(&format!("{q}{specifier}{q}")))
+        };
+        if let Some((_, cause)) = unresolved.into_iter().find(|(specifier, _)| is_cause(specifier)) {
+            return cause;
+        }
+        let position = error
+            .location
+            .and_then(|qd_worker_js::Location { file, line, column }| match &map {
+                Some(map) => map.lookup(line, column),
+                None => Some(Position { file, line, column }),
+            });
+        LoadError::new(redact(rewrite(&error.message), &project.secrets), position)
+    })
+}
+
+fn start_component(project: &Project, main: &Path, console: Console) -> Result<Arc<dyn Handler>, LoadError> {
+    let mut config = WasiConfig::new(main.to_owned());
+    let text = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    config.vars = Vec::from_iter(
+        project
+            .config
+            .vars
+            .iter()
+            .map(|(name, value)| (name.clone(), text(value))),
+    );
+    config.limits = project.limits;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .map_err(|error| LoadError::new(error, None))?;
+    let worker = runtime.block_on(WasiWorker::load(config, console));
+    Ok(Arc::new(worker.map_err(|error| LoadError::new(error, None))?))
+}
+
+fn bindings(project: &Project) -> Vec<(String, Binding)> {
+    let mut bindings = Vec::new();
+    for (name, value) in &project.config.vars {
+        let binding = value
+            .as_str()
+            .map_or_else(|| Binding::Json(value.clone()), |text| Binding::Text(text.to_owned()));
+        bindings.push((name.clone(), binding));
+    }
+    for namespace in &project.config.kv_namespaces {
+        let (dir, id) = (project.state_dir.clone(), namespace.local_id().to_owned());
+        bindings.push((namespace.binding.value.clone(), Binding::Kv { dir, id }));
+    }
+    for database in &project.databases {
+        let (dir, id) = (project.state_dir.clone(), database.id.clone());
+        bindings.push((database.binding.clone(), Binding::D1 { dir, id }));
+    }
+    bindings
+}
+
+/// Returns a console that applies `rewrite` to each message and redacts the project's secrets.
+fn filter_console(
+    project: &Project,
+    console: &Console,
+    rewrite: impl Fn(&str) -> String + Send + Sync + 'static,
+) -> Console {
+    let (console, secrets) = (Arc::clone(console), project.secrets.clone());
+    Arc::new(move |entry| {
+        console(LogEntry {
+            message: redact(rewrite(&entry.message), &secrets),
+            ..entry
+        })
+    })
+}
+
+fn redact(text: String, secrets: &[String]) -> String {
+    let secrets = secrets.iter().filter(|secret| secret.len() >= MIN_SECRET_BYTES);
+    secrets.fold(text, |text, secret| text.replace(secret, "[secret]"))
+}

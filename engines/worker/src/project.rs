@@ -1,0 +1,232 @@
+//! Finds a project's files, and combines them with the host's settings.
+
+use std::{
+    io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use qd_worker_model::Limits;
+use qd_worker_storage::{self as storage, Database};
+
+use crate::{LoadError, Settings, dotenv, watch::Inputs, wrangler};
+
+/// The names of wrangler files, in wrangler's order of precedence.
+const CONFIG_NAMES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml"];
+const MAX_FILE_BYTES: usize = 64 << 20;
+
+/// The configuration of a Worker.
+pub struct Project {
+    /// The directory of the wrangler file, or else of the script.
+    pub root: PathBuf,
+    /// The script or component, if the project names one.
+    pub main: Option<PathBuf>,
+    /// The directory of the KV and D1 data.
+    pub state_dir: PathBuf,
+    /// The D1 bindings.
+    pub databases: Vec<D1Binding>,
+    /// Settings that are ignored or likely mistakes, each with its position.
+    pub warnings: Vec<String>,
+    pub(crate) config: wrangler::Config,
+    pub(crate) limits: Limits,
+    /// The values to redact, longest first. They include the escaped forms and single lines of each secret.
+    pub(crate) secrets: Vec<String>,
+}
+
+/// A D1 database of a project.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct D1Binding {
+    /// The property of `env`.
+    pub binding: String,
+    /// The `database_name`.
+    pub name: Option<String>,
+    /// The name of the data in the state directory.
+    pub id: String,
+    /// The directory of the `.sql` files.
+    pub migrations_dir: PathBuf,
+    /// The table that records applied migrations.
+    pub migrations_table: String,
+}
+
+impl Project {
+    /// Reads the wrangler file and the secrets, but no code. Unsupported bindings are no error yet.
+    pub fn read(settings: &Settings) -> Result<Project, LoadError> {
+        Self::read_watched(settings, &mut Inputs::default())
+    }
+
+    pub(crate) fn read_watched(settings: &Settings, inputs: &mut Inputs) -> Result<Project, LoadError> {
+        let unreadable = |cause: io::Error| LoadError::unreadable(&settings.path, cause);
+        let path = std::path::absolute(&settings.path).map_err(unreadable)?;
+        // A directory changes with every file in it.
+        let is_dir = path.is_dir();
+        if !is_dir {
+            inputs.add(&path);
+        }
+        // Only the directory is resolved, so that a replaced link to the file is noticed.
+        path.metadata().map_err(unreadable)?;
+        let dir = if is_dir { &path } else { path.parent().unwrap_or(&path) };
+        let dir = dir.canonicalize().map_err(unreadable)?;
+        let file = path.file_name().filter(|_| !is_dir).map(|name| dir.join(name));
+        let (mut config_file, script) = match file {
+            Some(file) if has_extension(&file, &["toml", "json", "jsonc"]) => (Some(file), None),
+            script => (find_config(&dir, inputs), script),
+        };
+        if config_file.is_none() && script.is_none() {
+            let message = format!(
+                "wrangler.jsonc or wrangler.toml not found in {}; name a script instead",
+                dir.display()
+            );
+            return Err(LoadError::new(message, None));
+        }
+        let env = settings.env.as_deref().filter(|env| !env.is_empty());
+        let mut config = config_file
+            .as_ref()
+            .map_or(Ok(Default::default()), |file| wrangler::read(file, env))?;
+        let mut root = config_file.as_deref().and_then(Path::parent).unwrap_or(&dir).to_owned();
+        let main = config
+            .main
+            .as_ref()
+            .map(|main| root.join(&main.value).components().collect::<PathBuf>());
+        if let (Some(script), Some(main)) = (&script, &main)
+            && script.canonicalize().ok() != main.canonicalize().ok()
+            && let Some(file) = config_file.take()
+        {
+            (config, root) = (Default::default(), dir);
+            config.warnings.push(format!(
+                "{} is not used, because its `main` is another file",
+                file.display()
+            ));
+        }
+        let mut warnings = std::mem::take(&mut config.warnings);
+        let mut secrets = dotenv::read(&root, env, inputs, &mut warnings)?;
+        if let Some(wrangler::SecretsConfig { required }) = &config.secrets {
+            secrets.retain(|name, _| required.contains(name) || config.vars.contains_key(name));
+            let missing = required
+                .iter()
+                .filter(|name| !secrets.contains_key(*name) && !settings.vars.contains_key(*name));
+            warnings.extend(missing.map(|name| format!("the required secret `{name}` is not in .dev.vars or .env")));
+        }
+        for (name, value) in secrets.iter().chain(&settings.vars) {
+            config.vars.insert(name.clone(), value.as_str().into());
+        }
+        let databases = config.d1_databases.iter().map(|database| D1Binding {
+            binding: database.binding.value.clone(),
+            name: database.database_name.clone(),
+            id: database.local_id().to_owned(),
+            migrations_dir: root.join(database.migrations_dir.as_deref().unwrap_or("migrations")),
+            migrations_table: database
+                .migrations_table
+                .as_deref()
+                .unwrap_or(storage::MIGRATIONS_TABLE)
+                .to_owned(),
+        });
+        let cpu = config
+            .limits
+            .cpu_ms
+            .map(|millis| Duration::from_millis(millis.get().into()));
+        let mut redacted = Vec::new();
+        for secret in secrets.into_values() {
+            let json = serde_json::Value::from(secret.as_str()).to_string();
+            redacted.extend(secret.lines().chain([json.trim_matches('"')]).map(str::to_owned));
+        }
+        redacted.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        Ok(Project {
+            main: script.or(main),
+            state_dir: settings.state_dir.clone().unwrap_or_else(|| root.join(".qd/state")),
+            databases: databases.collect(),
+            limits: Limits {
+                cpu: settings.cpu_limit.or(cpu).unwrap_or(Limits::default().cpu),
+                memory: settings.memory_limit.unwrap_or(Limits::default().memory),
+            },
+            secrets: redacted,
+            root,
+            warnings,
+            config,
+        })
+    }
+
+    /// Returns `dev.ip` and `dev.port`.
+    pub fn dev_address(&self) -> (Option<&str>, Option<u16>) {
+        (self.config.dev.ip.as_deref(), self.config.dev.port)
+    }
+
+    /// Returns the name and type (`var`, `kv` or `d1`) of each property of `env`.
+    pub fn bindings(&self) -> Vec<(&str, &'static str)> {
+        let vars = self.config.vars.keys().map(|name| (name.as_str(), "var"));
+        let namespaces = self.config.kv_namespaces.iter().map(|kv| (kv.binding.as_str(), "kv"));
+        let databases = self.databases.iter().map(|d1| (d1.binding.as_str(), "d1"));
+        vars.chain(namespaces).chain(databases).collect()
+    }
+
+    /// Opens one of the project's databases, and creates it if necessary.
+    pub fn open_database(&self, database: &D1Binding) -> Result<Database, storage::Error> {
+        self.hide_state_from_git();
+        Database::open(&self.state_dir, &database.id)
+    }
+
+    /// Prepares the state directory for serving, and adds a warning for each database with pending migrations.
+    pub(crate) fn check_state(&mut self) {
+        if self.config.stores().next().is_some() {
+            self.hide_state_from_git();
+        }
+        for d1 @ D1Binding { binding, .. } in self.databases.iter().filter(|d1| d1.migrations_dir.is_dir()) {
+            let list = self
+                .open_database(d1)
+                .and_then(|mut database| database.migrations(&d1.migrations_dir, &d1.migrations_table));
+            match list.map(|list| list.iter().filter(|migration| migration.applied_at.is_none()).count()) {
+                Ok(0) => {}
+                Ok(count) => self.warnings.push(format!(
+                    "`{binding}` has pending migrations ({count}): run `qd worker d1 migrations apply {binding}`"
+                )),
+                Err(error) => self.warnings.push(error.to_string()),
+            }
+        }
+    }
+
+    fn hide_state_from_git(&self) {
+        let dir = self.root.join(".qd");
+        if self.state_dir.starts_with(&dir) && !dir.join(".gitignore").exists() {
+            // Opening the data reports a directory that is not writable.
+            let _ = std::fs::create_dir_all(&dir).and_then(|()| std::fs::write(dir.join(".gitignore"), "*\n"));
+        }
+    }
+}
+
+/// Returns the nearest wrangler file in or above `dir`. One in /tmp is not part of the projects below it.
+fn find_config(dir: &Path, inputs: &mut Inputs) -> Option<PathBuf> {
+    let dirs = dir
+        .ancestors()
+        .filter(|ancestor| *ancestor == dir || !is_public(ancestor));
+    let mut files = dirs.flat_map(|dir| CONFIG_NAMES.map(|name| dir.join(name)));
+    files.find(|file| inputs.add(file) && is_trusted(file))
+}
+
+/// Returns whether a directory is shared by all users, like /tmp.
+fn is_public(dir: &Path) -> bool {
+    dir.metadata().is_ok_and(|metadata| metadata.mode() & 0o1002 == 0o1002)
+}
+
+/// Returns false for a file that another user has put into a public directory.
+pub(crate) fn is_trusted(file: &Path) -> bool {
+    let is_own = file
+        .symlink_metadata()
+        .is_ok_and(|metadata| [0, rustix::process::geteuid().as_raw()].contains(&metadata.uid()));
+    is_own || !file.parent().is_some_and(is_public)
+}
+
+pub(crate) fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    extensions
+        .iter()
+        .any(|extension| path.extension().is_some_and(|own| own == *extension))
+}
+
+/// Reads a regular file. Opening a pipe would block the reloads.
+pub(crate) fn read_text(path: &Path) -> Result<String, LoadError> {
+    let text = path.metadata().and_then(|metadata| match metadata.is_file() {
+        true => qd_os::input::read_text(path, MAX_FILE_BYTES),
+        false => Err(io::Error::other("not a regular file")),
+    });
+    text.map_err(|cause| LoadError::unreadable(path, cause))
+}

@@ -1,0 +1,282 @@
+//! A Worker that reloads itself.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc::{self, RecvTimeoutError},
+    },
+    time::{Duration, Instant},
+};
+
+use futures::future::BoxFuture;
+use qd_worker_model::{Console, Handler, HandlerError, LogEntry, LogKind, LogLevel, Outbound, Request, Response};
+use tokio::sync::watch;
+
+use crate::{LoadError, Settings, load};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The files in `node_modules` are checked in one of this many polls.
+const PACKAGE_POLLS: u32 = 10;
+/// A failed load whose inputs are unknown is repeated after this multiple of its duration, and after at least a second.
+const RETRY_FACTOR: u32 = 10;
+
+/// The lifecycle state of a [`Worker`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum State {
+    /// The first load is in progress. Requests wait for it.
+    #[default]
+    Loading,
+    /// The saved code is serving.
+    Running,
+    /// The last reload failed, and the previous code is serving.
+    Stale,
+    /// No load has succeeded. Requests get [`HandlerError::Unavailable`] until the files are fixed.
+    Failed,
+}
+
+impl State {
+    /// Returns the name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            State::Loading => "loading",
+            State::Running => "running",
+            State::Stale => "stale",
+            State::Failed => "failed",
+        }
+    }
+}
+
+/// A snapshot of a [`Worker`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The lifecycle state.
+    pub state: State,
+    /// The number of successful loads.
+    pub version: u64,
+    /// The entry file, once the configuration has been read.
+    pub main: Option<PathBuf>,
+    /// The error of the last load, if it failed.
+    pub error: Option<LoadError>,
+    /// The number of requests received.
+    pub requests: u64,
+    /// The number of requests that failed with an exception.
+    pub exceptions: u64,
+    /// The number of requests that exceeded the CPU or memory limit.
+    pub overruns: u64,
+    /// The number of successful loads after the first.
+    pub reloads: u64,
+}
+
+/// The result of the loads so far.
+#[derive(Default)]
+struct Active {
+    status: Status,
+    handler: Option<Arc<dyn Handler>>,
+}
+
+#[derive(Default)]
+struct Counters {
+    requests: AtomicU64,
+    exceptions: AtomicU64,
+    overruns: AtomicU64,
+}
+
+/// A running Worker. Dropping it never blocks, and requests in flight still finish.
+pub struct Worker {
+    settings: Settings,
+    active: watch::Receiver<Active>,
+    counters: Arc<Counters>,
+    reload: mpsc::SyncSender<()>,
+}
+
+impl Worker {
+    /// Returns at once, while a thread loads and watches the project. It logs each load as [`LogKind::Load`].
+    pub fn start(settings: Settings, console: Console) -> Worker {
+        let (sender, active) = watch::channel(Active::default());
+        let (reload, reloads) = mpsc::sync_channel(1);
+        let loader = Loader {
+            settings: settings.clone(),
+            console,
+            active: sender.clone(),
+            warnings: Vec::new(),
+        };
+        let thread = std::thread::Builder::new().name("qd-worker-load".to_owned());
+        if let Err(error) = thread.spawn(move || loader.run(&reloads)) {
+            let error = Some(LoadError::new(format!("cannot start a thread: {error}"), None));
+            sender.send_modify(|active| {
+                active.status = Status {
+                    state: State::Failed,
+                    error,
+                    ..Status::default()
+                }
+            });
+        }
+        Worker {
+            settings,
+            active,
+            counters: Arc::default(),
+            reload,
+        }
+    }
+
+    /// Waits until the first load has finished, and returns the error of the latest one.
+    pub async fn loaded(&self) -> Result<(), LoadError> {
+        let _ = self
+            .active
+            .clone()
+            .wait_for(|active| active.status.state != State::Loading)
+            .await;
+        self.status().error.map_or(Ok(()), Err)
+    }
+
+    /// Returns a snapshot without waiting for a load.
+    pub fn status(&self) -> Status {
+        Status {
+            requests: self.counters.requests.load(Relaxed),
+            exceptions: self.counters.exceptions.load(Relaxed),
+            overruns: self.counters.overruns.load(Relaxed),
+            ..self.active.borrow().status.clone()
+        }
+    }
+
+    /// Returns the settings that it was started with.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Starts a load now, even if the files are unchanged.
+    pub fn reload(&self) {
+        let _ = self.reload.try_send(());
+    }
+}
+
+impl Handler for Worker {
+    fn fetch(
+        &self,
+        request: Request,
+        outbound: Arc<dyn Outbound>,
+    ) -> BoxFuture<'static, Result<Response, HandlerError>> {
+        self.counters.requests.fetch_add(1, Relaxed);
+        let handler = self.active.borrow().handler.clone();
+        let response = match handler {
+            Some(handler) => handler.fetch(request, outbound),
+            None => {
+                let mut active = self.active.clone();
+                Box::pin(async move {
+                    let loaded = active.wait_for(|active| active.status.state != State::Loading);
+                    let handler = loaded.await.ok().and_then(|active| active.handler.clone());
+                    handler.ok_or(HandlerError::Unavailable)?.fetch(request, outbound).await
+                })
+            }
+        };
+        let counters = Arc::clone(&self.counters);
+        Box::pin(async move {
+            response.await.inspect_err(|error| match error {
+                HandlerError::Exception => _ = counters.exceptions.fetch_add(1, Relaxed),
+                HandlerError::CpuLimit | HandlerError::MemoryLimit => _ = counters.overruns.fetch_add(1, Relaxed),
+                _ => {}
+            })
+        })
+    }
+}
+
+/// The state of the thread that loads a Worker.
+struct Loader {
+    settings: Settings,
+    console: Console,
+    active: watch::Sender<Active>,
+    /// The warnings of the previous load, which are not repeated.
+    warnings: Vec<String>,
+}
+
+impl Loader {
+    /// Loads the project whenever it changes, until the Worker is dropped.
+    fn run(mut self, reloads: &mpsc::Receiver<()>) {
+        let mut is_retry = false;
+        loop {
+            let start = Instant::now();
+            let load::Attempt {
+                inputs,
+                project,
+                handler,
+            } = load::load(&self.settings, &self.console);
+            let retry = (handler.is_err() && inputs.is_incomplete)
+                .then(|| Instant::now() + Duration::from_secs(1).max(start.elapsed() * RETRY_FACTOR));
+            self.publish(project, handler, is_retry);
+            for poll in (0..PACKAGE_POLLS).cycle() {
+                is_retry = match reloads.recv_timeout(POLL_INTERVAL) {
+                    Err(RecvTimeoutError::Disconnected) => return,
+                    Ok(()) => false,
+                    Err(_) if inputs.has_changed(poll == 0) => false,
+                    Err(_) if retry.is_some_and(|time| time <= Instant::now()) => true,
+                    Err(_) => continue,
+                };
+                break;
+            }
+        }
+    }
+
+    /// Activates and logs the result of a load.
+    fn publish(
+        &mut self,
+        project: Option<crate::Project>,
+        result: Result<Arc<dyn Handler>, LoadError>,
+        is_retry: bool,
+    ) {
+        let log = |level, message| {
+            (self.console)(LogEntry {
+                level,
+                kind: LogKind::Load,
+                message,
+            })
+        };
+        let (mut status, mut handler) = {
+            let active = self.active.borrow();
+            (active.status.clone(), active.handler.clone())
+        };
+        if let Some(mut project) = project {
+            if result.is_ok() {
+                project.check_state();
+            }
+            let new = project
+                .warnings
+                .iter()
+                .filter(|warning| !self.warnings.contains(warning));
+            new.for_each(|warning| log(LogLevel::Warn, warning.clone()));
+            (self.warnings, status.main) = (project.warnings, project.main);
+        }
+        match result {
+            Ok(new) => {
+                (status.state, status.error, status.reloads) = (State::Running, None, status.version);
+                status.version += 1;
+                let verb = if handler.replace(new).is_some() {
+                    "reloaded"
+                } else {
+                    "loaded"
+                };
+                let main = status.main.as_ref().unwrap_or(&self.settings.path).display();
+                let message = format!("{verb} {main} (version {})", status.version);
+                // A request that follows the message must reach the new code.
+                drop(self.active.send_replace(Active { status, handler }));
+                log(LogLevel::Info, message);
+            }
+            Err(error) if is_retry && status.error.as_ref() == Some(&error) => {}
+            Err(error) => {
+                let (state, outcome) = match handler {
+                    Some(_) => (
+                        State::Stale,
+                        format!("reload failed; version {} stays active", status.version),
+                    ),
+                    None => (State::Failed, "load failed".to_owned()),
+                };
+                log(LogLevel::Error, format!("{outcome}: {error}"));
+                (status.state, status.error) = (state, Some(error));
+                self.active.send_replace(Active { status, handler });
+            }
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! Parses wrangler.toml, wrangler.json and wrangler.jsonc.
+
+use std::{collections::BTreeMap, path::Path};
+
+use qd_tree::{ConfigError, FileId, Format, Key, Node, NodeValue, Span, Spanned};
+use serde::Deserialize;
+
+use crate::{LoadError, Position, project::read_text};
+
+/// Keys that an environment takes from the top level unless it sets them.
+const INHERITED: &str = "main tsconfig jsx_factory jsx_fragment rules limits build no_bundle keep_names alias dev \
+    compatibility_flags triggers assets site wasm_modules text_blobs data_blobs pages_build_output_dir logfwdr \
+    find_additional_modules exports access cache";
+/// Supported keys that each environment has to repeat.
+const NOT_INHERITED: &str = "vars define secrets kv_namespaces d1_databases";
+/// Keys that only affect deployment or wrangler itself.
+const DEPLOYMENT: &str = "$schema name account_id zone_id compatibility_date workers_dev preview_urls previews route \
+    routes observability logpush upload_source_maps placement minify send_metrics keep_vars usage_model type \
+    compliance_region tail_consumers streaming_tail_consumers migrations base_dir preserve_file_names legacy_env \
+    first_party_worker python_modules addresses dependencies_instrumentation env";
+/// Keys that would change behaviour, but without which a Worker can still run.
+const NOT_APPLIED: &str = "triggers find_additional_modules exports access cache node_compat";
+/// Keys that configure unsupported bindings or kinds of projects.
+const UNSUPPORTED: &str = "durable_objects r2_buckets queues services workflows vectorize hyperdrive ai ai_search \
+    ai_search_namespaces agent_memory websearch browser images media stream analytics_engine_datasets send_email \
+    mtls_certificates dispatch_namespaces pipelines secrets_store_secrets ratelimits worker_loaders vpc_services \
+    vpc_networks version_metadata containers cloudchamber connect artifacts flagship logfwdr unsafe assets site \
+    unsafe_hello_world wasm_modules text_blobs data_blobs pages_build_output_dir";
+
+/// The keys that we use, for one environment.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Config {
+    pub(crate) main: Option<Spanned<String>>,
+    pub(crate) vars: BTreeMap<String, serde_json::Value>,
+    pub(crate) secrets: Option<SecretsConfig>,
+    pub(crate) kv_namespaces: Vec<StoreConfig>,
+    pub(crate) d1_databases: Vec<StoreConfig>,
+    pub(crate) limits: LimitsConfig,
+    pub(crate) dev: DevConfig,
+    pub(crate) build: BuildConfig,
+    pub(crate) define: BTreeMap<String, String>,
+    pub(crate) alias: BTreeMap<String, String>,
+    pub(crate) rules: Vec<Rule>,
+    pub(crate) tsconfig: Option<String>,
+    pub(crate) jsx_factory: Option<String>,
+    pub(crate) jsx_fragment: Option<String>,
+    pub(crate) no_bundle: bool,
+    pub(crate) keep_names: Option<bool>,
+    compatibility_flags: Vec<Spanned<String>>,
+    #[serde(skip)]
+    pub(crate) main_position: Option<Position>,
+    /// The esbuild loader of each extension, from `rules`.
+    #[serde(skip)]
+    pub(crate) loaders: BTreeMap<String, &'static str>,
+    /// The reasons that the Worker cannot run. Its data is still accessible.
+    #[serde(skip)]
+    pub(crate) refusals: Vec<LoadError>,
+    #[serde(skip)]
+    pub(crate) warnings: Vec<String>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct SecretsConfig {
+    #[serde(default)]
+    pub(crate) required: Vec<String>,
+}
+
+/// A KV namespace or a D1 database.
+#[derive(Deserialize)]
+pub(crate) struct StoreConfig {
+    pub(crate) binding: Spanned<String>,
+    #[serde(alias = "database_id")]
+    id: Option<String>,
+    #[serde(alias = "preview_database_id")]
+    preview_id: Option<String>,
+    pub(crate) database_name: Option<String>,
+    pub(crate) migrations_dir: Option<String>,
+    pub(crate) migrations_table: Option<String>,
+    migrations_pattern: Option<String>,
+    #[serde(default, alias = "experimental_remote")]
+    remote: bool,
+}
+
+impl StoreConfig {
+    /// Returns the name of the local data. Bindings with the same one share it.
+    pub(crate) fn local_id(&self) -> &str {
+        let mut ids = [&self.preview_id, &self.id].into_iter().flatten();
+        ids.find(|id| !id.is_empty()).unwrap_or(&self.binding.value)
+    }
+}
+
+#[derive(Default, Deserialize)]
+pub(crate) struct LimitsConfig {
+    pub(crate) cpu_ms: Option<std::num::NonZeroU32>,
+}
+
+#[derive(Default, Deserialize)]
+pub(crate) struct DevConfig {
+    pub(crate) ip: Option<String>,
+    pub(crate) port: Option<u16>,
+    host: Option<Spanned<String>>,
+    local_protocol: Option<Spanned<String>>,
+}
+
+#[derive(Default, Deserialize)]
+pub(crate) struct BuildConfig {
+    pub(crate) command: Option<Spanned<String>>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Rule {
+    r#type: String,
+    globs: Vec<Spanned<String>>,
+}
+
+/// Reads a wrangler file and selects an environment.
+pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> {
+    let text = read_text(path)?;
+    let at = |span: Option<Span>, message: String| {
+        let position = span.map(|span| Position::from_offset(path, &text, span.start as usize));
+        match position {
+            Some(_) => LoadError::new(message, position),
+            None => LoadError::new(format!("{}: {message}", path.display()), None),
+        }
+    };
+    let convert = |error: ConfigError| at(error.span, error.to_string());
+    let parsed = match Format::from_path(path) {
+        Some(Format::Toml) => qd_tree::parse(&text, Format::Toml, FileId(0)),
+        _ => qd_tree::parse(&blank_jsonc(&text), Format::Json, FileId(0)),
+    };
+    let root = parsed.map_err(|errors| {
+        let first = errors.into_iter().next();
+        convert(first.unwrap_or_else(|| ConfigError::new("invalid syntax")))
+    })?;
+    let mut warnings = Vec::new();
+    let entries = select(&root, env, &mut warnings).map_err(convert)?;
+    let mut refusals = Vec::new();
+    for (key, _) in entries.iter().filter(|(_, value)| !is_empty(value)) {
+        let name = key.name.as_str();
+        if has_word(UNSUPPORTED, name) {
+            let feature = match name {
+                "durable_objects" => " (Durable Objects)",
+                "r2_buckets" => " (R2)",
+                "assets" | "site" => " (static assets)",
+                "pages_build_output_dir" => " (Pages)",
+                _ => "",
+            };
+            let message = format!("`{name}`{feature} is unsupported: only vars, KV and D1 can be bound");
+            refusals.push(at(key.span, message));
+        } else if has_word(NOT_APPLIED, name) {
+            warnings.push((key.span, format!("`{name}` is unsupported and has no effect")));
+        } else if ![INHERITED, NOT_INHERITED, DEPLOYMENT]
+            .iter()
+            .any(|list| has_word(list, name))
+        {
+            let known = [INHERITED, NOT_INHERITED, DEPLOYMENT, UNSUPPORTED].join(" ");
+            let suggestion = qd_tree::nearest(name, known.split(' '));
+            let warning = ConfigError::new(format!("unknown key `{name}` is ignored")).suggest(suggestion);
+            warnings.push((key.span, warning.to_string()));
+        }
+    }
+    let mut config: Config = qd_tree::decode(&Node::new(NodeValue::Table(entries))).map_err(convert)?;
+    let mut names = Vec::from_iter(config.vars.keys());
+    for Spanned { value: name, span } in config.stores().map(|store| &store.binding) {
+        if names.contains(&name) {
+            return Err(at(*span, format!("the binding name `{name}` is already in use")));
+        }
+        names.push(name);
+    }
+    for rule in &config.rules {
+        let loader = match rule.r#type.as_str() {
+            "Text" => "text",
+            "Data" => "binary",
+            _ => continue,
+        };
+        for glob in &rule.globs {
+            match glob_extension(glob) {
+                Some(extension) => _ = config.loaders.entry(extension.to_owned()).or_insert(loader),
+                None => {
+                    let message =
+                        format!("unsupported glob `{glob}`: expected an extension of its own, as in `**/*.md`");
+                    refusals.push(at(glob.span, message));
+                }
+            }
+        }
+    }
+    config.add_warnings(&mut warnings);
+    let warnings = warnings.into_iter().take(qd_tree::MAX_ERRORS);
+    config.warnings = warnings.map(|(span, text)| at(span, text).to_string()).collect();
+    config.refusals = refusals;
+    config.main_position = config
+        .main
+        .as_ref()
+        .and_then(|main| at(main.span, String::new()).position);
+    Ok(config)
+}
+
+type Warnings = Vec<(Option<Span>, String)>;
+
+impl Config {
+    pub(crate) fn stores(&self) -> impl Iterator<Item = &StoreConfig> {
+        self.kv_namespaces.iter().chain(&self.d1_databases)
+    }
+
+    /// Reports the values of supported keys that are not applied.
+    fn add_warnings(&self, warnings: &mut Warnings) {
+        for flag in &self.compatibility_flags {
+            let is_node = flag.starts_with("nodejs_");
+            let detail = if is_node {
+                ": Node.js modules and globals are unsupported"
+            } else {
+                ""
+            };
+            warnings.push((
+                flag.span,
+                format!("the compatibility flag `{flag}` has no effect{detail}"),
+            ));
+        }
+        if let Some(command) = self.build.command.as_ref().filter(|command| !command.is_empty()) {
+            let message = "`build.command` is not run: run it yourself, and the Worker reloads its output";
+            warnings.push((command.span, message.to_owned()));
+        }
+        if let Some(host) = &self.dev.host {
+            warnings.push((
+                host.span,
+                "`dev.host` has no effect: URLs have the client's Host".to_owned(),
+            ));
+        }
+        if let Some(protocol) = self
+            .dev
+            .local_protocol
+            .as_ref()
+            .filter(|protocol| protocol.value != "http")
+        {
+            warnings.push((
+                protocol.span,
+                "`dev.local_protocol` has no effect: serve TLS with `qd proxy`".to_owned(),
+            ));
+        }
+        for store @ StoreConfig { binding, .. } in self.stores() {
+            if store.remote {
+                warnings.push((
+                    binding.span,
+                    format!("`remote` has no effect: `{binding}` uses local data"),
+                ));
+            }
+            if store.migrations_pattern.is_some() {
+                warnings.push((
+                    binding.span,
+                    format!("`migrations_pattern` of `{binding}` has no effect"),
+                ));
+            }
+        }
+    }
+}
+
+/// Returns the entries that apply to an environment.
+fn select(root: &Node, env: Option<&str>, warnings: &mut Warnings) -> Result<Vec<(Key, Node)>, ConfigError> {
+    let entries = |node: &Node| {
+        let entries = node.entries().map(<[_]>::to_vec);
+        entries.ok_or_else(|| ConfigError::new(format!("expected a table, found {}", node.kind())).at(node.span))
+    };
+    let top = entries(root)?;
+    // Without any environments, a name only selects `.dev.vars.NAME`.
+    let (Some(name), Some(environments)) = (env, root.get("env").filter(|node| node.entries() != Some(&[]))) else {
+        return Ok(top);
+    };
+    let Some(environment) = environments.get(name) else {
+        let names = Vec::from_iter(entries(environments)?.into_iter().map(|(key, _)| key.name)).join(", ");
+        let message = format!("environment `{name}` not found: the file has {names}");
+        return Err(ConfigError::new(message).at(environments.span));
+    };
+    let mut selected = entries(environment)?;
+    for (key, value) in top.into_iter().filter(|(key, _)| environment.get(&key.name).is_none()) {
+        if has_word(INHERITED, &key.name) {
+            selected.push((key, value));
+        } else if has_word(NOT_INHERITED, &key.name) && !is_empty(&value) {
+            warnings.push((key.span, format!("`{}` is not inherited by `env.{name}`", key.name)));
+        }
+    }
+    Ok(selected)
+}
+
+fn has_word(list: &str, word: &str) -> bool {
+    list.split(' ').any(|item| item == word)
+}
+
+/// Returns whether a value configures nothing, like `durable_objects = { bindings = [] }`.
+fn is_empty(node: &Node) -> bool {
+    match &node.value {
+        NodeValue::Null | NodeValue::Bool(false) => true,
+        NodeValue::Array(items) => items.is_empty(),
+        NodeValue::Table(entries) => entries.iter().all(|(_, value)| is_empty(value)),
+        _ => false,
+    }
+}
+
+/// Returns the extension that a glob selects, with its dot, unless code has that extension too.
+fn glob_extension(glob: &str) -> Option<&str> {
+    let name = glob.rsplit(['/', '*']).next()?;
+    let extension = &name[name.find('.')?..];
+    let is_plain = extension.chars().all(|c| c.is_alphanumeric() || ".-_".contains(c));
+    (is_plain && !has_word(".js .mjs .cjs .jsx .ts .mts .cts .tsx", extension)).then_some(extension)
+}
+
+/// Replaces comments and trailing commas by spaces, so that offsets stay valid.
+fn blank_jsonc(text: &str) -> String {
+    let mut json = text.as_bytes().to_vec();
+    let (mut offset, mut comma) = (0, None);
+    while let Some(&byte) = json.get(offset) {
+        let rest = &text.as_bytes()[offset..];
+        let comment = match rest {
+            [b'/', b'/', ..] => Some(rest.iter().take_while(|byte| **byte != b'\n').count()),
+            [b'/', b'*', body @ ..] => body.windows(2).position(|pair| pair == b"*/").map(|length| length + 4),
+            _ => None,
+        };
+        if let Some(length) = comment {
+            json[offset..offset + length].fill(b' ');
+            offset += length;
+            continue;
+        }
+        match (byte, comma) {
+            (b']' | b'}', Some(comma)) => json[comma] = b' ',
+            // The parser stops here, so the search for the end of a comment is not repeated.
+            (b'/', _) => break,
+            (b'"', _) => {
+                offset += 1;
+                while let Some(&byte) = json.get(offset).filter(|byte| **byte != b'"') {
+                    offset += if byte == b'\\' { 2 } else { 1 };
+                }
+            }
+            _ => {}
+        }
+        if !byte.is_ascii_whitespace() {
+            comma = (byte == b',').then_some(offset);
+        }
+        offset += 1;
+    }
+    String::from_utf8_lossy(&json).into_owned()
+}
