@@ -139,9 +139,6 @@ const PROMPTS: &[&str] = &[
 const UNSUPPORTED: &[&str] = &[
     "FocusGuestSession",
     "FocusHostSession",
-    "LaunchPlugin",
-    "MessagePlugin",
-    "MessagePluginId",
     "ToggleHostFullscreen",
     "ToggleMouseMode",
 ];
@@ -157,6 +154,9 @@ pub(crate) fn zellij_names() -> impl Iterator<Item = &'static str> {
         "Search",
         "SearchToggleOption",
         "LaunchOrFocusPlugin",
+        "LaunchPlugin",
+        "MessagePlugin",
+        "MessagePluginId",
         "EditFile",
         "SetPaneFrameStyle",
         "SwitchSession",
@@ -238,10 +238,57 @@ fn zellij(node: &Node) -> Result<Translation, NodeError> {
         "LaunchOrFocusPlugin" if matches!(first.as_str(), "session-manager" | "zellij:session-manager") => {
             words("session-picker", &mut std::iter::empty())
         }
-        "LaunchOrFocusPlugin" => missing(format!("the plugin \"{}\"", args.join(" "))),
+        "LaunchOrFocusPlugin" => Ok(plugin_action(node, "launch-or-focus-plugin", &args)),
+        "LaunchPlugin" => Ok(plugin_action(node, "launch-plugin", &args)),
+        "MessagePlugin" | "MessagePluginId" => Ok(plugin_action(node, "message-plugin", &args)),
         _ => words(name, &mut args.iter().cloned()),
     }
 }
+
+/// Translates a plugin action. The settings that zellij does not reserve are the plugin's configuration.
+fn plugin_action(node: &Node, name: &str, args: &[String]) -> Translation {
+    let flags = qd_mux::command(name).map_or(&[][..], |command| command.args);
+    let mut words = vec![name.to_owned()];
+    let mut settings = crate::plugins::settings(node);
+    let payload = settings.remove("payload");
+    if settings.get("in_place").is_some_and(|value| value == "true") && name != "message-plugin" {
+        settings.remove("floating");
+    }
+    for (key, value) in settings {
+        let flag = dashed(&key);
+        match flags.iter().find(|arg| arg.name == flag).map(|arg| arg.form) {
+            _ if !PLUGIN_SETTINGS.contains(&key.as_str()) => words.push(format!("--arg={key}={value}")),
+            Some(qd_mux::ArgForm::Switch) if value == "true" => words.push(format!("--{flag}")),
+            Some(qd_mux::ArgForm::Flag) => words.push(format!("--{flag}={value}")),
+            _ => {}
+        }
+    }
+    let positional = match node.name.as_str() {
+        "MessagePlugin" | "MessagePluginId" => {
+            let flag = if node.name == "MessagePlugin" { "plugin" } else { "id" };
+            words.extend(args.first().map(|receiver| format!("--{flag}={receiver}")));
+            payload
+        }
+        _ => args.first().cloned(),
+    };
+    words.extend(positional.into_iter().flat_map(|word| ["--".to_owned(), word]));
+    Translation::Words(words)
+}
+
+/// The settings that zellij reserves in a plugin action.
+const PLUGIN_SETTINGS: &[&str] = &[
+    "close_replaced_pane",
+    "cwd",
+    "floating",
+    "in_place",
+    "launch_new",
+    "location",
+    "move_to_focused_tab",
+    "name",
+    "skip_cache",
+    "skip_plugin_cache",
+    "title",
+];
 
 /// Settings allowed in a `Run` block. Each maps to the flag of the same name.
 const RUN_SETTINGS: &[&str] = &[
@@ -381,6 +428,15 @@ mod tests {
                 "LaunchOrFocusPlugin \"session-manager\" { floating true; }",
                 "session-picker",
             ),
+            (
+                "LaunchPlugin \"file:/A.wasm\" { floating true; skip_cache true; size 3; }",
+                "launch-plugin --floating --arg=size=3 -- file:/A.wasm",
+            ),
+            (
+                "MessagePlugin \"file:/a.wasm\" { name \"n\"; payload \"-p\"; launch_new false; }",
+                "message-plugin --name=n --plugin=file:/a.wasm -- -p",
+            ),
+            ("MessagePluginId 4 { name \"n\"; }", "message-plugin --name=n --id=4"),
         ] {
             assert_eq!(words(theirs), ours);
         }

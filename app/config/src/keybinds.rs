@@ -305,14 +305,6 @@ impl Reader<'_, '_> {
                     None => whole = false,
                 },
                 Ok(Translation::Nothing) => {}
-                // A plugin call is usually an addition to a binding, such as one that unlocks the keys.
-                Ok(Translation::Missing(what))
-                    if self.dialect != Dialect::Own && child.name.contains("Plugin") && node.children.len() > 1 =>
-                {
-                    let help = Some("the key runs its other actions".to_owned());
-                    self.report
-                        .warning(child.span.clone(), format!("{what} is not supported"), help);
-                }
                 Ok(Translation::Missing(what)) => {
                     whole = false;
                     let message = format!("{what} is not supported");

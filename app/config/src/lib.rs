@@ -12,6 +12,7 @@ mod layout;
 mod logs;
 mod options;
 mod paths;
+mod plugins;
 mod presets;
 mod scan;
 mod themes;
@@ -31,11 +32,13 @@ pub use diagnostic::{Diagnostic, Severity};
 pub use dump::dump;
 pub use hooks::{EVENTS, Hook};
 pub use layout::{
-    LoadedLayout, builtin_layout, builtin_layouts, load_arrangements, load_layout, parse_layout, write_layout,
+    LoadedLayout, builtin_layout, builtin_layouts, load_arrangements, load_arrangements_with_plugins, load_layout,
+    load_layout_with_plugins, parse_layout, write_layout,
 };
 pub use logs::{LogConfig, LogFormat, LogSource};
 pub use options::{Config, Hints, Toggle, options};
 pub use paths::{Paths, PathsError, account_home};
+pub use plugins::PluginConfig;
 pub use themes::{KdlTheme, load_themes, similar_builtin_theme};
 pub use write::option_line;
 
@@ -130,7 +133,9 @@ pub fn parse_bytes(bytes: &[u8], file: &str) -> LoadedConfig {
 #[must_use]
 pub fn parse(text: &str, file: &str) -> LoadedConfig {
     let mut report = Report::new(file, text);
-    let nodes = tree::parse(text, &mut report);
+    let mut nodes = tree::parse(text, &mut report);
+    let plugins = PluginConfig::read(&nodes, &mut report);
+    nodes.iter_mut().for_each(|node| plugins.expand_aliases(node));
     let mut config = Config::default();
     // Find the preset first, since bindings override it wherever it is named.
     for node in nodes.iter().filter(|n| n.name == "keybinds") {
@@ -142,7 +147,10 @@ pub fn parse(text: &str, file: &str) -> LoadedConfig {
         }
     }
     let mut seen: Vec<&str> = Vec::new();
-    for node in nodes.iter().filter(|n| n.name != "keybinds") {
+    for node in nodes
+        .iter()
+        .filter(|n| !["keybinds", "plugins", "load_plugins"].contains(&n.name.as_str()))
+    {
         if node.name == "themes" {
             config.themes.extend(themes::read(node, &mut report));
             continue;

@@ -217,7 +217,11 @@ mod tests {
             (Mode::Nav, "Esc", ""),
             (Mode::Copy, "Esc", "switch-mode lock"),
             (Mode::Copy, "N", "copy-search-previous"),
-            (Mode::Lock, "Ctrl-l", "switch-mode raw"),
+            (
+                Mode::Lock,
+                "Ctrl-l",
+                "message-plugin --plugin=autolock off; switch-mode raw",
+            ),
             (Mode::Resize, "h", "resize increase left"),
             (Mode::Resize, "H", "resize decrease left"),
         ] {

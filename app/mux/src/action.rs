@@ -9,6 +9,7 @@ use crate::{
     console::ConsoleOp,
     ids::{Direction, PaneId, Side, TabId},
     mode::Mode,
+    plugin::PluginOp,
     sessions::SessionOp,
     spec::{OnExit, PaneSpec},
 };
@@ -250,6 +251,7 @@ pub enum Action {
     NewPanePicker,
     RenamePanePrompt,
     RenameTabPrompt,
+    Plugin(PluginOp),
 }
 
 /// The pane or tab that an action applies to. `None` means the focused pane or the active tab.
@@ -406,6 +408,7 @@ impl Action {
             Self::Quit => "quit",
             Self::Session(op) => op.name(),
             Self::Console(op) => op.name(),
+            Self::Plugin(op) => op.name(),
             Self::Palette => "palette",
             Self::CommandLine => "command-line",
             Self::Help => "help",
@@ -463,6 +466,7 @@ impl Action {
             | Self::SetTheme(s) => out.text(s),
             Self::Session(op) => op.write_args(out),
             Self::Console(op) => op.write_args(out),
+            Self::Plugin(op) => op.write_args(out),
             Self::MoveFocus(d) | Self::MoveFocusOrTab(d) => out.word(d),
             Self::FocusPane(id) => out.word(id),
             Self::Resize { change, direction } => {

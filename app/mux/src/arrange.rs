@@ -268,7 +268,7 @@ impl Arrange {
 
 impl ArgWriter {
     /// Appends the flags for a new pane's position, focus and blocking.
-    fn opening(&mut self, o: &OpenRequest) {
+    pub(crate) fn opening(&mut self, o: &OpenRequest) {
         match &o.spot {
             PanePosition::Tiled(side) => self.flag("direction", side.map(Direction::word)),
             PanePosition::Floating { at, pinned } => {

@@ -17,6 +17,7 @@ mod mode;
 mod model;
 mod parse;
 mod place;
+mod plugin;
 mod prune;
 mod registry;
 mod sessions;
@@ -37,6 +38,7 @@ pub use layout::Border;
 pub use mode::Mode;
 pub use model::{Edge, Effect, Frames, KeyOutcome, Model, PaneInfo, PaneState, Part, Placement, Tab, View};
 pub use place::{Coordinates, FocusPolicy, Measure, PanePosition, PaneStyle, Rgb, WaitCondition};
+pub use plugin::{LaunchMode, PluginMessage, PluginOp};
 pub use registry::{Arg, ArgForm, ArgKind, Category, Command, Danger, Required, closest, command, registry};
 pub use sessions::SessionOp;
 pub use spec::{

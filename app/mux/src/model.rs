@@ -17,6 +17,7 @@ use crate::{
 
 mod actions;
 mod arrange;
+mod bars;
 mod check;
 mod floating;
 mod keys;
@@ -77,6 +78,9 @@ pub struct Model {
     swap_floating: Vec<SwapLayout<Vec<Coordinates>>>,
     #[serde(default)]
     rules: Vec<crate::Rule>,
+    /// Plugins that run in the background.
+    #[serde(default)]
+    hidden: Vec<PaneId>,
 }
 
 /// State captured before a change, from which its effects are derived.
@@ -109,6 +113,7 @@ impl Model {
             swap_tiled: Vec::new(),
             swap_floating: Vec::new(),
             rules: Vec::new(),
+            hidden: Vec::new(),
         }
     }
 
@@ -220,9 +225,16 @@ impl Model {
     }
 
     fn tab_index_of(&self, pane: PaneId) -> Option<usize> {
+        if self.is_hidden(pane) {
+            return self.active_index();
+        }
         let mut pane = pane;
         loop {
-            match self.tabs.iter().position(|t| t.contains(pane)) {
+            match self
+                .tabs
+                .iter()
+                .position(|t| t.contains(pane) || t.bar_panes().any(|bar| bar == pane))
+            {
                 Some(at) => return Some(at),
                 None => pane = self.cover_of(pane)?,
             }
@@ -323,7 +335,7 @@ impl Model {
             TabSpec {
                 name,
                 focus: active == Some(tab.id),
-                root: tab.layout.dump(&describe),
+                root: tab.with_bars(tab.layout.dump(&describe), &|pane| describe(pane).0),
                 floats: tab.floats.iter().map(float).collect(),
                 sight: if tab.floats.is_empty() || tab.shows_floating() {
                     FloatVisibility::Shown
@@ -385,6 +397,7 @@ impl Model {
 
     /// Adds the effects of everything that changed since `before`, and updates the mode to match the focus.
     fn finish(&mut self, before: PriorState, mut effects: Vec<Effect>) -> Vec<Effect> {
+        self.close_orphans(&mut effects);
         let tabs: Vec<TabId> = self.tabs.iter().map(|t| t.id).collect();
         let known = effects.contains(&Effect::TabChanged);
         if !known && (tabs != before.tabs || self.recent_tabs.last().copied() != before.active) {
@@ -452,7 +465,8 @@ impl Model {
     fn open_tab(&mut self, spec: &TabSpec, effects: &mut Vec<Effect>) -> TabId {
         let mut made = Vec::new();
         let mut focused = None;
-        let layout = Layout::build(&spec.root, &mut |pane, focus| {
+        let (bars, root) = bars::split_bars(&spec.root);
+        let layout = Layout::build(&root, &mut |pane, focus| {
             let id = self.make_pane(pane);
             made.push(id);
             if focus {
@@ -465,8 +479,12 @@ impl Model {
             made.push(id);
             Layout::new(id)
         });
-        // A plugin's placeholder takes no input.
-        let takes_input = |id: &&PaneId| self.panes.get(id).is_some_and(|pane| pane.spec.kind != "plugin");
+        // A plugin may be missing, or take no input.
+        let takes_input = |id: &&PaneId| {
+            self.panes
+                .get(id)
+                .is_some_and(|pane| pane.spec.kind != PaneSpec::PLUGIN)
+        };
         let first = made.iter().find(takes_input).or(made.first()).copied();
         let focused = focused.or(first).unwrap_or(PaneId(0));
         let tab = self.make_tab(spec.name.as_deref(), focused, layout);
@@ -493,6 +511,7 @@ impl Model {
             pane: Some(focused),
             tab: Some(tab),
         });
+        self.set_bars(self.tabs.len() - 1, bars, effects);
         effects.extend(made.into_iter().filter_map(|p| self.spawn(p)));
         tab
     }
@@ -526,7 +545,9 @@ impl Model {
             over.covers = under;
         } else if let (Some(under), Some(tab)) = (under, self.tabs.get_mut(index)) {
             tab.replace(pane, under);
-        } else {
+        } else if self.is_bar(pane) {
+            self.tabs[index].remove_bar(pane);
+        } else if !self.is_hidden(pane) {
             self.detach(index, pane);
         }
         self.forget_pane(pane, effects);
@@ -537,6 +558,7 @@ impl Model {
     fn forget_pane(&mut self, pane: PaneId, effects: &mut Vec<Effect>) {
         self.panes.remove(&pane);
         self.group.retain(|p| *p != pane);
+        self.hidden.retain(|p| *p != pane);
         effects.push(Effect::Close { pane });
     }
 

@@ -15,6 +15,7 @@ use crate::{
 };
 
 pub(crate) mod arranging;
+pub(crate) mod plugins;
 
 /// A command's arguments, matched against its registry entry.
 pub(crate) struct ParsedArgs<'a> {
@@ -306,7 +307,10 @@ impl Invocation {
 }
 
 fn read_id(flag: &'static str, list: &'static str, value: &str) -> Result<u32, ActionError> {
-    let number = value.strip_prefix("terminal_").unwrap_or(value);
+    let number = value
+        .strip_prefix("terminal_")
+        .or(value.strip_prefix("plugin_"))
+        .unwrap_or(value);
     number.parse().map_err(|_| ActionError::Target {
         flag,
         list,

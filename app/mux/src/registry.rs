@@ -9,6 +9,7 @@ use crate::{action::Action, error::ActionError, parse::ParsedArgs};
 
 mod arranging;
 pub(crate) mod console;
+mod plugins;
 mod sessions;
 mod table;
 

@@ -6,6 +6,7 @@ use crate::{Action, ApplyError, Effect, Frames, Invocation, LayoutSpec, Model, P
 
 mod actions;
 mod arranging;
+mod bars;
 mod keys;
 mod layout;
 mod model;

@@ -156,7 +156,7 @@ pub(crate) enum Command {
     Upgrade(UpgradeArgs),
     /// Stream session events as JSON lines
     Subscribe(SubscribeArgs),
-    /// Send a message, or each line of standard input, to `qd subscribe` clients and hooks
+    /// Send a message, or each line of standard input, to `qd subscribe` clients, hooks and plugins
     Pipe(PipeArgs),
     /// Run a command in a new pane.
     #[command(alias = "r")]
@@ -339,12 +339,21 @@ pub(crate) struct SubscribeArgs {
     pub(crate) list: bool,
 }
 
-/// Send a message to `qd subscribe` clients and hooks
+/// Send a message to `qd subscribe` clients, hooks and plugins
 #[derive(Debug, Clone, Parser)]
 pub(crate) struct PipeArgs {
     /// Message name that subscribers see
     #[arg(short, long, default_value = "pipe")]
     pub(crate) name: String,
+    /// Send only to this zellij plugin (file:PATH or an alias), and start it if necessary
+    #[arg(short, long, value_name = "LOCATION")]
+    pub(crate) plugin: Option<String>,
+    /// Message arguments for the plugin, separated by commas
+    #[arg(short, long, value_name = "KEY=VALUE", requires = "plugin")]
+    pub(crate) args: Option<String>,
+    /// Settings that the plugin must have, separated by commas
+    #[arg(short = 'c', long, value_name = "KEY=VALUE", requires = "plugin")]
+    pub(crate) plugin_configuration: Option<String>,
     /// Message text (default: each line of standard input)
     pub(crate) payload: Option<String>,
 }

@@ -56,7 +56,34 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
     }
 }
 
+/// Sends each message to one plugin, through the action `message-plugin`.
+fn pipe_to_plugin(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
+    let flags = [
+        ("name", Some(a.name)),
+        ("plugin", a.plugin),
+        ("args", a.args),
+        ("configuration", a.plugin_configuration),
+    ];
+    let mut words = vec!["message-plugin".to_owned()];
+    words.extend(
+        flags
+            .into_iter()
+            .filter_map(|(flag, value)| Some(format!("--{flag}={}", value?))),
+    );
+    let send = |payload| connect::action(cli, [words.clone(), vec!["--".to_owned(), payload]].concat());
+    match a.payload {
+        Some(payload) => send(payload),
+        None => std::io::stdin()
+            .lock()
+            .lines()
+            .try_for_each(|line| send(line.map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?)),
+    }
+}
+
 pub(crate) fn pipe(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
+    if a.plugin.is_some() {
+        return pipe_to_plugin(cli, a);
+    }
     let dir = connect::sockets()?;
     let name = connect::session_of(cli, &dir)?;
     let mut stream = dir.connect(&name).map_err(|e| Failure::from_error(&e))?;
@@ -79,7 +106,10 @@ pub(crate) fn pipe(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
     }
     send(&ClientMsg::Detach)?;
     match qd_proto::read_msg(&mut stream).map_err(|e| Failure::from_error(&e))? {
-        Some(ServerMsg::Action(r)) if r.status == 0 => Ok(()),
+        Some(ServerMsg::Action(r)) if r.status == 0 => {
+            print(&r.output);
+            Ok(())
+        }
         Some(ServerMsg::Action(r)) => Err(Failure::failed(r.error)),
         _ => Err(Failure::failed(format!("session {name} closed the connection"))),
     }

@@ -100,7 +100,11 @@ fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<
             }
         }
     }
-    match qd_server::check_layout(cli.layout.as_deref().or(config.default_layout.as_deref()), &layouts) {
+    match qd_server::check_layout_with_config(
+        cli.layout.as_deref().or(config.default_layout.as_deref()),
+        &layouts,
+        &loaded,
+    ) {
         Ok(warnings) => findings.extend(warnings),
         Err(text) => {
             has_errors = true;

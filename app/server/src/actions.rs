@@ -18,8 +18,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct ActionOutput {
     pub(crate) output: String,
-    created_pane: Option<PaneId>,
-    created_tab: Option<TabId>,
+    pub(crate) created_pane: Option<PaneId>,
+    pub(crate) created_tab: Option<TabId>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -139,10 +139,12 @@ impl Session {
         if apart && i.target == qd_mux::Target::default() {
             i.target.pane = r.from_pane.map(PaneId).filter(|p| self.slots.contains_key(p));
         }
+        self.plugins.caller = Some(client);
         let (reply, pane) = self.run_requested(&mut i, r);
+        self.plugins.caller = None;
         // Save before replying, so that an acknowledged change survives a crash.
         self.save_state();
-        if self.finish_action(Some(client)) {
+        if self.finish_action(Some(client)) || self.await_plugins(client) {
             return None;
         }
         match (until, pane) {
@@ -190,6 +192,10 @@ impl Session {
                 fix(cwd);
                 near(from);
             }
+            Action::Plugin(op) => r
+                .cwd
+                .iter()
+                .for_each(|base| crate::plugins::resolve_against(op, base.as_ref())),
             Action::DumpScreen { path: Some(path), .. } | Action::Console(qd_mux::ConsoleOp::Export { path, .. })
                 if !path.starts_with('/') =>
             {
@@ -264,6 +270,7 @@ impl Session {
                 }
             }
             done.output.push_str(&match &a {
+                Action::Plugin(op) => self.plugin_op(client, op, i.target)?,
                 Action::Op(op) => self.operate(*op, i.target)?,
                 Action::Arrange(a) => self.arrange(a, i.target)?,
                 _ => self.delegated(client, &a, i.target.pane)?,

@@ -43,7 +43,10 @@ impl PathProblem {
 fn paths(spec: &PaneSpec) -> (Vec<PathBuf>, Vec<PathBuf>) {
     let base = Path::new(spec.cwd.as_deref().unwrap_or_default());
     let settings = |is_wanted: fn(&str) -> bool| {
-        let values = spec.args.iter().filter(|(name, _)| is_wanted(name));
+        let values = spec
+            .args
+            .iter()
+            .filter(|(name, _)| is_wanted(name) && spec.kind != PaneSpec::PLUGIN);
         let values = values.flat_map(|(_, value)| value.split(['\n', ',']));
         Vec::from_iter(
             values

@@ -138,7 +138,8 @@ pub(crate) fn with_expanded_paths(session: &Session, spec: &PaneSpec) -> PaneSpe
         *program = expand(program);
     }
     for (name, value) in &mut spec.args {
-        if is_path_setting(name) {
+        // A plugin's settings are its own, whatever their names.
+        if is_path_setting(name) && spec.kind != PaneSpec::PLUGIN {
             *value = value.split('\n').map(expand).collect::<Vec<_>>().join("\n");
         }
     }

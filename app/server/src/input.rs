@@ -159,23 +159,27 @@ impl Session {
         }
     }
 
-    /// Forwards a `qd pipe` message to subscribers and hooks.
+    /// Forwards a `qd pipe` message to subscribers, hooks and plugins.
     fn piped(&mut self, id: u32, payload: &str) {
         let pipe = self
             .clients
             .get(&id)
             .and_then(|c| c.subscription.as_ref()?.pipe.clone());
         let Some((name, pane)) = pipe else { return };
-        let deliveries = self.emit(
-            "pipe",
-            |_| serde_json::json!({ "name": name, "payload": payload, "pane": pane }),
-        );
+        let deliveries = self.pipe_to_plugins(id, &name, payload)
+            + self.emit(
+                "pipe",
+                |_| serde_json::json!({ "name": name, "payload": payload, "pane": pane }),
+            );
         if let Some(subscription) = self.clients.get_mut(&id).and_then(|c| c.subscription.as_mut()) {
             subscription.deliveries += deliveries;
         }
     }
 
     fn answer_pipe(&mut self, id: u32) {
+        if self.await_plugins(id) {
+            return;
+        }
         let deliveries = self
             .clients
             .get(&id)
@@ -283,6 +287,7 @@ impl Session {
 
     pub(crate) fn on_key(&mut self, client: u32, k: &KeyEvent) {
         qd_core::courtesy::key_pressed();
+        self.note_key_for_plugins();
         // This overlay looks like a pane, so the leader works in it too.
         #[cfg(feature = "search")]
         if let [only] = self.overlays.as_slice()

@@ -29,6 +29,8 @@ mod overlays;
 mod palette;
 mod pane_actions;
 mod pane_events;
+#[cfg_attr(not(feature = "plugin"), path = "plugins/disabled.rs")]
+mod plugins;
 mod probe;
 mod reactor;
 mod render;
@@ -64,7 +66,7 @@ pub use resident::release_startup_memory_later;
 pub use restore::RestorePolicy;
 pub use saved_state::HolderResources;
 pub use session::{Options, ServeError, TestPanes, Welcome, serve};
-pub use settings::{OPTIONS_VARIABLE, check_layout, layout_dir};
+pub use settings::{OPTIONS_VARIABLE, check_layout, check_layout_with_config, layout_dir};
 pub use sockets::{Claim, MAX_NAME, SocketDir, SocketError, check_name, greet};
 pub use themes::{configured_theme, find_theme, theme_dir};
 pub use upgrade::{HANDOVER_FORMAT, handover_formats};

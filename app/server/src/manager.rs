@@ -14,7 +14,7 @@ use crate::{
     sockets::check_name,
 };
 
-const RUNNING_PREFIX: &str = "runs ";
+pub(crate) const RUNNING_PREFIX: &str = "runs ";
 const SAVED_PREFIX: &str = "was ";
 const NEW: &str = "new";
 

@@ -46,6 +46,9 @@ pub(crate) enum Purpose {
     Console(fn(String) -> qd_mux::ConsoleOp),
     /// Runs the chosen command. One that starts with `:` is put on the command line instead.
     Offer,
+    /// Grants or denies the permissions that plugins wait for.
+    #[cfg(feature = "plugin")]
+    Permissions(qd_plugin::PermissionRequest),
 }
 
 pub(crate) struct OpenOverlay {
@@ -156,6 +159,10 @@ impl Session {
                 for i in list {
                     self.run_confirmed(client, &i);
                 }
+            }
+            #[cfg(feature = "plugin")]
+            (Purpose::Permissions(request), answer) => {
+                self.answer_permissions(&request, matches!(answer, Submit::Confirmed))
             }
             (Purpose::Paste(id, data), Submit::Confirmed) => self.paste_into(id, data),
             _ => {}
@@ -309,7 +316,12 @@ impl Session {
     pub(crate) fn open_pane_picker(&mut self) {
         let mut items = Vec::new();
         for (i, tab) in self.model.tabs().iter().enumerate() {
-            for p in self.model.placements_of(tab.id) {
+            for p in self
+                .model
+                .placements_of(tab.id)
+                .into_iter()
+                .filter(|p| !self.model.is_bar(p.pane))
+            {
                 let Some(info) = self.model.pane(p.pane) else { continue };
                 let preview = self.slots.get(&p.pane).map(|s| s.pane.screen_text());
                 items.push(PickItem {
@@ -334,7 +346,7 @@ impl Session {
             .iter()
             .enumerate()
             .map(|(i, t)| {
-                let panes = self.model.placements_of(t.id).len();
+                let panes = t.panes().len();
                 PickItem {
                     id: (i + 1).to_string(),
                     label: t.name.clone(),

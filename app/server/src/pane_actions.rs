@@ -121,9 +121,13 @@ impl Session {
                 .or_else(|| self.config.default_layout.clone())
         };
         let found = match from {
-            LayoutSource::Usual => crate::settings::find_layout(usual().as_deref(), &self.layout_dir()),
-            LayoutSource::Named(name) => crate::settings::find_layout(Some(name), &self.layout_dir()),
-            LayoutSource::Text(text) => crate::settings::parse_layout(text, "layout"),
+            LayoutSource::Usual => {
+                crate::settings::find_layout(usual().as_deref(), &self.layout_dir(), &self.plugin_config)
+            }
+            LayoutSource::Named(name) => {
+                crate::settings::find_layout(Some(name), &self.layout_dir(), &self.plugin_config)
+            }
+            LayoutSource::Text(text) => crate::settings::parse_layout(text, "layout", &self.plugin_config),
         };
         let (layout, warnings) = found?;
         self.report_warnings("the layout", warnings);

@@ -145,6 +145,8 @@ impl Session {
         if let Some(command) = &self.config.copy_command {
             crate::shell_command::run(command, &[], &self.env.client_vars(), text.as_bytes().to_vec());
         }
+        #[cfg(feature = "plugin")]
+        self.notify_plugins(&qd_plugin::Notification::Copied);
         let words = qd_panes::copied_message(text);
         self.toast(Level::Info, &words);
     }

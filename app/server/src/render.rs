@@ -239,6 +239,11 @@ impl Session {
 
     fn draw_bars(&mut self, c: &mut Client) {
         let screen = self.screen_of(c);
+        if c.is_interactive() {
+            // A bar that is not drawn takes no clicks.
+            self.mouse.tab_hits.clear();
+            self.mouse.hint_hits.clear();
+        }
         if let Some(area) = self.model.tab_bar() {
             let tabs = self.tab_items();
             let bar = TabBar {

@@ -126,6 +126,8 @@ pub(crate) struct Session {
     pub(crate) overlays: Vec<OpenOverlay>,
     pub(crate) factories: Factories,
     pub(crate) ops: crate::ops::Ops,
+    pub(crate) plugins: crate::plugins::PluginState,
+    pub(crate) plugin_config: qd_config::PluginConfig,
     /// Pending requests of the session's HTTP service.
     pub(crate) page_requests: crate::console::PageRequests,
     /// The generation of everything outside the panes' content.
@@ -255,6 +257,8 @@ impl Session {
             toasts: Toasts::new(),
             overlays: Vec::new(),
             ops: crate::ops::Ops::new(factories.bus()),
+            plugins: crate::plugins::PluginState::default(),
+            plugin_config: crate::settings::plugin_config(&loaded, options.cwd.clone()),
             factories,
             page_requests,
             chrome: 1,
@@ -376,6 +380,7 @@ impl Session {
             self.start_deferred();
             let due = [
                 self.ops_due(),
+                self.plugins_due(),
                 self.upgrade_due(),
                 self.storage_due(),
                 self.accept_due(),
@@ -501,14 +506,14 @@ impl Session {
         if let Some(spec) = self.restored_layout() {
             let effects = self.model.open(&spec);
             self.run_effects(effects);
-            return;
+            return self.start_background_plugins();
         }
         let name = self
             .options
             .layout
             .clone()
             .or_else(|| self.config.default_layout.clone());
-        let spec = match crate::settings::find_layout(name.as_deref(), &self.layout_dir()) {
+        let spec = match crate::settings::find_layout(name.as_deref(), &self.layout_dir(), &self.plugin_config) {
             Ok((spec, warnings)) => {
                 self.report_warnings("the layout", warnings);
                 spec
@@ -520,7 +525,7 @@ impl Session {
         };
         let effects = self.model.open(&spec);
         self.run_effects(effects);
-        self.touch_chrome();
+        self.start_background_plugins();
         self.announce(
             "started",
             &format!("qd {} started the session {}", env!("CARGO_PKG_VERSION"), self.name),

@@ -5,7 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use qd_config::{Config, LoadedConfig, Severity};
+use qd_config::{Config, LoadedConfig, PluginConfig, Severity};
 use qd_mux::{Frames, LayoutSpec};
 use qd_panes::{CopyOnSelect, TerminalOptions};
 
@@ -43,7 +43,18 @@ pub fn layout_dir(config: &Config, default: &Path) -> PathBuf {
 
 /// Checks that a layout can be opened, and returns its warnings. Fails when the layout does not exist or is invalid.
 pub fn check_layout(name: Option<&str>, dir: &Path) -> Result<Vec<String>, String> {
-    find_layout(name, dir).map(|(_, warnings)| warnings)
+    check_layout_with_config(name, dir, &qd_config::parse("", ""))
+}
+
+/// Like [`check_layout`], with the plugin aliases of a configuration.
+pub fn check_layout_with_config(name: Option<&str>, dir: &Path, loaded: &LoadedConfig) -> Result<Vec<String>, String> {
+    find_layout(name, dir, &plugin_config(loaded, None)).map(|(_, warnings)| warnings)
+}
+
+/// Returns a configuration's plugin settings. Relative locations start at `cwd` (default: the working directory).
+pub(crate) fn plugin_config(loaded: &LoadedConfig, cwd: Option<PathBuf>) -> PluginConfig {
+    let base_dir = cwd.or_else(|| std::env::current_dir().ok()).unwrap_or_default();
+    PluginConfig::parse(&loaded.source, base_dir, crate::plugins::is_installed)
 }
 
 pub(crate) fn stamp(path: &Path) -> Option<SystemTime> {
@@ -52,7 +63,11 @@ pub(crate) fn stamp(path: &Path) -> Option<SystemTime> {
 
 /// Finds a layout by path, in the user's directory or among the built-in ones. Built-in layouts omit the panes of
 /// engines that this build lacks.
-pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec, Vec<String>), String> {
+pub(crate) fn find_layout(
+    name: Option<&str>,
+    dir: &Path,
+    plugins: &PluginConfig,
+) -> Result<(LayoutSpec, Vec<String>), String> {
     let name = name.unwrap_or("default");
     let is_path = name.contains('/') || name.ends_with(".kdl");
     let paths = [name.into(), qd_os::path::expand(name), dir.join(name)]
@@ -65,13 +80,13 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
             Err(e) => return Err(format!("cannot read the layout {}: {e}", file.display())),
         };
-        let mut found = parse_layout(&text, &file.to_string_lossy())?;
-        with_arrangements(&mut found, file)?;
+        let mut found = parse_layout(&text, &file.to_string_lossy(), plugins)?;
+        with_arrangements(&mut found, file, plugins)?;
         return Ok(found);
     }
     match qd_config::builtin_layout(name) {
         Some(text) => {
-            let (mut layout, findings) = parse_layout(text, name)?;
+            let (mut layout, findings) = parse_layout(text, name, plugins)?;
             layout.remove_kinds(&|kind| qd_panes::missing_engine_error(kind).is_some());
             Ok((layout, findings))
         }
@@ -84,14 +99,18 @@ pub(crate) fn find_layout(name: Option<&str>, dir: &Path) -> Result<(LayoutSpec,
 }
 
 /// Adds the swap layouts of `NAME.swap.kdl`, as zellij does.
-fn with_arrangements(found: &mut (LayoutSpec, Vec<String>), layout: &Path) -> Result<(), String> {
+fn with_arrangements(
+    found: &mut (LayoutSpec, Vec<String>),
+    layout: &Path,
+    plugins: &PluginConfig,
+) -> Result<(), String> {
     let file = layout.with_extension("swap.kdl");
     let text = match qd_os::input::read_text(&file, MAX_FILE_BYTES) {
         Ok(t) => t,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         Err(e) => return Err(format!("cannot read the layouts in {}: {e}", file.display())),
     };
-    let loaded = qd_config::load_arrangements(&text, &file.to_string_lossy());
+    let loaded = qd_config::load_arrangements_with_plugins(&text, &file.to_string_lossy(), plugins);
     let findings = loaded.diagnostics.iter().map(|d| d.render(&text));
     let Some(more) = loaded.layout else {
         return Err(findings.collect::<Vec<_>>().join("\n"));
@@ -103,8 +122,12 @@ fn with_arrangements(found: &mut (LayoutSpec, Vec<String>), layout: &Path) -> Re
 }
 
 /// Parses a layout and returns it with its warnings.
-pub(crate) fn parse_layout(text: &str, file: &str) -> Result<(LayoutSpec, Vec<String>), String> {
-    let loaded = qd_config::load_layout(text, file);
+pub(crate) fn parse_layout(
+    text: &str,
+    file: &str,
+    plugins: &PluginConfig,
+) -> Result<(LayoutSpec, Vec<String>), String> {
+    let loaded = qd_config::load_layout_with_plugins(text, file, plugins);
     match loaded.layout {
         Some(l) => Ok((l, loaded.diagnostics.iter().map(|d| d.render(text)).collect())),
         None => Err(loaded
@@ -194,6 +217,7 @@ impl Session {
         };
         self.report_diagnostics(&loaded);
         let well = !loaded.has_errors();
+        self.plugin_config = plugin_config(&loaded, self.options.cwd.clone());
         self.config = loaded.config;
         self.keymap = loaded.keymap;
         self.configure_recorder();

@@ -176,11 +176,6 @@ impl Session {
                 Err(e) => Err(e.to_string()),
             };
         }
-        if let Some(location) = spec.args.get("location").filter(|_| spec.kind == "plugin") {
-            return Err(format!(
-                "the layout asks for the zellij plugin {location} here: Quarterdeck runs no plugins"
-            ));
-        }
         let spec = crate::env::with_expanded_paths(self, spec);
         let open = || qd_os::handover::with_scope(&id.0.to_string(), || self.factories.make(&spec, size, outlet));
         // Libraries may panic when the system refuses a thread or a descriptor.

@@ -13,7 +13,7 @@ use crate::{client::Client, mouse::MouseState, overlays::OpenOverlay, session::S
 /// A client's state while another client is the current one.
 pub(crate) struct ClientView {
     view: View,
-    overlays: Vec<OpenOverlay>,
+    pub(crate) overlays: Vec<OpenOverlay>,
     pub(crate) toasts: Toasts,
     mouse: MouseState,
     last_picker: Option<Action>,

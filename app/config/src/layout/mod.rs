@@ -8,7 +8,10 @@ mod write;
 
 use qd_mux::LayoutSpec;
 
-use crate::diagnostic::{Diagnostic, Report};
+use crate::{
+    PluginConfig,
+    diagnostic::{Diagnostic, Report},
+};
 
 pub use write::write_layout;
 
@@ -25,8 +28,14 @@ pub struct LoadedLayout {
 /// skipped with a warning.
 #[must_use]
 pub fn load_layout(text: &str, file: &str) -> LoadedLayout {
+    load_layout_with_plugins(text, file, &PluginConfig::default())
+}
+
+/// Like [`load_layout`], and resolves the locations of plugins.
+#[must_use]
+pub fn load_layout_with_plugins(text: &str, file: &str, plugins: &PluginConfig) -> LoadedLayout {
     let mut report = Report::new(file, text);
-    let layout = read::layout(text, &mut report).filter(|_| !report.has_errors());
+    let layout = read::layout(text, plugins, &mut report).filter(|_| !report.has_errors());
     LoadedLayout {
         layout,
         diagnostics: report.finish(),
@@ -42,8 +51,14 @@ pub fn parse_layout(text: &str, file: &str) -> Result<LayoutSpec, Vec<Diagnostic
 /// Like [`load_layout`], for zellij's swap layout files (`NAME.swap.kdl`). The result has only arrangements.
 #[must_use]
 pub fn load_arrangements(text: &str, file: &str) -> LoadedLayout {
+    load_arrangements_with_plugins(text, file, &PluginConfig::default())
+}
+
+/// Like [`load_arrangements`], and resolves the locations of plugins.
+#[must_use]
+pub fn load_arrangements_with_plugins(text: &str, file: &str, plugins: &PluginConfig) -> LoadedLayout {
     let mut report = Report::new(file, text);
-    let layout = Some(read::swaps(text, &mut report)).filter(|_| !report.has_errors());
+    let layout = Some(read::swaps(text, plugins, &mut report)).filter(|_| !report.has_errors());
     LoadedLayout {
         layout,
         diagnostics: report.finish(),

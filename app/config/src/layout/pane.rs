@@ -1,4 +1,4 @@
-//! Parses a layout's panes: commands, sizes, stacks, floating panes and zellij's bar plugins.
+//! Parses a layout's panes: commands, sizes, stacks, floating panes and plugins.
 
 use qd_mux::{Axis, Coordinates, Dim, FloatSpec, Node as Part, OnExit, PaneSpec, PaneStyle, ParseWordError};
 
@@ -11,11 +11,6 @@ use crate::{
     options::switch,
     tree::{Node, Value},
 };
-
-/// zellij's bar plugins, which the built-in bars replace.
-const BARS: &[&str] = &["tab-bar", "status-bar", "compact-bar"];
-/// A plugin pane of at most this size is a bar.
-const MAX_BAR_ROWS: u16 = 2;
 
 /// The meaning of an unfilled `children` node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,8 +27,10 @@ pub(super) struct PaneReader<'a, 'r> {
     pub(super) leftover: Leftover,
     /// The floating panes that were found among the parts.
     pub(super) floats: Vec<FloatSpec>,
-    /// The number of bar plugins skipped.
-    pub(super) bars: usize,
+    /// The bars that were found among the parts, and how many of them came before the first tiled pane.
+    pub(super) bars: Vec<Part>,
+    top_bars: usize,
+    has_tiles: bool,
 }
 
 impl<'a, 'r> PaneReader<'a, 'r> {
@@ -42,21 +39,30 @@ impl<'a, 'r> PaneReader<'a, 'r> {
             report,
             leftover,
             floats: Vec::new(),
-            bars: 0,
+            bars: Vec::new(),
+            top_bars: 0,
+            has_tiles: false,
         }
     }
 }
 
 impl PaneReader<'_, '_> {
-    /// The parts in a block as one part; `None` when there are none (bars are dropped).
+    /// The parts in a block as one part; `None` when there are none (bars are set aside).
     pub(super) fn group(&mut self, node: &Node, axis: Axis, size: Option<Dim>, cwd: Option<&str>) -> Option<Part> {
         let mut children = Vec::new();
         for child in node.children.iter().filter(|c| is_part(c)) {
             match child.name.as_str() {
                 "pane" => children.extend(self.pane(child, cwd)),
-                "plugin" => children.extend(self.plugin(child, None)),
+                "plugin" => {
+                    let spec = crate::plugins::spec(child, None);
+                    children.extend(self.tile(Part::Pane {
+                        spec,
+                        size: None,
+                        focus: false,
+                    }));
+                }
                 // An unfilled template placeholder.
-                "children" if self.leftover == Leftover::Dropped => {}
+                "children" if self.leftover == Leftover::Dropped => self.has_tiles = true,
                 "children" => children.push(Part::Rest),
                 "floating_panes" => {
                     let floats = self.floats(child, cwd);
@@ -84,10 +90,7 @@ impl PaneReader<'_, '_> {
         check_settings(node, SETTINGS, "pane", self.report);
         let size = self.size(node);
         let cwd = joined(cwd, self.text(node, "cwd"));
-        if let Some(plugin) = node.children.iter().find(|c| c.name == "plugin") {
-            return self.plugin(plugin, size);
-        }
-        let has_parts = node.children.iter().any(is_part);
+        let has_parts = node.children.iter().any(is_part) && node.children.iter().all(|c| c.name != "plugin");
         if has_parts && !engine {
             if self.flag(node, "stacked") {
                 return self.stack(node, size, cwd.as_deref());
@@ -96,11 +99,8 @@ impl PaneReader<'_, '_> {
             return self.group(node, axis, size, cwd.as_deref());
         }
         let spec = self.spec(node, cwd);
-        Some(Part::Pane {
-            spec,
-            size,
-            focus: self.flag(node, "focus"),
-        })
+        let focus = self.flag(node, "focus");
+        self.tile(Part::Pane { spec, size, focus })
     }
 
     /// Parses a stack. The pane marked `expanded` or `focus` is expanded, or else the last.
@@ -137,16 +137,6 @@ impl PaneReader<'_, '_> {
             }
             check_settings(child, &[SETTINGS, FLOATING].concat(), "floating pane", self.report);
             let at = self.coordinates(child);
-            if let Some(plugin) = child.children.iter().find(|c| c.name == "plugin") {
-                if let Some(Part::Pane { spec, .. }) = self.plugin(plugin, None) {
-                    found.push(FloatSpec {
-                        spec,
-                        at,
-                        ..FloatSpec::default()
-                    });
-                }
-                continue;
-            }
             let cwd = joined(cwd, self.text(child, "cwd"));
             found.push(FloatSpec {
                 spec: self.spec(child, cwd),
@@ -182,6 +172,9 @@ impl PaneReader<'_, '_> {
     }
 
     fn spec(&mut self, node: &Node, cwd: Option<String>) -> PaneSpec {
+        if let Some(plugin) = node.children.iter().find(|c| c.name == "plugin") {
+            return self.plugin_spec(node, plugin, cwd);
+        }
         let mut spec = PaneSpec {
             cwd,
             name: self.text(node, "name"),
@@ -259,36 +252,41 @@ impl PaneReader<'_, '_> {
         };
     }
 
-    /// Drops a bar plugin, and replaces any other plugin with a placeholder pane.
-    fn plugin(&mut self, node: &Node, size: Option<Dim>) -> Option<Part> {
-        let location = setting(node, "location").map(|e| e.value.word()).unwrap_or_default();
-        let name = location.strip_prefix("zellij:").unwrap_or(&location).to_owned();
-        if BARS.contains(&name.as_str()) {
-            self.bars += 1;
+    /// Returns the spec of a `pane` node that holds a `plugin` node.
+    fn plugin_spec(&mut self, pane: &Node, plugin: &Node, cwd: Option<String>) -> PaneSpec {
+        let mut spec = crate::plugins::spec(plugin, None);
+        spec.cwd = joined(cwd.as_deref(), spec.cwd);
+        spec.name = self.text(pane, "name");
+        self.rest(pane, &mut spec);
+        spec
+    }
+
+    /// Returns a tiled pane, or sets it aside if it is a bar.
+    fn tile(&mut self, part: Part) -> Option<Part> {
+        if part.is_bar() {
+            self.bars.push(part);
+            self.top_bars += usize::from(!self.has_tiles);
             return None;
         }
-        if matches!(size, Some(Dim::Cells(..=MAX_BAR_ROWS))) {
-            self.bars += 1;
-            let help = Some("the built-in bars take its place".to_owned());
-            self.report
-                .warning(node.span.clone(), format!("the plugin “{name}” is not supported"), help);
-            return None;
+        self.has_tiles = true;
+        Some(part)
+    }
+
+    /// Puts the bars above and below a tab's tiled panes. Built-in bars need no mention unless there are others.
+    pub(super) fn with_bars(&mut self, root: Part) -> Part {
+        let mut children = std::mem::take(&mut self.bars);
+        if children
+            .iter()
+            .all(|bar| matches!(bar, Part::Pane { spec, .. } if spec.is_builtin_bar()))
+        {
+            return root;
         }
-        let help = Some("an empty pane takes its place".to_owned());
-        self.report
-            .warning(node.span.clone(), format!("the plugin “{name}” is not supported"), help);
-        let args = [("location".to_owned(), location)].into();
-        let spec = PaneSpec {
-            kind: "plugin".to_owned(),
-            name: Some(name),
-            args,
-            ..PaneSpec::default()
-        };
-        Some(Part::Pane {
-            spec,
-            size,
-            focus: false,
-        })
+        children.insert(self.top_bars, root);
+        Part::Split {
+            axis: Axis::Column,
+            size: None,
+            children,
+        }
     }
 
     pub(super) fn axis(&mut self, node: &Node) -> Axis {

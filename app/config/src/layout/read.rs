@@ -7,6 +7,7 @@ use qd_mux::{
 };
 
 use crate::{
+    PluginConfig,
     diagnostic::{Report, did_you_mean},
     layout::{
         pane::{Leftover, PaneReader},
@@ -65,9 +66,43 @@ pub(super) fn is_setting(name: &str) -> bool {
     SETTINGS.contains(&name) || FLOATING.contains(&name)
 }
 
+/// Parses `text`, and leaves each `plugin` node with its resolved settings as properties.
+fn parse(text: &str, plugins: &PluginConfig, report: &mut Report<'_>) -> Vec<Node> {
+    fn resolve(node: &mut Node, plugins: &PluginConfig, report: &mut Report<'_>) {
+        if node.name != "plugin" {
+            return node
+                .children
+                .iter_mut()
+                .for_each(|child| resolve(child, plugins, report));
+        }
+        let spec = plugins.resolve(crate::plugins::spec(node, None));
+        let location = spec.plugin_location().unwrap_or_default();
+        if !spec.is_builtin_bar() && !(plugins.is_installed)(location) {
+            let name = location.strip_prefix("zellij:").unwrap_or(location);
+            let help = Some("put its .wasm file in ~/.config/quarterdeck/plugins, or correct the location".to_owned());
+            report.warning(
+                node.name_span.clone(),
+                format!("the plugin “{name}” is not installed"),
+                help,
+            );
+        }
+        let settings = spec.args.into_iter().chain(spec.cwd.map(|cwd| ("cwd".to_owned(), cwd)));
+        let entry = |(key, value)| Entry {
+            key: Some(key),
+            value: Value::Text(value),
+            span: node.name_span.clone(),
+        };
+        node.entries = settings.map(entry).collect();
+        node.children.clear();
+    }
+    let mut nodes = tree::parse(text, report);
+    nodes.iter_mut().for_each(|node| resolve(node, plugins, report));
+    nodes
+}
+
 /// The layout in `text`; `None` when there is no `layout` in it.
-pub(super) fn layout(text: &str, report: &mut Report<'_>) -> Option<LayoutSpec> {
-    let nodes = tree::parse(text, report);
+pub(super) fn layout(text: &str, plugins: &PluginConfig, report: &mut Report<'_>) -> Option<LayoutSpec> {
+    let nodes = parse(text, plugins, report);
     let mut found = None;
     for node in &nodes {
         if node.name != "layout" {
@@ -92,8 +127,8 @@ pub(super) fn layout(text: &str, report: &mut Report<'_>) -> Option<LayoutSpec> 
 }
 
 /// The arrangements in `text`: zellij keeps them in a file of their own beside a layout.
-pub(super) fn swaps(text: &str, report: &mut Report<'_>) -> LayoutSpec {
-    let nodes = tree::parse(text, report);
+pub(super) fn swaps(text: &str, plugins: &PluginConfig, report: &mut Report<'_>) -> LayoutSpec {
+    let nodes = parse(text, plugins, report);
     let templates = Templates::collect(&nodes, report);
     let mut layout = LayoutSpec::default();
     for node in &nodes {
@@ -303,7 +338,7 @@ fn tiled_form(node: &Node, templates: &Templates, report: &mut Report<'_>) -> (P
     let axis = reader.axis(&expanded);
     // An empty arrangement puts all panes in one split.
     let root = reader.group(&expanded, axis, None, None).unwrap_or(Part::Rest);
-    let bars = reader.bars;
+    let bars = reader.bars.len();
     (fit(node, bars, report), root)
 }
 
@@ -348,7 +383,7 @@ fn tab(node: &Node, cwd: Option<&str>, report: &mut Report<'_>) -> TabSpec {
     TabSpec {
         name: reader.text(node, "name"),
         focus: reader.flag(node, "focus"),
-        root: root.unwrap_or_else(|| shell(cwd)),
+        root: reader.with_bars(root.unwrap_or_else(|| shell(cwd))),
         sight: if hidden {
             FloatVisibility::Hidden
         } else {

@@ -185,7 +185,7 @@ fn built_in_layouts_read_clean_and_have_a_shell() {
 
 /// The shapes of the layouts that zellij ships.
 #[test]
-fn bars_vanish_and_other_plugins_become_named_panes() {
+fn builtin_bars_vanish_and_other_plugins_become_panes() {
     let bars = r##"
 layout {
     pane size=1 borderless=true {
@@ -205,13 +205,13 @@ layout {
         unreachable!()
     };
     assert_eq!(
-        (spec.kind.as_str(), spec.name.as_deref()),
+        (spec.kind.as_str(), spec.plugin_location()),
         ("plugin", Some("welcome-screen"))
     );
     assert!(
         loaded.diagnostics[0]
             .message
-            .contains("“welcome-screen” is not supported")
+            .contains("“welcome-screen” is not installed")
     );
 }
 
@@ -280,6 +280,39 @@ session_serialization false
         "{children:?}"
     );
     insta::assert_snapshot!("warnings", findings(text));
+}
+
+#[test]
+fn plugin_bars_and_their_configuration_survive_a_dump() {
+    let config = r#"plugins { tab-bar location="file:bar.wasm" { left "alias"; right "kept"; }; }"#;
+    let plugins = crate::PluginConfig::parse(config, "/base".into(), |_| true);
+    let text = r#"layout {
+        pane split_direction="vertical" { pane; pane; }
+        pane size=1 borderless=true { plugin location="tab-bar" { left "own"; name 3; keys { a "b" c=true; }; }; }
+        pane size=1 { plugin location="zellij:status-bar"; }
+        floating_panes { pane pinned=true { plugin location="file:/f.wasm" { cwd "/srv"; }; }; }
+    }"#;
+    let layout = super::load_layout_with_plugins(text, "f", &plugins).layout.unwrap();
+    let Node::Split { children, .. } = &layout.tabs[0].root else {
+        unreachable!()
+    };
+    assert_eq!(Vec::from_iter(children.iter().map(Node::is_bar)), [false, true, true]);
+    let Node::Pane { spec, .. } = &children[1] else {
+        unreachable!()
+    };
+    let settings = Vec::from_iter(spec.args.iter().map(|(key, value)| format!("{key}={value}")));
+    assert_eq!(
+        settings,
+        [
+            "keys=a \"b\" c=true",
+            "left=own",
+            "location=file:/base/bar.wasm",
+            "name=3",
+            "right=kept"
+        ]
+    );
+    assert_eq!(layout.tabs[0].floats[0].spec.cwd.as_deref(), Some("/srv"));
+    assert_eq!(read(&write_layout(&layout)), layout);
 }
 
 /// Arrangements as zellij ships them, bars and all: the numbers count the bars.

@@ -163,7 +163,8 @@ fn write_part(part: &Node, depth: usize, out: &mut String) {
 }
 
 fn write_spec(spec: &PaneSpec, indent: &str, out: &mut String) {
-    if spec.kind != PaneSpec::TERMINAL {
+    let plugin = spec.plugin_location();
+    if spec.kind != PaneSpec::TERMINAL && plugin.is_none() {
         property(out, "kind", &spec.kind);
     }
     if let Some(name) = &spec.name {
@@ -218,12 +219,26 @@ fn write_spec(spec: &PaneSpec, indent: &str, out: &mut String) {
             property(out, "edit", value);
             continue;
         }
+        if plugin.is_some() {
+            if key != PaneSpec::LOCATION {
+                block.push_str(&format!("{indent}        {} {}\n", name(key), quote(value)));
+            }
+            continue;
+        }
         // In an engine's block a key is a node, unless it is the name of one of the pane's own settings.
         if terminal || is_setting(key) || matches!(key.as_str(), "plugin" | "pane" | "children") {
             block.push_str(&format!("{indent}    args {}={}\n", name(key), quote(value)));
         } else {
             block.push_str(&format!("{indent}    {} {}\n", name(key), quote(value)));
         }
+    }
+    if let Some(location) = plugin {
+        let settings = if block.is_empty() {
+            block
+        } else {
+            format!(" {{\n{block}{indent}    }}")
+        };
+        block = format!("{indent}    plugin location={}{settings}\n", quote(location));
     }
     if block.is_empty() {
         out.push('\n');

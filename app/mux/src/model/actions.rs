@@ -194,7 +194,9 @@ impl Model {
             | Action::ListClients(_)
             | Action::ListCommands(_)
             | Action::Detach
-            | Action::Session(_) | Action::Console(_)
+            | Action::Session(_)
+            | Action::Console(_)
+            | Action::Plugin(_)
             | Action::Palette
             | Action::CommandLine
             | Action::Help
@@ -376,6 +378,7 @@ impl Model {
         }
         self.detach(from, pane);
         let tab = self.make_tab(None, pane, Layout::new(pane));
+        self.inherit_bars(fx);
         self.activate(tab);
         fx.extend([
             Effect::Created {

@@ -387,7 +387,7 @@ impl Model {
         let Some(name) = tab.arranged.clone().filter(|_| tab.layout.panes().len() > 1) else {
             return;
         };
-        let (area, need) = (self.area_between_bars(), self.min_pane_size());
+        let (area, need) = (self.area_between_bars(tab), self.min_pane_size());
         let fits = |layout: &Layout| {
             let mut layout = layout.clone();
             layout.unfold(tab.focused);

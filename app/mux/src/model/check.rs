@@ -12,12 +12,18 @@ impl Model {
     /// Checks the invariants: panes cover their tab's area exactly and without overlap, IDs are unique and known, every
     /// focused pane exists, and names are bounded. The error describes the first violation.
     pub fn check(&self) -> Result<(), String> {
-        let mut seen = BTreeSet::new();
+        let mut seen = BTreeSet::from_iter(self.hidden.iter().copied());
         for tab in &self.tabs {
             self.check_tab(tab)?;
             let known = &self.panes;
             let pile = move |p: PaneId| std::iter::successors(Some(p), move |p| known.get(p)?.covers);
-            for pane in tab.panes().into_iter().flat_map(pile).take(known.len() + 1) {
+            for pane in tab
+                .panes()
+                .into_iter()
+                .chain(tab.bar_panes())
+                .flat_map(pile)
+                .take(known.len() + 1)
+            {
                 ensure(seen.insert(pane), || format!("duplicate pane {pane}"))?;
             }
         }
@@ -93,7 +99,8 @@ impl Model {
         ensure(focus.is_none_or(|t| t.folded.is_none()), || {
             format!("pane {} has the focus and is folded", tab.focused)
         })?;
-        let placed = self.placements_of(tab.id);
+        let mut placed = self.placements_of(tab.id);
+        placed.retain(|p| !self.is_bar(p.pane));
         let held = |p: &Placement| p.inner.is_empty() || p.inner.intersect(p.outer) == p.inner;
         ensure(placed.len() == panes.len() && placed.iter().all(held), || {
             format!("invalid placements: {placed:?}")

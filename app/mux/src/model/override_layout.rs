@@ -53,12 +53,13 @@ impl Model {
             places.extend(spec.floats.iter().map(|f| &f.spec));
             places
         };
-        let mut places = all_places(&spec.root);
+        let (bars, tiles) = super::bars::split_bars(&spec.root);
+        let mut places = all_places(&tiles);
         if places.is_empty() {
             return;
         }
         let (mut taken, mut left) = arrangement::assign(&places, &panes, |s| !arrangement::is_named(s));
-        let mut root = spec.root.clone();
+        let mut root = tiles.clone();
         if surplus == SurplusPolicy::Keep && !left.is_empty() {
             root = arrangement::with_places(&root, arrangement::places(&root).len() + left.len());
             places = all_places(&root);
@@ -122,6 +123,7 @@ impl Model {
         for pane in left {
             self.forget_with_covered(pane, fx);
         }
+        self.set_bars(index, bars, fx);
         fx.extend(new.into_iter().filter_map(|p| self.spawn(p)));
     }
 

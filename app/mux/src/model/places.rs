@@ -262,7 +262,7 @@ impl Model {
     ) -> Result<Layout, ApplyError> {
         let tab = &self.tabs[tab];
         // A split ends a zoom, which brings the bars back.
-        self.split_in(&tab.layout, self.area_between_bars(), pane, new, side)
+        self.split_in(&tab.layout, self.area_between_bars(tab), pane, new, side)
     }
 
     fn split_in(
@@ -304,6 +304,7 @@ impl Model {
             ..spec.clone()
         } == PaneSpec::default();
         let template = self.new_tab.clone().filter(|_| plain);
+        let has_layout = template.is_some();
         let spec = match template {
             Some(mut tab) => {
                 tab.set_cwd(spec.cwd.as_ref());
@@ -325,6 +326,9 @@ impl Model {
             },
         };
         let tab = self.open_tab(&spec, fx);
+        if !has_layout {
+            self.inherit_bars(fx);
+        }
         self.activate(tab);
         fx.push(Effect::Relayout);
     }

@@ -6,6 +6,7 @@ use super::{Edge, Effect, Frames, Model, Part, Placement, Tab};
 use crate::{
     ids::{Axis, Direction, PaneId, TabId},
     layout::{Border, DragTarget, Tile},
+    mode::Mode,
 };
 
 /// The smallest pane that gets a frame.
@@ -16,30 +17,41 @@ impl Model {
         tab.fullscreen && tab.whole_screen
     }
 
-    const fn tab_bar_at(size: Size) -> Option<Rect> {
+    pub(super) const fn tab_bar_at(size: Size) -> Option<Rect> {
         match size.rows {
             0..4 => None,
             _ => Some(Rect::new(0, 0, size.cols, 1)),
         }
     }
 
-    const fn bottom_bar_at(size: Size) -> Option<Rect> {
+    pub(super) const fn bottom_bar_at(size: Size) -> Option<Rect> {
         match size.rows {
             0..3 => None,
             rows => Some(Rect::new(0, rows - 1, size.cols, 1)),
         }
     }
 
-    /// The row of the tab bar: the first, on screens of at least four rows, unless a pane covers it.
+    /// The row of the tab bar: the first, on screens of at least four rows, unless a pane covers it or a
+    /// plugin bar replaces it.
     #[must_use]
     pub fn tab_bar(&self) -> Option<Rect> {
-        Self::tab_bar_at(self.size).filter(|_| !self.active_tab().is_some_and(Self::covers_bars))
+        let is_absent = |tab: &Tab| Self::covers_bars(tab) || !self.has_builtin_bar(tab, false);
+        Self::tab_bar_at(self.size).filter(|_| !self.active_tab().is_some_and(is_absent))
     }
 
     /// The row of the hint bar: the last, on screens of at least three rows. If a pane covers it, it appears only while
-    /// a menu is open.
+    /// a menu is open. If a plugin bar replaces it, it appears over the last row of the panes for the menus that
+    /// zellij lacks.
     #[must_use]
     pub fn bottom_bar(&self) -> Option<Rect> {
+        if let Some(tab) = self
+            .active_tab()
+            .filter(|tab| !Self::covers_bars(tab) && !self.has_builtin_bar(tab, true))
+        {
+            let is_own_menu =
+                matches!(self.mode, Mode::Leader | Mode::New) || self.mode.is_menu() && !self.navigates_like_zellij;
+            return is_own_menu.then(|| Rect::new(0, self.area_of(tab).bottom() - 1, self.size.cols, 1));
+        }
         let covered = self.mode.is_base() && self.active_tab().is_some_and(Self::covers_bars);
         Self::bottom_bar_at(self.size).filter(|_| !covered)
     }
@@ -47,23 +59,23 @@ impl Model {
     /// The rows that the panes of the active tab share: those between the bars, or all.
     #[must_use]
     pub fn area(&self) -> Rect {
-        self.active_tab()
-            .map_or_else(|| self.area_between_bars(), |t| self.area_of(t))
+        let top = u16::from(Self::tab_bar_at(self.size).is_some());
+        let bottom = u16::from(Self::bottom_bar_at(self.size).is_some());
+        let without_tab = Rect::new(0, top, self.size.cols, self.size.rows - top - bottom);
+        self.active_tab().map_or(without_tab, |t| self.area_of(t))
     }
 
     /// The rows between the bars.
-    pub(super) const fn area_between_bars(&self) -> Rect {
-        let top = Self::tab_bar_at(self.size).is_some() as u16;
-        let bottom = Self::bottom_bar_at(self.size).is_some() as u16;
-        Rect::new(0, top, self.size.cols, self.size.rows - top - bottom)
+    pub(super) fn area_between_bars(&self, tab: &Tab) -> Rect {
+        self.solve_bars(tab, |_, _| {})
     }
 
     /// The rows that the panes of a tab share.
-    pub(super) const fn area_of(&self, tab: &Tab) -> Rect {
+    pub(super) fn area_of(&self, tab: &Tab) -> Rect {
         if Self::covers_bars(tab) {
             Rect::new(0, 0, self.size.cols, self.size.rows)
         } else {
-            self.area_between_bars()
+            self.area_between_bars(tab)
         }
     }
 
@@ -125,17 +137,18 @@ impl Model {
         self.place(tab, tile)
     }
 
-    /// Returns the active tab's visible panes, back to front. In fullscreen, that is only the focused pane.
+    /// Returns the active tab's visible panes, back to front. In fullscreen, that is only the focused pane and the bars.
     #[must_use]
     pub fn placements(&self) -> Vec<Placement> {
         match self.active_tab() {
-            Some(tab) if tab.fullscreen => vec![self.filling(tab)],
+            Some(tab) if Self::covers_bars(tab) => vec![self.filling(tab)],
+            Some(tab) if tab.fullscreen => [self.bar_placements(tab), vec![self.filling(tab)]].concat(),
             Some(tab) => self.layer_placements(tab, false),
             None => Vec::new(),
         }
     }
 
-    /// Returns a tab's tiled panes, then its floating ones. `all` includes hidden floating panes.
+    /// Returns a tab's bars, tiled panes and floating ones. `all` includes hidden floating panes.
     fn layer_placements(&self, tab: &Tab, all: bool) -> Vec<Placement> {
         let area = self.area_of(tab);
         let tiles = tab.layout.tiles(area).into_iter();
@@ -148,7 +161,9 @@ impl Model {
                 leaf: rect,
             }
         });
-        tiles.chain(floats).map(|t| self.place(tab, t)).collect()
+        let mut placements = self.bar_placements(tab);
+        placements.extend(tiles.chain(floats).map(|t| self.place(tab, t)));
+        placements
     }
 
     /// Returns all panes of a tab, including hidden but not covered ones. A fullscreen pane comes last, and the others

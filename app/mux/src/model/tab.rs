@@ -3,7 +3,7 @@
 
 use qd_tty::Rect;
 
-use super::PaneId;
+use super::{PaneId, bars::Bar};
 use crate::{ids::TabId, layout::Layout, place::Coordinates};
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -44,6 +44,9 @@ pub struct Tab {
     pub(super) arranged: Option<String>,
     #[serde(default)]
     pub(super) floats_arranged: Option<String>,
+    /// From top to bottom. Empty unless the layout has a plugin bar.
+    #[serde(default)]
+    pub(super) bars: Vec<Bar>,
 }
 
 impl Tab {
@@ -61,6 +64,7 @@ impl Tab {
             floats: Vec::new(),
             arranged: None,
             floats_arranged: None,
+            bars: Vec::new(),
         }
     }
 
@@ -134,7 +138,8 @@ impl Tab {
     }
 
     /// Returns a layer's last focused pane, or else the top floating or first tiled pane.
-    pub(super) fn latest(&self, floating: bool) -> Option<PaneId> {
+    #[must_use]
+    pub fn latest(&self, floating: bool) -> Option<PaneId> {
         let mut had = self.recent.iter().rev().copied();
         had.find(|p| self.is_floating(*p) == floating).or_else(|| {
             if floating {

@@ -27,7 +27,7 @@ impl ParsedArgs<'_> {
     }
 
     /// Parses a new pane's position, focus and blocking flags. Conflicting positions are an error.
-    fn opening(&self, spec: PaneSpec) -> Result<OpenRequest, ActionError> {
+    pub(super) fn opening(&self, spec: PaneSpec) -> Result<OpenRequest, ActionError> {
         let at = self.coordinates()?;
         let pinned: Option<bool> = self.flag_value("pinned")?;
         let floating = self.has("floating") || pinned.is_some() || at != Coordinates::default();

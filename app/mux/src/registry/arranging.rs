@@ -23,39 +23,39 @@ pub(super) const LAYOUT: Arg = flag(
     "Name or path of the layout to open.",
 );
 pub(super) const LAYOUT_STRING: Arg = flag("layout-string", None, ArgKind::Text, "Layout to open, as KDL text.");
-const SIDE: Arg = flag(
+pub(super) const SIDE: Arg = flag(
     "direction",
     Some('d'),
     DIRECTIONS,
     "Side of the focused pane (default: split its longer side).",
 );
-const FLOATING: Arg = switch("floating", Some('f'), "Open as a floating pane.");
-const IN_PLACE: Arg = switch(
+pub(super) const FLOATING: Arg = switch("floating", Some('f'), "Open as a floating pane.");
+pub(super) const IN_PLACE: Arg = switch(
     "in-place",
     Some('i'),
     "Replace the focused pane until the new pane closes.",
 );
-const CLOSE_REPLACED: Arg = switch("close-replaced-pane", None, "With --in-place: close the replaced pane.");
+pub(super) const CLOSE_REPLACED: Arg = switch("close-replaced-pane", None, "With --in-place: close the replaced pane.");
 const STACKED: Arg = switch("stacked", None, "Stack with the focused pane.");
-const X: Arg = flag(
+pub(super) const X: Arg = flag(
     "x",
     Some('x'),
     ArgKind::Measure,
     "A floating pane's first column, in cells or percent.",
 );
-const Y: Arg = flag(
+pub(super) const Y: Arg = flag(
     "y",
     Some('y'),
     ArgKind::Measure,
     "A floating pane's first row, in cells or percent.",
 );
-const WIDTH: Arg = flag(
+pub(super) const WIDTH: Arg = flag(
     "width",
     None,
     ArgKind::Measure,
     "A floating pane's width, in cells or percent.",
 );
-const HEIGHT: Arg = flag(
+pub(super) const HEIGHT: Arg = flag(
     "height",
     None,
     ArgKind::Measure,
@@ -76,7 +76,7 @@ const BG: Arg = flag(
     "Default background colour, such as #1e1e2e.",
 );
 const UNSYNCED: Arg = switch("exclude-from-sync", None, "Exclude the pane from synchronized input.");
-const NO_FOCUS: Arg = switch("no-focus", None, "Do not focus the new pane.");
+pub(super) const NO_FOCUS: Arg = switch("no-focus", None, "Do not focus the new pane.");
 const BLOCKING: Arg = switch("blocking", Some('b'), "Wait until the pane is closed.");
 const UNTIL_EXIT: Arg = switch(
     "block-until-exit",

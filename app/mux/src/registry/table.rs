@@ -159,6 +159,7 @@ pub(super) static ALL: LazyLock<Vec<Command>> = LazyLock::new(|| {
     );
     all.extend(session());
     all.extend(super::sessions::sessions());
+    all.extend(super::plugins::commands());
     all.extend(super::console::console());
     all
 });

@@ -144,6 +144,26 @@ pub(super) fn any_of(name: &'static str) -> BoxedStrategy<Action> {
             };
             (text(), text()).prop_map(read).boxed()
         }
+        name if name.contains("-plugin") && name != "list-plugins" => {
+            let read = move |(first, value, floats): (String, String, bool)| {
+                let flags = [
+                    format!("--plugin={value}"),
+                    format!("--arg=k={value}"),
+                    format!("--title={value}"),
+                    "--floating".to_owned(),
+                ];
+                let known = |flag: &String| {
+                    command(name)
+                        .unwrap()
+                        .args
+                        .iter()
+                        .any(|a| flag[2..].split('=').next() == Some(a.name))
+                };
+                let flags = flags.into_iter().take(3 + usize::from(floats)).filter(known);
+                Action::parse(name, &flags.chain(["--".to_owned(), first]).collect::<Vec<_>>()).unwrap()
+            };
+            (text(), text(), any::<bool>()).prop_map(read).boxed()
+        }
         bare => Just(Action::parse(bare, &[]).unwrap()).boxed(),
     }
 }
@@ -189,7 +209,7 @@ proptest! {
 
 /// How many actions there are, counted where a new one cannot be forgotten: the match is exhaustive.
 fn number(action: &Action) -> (u32, u32) {
-    const LAST: u32 = 79;
+    const LAST: u32 = 80;
     let n = match action {
         Action::NewPane { .. } => 0,
         Action::ClosePane => 1,
@@ -270,6 +290,7 @@ fn number(action: &Action) -> (u32, u32) {
         Action::Session(SessionOp::PasteBuffer(_)) => 76,
         Action::Session(SessionOp::BufferPicker) => 77,
         Action::Session(SessionOp::ListBuffers) => 78,
+        Action::Plugin(_) => 79,
         Action::RenameTabPrompt => LAST,
     };
     (n, LAST)
@@ -290,7 +311,7 @@ fn every_command_has_exactly_one_action() {
             seen.insert(n)
                 || matches!(
                     action,
-                    Action::Copy(_) | Action::Op(_) | Action::Arrange(_) | Action::Console(_)
+                    Action::Copy(_) | Action::Op(_) | Action::Arrange(_) | Action::Console(_) | Action::Plugin(_)
                 ),
             "{} is there twice",
             c.name

@@ -69,7 +69,7 @@ impl Ops {
 
 impl Session {
     /// Runs `work` on a new thread, then `then` with its result on the session's thread.
-    fn in_background<T: Send + 'static>(
+    pub(crate) fn in_background<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> Result<T, String> + Send + 'static,
         then: impl FnOnce(&mut Self, Result<T, String>) + Copy + Send + 'static,
