@@ -1,0 +1,8 @@
+//! Loads projects from temporary directories, and sends requests to their Workers.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
+
+mod bundle;
+mod config;
+mod harness;
+mod reload;
