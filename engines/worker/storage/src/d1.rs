@@ -28,6 +28,10 @@ const SCRIPT_BUDGET: Budget = |bytes| bytes > 512 << 20;
 /// The growth of the results after which the budget is checked.
 const BYTES_PER_CHECK: usize = 64 << 10;
 
+const WRONG_COUNT: &str = "Wrong number of parameter bindings for SQL query.";
+const EARLY_PARAMETERS: &str =
+    "When executing multiple SQL statements in a single call, only the last statement can have parameters.";
+
 /// A connection to a D1 database.
 #[derive(Debug)]
 pub struct Database {
@@ -268,7 +272,6 @@ struct Run<'a> {
 impl Run<'_> {
     /// Runs each statement as soon as SQLite has parsed it, since the next may depend on it.
     fn statements(&mut self, sql: &str, params: &[Value]) -> Result<Vec<QueryResult>, Failure> {
-        const WRONG_COUNT: &str = "Wrong number of parameter bindings for SQL query.";
         if let Some(offset) = sql.find('\0') {
             self.offset = offset;
             return Err(refused("invalid SQL: it contains a NUL byte"));
@@ -288,9 +291,7 @@ impl Run<'_> {
             });
             let Some(mut statement) = next? else { break };
             if bound > 0 {
-                return Err(refused(
-                    "When executing multiple SQL statements in a single call, only the last statement can have parameters.",
-                ));
+                return Err(refused(EARLY_PARAMETERS));
             }
             bound = statement.parameter_count();
             if bound == 0 {

@@ -72,7 +72,7 @@ class D1DatabaseSession {
 
   constructor(store, constraint) {
     this.#store = store;
-    this.#bookmark = !constraint || constraint === "first-primary" || constraint === "first-unconstrained" ? null : constraint;
+    this.#bookmark = !constraint || ["first-primary", "first-unconstrained"].includes(constraint) ? null : constraint;
   }
 
   prepare(sql) {

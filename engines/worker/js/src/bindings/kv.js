@@ -2,14 +2,18 @@
 
 const { toBytes, encode, decode, concat, tag } = require("core");
 
+const MAX_BULK_KEYS = 100;
+const MAX_KEY_BYTES = 512;
 const MAX_VALUE_BYTES = 25 << 20;
+const VALUE_TYPE_MESSAGE =
+  "KV put() accepts only strings, ArrayBuffers, ArrayBufferViews, and ReadableStreams as values.";
 
 // Converts like a C++ `int` argument of workerd.
 function toInt(value) {
   if (value === undefined) return undefined;
   const number = Number.isFinite(+value) ? Math.trunc(+value) : 0;
-  if (number !== (number | 0)) throw new TypeError("Value out of range. Must be between -2147483648 and 2147483647 (inclusive).");
-  return number;
+  if (number === (number | 0)) return number;
+  throw new TypeError("Value out of range. Must be between -2147483648 and 2147483647 (inclusive).");
 }
 
 function toKey(key) {
@@ -26,7 +30,9 @@ async function readStream(stream) {
     const bytes = toBytes(chunk);
     if (!bytes) throw new TypeError("This ReadableStream did not return bytes.");
     length += bytes.length;
-    if (length > MAX_VALUE_BYTES) throw new Error(`KV PUT failed: 413 Value length of ${length} exceeds limit of ${MAX_VALUE_BYTES}.`);
+    if (length > MAX_VALUE_BYTES) {
+      throw new Error(`KV PUT failed: 413 Value length of ${length} exceeds limit of ${MAX_VALUE_BYTES}.`);
+    }
     chunks.push(bytes.slice());
   }
   return concat(chunks);
@@ -57,8 +63,11 @@ class KvNamespace {
     if (type !== "text" && type !== "json") {
       throw new Error(`KV GET_BULK failed: 400 "${type}" is not a valid type. Use "json" or "text"`);
     }
-    const keys = key.map(String);
-    return new Map(this.#store.getMany(keys, toInt(cacheTtl)).map((entry, index) => [keys[index], entry ? result(entry) : null]));
+    // The native call copies the keys, so it gets no more than it needs to reject an oversized request.
+    const keys = Array.from(key.slice(0, MAX_BULK_KEYS + 1), String);
+    const oversized = keys.find((name) => name.length > MAX_KEY_BYTES);
+    const entries = this.#store.getMany(oversized ? [oversized] : keys, toInt(cacheTtl));
+    return new Map(entries.map((entry, index) => [keys[index], entry ? result(entry) : null]));
   }
 
   async get(key, options) {
@@ -75,7 +84,7 @@ class KvNamespace {
     const settings = [toInt(expiration), toInt(expirationTtl), JSON.stringify(metadata ?? undefined)];
     let bytes = Object(value) === value ? toBytes(value) : encode(`${value}`);
     if (!bytes && value instanceof ReadableStream) bytes = await readStream(value);
-    if (!bytes) throw new TypeError("KV put() accepts only strings, ArrayBuffers, ArrayBufferViews, and ReadableStreams as values.");
+    if (!bytes) throw new TypeError(VALUE_TYPE_MESSAGE);
     this.#store.put(key, bytes, ...settings);
   }
 
@@ -85,7 +94,8 @@ class KvNamespace {
 
   async list(options) {
     const limit = toInt(options?.limit);
-    const [rows, cursor] = this.#store.list(options?.prefix ?? "", limit > 0 ? limit : undefined, options?.cursor ?? "");
+    const prefix = options?.prefix ?? "";
+    const [rows, cursor] = this.#store.list(prefix, limit > 0 ? limit : undefined, options?.cursor ?? "");
     const keys = rows.map(([name, expiration, metadata]) => ({
       name,
       ...(expiration && { expiration }),
