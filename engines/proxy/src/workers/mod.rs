@@ -31,7 +31,7 @@ mod handlers;
 mod inbound;
 mod log;
 mod registry;
-#[path = "unsupported.rs"]
+#[cfg_attr(not(feature = "worker"), path = "unsupported.rs")]
 mod script;
 mod spec;
 
