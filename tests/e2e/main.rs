@@ -60,6 +60,7 @@ mod probe_profile;
 mod programs;
 mod protocol;
 mod proxy;
+mod proxy_cache;
 mod robustness;
 mod screen;
 mod search;

@@ -200,7 +200,7 @@ fn json(info: &RequestInfo, l: &Line<'_>) -> String {
     let cut = |text: &str| text.chars().take(MAX_FIELD_CHARS).collect::<String>();
     let span = info.span.as_ref().map(|(span, _)| span.to_string());
     let trace = span.as_deref().and_then(|s| s.split('-').nth(1)).map(str::to_owned);
-    let line = serde_json::json!({
+    let mut line = serde_json::json!({
         "time": l.at.to_string(),
         "client": l.client.map(|c| c.to_canonical().to_string()),
         "method": cut(&info.method),
@@ -223,6 +223,9 @@ fn json(info: &RequestInfo, l: &Line<'_>) -> String {
         "referrer": info.referrer.as_deref().map(cut),
         "trace": trace,
     });
+    if let Some(result) = l.sum.cache {
+        line["cache"] = result.as_str().into();
+    }
     let mut out = qd_os::text::escape_json_controls(&line.to_string()).into_owned();
     out.push('\n');
     out

@@ -33,6 +33,34 @@ pub(crate) fn again(sum: &mut RequestSummary, endpoint: &Arc<Endpoint>, fault: O
     }
 }
 
+/// Records the last attempt of a request whose result no client receives, because the cache responds instead.
+pub(crate) fn hidden(cx: &ConnCx, sum: &mut RequestSummary, fault: Option<&Fault>, begun: Instant) {
+    let ended = Outcome {
+        status: fault.map_or(sum.status, Fault::status),
+        grpc: None,
+        faulty: fault.is_some(),
+        took: sum.sent_at.unwrap_or(begun).elapsed(),
+    };
+    let (endpoint, stats) = (sum.endpoint.take(), sum.route_state.as_ref().map(|route| &route.stats));
+    if let Some(fault) = fault {
+        let (route, endpoint) = (stats.map(|stats| &stats.name), endpoint.as_ref().map(|e| &e.name));
+        cx.shared.errors.add(fault, cx.shared.clock.now().wall, route, endpoint);
+    }
+    let Some(endpoint) = endpoint else { return };
+    endpoint.stats.begin();
+    endpoint.stats.over(&ended);
+    if let Some(stats) = stats {
+        stats.hidden(&ended);
+    }
+    if let Some(capture) = &mut sum.capture {
+        capture.again(
+            &endpoint.name,
+            fault.map_or(sum.status, |_| 0),
+            fault.map(Fault::as_str),
+        );
+    }
+}
+
 /// Records a finished request.
 pub(crate) fn over(
     cx: &ConnCx,
@@ -53,6 +81,11 @@ pub(crate) fn over(
         .as_ref()
         .map_or(&cx.slot.unrouted, |route_state| &route_state.stats);
     stats.over(&ended, sum.attempts);
+    if let Some(result) = sum.cache
+        && let Some(cache) = sum.route_state.as_ref().and_then(|route| route.cache.as_ref())
+    {
+        cache.count(result);
+    }
     match &sum.counted {
         Some(counted) => ended.record(counted),
         None => {

@@ -151,7 +151,10 @@ fn respond(shared: &Shared, head: &http::request::Parts, body: &[u8]) -> TextRes
             false => TextResponse::text(503, "not ready\n"),
         },
         "/metrics" => TextResponse::ok(pages::PROMETHEUS, metrics(shared)),
-        "/snapshot" => json(&shared.snapshot()),
+        "/snapshot" => json(&crate::cache::SnapshotWithCaches {
+            snapshot: &shared.snapshot(),
+            caches: shared.caches(),
+        }),
         "/stat" => {
             let s = shared.snapshot();
             json(&serde_json::json!({
@@ -200,6 +203,7 @@ pub(crate) fn metrics(shared: &Shared) -> String {
     let mut page = Page::default();
     shared.metrics.write(&mut page);
     routes(shared, &mut page);
+    crate::cache::write_metrics(shared, &mut page);
     endpoints(shared, &mut page);
     let errors = shared.errors.view();
     page.family(

@@ -7,6 +7,7 @@ use qd_proxy_wire::{Fields, Framing, KnownHeader, RequestHead, Scan, Version, ru
 use tokio::time::Instant;
 
 use crate::{
+    cache::{self, BodyFilter, ResponseAction},
     cluster::{Cluster, Endpoint},
     connect::WantedProtocol,
     exchange::{Down, Exchange, HeadKind, Outgoing, Times, Up, Watches, keeps},
@@ -143,6 +144,7 @@ impl AttemptRunner<'_> {
             interims: 0,
             kept: None,
             web: None,
+            filter: None,
         };
         exchange.arm(true);
         let framing = loop {
@@ -226,12 +228,17 @@ impl AttemptRunner<'_> {
         if !self.lane.response_headers.is_empty() {
             self.lane.response_headers.apply(&mut answer.fields);
         }
-        if !self.route_state.route.response_headers.is_empty() {
-            self.route_state.route.response_headers.apply(&mut answer.fields);
+        let mut fill = None;
+        if sum.forwarded.is_some() {
+            match cache::on_response(self.cx, self.route_state, sum, answer, framing) {
+                ResponseAction::Forward(stored) => fill = stored,
+                ResponseAction::Discard => {
+                    self.release(up, stays && exchange_request.1 && exchange_failed.is_none());
+                    return Ok(AttemptResult::Done(ConnAction::Keep));
+                }
+            }
         }
-        if let Some(cors) = &self.route_state.cors {
-            crate::cors::add_headers(cors, head, &mut answer.fields);
-        }
+        self.route_state.filter_response(head, &mut answer.fields);
         let (mut framing, mut kept) = (framing, None);
         if self.cx.shared.holds.any() && self.cx.again.is_none() && !switches {
             let route = &self.route_state.route.name;
@@ -239,6 +246,8 @@ impl AttemptRunner<'_> {
             if let Some((then, body, took)) = Box::pin(held).await? {
                 framing = then;
                 kept = Some(body);
+                // The user may have edited the response.
+                fill = None;
                 times.total = times.total.map(|t| t + took);
                 times.now = Instant::now();
             }
@@ -247,6 +256,17 @@ impl AttemptRunner<'_> {
         if is_web && framing != Framing::None {
             framing = Framing::Chunked;
         }
+        let compression = self
+            .route_state
+            .compression
+            .as_ref()
+            .filter(|_| kept.is_none() && !switches);
+        let encoder = compression.and_then(|compression| compression.apply(head, answer, framing));
+        if encoder.is_some() {
+            framing = Framing::Chunked;
+        }
+        let filter =
+            (fill.is_some() || encoder.is_some()).then(|| BodyFilter::new(fill, encoder, &self.cx.shared.clock));
         // If the upstream responds early and closes, the unread body also ends the client's connection.
         let request_completes = exchange_request.1 || stays || switches;
         let keep = self.options.keep && request_completes && self.cx.may_keep_alive();
@@ -301,6 +321,7 @@ impl AttemptRunner<'_> {
             interims,
             kept,
             web: is_web.then(grpc_web::Web::default),
+            filter,
         };
         // The retry buffer is no longer needed, except for its unsent part.
         exchange.arm(false);
@@ -345,11 +366,22 @@ impl AttemptRunner<'_> {
         if switches {
             return Ok(AttemptResult::Done(ConnAction::Close));
         }
+        self.release(up, stays && done && !failed);
+        let after = match (&*down, keep && done) {
+            (Down::H1(side), true) if side.decoder.is_over() && side.encoder != Encoder::Raw => ConnAction::Keep,
+            (Down::H2(_) | Down::H3(_), _) => ConnAction::Keep,
+            _ => ConnAction::Close,
+        };
+        Ok(AttemptResult::Done(after))
+    }
+
+    /// Returns the connection to the pool if its exchange is complete, and otherwise closes it or resets the stream.
+    fn release(&self, up: Up, is_reusable: bool) {
         match up {
             Up::H1(conn) => {
                 let side = &conn.side;
-                let whole = done && !failed && side.is_sent() && side.decoder.is_over();
-                if stays && whole && side.conn.rbuf.is_empty() && self.cluster.plan.is_shared() {
+                let whole = side.is_sent() && side.decoder.is_over();
+                if is_reusable && whole && side.conn.rbuf.is_empty() && self.cluster.plan.is_shared() {
                     let most = self.cluster.plan.idle;
                     self.endpoint.checkin(self.cx.worker, conn, most, Instant::now());
                 }
@@ -360,12 +392,6 @@ impl AttemptRunner<'_> {
                 }
             }
         }
-        let after = match (&*down, keep && done) {
-            (Down::H1(side), true) if side.decoder.is_over() && side.encoder != Encoder::Raw => ConnAction::Keep,
-            (Down::H2(_) | Down::H3(_), _) => ConnAction::Keep,
-            _ => ConnAction::Close,
-        };
-        Ok(AttemptResult::Done(after))
     }
 }
 

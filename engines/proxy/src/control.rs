@@ -21,13 +21,15 @@ use tokio::{
 #[allow(deprecated)]
 pub use crate::compat::{Ask, Kept};
 use crate::{
-    ProxyEngine, TapRequest,
+    CacheCommand, ProxyEngine, Purge, TapRequest,
+    cache::SnapshotWithCaches,
     engine::{Command, Reply},
     flow_record::LazyRecord,
 };
 
 const MAX_REQUEST: u64 = 64 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const CACHES_TIMEOUT: Duration = Duration::from_secs(2);
 const QUEUE_CAPACITY: usize = 8192;
 /// Pause after a batch of flows. It is short so that a batch is still in the CPU cache when it is freed.
 const BATCH_PAUSE: Duration = Duration::from_millis(4);
@@ -55,6 +57,8 @@ pub enum ControlRequest {
         /// Whether to stream new flows afterwards.
         follow: bool,
     },
+    /// Remove cache entries, and send their number.
+    Purge(Purge),
 }
 
 /// A callback that returns the stored flows, oldest first.
@@ -174,6 +178,7 @@ fn line(flow: &FlowRecord) -> String {
         ("src", flow.src.map(|s| s.to_string())),
         ("tls", flow.tls.clone()),
         ("error", some(&flow.error)),
+        ("cache", flow.cache().map(str::to_owned)),
         ("grpc_status", flow.grpc.map(|g| g.0.to_string())),
     ];
     if let Some(map) = value.as_object_mut() {
@@ -209,10 +214,25 @@ async fn answer(stream: UnixStream, handle: &EngineHandle<ProxyEngine>, kept: Op
         ControlRequest::Snapshots { every_ms } => {
             let every = Duration::from_millis(every_ms.clamp(50, 3_600_000));
             loop {
-                let text = serde_json::to_string(&*handle.snapshot()).unwrap_or_default();
+                // An engine that is draining or restarting does not reply.
+                let reply = tokio::time::timeout(CACHES_TIMEOUT, handle.ask(Command::Cache(CacheCommand::List)));
+                let caches = match reply.await {
+                    Ok(Ok(Reply::Caches(caches))) => caches,
+                    _ => Vec::new(),
+                };
+                let snapshot = &handle.snapshot();
+                let text = serde_json::to_string(&SnapshotWithCaches { snapshot, caches }).unwrap_or_default();
                 write.write_all(format!("{text}\n").as_bytes()).await?;
                 tokio::time::sleep(every).await;
             }
+        }
+        ControlRequest::Purge(purge) => {
+            let text = match handle.ask(Command::Cache(CacheCommand::Purge(purge))).await {
+                Ok(Reply::Purged(Ok(count))) => format!("{}\n", serde_json::json!({ "purged": count })),
+                Ok(Reply::Purged(Err(e))) => error(e),
+                _ => error("the proxy is not running"),
+            };
+            return write.write_all(text.as_bytes()).await;
         }
         ControlRequest::Tap { filter } => (filter, false, true),
         ControlRequest::Har { filter, follow } => (filter, true, follow),

@@ -18,8 +18,8 @@ use tokio::time::MissedTickBehavior;
 #[allow(deprecated)]
 pub use crate::compat::Discovered;
 use crate::{
-    Changes, Drain, EndpointView, Flow, HeldFlow, Hold, HoldError, ListenerView, Options, Plan, PlanError, Proxy,
-    Release, ReleaseError, ReplayError, ReplayRequest, Snapshot, Tap, TapRequest,
+    CacheCommand, CacheError, CacheView, Changes, Drain, EndpointView, Flow, HeldFlow, Hold, HoldError, ListenerView,
+    Options, Plan, PlanError, Proxy, Release, ReleaseError, ReplayError, ReplayRequest, Snapshot, Tap, TapRequest,
     handover::{EndpointState, SessionOptions},
     policy,
     policy::fault::FaultError,
@@ -138,6 +138,8 @@ pub enum Command {
     Release(u64, Box<Release>),
     /// Replay a request. The reply comes when its flow has ended.
     Replay(Box<ReplayRequest>),
+    /// Inspect, purge or configure caches.
+    Cache(CacheCommand),
 }
 
 /// The reply to a [`Command`].
@@ -149,7 +151,7 @@ pub enum Reply {
     Tap(Tap),
     /// Whether the target existed or changed.
     Done(bool),
-    /// The reason that discovered endpoints were rejected.
+    /// The reason that discovered endpoints or cache settings were rejected.
     Refused(String),
     /// The fault's ID.
     Injected(Result<u64, FaultError>),
@@ -161,6 +163,10 @@ pub enum Reply {
     Released(Result<(), ReleaseError>),
     /// The replayed flow.
     Replayed(Result<Arc<Flow>, ReplayError>),
+    /// The status of each cache.
+    Caches(Vec<CacheView>),
+    /// The number of cache entries removed.
+    Purged(Result<usize, CacheError>),
 }
 
 /// The proxy's engine.
@@ -199,6 +205,9 @@ pub fn record(flow: &Flow, cx: &Context<ProxyEngine>) -> Option<Record> {
         .field("retry", u64::from(end.attempts.saturating_sub(1)));
     if let Some(status) = flow.grpc_status() {
         record = record.field("grpc.status", status);
+    }
+    if let Some(result) = flow.cache() {
+        record = record.field("cache", result);
     }
     if let Some((word, _)) = &end.fault {
         record = record.field("cause", *word);
@@ -259,6 +268,7 @@ fn is_same(a: &Snapshot, b: &Snapshot) -> bool {
     steady(a)
         && steady(b)
         && a.totals == b.totals
+        && a.plans == b.plans
         && a.connection_count == b.connection_count
         && a.endpoints.iter().map(endpoint).eq(b.endpoints.iter().map(endpoint))
         && a.listeners.iter().map(listener).eq(b.listeners.iter().map(listener))
@@ -287,6 +297,9 @@ fn answer(proxy: &Proxy, command: Command) -> Reply {
         Command::EndHold(id) => Reply::Done(proxy.end_hold(id)),
         Command::Held(id) => Reply::Held(proxy.held(id).map(Box::new)),
         Command::Release(id, release) => Reply::Released(proxy.release(id, *release)),
+        Command::Cache(CacheCommand::List) => Reply::Caches(proxy.caches()),
+        Command::Cache(CacheCommand::Purge(purge)) => Reply::Purged(proxy.purge(&purge)),
+        Command::Cache(CacheCommand::Configure(route, _)) => Reply::Refused(format!("route `{route}` not found")),
         Command::Replay(_) | Command::Discovered(_) => Reply::Done(false),
     }
 }
@@ -317,6 +330,7 @@ impl Engine for ProxyEngine {
             .with("retry", FieldType::Number, "number of retries")
             .with("tls", FieldType::Bool, "whether the client used TLS")
             .with("src", FieldType::Keyword, "the client's address")
+            .with("cache", FieldType::Keyword, "the cache result, such as hit or miss")
             .with("cause", FieldType::Keyword, "the cause of a proxy error")
             .with("worker", FieldType::Keyword, "the Worker that logged the message")
             .with(
@@ -408,6 +422,11 @@ impl ProxyEngine {
                         let (command, next) = match command {
                             Command::Apply(plan) => {
                                 (Command::Apply(Box::new(overlaid((*plan).clone(), &discovered))), Some(plan))
+                            }
+                            Command::Cache(CacheCommand::Configure(route, cache))
+                                if let Some(plan) = crate::cache::configure(configured.clone(), &route, cache.as_ref()) =>
+                            {
+                                (Command::Apply(Box::new(overlaid(plan.clone(), &discovered))), Some(Box::new(plan)))
                             }
                             other => (other, None),
                         };

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::{
     alarm::Alarm,
+    cache::BodyFilter,
     cluster::{Link, UpConn},
     fault::Fault,
     forward::ConnAction,
@@ -484,6 +485,8 @@ pub(crate) struct Exchange<'x, 'd> {
     pub(crate) kept: Option<Replay>,
     /// Set if trailers become a gRPC-Web frame.
     pub(crate) web: Option<Web>,
+    /// Set if the response body is stored or compressed.
+    pub(crate) filter: Option<Box<BodyFilter>>,
 }
 
 /// Maximum number of 1xx responses.
@@ -584,6 +587,9 @@ impl Exchange<'_, '_> {
         self.push_request(cx)?;
         let watch = narrowed(&mut self.watches.response);
         let pumped = match (&mut self.kept, &mut self.web) {
+            _ if let Some(filter) = &mut self.filter => {
+                filter.poll_pump(cx, self.up, self.down, &mut self.response, watch)
+            }
             (None, None) => poll_pump(cx, self.up, self.down, &mut self.response, watch),
             (None, Some(web)) => {
                 let mut source = WebBody { from: self.up, web };

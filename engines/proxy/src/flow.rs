@@ -172,6 +172,7 @@ pub struct Flow {
     taps: Arc<Taps>,
     answer: OnceLock<(u16, Vec<u8>)>,
     pub(crate) end: OnceLock<FlowOutcome>,
+    pub(crate) cache: OnceLock<crate::cache::CacheResult>,
     /// The bytes from the client and from the server so far, while an upgraded connection is open.
     pub(crate) tunnel: OnceLock<Box<parking_lot::Mutex<[Body; 2]>>>,
     /// Body bytes charged to the shared capture budget.
@@ -238,6 +239,7 @@ impl Flow {
             taps,
             answer: OnceLock::new(),
             end: OnceLock::new(),
+            cache: OnceLock::new(),
             tunnel: OnceLock::new(),
             weight: AtomicUsize::new(0),
             at: OnceLock::new(),
@@ -360,6 +362,11 @@ impl Flow {
     /// Returns the outcome; `None` while in flight.
     pub fn end(&self) -> Option<&FlowOutcome> {
         self.end.get()
+    }
+
+    /// Returns the cache result of a finished flow, such as `hit` or `miss`; `None` on a route without a cache.
+    pub fn cache(&self) -> Option<&'static str> {
+        self.cache.get().map(|result| result.as_str())
     }
 
     /// The status, as soon as there is one.

@@ -6,7 +6,7 @@ use qd_core::{Bytes, Timestamp, ValueRef};
 use qd_proxy_policy::Class;
 use qd_proxy_telemetry::{
     Flow as FlowRecord, Message,
-    flow::{FlowProtocol, Notes},
+    flow::{FlowProtocol, Notes, Texts},
 };
 use qd_proxy_wire::Fields;
 
@@ -73,6 +73,7 @@ impl Flow {
             "request.size" => Some(ValueRef::Bytes(Bytes(end.request_body.length))),
             "route" => some(end.route.as_deref()),
             "endpoint" | "dst" => some(end.endpoint.as_deref()),
+            "cache" => some(self.cache()),
             "error" => some(end.fault.as_ref().map(|(word, _)| *word)),
             "retry" => Some(ValueRef::Uint(end.attempts.saturating_sub(1).into())),
             _ => return None,
@@ -138,7 +139,7 @@ impl Flow {
                 replay: self.replay_of.is_some(),
                 ..Notes::default()
             },
-            texts: Default::default(),
+            texts: Texts::with_cache(self.cache()),
         }
     }
 }

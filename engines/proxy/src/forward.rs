@@ -18,6 +18,7 @@ use crate::{
     account,
     alarm::Alarm,
     answer,
+    cache::{CacheResult, CacheRunner, Forwarded},
     cluster::{Cluster, Endpoint, Link, UpConn},
     connect::{Connected, WantedProtocol, connect},
     conns::ConnEntry,
@@ -124,6 +125,10 @@ pub(crate) struct RequestSummary {
     /// Set if there is an access log or tracing.
     pub(crate) info: Option<Box<RequestInfo>>,
     pub(crate) capture: Option<Box<Capture>>,
+    /// Set on a route with a cache.
+    pub(crate) cache: Option<CacheResult>,
+    /// The cache's state during the attempts.
+    pub(crate) forwarded: Option<Box<Forwarded>>,
 }
 
 /// Serves the request whose head is in `scratch`.
@@ -182,6 +187,9 @@ pub(crate) async fn serve(
     let end = Instant::now();
     account::over(cx, &state, &mut sum, fault.as_ref(), begun, end);
     if let Some(mut capture) = sum.capture.take() {
+        if let Some(result) = sum.cache {
+            let _ = capture.flow.cache.set(result);
+        }
         capture.finish(end - begun, sum.ended(fault));
     }
     after
@@ -368,7 +376,6 @@ async fn route(
             (route_state, prefix)
         }
     };
-    let client = client.address;
     let local = match &route_state.route.action {
         _ if route_state.cors.is_some() && crate::cors::is_preflight(head) => Some(answer::text(204, "")),
         Action::Forward(_) | Action::Cors(..) => None,
@@ -383,6 +390,33 @@ async fn route(
         sum.status = response.status;
         return Ok(answer::send(down, &mut response, body, answer::Kind::of(head, options.keep)).await);
     }
+    if let Some(route) = &route_state.cache {
+        let runner = CacheRunner {
+            cx,
+            state,
+            route_state: &route_state,
+            route,
+            options: &options,
+            prefix,
+            framing,
+            begun,
+        };
+        return runner.run(scratch, down, sum).await;
+    }
+    rewrite(cx, state, &route_state, prefix, head, sum);
+    attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await
+}
+
+/// Applies the route's request filters and adds the forwarding headers.
+pub(crate) fn rewrite(
+    cx: &ConnCx,
+    state: &ListenerState,
+    route_state: &RouteState,
+    prefix: usize,
+    head: &mut RequestHead,
+    sum: &mut RequestSummary,
+) {
+    let client = cx.peer.map(|p| p.ip());
     if let Some(edit) = &route_state.route.path {
         let target = router::edit_path(edit, prefix, head);
         head.set_target(&target);
@@ -391,16 +425,21 @@ async fn route(
         rules::forwarded(head, client, trust(state, client));
         rules::via(&mut head.fields, head.version, &cx.shared.pseudonym);
     }
-    if let (Some(tracer), Some(info)) = (&state.sinks.tracer, &mut sum.info) {
-        info.span = Some(cx.shared.with_rng(cx.worker, |rng| tracer.begin(head, rng)));
-    }
+    begin_span(cx, state, head, sum);
     if let Some(host) = &route_state.route.host {
         head.fields.set(b"Host", host.as_bytes());
     }
     if !route_state.route.request_headers.is_empty() {
         route_state.route.request_headers.apply(&mut head.fields);
     }
-    attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await
+}
+
+/// Starts the request's span, if there is tracing and it has none yet.
+pub(crate) fn begin_span(cx: &ConnCx, state: &ListenerState, head: &mut RequestHead, sum: &mut RequestSummary) {
+    if let (Some(tracer), Some(info)) = (&state.sinks.tracer, &mut sum.info) {
+        info.span
+            .get_or_insert_with(|| cx.shared.with_rng(cx.worker, |rng| tracer.begin(head, rng)));
+    }
 }
 
 /// The route of a request, if the client may take it, and how much of the path it matched.
@@ -425,7 +464,7 @@ fn find(
     }
 }
 
-fn trust(state: &ListenerState, client: Option<IpAddr>) -> Trust {
+pub(crate) fn trust(state: &ListenerState, client: Option<IpAddr>) -> Trust {
     match client {
         Some(ip) if state.plan.trusted.iter().any(|n| n.contains(ip)) => Trust::Proxy,
         _ => Trust::Stranger,

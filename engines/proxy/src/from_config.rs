@@ -291,9 +291,11 @@ impl<'c> PlanBuilder<'c> {
             access: self.access(rule.access),
             ..Route::to("")
         };
-        let mut cors = None;
+        let (mut cors, mut cache, mut compression) = (None, None, None);
         for filter in rule.filters {
             match &filter.value {
+                Filter::Cache(config) => cache = Some(Arc::new(config.clone())),
+                Filter::Compression(config) => compression = Some(Arc::new(config.clone())),
                 Filter::Cors(policy) => cors = Some(Arc::from(policy.clone())),
                 Filter::RequestHeader(edit) => add_edit(&mut route.request_headers, edit),
                 Filter::ResponseHeader(edit) => add_edit(&mut route.response_headers, edit),
@@ -334,6 +336,12 @@ impl<'c> PlanBuilder<'c> {
         }
         if let Some(cors) = cors {
             route.action = Action::Cors(cors, Box::new(route.action));
+        }
+        if let Some(compression) = compression {
+            route.action = Action::Cors(config::Cors::carrier(None, Some(compression)), Box::new(route.action));
+        }
+        if let Some(cache) = cache {
+            route.action = Action::Cors(config::Cors::carrier(Some(cache), None), Box::new(route.action));
         }
         Some(route)
     }

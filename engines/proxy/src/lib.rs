@@ -11,10 +11,12 @@ mod alarm;
 mod answer;
 mod attempt;
 mod background;
+mod cache;
 mod checks;
 mod client;
 mod cluster;
 mod compat;
+mod compress;
 mod connect;
 mod conns;
 pub mod control;
@@ -66,6 +68,7 @@ pub mod workers;
 
 pub use access::AccessError;
 pub use admin::LogLevel;
+pub use cache::{CacheCommand, CacheError, CacheView, Purge};
 #[allow(deprecated)]
 pub use compat::{AnswerEdit, Ended, Figures, Going, Held, Spoken, Unserved};
 pub use conns::{ConnProtocol, ConnView};

@@ -36,8 +36,12 @@ pub(crate) fn build_state(
         .flat_map(|b| &b.routes)
         .map(|w| (&*w.route.name, w))
         .collect();
-    let routes = plan.routes.iter().map(|r| {
-        let before = known.get(&*r.name).map(|w| &***w);
+    let routes = plan.routes.iter().enumerate().map(|(index, r)| {
+        // The fallback route can have the name of another.
+        let in_place = before
+            .and_then(|b| b.routes.get(index))
+            .filter(|w| w.route.name == r.name);
+        let before = in_place.or(known.get(&*r.name).copied()).map(|w| &**w);
         match RouteState::new(r, &name, clusters, before, clock) {
             Ok(route_state) => Ok(Arc::new(route_state)),
             Err(cluster) => Err(PlanError::NoCluster {

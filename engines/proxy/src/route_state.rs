@@ -5,10 +5,12 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use parking_lot::Mutex;
 use qd_core::Clock;
 use qd_proxy_policy::{AccessPolicy, Budget, Limiter, Peer, Rng, Verdict};
-use qd_proxy_wire::{RequestHead, ResponseHead};
+use qd_proxy_wire::{Fields, RequestHead, ResponseHead};
 
 use crate::{
+    cache::RouteCache,
     cluster::Cluster,
+    compress::Compression,
     fault::Fault,
     plan::{Action, HeaderEdit, Route, Split},
     stats::RouteStats,
@@ -72,9 +74,11 @@ impl RouteMirror {
 
 #[derive(Debug)]
 pub(crate) struct RouteState {
-    /// The route, without the wrapper [`Action::Cors`].
+    /// The route, without the wrappers such as [`Action::Cors`].
     pub(crate) route: Route,
     pub(crate) cors: Option<Arc<qd_proxy_config::Cors>>,
+    pub(crate) cache: Option<RouteCache>,
+    pub(crate) compression: Option<Compression>,
     /// Empty for redirects and direct responses.
     lanes: Vec<RouteBackend>,
     pub(crate) copies: Vec<Arc<RouteMirror>>,
@@ -99,6 +103,8 @@ impl RouteState {
             }],
             copies: Vec::new(),
             cors: None,
+            cache: None,
+            compression: None,
             budget: Arc::new(Mutex::new(Budget::new(route.retry.budget, clock.now().mono))),
             limiter: None,
             stats: Arc::clone(stats),
@@ -114,10 +120,23 @@ impl RouteState {
         before: Option<&RouteState>,
         clock: &Arc<dyn Clock>,
     ) -> Result<RouteState, String> {
-        let (mut route, mut cors) = (route.clone(), None);
-        while let Action::Cors(policy, inner) = route.action {
-            (cors, route.action) = (Some(policy), *inner);
+        let (mut route, mut cors, mut cache, mut compression) = (route.clone(), None, None, None);
+        loop {
+            match route.action {
+                Action::Cors(of, inner) if of.cache.is_some() => (cache, route.action) = (of.cache.clone(), *inner),
+                Action::Cors(of, inner) if of.compression.is_some() => {
+                    (compression, route.action) = (of.compression.clone(), *inner);
+                }
+                Action::Cors(policy, inner) => (cors, route.action) = (Some(policy), *inner),
+                _ => break,
+            }
         }
+        // Timeouts, retries and limits may change without emptying the cache.
+        let is_same_origin = before.is_some_and(|RouteState { route: old, .. }| {
+            (&old.action, &old.matches, &old.hosts) == (&route.action, &route.matches, &route.hosts)
+                && (&old.path, &old.host, &old.request_headers) == (&route.path, &route.host, &route.request_headers)
+        });
+        let old_cache = before.and_then(|before| before.cache.as_ref());
         let find = |name: &String| clusters.get(name).cloned().ok_or_else(|| name.clone());
         let backends = match &route.action {
             Action::Forward(list) => list.as_slice(),
@@ -160,6 +179,8 @@ impl RouteState {
             },
             route,
             cors,
+            cache: cache.map(|config| RouteCache::new(&config, old_cache, is_same_origin)),
+            compression: compression.map(Compression::new),
         })
     }
 
@@ -173,11 +194,16 @@ impl RouteState {
 
     /// Returns the head of a response that the route creates itself, with its filters applied.
     pub(crate) fn local_response(&self, mut response: ResponseHead, request: &RequestHead) -> ResponseHead {
-        self.route.response_headers.apply(&mut response.fields);
-        if let Some(cors) = &self.cors {
-            crate::cors::add_headers(cors, request, &mut response.fields);
-        }
+        self.filter_response(request, &mut response.fields);
         response
+    }
+
+    /// Applies the route's header and CORS filters.
+    pub(crate) fn filter_response(&self, request: &RequestHead, response: &mut Fields) {
+        self.route.response_headers.apply(response);
+        if let Some(cors) = &self.cors {
+            crate::cors::add_headers(cors, request, response);
+        }
     }
 
     /// Charges a request to the rate limits.

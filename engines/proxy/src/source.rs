@@ -1,12 +1,13 @@
 //! Loads and reloads a plan. If the new one is invalid, the current one stays active.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
 use qd_core::EngineHandle;
-use qd_proxy_config::ShortConfig;
+use qd_proxy_config::{CacheConfig, Filter, Route, ShortConfig, Spanned};
 
 #[allow(deprecated)]
 pub use crate::compat::{Read, WATCH};
@@ -26,6 +27,8 @@ pub enum Source {
     Short(ShortConfig),
     /// A configuration file.
     File(PathBuf),
+    /// Command-line options, and the filters of their route.
+    ShortWithFilters(ShortConfig, Vec<Filter>),
 }
 
 /// A plan loaded from a [`Source`].
@@ -43,10 +46,46 @@ pub struct LoadedPlan {
 pub type Stamp = Option<(u64, SystemTime)>;
 
 impl Source {
+    /// Adds the filters that the options `cache`, `cache-ttl`, `stale-if-error` and `compress` select.
+    /// Fails if a value is invalid, or if there is a filter and the source is a file.
+    pub fn with_options(self, options: &BTreeMap<String, String>) -> Result<Source, String> {
+        let value = |key| options.get(key).map(|text| text.trim()).filter(|text| !text.is_empty());
+        let switch = |key| match value(key) {
+            None | Some("false") => Ok(false),
+            Some("true") => Ok(true),
+            Some(text) => Err(format!("invalid `{key}` value `{text}`: expected true or false")),
+        };
+        let time = |key| {
+            let parse =
+                |text| qd_core::parse_duration(text).map_err(|e| format!("invalid `{key}` value `{text}`: {e}"));
+            value(key).map(parse).transpose()
+        };
+        let (mut cache, stale_if_error) = (CacheConfig::default(), time("stale-if-error")?);
+        (cache.default_ttl, cache.stale_if_error) = (time("cache-ttl")?, stale_if_error.unwrap_or_default());
+        let has_cache = switch("cache")? || cache.default_ttl.or(stale_if_error).is_some();
+        let compression = switch("compress")?.then(|| Filter::Compression(Default::default()));
+        let filters = Vec::from_iter(has_cache.then_some(Filter::Cache(cache)).into_iter().chain(compression));
+        match self {
+            _ if filters.is_empty() => Ok(self),
+            Source::Short(short) | Source::ShortWithFilters(short, _) => Ok(Source::ShortWithFilters(short, filters)),
+            Source::File(_) => Err("with a configuration file, use the filters Cache and Compression".to_owned()),
+        }
+    }
+
     /// Loads the plan. Fails with all errors as text, with file positions.
     pub fn read(&self) -> Result<LoadedPlan, String> {
         let (config, warnings) = match self {
             Source::Short(short) => (short.config().map_err(|e| e.to_string())?, Vec::new()),
+            Source::ShortWithFilters(short, filters) => {
+                let mut config = short.config().map_err(|e| e.to_string())?;
+                let Some(Route::Http(route)) = config.routes.first_mut() else {
+                    return Err("caching and compression need a reverse proxy for HTTP".to_owned());
+                };
+                for rule in &mut route.rules {
+                    rule.value.filters.extend(filters.iter().cloned().map(Spanned::new));
+                }
+                (config, Vec::new())
+            }
             Source::File(path) => {
                 let loaded = qd_proxy_config::load(path).map_err(|e| e.to_string())?;
                 let warnings = loaded.warnings.iter().map(|w| loaded.files.render(w)).collect();
@@ -54,7 +93,7 @@ impl Source {
             }
         };
         let deadline = match self {
-            Source::Short(_) => SHUTDOWN_TIMEOUT,
+            Source::Short(_) | Source::ShortWithFilters(..) => SHUTDOWN_TIMEOUT,
             Source::File(_) => config.shutdown.deadline,
         };
         Ok(LoadedPlan {
@@ -67,7 +106,7 @@ impl Source {
     /// The file, where it is one.
     pub fn path(&self) -> Option<&Path> {
         match self {
-            Source::Short(_) => None,
+            Source::Short(_) | Source::ShortWithFilters(..) => None,
             Source::File(path) => Some(path),
         }
     }

@@ -205,6 +205,12 @@ impl RouteStats {
         self.again.record(ended.took, ended.class());
     }
 
+    /// Counts a failed attempt in the actual statistics, in place of the stale response that the client receives.
+    pub(crate) fn hidden(&self, ended: &Outcome) {
+        self.again.record(ended.took, ended.class());
+        self.unsent.record(ended.took, Class::Success);
+    }
+
     pub(crate) fn not_again(&self, why: RetryRefusal) {
         // A response that needs no retry is not a skipped retry.
         if why != RetryRefusal::Final {

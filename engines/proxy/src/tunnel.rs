@@ -150,6 +150,7 @@ pub(crate) async fn pass(
         interims: 0,
         kept: None,
         web: None,
+        filter: None,
     };
     exchange.arm(false);
     let result = poll_fn(|cx| exchange.poll_tunnel(cx)).await;

@@ -8,6 +8,7 @@ use qd_proxy::{Drain, Release, engine::Command, telemetry::har::Har};
 use super::{
     Context, ProxyView,
     browser::{FlowAction, FlowBrowser, file_path, on_finished, selected_flow},
+    cache,
     replay::{self, EditTarget, EditedMessage},
     rows::{self, HELD, Item, LIVE},
     rules,
@@ -36,6 +37,8 @@ pub(super) enum Action {
     RemoveHolds,
     Reload,
     Follow,
+    Purge,
+    Cache,
 
     // These follow a question, a prompt or the editor.
     ReplayFlow(Arc<StoredFlow>),
@@ -47,6 +50,7 @@ pub(super) enum Action {
         address: Arc<str>,
     },
     Close(u64),
+    CacheRoute(Arc<str>),
 }
 
 impl From<FlowAction> for Action {
@@ -110,6 +114,12 @@ impl ProxyView {
             on_held("D", "kill the held flow", Action::Disconnect).hint("kill"),
             spec("", "remove all hold rules", Action::RemoveHolds)
                 .require(!snapshot.holds.is_empty(), "there are no hold rules"),
+            spec("C", "cache the route\u{2026}", Action::Cache).require(
+                cache::selected_route(cx).is_some(),
+                "select a route, or a finished flow that took one",
+            ),
+            spec("P", "purge cached responses\u{2026}", Action::Purge)
+                .require(!self.caches.is_empty(), "no route has a cache (C)"),
             spec("r", "reload the configuration", Action::Reload)
                 .require(self.source.path().is_some(), "the pane has no configuration file"),
         ]);
@@ -141,6 +151,11 @@ impl ProxyView {
                 cx.prompt(Prompt::new("fault: ", text.trim_end(), rules::FAULT_HELP), action);
             }
             Action::Hold => cx.prompt(Prompt::new("hold: ", "request for 60s ", rules::HOLD_HELP), action),
+            Action::Purge => cx.prompt(cache::purge_prompt(cx), action),
+            Action::Cache => {
+                let route = cache::selected_route(cx).ok_or("no route is selected")?;
+                cx.prompt(self.cache_prompt(&route), Action::CacheRoute(route));
+            }
             Action::ShowHeld => cx.show_tab(HELD),
             Action::RemoveFaults => {
                 for fault in &self.handle.snapshot().faults {
@@ -230,6 +245,11 @@ impl ProxyView {
                 Command::Hold(Box::new(rules::parse_hold(text)?)),
                 format!("holding: {text}"),
             )?,
+            Action::Purge => self.call(Command::Cache(cache::parse_purge(text)?), "")?,
+            Action::CacheRoute(route) => {
+                let (command, success) = self.cache_command(route, text)?;
+                self.call(Command::Cache(command), success)?;
+            }
             Action::Load => cx.info(self.load(text)?),
             _ => {}
         }

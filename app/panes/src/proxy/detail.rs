@@ -297,11 +297,13 @@ fn timing(flow: &StoredFlow, width: u16) -> Vec<Line> {
         lines.push(Vec::new());
     }
     let attempts = match flow.attempts() {
+        0 if record.cache().is_some() && record.error.is_empty() => "none: served from the cache".to_owned(),
         0 => "none: the proxy generated the response".to_owned(),
         1 if outcome.is_some_and(|outcome| outcome.reused) => "1, on a reused connection".to_owned(),
         1 => "1, on a new connection".to_owned(),
         n => format!("{n}; the last one is shown"),
     };
+    lines.extend(record.cache().map(|result| field("cache", result)));
     lines.push(field("attempts", attempts));
     for (number, attempt) in (1..).zip(outcome.iter().flat_map(|outcome| &outcome.earlier)) {
         let result = match (attempt.fault, attempt.status) {

@@ -2,6 +2,7 @@
 
 mod actions;
 mod browser;
+mod cache;
 mod client;
 mod console;
 mod detail;
@@ -31,7 +32,7 @@ use qd_core::{
 use qd_kit::Tab;
 use qd_mux::PaneSpec;
 use qd_proxy::{
-    HeldFlow, Options, ProxyEngine, SessionOptions,
+    CacheView, HeldFlow, Options, ProxyEngine, SessionOptions,
     control::{Control, StoredFlows},
     engine::{EngineConfig, Reply},
     source::{POLL_INTERVAL, Source},
@@ -94,6 +95,9 @@ struct ProxyView {
     tabs: Vec<Tab>,
     flows: FlowBrowser,
     metrics: Arc<Metrics>,
+    caches: Vec<CacheView>,
+    /// The snapshot at which `caches` was last requested.
+    caches_requested: Option<Arc<qd_proxy::Snapshot>>,
     /// Held flows by ascending hold ID, and the IDs that have been requested from the engine.
     held: Vec<Arc<HeldFlow>>,
     requested_holds: Vec<u64>,
@@ -120,6 +124,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         .transpose()
         .map_err(|error| Refused(format!("cannot start the session's HTTP service: {error}")))?;
     let (source, subject) = options::source(spec, service.as_ref().map(console::Service::address).as_deref())?;
+    let source = source.with_options(&spec.args).map_err(Refused)?;
     let loaded = source.read().map_err(Refused)?;
 
     let name = spec.name.as_deref().unwrap_or("proxy");
@@ -165,9 +170,11 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         session,
         source,
         subject,
-        tabs: rows::tabs(),
+        tabs: rows::tabs(false),
         flows: FlowBrowser::new(store, context.runtime, rows::ERRORS, [rows::live_row, rows::error_row]),
         metrics,
+        caches: Vec::new(),
+        caches_requested: None,
         held: Vec::new(),
         requested_holds: Vec::new(),
         calls: Vec::new(),

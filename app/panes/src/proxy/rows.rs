@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use qd_core::filter::FieldType::{self, Bytes, Duration as Elapsed, Keyword, Number, Text};
 use qd_kit::{Column, Row, Tab, format};
-use qd_proxy::{ConnProtocol, ConnView, EndpointView, HeldFlow, RouteView, Stage};
+use qd_proxy::{CacheView, ConnProtocol, ConnView, EndpointView, HeldFlow, RouteView, Stage};
 use qd_ui::Role;
 
 use super::store::StoredFlow;
@@ -27,6 +27,7 @@ const LIVE_COLUMNS: &[ColumnSpec] = &[
     ("status", 8, Keyword, ""),
     ("method", 8, Keyword, ""),
     ("time", 9, Text, ""),
+    ("cache", 12, Keyword, ""),
     ("duration", 9, Elapsed, ""),
     ("size", 8, Bytes, ""),
     ("endpoint", 22, Text, ""),
@@ -54,6 +55,8 @@ const ROUTE_COLUMNS: &[ColumnSpec] = &[
     ("p95", 7, Elapsed, "95th percentile latency"),
     ("p99", 7, Elapsed, "99th percentile latency"),
     ("requests", 9, Number, "total requests"),
+    ("hits", 7, Number, "percent of requests served from the cache"),
+    ("cached", 9, Bytes, "memory used by the cache"),
     ("attempts", 9, Number, "attempts at endpoints, with retries"),
     ("retries", 8, Number, "total retries"),
     ("timeouts", 9, Number, "requests that timed out"),
@@ -113,10 +116,11 @@ pub(super) const COLUMNS: [&[ColumnSpec]; 6] = [
     HELD_COLUMNS,
 ];
 
-pub(super) fn tabs() -> Vec<Tab> {
+pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
     let column = |&(name, width, kind, doc): &ColumnSpec| {
         let column = Column::new(name, width, kind, doc);
         match name {
+            "cache" | "hits" | "cached" if !has_cache => column.from_table_width(u16::MAX),
             "req/s" => column.alias("rps"),
             "busy/idle" => column.alias("connections"),
             "client" => column.alias("src"),
@@ -238,6 +242,7 @@ pub(crate) fn flow_row(flow: &Arc<StoredFlow>) -> Row<Item> {
 pub(super) fn live_row(flow: &Arc<StoredFlow>) -> Row<Item> {
     let record = flow.record();
     flow_row(flow)
+        .text(record.cache().unwrap_or("-"))
         .duration(record.duration.or_else(|| Some(flow.running()?.elapsed())))
         .bytes(record.response.size)
         .text(endpoint_name(&record.endpoint))
@@ -261,7 +266,10 @@ pub(super) fn error_row(flow: &Arc<StoredFlow>) -> Row<Item> {
         .text(flow.error_detail())
 }
 
-pub(super) fn route_row(route: &RouteView) -> Row<Item> {
+pub(super) fn route_row(route: &RouteView, caches: &[CacheView]) -> Row<Item> {
+    let cache = caches
+        .iter()
+        .find(|cache| cache.route == route.name && cache.listener == route.listener);
     let recent = &route.effective;
     // Without requests in the last minute, the lifetime rate is shown.
     let lifetime = 1.0 - route.failures.min(route.requests) as f64 / route.requests.max(1) as f64;
@@ -283,6 +291,8 @@ pub(super) fn route_row(route: &RouteView) -> Row<Item> {
     .duration(millis(recent.p95_ms))
     .duration(millis(recent.p99_ms))
     .count(route.requests)
+    .value(cache.and_then(|cache| Some(cache.hit_rate? * 100.0)), percent)
+    .bytes(cache.map(|cache| cache.bytes))
     .count(route.attempts)
     .count(route.retries)
     .count(route.timeouts)

@@ -17,7 +17,7 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 const MAX_HELD_BODY: usize = 1 << 20;
 
 /// Parses the duration that follows `keyword`.
-fn parse_duration(keyword: &str, word: Option<&str>) -> Result<Duration, String> {
+pub(super) fn parse_duration(keyword: &str, word: Option<&str>) -> Result<Duration, String> {
     let word = word.ok_or_else(|| format!("expected a duration such as 30s after `{keyword}`"))?;
     qd_core::parse_duration(word).map_err(|error| format!("invalid duration `{word}`: {error}"))
 }

@@ -133,6 +133,9 @@ impl ProxyView {
         let requests = plural(snapshot.totals.requests, "request");
         let connections = plural(snapshot.connection_count as u64, "connection");
         let mut text = format!("{}: {requests}, {connections}", addresses(&snapshot));
+        if let Some(summary) = super::cache::summary(&self.caches) {
+            text += &format!("{SEPARATOR}{summary}");
+        }
         let counts = [
             (snapshot.totals.classes[5], "with status 5xx"),
             (ejected, &format!("of {} endpoints ejected", snapshot.endpoints.len())),

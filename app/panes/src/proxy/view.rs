@@ -1,13 +1,13 @@
 //! The pane's [`View`]: the data for the kit's tables and details, and the handling of the engine's replies.
 
-use std::{path::Path, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_core::{Handle, Timestamp};
 use qd_kit::{
     ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, field, format,
 };
 use qd_proxy::{
-    Snapshot,
+    CacheCommand, Snapshot,
     engine::{Command, Reply},
     telemetry::schema,
 };
@@ -44,6 +44,25 @@ impl ProxyView {
                 Some(Ok(Reply::Released(Err(error)))) => cx.error(error.to_string()),
                 Some(Ok(Reply::Replayed(Err(error)))) => cx.error(format!("cannot replay the request: {error}")),
                 Some(Ok(Reply::Held(Some(held)))) => self.held.push(held.into()),
+                Some(Ok(Reply::Caches(caches))) => {
+                    if caches.is_empty() != self.caches.is_empty() {
+                        self.tabs = rows::tabs(!caches.is_empty());
+                    }
+                    self.caches = caches;
+                }
+                Some(Ok(Reply::Purged(result))) => {
+                    self.caches_requested = None;
+                    cx.report(
+                        result
+                            .map(|n| format!("entries purged: {n}"))
+                            .map_err(|error| error.to_string()),
+                    );
+                }
+                Some(Ok(Reply::Applied(result))) => {
+                    self.caches_requested = None;
+                    cx.report(result.map(|_| success).map_err(|error| error.to_string()));
+                }
+                Some(Ok(Reply::Refused(reason))) => cx.error(reason),
                 Some(Ok(_)) => {}
                 Some(Err(error)) => cx.error(error.to_string()),
             }
@@ -116,6 +135,14 @@ impl View for ProxyView {
         self.reports.try_iter().for_each(|result| cx.report(result));
         self.receive_replies(cx);
         self.update_held(&snapshot, cx);
+        let is_current = self
+            .caches_requested
+            .as_ref()
+            .is_some_and(|at| Arc::ptr_eq(at, &snapshot));
+        if !is_current && self.handle.state().is_running() && self.call(Command::Cache(CacheCommand::List), "").is_ok()
+        {
+            self.caches_requested = Some(Arc::clone(&snapshot));
+        }
         if snapshot.in_flight > 0
             || !snapshot.faults.is_empty()
             || !snapshot.held.is_empty()
@@ -148,7 +175,7 @@ impl View for ProxyView {
                 // A listener's HTTP and TCP routes can have the same name. The second is listed once it has traffic.
                 let mut names = std::collections::HashSet::new();
                 let routes = routes.filter(|route| names.insert((&route.listener, &route.name)) || route.requests > 0);
-                routes.map(rows::route_row).collect()
+                routes.map(|route| rows::route_row(route, &self.caches)).collect()
             }
             ENDPOINTS => {
                 let mut sparklines = self.metrics.sparklines();

@@ -29,6 +29,20 @@ pub(crate) struct ProxyArgs {
     /// Address of the admin endpoint (/live, /ready, /metrics, /snapshot), such as 127.0.0.1:4191 (default: none)
     #[arg(long, value_name = "ADDRESS", conflicts_with = "config")]
     pub(crate) admin: Option<String>,
+    /// Cache responses in memory, up to 64 MiB, as their headers allow
+    #[arg(long, conflicts_with = "config")]
+    pub(crate) cache: bool,
+    /// Cache responses that state no lifetime for this long, in seconds or with a unit; implies --cache (default: a
+    /// tenth of the time since Last-Modified)
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, conflicts_with = "config")]
+    pub(crate) cache_ttl: Option<Duration>,
+    /// Serve an expired response for this long when the upstream fails, in seconds or with a unit; implies --cache
+    /// (default: 0)
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, conflicts_with = "config")]
+    pub(crate) stale_if_error: Option<Duration>,
+    /// Compress text responses with zstd or gzip for clients that accept it
+    #[arg(long, conflicts_with = "config")]
+    pub(crate) compress: bool,
     /// Number of worker threads (default: the number of CPUs)
     #[arg(long, value_name = "N")]
     pub(crate) workers: Option<usize>,
@@ -68,6 +82,8 @@ pub(crate) enum ProxyCommand {
     Endpoints(TargetArgs),
     /// Export flows as a HAR file: those stored by the proxy's pane, or new ones with --count or --for
     Har(HarArgs),
+    /// Remove responses from the cache of a running proxy
+    Purge(PurgeArgs),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -98,6 +114,28 @@ pub(crate) struct TargetArgs {
     /// Admin address of the proxy, such as 127.0.0.1:4191; it may belong to another user or host
     #[arg(long, value_name = "ADDRESS", conflicts_with = "name")]
     pub(crate) admin: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PurgeArgs {
+    /// URL to purge, with its query; a path such as /a?b=1 matches every host
+    #[arg(value_name = "URL", required_unless_present_any = ["route", "all"])]
+    pub(crate) url: Option<String>,
+    /// Purge every URL that starts with URL
+    #[arg(long, requires = "url")]
+    pub(crate) prefix: bool,
+    /// Purge only this route; without a URL, all of its entries (default: every route)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) route: Option<String>,
+    /// Purge all entries
+    #[arg(long, conflicts_with = "url")]
+    pub(crate) all: bool,
+    /// Proxy name, from --name or its pane (default: the only running proxy)
+    #[arg(long)]
+    pub(crate) name: Option<String>,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,

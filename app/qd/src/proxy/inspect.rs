@@ -1,4 +1,4 @@
-//! Commands that inspect a running proxy: `qd proxy stat`, `top`, `routes`, `endpoints`, `tap` and `har`.
+//! Commands that inspect a running proxy: `qd proxy stat`, `top`, `routes`, `endpoints`, `tap`, `har` and `purge`.
 
 use std::{
     io::IsTerminal,
@@ -10,7 +10,7 @@ use qd_proxy::{control, control::ControlRequest, export, telemetry::har};
 use qd_proxy_content::escape;
 use serde_json::{Value, json};
 
-use super::args::{HarArgs, TapArgs, TargetArgs, TopArgs};
+use super::args::{HarArgs, PurgeArgs, TapArgs, TargetArgs, TopArgs};
 use crate::{
     Failure,
     control::{ControlSockets, Responses},
@@ -98,6 +98,25 @@ pub(super) fn stat(a: &TargetArgs) -> Result<(), Failure> {
         bytes("request_bytes"),
         bytes("response_bytes")
     ));
+    for c in s["caches"].as_array().into_iter().flatten() {
+        let size = |key: &str| qd_core::Bytes(c[key].as_u64().unwrap_or(0));
+        let results = ["hit", "collapsed", "stale", "revalidated", "miss", "bypass"];
+        out.push_str(&format!(
+            "cache {} on {}: hit rate {} ({}), entries {}, {} of {}, evictions {}\n",
+            cell(&c["route"]),
+            cell(&c["listener"]),
+            c["hit_rate"]
+                .as_f64()
+                .map_or("-".to_owned(), |n| format!("{:.1}%", n * 100.0)),
+            results
+                .map(|name| format!("{name} {}", cell(&c["results"][name])))
+                .join(", "),
+            cell(&c["entries"]),
+            size("bytes"),
+            size("max_bytes"),
+            cell(&c["evictions"]),
+        ));
+    }
     for f in s["faults"].as_array().into_iter().flatten() {
         let left = number(&f["expires"], 0);
         out.push_str(&format!(
@@ -107,6 +126,19 @@ pub(super) fn stat(a: &TargetArgs) -> Result<(), Failure> {
         ));
     }
     print(&out);
+    Ok(())
+}
+
+pub(super) fn purge(a: &PurgeArgs) -> Result<(), Failure> {
+    let mut purge = qd_proxy::Purge::default();
+    (purge.route, purge.url, purge.is_prefix) = (a.route.clone(), a.url.clone(), a.prefix);
+    let reply = send(a.name.as_deref(), &ControlRequest::Purge(purge))?.next()?;
+    let reply = reply.ok_or_else(|| Failure::failed("the proxy closed the connection"))?;
+    if a.json {
+        print_json(&reply);
+    } else {
+        print(&format!("entries purged: {}\n", cell(&reply["purged"])));
+    }
     Ok(())
 }
 
@@ -238,7 +270,10 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
             cell(&v["path"]),
             number(&v["duration_ms"], 1),
             qd_core::Bytes(v["size"].as_u64().unwrap_or(0)),
-            cell(&v["endpoint"]),
+            v["cache"]
+                .as_str()
+                .map_or_else(String::new, |result| format!("{result}  "))
+                + &cell(&v["endpoint"]),
         );
         print(&format!("{}\n", escape(&line)));
     }

@@ -20,5 +20,6 @@ pub(crate) fn run(cli: &Cli, a: ProxyArgs) -> Result<(), Failure> {
         Some(ProxyCommand::Endpoints(w)) => inspect::endpoints(w),
         Some(ProxyCommand::Tap(t)) => inspect::tap(t),
         Some(ProxyCommand::Har(h)) => inspect::har(h),
+        Some(ProxyCommand::Purge(p)) => inspect::purge(p),
     }
 }

@@ -44,6 +44,18 @@ impl ProxyArgs {
         ))
     }
 
+    /// Returns the cache and compression flags as the options of a pane.
+    fn filter_options(&self) -> [(&'static str, Option<String>); 4] {
+        let switch = |is_on: bool| is_on.then(|| "true".to_owned());
+        let time = |time: Option<Duration>| time.map(|time| format!("{}ms", time.as_millis()));
+        [
+            ("cache", switch(self.cache)),
+            ("cache-ttl", time(self.cache_ttl)),
+            ("stale-if-error", time(self.stale_if_error)),
+            ("compress", switch(self.compress)),
+        ]
+    }
+
     fn source(&self) -> Result<Source, Failure> {
         if let Some(file) = &self.config {
             let full = std::path::absolute(file).map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?;
@@ -89,10 +101,14 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
-    let source = a.source()?;
+    let options = a
+        .filter_options()
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.to_owned(), value?)));
+    let source = a.source()?.with_options(&options.collect()).map_err(Failure::usage)?;
     // Validate before opening a pane, so that errors are printed here.
     let read = source.read().map_err(|e| match source {
-        Source::Short(_) => Failure::usage(e),
+        Source::Short(_) | Source::ShortWithFilters(..) => Failure::usage(e),
         Source::File(_) => Failure::failed(e),
     })?;
     read.warnings
@@ -134,9 +150,9 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
 }
 
 fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
-    let settings = match source {
+    let mut settings = match source {
         Source::File(path) => vec![("config", Some(path.display().to_string()))],
-        Source::Short(short) => {
+        Source::Short(short) | Source::ShortWithFilters(short, _) => {
             let mode = match a.mode {
                 ModeArg::Reverse => "reverse",
                 ModeArg::Forward => "forward",
@@ -151,6 +167,7 @@ fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
             ]
         }
     };
+    settings.extend(a.filter_options());
     pane::open(cli, "proxy", &settings, a.name.as_deref(), a.direction.as_deref())
 }
 
@@ -269,7 +286,7 @@ pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
         flow.host,
         flow.path,
         qd_core::Bytes(flow.response.size),
-        flow.endpoint,
+        flow.cache().map_or_else(String::new, |result| format!("{result}  ")) + &flow.endpoint,
     );
     format!("{}\n", escape(&text))
 }

@@ -295,7 +295,12 @@ impl<'a> Checker<'a> {
                 for rule in &r.rules {
                     self.access_ref(rule.access.as_ref());
                     for filter in &rule.filters {
-                        if filter.answers() || matches!(filter.value, Filter::Rewrite(_)) {
+                        if filter.answers()
+                            || matches!(
+                                filter.value,
+                                Filter::Rewrite(_) | Filter::Cache(_) | Filter::Compression(_)
+                            )
+                        {
                             self.error(
                                 format!("filter {} is unsupported in a gRPC route", filter.kind()),
                                 filter.span,

@@ -3,6 +3,7 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
+use crate::cache::{CacheConfig, CompressionConfig};
 use crate::cors::Cors;
 use crate::names::{HeaderName, Hostname};
 use crate::path::match_form;
@@ -281,6 +282,10 @@ pub enum Filter {
     Direct(Direct),
     /// Allows cross-origin requests.
     Cors(Box<Cors>),
+    /// Caches responses.
+    Cache(CacheConfig),
+    /// Compresses responses.
+    Compression(CompressionConfig),
 }
 
 impl Filter {
@@ -294,6 +299,8 @@ impl Filter {
             Filter::Mirror(_) => "RequestMirror",
             Filter::Direct(_) => "DirectResponse",
             Filter::Cors(_) => "CORS",
+            Filter::Cache(_) => "Cache",
+            Filter::Compression(_) => "Compression",
         }
     }
 
@@ -325,6 +332,8 @@ impl<'de> Deserialize<'de> for Filter {
             DirectResponse,
             #[serde(rename = "CORS")]
             Cors,
+            Cache,
+            Compression,
         }
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -345,6 +354,10 @@ impl<'de> Deserialize<'de> for Filter {
             direct_response: Option<Direct>,
             #[serde(default)]
             cors: Option<Box<Cors>>,
+            #[serde(default)]
+            cache: Option<CacheConfig>,
+            #[serde(default)]
+            compression: Option<CompressionConfig>,
         }
         let t = Table::deserialize(deserializer)?;
         let given = [
@@ -355,6 +368,9 @@ impl<'de> Deserialize<'de> for Filter {
             t.request_mirror.is_some(),
             t.direct_response.is_some(),
             t.cors.is_some(),
+            // These two types need no settings.
+            t.cache.is_some() || matches!(t.kind, Kind::Cache),
+            t.compression.is_some() || matches!(t.kind, Kind::Compression),
         ];
         let (filter, key) = match t.kind {
             Kind::RequestHeaderModifier => (
@@ -370,6 +386,11 @@ impl<'de> Deserialize<'de> for Filter {
             Kind::RequestMirror => (t.request_mirror.map(Filter::Mirror), "requestMirror"),
             Kind::DirectResponse => (t.direct_response.map(Filter::Direct), "directResponse"),
             Kind::Cors => (t.cors.map(Filter::Cors), "cors"),
+            Kind::Cache => (Some(Filter::Cache(t.cache.unwrap_or_default())), "cache"),
+            Kind::Compression => (
+                Some(Filter::Compression(t.compression.unwrap_or_default())),
+                "compression",
+            ),
         };
         match filter {
             Some(filter) if given.iter().filter(|g| **g).count() == 1 => Ok(filter),

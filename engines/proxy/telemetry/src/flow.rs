@@ -41,6 +41,11 @@ pub fn schema() -> Schema {
         .with("src", FieldType::Keyword, "the client's address")
         .with("dst", FieldType::Keyword, "the endpoint's address")
         .with("error", FieldType::Keyword, "the cause of a proxy error")
+        .with(
+            "cache",
+            FieldType::Keyword,
+            "hit, collapsed, stale, revalidated, miss, bypass",
+        )
         .with("class", FieldType::Keyword, "success or failure")
         .with("protocol", FieldType::Keyword, "http1, http2, http3, websocket, tcp")
         .with("marked", FieldType::Bool, "marked in the pane")
@@ -168,9 +173,10 @@ pub struct Flow {
     pub texts: Texts,
 }
 
-/// Strings derived lazily from a flow.
+/// Strings derived lazily from a flow, and its cache result.
 #[derive(Debug, Clone, Default)]
 pub struct Texts {
+    cache: Option<&'static str>,
     request: OnceLock<String>,
     response: OnceLock<String>,
     url: OnceLock<String>,
@@ -179,10 +185,25 @@ pub struct Texts {
     response_body: OnceLock<String>,
 }
 
+impl Texts {
+    /// Creates the strings of a flow with this value of [`Flow::cache`].
+    pub fn with_cache(cache: Option<&'static str>) -> Texts {
+        Texts {
+            cache,
+            ..Texts::default()
+        }
+    }
+}
+
 impl Flow {
     /// Clears the cached strings.
     pub fn changed(&mut self) {
-        self.texts = Texts::default();
+        self.texts = Texts::with_cache(self.cache());
+    }
+
+    /// Returns the cache result, such as `hit` or `miss`; `None` on a route without a cache.
+    pub fn cache(&self) -> Option<&'static str> {
+        self.texts.cache
     }
 
     /// Scheme, host and path.
@@ -280,6 +301,7 @@ impl Fields for Flow {
                 Some(ValueRef::Str(self.texts.src.get_or_init(|| src.to_string())))
             }
             "error" => some_text!(&self.error),
+            "cache" => self.cache().map(ValueRef::Str),
             "class" => self.class.map(|c| ValueRef::Str(c.as_str())),
             "protocol" => Some(ValueRef::Str(self.spoken.as_str())),
             "marked" => Some(ValueRef::Bool(self.notes.marked)),

@@ -56,6 +56,9 @@ const WHOLE: &str = r#"{
                 "set": [{ "name": "a", "value": "1" }], "add": [{ "name": "b", "value": "2" }], "remove": ["c"] } },
             { "type": "ResponseHeaderModifier", "responseHeaderModifier": {
                 "set": [{ "name": "d", "value": "1" }], "add": [{ "name": "e", "value": "2" }], "remove": ["f"] } },
+            { "type": "Cache", "cache": { "maxSize": "1MiB", "maxEntrySize": "1KiB", "defaultTtl": "1s", "staleIfError": "2s",
+                "staleWhileRevalidate": "3s", "lockTimeout": "4s", "ignoreCookies": true, "storeSetCookie": true } },
+            { "type": "Compression", "compression": { "encodings": ["gzip"], "minSize": 9, "types": ["text/html"] } },
             { "type": "CORS", "cors": { "allowOrigins": ["https://a.example"], "allowCredentials": true, "maxAge": 9,
                 "allowMethods": ["PUT"], "allowHeaders": ["x-a"], "exposeHeaders": ["x-b"] } },
             { "type": "RequestMirror", "requestMirror": { "percent": 10.5, "backendRef": { "name": "db",

@@ -9,6 +9,8 @@ mod addresses;
 mod balance;
 mod bodies;
 mod both;
+mod cache;
+mod compress;
 mod engine;
 mod every_key;
 mod framing;
