@@ -33,6 +33,7 @@ COMPATIBILITY_DATE = "2025-07-01"
 HOST = "worker.test"
 # Fields that belong to the connection or the server, not to the Worker's response.
 TRANSPORT_HEADERS = frozenset({"connection", "content-length", "date", "keep-alive", "transfer-encoding"})
+GZIP_MAGIC = b"\x1f\x8b\x08"
 
 
 def isolate(*programs: str) -> Path:
@@ -189,13 +190,18 @@ def differences(ours: Response, peer: Response, ignore: Collection[str] = ()) ->
         kept = [(name, value) for name, value in response.headers if name not in TRANSPORT_HEADERS and name not in ignore]
         return sorted(kept, key=lambda pair: pair[0])
 
+    def content(response: Response) -> bytes:
+        # The runtime compresses a body that the Worker has compressed already, and encoders differ in their bytes.
+        body = response.decoded()
+        return b"gzip of " + zlib.decompress(body, zlib.MAX_WBITS | 16) if body.startswith(GZIP_MAGIC) else body
+
     parts: list[tuple[str, object, object]] = [
         ("status", ours.status, peer.status),
         ("headers", fields(ours), fields(peer)),
         ("complete", ours.complete, peer.complete),
     ]
     if ours.complete and peer.complete:
-        parts.append(("body", ours.decoded(), peer.decoded()))
+        parts.append(("body", content(ours), content(peer)))
     return [f"\n    {part}, ours: {repr(a)[:1500]}\n    {part}, peer: {repr(b)[:1500]}" for part, a, b in parts if a != b]
 
 

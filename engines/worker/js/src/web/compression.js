@@ -12,8 +12,8 @@ class CodecStream {
   get writable() { return this.#writable; }
 
   constructor(format, compress) {
-    const step = native.createCodec(`${format}`, compress);
-    let resume;
+    // The codec is dropped at the end, because its native memory does not trigger garbage collection.
+    let step = native.createCodec(`${format}`, compress), resume;
     async function convert(input, isLast) {
       for (let output; source.isOpen && (output = step(input, isLast)); input = undefined) {
         source.enqueue(output);
@@ -22,7 +22,9 @@ class CodecStream {
         if (source.desiredSize <= 0 && hasConsumer) await new Promise((resolve) => (resume = resolve));
       }
     }
-    const forwardError = (error) => { source.error(error); throw error; };
+    const fail = (error) => { step = undefined; source.error(error); };
+    const forwardError = (error) => { fail(error); throw error; };
+    const finish = () => { step = undefined; if (source.isOpen) source.close(); };
     async function write(chunk) {
       const bytes = toBytes(chunk);
       if (!bytes) throw new TypeError("This stream accepts only ArrayBuffers and their views.");
@@ -31,12 +33,12 @@ class CodecStream {
     this.#readable = new ReadableStream({
       type: "bytes",
       pull: () => resume?.(),
-      cancel(reason) { sink.error(reason); resume?.(); },
+      cancel(reason) { finish(); sink.error(reason); resume?.(); },
     }, { highWaterMark: HIGH_WATER_MARK });
     this.#writable = new WritableStream({
       write: (chunk) => write(chunk).catch(forwardError),
-      close: () => convert(undefined, true).then(() => source.isOpen && source.close(), forwardError),
-      abort: (reason) => source.error(reason),
+      close: () => convert(undefined, true).then(finish, forwardError),
+      abort: fail,
     });
     const source = sourceOf(this.#readable), sink = sinkOf(this.#writable);
   }

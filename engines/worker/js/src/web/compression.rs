@@ -8,10 +8,13 @@ use rquickjs::{
     function::{Func, MutFn},
 };
 
-use crate::runtime::{Binary, Text};
+use crate::runtime::{Binary, Reservation, Text};
 
 /// The most bytes that one step returns, however well its input is compressed.
 const OUTPUT_SIZE: usize = 64 << 10;
+/// The approximate native memory of a codec with its input, in bytes.
+const ENCODER_SIZE: usize = 384 << 10;
+const DECODER_SIZE: usize = 112 << 10;
 
 pub(super) fn register(native: &Object<'_>) -> Result<()> {
     native.set("createCodec", Func::from(create_codec))
@@ -77,7 +80,10 @@ fn create_codec<'js>(ctx: Ctx<'js>, Text(format): Text, compress: bool) -> Resul
             ));
         }
     };
+    let reservation = Reservation::new(if compress { ENCODER_SIZE } else { DECODER_SIZE });
     let step = move |ctx: Ctx<'js>, chunk: Option<Binary>, is_last: bool| {
+        // Moves the reservation into the closure, so that it is released with the codec.
+        let _reservation = &reservation;
         codec.input().is_last = is_last;
         if let Some(Binary(chunk)) = chunk {
             codec.input().chunk = Cursor::new(chunk);
