@@ -256,10 +256,12 @@ fn deleted_data_gives_back_its_disk_space_and_its_regions() {
         let deletions: String = (0..count).map(|n| format!("delete k{n:05}\n")).collect();
         kv.with_input("txn --json", &deletions).line();
         until("the space is given back", || {
-            kv.retry("compact");
+            kv.ok("compact");
             (directory_bytes(&house.path().join("d")) < peak / 10).then_some(())
         });
         until("the emptied region is merged", || {
+            // The last deletions may have been committed after the previous compaction.
+            kv.ok("compact");
             (kv.json("status")["regions"].as_array()?.len() == 2).then_some(())
         });
         drop(server);
@@ -268,6 +270,25 @@ fn deleted_data_gives_back_its_disk_space_and_its_regions() {
         kv.retry("check");
         assert_eq!(kv.ok("scan"), "a\tkept");
     }
+}
+
+#[test]
+fn compaction_succeeds_while_leaders_move() {
+    let house = House::new();
+    let (_server, address) = serve(&house, "--data d");
+    let kv = Kv(&house, format!("--pd {address}"));
+    kv.retry("put a 1");
+    let region = kv.json("status")["regions"][0]["region"].clone();
+    std::thread::scope(|scope| {
+        let mover = scope.spawn(|| {
+            for node in [1, 2, 3].repeat(5) {
+                kv.retry(&format!("transfer-leader {region} {node}"));
+            }
+        });
+        while !mover.is_finished() {
+            kv.ok("compact");
+        }
+    });
 }
 
 #[test]

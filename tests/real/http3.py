@@ -165,7 +165,7 @@ def main() -> None:
         checks.equal("TCP announces HTTP/3", {alt_svc("--http1.1"), alt_svc("--http2")}, {f'h3=":{PORT}"; ma=86400'})
         check_ngtcp2()
         asyncio.run(check_aioquic(len(BODY) if "--full" in sys.argv else 10_000_000))
-        session.wait(r"GET +\S*/59\d")
+        session.wait(r"/59\d +200 +GET")
         wait_for("the access log", lambda: Path("access.log").read_text().count('"HTTP/3.0"') >= 608)
         checks.check("the pane and the access log have the requests", True)
         create_certificate()

@@ -408,7 +408,18 @@ impl Frontend {
         if before > now {
             return Err(refused(format!("timestamp {} is in the future", before.0)));
         }
-        let gone = self.cluster().compact(before).await.map_err(failed)?;
+        let mut failing_since = None;
+        let gone = loop {
+            match self.cluster().compact(before).await.map_err(failed) {
+                // The scheduler moves leaders, splits and merges regions at any time.
+                Err(RestError::Unavailable(_))
+                    if failing_since.get_or_insert_with(Instant::now).elapsed() < LEADER_TIMEOUT =>
+                {
+                    sleep(POLL_INTERVAL).await;
+                }
+                done => break done?,
+            }
+        };
         self.cluster().reclaim().await;
         let mut message = format!("removed {gone} old versions");
         for (node, channel) in self.others(scope).map(|o| o.channels_up()).unwrap_or_default() {

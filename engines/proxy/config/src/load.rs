@@ -308,7 +308,7 @@ pub fn manifest_files(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Expands the paths of certificates and logs. A relative one is beside the configuration if the file exists there and
-/// not in the working directory.
+/// not in the working directory. So is a new file if the working directory is the root, as in a session's server.
 fn resolve_paths(config: &mut Config, dir: &Path) {
     let mut paths: Vec<&mut PathBuf> = config.access_log.iter_mut().map(|log| &mut log.path).collect();
     for listener in &mut config.listeners {
@@ -328,9 +328,10 @@ fn resolve_paths(config: &mut Config, dir: &Path) {
     for Spanned { value: tls, .. } in config.clusters.iter_mut().filter_map(|cluster| cluster.tls.as_mut()) {
         paths.extend([&mut tls.ca, &mut tls.certificate, &mut tls.key].into_iter().flatten());
     }
+    let is_in_root = std::env::current_dir().is_ok_and(|current| current.parent().is_none());
     for path in paths {
         *path = qd_os::path::expand(&path.to_string_lossy());
-        if !path.exists() && dir.join(&path).exists() {
+        if !path.exists() && (is_in_root || dir.join(&path).exists()) {
             *path = dir.join(&path);
         }
     }
