@@ -1,0 +1,60 @@
+#!/usr/bin/env python3
+"""Compares the KV and D1 bindings of `qd worker dev` with Miniflare's, then checks limits and persistence."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import workerlib
+from containerlib import Checks, wait_for
+from workerlib import Request, Response, Server
+
+MIN_CASES = 100
+
+
+def call(server: Server, case: str) -> Response:
+    return server.send(Request(f"/?case={quote(case)}"))
+
+
+def outcome(server: Server, case: str) -> Any:
+    response = call(server, case)
+    return response.json() if response.status == 200 else response.status
+
+
+def main() -> None:
+    workerlib.isolate()
+    checks = Checks()
+
+    project = workerlib.project("bindings")
+    variables = {"TEXT": "grüße", "SETTINGS": {"retries": 3, "hosts": ["a", "b"]}}
+    script = workerlib.bundle(project / "index.js")
+    stored = {"value": ["héllo 🌍", "Ada"]}
+    with workerlib.qd(project) as ours:
+        with workerlib.miniflare(script, kvNamespaces=["KV", "OTHER"], d1Databases=["DB"], bindings=variables) as peer:
+            cases = peer.send(Request("/")).json()
+            checks.equal(f"at least {MIN_CASES} cases", len(cases) >= MIN_CASES, True)
+            for case in cases:
+                checks.equal(case, outcome(ours, case), call(peer, case).json())
+        checks.equal("bulk reads", outcome(ours, "bulk"), {"value": [
+            [["text", "héllo 🌍"], ["missing", None]],
+            [["json", {"value": {"a": [1, None]}, "metadata": {"owner": "é"}}], ["missing", None]],
+            "KV GET_BULK failed: 400 You must request a minimum of 1 key",
+            "KV GET_BULK failed: 400 You can request a maximum of 100 keys",
+        ]})
+        for case, limit in (("endless", "CPU limit"), ("huge", "memory limit")):
+            checks.equal(f"the {case} query gets 503", outcome(ours, case), 503)
+            wait_for(f"the report of the {limit}", lambda limit=limit: limit in ours.output())
+            checks.equal(f"the data outlives the {case} query", outcome(ours, "stored"), stored)
+        files = [os.path.realpath(link) for link in Path(f"/proc/{ours.process.pid}/fd").iterdir()]
+        checks.equal("discarded isolates close their files", sum(file.endswith(".sqlite-wal") for file in files), 2)
+        with workerlib.qd(project) as second:
+            checks.equal("a second process reads the data", outcome(second, "stored"), stored)
+    checks.equal("no statement created another file", [path.name for path in project.parent.rglob("*.db")], [])
+    checks.finish("worker_bindings")
+
+
+if __name__ == "__main__":
+    main()
