@@ -134,6 +134,12 @@ export const identityChunks = () => outcomes(...[utf8("view"), utf8("buffer").bu
   const { readable, writable } = new IdentityTransformStream();
   return [(await Promise.all([text(readable), writeAll(writable, chunk)]))[0], chunk.byteLength];
 }));
+export function reusedBuffer() {
+  const pairs = [new IdentityTransformStream(), new CompressionStream("gzip")], buffer = utf8("a");
+  for (const writer of pairs.map(({ writable }) => writable.getWriter())) [writer.write(buffer), writer.write("b"), writer.close()];
+  buffer.fill(0);
+  return Promise.all([text(pairs[0].readable), text(pairs[1].readable.pipeThrough(new DecompressionStream("gzip")))]);
+}
 export const fixedLength = () => outcomes(...[2, 3, 4, -1].map((length) => () => text(streamOf(utf8("abc")).pipeThrough(new FixedLengthStream(length)))));
 export const encoderStream = () => bytes(streamOf("a\ud83d", "\ude00", "", "\ud83d").pipeThrough(new TextEncoderStream())).then(hex);
 export const decoderStream = () => collect(streamOf(...[...utf8("aé😀"), 0xc3].map((byte) => Uint8Array.of(byte))).pipeThrough(new TextDecoderStream()));

@@ -1,5 +1,5 @@
 // Compression streams (https://compression.spec.whatwg.org/).
-const { tag, toBytes } = require("core");
+const { tag } = require("core");
 const { ReadableStream, sourceOf } = require("streams");
 const { WritableStream, sinkOf } = require("writable");
 
@@ -25,9 +25,8 @@ class CodecStream {
     const fail = (error) => { step = undefined; source.error(error); };
     const forwardError = (error) => { fail(error); throw error; };
     const finish = () => { step = undefined; if (source.isOpen) source.close(); };
-    async function write(chunk) {
-      const bytes = toBytes(chunk);
-      if (!bytes) throw new TypeError("This stream accepts only ArrayBuffers and their views.");
+    async function write(bytes) {
+      if (!bytes) throw new TypeError("This stream accepts only strings, ArrayBuffers and their views.");
       for (let at = 0; at < bytes.length; at += INPUT_SIZE) await convert(bytes.subarray(at, at + INPUT_SIZE), false);
     }
     this.#readable = new ReadableStream({
@@ -41,6 +40,7 @@ class CodecStream {
       abort: fail,
     });
     const source = sourceOf(this.#readable), sink = sinkOf(this.#writable);
+    sink.isBytes = true;
   }
 }
 

@@ -69,7 +69,8 @@ function parseMultipart(bytes, boundary, form) {
     const parameters = parseParameters(headers.get("content-disposition") ?? ""), filename = parameters.get("filename");
     if (!parameters.has("name")) throw new TypeError("Invalid multipart body: a part has no name.");
     const next = findLine(bytes, delimiter, at), content = bytes.subarray(at, next - (bytes[next - 2] === CR ? 2 : 1));
-    const file = filename !== undefined && new File([content], filename, { type: headers.get("content-type") });
+    // As in workerd, a file input that was left empty is a string.
+    const file = filename && new File([content], filename, { type: headers.get("content-type") });
     form.append(parameters.get("name"), file || decode(content));
     at = next + delimiter.length;
   }

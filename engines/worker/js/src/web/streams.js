@@ -214,7 +214,7 @@ class Source {
     this.disturbed = true;
     if (this.state === "errored") return Promise.reject(this.storedError);
     if (this.state === "closed") return Promise.resolve({ value: filledView(target, 0), done: true });
-    const read = Object.assign(Promise.withResolvers(), target);
+    const read = target ? { ...Promise.withResolvers(), ...target } : Promise.withResolvers();
     this.reads.push(read);
     this.deliver();
     return read.promise;

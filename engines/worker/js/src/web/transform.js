@@ -1,5 +1,5 @@
 // Transform streams: the standard one, those of the Encoding standard, and the two that only Workers have.
-const { encode, tag, toBytes } = require("core");
+const { encode, tag } = require("core");
 const { INTERNAL, ReadableStream, attempt, checkInternal, methodsOf, parseStrategy, sourceOf } = require("streams");
 const { WritableStream, sinkOf } = require("writable");
 
@@ -68,19 +68,19 @@ class TransformStream {
 class IdentityTransformStream extends TransformStream {
   constructor(strategy, key, length) {
     let remaining = key === INTERNAL ? length : undefined;
-    const highWaterMark = strategy?.highWaterMark, size = (chunk) => chunk.byteLength ?? chunk.length;
+    const highWaterMark = strategy?.highWaterMark, size = (chunk) => chunk?.length ?? 0;
     super({
       [READABLE_TYPE]: "bytes",
-      transform(chunk, controller) {
-        const bytes = typeof chunk === "string" ? encode(chunk) : toBytes(chunk);
+      transform(bytes, controller) {
         if (!bytes) throw new TypeError("This stream accepts only strings, ArrayBuffers and their views.");
         if ((remaining -= bytes.length) < 0) throw new TypeError("Too many bytes for this FixedLengthStream.");
-        if (bytes.length > 0) controller.enqueue(bytes.slice());
+        if (bytes.length > 0) controller.enqueue(bytes);
       },
       flush() {
         if (remaining > 0) throw new TypeError("Too few bytes for this FixedLengthStream.");
       },
     }, highWaterMark === undefined ? {} : { highWaterMark: Number(highWaterMark), size });
+    sinkOf(this.writable).isBytes = true;
   }
 }
 

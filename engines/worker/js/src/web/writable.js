@@ -1,11 +1,13 @@
 // Writable streams and piping (https://streams.spec.whatwg.org/).
-const { markHandled, tag } = require("core");
+const { encode, markHandled, tag, toBytes } = require("core");
 const { INTERNAL, Queue, attempt, checkInternal, deferred, methodsOf, noop, parseStrategy, rejectAgain } =
   require("streams");
 
 const lockedError = () => new TypeError("This WritableStream is currently locked to a writer.");
 const releasedError = () => new TypeError("This WritableStream writer has been released.");
 const closedError = () => new TypeError("This WritableStream has been closed.");
+
+const copyBytes = (chunk) => (typeof chunk === "string" ? encode(chunk) : toBytes(chunk)?.slice());
 
 // The state of a writable stream, which its controller and its writer share.
 class Sink {
@@ -18,6 +20,9 @@ class Sink {
   busy = true;
   // The writer's `{ ready, closed }` while the stream is locked.
   lock;
+  // Whether chunks are copied into new `Uint8Array`s when they are written, so that the caller can reuse its buffer.
+  // A chunk of another type becomes `undefined`.
+  isBytes = false;
 
   constructor(underlying, strategy) {
     let start;
@@ -77,9 +82,9 @@ class Sink {
 
   write(chunk) {
     const write = Promise.withResolvers(), { lock, size } = this;
-    write.chunk = chunk;
     try {
-      const chunkSize = size && this.isOpen ? +size(chunk) : 1;
+      write.chunk = this.isBytes ? copyBytes(chunk) : chunk;
+      const chunkSize = size && this.isOpen ? +size(write.chunk) : 1;
       if (lock !== this.lock) return Promise.reject(releasedError());
       if (this.isOpen) this.queue.push(write, chunkSize);
     } catch (error) {
