@@ -5,7 +5,10 @@
 //!
 //! A request that exceeds a limit gets [`qd_worker_model::HandlerError::CpuLimit`] or `MemoryLimit`, and the isolate
 //! is replaced from the sources that were read at first. Requests that the old isolate had already started fail with
-//! `Unavailable`; those that were still queued run in the new one.
+//! `Unavailable`; those that were still queued run in the new one. QuickJS checks the CPU limit once in 10,000 calls or
+//! branches, so a loop of slow built-in functions that allocate nothing, such as `sort`, is stopped late.
+//!
+//! Timers and outbound requests end with their request, or at most 30 s after its response with `waitUntil`.
 
 mod bindings;
 mod fetch;

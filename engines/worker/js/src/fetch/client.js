@@ -23,7 +23,7 @@ async function fetch(input, init = undefined) {
     const index = find(list, "location", 0);
     if (index < 0) {
       return new Response(INTERNAL, {
-        status, statusText: reason || undefined, fields: received, isImmutable: true, url, isRedirected: redirects > 0,
+        status, statusText: reason, fields: received, isImmutable: true, url, isRedirected: redirects > 0,
         source: hasBody ? body ?? "" : null,
       });
     }

@@ -1,19 +1,20 @@
 // Request and Response. Each wraps a plain state object, from which Headers and streams are created on demand:
 //   fields: see headers.js; headers: their Headers object; isImmutable: whether that refuses changes
 //   source: null, a string, a Uint8Array or a source (see sources.js)
+//   id: the incoming request that a Request is or derives from; isEncoded: whether `encodeBody` is manual
 //   stream: the value of `body`, once it exists; isUsed: whether the source was taken
 const { decode, encode, inspect, tag, toBytes } = require("core");
 const { TOKEN, find, parse, toList, valueOf, view } = require("headers");
 const INTERNAL = Symbol("internal");
 const TEXT = "text/plain;charset=UTF-8", TEXT_FIELDS = `content-type\n${TEXT}`;
-const METHODS = ["GET", "HEAD", "POST", "PUT", "DELETE", "OPTIONS", "PATCH"];
 const NULL_BODY_STATUSES = [101, 204, 205, 304], REDIRECT_STATUSES = [301, 302, 303, 307, 308];
 // The source behind each stream that `body` created, so that an unread one can be bypassed.
-const origins = new WeakMap();
+const origins = new WeakMap(), bypassed = new WeakSet();
 
 const isInMemory = (source) => source === null || typeof source === "string" || source instanceof Uint8Array;
 const copyFields = ({ fields }) => (typeof fields === "string" ? fields : fields.slice());
-const isUsed = (state) => state.isUsed || (!!state.stream && require("streams").isDisturbed(state.stream));
+const isDisturbed = (stream) => bypassed.has(stream) || require("streams").isDisturbed(stream);
+const isUsed = (state) => state.isUsed || (!!state.stream && isDisturbed(state.stream));
 const pick = (object, keys) => Object.fromEntries(keys.split(" ").map((key) => [key, object[key]]));
 
 function setDefaultType(state, type) {
@@ -29,9 +30,10 @@ function setBody(state, body) {
   } else if (toBytes(body)) {
     return void (state.source = toBytes(body).slice());
   } else if (body[Symbol.toStringTag] === "ReadableStream") {
-    if (require("streams").isDisturbed(body)) {
+    if (isDisturbed(body)) {
       throw new TypeError("This ReadableStream is disturbed (has already been read from), and cannot be used as a body.");
     }
+    if (body.locked) throw new TypeError("This ReadableStream is locked to a reader, and cannot be used as a body.");
     return void (state.stream = body);
   } else if (body[Symbol.toStringTag] === "FormData") {
     ({ bytes: state.source, type } = require("form").encodeFormData(body));
@@ -58,7 +60,9 @@ function take(state) {
   // This locks the stream, or throws if it is locked.
   const source = new (require("sources").StreamSource)(stream);
   state.isUsed = true;
-  return origins.get(stream) ?? source;
+  if (!origins.has(stream)) return source;
+  bypassed.add(stream);
+  return origins.get(stream);
 }
 
 // Returns a source in the form that native functions accept.
@@ -116,32 +120,30 @@ class Body {
 
 function methodOf(input) {
   const method = `${input}`;
-  if (METHODS.includes(method.toUpperCase())) return method.toUpperCase();
   if (!TOKEN.test(method)) throw new TypeError(`Invalid HTTP method string: ${method}`);
-  return method;
+  return method.toUpperCase();
 }
 
 function requestState(input, init) {
   const state = { method: "GET", url: "", fields: "", source: null, redirect: "follow" };
   const old = input instanceof Request ? stateOf(input) : null;
   if (old) {
-    Object.assign(state, pick(old, "method url redirect signal cf"), { fields: copyFields(old) });
+    Object.assign(state, pick(old, "method url redirect signal cf id"), { fields: copyFields(old) });
   } else if (!(state.url = native.resolveUrl(input, null))) {
     throw new TypeError(`Invalid URL: ${input}`);
   }
   let body;
   if (init instanceof Request) {
     const other = stateOf(init);
-    Object.assign(state, pick(other, "method redirect signal cf"), { fields: copyFields(other) });
-    body = !other.stream && !other.isUsed && isInMemory(other.source) ? other.source : init.body;
-    if (body !== null && isInMemory(body)) return Object.assign(state, { source: body });
+    Object.assign(state, pick(other, "method redirect signal cf id"), { fields: copyFields(other) });
+    body = init.body;
   } else if (init !== undefined && init !== null) {
     if (typeof init !== "object") throw new TypeError("The options of a Request must be an object.");
     const { method, headers, redirect, signal, cf } = init;
     if (method !== undefined) state.method = methodOf(method);
     if (headers !== undefined) state.fields = parse(headers);
     if (redirect !== undefined) state.redirect = `${redirect}`;
-    if (signal !== undefined) state.signal = signal ?? undefined;
+    if (signal !== undefined) [state.signal, state.id] = [signal ?? undefined, undefined];
     if (cf !== undefined) state.cf = cf;
     if (state.redirect !== "follow" && state.redirect !== "manual") {
       throw new TypeError('Invalid redirect value, must be one of "follow" or "manual".');
@@ -149,11 +151,14 @@ function requestState(input, init) {
     if (signal && !(signal instanceof AbortSignal)) throw new TypeError("The signal of a Request must be an AbortSignal.");
     body = init.body;
   }
-  const allowsBody = state.method !== "GET" && state.method !== "HEAD";
-  if (body !== undefined && body !== null) {
-    if (!allowsBody) throw new TypeError("Request with a GET or HEAD method cannot have a body.");
+  const isInherited = old && body === undefined && (old.source !== null || !!old.stream);
+  // Only a client can create a GET request with a body, and its copies keep it.
+  if ((state.method === "GET" || state.method === "HEAD") && (isInherited ? state.method !== old.method : body != null)) {
+    throw new TypeError("Request with a GET or HEAD method cannot have a body.");
+  }
+  if (body != null) {
     setBody(state, body);
-  } else if (old && body === undefined && allowsBody) {
+  } else if (isInherited) {
     if (isUsed(old)) throw new TypeError("Cannot reconstruct a Request with a used body.");
     state.source = take(old);
   }
@@ -166,7 +171,7 @@ class Request extends Body {
   get method() { return stateOf(this).method; }
   get url() { return stateOf(this).url; }
   get redirect() { return stateOf(this).redirect; }
-  get cf() { return stateOf(this).cf; }
+  get cf() { return stateOf(this).cf ??= stateOf(this).id && {}; }
   get integrity() { return ""; }
   get keepalive() { return false; }
   get signal() { return stateOf(this).signal ??= require("server").signalOf(stateOf(this).id); }
@@ -175,7 +180,7 @@ class Request extends Body {
 }
 
 function responseState(body, init) {
-  const state = { status: 200, statusText: undefined, fields: "", source: null, isUsed: false };
+  const state = { status: 200, fields: "", source: null };
   if (init instanceof Response) {
     const other = stateOf(init);
     ({ status: state.status, statusText: state.statusText, isEncoded: state.isEncoded } = other);
@@ -226,7 +231,7 @@ class Response extends Body {
   static error() { return new Response(INTERNAL, { status: 0, fields: "", isImmutable: true, source: null }); }
 
   get status() { return stateOf(this).status; }
-  get statusText() { return stateOf(this).statusText ?? native.reason(this.status) ?? ""; }
+  get statusText() { return stateOf(this).statusText ?? ""; }
   get ok() { return this.status >= 200 && this.status <= 299; }
   get url() { return stateOf(this).url ?? ""; }
   get redirected() { return stateOf(this).isRedirected === true; }
@@ -236,6 +241,12 @@ class Response extends Body {
   [inspect]() { return pick(this, "status statusText headers ok redirected url bodyUsed"); }
 }
 tag(Request, Response);
+// `for...in` finds the members of web interfaces.
+for (const { prototype } of [Body, Request, Response]) {
+  for (const key of Object.getOwnPropertyNames(prototype)) {
+    Object.defineProperty(prototype, key, { enumerable: key !== "constructor" });
+  }
+}
 
 return {
   INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Request, Response, isInMemory, requestState,

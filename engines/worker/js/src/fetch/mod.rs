@@ -8,7 +8,9 @@ mod coding;
 
 use bytes::Bytes;
 use qd_worker_model::{Body, HandlerError, Headers, Request, Response};
-use rquickjs::{Array, CString, Ctx, Function, IntoJs, Object, Result, Value, function::Func};
+use rquickjs::{
+    Array, CString, Ctx, Function, IntoJs, Object, Promise, Result, Value, function::Func, promise::PromiseState,
+};
 
 use self::coding::Coding;
 use crate::runtime::{
@@ -55,6 +57,7 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
                 Func::from(|id: u64| scope::respond(id, Err(HandlerError::Exception))),
             )?;
             native.set("isPending", Func::from(scope::is_pending))?;
+            native.set("peek", Func::from(peek))?;
             native.set("watch", Func::from(scope::watch))?;
             native.set("addBackground", Func::from(scope::add_background))
         },
@@ -70,13 +73,7 @@ fn register(native: &Object<'_>) -> Result<()> {
             .ok()
             .map(String::from)
     };
-    let reason = |status: u16| {
-        http::StatusCode::from_u16(status)
-            .ok()
-            .and_then(|status| status.canonical_reason())
-    };
     native.set("resolveUrl", Func::from(resolve_url))?;
-    native.set("reason", Func::from(reason))?;
     native.set("isPlainValue", Func::from(is_plain_value))
 }
 
@@ -84,6 +81,14 @@ fn register(native: &Object<'_>) -> Result<()> {
 fn is_plain_value(value: CString<'_>) -> bool {
     let value = value.as_bytes();
     value.trim_ascii().len() == value.len() && !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'))
+}
+
+/// Returns the value of a promise that is already fulfilled, and anything else as it is.
+fn peek(value: Value<'_>) -> Result<Value<'_>> {
+    let fulfilled = value
+        .as_promise()
+        .filter(|promise| promise.state() == PromiseState::Resolved);
+    fulfilled.and_then(Promise::result).unwrap_or(Ok(value))
 }
 
 fn join_headers(headers: &Headers) -> String {
@@ -178,7 +183,10 @@ impl<'js> IntoJs<'js> for Fetched {
         } = self.0;
         let array = Array::new(ctx.clone())?;
         array.set(0, status)?;
-        array.set(1, reason)?;
+        let usual = http::StatusCode::from_u16(status)
+            .ok()
+            .and_then(|status| status.canonical_reason());
+        array.set(1, usual.filter(|_| reason.is_empty()).unwrap_or(&reason))?;
         array.set(2, join_headers(&headers))?;
         array.set::<Option<Resource>>(3, body::import(body, Coding::from_headers(&headers)))?;
         Ok(array.into_value())

@@ -2,7 +2,7 @@
 const { report, tag } = require("core");
 const { toText } = require("headers");
 const { INTERNAL, Request, Response, stateOf, take, toNative } = require("messages");
-const { respond } = native;
+const { peek, respond } = native;
 const listeners = [];
 // The AbortControllers of requests whose `signal` was read. Those of finished requests are removed in batches.
 const controllers = new Map();
@@ -71,7 +71,7 @@ function dispatch(id, method, url, fields, body) {
   const call = { id, method, url, fields, source, redirect: "manual", isImmutable: true };
   let result;
   try {
-    result = handler.fetch(new Request(INTERNAL, call), env, new ExecutionContext(call));
+    result = peek(handler.fetch(new Request(INTERNAL, call), env, new ExecutionContext(call)));
   } catch (error) {
     return fail(call, error);
   }

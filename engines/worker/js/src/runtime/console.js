@@ -2,13 +2,15 @@
 const { inspect } = require("core");
 const MAX_DEPTH = 4, MAX_ITEMS = 100, LINE_WIDTH = 72;
 // These stay undefined, so that feature detection works. Errors about them get an explanation.
-const UNSUPPORTED = /^(WebAssembly|WebSocket(?:Pair)?|HTMLRewriter|caches|Intl|URLPattern|EventSource|Buffer|process) is not defined$/;
+const UNSUPPORTED =
+  /^(WebAssembly|WebSocket(?:Pair)?|HTMLRewriter|caches|Intl|URLPattern|EventSource|Buffer|process) is not defined$/;
 
 const quote = (text) => `'${JSON.stringify(text).slice(1, -1).replaceAll('\\"', '"').replaceAll("'", "\\'")}'`;
 
 function errorText(error) {
   const name = UNSUPPORTED.exec(error.message)?.[1];
-  const frames = String(error.stack ?? "").split("\n").filter((line) => /^ +at /.test(line) && !/[( ]qd:|\(native\)$/.test(line));
+  const isWorkerFrame = (line) => /^ +at /.test(line) && !/[( ]qd:|\(native\)$/.test(line);
+  const frames = String(error.stack ?? "").split("\n").filter(isWorkerFrame);
   const head = Error.prototype.toString.call(error) + (name ? `: ${name} is unsupported in this runtime` : "");
   return [head, ...frames].join("\n");
 }
@@ -35,7 +37,8 @@ function show(value, parents = []) {
     items = object[Symbol.iterator]().take(MAX_ITEMS).map(item).toArray();
     name = name === "Array" ? "" : `${name}(${size})`;
   } else {
-    const keys = object instanceof ArrayBuffer ? ["byteLength"] : Object.keys(object);
+    let keys = object instanceof ArrayBuffer ? ["byteLength"] : Object.keys(object);
+    if (object instanceof Error) keys = keys.filter((key) => key !== "name" && key !== "message" && key !== "stack");
     if (object instanceof Error && "cause" in object && !keys.includes("cause")) keys.push("cause");
     size = keys.length;
     items = keys.slice(0, MAX_ITEMS).map((key) => {
@@ -70,8 +73,8 @@ function format(args) {
       if (args.length === 0) return specifier;
       const value = args.shift();
       if (specifier === "%c") return "";
-      if (specifier === "%j") return JSON.stringify(value);
-      const convert = typeof value === "string" || typeof value === "number" ? { "%d": Number, "%i": parseInt, "%f": parseFloat }[specifier] : null;
+      const isNumeric = typeof value === "string" || typeof value === "number";
+      const convert = isNumeric && { "%d": Number, "%i": parseInt, "%f": parseFloat }[specifier];
       return describe(convert ? convert(value) : value);
     });
     args.unshift(text);

@@ -40,6 +40,14 @@ function defineGlobals(extension, names) {
   }
 }
 
+// Workers expect `stack` to start with the message, as in V8.
+const stack = Object.getOwnPropertyDescriptor(Error.prototype, "stack");
+defineProperty(Error.prototype, "stack", {
+  get() {
+    const frames = stack.get.call(this);
+    return frames?.startsWith?.("    at ") ? `${Error.prototype.toString.call(this)}\n${frames.trimEnd()}` : frames;
+  },
+});
 globalThis.self = globalThis;
 // QuickJS counts from the start of the machine instead of the Unix epoch.
 defineProperty(globalThis, "performance", { value: { now: performance.now, timeOrigin: Date.now() - performance.now() } });

@@ -22,7 +22,9 @@ use super::{
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after which a batch of requests ends, so that its responses are sent and timers run.
 const BATCH_TIME: Duration = Duration::from_micros(500);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_IN_FLIGHT: usize = 10_000;
+const NO_RESPONSE: &str = "the Worker will never generate a response: it waits for a promise that cannot settle";
 
 /// A turn's outcome. An error is an exceeded limit, after which the isolate must not run again.
 type Outcome = Result<(), HandlerError>;
@@ -83,8 +85,17 @@ pub(super) fn run_jobs(ctx: &Ctx<'_>) {
     }
 }
 
+/// Empties the job queue, which keeps every object alive. Without a stack the jobs fail before they run any code.
+#[allow(unsafe_code)]
 pub(super) fn discard_jobs(ctx: &Ctx<'_>) {
-    while run_job(ctx).is_some() {}
+    // SAFETY: `ctx` proves that the runtime is alive and locked by this thread.
+    unsafe {
+        let runtime = qjs::JS_GetRuntime(ctx.as_raw().as_ptr());
+        qjs::JS_UpdateStackTop(runtime);
+        qjs::JS_SetMaxStackSize(runtime, 1);
+    }
+    let deadline = Instant::now() + DISCARD_TIMEOUT;
+    while run_job(ctx).is_some() && Instant::now() < deadline {}
 }
 
 pub(super) fn report_rejections(ctx: &Ctx<'_>) {
@@ -159,6 +170,7 @@ impl EventLoop<'_> {
             state.current = id;
             state.scopes.get(&id).map_or(Duration::ZERO, |scope| scope.cpu)
         });
+        limits::schedule_collection(&self.ctx);
         limits::start_turn(self.cpu_limit.saturating_sub(used));
         if let Err(error) = call() {
             report(&self.ctx, "Uncaught", thrown(&self.ctx, error));
@@ -231,13 +243,20 @@ impl EventLoop<'_> {
 
 /// Removes the scopes that have finished, expired or can never continue. Returns the next expiry.
 fn sweep(state: &mut scope::State, now: Instant) -> Option<Instant> {
+    for scope in state.scopes.values_mut() {
+        if let Some(reply) = scope
+            .reply
+            .take_if(|_| scope.watch.as_ref().is_some_and(|w| w.strong_count() == 0))
+        {
+            console::log(LogLevel::Error, LogKind::Exception, NO_RESPONSE.into());
+            state.outbox.push((reply, Err(HandlerError::Exception)));
+        }
+    }
     // A request without operations may wait for a promise that another one settles, even a finished one.
-    let is_abandoned =
-        |scope: &Scope| scope.reply.is_some() && scope.watch.as_ref().is_some_and(|w| w.strong_count() == 0);
     let is_shared = state
         .scopes
         .values()
-        .any(|s| s.has_client() && s.operations.is_empty() && !is_abandoned(s));
+        .any(|scope| scope.has_client() && scope.operations.is_empty());
     let is_wanted = |scope: &Scope| scope.has_client() || scope.background > 0 || is_shared;
     let is_expired = |scope: &Scope| !scope.has_client() && scope.expires.is_some_and(|expiry| expiry <= now);
     let is_running = |scope: &Scope| !scope.operations.is_empty() && is_wanted(scope) && !is_expired(scope);
@@ -247,10 +266,10 @@ fn sweep(state: &mut scope::State, now: Instant) -> Option<Instant> {
     let mut next_expiry: Option<Instant> = None;
     for (&id, scope) in &mut state.scopes {
         let is_needed = scope.has_client() || scope.background > 0;
-        let can_wait = is_needed && can_progress && !is_abandoned(scope) && !is_expired(scope);
+        let can_wait = is_needed && can_progress && !is_expired(scope);
         if !is_running(scope) && !can_wait {
             let problem = if scope.reply.is_some() {
-                Some("the Worker will never generate a response: it waits for a promise that cannot settle")
+                Some(NO_RESPONSE)
             } else if !scope.streams.is_empty() {
                 Some("the Worker will never finish a body: its stream waits for a promise that cannot settle")
             } else {

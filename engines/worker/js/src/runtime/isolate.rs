@@ -4,6 +4,7 @@ use std::{
     cell::RefCell,
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
+    path::PathBuf,
     rc::Rc,
     sync::{Arc, mpsc},
     thread,
@@ -49,11 +50,7 @@ pub(crate) fn start(config: WorkerConfig) -> Result<LoadedWorker, LoadError> {
     Ok(LoadedWorker { handler, files })
 }
 
-fn serve(
-    mut config: WorkerConfig,
-    inbox: &Arc<Inbox>,
-    loaded: mpsc::Sender<Result<Vec<std::path::PathBuf>, LoadError>>,
-) {
+fn serve(mut config: WorkerConfig, inbox: &Arc<Inbox>, loaded: mpsc::Sender<Result<Vec<PathBuf>, LoadError>>) {
     console::install(config.console.clone());
     STATE.with_borrow_mut(|state| state.inbox = inbox.clone());
     let sources = Rc::new(RefCell::new(Sources::new(&config.main, config.source.take())));
@@ -122,9 +119,7 @@ fn with_context(
 
     limits::reset();
     event_loop::clear();
-    // Pending jobs keep everything alive. Without a stack they fail before they run any code.
     runtime.set_host_promise_rejection_tracker(None);
-    runtime.set_max_stack_size(1);
     context.with(|ctx| event_loop::discard_jobs(&ctx));
     extension::clear();
     drop(context);

@@ -12,7 +12,11 @@ use std::{
 };
 
 use qd_worker_model::HandlerError;
-use rquickjs::allocator::{Allocator, RustAllocator};
+use rquickjs::{
+    Ctx,
+    allocator::{Allocator, RustAllocator},
+    qjs,
+};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Reading the CPU clock is a system call, so a shorter turn is charged its elapsed time instead.
@@ -52,6 +56,17 @@ pub(super) fn reset() {
 
 pub(super) fn set_memory_limit(bytes: usize) {
     MEMORY_LIMIT.set(bytes);
+}
+
+/// Schedules a collection of cycles before memory runs out. QuickJS alone waits until the heap has grown by half.
+#[allow(unsafe_code)]
+pub(super) fn schedule_collection(ctx: &Ctx<'_>) {
+    let latest = HEAP_BYTES.get().midpoint(MEMORY_LIMIT.get()) as qjs::size_t;
+    // SAFETY: `ctx` proves that the runtime is alive and locked by this thread.
+    unsafe {
+        let runtime = qjs::JS_GetRuntime(ctx.as_raw().as_ptr());
+        qjs::JS_SetGCThreshold(runtime, qjs::JS_GetGCThreshold(runtime).min(latest));
+    }
 }
 
 fn cpu_time() -> Duration {

@@ -65,6 +65,8 @@ impl Sources {
     pub(super) fn error(&mut self, text: &str) -> LoadError {
         let (message, stack) = text.split_once("\n    at ").unwrap_or((text, ""));
         let frame = |frame: &str| {
+            // An error's own properties follow its last frame.
+            let frame = frame.split(" {").next()?;
             let (rest, column) = frame.trim_end_matches(')').rsplit_once(':')?;
             let (rest, line) = rest.rsplit_once(':')?;
             let name = self

@@ -2,5 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod fetch;
 mod harness;
+mod runtime;
 mod web;

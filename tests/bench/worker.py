@@ -1,0 +1,78 @@
+#!/usr/bin/env python3
+"""Compares `qd worker dev` with workerd: worker.py [--full]
+
+Each Worker runs in both servers, under 64 connections of wrk. CPU is that of the server's process per request, as the median
+of alternating rounds. Memory is its resident size after the load, and the part of that which no file backs. Needs root.
+"""
+from __future__ import annotations
+
+import os
+import re
+import statistics
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
+import workerlib  # noqa: E402
+from containerlib import run  # noqa: E402
+
+ROUNDS, SECONDS = (5, 5) if "--full" in sys.argv else (2, 1)
+PATH = "/users/42?q=x"
+WORKERS = {
+    "small": """export default { async fetch(request) {
+        return new Response(`Hello ${request.headers.get("host")}`, { headers: { "x-worker": "1" } }); } }""",
+    "hono": """import { Hono } from "hono";
+        export default new Hono()
+            .get("/", (c) => c.text("home"))
+            .get("/users/:id", (c) => c.json({ id: c.req.param("id"), q: c.req.query("q") }));""",
+    "compute": """export default { fetch() {
+        let primes = 0;
+        for (let n = 2; n < 5000; n++) { let d = 2; while (d * d <= n && n % d) d++; if (d * d > n) primes++; }
+        return new Response(`${primes}`); } }""",
+}
+
+
+def cpu_microseconds(server: workerlib.Server) -> float:
+    fields = Path(f"/proc/{server.process.pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) * 1e6 / os.sysconf("SC_CLK_TCK")
+
+
+def mebibytes(server: workerlib.Server, field: str) -> float:
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{server.process.pid}/status").read_text().splitlines())
+    return int(status[field].split()[0]) / 1024
+
+
+def cpu_per_request(server: workerlib.Server, seconds: int) -> float:
+    before = cpu_microseconds(server)
+    output = run("wrk", "-t1", "-c64", f"-d{seconds}s", f"http://127.0.0.1:{server.port}{PATH}").stdout
+    count = re.search(r"(\d+) requests in", output)
+    if not count or "Non-2xx" in output:
+        sys.exit(f"requests to {server.name} failed:\n{output}")
+    return (cpu_microseconds(server) - before) / int(count[1])
+
+
+def report(name: str, what: str, unit: str, ours: float, peer: float) -> None:
+    print(f"{name:8} {what:17} qd {ours:8.1f} {unit:3}   workerd {peer:8.1f} {unit:3}   ratio {ours / peer:.2f}", flush=True)
+
+
+def main() -> None:
+    workerlib.isolate("wrk")
+    Path("node_modules").symlink_to(workerlib.NODE_MODULES)
+    for name, source in WORKERS.items():
+        entry = Path(f"{name}.js").absolute()
+        entry.write_text(source)
+        script = workerlib.bundle(entry)
+        with workerlib.qd(script) as ours, workerlib.workerd(script) as peer:
+            if Path(f"/proc/{peer.process.pid}/comm").read_text().strip() != "workerd":
+                sys.exit("node_modules/.bin/workerd is a wrapper, whose process cannot be measured")
+            if found := workerlib.differences(ours.send(workerlib.Request(PATH)), peer.send(workerlib.Request(PATH))):
+                sys.exit(f"{name}: the responses differ:{''.join(found)}")
+            for server in (ours, peer):
+                cpu_per_request(server, 1)  # Warms up the JIT.
+            rounds = [[cpu_per_request(server, SECONDS) for server in (ours, peer)] for _ in range(ROUNDS)]
+            report(name, "CPU per request", "us", *(statistics.median(column) for column in zip(*rounds, strict=True)))
+            for what, field in (("resident memory", "VmRSS"), ("anonymous memory", "RssAnon")):
+                report(name, what, "MiB", mebibytes(ours, field), mebibytes(peer, field))
+
+
+main()
