@@ -2,7 +2,7 @@
 
 use std::{
     io::{BufRead, BufReader, Write},
-    net::{SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc,
         atomic::{AtomicU16, Ordering},
@@ -22,11 +22,14 @@ fn origin() -> (SocketAddr, Arc<AtomicU16>) {
     );
     let (address, shared) = (listener.local_addr().expect("it is bound"), Arc::clone(&status));
     std::thread::spawn(move || {
-        for (n, mut stream) in (1..).zip(listener.incoming().flatten()) {
-            BufReader::new(&stream)
+        // The proxy also connects without a request, if a client is slow to send one.
+        let has_request = |stream: &TcpStream| {
+            BufReader::new(stream)
                 .lines()
                 .map_while(Result::ok)
-                .find(String::is_empty);
+                .any(|l| l.is_empty())
+        };
+        for (n, mut stream) in (1..).zip(listener.incoming().flatten().filter(has_request)) {
             let status = shared.load(Ordering::SeqCst);
             let _ = write!(
                 stream,

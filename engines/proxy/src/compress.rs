@@ -93,6 +93,8 @@ impl Compression {
             return None;
         }
         let length = fields.first(KnownHeader::ContentLength);
+        // `Transfer-Encoding` overrides the length.
+        let length = length.filter(|_| matches!(framing, Framing::Length(_) | Framing::None));
         let length = length.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
         let is_head = request.method() == b"HEAD";
         let is_small = framing == Framing::None && !is_head || length.is_some_and(|n| n < self.config.min_size);

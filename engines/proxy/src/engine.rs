@@ -436,6 +436,8 @@ impl ProxyEngine {
                             if let (Reply::Applied(Ok(_)), Some(plan)) = (&result, next) {
                                 (deadline, configured) = (plan.deadline, *plan);
                             }
+                            // Panes read the size of the caches after each snapshot.
+                            moved |= matches!(result, Reply::Purged(_));
                             reply.send(result);
                         }
                     }

@@ -243,6 +243,20 @@ impl Conn {
         }
     }
 
+    /// Writes buffered bytes and then `data` in one call. Returns the number of bytes of `data` that were written.
+    pub(crate) fn poll_write_after_buffer(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let buffered = self.wbuf.get(self.written..).unwrap_or_default();
+        let slices = [buffered, data].map(io::IoSlice::new);
+        let n = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, &slices))?;
+        if n == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+        }
+        let of_buffer = n.min(buffered.len());
+        self.written += of_buffer;
+        self.sent += n as u64;
+        Poll::Ready(Ok(n - of_buffer))
+    }
+
     /// Flushes, then shuts down the write side.
     pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_flush(cx))?;

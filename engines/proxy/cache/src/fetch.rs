@@ -314,7 +314,8 @@ impl Fetch {
             (None, _) => return Decision::Store(fill),
         };
         match response.status {
-            500.. => fill.fetch.fail(),
+            // These do not describe the resource, so the entry stays.
+            400 | 406..=409 | 411.. => fill.fetch.fail(),
             _ => fill.fetch.refuse(now.mono),
         }
         Decision::Pass(reason)

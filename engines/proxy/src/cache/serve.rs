@@ -6,11 +6,11 @@
 use std::{
     future::poll_fn,
     sync::Arc,
-    task::{Poll, ready},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use qd_core::Mono;
 use qd_proxy_cache::{CacheRequest, Decision, Entry, Fetch, FetchOutcome, Fill, Key, Step, push_formatted};
 use qd_proxy_wire::{Framing, KnownHeader, RequestHead, ResponseHead, rules::Trust};
@@ -29,11 +29,13 @@ use crate::{
     retries::attempts,
     route_state::RouteState,
     shared::ListenerState,
-    side::{H1, PumpState, Watch, poll_pump},
+    side::{Encoder, H1, PumpState, Watch, poll_pump},
 };
 
 const STATUS_HEADER: &str = "Cache-Status";
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(60);
+/// A longer body is written from its entry, without a copy in the connection's buffer.
+const MAX_COPIED_BYTES: usize = 2048;
 
 /// The cache's part in a forwarded request.
 pub(crate) enum Forwarded {
@@ -331,6 +333,8 @@ impl CacheRunner<'_> {
         down: &mut Down<'_>,
         sum: &mut RequestSummary,
     ) -> Result<ConnAction, Fault> {
+        // A hold may have set this for attempts that now do not happen.
+        scratch.prefilled = false;
         let RequestScratch {
             head, answer, alarm, ..
         } = scratch;
@@ -369,8 +373,10 @@ impl CacheRunner<'_> {
             ..PumpState::default()
         };
         let sent = poll_fn(|cx| {
-            let (from, watch) = (&mut body, capture.as_mut().map(|watch| watch as &mut dyn Watch));
+            let (from, mut watch) = (&mut body, capture.as_mut().map(|watch| watch as &mut dyn Watch));
+            let direct = poll_write_direct(cx, &mut from.0, down, &mut pump, &mut watch)?;
             let pumped = match &mut encoder {
+                _ if direct.is_pending() => Poll::Pending,
                 Some(encoder) => poll_pump(cx, &mut Compressed { from, encoder }, down, &mut pump, watch),
                 None => poll_pump(cx, from, down, &mut pump, watch),
             };
@@ -387,4 +393,24 @@ impl CacheRunner<'_> {
         sum.response_bytes = pump.bytes;
         sent.map(|()| if out.keep { ConnAction::Keep } else { ConnAction::Close })
     }
+}
+
+/// Writes a long body of known length to an HTTP/1 client. Other bodies are left to [`poll_pump`].
+fn poll_write_direct(
+    cx: &mut Context<'_>,
+    body: &mut Bytes,
+    down: &mut Down<'_>,
+    pump: &mut PumpState,
+    watch: &mut Option<&mut dyn Watch>,
+) -> Poll<Result<(), Fault>> {
+    while body.len() > MAX_COPIED_BYTES
+        && let Down::H1(side) = down
+        && let Encoder::Length(left) = &mut side.encoder
+    {
+        let n = ready!(side.conn.poll_write_after_buffer(cx, body)).map_err(|_| Fault::ClientGone)?;
+        watch.iter_mut().for_each(|watch| watch.data(&body[..n]));
+        body.advance(n);
+        (*left, pump.bytes, pump.moved) = (body.len() as u64, pump.bytes + n as u64, true);
+    }
+    Poll::Ready(Ok(()))
 }

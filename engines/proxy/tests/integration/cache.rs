@@ -18,7 +18,7 @@ pub(crate) struct Site {
 
 fn rule_plan(origin: &Origin, rule: &str) -> Plan {
     let text = format!(
-        "listeners: [{{name: in, address: '127.0.0.1:0'}}]\nclusters: [{{name: app, endpoints: ['{}']}}]\n\
+        "listeners: [{{name: in, address: '127.0.0.1:0', protocol: HTTP}}]\nclusters: [{{name: app, endpoints: ['{}']}}]\n\
          routes: [{{name: site, rules: [{{backendRefs: [app], {rule}}}]}}]",
         origin.address
     );
@@ -361,6 +361,7 @@ fn stale_entries_replace_errors() {
         ("fwd=stale; fwd-status=503; ttl=-1", "good")
     );
     assert_eq!(site.miss("GET /strict", "", &response(503, "", "down")).1, "down");
+    assert_eq!(site.miss("GET /", "", &response(429, "", "later")).1, "later");
     assert_eq!(site.miss("GET /", "", "").1, "good");
     let (mut client, _silent) = (site.send("GET /", ""), site.upstream());
     assert_eq!(cache_status(&client.message().0), "fwd=stale; detail=timeout; ttl=-1");
@@ -383,6 +384,25 @@ fn stale_entries_replace_errors() {
     );
     clock.advance(Duration::from_secs(60));
     assert!(status(&get().0) >= 502);
+}
+
+#[test]
+fn a_stale_entry_replaces_an_open_breaker() {
+    let site = Site::cached("");
+    let mut plan = rule_plan(&site.origin, &cache_rule("defaultTtl: 1s, staleIfError: 1m"));
+    let text = "listeners: [{name: in, address: '127.0.0.1:0', backend: a}]\n\
+        clusters: [{name: a, endpoints: ['127.0.0.1:1'], breaker: {consecutiveFailures: 1}}]";
+    let loaded = config::parse("p.yaml", text, qd_tree::Format::Yaml).unwrap_or_else(|e| panic!("{e}"));
+    (plan.clusters[0].breaker, plan.clusters[0].failfast) = (loaded.config.clusters[0].breaker, Duration::ZERO);
+    site.front.proxy.apply(&plan).unwrap();
+    site.store("/", "", "good");
+    site.advance(2);
+    site.miss("GET /other", "", &response(500, "", ""));
+    let (head, body) = site.hit("/", "");
+    assert_eq!(
+        (cache_status(&head), &*body),
+        ("fwd=stale; detail=failfast; ttl=-1", "good")
+    );
 }
 
 #[test]
