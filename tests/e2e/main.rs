@@ -61,6 +61,7 @@ mod programs;
 mod protocol;
 mod proxy;
 mod proxy_cache;
+mod proxy_worker;
 mod robustness;
 mod screen;
 mod search;

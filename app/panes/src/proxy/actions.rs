@@ -13,6 +13,7 @@ use super::{
     rows::{self, HELD, Item, LIVE},
     rules,
     store::{FlowRecord, StoredFlow},
+    worker::WorkerAction,
 };
 
 const MAX_HAR_BYTES: u64 = 256 << 20;
@@ -20,6 +21,7 @@ const MAX_HAR_BYTES: u64 = 256 << 20;
 #[derive(Clone)]
 pub(super) enum Action {
     Flow(FlowAction),
+    Worker(WorkerAction),
 
     // These apply to the selected row.
     Replay,
@@ -92,6 +94,7 @@ impl ProxyView {
             "load",
         ));
         all.extend(FlowBrowser::content_actions(cx));
+        all.extend(self.worker_actions(cx));
         all.extend([
             spec("Enter", "show the row's flows", Action::ShowFlows)
                 .hint("flows")
@@ -120,8 +123,10 @@ impl ProxyView {
             ),
             spec("P", "purge cached responses\u{2026}", Action::Purge)
                 .require(!self.caches.is_empty(), "no route has a cache (C)"),
-            spec("r", "reload the configuration", Action::Reload)
-                .require(self.source.path().is_some(), "the pane has no configuration file"),
+            spec("r", "reload the configuration", Action::Reload).require(
+                self.source.as_ref().is_some_and(|source| source.path().is_some()),
+                "the pane has no configuration file",
+            ),
         ]);
         // These two replace the kit's actions where those do not apply.
         if self.flows.list(cx.tab()).is_none() {
@@ -168,11 +173,13 @@ impl ProxyView {
                 }
             }
             Action::Reload => {
-                let (source, handle, reporter) = (self.source.clone(), self.handle.clone(), self.reporter.clone());
+                let source = self.source.clone().ok_or("the pane has no configuration file")?;
+                let (handle, reporter) = (self.handle.clone(), self.reporter.clone());
                 self.runtime
                     .spawn(async move { reporter.send(super::reload(&source, &handle).await) });
                 cx.info("reloading the configuration");
             }
+            Action::Worker(action) => self.run_worker_action(action, cx)?,
             Action::Follow => follow_live(cx),
             Action::ReplayFlow(flow) => self.replay(&flow, None, cx)?,
             Action::SendEdited(target, message) => self.send_edited(&target, &message, cx)?,

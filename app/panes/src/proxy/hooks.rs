@@ -3,7 +3,10 @@
 use qd_core::{Handle, Record, Timestamp, Value};
 use qd_kit::ResourcePane;
 
-use super::{Context, ProxyView, rows::ENDPOINTS};
+use super::{
+    Context, ProxyView,
+    rows::{ENDPOINTS, WORKER_LOG},
+};
 use crate::{Export, Refused, resource::SessionHooks};
 
 impl SessionHooks for ProxyView {
@@ -27,7 +30,7 @@ impl SessionHooks for ProxyView {
 
     fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
         let Some(Value::Uint(id)) = record.get("flow") else {
-            cx.show_tab(ENDPOINTS);
+            cx.show_tab(record.get("worker").map_or(ENDPOINTS, |_| WORKER_LOG));
             return Ok(());
         };
         self.flows.reveal(*id, record.wall(), cx)
@@ -42,7 +45,10 @@ impl SessionHooks for ProxyView {
             return None;
         }
         // The next server reads the file again, and has no older configuration to fall back on.
-        match self.source.read() {
+        let Some(source) = &self.source else {
+            return self.session.upgrade_blocker();
+        };
+        match source.read() {
             Err(error) => Some(format!(
                 "its configuration no longer loads: {}",
                 error.replace('\n', " ")

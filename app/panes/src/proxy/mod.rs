@@ -18,6 +18,7 @@ mod rules;
 mod status;
 mod store;
 mod view;
+mod worker;
 
 use std::{
     path::Path,
@@ -89,11 +90,13 @@ struct ProxyView {
     handle: EngineHandle<ProxyEngine>,
     runtime: tokio::runtime::Handle,
     session: SessionOptions,
-    source: Source,
+    /// `None` for a pane that runs one Worker.
+    source: Option<Source>,
     /// The upstream or the configuration file, for the title.
     subject: String,
     tabs: Vec<Tab>,
     flows: FlowBrowser,
+    workers: worker::WorkerState,
     metrics: Arc<Metrics>,
     caches: Vec<CacheView>,
     /// The snapshot at which `caches` was last requested.
@@ -123,9 +126,15 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         .map(|console| console::Service::start(context.runtime, options::host_check(spec, access), Arc::clone(console)))
         .transpose()
         .map_err(|error| Refused(format!("cannot start the session's HTTP service: {error}")))?;
-    let (source, subject) = options::source(spec, service.as_ref().map(console::Service::address).as_deref())?;
-    let source = source.with_options(&spec.args).map_err(Refused)?;
-    let loaded = source.read().map_err(Refused)?;
+    let (source, subject, loaded) = match options::worker(spec)? {
+        Some((subject, loaded)) => (None, subject, loaded),
+        None => {
+            let (source, subject) = options::source(spec, service.as_ref().map(console::Service::address).as_deref())?;
+            let source = source.with_options(&spec.args).map_err(Refused)?;
+            let loaded = source.read().map_err(Refused)?;
+            (Some(source), subject, loaded)
+        }
+    };
 
     let name = spec.name.as_deref().unwrap_or("proxy");
     let config = EngineConfig {
@@ -151,7 +160,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         wake: Arc::clone(&context.wake),
     };
     let mut tasks = vec![context.runtime.spawn(store.clone().collect(handle.clone()))];
-    if source.path().is_some() {
+    let (workers, collect_log) = worker::WorkerState::new(session.workers(), Arc::clone(&context.wake));
+    tasks.push(context.runtime.spawn(collect_log));
+    if let Some(source) = source.as_ref().filter(|source| source.path().is_some()) {
         tasks.push(
             context
                 .runtime
@@ -172,6 +183,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         subject,
         tabs: rows::tabs(false),
         flows: FlowBrowser::new(store, context.runtime, rows::ERRORS, [rows::live_row, rows::error_row]),
+        workers,
         metrics,
         caches: Vec::new(),
         caches_requested: None,
@@ -192,6 +204,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     }
     let mut pane = context.pane(view, &spec)?;
     FlowBrowser::initialize(&mut pane.cx);
+    if pane.view.source.is_none() {
+        pane.cx.show_tab(rows::WORKER_LOG);
+    }
     if let Some(warning) = loaded.warnings.first() {
         pane.cx.error(warning.replace('\n', " "));
     }

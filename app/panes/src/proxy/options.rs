@@ -5,7 +5,7 @@ use qd_mux::PaneSpec;
 use qd_os::access::Access;
 use qd_proxy::{
     config::{Bind, Mode, ShortConfig},
-    source::Source,
+    source::{LoadedPlan, Source},
 };
 
 use crate::{
@@ -68,7 +68,7 @@ pub(super) fn probe(spec: &PaneSpec) -> Result<Option<String>, Refused> {
 }
 
 pub(super) fn leads_to_console(spec: &PaneSpec) -> bool {
-    option(spec, "config").is_none()
+    option(spec, "config").or(option(spec, "worker")).is_none()
         && option(spec, "to").is_none_or(|to| to == CONSOLE)
         && option(spec, "mode") != Some("forward")
 }
@@ -90,6 +90,29 @@ pub(super) fn host_check(spec: &PaneSpec, access: Access) -> Option<Access> {
         |address: &str| matches!(address.parse(), Ok(Bind::Tcp(at)) if !at.ip().to_canonical().is_loopback());
     let mut addresses = option(spec, "listen").unwrap_or(DEFAULT_LISTEN).split([',', '\n', ' ']);
     (access == Access::Owner || !addresses.any(is_public)).then_some(access)
+}
+
+/// Returns the title's subject and the plan of a pane that runs one Worker, as `qd worker dev` opens it.
+pub(super) fn worker(spec: &PaneSpec) -> Result<Option<(String, LoadedPlan)>, Refused> {
+    let Some(path) = option(spec, "worker") else {
+        return Ok(None);
+    };
+    if let Some(other) = ["config", "to", "mode"]
+        .into_iter()
+        .find(|key| option(spec, key).is_some())
+    {
+        return Err(Refused(format!(
+            "the `worker` option cannot be combined with `{other}`"
+        )));
+    }
+    let plan = qd_proxy::workers::dev_plan(&spec.args, &base_dir(spec)).map_err(|error| Refused(error.to_string()))?;
+    let loaded = LoadedPlan {
+        deadline: plan.deadline,
+        plan,
+        warnings: Vec::new(),
+    };
+    let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or(path);
+    Ok(Some((format!("Worker {name}"), loaded)))
 }
 
 /// Returns the source of the configuration, and its description for the title. `console` is the service's socket.

@@ -4,6 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use qd_core::filter::FieldType::{self, Bytes, Duration as Elapsed, Keyword, Number, Text};
 use qd_kit::{Column, Row, Tab, format};
+use qd_proxy::workers::{FETCH_ROUTE_PREFIX, WorkerEvent, WorkerView};
 use qd_proxy::{CacheView, ConnProtocol, ConnView, EndpointView, HeldFlow, RouteView, Stage};
 use qd_ui::Role;
 
@@ -15,12 +16,14 @@ pub(super) const ENDPOINTS: usize = 2;
 pub(super) const CONNECTIONS: usize = 3;
 pub(super) const ERRORS: usize = 4;
 pub(super) const HELD: usize = 5;
+pub(super) const WORKERS: usize = 6;
+pub(super) const WORKER_LOG: usize = 7;
 
 /// The name under which the engine counts requests that matched no route.
 pub(super) const NO_ROUTE: &str = "-";
 
 /// A column's header, width, type and description.
-type ColumnSpec = (&'static str, u16, FieldType, &'static str);
+pub(super) type ColumnSpec = (&'static str, u16, FieldType, &'static str);
 
 const LIVE_COLUMNS: &[ColumnSpec] = &[
     ("path", 24, Text, ""),
@@ -107,13 +110,15 @@ const HELD_COLUMNS: &[ColumnSpec] = &[
     ("timeout", 8, Elapsed, "time until it resumes automatically"),
 ];
 
-pub(super) const COLUMNS: [&[ColumnSpec]; 6] = [
+pub(super) const COLUMNS: [&[ColumnSpec]; 8] = [
     LIVE_COLUMNS,
     ROUTE_COLUMNS,
     ENDPOINT_COLUMNS,
     CONNECTION_COLUMNS,
     ERROR_COLUMNS,
     HELD_COLUMNS,
+    super::worker::WORKER_COLUMNS,
+    super::worker::LOG_COLUMNS,
 ];
 
 pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
@@ -134,6 +139,8 @@ pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
         Tab::custom("Connections"),
         Tab::custom("Errors").following(),
         Tab::custom("held flows").panel(),
+        Tab::custom("Workers").panel(),
+        Tab::custom("Worker log").panel().following(),
     ];
     for (tab, specs) in tabs.iter_mut().zip(COLUMNS) {
         tab.set_columns(specs.iter().map(column).collect());
@@ -148,6 +155,8 @@ pub(crate) enum Item {
     Endpoint(Box<EndpointView>),
     Connection { id: u64, peer: Option<SocketAddr> },
     Held(Arc<HeldFlow>),
+    Worker(Box<WorkerView>),
+    WorkerEvent(Arc<WorkerEvent>),
 }
 
 impl Item {
@@ -163,7 +172,7 @@ impl Item {
                 let status = flow.record().status.map(|status| format!(" status:{status}"));
                 format!("path:{path}{}", status.unwrap_or_default())
             }
-            Self::Held(_) => return None,
+            Self::Held(_) | Self::Worker(_) | Self::WorkerEvent(_) => return None,
         })
     }
 }
@@ -227,9 +236,15 @@ pub(crate) fn flow_row(flow: &Arc<StoredFlow>) -> Row<Item> {
         Some(_) => Role::TextDim,
         None => Role::Text,
     };
-    let replayed = if record.notes.replay { " (replayed)" } else { "" };
+    let origin = if record.notes.replay {
+        " (replayed)"
+    } else if record.route.starts_with(FETCH_ROUTE_PREFIX) {
+        " (fetch)"
+    } else {
+        ""
+    };
     let separator = if record.notes.comment.is_empty() { "" } else { "  # " };
-    let path = format!("{}{replayed}{separator}{}", record.path, record.notes.comment);
+    let path = format!("{}{origin}{separator}{}", record.path, record.notes.comment);
     let mut row = Row::new(flow.seq.to_string(), Item::Flow(Arc::clone(flow))).role(role);
     (row.time, row.is_marked) = (Some(flow.end_time()), record.notes.marked);
     row.text(path)

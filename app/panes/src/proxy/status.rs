@@ -12,7 +12,7 @@ use qd_ui::Role;
 
 use super::{
     Context, ProxyView,
-    rows::{CONNECTIONS, ENDPOINTS, ERRORS, Item, LIVE, ROUTES, endpoint_name},
+    rows::{CONNECTIONS, ENDPOINTS, ERRORS, Item, LIVE, ROUTES, WORKER_LOG, WORKERS, endpoint_name},
 };
 
 const SEPARATOR: &str = " \u{b7} ";
@@ -185,6 +185,8 @@ impl ProxyView {
             ROUTES => "no request has matched a route yet".to_owned(),
             ENDPOINTS => "no endpoints: a forward proxy connects to the host that each request names".to_owned(),
             CONNECTIONS => format!("no open connections \u{b7} listening on {address}"),
+            WORKERS => "no Workers \u{b7} E on a flow adds a handler to its route".to_owned(),
+            WORKER_LOG => "no Worker has logged anything".to_owned(),
             _ => "no flows are held".to_owned(),
         }
     }

@@ -17,8 +17,9 @@ use super::{
     actions::Action,
     browser::{FlowAction, FlowBrowser},
     metrics::SPARKLINE_SECONDS,
-    rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, LIVE, NO_ROUTE, ROUTES},
+    rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, LIVE, NO_ROUTE, ROUTES, WORKER_LOG, WORKERS},
     status,
+    worker::{self, WorkerAction},
 };
 
 /// The redraw interval while a countdown, a rate or a running flow is shown.
@@ -125,6 +126,10 @@ impl View for ProxyView {
     fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context) -> Result<(), String> {
         match action {
             Action::Edit(target) => super::replay::confirm_edit(target, &edited, cx),
+            Action::Worker(WorkerAction::Edited(route)) => {
+                self.handler_edited(route, &edited, cx);
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -185,6 +190,7 @@ impl View for ProxyView {
                     .collect()
             }
             CONNECTIONS => snapshot.connections.iter().map(rows::connection_row).collect(),
+            WORKERS | WORKER_LOG => self.workers.rows(tab),
             HELD => {
                 let seconds_left = |id| Some(snapshot.held.iter().find(|view| view.id == id)?.left);
                 self.held
@@ -209,7 +215,7 @@ impl View for ProxyView {
     }
 
     fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
-        if let Some(detail) = self.flows.detail(width, cx) {
+        if let Some(detail) = self.flows.detail(width, cx).or_else(|| worker::detail(cx.selected()?)) {
             return Some(detail);
         }
         let (row, columns) = (cx.selected_row()?, rows::COLUMNS.get(cx.tab())?.iter().enumerate());
@@ -266,7 +272,7 @@ impl View for ProxyView {
     }
 
     fn banners(&self) -> Vec<Line> {
-        status::banners(&self.handle.snapshot())
+        [status::banners(&self.handle.snapshot()), self.workers.banners()].concat()
     }
 
     fn charts(&self, cx: &Context) -> Vec<Chart> {

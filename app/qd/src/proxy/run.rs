@@ -14,11 +14,12 @@ use qd_core::{
     supervise::{Policy, Restart},
 };
 use qd_proxy::{
-    Options, ProxyEngine, TapRequest,
+    Options, ProxyEngine, SessionOptions, TapRequest,
     config::{Mode, ShortConfig},
     control::{Control, ControlError},
     engine::{Command, EngineConfig, Reply},
     source::{self, Source},
+    workers::{self, LogReader},
 };
 use qd_proxy_content::escape;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -80,7 +81,9 @@ impl ProxyArgs {
 }
 
 pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
-    let read = Source::File(a.file.clone()).read().map_err(Failure::failed)?;
+    let mut read = Source::File(a.file.clone()).read().map_err(Failure::failed)?;
+    read.warnings
+        .extend(workers::check(&read.plan).map_err(Failure::failed)?);
     for w in &read.warnings {
         print_stderr(&format!("warning: {w}"));
     }
@@ -115,6 +118,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         .iter()
         .for_each(|w| print_stderr(&format!("warning: {w}")));
     if pane::should_open(a.headless) {
+        workers::check(&read.plan).map_err(Failure::failed)?;
         if let Some(warning) = a.pane_warning() {
             print_stderr(&warning);
         }
@@ -135,8 +139,11 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         stop_deadline: deadline + Duration::from_secs(2),
         ..Policy::default()
     };
+    let session = SessionOptions::default();
+    let log = session.workers().log();
+    let run = move |config, cx| ProxyEngine::run_in_session(config, session.clone(), cx);
     let handle = supervisor
-        .start::<ProxyEngine>(SourceId::new(name.as_str()), config, policy)
+        .start_with(SourceId::new(name.as_str()), config, policy, run)
         .map_err(|e| Failure::from_error(&e))?;
     let signal = Arc::new(AtomicUsize::new(0));
     for s in [SIGHUP, SIGINT, SIGTERM] {
@@ -144,8 +151,9 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         signal_hook::flag::register_usize(s, Arc::clone(&signal), number)
             .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
     }
-    let result = runtime.block_on(serve(a, &source, &handle, &name, &signal));
+    let result = runtime.block_on(serve(a, &source, &handle, &name, &signal, log));
     supervisor.shutdown_blocking(deadline + Duration::from_secs(3));
+    runtime.shutdown_background();
     result
 }
 
@@ -178,6 +186,7 @@ async fn serve(
     handle: &EngineHandle<ProxyEngine>,
     name: &str,
     signal: &Arc<AtomicUsize>,
+    log: LogReader,
 ) -> Result<(), Failure> {
     loop {
         match &*handle.state() {
@@ -202,6 +211,7 @@ async fn serve(
     for l in &handle.snapshot().listeners {
         print_stderr(&format!("listening on {}", l.address));
     }
+    tokio::spawn(print_worker_log(log));
     if std::io::stdout().is_terminal() && !a.quiet {
         let Ok(Reply::Tap(mut tap)) = handle
             .ask(Command::Tap(TapRequest {
@@ -265,6 +275,15 @@ async fn serve(
                 Err(e) => print_stderr(&format!("reload failed; the current configuration stays active:\n{e}")),
             }
         }
+    }
+}
+
+/// Prints the Workers' messages. A full pipe blocks only a spare thread, and the log counts what is then dropped.
+async fn print_worker_log(mut log: LogReader) {
+    loop {
+        log.changed().await;
+        let text = Vec::from_iter(log.take().iter().map(ToString::to_string)).join("\n");
+        let _ = tokio::task::spawn_blocking(move || print_stderr(&text)).await;
     }
 }
 

@@ -42,6 +42,10 @@ const WHOLE: &str = r#"{
       "proxyProtocol": "v1" },
     { "name": "db", "endpoints": ["127.0.0.1:5432"] }
   ],
+  "workers": [
+    { "name": "edge", "main": "/edge", "env": "staging", "vars": { "A": "b" }, "origin": "api",
+      "limits": { "cpu": "50ms", "memory": "16MiB" }, "allowFetch": ["10.0.0.0/8", "db.internal:5432"] }
+  ],
   "routes": [
     { "name": "shop", "parentRefs": [{ "name": "gateway", "sectionName": "web" }], "hostnames": ["shop.example.com"],
       "rules": [
@@ -218,7 +222,8 @@ fn every_key_stands_in_an_example() {
     let mut tables = 0;
     let top = (String::new(), String::new());
     for (pointer, shape) in all.iter().chain([&top]) {
-        if !whole.pointer(pointer).unwrap().is_object() {
+        // Any key is valid in `vars`.
+        if !whole.pointer(pointer).unwrap().is_object() || shape == "workers[].vars" {
             continue;
         }
         let keys = known(&whole, pointer);

@@ -36,3 +36,5 @@ mod tls;
 mod trailers;
 mod truncation;
 mod tunnels;
+#[cfg(feature = "worker")]
+mod workers;
