@@ -30,7 +30,8 @@ const OPTIONS: &str = "--bundle --format=esm --target=es2022 --conditions=worker
     --define:globalThis.process.env.NODE_ENV=\"development\" --define:global.process.env.NODE_ENV=\"development\" \
     --sourcemap=external --sources-content=false --log-level=error --color=false";
 /// An import, or something else that only a bundler resolves. It may also match in a comment or a string.
-const IMPORT: &str = r#"(?:from|import\s*\(?)\s*["']([A-Za-z0-9_@./:~#$?=-]+)["']|require\s*\(|process\.env\.NODE_ENV"#;
+const IMPORT: &str = r#"(?x) (?:from|import\s*\(?) \s* ["'] ([A-Za-z0-9_@./:~\#$?=-]+) ["']
+    | require\s*\( | module\.exports | process\.env\.NODE_ENV"#;
 /// An error in esbuild's output, with its position if it has one.
 const ERROR: &str = r"(?m)^. \[ERROR\] (.*)(?:\n\n +(.+):([0-9]+):([0-9]+):$)?";
 
@@ -111,7 +112,7 @@ fn scan(main: &Path, inputs: &mut Inputs) -> Result<Vec<(String, LoadError)>, Lo
             };
             let specifier = found.as_str();
             let target = file.with_file_name(specifier);
-            let is_missing = specifier.starts_with('.') && !inputs.add(&target);
+            let is_missing = specifier.starts_with('.') && (target.is_dir() || !inputs.add(&target));
             let is_native = has_extension(&target, &["js", "mjs", "json", "txt", "html", "sql", "bin"]);
             if specifier.starts_with('.') && is_native && !is_missing {
                 if has_extension(&target, &["js", "mjs"]) && seen.insert(target.canonicalize().ok()) {
@@ -243,7 +244,12 @@ fn parse_errors(log: &str, root: &Path, inputs: &mut Inputs) -> Result<Vec<LoadE
             {
                 refuse_import(&format!("node:{}", specifier.trim_start_matches("node:")))
             }
-            Some("Could not resolve") => refuse_import(specifier),
+            Some("Could not resolve") if specifier.starts_with(['.', '/']) => refuse_import(specifier),
+            Some("Could not resolve") => refuse_import(specifier).or_else(|| {
+                Some(format!(
+                    "cannot import `{specifier}`: package not found; run `npm install`"
+                ))
+            }),
             Some("No loader is configured for") => group(1).split_once(": ").and_then(|(_, file)| refuse_import(file)),
             _ => None,
         };

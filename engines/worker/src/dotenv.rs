@@ -5,7 +5,11 @@ use std::path::Path;
 use indexmap::IndexMap;
 use regex::{Captures, Regex};
 
-use crate::{LoadError, Position, project::read_text, watch::Inputs};
+use crate::{
+    LoadError, Position,
+    project::{is_trusted, read_text},
+    watch::Inputs,
+};
 
 /// An assignment, a comment, or in the group `invalid` any other line. Quoted values may span lines.
 const LINE: &str = r#"(?mx) ^[\ \t]* (?: (?:export[\ \t]+)? (?<name>[A-Za-z0-9_.-]+) (?:[\ \t]*=|:[\ \t]) [\ \t]*
@@ -27,7 +31,7 @@ pub(crate) fn read(
     let mut read = |name: String| {
         let path = dir.join(name);
         // A `.env` directory is usually a Python environment.
-        if path.is_dir() || !inputs.add(&path) {
+        if path.is_dir() || !inputs.add(&path) || !is_trusted(&path) {
             return Ok(false);
         }
         parse(&path, &read_text(&path)?, &mut secrets, warnings).map(|()| true)

@@ -36,6 +36,8 @@ impl fmt::Display for Position {
 }
 
 /// The reason that a project cannot be loaded. It is displayed as `file:line:column: message`.
+///
+/// The paths of a running Worker's errors are displayed relative to its project, so that a narrow pane shows the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LoadError {
@@ -43,12 +45,17 @@ pub struct LoadError {
     pub message: String,
     /// The position of the first problem, if known.
     pub position: Option<Position>,
+    pub(crate) root: Option<PathBuf>,
 }
 
 impl LoadError {
     pub(crate) fn new(message: impl ToString, position: Option<Position>) -> Self {
         let message = message.to_string();
-        LoadError { message, position }
+        LoadError {
+            message,
+            position,
+            root: None,
+        }
     }
 
     pub(crate) fn unreadable(path: &Path, cause: impl fmt::Display) -> Self {
@@ -64,11 +71,24 @@ impl LoadError {
 
 impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.position {
-            Some(position) => write!(f, "{position}: {}", self.message),
-            None => f.write_str(&self.message),
-        }
+        let position = self.position.as_ref().map(|position| format!("{position}: "));
+        let text = position.unwrap_or_default() + &self.message;
+        f.write_str(
+            &self
+                .root
+                .as_ref()
+                .map(|root| relative_paths(&text, root))
+                .unwrap_or(text),
+        )
     }
 }
 
 impl std::error::Error for LoadError {}
+
+/// Removes `root` from the start of the paths in a message.
+pub(crate) fn relative_paths(text: &str, root: &Path) -> String {
+    let prefix = format!("{}/", root.display());
+    let text = text.strip_prefix(&prefix).unwrap_or(text);
+    text.replace(&format!(" {prefix}"), " ")
+        .replace(&format!("\n{prefix}"), "\n")
+}

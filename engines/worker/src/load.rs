@@ -49,7 +49,7 @@ pub(crate) fn load(settings: &Settings, console: &Console) -> Attempt {
             std::thread::sleep(SETTLE_TIME);
             continue;
         }
-        let (project, handler) = match read {
+        let (project, mut handler) = match read {
             Ok((project, script)) => {
                 let handler = script.and_then(|script| start(&project, script, console, &mut inputs));
                 (Some(project), handler)
@@ -60,6 +60,15 @@ pub(crate) fn load(settings: &Settings, console: &Console) -> Attempt {
                 (None, Err(error))
             }
         };
+        if let Err(error) = &mut handler {
+            // Without a project, the position is in the wrangler file.
+            let config_dir = error.position.as_ref().and_then(|position| position.file.parent());
+            error.root = project
+                .as_ref()
+                .map(|project| project.root.as_path())
+                .or(config_dir)
+                .map(Path::to_owned);
+        }
         return Attempt {
             inputs,
             project,

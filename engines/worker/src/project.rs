@@ -167,7 +167,10 @@ impl Project {
     }
 
     /// Prepares the state directory for serving, and adds a warning for each database with pending migrations.
-    pub(crate) fn check_state(&mut self) {
+    pub(crate) fn check_state(&mut self, settings: &Settings) {
+        let state_dir = settings.state_dir.as_ref().map(|dir| dir.display());
+        let mut flags = String::from_iter(settings.env.iter().map(|env| format!(" --env {env}")));
+        flags.extend(state_dir.map(|dir| format!(" --persist-to {dir}")));
         if self.config.stores().next().is_some() {
             self.hide_state_from_git();
         }
@@ -178,7 +181,7 @@ impl Project {
             match list.map(|list| list.iter().filter(|migration| migration.applied_at.is_none()).count()) {
                 Ok(0) => {}
                 Ok(count) => self.warnings.push(format!(
-                    "`{binding}` has pending migrations ({count}): run `qd worker d1 migrations apply {binding}`"
+                    "`{binding}` has pending migrations ({count}): run `qd worker d1 migrations apply {binding}{flags}`"
                 )),
                 Err(error) => self.warnings.push(error.to_string()),
             }

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use qd_worker_model::{Console, Handler, HandlerError, LogEntry, LogKind, LogLevel, Outbound, Request, Response};
 use tokio::sync::watch;
 
-use crate::{LoadError, Settings, load};
+use crate::{LoadError, Settings, error::relative_paths, load};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The files in `node_modules` are checked in one of this many polls.
@@ -238,15 +238,18 @@ impl Loader {
             let active = self.active.borrow();
             (active.status.clone(), active.handler.clone())
         };
+        let mut name = String::new();
         if let Some(mut project) = project {
             if result.is_ok() {
-                project.check_state();
+                project.check_state(&self.settings);
             }
             let new = project
                 .warnings
                 .iter()
                 .filter(|warning| !self.warnings.contains(warning));
-            new.for_each(|warning| log(LogLevel::Warn, warning.clone()));
+            new.for_each(|warning| log(LogLevel::Warn, relative_paths(warning, &project.root)));
+            let main = project.main.as_ref().unwrap_or(&project.root);
+            name = relative_paths(&main.to_string_lossy(), &project.root);
             (self.warnings, status.main) = (project.warnings, project.main);
         }
         match result {
@@ -258,8 +261,7 @@ impl Loader {
                 } else {
                     "loaded"
                 };
-                let main = status.main.as_ref().unwrap_or(&self.settings.path).display();
-                let message = format!("{verb} {main} (version {})", status.version);
+                let message = format!("{verb} {name} (version {})", status.version);
                 // A request that follows the message must reach the new code.
                 drop(self.active.send_replace(Active { status, handler }));
                 log(LogLevel::Info, message);

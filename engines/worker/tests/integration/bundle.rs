@@ -61,11 +61,12 @@ fn a_hono_project_in_typescript_runs_and_stacks_name_its_lines() {
 
 #[test]
 fn define_alias_rules_and_conditions_apply() {
-    let config = "main = 'a.js'\ndefine.STAGE = '\"test\"'\nalias.old = './shim.js'\n\
+    let config = "main = 'a.js'\ndefine.STAGE = '\"test\"'\ndefine.'process.env.NODE_ENV' = '1'\nalias.old = './shim.js'\n\
                   rules = [{ type = 'Text', globs = ['**/*.md'], fallthrough = true }]";
     let imports =
         "import old from 'old'; import text from './a.md'; import data from './a.bin'; import pkg from 'pkg';";
-    let main = imports.to_owned() + &responding("[STAGE, old, text, new DataView(data).byteLength, pkg].join()");
+    let main = imports.to_owned()
+        + &responding("[STAGE + process.env.NODE_ENV, old, text, new DataView(data).byteLength, pkg].join()");
     let dir = Dir::new(&[
         ("wrangler.toml", config),
         ("a.js", &main),
@@ -80,9 +81,9 @@ fn define_alias_rules_and_conditions_apply() {
     ]);
     if install(&dir, "node_modules/.pnpm/node_modules", &["esbuild"]) {
         let client = dir.start("", None);
-        assert_eq!(client.get("/"), "test,shim,text,4,workerd");
+        assert_eq!(client.get("/"), "test1,shim,text,4,workerd");
         dir.write("node_modules/pkg/w.js", "module.exports = 'updated'");
-        client.wait_for("test,shim,text,4,updated");
+        client.wait_for("test1,shim,text,4,updated");
     }
 }
 
@@ -110,7 +111,7 @@ fn unsupported_imports_are_refused_by_name() {
         "b.ts:2:8: cannot import `node:path`: Node.js",
         "b.ts:3:8: cannot import `cloudflare:workers`",
         "b.ts:4:8: cannot import `m.wasm`: WebAssembly",
-        "b.ts:5:8: Could not resolve \"absent\"",
+        "b.ts:5:8: cannot import `absent`: package not found",
     ] {
         assert!(error.contains(expected), "{expected}: {error}");
     }

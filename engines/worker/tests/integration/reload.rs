@@ -62,10 +62,7 @@ fn a_broken_reload_keeps_the_old_code_and_names_the_line() {
             ("old", State::Stale)
         );
     }
-    assert!(
-        dir.relative(&client.log())
-            .contains("reload failed; version 1 stays active: a.js:3:")
-    );
+    assert!(client.log().contains("reload failed; version 1 stays active: a.js:3:"));
     dir.write("a.js", &responding("'new'"));
     client.wait_for("new");
     let status = client.worker.status();
