@@ -106,6 +106,7 @@ FILES = {
     "proxy": [("proxy.yaml", "yaml"), ("gateway.yaml", "yaml")],
     "terminal": [("web.kdl", "kdl")],
     "vm": [("vm.json", "json")],
+    "workers": [("hello.js", "js"), ("wrangler.toml", "toml"), ("edge.yaml", "yaml")],
 }
 
 
