@@ -83,6 +83,7 @@ def main() -> None:
         checks.check("an upload returns intact", ours.send(Request("/echo", "POST", body=UPLOAD)).body == UPLOAD)
         checks.equal("the origin receives the request", ours.send(Request(relay, "POST", body=b"data")).json(),
                      ["POST", "/origin?a=1", "component", "data"])
+        wait_for("the reason for the failed request", lambda: "cannot fetch 127.0.0.1" in ours.output())
         cookies = [value for name, value in ours.send(Request("/cookies")).headers if name == "set-cookie"]
         checks.equal("Set-Cookie lines stay apart", cookies, ["a=1", "b=2"])
         checks.equal("each request has a new instance", [ours.send(Request("/count")).json() for _ in range(2)], [1, 1])

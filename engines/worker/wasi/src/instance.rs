@@ -25,8 +25,9 @@ use wasmtime_wasi_http::{
 
 use crate::{Shared, message::Hooks, output::Output};
 
-/// Bounds the host's memory for headers and buffered chunks, which the memory limit does not see.
-const MAX_HANDLES: usize = 2048;
+/// Bounds the host's memory for headers and buffered chunks, which the memory limit does not see. StarlingMonkey leaks
+/// a handle for each 8 KiB that it streams.
+const MAX_HANDLES: usize = 16_384;
 
 /// A host call cannot be interrupted, so it must be short.
 const MAX_RANDOM_BYTES: u64 = 1 << 20;
@@ -37,6 +38,7 @@ pub(crate) struct Host {
     hooks: Hooks,
     table: ResourceTable,
     limiter: Limiter,
+    has_returned: bool,
 }
 
 impl WasiView for Host {
@@ -59,8 +61,12 @@ impl WasiHttpView for Host {
 }
 
 impl Drop for Host {
-    /// Aborts unfinished bodies. wasmtime would end them normally, and a truncated body would look complete.
+    /// Aborts the bodies of a failed or stopped guest. wasmtime would end them normally, so they would look complete.
     fn drop(&mut self) {
+        // StarlingMonkey, for one, returns without finishing the body of its error response.
+        if self.has_returned {
+            return;
+        }
         for body in self
             .table
             .iter_mut()
@@ -102,10 +108,10 @@ pub(crate) async fn run(
         let request = store.data_mut().http().new_incoming_request(scheme, request)?;
         let response = store.data_mut().http().new_response_outparam(response)?;
         let proxy = worker.component.instantiate_async(&mut store).await?;
-        proxy
-            .wasi_http_incoming_handler()
-            .call_handle(&mut store, request, response)
-            .await
+        let handler = proxy.wasi_http_incoming_handler();
+        handler.call_handle(&mut store, request, response).await?;
+        store.data_mut().has_returned = true;
+        wasmtime::Result::<()>::Ok(())
     };
     let result = tokio::select! {
         biased;
@@ -140,9 +146,13 @@ fn create_store(worker: &Shared, outbound: Arc<dyn Outbound>) -> Store<Host> {
     let host = Host {
         wasi,
         http: WasiHttpCtx::new(),
-        hooks: Hooks(outbound),
+        hooks: Hooks {
+            outbound,
+            console: Arc::clone(&worker.console),
+        },
         table,
         limiter: Limiter::new(memory as u64),
+        has_returned: false,
     };
     let mut store = Store::new(worker.component.engine(), host);
     store.limiter(|host| &mut host.limiter);

@@ -5,7 +5,7 @@
 //!
 //! At most 32 instances of a Worker exist at once. Up to 1,024 more requests wait for 10 seconds, and others get
 //! [`HandlerError::Unavailable`]. An instance is stopped when its client leaves before the response, or 30 seconds
-//! after the response has ended. A body that it has not finished is reported as truncated. Trailers are dropped.
+//! after the response has ended. If it fails or is stopped, its open bodies are truncated. Trailers are dropped.
 
 mod instance;
 mod message;

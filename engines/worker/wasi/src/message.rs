@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header::CONTENT_LENGTH};
 use http_body_util::{BodyExt, Empty, Full, StreamBody};
 use hyper::body::{Body as _, Frame};
-use qd_worker_model::{Body, Headers, NetworkError, Outbound, Request, Response};
+use qd_worker_model::{Body, Console, Headers, LogEntry, LogKind, LogLevel, NetworkError, Outbound, Request, Response};
 use tokio::sync::oneshot;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
@@ -102,7 +102,10 @@ async fn within<T>(timeout: Option<Duration>, read: impl Future<Output = Result<
 }
 
 /// Sends a guest's requests through its host.
-pub(crate) struct Hooks(pub(crate) Arc<dyn Outbound>);
+pub(crate) struct Hooks {
+    pub(crate) outbound: Arc<dyn Outbound>,
+    pub(crate) console: Console,
+}
 
 type Completion = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
@@ -125,7 +128,7 @@ impl WasiHttpHooks for Hooks {
         // Guests open a body for every request. Like hyper, do not send it as a chunked body of a `GET`.
         let is_bodiless =
             matches!(head.method, Method::GET | Method::HEAD) && !head.headers.contains_key(CONTENT_LENGTH);
-        let response = self.0.fetch(Request {
+        let response = self.outbound.fetch(Request {
             method: head.method.to_string(),
             url: head.uri.to_string(),
             headers: from_header_map(&head.headers),
@@ -134,6 +137,15 @@ impl WasiHttpHooks for Hooks {
             } else {
                 from_wasi_body(body, &head.headers, None)
             },
+        });
+        // Guests tend to drop the message, which may name the setting that would allow the request.
+        let console = Arc::clone(&self.console);
+        let response = response.inspect_err(move |error| {
+            console(LogEntry {
+                level: LogLevel::Warn,
+                kind: LogKind::Console,
+                message: error.to_string(),
+            });
         });
         let options = options.unwrap_or_default();
         // The host does not report when it has connected, so the two timeouts are added.

@@ -3,7 +3,7 @@
 ;;   /echo      streams the request's body back      /outbound  relays https://origin.test/
 ;;   /trap      traps before the response            /cut       traps in the middle of the body
 ;;   /spin      never returns                        /memory    grows without end
-;;   /nothing   returns without a response
+;;   /nothing   returns without a response       /leak      returns without finishing the body
 (component
   (import "wasi:io/error@0.2.0" (instance $errors (export "error" (type (sub resource)))))
   (alias export $errors "error" (type $error))
@@ -202,6 +202,7 @@
           (call $write (local.get $out)
             (i32.load offset=8 (local.get $pair)) (i32.load offset=12 (local.get $pair)) (i32.const 0))))
       (if (i32.eq (local.get $case) (i32.const 0x63)) (then unreachable))
+      (if (i32.eq (local.get $case) (i32.const 0x6c)) (then return))
       (call $close (local.get $out))
       (call $finish (local.get $body) (i32.const 0) (i32.const 0) (i32.const 0))))
   (core instance $main (instantiate $main (with "heap" (instance $heap)) (with "host" (instance

@@ -186,6 +186,11 @@ async fn a_trap_in_the_body_truncates_it() {
 }
 
 #[tokio::test]
+async fn a_normal_return_ends_an_unfinished_body() {
+    assert_eq!(Fixture::new().await.text("/leak").await, ("hello".to_owned(), true));
+}
+
+#[tokio::test]
 async fn instances_and_waiting_requests_are_bounded() {
     let fixture = Fixture::new().await;
     let mut running = futures::future::join_all((0..32).map(|_| fixture.echo())).await;
