@@ -37,7 +37,7 @@ async function fetch(input, init = undefined) {
       [method, source] = ["GET", null];
       for (const name of BODY_HEADERS) remove(fields, name, 0);
     } else if (!isInMemory(source)) {
-      throw new TypeError("A request with a one-time-use body (it was initialized from a stream, not a buffer) encountered a redirect requiring the body to be retransmitted.");
+      throw new TypeError("Cannot follow a redirect that needs the request body again, because it was a stream.");
     }
     if (originOf(next) !== originOf(url)) for (const name of CREDENTIALS) remove(fields, name, 0);
     url = next;

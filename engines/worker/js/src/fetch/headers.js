@@ -3,6 +3,7 @@ const { inspect, tag } = require("core");
 const { isPlainValue } = native;
 const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 const MAX_CACHED_NAMES = 256;
+const UNSET = Symbol("unset");
 const names = new Map();
 
 function nameOf(input) {
@@ -51,7 +52,7 @@ function parse(init) {
   if (existing) return existing.slice();
   for (const entry of init) {
     const pair = typeof entry === "object" ? [...entry] : [];
-    if (pair.length !== 2) throw new TypeError("To initialize a Headers object from a sequence, each inner sequence must have exactly two elements.");
+    if (pair.length !== 2) throw new TypeError("Each header must be a pair of a name and a value.");
     list.push(nameOf(pair[0]), valueOf(pair[1]));
   }
   return list;
@@ -63,13 +64,15 @@ class Headers {
   #list;
   #isImmutable = false;
 
-  constructor(init = undefined) { this.#list = init === undefined ? [] : parse(init); }
+  constructor(init = undefined) {
+    if (init !== UNSET) this.#list = init === undefined ? [] : parse(init);
+  }
 
   static {
     listOf = (object) => #list in object && object.#list;
     // Returns the Headers of a message, which share its list.
     view = (list, isImmutable) => {
-      const headers = new Headers();
+      const headers = new Headers(UNSET);
       headers.#list = list;
       headers.#isImmutable = isImmutable;
       return headers;
@@ -93,7 +96,9 @@ class Headers {
   getSetCookie() { return this.#list.filter((_, index, list) => index & 1 && list[index - 1] === "set-cookie"); }
 
   getAll(name) {
-    if (nameOf(name) !== "set-cookie") throw new TypeError('getAll() can only be used with the header name "Set-Cookie".');
+    if (nameOf(name) !== "set-cookie") {
+      throw new TypeError('getAll() can only be used with the header name "Set-Cookie".');
+    }
     return this.getSetCookie();
   }
 
@@ -111,7 +116,10 @@ class Headers {
   // Returns a snapshot, sorted by name, with repeated fields other than Set-Cookie combined.
   #pairs() {
     const list = this.#list, values = new Map(), pairs = [];
-    for (let i = 0; i < list.length; i += 2) values.get(list[i])?.push(list[i + 1]) ?? values.set(list[i], [list[i + 1]]);
+    for (let i = 0; i < list.length; i += 2) {
+      if (!values.has(list[i])) values.set(list[i], []);
+      values.get(list[i]).push(list[i + 1]);
+    }
     for (const name of [...values.keys()].sort()) {
       if (name !== "set-cookie") pairs.push([name, values.get(name).join(", ")]);
       else for (const value of values.get(name)) pairs.push([name, value]);

@@ -31,7 +31,9 @@ function setBody(state, body) {
     return void (state.source = toBytes(body).slice());
   } else if (body[Symbol.toStringTag] === "ReadableStream") {
     if (isDisturbed(body)) {
-      throw new TypeError("This ReadableStream is disturbed (has already been read from), and cannot be used as a body.");
+      throw new TypeError(
+        "This ReadableStream is disturbed (has already been read from), and cannot be used as a body.",
+      );
     }
     if (body.locked) throw new TypeError("This ReadableStream is locked to a reader, and cannot be used as a body.");
     return void (state.stream = body);
@@ -51,7 +53,9 @@ function setBody(state, body) {
 function take(state) {
   const { stream } = state;
   if (state.isUsed || (stream && isUsed(state))) {
-    throw new TypeError("Body has already been used. It can only be used once. Use tee() first if you need to read it twice.");
+    throw new TypeError(
+      "Body has already been used. It can only be used once. Use tee() first if you need to read it twice.",
+    );
   }
   if (!stream) {
     state.isUsed = state.source !== null;
@@ -148,12 +152,15 @@ function requestState(input, init) {
     if (state.redirect !== "follow" && state.redirect !== "manual") {
       throw new TypeError('Invalid redirect value, must be one of "follow" or "manual".');
     }
-    if (signal && !(signal instanceof AbortSignal)) throw new TypeError("The signal of a Request must be an AbortSignal.");
+    if (signal && !(signal instanceof AbortSignal)) {
+      throw new TypeError("The signal of a Request must be an AbortSignal.");
+    }
     body = init.body;
   }
   const isInherited = old && body === undefined && (old.source !== null || !!old.stream);
   // Only a client can create a GET request with a body, and its copies keep it.
-  if ((state.method === "GET" || state.method === "HEAD") && (isInherited ? state.method !== old.method : body != null)) {
+  const gainsBody = isInherited ? state.method !== old.method : body != null;
+  if (gainsBody && (state.method === "GET" || state.method === "HEAD")) {
     throw new TypeError("Request with a GET or HEAD method cannot have a body.");
   }
   if (body != null) {
@@ -194,7 +201,9 @@ function responseState(body, init) {
     }
     if (headers !== undefined) state.fields = parse(headers);
     if (encodeBody !== undefined) {
-      if (encodeBody !== "manual" && encodeBody !== "automatic") throw new TypeError(`encodeBody: unexpected value: ${encodeBody}`);
+      if (encodeBody !== "manual" && encodeBody !== "automatic") {
+        throw new TypeError(`encodeBody: unexpected value: ${encodeBody}`);
+      }
       state.isEncoded = encodeBody === "manual";
     }
     if (init.webSocket) throw new TypeError("WebSocket responses are unsupported.");
@@ -203,8 +212,11 @@ function responseState(body, init) {
     throw new RangeError("Responses may only be constructed with status codes in the range 200 to 599, inclusive.");
   }
   if (body === undefined || body === null) return state;
-  if (state.status === 200 || !NULL_BODY_STATUSES.includes(state.status)) setBody(state, body);
-  else if (body !== "") throw new TypeError("Response with null body status (101, 204, 205, or 304) cannot have a body.");
+  if (state.status === 200 || !NULL_BODY_STATUSES.includes(state.status)) {
+    setBody(state, body);
+  } else if (body !== "") {
+    throw new TypeError("Response with null body status (101, 204, 205, or 304) cannot have a body.");
+  }
   return state;
 }
 

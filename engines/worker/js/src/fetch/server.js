@@ -42,11 +42,13 @@ function disconnect(id) {
 
 function succeed(call, response) {
   try {
-    if (!(response instanceof Response)) throw new TypeError("Incorrect type for Promise: the Promise did not resolve to 'Response'.");
+    if (!(response instanceof Response)) {
+      throw new TypeError("Incorrect type for Promise: the Promise did not resolve to 'Response'.");
+    }
     const state = stateOf(response);
     if (state.status === 0) throw new TypeError("The handler returned Response.error().");
-    const source = take(state);
-    respond(call.id, state.status, state.statusText ?? "", toText(state.fields), toNative(source), state.isEncoded === true);
+    const body = toNative(take(state));
+    respond(call.id, state.status, state.statusText ?? "", toText(state.fields), body, state.isEncoded === true);
   } catch (error) {
     fail(call, error);
   }
@@ -104,7 +106,9 @@ function dispatchEvent(request, _, context) {
 function setHandler(module, bindings) {
   [handler, env] = [module.default, bindings];
   if (typeof handler?.fetch === "function") return;
-  if (listeners.length === 0) throw new Error("the Worker has no fetch handler: expected `export default { fetch(request, env, ctx) { ... } }`");
+  if (listeners.length === 0) {
+    throw new Error("the Worker has no fetch handler: expected `export default { fetch(request, env, ctx) { ... } }`");
+  }
   handler = { fetch: dispatchEvent };
   Object.assign(globalThis, env);
 }

@@ -91,7 +91,9 @@ const console = {
   debug, log, warn, error, timeLog, info: log, dir: (value) => log(value), table: (value) => log(value),
   group: log, groupCollapsed: log, groupEnd() {}, clear() {},
   trace: (...args) => log(errorText(Object.assign(new Error(format(args)), { name: "Trace" }))),
-  assert: (condition, ...args) => void (condition || error(`Assertion failed${args.length ? `: ${format(args)}` : ""}`)),
+  assert(condition, ...args) {
+    if (!condition) error(args.length ? `Assertion failed: ${format(args)}` : "Assertion failed");
+  },
   count: (label = "default") => log("%s: %d", label, counts.set(label, (counts.get(label) ?? 0) + 1).get(label)),
   countReset: (label = "default") => void counts.delete(label),
   time: (label = "default") => void starts.set(label, performance.now()),

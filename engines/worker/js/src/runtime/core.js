@@ -50,7 +50,7 @@ defineProperty(Error.prototype, "stack", {
 });
 globalThis.self = globalThis;
 // QuickJS counts from the start of the machine instead of the Unix epoch.
-defineProperty(globalThis, "performance", { value: { now: performance.now, timeOrigin: Date.now() - performance.now() } });
+globalThis.performance = { now: performance.now, timeOrigin: Date.now() - performance.now() };
 // Libraries select their Workers code by this value.
 const navigator = { userAgent: "Cloudflare-Workers" };
 
