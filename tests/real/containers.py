@@ -14,6 +14,9 @@ import shlex
 import signal
 import subprocess
 import sys
+import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +61,13 @@ class Target:
     def equal(self, what: str, got: object, expected: object) -> None:
         checks.equal(f"{self.name}: {what}", got, expected)
 
+    def eventually(self, what: str, sample: Callable[[], Any], holds: Callable[[Any], bool]) -> None:
+        """Checks samples until one holds. Two readings of a live daemon can differ, as when an OOM event follows the exit."""
+        deadline = time.monotonic() + 30
+        while not holds(value := sample()) and time.monotonic() < deadline:
+            time.sleep(0.2)
+        self.check(what, holds(value), value)
+
 
 def check_rows(target: Target) -> None:
     client = target.client
@@ -80,19 +90,24 @@ def check_rows(target: Target) -> None:
     rows = wait_for("the containers to settle", settled)
     ids = client.out("ps", "-aq", "--no-trunc").split()
     target.equal("the IDs are those of ps", sorted(row["id"] for row in rows.values()), sorted(ids))
-    for name, row in rows.items():
-        about = target.inspect(name)
+
+    def inspected(name: str) -> tuple[object, object]:
+        row, about = target.rows()[name], target.inspect(name)
         state = about["State"]
         expected = (state["Status"].replace("stopped", "exited"), None if state["Running"] else state["ExitCode"],
                     state["OOMKilled"], about["RestartCount"], target.name)
-        target.equal(f"{name} equals inspect", (row["state"], row["exit_code"], row["oom"], row["restarts"], row["source"]), expected)
+        return (row["state"], row["exit_code"], row["oom"], row["restarts"], row["source"]), expected
 
-    wait_for("the memory to be filled", lambda: (target.rows("--stats")["web"]["memory"] or 0) > 30e6)
-    rows = target.rows("--filter", "sort:-cpu")
-    theirs = float(re.findall(r"[\d.]+", client.out("stats", "--no-stream", "--format", "{{.MemUsage}}", "web"))[0])
-    theirs *= 1e6 if isinstance(client, Podman) else 1 << 20
-    target.check("memory equals stats", abs(rows["web"]["memory"] - theirs) < 0.2 * theirs, (rows["web"], theirs))
-    target.check("CPU stays near its limit of 20%", 0 < rows["busy"]["cpu"] < 60, rows["busy"])
+    def memory() -> tuple[float, float]:
+        theirs = float(re.findall(r"[\d.]+", client.out("stats", "--no-stream", "--format", "{{.MemUsage}}", "web"))[0])
+        return target.rows("--stats")["web"]["memory"] or 0, theirs * (1e6 if isinstance(client, Podman) else 1 << 20)
+
+    for name in rows:
+        target.eventually(f"{name} equals inspect", partial(inspected, name), lambda pair: pair[0] == pair[1])
+    target.eventually("memory equals stats", memory, lambda pair: pair[0] > 30e6 and abs(pair[0] - pair[1]) < 0.2 * pair[1])
+    target.eventually("CPU stays near its limit of 20%", lambda: target.rows("--filter", "sort:-cpu")["busy"]["cpu"],
+                      lambda cpu: 0 < (cpu or 0) < 60)
+    rows = target.rows("--stats")
     target.equal("a stopped container has no usage", (rows["failed"]["cpu"], rows["failed"]["memory"]), (None, None))
     client("rm", "-f", *(["-t", "0"] if isinstance(client, Podman) else []), "busy")
 
