@@ -258,6 +258,9 @@ pub(crate) fn translate(run: &Run, name: CommandName, command: &Envelope<'_>) ->
             let argv = [vec![program.path], program.args].concat();
             open(PaneContent::Command(argv), dir(program.cwd), payload.close_plugin)
         }
+        LoadNewPlugin if command.payload::<protocol::LoadPlugin>()?.in_background => {
+            return Err(CommandError::Unsupported);
+        }
         OpenPluginPaneFloating | LoadNewPlugin => {
             let plugin = command.payload::<protocol::OpenPlugin>()?;
             open(

@@ -19,32 +19,12 @@ const MAX_TIMERS: usize = 1024;
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 /// The commands that the host executes without the session.
+#[rustfmt::skip]
 const LOCAL: &[CommandName] = &[
-    Subscribe,
-    Unsubscribe,
-    SetSelectable,
-    ShowCursor,
-    CloseSelf,
-    ReportCrash,
-    RequestPluginPermissions,
-    GetPluginIds,
-    GetZellijVersion,
-    SetTimeout,
-    PostMessageTo,
-    PostMessageToPlugin,
-    RunCommand,
-    ExecCmd,
-    ScanHostFolder,
-    ChangeHostFolder,
-    BlockCliPipeInput,
-    UnblockCliPipeInput,
-    GetSessionList,
-    GetFocusedPaneInfo,
-    GetPaneInfo,
-    GetTabInfo,
-    ListClients,
-    GetSessionEnvironmentVariables,
-    WebRequest,
+    Subscribe, Unsubscribe, SetSelectable, ShowCursor, CloseSelf, ReportCrash, RequestPluginPermissions, GetPluginIds,
+    GetZellijVersion, SetTimeout, PostMessageTo, PostMessageToPlugin, RunCommand, ExecCmd, ScanHostFolder,
+    ChangeHostFolder, BlockCliPipeInput, UnblockCliPipeInput, GetSessionList, GetFocusedPaneInfo, GetPaneInfo,
+    GetTabInfo, ListClients, GetSessionEnvironmentVariables, WebRequest,
 ];
 
 /// The effects of the commands in one call of an export.

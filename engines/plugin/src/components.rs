@@ -48,22 +48,10 @@ const MAX_ITEMS: usize = 100_000;
 /// Returns the encoded theme. Its fields are lists of colours, with the tags 1 to 15.
 pub(crate) fn styling() -> Vec<u8> {
     let clients = [MAGENTA, BLUE, MAGENTA, YELLOW, CYAN, ORANGE, RED, SILVER, GREEN, YELLOW];
+    #[rustfmt::skip]
     let fields: [&[u8]; 15] = [
-        &TEXT,
-        &SELECTED,
-        &RIBBON,
-        &SELECTED_RIBBON,
-        &TITLE,
-        &TEXT,
-        &SELECTED,
-        &TEXT,
-        &SELECTED,
-        &TEXT,
-        &TITLE,
-        &TITLE,
-        &TITLE,
-        &FAILURE,
-        &clients,
+        &TEXT, &SELECTED, &RIBBON, &SELECTED_RIBBON, &TITLE, &TEXT, &SELECTED, &TEXT, &SELECTED, &TEXT, &TITLE, &TITLE,
+        &TITLE, &FAILURE, &clients,
     ];
     let encode = |tag, index: &u8| {
         let (is_indexed, index) = (true, Some((*index).into()));

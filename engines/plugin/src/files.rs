@@ -55,11 +55,15 @@ impl Dirs {
         ]
     }
 
-    /// Converts a path in a command to the host's. As in zellij, a path outside the mounts is already the host's.
+    /// Converts a path in a command to the host's. Plugins send both kinds, so `/tmp/a` or `/data/a` can mean either.
+    /// It is the host's if it lies in the working directory, or if only the host's exists.
     pub(crate) fn translate(&self, path: &str) -> PathBuf {
         let below = |(guest, host): (&str, PathBuf)| Some(host.join(Path::new(path).strip_prefix(guest).ok()?));
+        let (host, real) = (self.host(), self.host().join(path));
+        let is_inside = real.starts_with(&host) && (host.parent().is_some() || real.exists());
         let mounted = self.mounts().into_iter().find_map(below);
-        mounted.unwrap_or_else(|| self.host().join(path)).components().collect()
+        let mounted = mounted.filter(|mounted| !is_inside && (mounted.exists() || !real.exists()));
+        mounted.unwrap_or(real).components().collect()
     }
 
     /// Changes `/host`, and returns its new path.

@@ -17,7 +17,7 @@ use wasmtime_wasi::{
     p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult},
 };
 
-use crate::{commands::CallState, error::RunError, log::Log, run::Run};
+use crate::{Command, commands::CallState, error::RunError, log::Log, run::Run};
 
 const MAX_MEMORY_BYTES: u64 = 256 << 20;
 const MAX_OUTPUT_BYTES: usize = 8 << 20;
@@ -233,16 +233,21 @@ impl Guest {
         if let Some(message) = host.call.panic.take() {
             return Err(RunError::Panic(name.to_owned(), message));
         }
-        let closes = host.call.closes;
-        match result {
-            Err(error) if name != "_start" || !matches!(error.downcast_ref(), Some(I32Exit(0))) => {
-                Err(RunError::Trap(name.to_owned(), error.root_cause().to_string()))
-            }
-            _ => {
-                Arc::clone(&host.run).finish_call(closes).await;
-                Ok(matches!(results.first(), Some(Val::I32(1))))
-            }
+        if let Err(error) = result
+            && (name != "_start" || !matches!(error.downcast_ref(), Some(I32Exit(0))))
+        {
+            return Err(RunError::Trap(name.to_owned(), error.root_cause().to_string()));
         }
+        if !name.ends_with("_worker") {
+            host.run.release_pipes();
+        }
+        // Closing earlier would lose the call's later commands.
+        if host.call.closes
+            && let Err(error) = host.run.mailbox.request(Command::CloseSelf).await
+        {
+            host.run.log.warn_once(format!("command CloseSelf failed: {error}"));
+        }
+        Ok(matches!(results.first(), Some(Val::I32(1))))
     }
 
     /// Takes what the last call printed.

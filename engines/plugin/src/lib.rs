@@ -8,6 +8,12 @@
 //! Commands and events need the same permissions as in zellij. zellij's own plugins never request any, so a plugin
 //! that has made no request causes a prompt when it first needs one. No file is trusted for its name or directory.
 //!
+//! # Limits
+//!
+//! Each call may use 5 s of CPU time (120 s in a worker), print 8 MiB and send 1,000 commands to the session. Each of
+//! the plugin and its at most 4 workers may use 256 MiB of memory. Exceeding one of these stops the plugin. It may
+//! have 1,024 timers and 32 running programs, whose output is cut at 4 MiB. 2,048 input events can wait for it.
+//!
 //! # Files
 //!
 //! `/host` is the pane's working directory. It is read-only until the plugin has a permission that lets it write

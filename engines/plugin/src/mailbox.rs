@@ -57,8 +57,6 @@ pub(crate) struct State {
     /// One entry for each message from the command line that the plugin has received but not released.
     pub(crate) open_pipes: Vec<String>,
     pub(crate) prompt: Option<Prompt>,
-    /// Whether the next run starts by deleting the stored grants.
-    pub(crate) revokes_grants: bool,
     /// One bit for each [`EventType`].
     pub(crate) subscriptions: u64,
     pub(crate) lists_sessions: bool,
@@ -77,6 +75,11 @@ pub(crate) struct Prompt {
 impl State {
     pub(crate) fn is_subscribed(&self, kind: EventType) -> bool {
         self.subscriptions >> kind as u32 & 1 == 1
+    }
+
+    fn push(&mut self, delivery: Delivery) {
+        self.queued_bytes += delivery.len();
+        self.queue.push_back(delivery);
     }
 
     pub(crate) fn pop(&mut self) -> Option<Delivery> {
@@ -117,8 +120,7 @@ impl Mailbox {
         let bytes = state.queued_bytes + delivery.len();
         let fits = state.failure.is_none() && state.queued() < scale * MAX_QUEUED && bytes <= scale * MAX_QUEUED_BYTES;
         if fits {
-            state.queued_bytes = bytes;
-            state.queue.push_back(delivery);
+            state.push(delivery);
         } else if state.failure.is_none() {
             state.dropped += 1;
         }
@@ -154,18 +156,20 @@ impl Mailbox {
     /// Discards what belongs to the run that has ended.
     pub(crate) fn finish(&self, failure: Option<String>) {
         let mut state = self.state.lock();
-        // The messages of a deliberate restart are meant for the next run.
-        while failure.is_some()
-            && let Some(delivery) = state.pop()
-        {
-            if let Delivery::Pipe(Some(pipe), _) = delivery {
-                state.open_pipes.push(pipe);
+        for delivery in Vec::from_iter(std::iter::from_fn(|| state.pop())) {
+            match delivery {
+                // A message that accompanies a restart is meant for the next run.
+                Delivery::Pipe(..) if failure.is_none() => state.push(delivery),
+                Delivery::Pipe(pipe, _) => state.open_pipes.extend(pipe),
+                Delivery::Event(..) => {}
             }
         }
         (state.prompt, state.cursor, state.failure) = (None, None, failure);
         (state.subscriptions, state.lists_sessions, state.is_unselectable) = (0, false, false);
+        for pipe in std::mem::take(&mut state.open_pipes) {
+            drop(state.request(Command::PipeDone(pipe)));
+        }
         drop(state);
-        self.release_pipes(&[]);
         (self.wake)();
     }
 }

@@ -143,11 +143,6 @@ impl Plugin {
         grants::answer(&self.mailbox, is_granted);
     }
 
-    /// Deletes the stored grants when the plugin is next restarted. Other panes keep theirs until they restart.
-    pub fn revoke_permissions(&self) {
-        self.mailbox.state.lock().revokes_grants = true;
-    }
-
     /// Returns whether the plugin reads [`SessionState::sessions`].
     pub fn wants_sessions(&self) -> bool {
         let state = self.mailbox.state.lock();

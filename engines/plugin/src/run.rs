@@ -25,7 +25,7 @@ use tokio::{
 use wasmtime::{Module, Val};
 
 use crate::{
-    Command, Picture, PluginConfig, SessionState, components,
+    Picture, PluginConfig, SessionState, components,
     error::RunError,
     events::{self, WatchedPane},
     files::Dirs,
@@ -86,9 +86,6 @@ pub(crate) fn run(
         let (module, content) = loaded.map_err(|error| RunError::Load(path.clone(), error.to_string()))?;
         let id = sha256(path.as_os_str().as_bytes());
         let grants = config.state_dir.join(format!("grants/{id}.json"));
-        if std::mem::take(&mut mailbox.state.lock().revokes_grants) && grants.exists() {
-            std::fs::remove_file(&grants)?;
-        }
         let mut configuration = config.configuration;
         if let Some((_, name, value)) = location::alias(&config.location) {
             configuration.entry(name.to_owned()).or_insert(value.to_owned());
@@ -213,7 +210,8 @@ impl Run {
                     Delivery::Pipe(id, message) => {
                         mailbox.state.lock().open_pipes.extend(id);
                         let wants_render = guest.call("pipe", &message, &[]).await?;
-                        self.finish_call(false).await;
+                        // The plugin may have no such export.
+                        self.release_pipes();
                         wants_render
                     }
                 };
@@ -271,19 +269,14 @@ impl Run {
         let cursor = state.cursor;
         let picture = Some(Arc::new(Picture { rows, cursor }));
         let previous = std::mem::replace(&mut state.picture, picture.clone());
-        let is_visible = !state.is_hidden;
         drop(state);
-        if is_visible && previous != picture {
+        if previous != picture {
             (self.mailbox.wake)();
         }
         Ok(())
     }
 
-    /// Releases pipes, and closes the pane if the call asked for that. Closing earlier would lose its later commands.
-    pub(crate) async fn finish_call(&self, closes: bool) {
+    pub(crate) fn release_pipes(&self) {
         self.mailbox.release_pipes(&self.blocked_pipes.lock());
-        if closes && let Err(error) = self.mailbox.request(Command::CloseSelf).await {
-            self.log.warn_once(format!("command CloseSelf failed: {error}"));
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_frame::{ColorDepth, Frame, Style};
+use qd_frame::{Frame, Style};
 use qd_kit::{ActionSpec, Canvas, Field, FieldKind};
 use qd_mux::{Action, PaneSpec};
 use qd_plugin::{BACKGROUND, FOREGROUND, ORANGE, Picture, Plugin, PluginConfig, SELECTION};
@@ -17,7 +17,6 @@ use crate::{
 
 const LOCATION: &str = "location";
 const RESTART: &str = "restart the plugin";
-const REVOKE: &str = "revoke the plugin's permissions and restart it";
 
 pub(crate) const KIND: PaneKind = PaneKind {
     templates: &[PaneTemplate {
@@ -90,15 +89,17 @@ fn themed(mut style: Style, is_text: bool, theme: &ResolvedTheme) -> Style {
         index => index.and_then(role).map_or(color, |role| theme.style(role).fg),
     };
     if plain.bg.is_default() {
-        // The terminal's own sixteen colours apply. Without colours, the active ribbon is reversed like a selection.
-        let is_selected = bg == Some(SELECTION) || bg == Some(2) && theme.depth() == ColorDepth::Mono;
-        if is_selected || bg == Some(BACKGROUND) {
+        // The terminal's own sixteen colours apply. Without colours, any fill but an inactive ribbon's is reversed.
+        let is_mono = theme.style(Role::TextOk).fg.is_default();
+        let is_filled = !style.bg.is_default() && bg != Some(BACKGROUND);
+        let is_reversed = bg == Some(SELECTION) || is_mono && is_filled && bg != Some(7);
+        if is_mono || is_reversed || !is_filled {
             style.bg = Color::DEFAULT;
         }
-        if is_selected || fg == Some(FOREGROUND) && style.bg.is_default() {
+        if is_mono || is_reversed || fg == Some(FOREGROUND) && !is_filled {
             style.fg = Color::DEFAULT;
         }
-        style.attrs |= if is_selected { Attrs::REVERSE } else { Attrs::empty() };
+        style.attrs |= if is_reversed { Attrs::REVERSE } else { Attrs::empty() };
         return style;
     }
     let is_theme_color = style.fg.is_default() || fg == Some(BACKGROUND) || fg.and_then(role).is_some();
@@ -222,14 +223,11 @@ impl Pane for PluginPane {
     }
 
     fn actions(&self) -> Vec<ActionSpec<()>> {
-        [RESTART, REVOKE].map(|label| ActionSpec::new("", label, ())).into()
+        vec![ActionSpec::new("", RESTART, ())]
     }
 
     fn run_action(&mut self, label: &str) -> bool {
-        if label == REVOKE {
-            self.plugin.revoke_permissions();
-        }
-        [RESTART, REVOKE].contains(&label) && self.restart().is_ok()
+        label == RESTART && self.restart().is_ok()
     }
 
     fn status(&self) -> String {

@@ -124,7 +124,10 @@ messages! {
     Program { 1 path: string, 2 args: repeated string, 3 cwd: optional string }
     OpenProgram { 1 program: optional message(Program), 3 context: repeated message(Pair), 4 close_plugin: bool }
     OpenPlugin { 1 location: string, 2 configuration: repeated message(Pair) }
-    RunCommand { 1 argv: repeated string, 2 env: repeated message(Pair), 3 cwd: string, 4 context: repeated message(Pair) }
+    RunCommand {
+        1 argv: repeated string, 2 env: repeated message(Pair), 3 cwd: string, 4 context: repeated message(Pair)
+    }
+    LoadPlugin { 3 in_background: bool }
     WebRequest { 5 context: repeated message(Pair) }
     SwitchSession {
         1 name: optional string, 2 tab: optional uint32, 3 pane: optional uint32, 5 layout: optional message(Layout),
