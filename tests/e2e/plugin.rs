@@ -1,1 +1,212 @@
-//! zellij's plugins.
+//! zellij's plugins, with small modules in the text format. `tests/real/zellij_plugins.py` runs real ones.
+
+use crate::{
+    harness::{House, until},
+    term::Term,
+};
+
+/// The commands `RequestPluginPermissions([ChangeApplicationState])`, `NewTab`, `HideSelf` and `SetSelectable(false)`.
+const REQUEST: &str = "[8,66,178,2,3,10,1,1]";
+const NEW_TAB: &str = "[8,20]";
+const HIDE_SELF: &str = "[8,16]";
+const UNSELECTABLE: &str = "[8,2,32,0]";
+const QUESTION: &str = "Grant these permissions";
+
+/// Writes a plugin that sends a command when it loads, and runs `on_pipe` for a message. It renders `ready`, and the
+/// bytes of the last message. In `on_pipe`, `(call $command)` sends `NewTab`.
+fn write_plugin(house: &House, name: &str, on_load: &str, on_pipe: &str) -> String {
+    let send = |offset: u32, text: &str| match text.len() {
+        0 => String::new(),
+        length => format!(
+            "(call $print (i32.const {offset}) (i32.const {})) (call $run)",
+            length + 1
+        ),
+    };
+    let module = format!(
+        r#"(module
+        (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+        (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
+        (import "zellij" "host_run_plugin_command" (func $run))
+        (memory (export "memory") 1)
+        (data (i32.const 100) "{on_load}\n") (data (i32.const 200) "{NEW_TAB}\n") (data (i32.const 300) "ready ")
+        (func $print (param i32 i32)
+            (i32.store (i32.const 0) (local.get 0)) (i32.store (i32.const 4) (local.get 1))
+            (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8))))
+        (func $command {})
+        (func (export "_start"))
+        (func (export "load") {})
+        (func (export "update") (result i32) (i32.const 1))
+        (func (export "pipe") (result i32)
+            (i32.store (i32.const 0) (i32.const 306)) (i32.store (i32.const 4) (i32.const 4000))
+            (drop (call $read (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 16)))
+            {on_pipe} (i32.const 1))
+        (func (export "render") (param i32 i32)
+            (call $print (i32.const 300) (i32.add (i32.const 5) (i32.load (i32.const 16))))))"#,
+        send(200, NEW_TAB),
+        send(100, on_load),
+    );
+    format!("file:{}", house.file(name, &module).display())
+}
+
+/// Makes the default layout two tabs with this bar.
+fn use_bar(house: &House, location: &str) {
+    let bar = format!("pane size=1 borderless=true {{ plugin location=\"{location}\" {{ colour \"red\"; }}; }}");
+    let layout = format!("layout {{\n default_tab_template {{\n {bar}\n children\n }}\n tab\n tab\n}}\n");
+    house.file("config/quarterdeck/layouts/default.kdl", &layout);
+}
+
+/// Answers the prompt with `y` or with Enter, after the pause in typing that it requires.
+fn answer(term: &Term, is_granted: bool) {
+    term.wait_text(QUESTION);
+    until("the prompt to take the answer", || {
+        std::thread::sleep(std::time::Duration::from_millis(900));
+        let is_open = term.text().contains(QUESTION);
+        is_open
+            .then(|| term.send(if is_granted { "y" } else { "\r" }))
+            .is_none()
+            .then_some(())
+    });
+}
+
+fn wait_plugins(house: &House, state: &str, count: usize) {
+    until(state, || {
+        (house.act("list-plugins").matches(state).count() == count).then_some(())
+    });
+}
+
+#[test]
+fn one_prompt_waits_for_a_client_and_grants_every_instance() {
+    let house = House::new();
+    let location = write_plugin(&house, "bar.wasm", REQUEST, "(call $command)");
+    use_bar(&house, &location);
+    house.ok(&["attach", "--create-background", "main"]);
+    wait_plugins(&house, "prompting", 2);
+    let watcher = house.term(&["watch"], 100, 30);
+    watcher.wait_mode("WATCH");
+    let mut term = house.term(&["attach"], 100, 30);
+    term.wait_text("bar.wasm");
+    watcher.wait_text(QUESTION);
+    // Neither a spectator nor a user who is typing a command answers it.
+    watcher.send("y");
+    term.send("sudo systemctl\r");
+    term.settle();
+    assert!(term.text().contains(QUESTION));
+    answer(&term, true);
+    wait_plugins(&house, "running", 2);
+    term.wait_text("ready");
+    assert!(!term.text().contains("Tab #1"), "the bar replaces the built-in ones");
+    assert!(
+        house
+            .act("list-plugins")
+            .contains(&format!("granted to {location}: ChangeApplicationState"))
+    );
+
+    house.act("message-plugin --id 2");
+    wait_plugins(&house, "running", 3);
+    assert_eq!(house.list("list-tabs").len(), 3);
+    assert_eq!(house.act("dump-layout").matches("colour \"red\"").count(), 4);
+
+    house.act("revoke-plugin-permissions bar.wasm");
+    wait_plugins(&house, "prompting", 3);
+    // Bars keep neither their tabs nor the session alive.
+    (0..3).for_each(|_| drop(house.act("close-pane")));
+    term.wait_end();
+}
+
+#[test]
+fn a_denied_plugin_can_do_nothing_and_its_bar_gives_way() {
+    let house = House::new();
+    use_bar(&house, &write_plugin(&house, "bar.wasm", REQUEST, "(call $command)"));
+    let term = house.term(&[], 100, 30);
+    wait_plugins(&house, "prompting", 2);
+    answer(&term, false);
+    term.wait_text("Tab #1");
+    house.act("message-plugin hello");
+    assert_eq!(house.list("list-tabs").len(), 2);
+    house.act("new-tab");
+    wait_plugins(&house, "running", 3);
+    assert!(!house.act("list-plugins").contains("granted"));
+    term.shell("true");
+}
+
+#[test]
+fn keys_and_commands_start_plugins_and_send_them_messages() {
+    let house = House::new();
+    let location = write_plugin(&house, "echo.wasm", "", "");
+    let background = write_plugin(&house, "hidden.wasm", HIDE_SELF, "");
+    let house = house.config(&format!(
+        r#"plugins {{ echo location="{location}"; }}
+        load_plugins {{ "{background}"; "zellij:link"; }}
+        keybinds {{ normal {{
+            bind "Alt a" {{ LaunchOrFocusPlugin "echo" {{ floating true; }}; }}
+            bind "Alt b" {{ MessagePlugin "echo" {{ payload "AB"; }}; }}
+            bind "Alt c" {{ MessagePluginId 3 {{ payload "CD"; }}; }}
+            bind "Alt d" {{ LaunchPlugin "echo"; }}
+        }}; }}"#
+    ));
+    let term = house.term(&[], 120, 30);
+    term.wait_prompt();
+    term.send("\x1ba\x1ba\x1bb");
+    term.wait_text("65,66");
+    term.send("\x1bc");
+    term.wait_text("67,68");
+    house.ok(&["pipe", "EF"]);
+    term.wait_text("69,70");
+    assert_eq!(house.list("list-panes").len(), 2);
+    assert!(house.act("list-plugins").contains("2    background"));
+    term.send("\x1bd");
+    house.wait_panes("a second instance", |panes| panes.len() == 3);
+    assert!(
+        house
+            .fails(&["action", "load-plugin", "file:missing.wasm"], 1)
+            .contains("not found")
+    );
+}
+
+#[test]
+fn a_plugin_that_refuses_the_focus_passes_it_on() {
+    let house = House::new();
+    write_plugin(&house, "side.wasm", UNSELECTABLE, "");
+    let mut term = house.term(&[], 100, 30);
+    term.wait_prompt();
+    assert_eq!(house.act("load-plugin file:side.wasm"), "2");
+    house.wait_panes("the shell to have the focus", |panes| panes[0]["focused"] == true);
+    term.line("exit");
+    term.wait_end();
+}
+
+#[test]
+fn a_trap_or_an_endless_loop_fails_only_its_pane() {
+    let house = House::new();
+    use_bar(&house, &write_plugin(&house, "trap.wasm", "", "unreachable"));
+    write_plugin(&house, "loop.wasm", "", "(loop (br 0))");
+    let term = house.term(&[], 100, 30);
+    term.wait_text("ready");
+    house.act("load-plugin --no-focus loop.wasm");
+    term.line("qd pipe go 2>/dev/null &".replace("qd", crate::harness::qd()).as_str());
+    term.wait_text("Tab #1");
+    term.line("echo alive$((6*7))");
+    term.wait_text("alive42");
+    wait_plugins(&house, "stopped", 3);
+    house.act("start-or-reload-plugin trap.wasm");
+    term.wait_gone("Tab #1");
+}
+
+#[test]
+fn plugins_restart_with_the_server_and_in_a_restored_session() {
+    let house = House::new();
+    use_bar(&house, &write_plugin(&house, "bar.wasm", "", ""));
+    let mut term = house.term(&["--session", "main"], 100, 30);
+    term.wait_text("ready");
+    house.act("message-plugin AB");
+    term.wait_text("65,66");
+    house.ok(&["upgrade"]);
+    term.wait("a new instance", |screen| {
+        screen.contents().lines().next().map(str::trim) == Some("ready")
+    });
+    house.act("quit");
+    term.wait_end();
+    house.file("config/quarterdeck/layouts/default.kdl", "layout");
+    house.term(&["attach", "--restore", "main"], 100, 30).wait_text("ready");
+    assert!(house.act("dump-layout").contains("colour \"red\""));
+}

@@ -27,7 +27,7 @@ def action(session: Session, *words: str) -> str:
 
 
 def grant(session: Session, name: str) -> None:
-    session.wait(f"(?s){QUESTION}.*{name[-6:]}")
+    session.wait(f"(?s){QUESTION}.*{name[:3]}")
     while QUESTION in session.screen():
         time.sleep(0.8)  # The prompt takes an answer only after a pause in typing.
         if QUESTION in session.screen():
@@ -68,22 +68,22 @@ def status_bar(session: Session) -> None:
     use_bar(session, PLUGINS / "status-bar.wasm")
     wait_bar(session, "Ctrl.*<g> LOCK.*<p> PANE.*<t> TAB")
     session.keys("C-p")
-    wait_bar(session, "<n> New.*<x> Close")
+    wait_bar(session, r"n\W+New.*x\W+Close")
     session.keys("n")
     assert until(lambda: session.screen().count("host>") == 2), "the key that the bar shows works"
     session.keys("C-g")
-    wait_bar(session, "UNLOCK|LOCK")
+    wait_bar(session, "<g> (UN)?LOCK(?!.*PANE)")
 
 
 def strider(session: Session) -> None:
     Path("project/src").mkdir(parents=True)
     Path("project/src/notes.txt").write_text("the file's content\n")
     action(session, "load-plugin", "--cwd", "project", f"file:{PLUGINS}/strider.wasm")
-    grant(session, "strider.wasm")
     session.wait("src/")
     session.keys("s", "r", "Right")
+    grant(session, "strider.wasm")
     session.wait("notes.txt")
-    session.keys("Enter")
+    session.keys("notes", "Enter")
     session.wait("the file's content")
 
 
@@ -108,6 +108,10 @@ def session_manager(session: Session) -> None:
         session.wait("(?i)layout")
         session.type("single")
         session.wait(r"\A *third ")
+        session.keys("M-s")
+        session.wait("other")
+        session.keys("other", "Down", "DC")
+        assert until(lambda: not Path("run/quarterdeck/other.sock").exists(), 30), session.screen()
     finally:
         for name in ("other", "third"):
             subprocess.run([QD, "kill", name], capture_output=True, check=False)
@@ -119,21 +123,27 @@ def zjstatus(session: Session) -> None:
         return
     use_bar(session, ZJSTATUS, """
         format_left "{mode} {session} {tabs} {command_sum} {pipe_note}"
-        mode_normal "[{name}]"
+        mode_normal "<{name}>"
         tab_normal "{name} "
         tab_active "*{name} "
         command_sum_command "expr 6 + 36"
         command_sum_format "sum={stdout}"
         command_sum_interval "1"
+        hide_frame_for_single_pane "true"
         pipe_note_format "note={output}"
     """)
-    wait_bar(session, rf"\[normal\] {session.name} \*Tab #1 +sum=42")
+    wait_bar(session, rf"<Normal> {session.name} \*Tab #1 +sum=42")
     session.keys("C-t")
-    wait_bar(session, r"\[tab\]")
+    wait_bar(session, "<Tab>")
     session.keys("n")
     wait_bar(session, r"Tab #1 \*Tab #2")
     qd("--session", session.name, "pipe", "zjstatus::pipe::pipe_note::deployed")
     wait_bar(session, "note=deployed")
+    session.wait(r"\Ahost>")
+    session.keys("M-n")
+    session.wait(r"\A╭")
+    session.keys("C-t", "1")
+    wait_bar(session, r"\*Tab #1 Tab #2")
 
 
 CASES: dict[str, Callable[[Session], None]] = {

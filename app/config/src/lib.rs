@@ -149,7 +149,7 @@ pub fn parse(text: &str, file: &str) -> LoadedConfig {
     let mut seen: Vec<&str> = Vec::new();
     for node in nodes
         .iter()
-        .filter(|n| !["keybinds", "plugins", "load_plugins"].contains(&n.name.as_str()))
+        .filter(|n| n.name != "keybinds" && !plugins::NODES.contains(&n.name.as_str()))
     {
         if node.name == "themes" {
             config.themes.extend(themes::read(node, &mut report));

@@ -10,11 +10,15 @@ use crate::{
     write::{name, quote},
 };
 
+/// The top-level nodes that [`PluginConfig`] reads.
+pub(crate) const NODES: [&str; 3] = ["plugins", "load_plugins", "simplified_ui"];
+
 /// The plugin aliases and background plugins of a configuration file.
 #[derive(Debug, Clone)]
 pub struct PluginConfig {
     aliases: BTreeMap<String, PaneSpec>,
     background: Vec<PaneSpec>,
+    is_simplified_ui: bool,
     base_dir: PathBuf,
     pub(crate) is_installed: fn(&str) -> bool,
 }
@@ -24,6 +28,7 @@ impl Default for PluginConfig {
         Self {
             aliases: BTreeMap::new(),
             background: Vec::new(),
+            is_simplified_ui: false,
             base_dir: PathBuf::new(),
             is_installed: |location| location.starts_with("file:"),
         }
@@ -36,7 +41,7 @@ impl PluginConfig {
     #[must_use]
     pub fn parse(text: &str, base_dir: PathBuf, is_installed: fn(&str) -> bool) -> Self {
         let mut report = Report::new("", text);
-        let nodes = if text.contains("plugins") {
+        let nodes = if NODES.iter().any(|name| text.contains(name)) {
             tree::parse(text, &mut report)
         } else {
             Vec::new()
@@ -70,7 +75,16 @@ impl PluginConfig {
             }
         }
         config.background = block("load_plugins").map(|node| spec(node, Some(&node.name))).collect();
+        let simplified_ui = nodes.iter().rfind(|node| node.name == "simplified_ui");
+        let value = simplified_ui.and_then(|node| crate::options::switch(node.args().next()?));
+        config.is_simplified_ui = value.is_some_and(crate::Toggle::is_on);
         config
+    }
+
+    /// Returns whether plugins should avoid arrow glyphs, which need a patched font.
+    #[must_use]
+    pub const fn is_simplified_ui(&self) -> bool {
+        self.is_simplified_ui
     }
 
     /// Returns the plugins that a new session starts in the background, with their aliases resolved.

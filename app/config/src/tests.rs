@@ -218,7 +218,7 @@ hints "ful"
 escape_time 25 30
 env { GOOD "1"; "A=B" "2"; }
 frame_rate fast=#true
-simplified_ui true
+visual_bell true
 pane_frames #false
 pane_frames #false
 keybinds preset="tmuxx" leedar="x" {

@@ -71,7 +71,7 @@ impl Session {
                 self.model.placements_of(tab).iter().map(|p| p.pane).collect()
             }
             Action::Quit => {
-                let n = self.slots.len();
+                let n = self.pane_count();
                 return Some(format!(
                     "End the session {} with {n} pane{}?",
                     self.name,

@@ -725,6 +725,14 @@ impl Session {
         SYNC_LIMIT.checked_sub(open).filter(|d| !d.is_zero())
     }
 
+    /// Returns the number of panes, without plugin bars and background plugins.
+    pub(crate) fn pane_count(&self) -> usize {
+        let panes = self.slots.keys();
+        panes
+            .filter(|pane| !self.model.is_bar(**pane) && !self.model.is_hidden(**pane))
+            .count()
+    }
+
     /// Returns the entry for `qd ls`.
     pub(crate) fn info(&self) -> SessionInfo {
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -734,7 +742,7 @@ impl Session {
             created: self.created.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs()),
             clients: count(self.clients.values().filter(|c| c.is_attached()).count()),
             tabs: count(self.model.tabs().len()),
-            panes: count(self.slots.len()),
+            panes: count(self.pane_count()),
             build: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }

@@ -1,6 +1,9 @@
 //! Runs the commands that plugins send. The engine has checked their permissions.
 
-use std::path::Path;
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use qd_mux::{
     Action, Arrange, Coordinates, FocusPolicy, Invocation, OpenRequest, PaneId, PanePosition, PaneSpec, SessionOp,
@@ -10,6 +13,9 @@ use qd_plugin::{Command, InputMode, PaneContent, Placement, Response};
 
 use super::state::MODES;
 use crate::{manager::RUNNING_PREFIX, session::Session};
+
+/// One change causes several events. zjstatus toggles the frames for each, before it sees its first toggle.
+const FRAME_TOGGLE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Session {
     /// Runs a command in the view of the client that shows the plugin.
@@ -26,6 +32,16 @@ impl Session {
         match command {
             Command::Action(words) => {
                 let invocation = Invocation::parse(&words).map_err(|error| error.to_string())?;
+                if invocation.action == Action::TogglePaneFrames {
+                    if self
+                        .plugins
+                        .frames_toggled
+                        .is_some_and(|time| time.elapsed() < FRAME_TOGGLE_INTERVAL)
+                    {
+                        return Ok(Response::default());
+                    }
+                    self.plugins.frames_toggled = Some(Instant::now());
+                }
                 return self.perform_for_plugin(client, &invocation);
             }
             Command::OpenPane {

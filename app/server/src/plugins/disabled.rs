@@ -8,6 +8,7 @@ use crate::session::Session;
 
 #[derive(Default)]
 pub(crate) struct PluginState {
+    #[allow(dead_code, reason = "only plugins read it")]
     pub(crate) caller: Option<u32>,
 }
 
@@ -17,7 +18,7 @@ pub(crate) fn is_installed(_location: &str) -> bool {
 
 pub(crate) fn resolve_against(_op: &mut PluginOp, _dir: &Path) {}
 
-#[expect(clippy::unused_self, reason = "the signatures are those of a build with plugins")]
+#[allow(clippy::unused_self, reason = "the signatures are those of a build with plugins")]
 impl Session {
     pub(crate) fn plugins_due(&mut self) -> Option<Duration> {
         None

@@ -35,6 +35,8 @@ pub(crate) struct PluginState {
     /// The denied requests. The bar of a new tab does not ask again.
     denied: Vec<PermissionRequest>,
     last_key: Option<Instant>,
+    /// When a plugin last toggled the pane frames.
+    frames_toggled: Option<Instant>,
     /// The messages from the command line that plugins have not handled yet, by client.
     pipes: BTreeMap<u32, actions::PendingPipe>,
     /// The client whose request is running.

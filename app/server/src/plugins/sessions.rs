@@ -19,6 +19,9 @@ use crate::{
 
 /// How often the list is read while a plugin that shows it has the focus.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often plugins that read the list get this session's age while a client is attached, which wakes the loop anyway.
+/// zjstatus up to 0.23 has no timer, and redraws its clock only for these updates.
+const AGE_INTERVAL: Duration = Duration::from_secs(5);
 /// A session that takes longer to respond is listed without details.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -150,6 +153,10 @@ impl Session {
         );
         let is_watched = self.last_typist.is_some() && self.model.focused().is_some_and(|pane| readers.contains(&pane));
         let list = &mut self.plugins.sessions;
+        let age = self.created.elapsed().unwrap_or_default();
+        if !readers.is_empty() && self.last_typist.is_some() && age.abs_diff(list.own_age) >= AGE_INTERVAL {
+            (list.own_age, self.plugins.chrome) = (age, 0);
+        }
         if readers.is_empty() || list.is_reading || list.read_at.is_some() && !is_watched {
             return None;
         }

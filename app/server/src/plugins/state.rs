@@ -140,7 +140,9 @@ impl Session {
             base_mode: input_mode(self.initial_mode()),
             bindings: bindings(&self.keymap),
             session_name: self.name.clone(),
-            simplified_ui: self.config.ascii.is_on() || self.clients.values().any(|client| client.caps.ascii),
+            simplified_ui: self.plugin_config.is_simplified_ui()
+                || self.config.ascii.is_on()
+                || self.clients.values().any(|client| client.caps.ascii),
         };
         let tabs = self.model.tabs().iter().map(|tab| self.describe_tab(tab)).collect();
         SessionState {
