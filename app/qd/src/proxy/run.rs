@@ -282,8 +282,9 @@ async fn serve(
 async fn print_worker_log(mut log: LogReader) {
     loop {
         log.changed().await;
-        let text = Vec::from_iter(log.take().iter().map(ToString::to_string)).join("\n");
-        let _ = tokio::task::spawn_blocking(move || print_stderr(&text)).await;
+        let events = log.take();
+        let print = move || events.iter().for_each(|event| print_stderr(&event.to_string()));
+        let _ = tokio::task::spawn_blocking(print).await;
     }
 }
 

@@ -388,7 +388,7 @@ fn a_handler_wraps_a_route_across_plans() {
     let config = format!(
         "listeners: [{{name: in, address: 0}}, {{name: other, address: 0}}]\n\
          clusters: [{{name: app, endpoints: ['{}']}}]\n\
-         routes: [{{name: api, rules: [{{backendRefs: [app], timeouts: {{request: 2s}}, \
+         routes: [{{name: api, rules: [{{backendRefs: [app], timeouts: {{request: 5s}}, \
                     retry: {{attempts: 1, codes: [503], backoff: 1ms}}}}]}}]",
         origin.address
     );

@@ -96,7 +96,9 @@ impl WorkerState {
                 "stale" => "runs its old code",
                 state => state,
             };
-            let text = first_line(last_error(worker)?).to_owned();
+            let exception = worker.last_error.as_ref().filter(|_| worker.load_error.is_none());
+            let time = exception.map(|event| format::clock(event.time) + " ");
+            let text = time.unwrap_or_default() + first_line(last_error(worker)?);
             Some(vec![
                 (format!("Worker {} {label} (W): ", worker.name), Role::TextError),
                 (text, Role::Text),
