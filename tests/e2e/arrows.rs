@@ -80,6 +80,13 @@ const ENGINES: &[&str] = &[
     "qd-pod",
     "qd-pod-node",
     "qd-wasm",
+    "qd-plugin",
+    "qd-plugin-protocol",
+    "qd-worker",
+    "qd-worker-js",
+    "qd-worker-model",
+    "qd-worker-storage",
+    "qd-worker-wasi",
     "qd-vm-image",
     "qd-logs-kubernetes",
     "qd-host",
@@ -118,6 +125,7 @@ const ENGINES: &[&str] = &[
     "qd-logs-view",
     "qd-logs-vrl",
     "qd-proxy",
+    "qd-proxy-cache",
     "qd-proxy-config",
     "qd-proxy-content",
     "qd-proxy-policy",
@@ -260,6 +268,7 @@ fn the_log_engine_keeps_its_order() {
 fn what_the_proxy_decides_needs_no_socket() {
     let g = graph();
     for c in [
+        "qd-proxy-cache",
         "qd-proxy-config",
         "qd-proxy-content",
         "qd-proxy-policy",
@@ -330,10 +339,12 @@ fn a_feature_brings_only_its_own_engine() {
         ("kube", "qd-kube"),
         ("kv", "qd-kv-model"),
         ("logs", "qd-logs-model"),
-        ("pod", "wasmtime"),
+        ("plugin", "qd-plugin"),
+        ("pod", "qd-pod"),
         ("proxy", "qd-proxy"),
         ("search", "qd-search-index"),
         ("vm", "qd-vm-model"),
+        ("worker", "rquickjs"),
     ];
     for feature in engines.iter().map(|(feature, _)| *feature).chain([""]) {
         let tree = cargo(&[
@@ -344,10 +355,16 @@ fn a_feature_brings_only_its_own_engine() {
             "--features",
             feature,
         ]);
+        let is_built = |package| tree.lines().any(|line| line.split(' ').next() == Some(package));
         for (engine, package) in engines {
-            let is_built = tree.lines().any(|line| line.split(' ').next() == Some(package));
-            assert_eq!(is_built, engine == feature, "{package} with the features `{feature}`");
+            let is_needed = engine == feature || (engine, feature) == ("proxy", "worker");
+            assert_eq!(is_built(package), is_needed, "{package} with the features `{feature}`");
         }
+        assert_eq!(
+            is_built("wasmtime"),
+            ["plugin", "pod", "worker"].contains(&feature),
+            "{feature}"
+        );
     }
 }
 

@@ -5,6 +5,7 @@
     feature = "kube",
     feature = "kv",
     feature = "logs",
+    feature = "plugin",
     feature = "pod",
     feature = "probe",
     feature = "proxy",
@@ -44,6 +45,13 @@ const PIPELINE: &str = "sources: {demo: {type: demo_logs, format: json, interval
 const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: a}, \
     spec: {restartPolicy: Never, containers: [{name: a, image: a.wat}]}}";
 const PROGRAM: &str = r#"(module (memory (export "memory") 1) (func (export "_start")))"#;
+/// Renders a selected row, a ribbon and text with emphasis.
+const PLUGIN: &str = r#"(module
+    (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+    (memory (export "memory") 1)
+    (data (i32.const 0) "\10\00\00\00\48")
+    (data (i32.const 16) "\1bPztext;0/0/9/;x0$1$97,98\1b\\\n\1bPzribbon;0$99,100\1b\\\1b[34m drawn")
+    (func (export "render") (param i32 i32) (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))"#;
 
 const KERNEL_LOG: &str = include_str!("../../../engines/kernel/tests/kernel/data/debian.log");
 const STACKS: &str = "app;main;parse 6\napp;main;[libc.so.6];vfs_write_[k] 3\napp;fib_[j] 1\n";
@@ -84,6 +92,7 @@ fn fixture(kind: &str) -> Fixture {
             &["k", "k k", "k k k", "t h", "x", "c", "/ Ctrl-t needle Enter"],
         ),
         "pipeline" => (&[("config", "pipeline.yaml")], "blackhole", &["x", "l", "Tab"]),
+        "plugin" => (&[("location", "file:plugin.wat")], "drawn", &[]),
         "pod" => (&[("file", "pod.yaml")], "Completed", &["Enter", "D"]),
         "probe" => (
             &[("probe", "profile"), ("file", "a.folded")],
@@ -184,6 +193,7 @@ fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String
     std::fs::write(dir.path().join("pipeline.yaml"), PIPELINE).unwrap();
     std::fs::write(dir.path().join("pod.yaml"), POD).unwrap();
     std::fs::write(dir.path().join("a.wat"), PROGRAM).unwrap();
+    std::fs::write(dir.path().join("plugin.wat"), PLUGIN).unwrap();
     mock::MockDaemon::start(dir.path(), &["web"]);
     let context = PaneContext {
         state: Some(dir.path().to_owned()),

@@ -189,8 +189,13 @@ impl Run {
                     if sent.get(&kind) != Some(&event)
                         && let Some(wants_render) = self.update(&mut guest, kind, &event).await?
                     {
-                        is_dirty |= wants_render;
                         sent.insert(kind, event);
+                        // As in zellij, each of these gets a render: zjstatus redraws only what the last one changed.
+                        let size = mailbox.state.lock().size;
+                        if wants_render && size.area() > 0 {
+                            self.render(&mut guest, size).await?;
+                            rendered = Some(size);
+                        }
                     }
                 }
                 seen = now;

@@ -184,6 +184,8 @@ pub(crate) async fn serve(
             (after, Some(fault))
         }
     };
+    // A held request that was not forwarded leaves its body here.
+    scratch.prefilled = false;
     let end = Instant::now();
     account::over(cx, &state, &mut sum, fault.as_ref(), begun, end);
     if let Some(mut capture) = sum.capture.take() {
@@ -378,7 +380,7 @@ async fn route(
     };
     let local = match &route_state.route.action {
         _ if route_state.cors.is_some() && crate::cors::is_preflight(head) => Some(answer::text(204, "")),
-        Action::Forward(_) | Action::Cors(..) => None,
+        Action::Forward(_) | Action::Cors(..) | Action::Cache(..) | Action::Compress(..) => None,
         Action::Redirect { .. } => {
             let (status, location) = answer::location(&route_state.route.action, prefix, head, cx.tls);
             Some((answer::redirect(status, &location), bytes::Bytes::new()))

@@ -338,10 +338,10 @@ impl<'c> PlanBuilder<'c> {
             route.action = Action::Cors(cors, Box::new(route.action));
         }
         if let Some(compression) = compression {
-            route.action = Action::Cors(config::Cors::carrier(None, Some(compression)), Box::new(route.action));
+            route.action = Action::Compress(compression, Box::new(route.action));
         }
         if let Some(cache) = cache {
-            route.action = Action::Cors(config::Cors::carrier(Some(cache), None), Box::new(route.action));
+            route.action = Action::Cache(cache, Box::new(route.action));
         }
         Some(route)
     }

@@ -123,11 +123,9 @@ impl RouteState {
         let (mut route, mut cors, mut cache, mut compression) = (route.clone(), None, None, None);
         loop {
             match route.action {
-                Action::Cors(of, inner) if of.cache.is_some() => (cache, route.action) = (of.cache.clone(), *inner),
-                Action::Cors(of, inner) if of.compression.is_some() => {
-                    (compression, route.action) = (of.compression.clone(), *inner);
-                }
                 Action::Cors(policy, inner) => (cors, route.action) = (Some(policy), *inner),
+                Action::Cache(config, inner) => (cache, route.action) = (Some(config), *inner),
+                Action::Compress(config, inner) => (compression, route.action) = (Some(config), *inner),
                 _ => break,
             }
         }

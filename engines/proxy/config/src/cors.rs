@@ -1,11 +1,7 @@
 //! The Gateway API's CORS filter.
 
-use std::sync::Arc;
-
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
-
-use crate::{CacheConfig, CompressionConfig};
 
 /// A policy for cross-origin requests. In each list, `*` stands for everything.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -28,12 +24,6 @@ pub struct Cors {
     pub expose_headers: Vec<String>,
     /// Seconds for which a browser may cache a preflight response. The default is 5.
     pub max_age: u32,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub cache: Option<Arc<CacheConfig>>,
-    #[doc(hidden)]
-    #[serde(skip)]
-    pub compression: Option<Arc<CompressionConfig>>,
 }
 
 impl Default for Cors {
@@ -45,23 +35,11 @@ impl Default for Cors {
             allow_headers: Vec::new(),
             expose_headers: Vec::new(),
             max_age: 5,
-            cache: None,
-            compression: None,
         }
     }
 }
 
 impl Cors {
-    /// Returns a value that is no CORS policy, and only carries one other filter in a plan's `Action::Cors`.
-    #[doc(hidden)]
-    pub fn carrier(cache: Option<Arc<CacheConfig>>, compression: Option<Arc<CompressionConfig>>) -> Arc<Cors> {
-        Arc::new(Cors {
-            cache,
-            compression,
-            ..Cors::default()
-        })
-    }
-
     /// Returns whether the value of an `Origin` header is allowed.
     pub fn allows(&self, origin: &str) -> bool {
         let origin = origin.to_ascii_lowercase();

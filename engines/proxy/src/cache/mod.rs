@@ -135,14 +135,11 @@ pub(crate) fn configure(mut plan: Plan, name: &str, config: Option<&CacheConfig>
             continue;
         };
         is_found = true;
-        if let Action::Cors(carrier, inner) = &route.action
-            && carrier.cache.is_some()
-        {
+        if let Action::Cache(_, inner) = &route.action {
             route.action = Action::clone(inner);
         }
         if let Some(config) = config {
-            let carrier = qd_proxy_config::Cors::carrier(Some(Arc::new(config.clone())), None);
-            route.action = Action::Cors(carrier, Box::new(route.action.clone()));
+            route.action = Action::Cache(Arc::new(config.clone()), Box::new(route.action.clone()));
         }
     }
     is_found.then_some(plan)

@@ -94,6 +94,10 @@ pub enum Action {
     },
     /// The proxy responds to preflight requests. The inner action handles all others, and its responses get CORS headers.
     Cors(Arc<qd_proxy_config::Cors>, Box<Action>),
+    /// The responses of the inner action are cached.
+    Cache(Arc<qd_proxy_config::CacheConfig>, Box<Action>),
+    /// The responses of the inner action are compressed.
+    Compress(Arc<qd_proxy_config::CompressionConfig>, Box<Action>),
 }
 
 /// Retry settings.

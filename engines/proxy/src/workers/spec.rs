@@ -64,7 +64,7 @@ impl OriginRoute {
 pub(super) fn backends(action: &mut Action) -> Option<&mut Vec<Backend>> {
     match action {
         Action::Forward(backends) => Some(backends),
-        Action::Cors(_, inner) => backends(inner),
+        Action::Cors(_, inner) | Action::Cache(_, inner) | Action::Compress(_, inner) => backends(inner),
         Action::Redirect { .. } | Action::Respond { .. } => None,
     }
 }

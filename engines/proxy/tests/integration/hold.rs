@@ -480,3 +480,23 @@ fn a_bomb_is_opened_with_a_bound_and_only_by_who_looks() {
     assert_eq!(view.lines.iter().map(String::len).sum::<usize>(), 100_000);
     assert!(!view.notes.is_empty());
 }
+
+#[test]
+fn the_body_of_a_held_request_that_is_not_forwarded_does_not_reach_the_next_one() {
+    let origin = Origin::new();
+    let front = front_with(&origin, |plan| {
+        let text = "listeners: [{name: listen, address: '127.0.0.1:0', backend: a}]\n\
+            routes: [{name: r, rules: [{matches: [{path: {value: /fixed}}], \
+            filters: [{type: DirectResponse, directResponse: {statusCode: 200}}]}]}]\n";
+        let text = format!("{text}clusters: [{{name: a, endpoints: ['{}']}}]", origin.address);
+        let loaded = qd_proxy::config::parse("p.yaml", &text, qd_tree::Format::Yaml).unwrap();
+        *plan = qd_proxy::plan_of(&loaded.config).unwrap();
+    });
+    front.proxy.hold(rule(HoldAt::Request, "path:/fixed")).unwrap();
+    let mut client = front.connect();
+    client.send("POST /fixed HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nold");
+    front.proxy.release(held(&front.proxy), Release::Resume).unwrap();
+    assert_eq!(status(&client.head()), 200);
+    client.send("POST /next HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nnew");
+    assert_eq!(origin.accept().message().1, "new");
+}
