@@ -155,7 +155,7 @@ pub(crate) fn bind_with_quic(
     let mut retries = if is_any_port { 3 } else { 0 };
     loop {
         let socket = bind(shared.session.scope.as_deref(), &listener.name, &listener.bind)?;
-        let quic = http3::is_enabled(listener).then(|| QuicListener::bind(shared, listener, socket.local()));
+        let quic = http3::is_enabled(listener).then(|| QuicListener::bind(shared, listener, socket.local(), None));
         match quic.transpose() {
             Err(_) if retries > 0 => retries -= 1,
             quic => return Ok((socket, quic?)),

@@ -242,6 +242,7 @@ impl Proxy {
 
     pub(crate) fn apply_prepared(&self, plan: &Plan, prepared: &Prepared) -> Result<Changes, PlanError> {
         let shared = &self.0.shared;
+        let cached_routes = shared.cached_routes();
         let mut slots = shared.slots.lock();
         let old = shared.clusters.load_full();
         let mut clusters = HashMap::new();
@@ -290,7 +291,9 @@ impl Proxy {
             bound.push(match kept {
                 Some(slot) => {
                     if http3::is_enabled(listener) && slot.quic.load().is_none() {
-                        quics.push((&listener.name, QuicListener::bind(shared, listener, slot.local)?));
+                        let draining = slot.draining_quic.lock().upgrade();
+                        let quic = QuicListener::bind(shared, listener, slot.local, draining)?;
+                        quics.push((&listener.name, quic));
                     }
                     None
                 }
@@ -350,6 +353,7 @@ impl Proxy {
                         local: sockets.iter().flatten().find_map(BoundSocket::local),
                         state: ArcSwap::from_pointee(state),
                         quic: None.into(),
+                        draining_quic: Mutex::default(),
                         closed: false.into(),
                         handover: sockets.iter().flatten().find_map(|s| s.registration().connections()),
                         handing_over: false.into(),
@@ -413,6 +417,8 @@ impl Proxy {
         // After `ready`: probes may already be waiting on an inherited socket.
         self.set_admin(plan, admin);
         shared.changed.notify_one();
+        drop(slots);
+        shared.release_caches(&cached_routes);
         Ok(changes)
     }
 

@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -24,7 +24,7 @@ use crate::{
     cluster::Cluster,
     conns::Conns,
     hold::Holds,
-    http3::QuicListener,
+    http3::{QuicListener, QuicSocket},
     intercept::Authority,
     meter::Meter,
     plan::{self, Address, UpstreamProtocol},
@@ -60,6 +60,8 @@ pub(crate) struct Slot {
     pub(crate) state: ArcSwap<ListenerState>,
     /// Present while the listener serves HTTP/3.
     pub(crate) quic: ArcSwapOption<QuicListener>,
+    /// The UDP socket after HTTP/3 was turned off. It stays bound until its connections have ended.
+    pub(crate) draining_quic: Mutex<Weak<QuicSocket>>,
     pub(crate) closed: AtomicBool,
     pub(crate) close: Notify,
     /// Passes connections between servers. Absent outside a session.
@@ -85,6 +87,7 @@ impl Slot {
     /// Stops accepting HTTP/3. Its connections drain.
     pub(crate) fn close_quic(&self) {
         if let Some(quic) = self.quic.swap(None) {
+            *self.draining_quic.lock() = Arc::downgrade(&quic.socket);
             quic.closed.cancel();
         }
     }

@@ -90,7 +90,9 @@ impl Entry {
         // `Date` is rounded down to a second. A lifetime of our own choice does not depend on the origin's clock.
         let apparent_age = explicit_lifetime.map(|_| wall.saturating_sub(created + Duration::from_secs(1)));
         let unmodified = created.saturating_sub(date(fields, b"last-modified").unwrap_or(created));
-        let names = list(fields, b"vary").chain(IMPLICIT_VARY);
+        // Some origins compress without sending `Vary`.
+        let coding = fields.get(b"content-encoding").map(|_| &b"accept-encoding"[..]);
+        let names = list(fields, b"vary").chain(IMPLICIT_VARY).chain(coding);
         let vary: Vec<Box<[u8]>> = names.map(|name| name.to_ascii_lowercase().into()).collect();
         let mut variant = Fields::new();
         for (name, value) in request.iter() {
@@ -153,10 +155,12 @@ impl Entry {
         })
     }
 
-    /// Returns whether the origin has marked the response as reusable.
+    /// Returns whether the origin has marked the response as reusable without validation.
+    ///
+    /// `public` does not suffice with a lifetime of zero: Express sends that for every file, even after a login.
     fn is_shared(&self) -> bool {
-        let is_fresh = self.explicit_lifetime.is_some_and(|lifetime| !lifetime.is_zero());
-        self.directives.public || is_fresh && !self.directives.no_cache
+        let is_fresh = self.explicit_lifetime.map(|lifetime| !lifetime.is_zero());
+        is_fresh.unwrap_or(self.directives.public) && !self.directives.no_cache
     }
 
     /// Returns the bytes held, apart from the body. The constant stands for the slots in the index.

@@ -84,6 +84,11 @@ impl Cache {
         Cache { config, store }
     }
 
+    /// Returns whether one cache has taken over the entries of the other.
+    pub fn shares_entries(&self, other: &Cache) -> bool {
+        Arc::ptr_eq(&self.store, &other.store)
+    }
+
     /// Returns the settings.
     pub fn config(&self) -> &CacheConfig {
         &self.config
@@ -115,10 +120,11 @@ impl Cache {
         entry.filter(|entry| entry.is_usable(&request.directives, &self.config, now))
     }
 
-    /// Returns an entry that may replace an error.
+    /// Returns an entry that may replace an error. Later requests then use it without waiting for another fetch.
     pub fn fallback(&self, request: &CacheRequest, fields: &Fields, now: Mono) -> Option<Arc<Entry>> {
         let entry = self.find(request, fields);
-        entry.filter(|entry| entry.is_usable_on_error(&request.directives, &self.config, now))
+        let entry = entry.filter(|entry| entry.is_usable_on_error(&request.directives, &self.config, now));
+        entry.inspect(|entry| entry.has_failed.store(true, Relaxed))
     }
 
     /// Returns a hash that is equal for requests that one response is expected to serve.

@@ -146,11 +146,22 @@ pub(crate) fn configure(mut plan: Plan, name: &str, config: Option<&CacheConfig>
 }
 
 impl Shared {
-    fn cached_routes(&self) -> Vec<Arc<RouteState>> {
+    pub(crate) fn cached_routes(&self) -> Vec<Arc<RouteState>> {
         let mut states: Vec<_> = self.slots.lock().values().map(|slot| slot.state.load_full()).collect();
         states.sort_by(|a, b| a.plan.name.cmp(&b.plan.name));
         let routes = states.iter().flat_map(|state| &state.routes);
         routes.filter(|route| route.cache.is_some()).cloned().collect()
+    }
+
+    /// Empties the caches of `before` that are no longer active. Open connections would keep their memory.
+    pub(crate) fn release_caches(&self, before: &[Arc<RouteState>]) {
+        let active = self.cached_routes();
+        for old in before.iter().filter_map(|route| route.cache.as_ref()) {
+            let mut caches = active.iter().filter_map(|route| route.cache.as_ref());
+            if !caches.any(|new| new.cache.shares_entries(&old.cache)) {
+                old.cache.purge(None);
+            }
+        }
     }
 
     pub(crate) fn caches(&self) -> Vec<CacheView> {

@@ -138,7 +138,8 @@ impl CacheRunner<'_> {
 
     fn request(&self, head: &RequestHead) -> Option<CacheRequest> {
         let is_plain = self.framing == Framing::None && self.options.upgrade.is_none() && self.options.web.is_none();
-        is_plain.then(|| CacheRequest::parse(head, self.route.cache.config()))?
+        // A replay tests the origin, and its response may depend on the operator's edits.
+        (is_plain && self.cx.again.is_none()).then(|| CacheRequest::parse(head, self.route.cache.config()))?
     }
 
     fn hit(&self, scratch: &mut RequestScratch, sum: &mut RequestSummary) -> Option<Bytes> {
@@ -237,7 +238,7 @@ impl CacheRunner<'_> {
                             account::hidden(self.cx, sum, None, self.begun);
                             break (entry, CacheResult::Stale, format!("fwd=stale; fwd-status={status}"));
                         }
-                        (Some(Forwarded::Fetch(fetch)), Err(fault)) if matches!(fault.status(), 502..=504) => {
+                        (Some(Forwarded::Fetch(fetch)), Err(fault)) if matches!(fault.status(), 500 | 502..=504) => {
                             fetch.fail();
                             let entry = cache.fallback(&request, &scratch.head.fields, clock.mono());
                             let entry = entry.ok_or_else(|| fault.clone())?;

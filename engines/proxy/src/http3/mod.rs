@@ -63,13 +63,19 @@ pub(crate) fn is_enabled(listener: &plan::Listener) -> bool {
 /// The UDP side of a listener.
 #[derive(Debug)]
 pub(crate) struct QuicListener {
-    socket: UdpSocket,
-    /// Created by the first worker that runs.
-    endpoint: Mutex<Option<(Endpoint, ServerConfig)>>,
+    pub(crate) socket: Arc<QuicSocket>,
     /// The `Alt-Svc` value for responses over TCP.
     pub(crate) alt_svc: Arc<str>,
     pub(crate) closed: CancellationToken,
     _registration: Registration,
+}
+
+/// A UDP socket and the endpoint that reads it.
+#[derive(Debug)]
+pub(crate) struct QuicSocket {
+    udp: UdpSocket,
+    /// Created by the first worker that runs.
+    endpoint: Mutex<Option<(Endpoint, ServerConfig)>>,
 }
 
 fn udp(address: SocketAddr) -> io::Result<UdpSocket> {
@@ -84,11 +90,12 @@ fn udp(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 impl QuicListener {
-    /// Binds the UDP counterpart of the listener's TCP address, or takes over the previous server's socket.
+    /// Binds the UDP counterpart of the listener's TCP address, or takes over `draining` or the previous server's socket.
     pub(crate) fn bind(
         shared: &Shared,
         listener: &plan::Listener,
         address: Option<SocketAddr>,
+        draining: Option<Arc<QuicSocket>>,
     ) -> Result<Arc<QuicListener>, BindError> {
         let open = || {
             let address = address.ok_or_else(|| io::Error::other("needs an IP address"))?;
@@ -96,10 +103,15 @@ impl QuicListener {
                 return Err(io::Error::other("cannot be limited to this user"));
             }
             let name = format!("{} udp {address}", listener.name);
-            let (socket, registration) = handover::listen(shared.session.scope.as_deref(), &name, || udp(address))?;
+            let bind = || {
+                draining
+                    .as_ref()
+                    .map_or_else(|| udp(address), |old| old.udp.try_clone())
+            };
+            let (udp, registration) = handover::listen(shared.session.scope.as_deref(), &name, bind)?;
+            let endpoint = Mutex::default();
             Ok(Arc::new(QuicListener {
-                socket,
-                endpoint: Mutex::default(),
+                socket: draining.unwrap_or_else(|| Arc::new(QuicSocket { udp, endpoint })),
                 alt_svc: format!("h3=\":{}\"; ma={ALT_SVC_SECONDS}", address.port()).into(),
                 closed: CancellationToken::new(),
                 _registration: registration,
@@ -111,14 +123,16 @@ impl QuicListener {
             source: io::Error::new(error.kind(), format!("HTTP/3 (UDP): {error}")),
         })
     }
+}
 
+impl QuicSocket {
     fn endpoint(&self, state: &ListenerState) -> io::Result<(Endpoint, ServerConfig)> {
         let mut known = self.endpoint.lock();
         if let Some(known) = &*known {
             return Ok(known.clone());
         }
         let config = ServerConfig::with_crypto(crypto(state)?);
-        let (socket, runtime) = (self.socket.try_clone()?, Arc::new(TokioRuntime));
+        let (socket, runtime) = (self.udp.try_clone()?, Arc::new(TokioRuntime));
         let endpoint = Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, runtime)?;
         Ok(known.insert((endpoint, config)).clone())
     }
@@ -135,7 +149,8 @@ fn crypto(state: &ListenerState) -> io::Result<Arc<QuicServerConfig>> {
 
 /// Accepts connections on one worker until the listener closes.
 pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, listener: Arc<QuicListener>) {
-    let (endpoint, config) = match listener.endpoint(&slot.state.load()) {
+    let socket = Arc::clone(&listener.socket);
+    let (endpoint, config) = match socket.endpoint(&slot.state.load()) {
         Ok(opened) => opened,
         Err(error) => return tracing::error!("listener `{}`: cannot start HTTP/3: {error}", slot.name),
     };
@@ -155,6 +170,9 @@ pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, 
             });
         }
     }
+    drop((listener, slot));
+    // Keeps `socket` available to a reload that turns HTTP/3 on again.
+    endpoint.wait_idle().await;
 }
 
 async fn handshake(

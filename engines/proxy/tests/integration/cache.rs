@@ -224,6 +224,33 @@ fn hosts_queries_and_variants_are_separate() {
 }
 
 #[test]
+fn an_encoded_body_varies_without_vary() {
+    let site = Site::cached("defaultTtl: 1m");
+    let gzip = "Accept-Encoding: gzip\r\n";
+    site.miss("GET /", gzip, &response(200, "Content-Encoding: gzip\r\n", "packed"));
+    assert_eq!(site.hit("/", gzip).1, "packed");
+    site.assert_absent("/");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replay_bypasses_the_cache() {
+    let site = Site::cached("");
+    let mut tap = site.front.proxy.tap(TapRequest::default());
+    site.store("/", FRESH, "one");
+    let request = qd_proxy::ReplayRequest {
+        flow: tap.next().await.unwrap(),
+        edit: None,
+        to: qd_proxy::ReplayTo::Routes,
+        body: 0,
+    };
+    let proxy = site.front.proxy.clone();
+    let replay = tokio::spawn(async move { proxy.replay(request).await });
+    site.upstream().0.send(response(200, FRESH, "two"));
+    assert_eq!(replay.await.unwrap().unwrap().to_record().cache(), Some("bypass"));
+    assert_eq!(site.hit("/", "").1, "one");
+}
+
+#[test]
 fn private_responses_are_not_stored() {
     let site = Site::cached("defaultTtl: 1m");
     for (request, answer, detail) in [
@@ -235,6 +262,11 @@ fn private_responses_are_not_stored() {
         ("", "Content-Type: text/event-stream\r\n", "event-stream"),
         ("Authorization: Bearer a\r\n", FRESH, "authorization"),
         ("Cookie: user=a\r\n", "", "credentials"),
+        (
+            "Cookie: user=a\r\n",
+            "Cache-Control: public, max-age=0\r\nETag: \"a\"\r\n",
+            "credentials",
+        ),
     ] {
         let (head, _) = site.miss("GET /", request, &response(200, answer, "mine"));
         assert_eq!(cache_status(&head), format!("fwd=miss; detail={detail}"));
@@ -348,10 +380,8 @@ fn unsafe_methods_invalidate() {
 
 #[test]
 fn stale_entries_replace_errors() {
-    let site = Site::new(&format!(
-        "timeouts: {{request: 2s}}, {}",
-        cache_rule("defaultTtl: 1s, staleIfError: 1m")
-    ));
+    let rule = cache_rule("defaultTtl: 1s, staleIfError: 1m");
+    let site = Site::new(&rule);
     site.store("/", "", "good");
     site.store("/strict", "Cache-Control: max-age=1, must-revalidate\r\n", "good");
     site.advance(2);
@@ -363,7 +393,9 @@ fn stale_entries_replace_errors() {
     assert_eq!(site.miss("GET /strict", "", &response(503, "", "down")).1, "down");
     assert_eq!(site.miss("GET /", "", &response(429, "", "later")).1, "later");
     assert_eq!(site.miss("GET /", "", "").1, "good");
-    let (mut client, _silent) = (site.send("GET /", ""), site.upstream());
+    let with_timeout = rule_plan(&site.origin, &format!("timeouts: {{request: 100ms}}, {rule}"));
+    site.front.proxy.apply(&with_timeout).unwrap();
+    let mut client = site.send("GET /", "");
     assert_eq!(cache_status(&client.message().0), "fwd=stale; detail=timeout; ttl=-1");
 
     let Site { origin, front, clock } = site;
@@ -384,6 +416,31 @@ fn stale_entries_replace_errors() {
     );
     clock.advance(Duration::from_secs(60));
     assert!(status(&get().0) >= 502);
+}
+
+#[test]
+fn after_one_lock_timeout_no_request_waits_for_a_silent_origin() {
+    let site = Site::cached("defaultTtl: 1s, staleIfError: 1m, lockTimeout: 100ms");
+    site.store("/", "", "good");
+    site.advance(2);
+    let _silent = (site.send("GET /", ""), site.upstream());
+    assert_eq!(cache_status(&site.hit("/", "").0), "fwd=stale; collapsed; ttl=-1");
+    assert_eq!(cache_status(&site.hit("/", "").0), "hit; ttl=-1");
+}
+
+#[cfg(feature = "worker")]
+#[test]
+fn a_stale_entry_replaces_a_workers_exception() {
+    let site = Site::cached("defaultTtl: 1s, staleIfError: 1m");
+    let code = "export default { fetch: (request) => new Response(request.headers.get('x-text').trim()) };";
+    site.front.proxy.workers().set_handler("in", "site", code).unwrap();
+    assert_eq!(site.hit("/", "X-Text: good\r\n").1, "good");
+    site.advance(2);
+    let (head, body) = site.hit("/", "");
+    assert_eq!(
+        (cache_status(&head), &*body),
+        ("fwd=stale; detail=worker-exception; ttl=-1", "good")
+    );
 }
 
 #[test]

@@ -254,6 +254,24 @@ async fn tcp_announces_http3_until_a_reload_disables_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn http3_is_enabled_again_while_its_connections_drain() {
+    let setup = setup(|_, _| {});
+    let old = setup.connect().await;
+    let slow = send(&old, &[&head("GET", &[])]).await;
+    let (mut upstream, _) = setup.upstream();
+    let mut disabled = setup.plan.clone();
+    disabled.listeners[0].tls.as_mut().unwrap().alpn.pop();
+    setup.front.proxy.apply(&disabled).unwrap();
+    setup.front.proxy.apply(&setup.plan).unwrap();
+    let new = setup.connect().await;
+    let stream = send(&new, &[&head("GET", &[])]).await;
+    setup.upstream().0.send(OK);
+    assert!(response(stream).await.unwrap().ends_with(b"ok"));
+    upstream.send(OK);
+    assert!(response(slow).await.unwrap().ends_with(b"ok"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_certificate_is_required_and_names_the_connection() {
     let setup = setup(|tls, dir| tls.client_ca = Some(dir.join("ca.crt")));
     // A TLS 1.3 client finishes its handshake before the server has judged it.
