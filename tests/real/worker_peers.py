@@ -7,6 +7,7 @@ import base64
 import hashlib
 import hmac
 import json
+import os
 import random
 from collections.abc import Iterator
 
@@ -163,7 +164,11 @@ def main() -> None:
         compare(ours, peer, ("a request ID", 200, Request("/id")), "x-request-id")
 
     project = workerlib.project("web")
-    with workerlib.qd(project) as ours, workerlib.workerd(workerlib.bundle(project / "index.js")) as peer:
+    # Workers always run in UTC. wrangler achieves that by setting TZ for workerd.
+    os.environ["TZ"] = "EST5"
+    ours = workerlib.qd(project)
+    os.environ["TZ"] = "UTC"
+    with ours, workerlib.workerd(workerlib.bundle(project / "index.js")) as peer:
         for name in peer.send(Request("/")).json():
             compare(ours, peer, (name, 200, Request(f"/{name}")))
         fixed = Request("/bodyFixedLength")

@@ -6,7 +6,9 @@
 //! A request that exceeds a limit gets [`qd_worker_model::HandlerError::CpuLimit`] or `MemoryLimit`, and the isolate
 //! is replaced from the sources that were read at first. Requests that the old isolate had already started fail with
 //! `Unavailable`; those that were still queued run in the new one. QuickJS checks the CPU limit once in 10,000 calls or
-//! branches, so a loop of slow built-in functions that allocate nothing, such as `sort`, is stopped late.
+//! branches, so a loop of slow built-in functions that allocate nothing, such as `indexOf`, is stopped late.
+//!
+//! Local time is UTC. `toLocaleString` and `localeCompare` implement en-US with a few options, and throw for the rest.
 //!
 //! Timers and outbound requests end with their request, or at most 30 s after its response with `waitUntil`.
 

@@ -1,8 +1,9 @@
 // Cases for the web APIs. `/` lists their names, and `/NAME` returns one's response, or its result as JSON.
 import * as data from "./data.js";
+import * as language from "./language.js";
 import * as streams from "./streams.js";
 
-const cases = { ...data, ...streams };
+const cases = { ...data, ...language, ...streams };
 
 export default {
   async fetch(request) {

@@ -20,7 +20,8 @@ function nameOf(input) {
 function valueOf(input) {
   let value = `${input}`;
   if (isPlainValue(value)) return value;
-  value = value.replace(/^[\t\n\r ]+|[\t\n\r ]+$/g, "");
+  // The lookbehind keeps this linear for a long run of inner spaces.
+  value = value.replace(/^[\t\n\r ]+|(?<![\t\n\r ])[\t\n\r ]+$/g, "");
   if (/[\0\r\n]/.test(value)) throw new TypeError("Invalid header value.");
   return value;
 }

@@ -94,13 +94,17 @@ async function readBytes(state) {
   return source instanceof Uint8Array ? source.slice() : require("sources").readAll(source);
 }
 
-let stateOf;
+let stateOf, hasState;
 
 class Body {
   #state;
 
   constructor(state) { this.#state = state; }
-  static { stateOf = (object) => object.#state; }
+  static {
+    stateOf = (object) => object.#state;
+    // A Proxy passes `instanceof`, but must be read like plain options.
+    hasState = (object) => #state in object;
+  }
 
   get headers() {
     const state = this.#state;
@@ -137,7 +141,7 @@ function requestState(input, init) {
     throw new TypeError(`Invalid URL: ${input}`);
   }
   let body;
-  if (init instanceof Request) {
+  if (init instanceof Request && hasState(init)) {
     const other = stateOf(init);
     Object.assign(state, pick(other, "method redirect signal cf id"), { fields: copyFields(other) });
     body = init.body;
@@ -188,7 +192,7 @@ class Request extends Body {
 
 function responseState(body, init) {
   const state = { status: 200, fields: "", source: null };
-  if (init instanceof Response) {
+  if (init instanceof Response && hasState(init)) {
     const other = stateOf(init);
     ({ status: state.status, statusText: state.statusText, isEncoded: state.isEncoded } = other);
     state.fields = copyFields(other);

@@ -103,14 +103,20 @@ function dispatchEvent(request, _, context) {
   return require("client").fetch(request);
 }
 
+// A service worker's bindings are globals.
+function exposeBindings(bindings) {
+  Object.assign(globalThis, env = bindings);
+}
+
 function setHandler(module, bindings) {
+  const isExposed = env !== undefined;
   [handler, env] = [module.default, bindings];
   if (typeof handler?.fetch === "function") return;
   if (listeners.length === 0) {
     throw new Error("the Worker has no fetch handler: expected `export default { fetch(request, env, ctx) { ... } }`");
   }
   handler = { fetch: dispatchEvent };
-  Object.assign(globalThis, env);
+  if (!isExposed) exposeBindings(bindings);
 }
 
-return { addEventListener, disconnect, dispatch, setHandler, signalOf, waitUntil };
+return { addEventListener, disconnect, dispatch, exposeBindings, setHandler, signalOf, waitUntil };

@@ -39,7 +39,7 @@ function show(value, parents = []) {
   } else {
     let keys = object instanceof ArrayBuffer ? ["byteLength"] : Object.keys(object);
     if (object instanceof Error) keys = keys.filter((key) => key !== "name" && key !== "message" && key !== "stack");
-    if (object instanceof Error && "cause" in object && !keys.includes("cause")) keys.push("cause");
+    if (object instanceof Error) keys = [...new Set([...keys, "cause", "errors"])].filter((key) => key in object);
     size = keys.length;
     items = keys.slice(0, MAX_ITEMS).map((key) => {
       const text = Object.getOwnPropertyDescriptor(object, key)?.get ? "[Getter]" : child(object[key]);

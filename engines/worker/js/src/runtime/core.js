@@ -41,13 +41,31 @@ function defineGlobals(extension, names) {
 }
 
 // Workers expect `stack` to start with the message, as in V8.
+const withMessage = (error, frames) =>
+  frames?.startsWith?.("    at ") ? `${Error.prototype.toString.call(error)}\n${frames.trimEnd()}` : frames;
 const stack = Object.getOwnPropertyDescriptor(Error.prototype, "stack");
-defineProperty(Error.prototype, "stack", {
-  get() {
-    const frames = stack.get.call(this);
-    return frames?.startsWith?.("    at ") ? `${Error.prototype.toString.call(this)}\n${frames.trimEnd()}` : frames;
-  },
-});
+defineProperty(Error.prototype, "stack", { get() { return withMessage(this, stack.get.call(this)); } });
+const capture = Error.captureStackTrace;
+Error.captureStackTrace = function captureStackTrace(error, above = captureStackTrace) {
+  capture(error, above);
+  const frames = error.stack;
+  defineProperty(error, "stack", {
+    get: () => withMessage(error, frames),
+    set(value) { defineProperty(this, "stack", { value, writable: true, configurable: true }); },
+  });
+};
+
+let locale;
+for (const { prototype } of [Number, BigInt]) {
+  const toLocaleString = function (locales, options) {
+    return (locale ??= require("locale")).formatNumber(prototype.valueOf.call(this), locales, options);
+  };
+  defineProperty(prototype, "toLocaleString", { value: toLocaleString, writable: true, configurable: true });
+}
+String.prototype.localeCompare = function (other, locales, options) {
+  return (locale ??= require("locale")).compare(this, other, locales, options);
+};
+
 globalThis.self = globalThis;
 // QuickJS counts from the start of the machine instead of the Unix epoch.
 globalThis.performance = { now: performance.now, timeOrigin: Date.now() - performance.now() };
@@ -55,6 +73,6 @@ globalThis.performance = { now: performance.now, timeOrigin: Date.now() - perfor
 const navigator = { userAgent: "Cloudflare-Workers" };
 
 return {
-  concat, decode, defineGlobals, encode, inspect: Symbol("inspect"), markHandled, navigator, report,
+  HostDate: Date, concat, decode, defineGlobals, encode, inspect: Symbol("inspect"), markHandled, navigator, report,
   reportError: report, tag, toBytes,
 };

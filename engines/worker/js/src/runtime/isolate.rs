@@ -146,7 +146,13 @@ fn evaluate<'js>(
         let server = require(&ctx, "server")?;
         let env = crate::bindings::create_env(&ctx, &config.bindings)?;
         limits::start_turn(config.limits.cpu);
-        let (module, promise) = Sources::declare_main(sources, &ctx)?.eval()?;
+        let main = Sources::declare_main(sources, &ctx)?;
+        if sources.borrow().is_service_worker() {
+            server
+                .get::<_, Function<'js>>("exposeBindings")?
+                .call::<_, ()>((env.clone(),))?;
+        }
+        let (module, promise) = main.eval()?;
         event_loop::run_jobs(&ctx);
         let unsettled = || Exception::throw_message(&ctx, "top-level await can never finish");
         promise.result::<()>().ok_or_else(unsettled)??;

@@ -55,6 +55,13 @@ impl Sources {
         Module::declare(ctx.clone(), name, source)
     }
 
+    /// Returns whether the main module appears to use the service worker syntax. Its exports are known only later.
+    pub(super) fn is_service_worker(&self) -> bool {
+        self.modules.get(&self.main).is_some_and(|source| {
+            source.contains("addEventListener") && !source.contains("export default") && !source.contains("as default")
+        })
+    }
+
     /// Returns the files that were read. Later imports cannot leave the main module's directory.
     pub(super) fn finish_loading(&mut self) -> Vec<PathBuf> {
         self.is_running = true;

@@ -13,18 +13,18 @@ class CodecStream {
 
   constructor(format, compress) {
     // The codec is dropped at the end, because its native memory does not trigger garbage collection.
-    let step = native.createCodec(`${format}`, compress), resume;
+    let codec = native.createCodec(`${format}`, compress), resume;
     async function convert(input, isLast) {
-      for (let output; source.isOpen && (output = step(input, isLast)); input = undefined) {
+      for (let output; source.isOpen && (output = native.step(codec, input, isLast)); input = undefined) {
         source.enqueue(output);
         // As in workerd, a Worker may write everything before it starts to read.
         const hasConsumer = source.lock || sink.lock?.isPipe;
         if (source.desiredSize <= 0 && hasConsumer) await new Promise((resolve) => (resume = resolve));
       }
     }
-    const fail = (error) => { step = undefined; source.error(error); };
+    const fail = (error) => { codec = undefined; source.error(error); };
     const forwardError = (error) => { fail(error); throw error; };
-    const finish = () => { step = undefined; if (source.isOpen) source.close(); };
+    const finish = () => { codec = undefined; if (source.isOpen) source.close(); };
     async function write(bytes) {
       if (!bytes) throw new TypeError("This stream accepts only strings, ArrayBuffers and their views.");
       for (let at = 0; at < bytes.length; at += INPUT_SIZE) await convert(bytes.subarray(at, at + INPUT_SIZE), false);

@@ -3,12 +3,9 @@
 use std::io::{self, BufRead, Cursor, ErrorKind, Read};
 
 use flate2::{Compression, bufread};
-use rquickjs::{
-    Ctx, Exception, Function, Object, Result,
-    function::{Func, MutFn},
-};
+use rquickjs::{Ctx, Exception, Object, Result, function::Func};
 
-use crate::runtime::{Binary, Reservation, Text};
+use crate::runtime::{Binary, Reservation, Text, scope::Resource};
 
 /// The most bytes that one step returns, however well its input is compressed.
 const OUTPUT_SIZE: usize = 64 << 10;
@@ -17,7 +14,8 @@ const ENCODER_SIZE: usize = 384 << 10;
 const DECODER_SIZE: usize = 112 << 10;
 
 pub(super) fn register(native: &Object<'_>) -> Result<()> {
-    native.set("createCodec", Func::from(create_codec))
+    native.set("createCodec", Func::from(create_codec))?;
+    native.set("step", Func::from(step))
 }
 
 /// The current chunk of a stream. After it, reads fail with `WouldBlock` unless it is the last.
@@ -63,10 +61,10 @@ macro_rules! impl_codec {
 }
 impl_codec!(GzEncoder GzDecoder ZlibEncoder ZlibDecoder DeflateEncoder DeflateDecoder);
 
-/// Returns `step(chunk, isLast)`. Call it again without a chunk until it returns `undefined` instead of output.
-fn create_codec<'js>(ctx: Ctx<'js>, Text(format): Text, compress: bool) -> Result<Function<'js>> {
+/// Returns a codec as a resource, so that it is freed with its request even if the isolate never runs finalizers.
+fn create_codec(ctx: Ctx<'_>, Text(format): Text, compress: bool) -> Result<Resource> {
     let (input, level) = (Input::default(), Compression::default());
-    let mut codec: Box<dyn Codec> = match (format.as_str(), compress) {
+    let codec: Box<dyn Codec> = match (format.as_str(), compress) {
         ("gzip", true) => Box::new(bufread::GzEncoder::new(input, level)),
         ("gzip", false) => Box::new(bufread::GzDecoder::new(input)),
         ("deflate", true) => Box::new(bufread::ZlibEncoder::new(input, level)),
@@ -81,24 +79,33 @@ fn create_codec<'js>(ctx: Ctx<'js>, Text(format): Text, compress: bool) -> Resul
         }
     };
     let reservation = Reservation::new(if compress { ENCODER_SIZE } else { DECODER_SIZE });
-    let step = move |ctx: Ctx<'js>, chunk: Option<Binary>, is_last: bool| {
-        // Moves the reservation into the closure, so that it is released with the codec.
-        let _reservation = &reservation;
+    Ok(Resource::new((codec, reservation)))
+}
+
+/// Converts a chunk. Call it again without one until it returns `undefined` instead of output.
+fn step(ctx: Ctx<'_>, codec: Resource, chunk: Option<Binary>, is_last: bool) -> Result<Option<Binary>> {
+    let result = codec.with(|(codec, _): &mut (Box<dyn Codec>, Reservation)| {
         codec.input().is_last = is_last;
         if let Some(Binary(chunk)) = chunk {
             codec.input().chunk = Cursor::new(chunk);
         }
         let mut output = vec![0; OUTPUT_SIZE];
-        let cause = match codec.read(&mut output) {
-            Ok(0) if codec.input().fill_buf().is_ok_and(|rest| !rest.is_empty()) => "trailing bytes".to_owned(),
+        match codec.read(&mut output) {
+            Ok(0) if codec.input().fill_buf().is_ok_and(|rest| !rest.is_empty()) => Err("trailing bytes".to_owned()),
             Ok(count) => {
                 output.truncate(count);
-                return Ok((count > 0).then_some(Binary(output)));
+                Ok((count > 0).then_some(Binary(output)))
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
-            Err(error) => error.to_string(),
-        };
-        Err(Exception::throw_type(&ctx, &format!("Decompression failed: {cause}")))
-    };
-    Function::new(ctx, MutFn::new(step))
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    });
+    result
+        .ok_or_else(|| {
+            Exception::throw_type(
+                &ctx,
+                "Cannot use a stream after the request that created it has finished.",
+            )
+        })?
+        .map_err(|cause| Exception::throw_type(&ctx, &format!("Decompression failed: {cause}")))
 }

@@ -1,4 +1,4 @@
-//! The web APIs other than fetch: streams, URLs, text encoding, cryptography, blobs, forms and events.
+//! The web APIs other than fetch: streams, URLs, text encoding, cryptography, blobs, forms, events and dates.
 //!
 //! The rest of the runtime may use these exports besides the globals:
 //!
@@ -18,6 +18,7 @@
 mod compression;
 mod crypto;
 mod encoding;
+mod locale;
 mod url;
 
 use crate::runtime::Extension;
@@ -39,9 +40,11 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
     extension!("clone", |_| Ok(()), structuredClone),
     extension!("compression", compression::register, CompressionStream DecompressionStream),
     extension!("crypto", crypto::register, crypto Crypto CryptoKey SubtleCrypto),
+    extension!("date", |_| Ok(()), Date),
     extension!("encoding", encoding::register, TextDecoder TextEncoder),
     extension!("events", |_| Ok(()), AbortController AbortSignal CustomEvent Event EventTarget),
     extension!("form", |_| Ok(()), FormData),
+    extension!("locale", locale::register,),
     extension!("streams", |_| Ok(()),
         ByteLengthQueuingStrategy CountQueuingStrategy ReadableByteStreamController ReadableStream
         ReadableStreamBYOBReader ReadableStreamBYOBRequest ReadableStreamDefaultController ReadableStreamDefaultReader),

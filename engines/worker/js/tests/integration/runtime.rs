@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use qd_worker_js::{LoadError, LoadedWorker, WorkerConfig, load};
+use qd_worker_js::{Binding, LoadError, LoadedWorker, WorkerConfig, load};
 use qd_worker_model::{HandlerError, LogKind, LogLevel};
 
 use crate::harness::{TestWorker, eval, get, read, script, wait};
@@ -311,12 +311,54 @@ fn the_service_worker_syntax_works() {
 }
 
 #[test]
+fn bindings_are_globals_from_the_start_only_in_a_service_worker() {
+    for (handler, expected) in [
+        (
+            "addEventListener('fetch', (event) => event.respondWith(fetch()))",
+            "string",
+        ),
+        (
+            "new EventTarget().addEventListener('x', null); export default { fetch }",
+            "undefined",
+        ),
+    ] {
+        let source = format!("const early = typeof NAME, fetch = () => new Response(early); {handler}");
+        let worker = TestWorker::with(&source, |config| {
+            config.bindings.push(("NAME".into(), Binding::Text("x".into())))
+        });
+        assert_eq!(worker.unwrap().text("/"), expected);
+    }
+}
+
+#[test]
+fn locale_methods_follow_en_us_and_refuse_the_rest() {
+    let body = "return [new Date(2024, 0, 5, 0, 4).toLocaleString(), (-1234.5678).toLocaleString(),
+        ['Z', 'é', 'f', 'a'].sort((a, b) => a.localeCompare(b)).join('')]";
+    assert_eq!(eval(body), r#"["1/5/2024, 12:04:00 AM","-1,234.568","aéfZ"]"#);
+    for body in [
+        "(1).toLocaleString('de-DE')",
+        "(1).toLocaleString('en', { style: 'percent' })",
+        "new Date().toLocaleTimeString([], { timeZone: 'Asia/Tokyo' })",
+        "'a'.localeCompare('b', 'sv')",
+    ] {
+        assert!(eval(body).ends_with("is unsupported in this runtime"), "{body}");
+    }
+}
+
+#[test]
+fn a_header_value_with_many_spaces_stays_within_the_cpu_limit() {
+    let body = "return new Headers({ a: ` a${' '.repeat(1e6)}b\\t` }).get('a').length";
+    assert_eq!(eval(body), "1000002");
+}
+
+#[test]
 fn the_console_formats_values_and_reports_rejections() {
     let worker = TestWorker::new(&script(
         "const cycle = { 'a-b': [1, 'x', 2n], map: new Map([[1, null]]) }; cycle.self = cycle;
          console.warn('%s is %d%%', 'load', 7, cycle);
          console.log(request.headers, new Uint8Array(2), new (class Point { x = -0 }), {}, undefined);
          console.log(new Proxy({}, { get() { throw 1 } }));
+         console.log(Object.assign(new AggregateError([7], 'all'), { stack: '' }));
          Promise.reject(new Error('handled')).catch(() => {});
          Promise.reject('lost');",
     ));
@@ -326,6 +368,7 @@ fn the_console_formats_values_and_reports_rejections() {
         "load is 7% { 'a-b': [ 1, 'x', 2n ], map: Map(1) { 1 => null }, self: [Circular] }",
         "Headers(1) { 'host' => 'worker.test' } Uint8Array(2) [ 0, 0 ] Point { x: -0 } {} undefined",
         "[object that cannot be displayed]",
+        "AggregateError: all { errors: [ 7 ] }",
         "Uncaught (in promise) lost",
     ];
     assert_eq!(worker.messages(), expected);
