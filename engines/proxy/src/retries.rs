@@ -208,6 +208,15 @@ fn total(route_state: &RouteState, head: &mut RequestHead, begun: Instant) -> Op
     route.into_iter().chain(asked).min().map(|time| begun + time)
 }
 
+/// Returns whether a request needs a tunnel or trailers, which a handler lacks. An offer of h2c can be ignored.
+fn needs_bypass(head: &RequestHead, options: &HopOptions) -> bool {
+    let is_tunnel = options
+        .upgrade
+        .as_ref()
+        .is_some_and(|to| !to.eq_ignore_ascii_case(b"h2c"));
+    is_tunnel || options.web.is_some() || router::is_grpc(head)
+}
+
 /// Forwards a request, then mirrors it.
 #[allow(clippy::too_many_arguments)]
 pub(crate) async fn attempts(
@@ -221,7 +230,10 @@ pub(crate) async fn attempts(
     options: &HopOptions,
     sum: &mut RequestSummary,
 ) -> Result<ConnAction, Fault> {
-    let result = tries(cx, state, route_state, scratch, down, framing, begun, options, sum).await;
+    let bypass = route_state.bypass.as_deref();
+    let target = bypass.filter(|_| needs_bypass(&scratch.head, options));
+    let target = target.unwrap_or(route_state);
+    let result = tries(cx, state, target, scratch, down, framing, begun, options, sum).await;
     if !route_state.copies.is_empty() && sum.attempts > 0 {
         client::copies(cx, route_state, scratch, framing);
     }

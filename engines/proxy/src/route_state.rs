@@ -81,6 +81,8 @@ pub(crate) struct RouteState {
     pub(crate) compression: Option<Compression>,
     /// Empty for redirects and direct responses.
     lanes: Vec<RouteBackend>,
+    /// The route without its handler, for requests that a Worker cannot carry.
+    pub(crate) bypass: Option<Box<RouteState>>,
     pub(crate) copies: Vec<Arc<RouteMirror>>,
     pub(crate) budget: Arc<Mutex<Budget>>,
     limiter: Option<Arc<Mutex<Limiter<ClientKey>>>>,
@@ -101,6 +103,7 @@ impl RouteState {
                 request_headers: HeaderEdit::default(),
                 response_headers: HeaderEdit::default(),
             }],
+            bypass: None,
             copies: Vec::new(),
             cors: None,
             cache: None,
@@ -162,8 +165,9 @@ impl RouteState {
         let limited = route.rate.is_some() || route.client_rate.is_some();
         let limiter = same.and_then(|b| b.limiter.clone());
         let fresh = || Arc::new(Mutex::new(Limiter::new(route.rate, route.client_rate)));
-        Ok(RouteState {
+        let mut state = RouteState {
             lanes: lanes.collect::<Result<_, String>>()?,
+            bypass: None,
             copies: copies.collect::<Result<_, String>>()?,
             budget: budget.unwrap_or_else(|| Arc::new(Mutex::new(Budget::new(route.retry.budget, clock.now().mono)))),
             limiter: limited.then(|| limiter.unwrap_or_else(fresh)),
@@ -179,7 +183,18 @@ impl RouteState {
             cors,
             cache: cache.map(|config| RouteCache::new(&config, old_cache, is_same_origin)),
             compression: compression.map(Compression::new),
-        })
+        };
+        if let [only] = &state.lanes[..]
+            && let Some(route) = crate::workers::without_handler(&state.route, &only.cluster.plan)
+        {
+            let before = before.and_then(|before| before.bypass.as_deref());
+            state.bypass = Some(Box::new(RouteState {
+                cors: state.cors.clone(),
+                stats: Arc::clone(&state.stats),
+                ..RouteState::new(&route, listener, clusters, before, clock)?
+            }));
+        }
+        Ok(state)
     }
 
     /// Picks a backend by weight. `number` supplies a random number, only if there is a choice.

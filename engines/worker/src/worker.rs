@@ -123,16 +123,6 @@ impl Worker {
         }
     }
 
-    /// Waits until the first load has finished, and returns the error of the latest one.
-    pub async fn loaded(&self) -> Result<(), LoadError> {
-        let _ = self
-            .active
-            .clone()
-            .wait_for(|active| active.status.state != State::Loading)
-            .await;
-        self.status().error.map_or(Ok(()), Err)
-    }
-
     /// Returns a snapshot without waiting for a load.
     pub fn status(&self) -> Status {
         Status {

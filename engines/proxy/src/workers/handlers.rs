@@ -1,6 +1,7 @@
 //! Handlers: scripts that an operator puts in front of a route's backends while the proxy runs.
 //!
-//! They are laid over every plan, so they survive a reload and never touch the configuration file.
+//! They are laid over every plan, so they survive a reload and never touch the configuration file. WebSocket and
+//! gRPC requests bypass them.
 
 use std::{
     os::unix::fs::PermissionsExt,

@@ -45,6 +45,7 @@ pub(crate) use inbound::WorkerIo;
 pub use log::{LogReader, WorkerEvent};
 pub use registry::Workers;
 pub(crate) use registry::{Backend, Prepared};
+pub(crate) use spec::without_handler;
 pub use spec::{WorkerError, WorkerSpec, WorkerView, check};
 
 /// An HTTP/1 stream whose other end is a Worker.

@@ -22,8 +22,13 @@ use super::{
     spec::{Role, specs},
 };
 use crate::{
-    Changes, ClientTls, Plan, PlanError, Proxy, cluster::Cluster, fault::Fault, plan::Address, proxy::Inner,
-    route_state::RouteState, shared::Shared,
+    Changes, ClientTls, Plan, PlanError, Proxy,
+    cluster::Cluster,
+    fault::Fault,
+    plan::{Address, Route},
+    proxy::Inner,
+    route_state::RouteState,
+    shared::Shared,
 };
 
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -259,7 +264,11 @@ impl Prepared {
             let fetch_route: Arc<str> = Arc::from(format!("{FETCH_ROUTE_PREFIX}{}", spec.name()));
             let before = endpoint.worker.load_full();
             let before = before.as_ref().and_then(|before| before.origin.as_ref());
-            let route = spec.origin.as_ref().map(|origin| origin.to_route(&fetch_route));
+            let base = Route {
+                name: Arc::clone(&fetch_route),
+                ..Route::to("")
+            };
+            let route = spec.origin.as_ref().map(|origin| origin.to_route(base));
             let origin = route.map(|route| RouteState::new(&route, &fetch_route, clusters, before, &shared.clock));
             let backend = Arc::new(Backend {
                 spec: Arc::clone(spec),

@@ -47,16 +47,26 @@ impl OriginRoute {
         }
     }
 
-    pub(super) fn to_route(&self, name: &Arc<str>) -> Route {
+    /// Returns `base` with these backends, timeouts and retries.
+    pub(super) fn to_route(&self, base: Route) -> Route {
         Route {
-            name: Arc::clone(name),
             action: Action::Forward(self.backends.clone()),
             timeout: self.timeout,
             attempt_timeout: self.attempt_timeout,
             idle_timeout: self.idle_timeout,
             retry: self.retry.clone(),
-            ..Route::to("")
+            ..base
         }
+    }
+}
+
+/// Returns a route as it was before its handler was inserted, or `None` if `backend` is not a handler.
+pub(crate) fn without_handler(route: &Route, backend: &Cluster) -> Option<Route> {
+    match &backend.endpoints[..] {
+        [(Address::Worker(spec), _)] if spec.role == Role::Handler => {
+            Some(spec.origin.as_ref()?.to_route(route.clone()))
+        }
+        _ => None,
     }
 }
 

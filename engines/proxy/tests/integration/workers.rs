@@ -10,6 +10,7 @@ use qd_proxy::{
     workers::{self, HandlerError},
 };
 use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
 
 use crate::harness::{Front, OK, Origin, TIMEOUT, Wire, eventually, header, headers, start, status};
 
@@ -431,6 +432,60 @@ fn a_handler_wraps_a_route_across_plans() {
 }
 
 #[test]
+fn websocket_and_grpc_bypass_a_handler() {
+    let (project, origin) = (Project::new(""), Origin::new());
+    let config = format!(
+        "listeners: [{{name: in, address: 0}}]\nclusters: [{{name: app, endpoints: ['{}']}}]\n\
+         routes: [{{name: api, rules: [{{backendRefs: [app], filters: [{{type: ResponseHeaderModifier, \
+                    responseHeaderModifier: {{set: [{{name: x-route, value: api}}]}}}}]}}]}}]",
+        origin.address
+    );
+    let front = start(&project.read(&config).unwrap());
+    let code = script("return new Response('handled');");
+    front.proxy.workers().set_handler("in", "api", &code).unwrap();
+    let send = |fields: &str| {
+        let mut client = front.connect();
+        client.send(format!("GET / HTTP/1.1\r\nHost: h\r\n{fields}\r\n\r\n"));
+        client
+    };
+    assert_eq!(send("Connection: Upgrade\r\nUpgrade: h2c").message().1, "handled");
+
+    let mut client = send("Connection: Upgrade\r\nUpgrade: websocket");
+    let mut upstream = origin.accept();
+    assert_eq!(header(&upstream.head(), "upgrade"), Some("websocket"));
+    upstream.send("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
+    assert_eq!(status(&client.head()), 101);
+    upstream.send(b"\x81\x02hi");
+    assert_eq!(client.exactly(4), b"\x81\x02hi");
+
+    let mut client = send("Content-Type: application/grpc\r\nConnection: TE\r\nTE: trailers");
+    let mut upstream = origin.accept();
+    upstream.head();
+    upstream.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\ngrpc-status: 5\r\n\r\n");
+    assert_eq!(header(&client.head(), "x-route"), Some("api"));
+    client.until("grpc-status: 5");
+}
+
+#[test]
+fn a_handler_passes_redirects_on_and_covers_a_closed_connection() {
+    let origin = Origin::new();
+    let front = crate::harness::front(&origin);
+    let plan = crate::harness::plan(&[&origin]);
+    let (listener, route) = (&plan.listeners[0].name, &plan.listeners[0].routes[0].name);
+    let code = script("const r = await fetch(request); return r.status < 500 ? r : new Response('fallback');");
+    front.proxy.workers().set_handler(listener, route, &code).unwrap();
+    let mut client = request(&front, "GET /");
+    origin.accept().head();
+    assert_eq!(client.message().1, "fallback");
+
+    let mut client = request(&front, "GET /");
+    let mut upstream = origin.accept();
+    upstream.head();
+    upstream.send("HTTP/1.1 302 Found\r\nLocation: /next\r\nContent-Length: 0\r\n\r\n");
+    assert_eq!(header(&client.head(), "location"), Some("/next"));
+}
+
+#[test]
 fn a_worker_can_be_a_mirror() {
     let project = Project::new("console.log('mirrored', await request.text()); return new Response();");
     let origin = Origin::new();
@@ -465,11 +520,21 @@ async fn messages_become_redacted_records_and_the_worker_stops_with_the_engine()
     };
     let session = SessionOptions::default();
     let workers = session.workers();
-    let run = move |config, cx| ProxyEngine::run_in_session(config, session.clone(), cx);
+    // The Worker logs as it loads, so the engine must not run before there is a subscriber.
+    let subscribed = CancellationToken::new();
+    let gate = subscribed.clone();
+    let run = move |config, cx| {
+        let (gate, session) = (gate.clone(), session.clone());
+        async move {
+            gate.cancelled().await;
+            ProxyEngine::run_in_session(config, session, cx).await
+        }
+    };
     let engine = supervisor
         .start_with(SourceId::new("web"), config, Policy::default(), run)
         .unwrap();
     let mut records = engine.subscribe(100, Overflow::DropOldest);
+    subscribed.cancel();
     let record = tokio::time::timeout(TIMEOUT, records.recv()).await.unwrap().unwrap();
     assert_eq!(record.field("worker"), Some(ValueRef::Str("w")));
     assert_eq!(record.field("event"), Some(ValueRef::Str("console")));
