@@ -32,6 +32,8 @@ use crate::{
 
 /// Time for the client to read a GOAWAY before a connection without requests is closed.
 const GOAWAY_GRACE: Duration = Duration::from_millis(50);
+/// Time without data after which an upload that is being discarded is stopped.
+const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Resolver = h3::server::RequestResolver<Transport, Bytes>;
 
@@ -132,7 +134,15 @@ async fn respond(cx: &ConnCx, bounds: &Bounds, resolver: Resolver, output: &Shar
             .map_err(|_| Fault::SlowClient)??,
     };
     forward::serve(cx, &mut scratch, &mut Down::H3(&mut down), framing).await;
+    discard_body(&mut down).await;
     Ok(())
+}
+
+/// Reads the rest of a request that got an early response. Chrome hangs if `STOP_SENDING` interrupts its upload.
+async fn discard_body(down: &mut DownH3) {
+    while let Ok(Ok(Filled::Data(n))) = timeout(DISCARD_IDLE_TIMEOUT, poll_fn(|task| down.poll_fill(task))).await {
+        down.consume(n);
+    }
 }
 
 /// Finds out whether a request without `Content-Length` has a body. Only methods that rarely have one wait for that.

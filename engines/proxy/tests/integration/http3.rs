@@ -205,6 +205,20 @@ async fn a_request_body_must_match_its_length() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_early_response_does_not_stop_the_upload() {
+    let setup = setup(|_, _| {});
+    let connection = setup.connect().await;
+    let (mut upload, stream) = connection.open_bi().await.unwrap();
+    let head = head("POST", &[("content-length", "2000000")]);
+    upload.write_all(&head).await.unwrap();
+    let (mut upstream, _) = setup.upstream();
+    upstream.send("HTTP/1.1 413 Too Large\r\nContent-Length: 2\r\n\r\nno");
+    assert!(response(stream).await.unwrap().ends_with(b"no"));
+    // This exceeds the stream's window.
+    upload.write_all(&frame(0, &vec![0; 2_000_000])).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_truncated_response_is_reset_and_a_cancelled_request_ends_upstream() {
     let setup = setup(|_, _| {});
     let connection = setup.connect().await;
