@@ -18,18 +18,19 @@ const CONFIG: &str = "listeners: [{name: in, address: 0, backend: shop}]\nworker
 fn a_handler_is_edited_applied_and_removed() {
     let origin = Origin::new(500, 0);
     let house = House::new();
-    // The first edit enables the example and breaks line 8. The second repairs only that line.
+    // The first edit enables the example and breaks line 10. The second repairs only that line.
     let editor = house.script(
         "editor",
         r#"shift $(($# - 1))
-           if grep -q oops "$1"; then sed -i 's/ ) oops//' "$1"; else sed -i 's,^    // ,    ,; 8s/;/ ) oops;/' "$1"; fi"#,
+           if grep -q oops "$1"; then sed -i 's/ ) oops//' "$1"; else sed -i 's,^    // ,    ,; 10s/;/ ) oops;/' "$1"; fi"#,
     );
     let house = house.env("EDITOR", &editor.display().to_string());
     let (t, at) = open(&house, &to(&[&origin]), 110, 30);
     assert_eq!(get(at, "/cart"), 500);
     t.wait_text("/cart");
     t.send("E");
-    t.wait_text("not applied (E): handler.js:8");
+    t.wait_text("edit of default not applied (E)");
+    t.wait_text("handler.js:10:");
     assert_eq!(origin.served(), 1);
     t.send("E");
     t.wait_text("handler on route default: active");

@@ -141,6 +141,12 @@ fn errors_are_reported_before_anything_is_served() {
             .fails(&["worker", "dev", "--var", "X", "app.js"], 2)
             .contains("expected NAME:VALUE")
     );
+    house.file("app.wasm", "(component)");
+    let error = house.fails(&["worker", "dev", "--port=0", "app.wasm"], 1);
+    assert!(
+        error.contains("loading the component") && error.contains("does not export"),
+        "{error}"
+    );
     house.file("app.ts", "export default {} satisfies object");
     assert!(
         house

@@ -96,6 +96,7 @@ impl ExternalEditor {
         ];
         argv.extend(editor_at(&file.display().to_string(), 1, 1));
         let spec = PaneSpec {
+            name: Some(name.to_owned()),
             on_exit: OnExit::Close,
             ..PaneSpec::command(argv)
         };

@@ -45,14 +45,12 @@ pub(super) fn run(cli: &Cli, args: &DevArgs) -> Result<(), Failure> {
     }
     settings.cpu_limit = args.cpu_limit.map(Duration::from_millis);
     settings.memory_limit = args.memory_limit.and_then(|size| size.0.try_into().ok());
-    // A pane starts its own copy, so load one first for the errors to be printed here.
     let in_pane = pane::should_open(args.headless || args.json);
-    let project = if in_pane {
-        qd_worker::check(&settings)
-    } else {
-        Project::read(&settings)
-    };
-    let project = project.map_err(Failure::failed)?;
+    let project = super::read_project(&settings)?;
+    // A pane starts its own copy, so load one first for the errors to be printed here.
+    if in_pane {
+        qd_worker::check(&settings).map_err(Failure::failed)?;
+    }
     let absolute = |path: &Path| std::path::absolute(path).ok().map(|path| path.display().to_string());
     let options = [
         ("worker", absolute(&settings.path)),

@@ -6,7 +6,7 @@ mod dev;
 
 pub(crate) use args::WorkerArgs;
 use args::{CheckArgs, WorkerCommand};
-use qd_worker::Settings;
+use qd_worker::{Project, Settings};
 
 use crate::{Failure, cli::Cli, output, print_stderr};
 
@@ -18,8 +18,20 @@ pub(crate) fn run(cli: &Cli, args: &WorkerArgs) -> Result<(), Failure> {
     }
 }
 
+/// Reads a project that is about to be loaded, and prints a notice if loading may be slow.
+fn read_project(settings: &Settings) -> Result<Project, Failure> {
+    let project = Project::read(settings).map_err(Failure::failed)?;
+    let extension = project.main.as_ref().and_then(|main| main.extension());
+    if extension.is_some_and(|extension| extension == "wasm") {
+        print_stderr("loading the component; a new one is compiled first, which can take a minute");
+    }
+    Ok(project)
+}
+
 fn check(args: &CheckArgs) -> Result<(), Failure> {
-    let project = qd_worker::check(&args.project.settings()).map_err(Failure::failed)?;
+    let settings = args.project.settings();
+    let project = read_project(&settings)?;
+    qd_worker::check(&settings).map_err(Failure::failed)?;
     project
         .warnings
         .iter()

@@ -9,7 +9,7 @@ use qd_proxy::{
 };
 use qd_ui::Role;
 
-use super::{WorkerAction, WorkerState, first_line};
+use super::{WorkerAction, WorkerState, error_banner, first_line};
 use crate::proxy::{
     Context, ProxyView,
     actions::Action,
@@ -17,10 +17,12 @@ use crate::proxy::{
 };
 
 const MAX_DRAFTS: usize = 64;
-const TEMPLATE: &str = r#"// Save and quit to put this in front of the route's backends. WebSocket and gRPC do not pass.
+const TEMPLATE: &str = r#"// Save and quit to apply this.
+// fetch(request) calls the backends.
+// WebSocket and gRPC bypass it.
 export default {
   async fetch(request) {
-    const response = await fetch(request, { redirect: "manual" }); // the route's backends
+    const response = await fetch(request);
     // if (response.status >= 500) {
     //   return Response.json({ items: [], degraded: true });
     // }
@@ -60,9 +62,8 @@ impl WorkerState {
     pub(super) fn handler_banners(&self) -> Vec<Line> {
         let drafts = self.drafts.lock();
         let failed = drafts.iter().filter_map(|draft| {
-            let label = format!("edit of {} not applied (E): ", draft.route.name);
-            let error = first_line(draft.error.as_ref()?).to_owned();
-            Some(vec![(label, Role::TextError), (error, Role::Text)])
+            let label = format!("edit of {} not applied (E):", draft.route.name);
+            Some(error_banner(label, draft.error.as_ref()?))
         });
         let active = self.workers.handlers().into_iter().map(|handler| {
             let text = match handler.listeners.is_empty() {
@@ -72,7 +73,7 @@ impl WorkerState {
             let label = format!("handler on route {}: ", handler.route);
             vec![(label, Role::TextWarn), (text.to_owned(), Role::Text)]
         });
-        failed.chain(active).collect()
+        failed.flatten().chain(active).collect()
     }
 }
 
@@ -94,7 +95,7 @@ impl ProxyView {
             Item::Flow(flow) => {
                 let record = flow.record();
                 if record.grpc.is_some() || matches!(record.spoken, FlowProtocol::Tcp | FlowProtocol::WebSocket) {
-                    return Err("a handler cannot pass gRPC, WebSocket or TCP");
+                    return Err("gRPC, WebSocket and TCP bypass handlers");
                 }
                 let listener = &flow.source.as_ref().ok_or("the flow is from a file")?.listener;
                 let name = flow.outcome().ok_or(NO_SELECTION)?.route.as_ref();
@@ -173,7 +174,7 @@ impl ProxyView {
             });
             reporter.send(match error {
                 None => Ok(format!("applied the handler to route {}", route.name)),
-                Some(error) => Err(format!("{}; E opens your text again", first_line(&error))),
+                Some(_) => Err("not applied: E opens your text again, and an empty file discards it".to_owned()),
             });
         });
     }

@@ -86,7 +86,7 @@ impl WorkerState {
         }
     }
 
-    /// Returns a line for each handler and for the first few errors, or else one that leads to the Workers.
+    /// Returns the banners of the handlers and of the first few errors, or else one that leads to the Workers.
     pub(super) fn banners(&self) -> Vec<Line> {
         let mut lines = self.handler_banners();
         let workers = self.workers.list();
@@ -97,14 +97,11 @@ impl WorkerState {
                 state => state,
             };
             let exception = worker.last_error.as_ref().filter(|_| worker.load_error.is_none());
-            let time = exception.map(|event| format::clock(event.time) + " ");
-            let text = time.unwrap_or_default() + first_line(last_error(worker)?);
-            Some(vec![
-                (format!("Worker {} {label} (W): ", worker.name), Role::TextError),
-                (text, Role::Text),
-            ])
+            let time = exception.map_or_else(String::new, |event| format::clock(event.time));
+            let label = format!("Worker {} {label} (W): {time}", worker.name);
+            Some(error_banner(label, last_error(worker)?))
         };
-        lines.extend(workers.iter().filter_map(banner).take(MAX_ERROR_BANNERS));
+        lines.extend(workers.iter().filter_map(banner).take(MAX_ERROR_BANNERS).flatten());
         if lines.is_empty() && !workers.is_empty() {
             let count = format::plural(workers.len() as u64, "Worker");
             lines.push(line(format!("{count}: W shows the state, L the log"), Role::TextDim));
@@ -126,6 +123,11 @@ async fn collect(mut log: LogReader, events: Arc<Mutex<VecDeque<Arc<WorkerEvent>
         wake();
         tokio::time::sleep(LOG_INTERVAL).await;
     }
+}
+
+/// Gives the error a line of its own, so that a narrow pane still shows its file and line.
+fn error_banner(label: String, error: &str) -> [Line; 2] {
+    [line(label, Role::TextError), line(first_line(error), Role::Text)]
 }
 
 fn first_line(text: &str) -> &str {
@@ -201,8 +203,11 @@ impl ProxyView {
         ];
         if let Some(Item::Worker(worker)) = cx.selected() {
             let is_handler = self.workers.handler_of(&worker.name).is_some();
+            let is_binary = worker.main.extension().is_some_and(|extension| extension == "wasm");
             all.extend([
-                spec("e", "edit the Worker", WorkerAction::Open).hint("edit"),
+                spec("e", "edit the Worker", WorkerAction::Open)
+                    .hint("edit")
+                    .require(!is_binary, "the Worker is a compiled component"),
                 spec("l", "show the log", WorkerAction::ShowLog).hint("log"),
                 spec("r", "reload the Worker", WorkerAction::Reload).hint("reload"),
                 spec("D", "remove the handler", WorkerAction::AskToRemove)
