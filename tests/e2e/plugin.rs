@@ -10,18 +10,26 @@ const REQUEST: &str = "[8,66,178,2,3,10,1,1]";
 const NEW_TAB: &str = "[8,20]";
 const HIDE_SELF: &str = "[8,16]";
 const UNSELECTABLE: &str = "[8,2,32,0]";
+/// `Subscribe([CommandPaneExited, EditPaneExited])`.
+const SUBSCRIBE: &str = "[8,0,18,6,10,4,10,2,20,23]";
+/// `OpenCommandPaneFloating` of `false`, 30 columns wide.
+const RUN_FALSE: &str = "[8,10,74,15,10,7,10,5,102,97,108,115,101,18,4,26,2,16,30]";
+/// `OpenFile` of `a`.
+const EDIT_FILE: &str = "[8,5,58,5,10,3,10,1,97]";
 const QUESTION: &str = "Grant these permissions";
 
-/// Writes a plugin that sends a command when it loads, and runs `on_pipe` for a message. It renders `ready`, and the
-/// bytes of the last message. In `on_pipe`, `(call $command)` sends `NewTab`.
+/// Writes a plugin that sends the commands in `on_load`, and runs `on_pipe` for a message. It renders `ready`, and the
+/// bytes of the last message or event. In `on_pipe`, `(call $command)` sends `NewTab`.
 fn write_plugin(house: &House, name: &str, on_load: &str, on_pipe: &str) -> String {
-    let send = |offset: u32, text: &str| match text.len() {
-        0 => String::new(),
-        length => format!(
+    let send = |offset: usize, text: &str| {
+        format!(
             "(call $print (i32.const {offset}) (i32.const {})) (call $run)",
-            length + 1
-        ),
+            text.len()
+        )
     };
+    let load = on_load
+        .split_whitespace()
+        .map(|text| send(100 + on_load.find(text).unwrap(), text));
     let module = format!(
         r#"(module
         (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
@@ -35,15 +43,15 @@ fn write_plugin(house: &House, name: &str, on_load: &str, on_pipe: &str) -> Stri
         (func $command {})
         (func (export "_start"))
         (func (export "load") {})
-        (func (export "update") (result i32) (i32.const 1))
-        (func (export "pipe") (result i32)
+        (func (export "pipe") (result i32) (drop (call $receive)) {on_pipe} (i32.const 1))
+        (func $receive (export "update") (result i32)
             (i32.store (i32.const 0) (i32.const 306)) (i32.store (i32.const 4) (i32.const 4000))
             (drop (call $read (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 16)))
-            {on_pipe} (i32.const 1))
+            (i32.const 1))
         (func (export "render") (param i32 i32)
             (call $print (i32.const 300) (i32.add (i32.const 5) (i32.load (i32.const 16))))))"#,
         send(200, NEW_TAB),
-        send(100, on_load),
+        String::from_iter(load),
     );
     format!("file:{}", house.file(name, &module).display())
 }
@@ -209,4 +217,92 @@ fn plugins_restart_with_the_server_and_in_a_restored_session() {
     house.file("config/quarterdeck/layouts/default.kdl", "layout");
     house.term(&["attach", "--restore", "main"], 100, 30).wait_text("ready");
     assert!(house.act("dump-layout").contains("colour \"red\""));
+}
+
+#[test]
+fn keys_work_although_their_plugin_is_missing() {
+    let house = House::new().config(
+        r#"keybinds { normal {
+            bind "Enter" { MessagePlugin "autolock"; WriteChars "\r"; }
+            bind "Ctrl u" { MessagePlugin "navigator" { payload "left"; }; }
+        }; }"#,
+    );
+    let term = house.term(&[], 100, 30);
+    term.wait_prompt();
+    term.send("# junk\x15echo $((6*7))y\recho $((6*8))z\r");
+    term.wait_text("42y");
+    term.wait_text("48z");
+    assert!(!term.text().contains('\u{d7}'), "no warning is repeated");
+}
+
+#[test]
+fn a_plugin_places_its_command_pane_and_receives_the_exits() {
+    let house = House::new().env("EDITOR", "true").env("VISUAL", "true");
+    write_plugin(&house, "run.wasm", &format!("{SUBSCRIBE} {RUN_FALSE}"), "");
+    write_plugin(&house, "edit.wasm", &format!("{SUBSCRIBE} {EDIT_FILE}"), "");
+    let term = house.term(&[], 160, 40);
+    term.wait_prompt();
+    // The event's type, the pane's ID and the exit status, which is unknown for a pane that has closed.
+    for (file, event) in [
+        ("run.wasm", "[8,20,138,1,4,8,3,16,1]"),
+        ("edit.wasm", "[8,23,162,1,2,8,5]"),
+    ] {
+        let pane = house.act(&format!("load-plugin {file}"));
+        answer(&term, true);
+        let screen = || house.act(&format!("dump-screen --pane-id {pane}"));
+        until(event, || screen().contains(event).then_some(()));
+    }
+    assert_eq!(
+        house.list("list-panes").iter().find(|pane| pane["id"] == 3).unwrap()["columns"],
+        28
+    );
+}
+
+#[test]
+fn a_narrow_plugin_is_drawn_and_recorded_and_a_bar_stays_live() {
+    let house = House::new();
+    let plugin = format!("plugin location=\"{}\";", write_plugin(&house, "side.wasm", "", ""));
+    let panes = format!("pane split_direction=\"vertical\" {{ pane size=16 {{ {plugin} }}; pane focus=true; }}");
+    let layout = format!("layout {{\n pane size=1 borderless=true {{ {plugin} }}\n {panes}\n}}\n");
+    house.file("config/quarterdeck/layouts/default.kdl", &layout);
+    let term = house.term(&[], 80, 24);
+    term.wait("both plugins", |screen| screen.contents().matches("ready").count() == 2);
+    house.act("export all.qdb");
+    house.act("time now");
+    term.wait_text("as at");
+    term.wait("both plugins", |screen| screen.contents().matches("ready").count() == 2);
+    let replay = house.term(&["replay", "all.qdb"], 80, 24);
+    replay.wait_text("ready");
+    replay.wait_text("as at");
+    assert!(!replay.text().contains("no recording") && replay.text().contains("Tab #1"));
+}
+
+#[test]
+fn the_scratch_directory_of_a_killed_server_is_removed() {
+    let house = House::new();
+    let tmp = house
+        .file("tmp/qd-plugin-other/file", "")
+        .ancestors()
+        .nth(2)
+        .unwrap()
+        .to_owned();
+    let house = house.env("TMPDIR", tmp.to_str().unwrap());
+    for name in ["data", "tmp", "cache"] {
+        house.file(&format!("tmp/qd-plugin-killed/{name}/file"), "");
+    }
+    write_plugin(&house, "a.wasm", "", "");
+    let term = house.term(&[], 100, 30);
+    term.wait_prompt();
+    for count in 1..=2 {
+        house.act("load-plugin a.wasm");
+        term.wait("the plugin", |screen| {
+            screen.contents().matches("ready").count() == count
+        });
+    }
+    assert!(!tmp.join("qd-plugin-killed").exists() && tmp.join("qd-plugin-other").exists());
+    let running = tmp
+        .read_dir()
+        .unwrap()
+        .filter(|entry| entry.as_ref().unwrap().path().join("data").exists());
+    assert_eq!(running.count(), 2);
 }

@@ -2,6 +2,7 @@
 """Operates zellij's own plugins ($QD_ZELLIJ/plugins) by keyboard, and zjstatus if $QD_ZJSTATUS names it.
 
 Each plugin is compiled first, so the short form runs only status-bar and strider. `--full` or plugin names select others.
+The keys for session-manager are those of zellij 0.45.
 """
 import json
 import os
@@ -146,8 +147,26 @@ def zjstatus(session: Session) -> None:
     wait_bar(session, r"\*Tab #1 Tab #2")
 
 
+def every_plugin(session: Session) -> None:
+    """Each plugin loads and handles keys and a message, although its permissions are denied."""
+    for path in sorted(PLUGINS.glob("*.wasm")):
+        pane = action(session, "load-plugin", "--floating", f"file:{path}").strip()
+        action(session, "send-keys", "--pane-id", pane, "Down", "Tab", "Up")
+        # The reply comes once the plugin has handled the message, and so the keys before it.
+        with subprocess.Popen([QD, "--session", session.name, "action", "message-plugin", "--id", pane]) as message:
+            deadline = time.monotonic() + 120
+            while message.poll() is None and time.monotonic() < deadline:
+                time.sleep(0.8)
+                if QUESTION in session.screen():
+                    session.keys("Escape")
+            message.kill()
+        assert message.returncode == 0 and "stopped" not in action(session, "list-plugins"), session.screen()
+        subprocess.run([QD, "--session", session.name, "action", "close-pane", "--pane-id", pane], capture_output=True, check=False)
+
+
 CASES: dict[str, Callable[[Session], None]] = {
-    case.__name__.replace("_", "-"): case for case in (status_bar, strider, tab_bar, compact_bar, session_manager, zjstatus)
+    case.__name__.replace("_", "-"): case
+    for case in (status_bar, strider, tab_bar, compact_bar, session_manager, zjstatus, every_plugin)
 }
 enter_home()
 os.environ["EDITOR"] = os.environ["VISUAL"] = os.path.abspath("editor")

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use qd_mux::{Action, KeyOutcome, Mode, PaneId};
+use qd_mux::{Action, KeyOutcome, Mode, PaneId, PluginOp};
 use qd_proto::{ActionReply, Attach, AttachMode, ClientMsg, Control, Hello, ProtoError, Purpose, ServerMsg};
 use qd_tty::{InputEvent, Key, KeyEvent, KeyKind, Mods};
 use tracing::{debug, warn};
@@ -316,9 +316,21 @@ impl Session {
             let mut shifted = k.chord();
             shifted.mods |= k.mods & Mods::SHIFT;
             let is_bound = self.keymap.get(before, &shifted).is_some() || self.keymap.leader() == Some(shifted);
-            let outcome = self
+            let mut outcome = self
                 .model
                 .key(&if is_bound { shifted } else { k.chord() }, &self.keymap);
+            // Configurations bind keys such as Enter to plugins, and these keys must work where the plugin is missing.
+            if let KeyOutcome::Run(actions) = &mut outcome
+                && !actions.is_empty()
+            {
+                actions.retain(|action| match action {
+                    Action::Plugin(PluginOp::Message(message)) => self.has_receiver(message),
+                    _ => true,
+                });
+                if actions.is_empty() && matches!(before, Mode::Raw | Mode::Lock | Mode::Nav) {
+                    outcome = KeyOutcome::Forward;
+                }
+            }
             self.key_outcome(client, k, outcome);
             if self.model.mode() != before {
                 let mode = self.model.mode();

@@ -501,14 +501,20 @@ fn draw_pane(
         } else {
             info.label().to_owned()
         };
+        // zellij's layouts give plugins narrow sidebars: strider has 16 of 80 columns.
+        let is_sidebar =
+            PaneFrame::is_compact(p.outer) && s.spec.kind == qd_mux::PaneSpec::PLUGIN && !p.inner.is_empty();
         let pf = PaneFrame {
             title: &title,
-            right: &status,
+            right: if is_sidebar { "" } else { &status },
             state,
             scroll: s.pane.scroll(),
             ticks: &[],
         };
         pf.draw(frame, p.outer, theme);
+        if is_sidebar {
+            cursor = guarded(s, |pane: &mut dyn Pane| pane.draw(frame, p.inner, theme, focus)).flatten();
+        }
     } else {
         draw_dividers(frame, p, theme);
     }

@@ -46,6 +46,8 @@ pub(crate) struct Slot {
     pub(crate) boost_until: Option<Instant>,
     /// The message of its last panic, until it is restarted.
     pub(crate) crashed: Option<String>,
+    /// The exit status of its last program.
+    pub(crate) exit_code: Option<i32>,
     /// Since when a synchronized update is open.
     pub(crate) sync_since: Option<Instant>,
     /// Whether its PTY is watched for writing.
@@ -447,8 +449,10 @@ impl Session {
             return;
         }
         s.generation += 1;
+        s.exit_code = status.and_then(|s| s.code.or(s.signal.map(|n| 128 + n)));
+        let exit_code = s.exit_code;
         self.program_ended(id, status);
-        self.record_end(id, status.and_then(|s| s.code.or(s.signal.map(|n| 128 + n))), None);
+        self.record_end(id, exit_code, None);
         let Some(s) = self.slots.get_mut(&id) else { return };
         let close = s.spec.on_exit == qd_mux::OnExit::Close;
         self.after_pane(id);
@@ -491,6 +495,7 @@ impl Slot {
             generation: 1,
             boost_until: None,
             crashed: None,
+            exit_code: None,
             sync_since: None,
             writing: false,
             watched: false,

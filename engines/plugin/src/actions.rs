@@ -17,6 +17,8 @@ pub(crate) struct Translation {
     pub(crate) commands: Vec<Command>,
     /// Set if the plugin receives events about the pane that is opened.
     pub(crate) watched: Option<WatchedPane>,
+    /// The position of the floating pane that is opened.
+    pub(crate) at: Option<protocol::Coordinates>,
 }
 
 fn target(pane: Option<PaneId>) -> String {
@@ -187,7 +189,8 @@ fn placement(name: CommandName, close: bool) -> Placement {
     }
 }
 
-fn place(pane: protocol::PanePlacement) -> Command {
+/// Returns the command that moves a floating pane.
+pub(crate) fn place(pane: protocol::PanePlacement) -> Command {
     let at = pane.at.unwrap_or_default();
     let mut words = vec!["change-floating-pane-coordinates".to_owned(), target(pane.pane)];
     for (flag, length) in [("x", at.x), ("y", at.y), ("width", at.width), ("height", at.height)] {
@@ -227,6 +230,7 @@ pub(crate) fn translate(run: &Run, name: CommandName, command: &Envelope<'_>) ->
             let file = payload.file.unwrap_or_default();
             let line = file.line.and_then(|line| line.try_into().ok());
             watch(true, payload.context);
+            translation.at = payload.at;
             open(
                 PaneContent::File(run.dirs.translate(&file.path), line),
                 dir(file.cwd),
@@ -240,6 +244,7 @@ pub(crate) fn translate(run: &Run, name: CommandName, command: &Envelope<'_>) ->
         | OpenTerminalFloatingNearPlugin
         | OpenTerminalInPlaceOfPlugin => {
             let payload = command.payload::<protocol::OpenFile>()?;
+            translation.at = payload.at;
             open(
                 PaneContent::Shell,
                 dir(payload.file.map(|file| file.path)),
@@ -255,6 +260,7 @@ pub(crate) fn translate(run: &Run, name: CommandName, command: &Envelope<'_>) ->
             let payload = command.payload::<protocol::OpenProgram>()?;
             let program = payload.program.unwrap_or_default();
             watch(false, payload.context);
+            translation.at = payload.at;
             let argv = [vec![program.path], program.args].concat();
             open(PaneContent::Command(argv), dir(program.cwd), payload.close_plugin)
         }
@@ -263,6 +269,9 @@ pub(crate) fn translate(run: &Run, name: CommandName, command: &Envelope<'_>) ->
         }
         OpenPluginPaneFloating | LoadNewPlugin => {
             let plugin = command.payload::<protocol::OpenPlugin>()?;
+            if name == OpenPluginPaneFloating {
+                translation.at = command.payload::<protocol::FloatingPlugin>()?.at;
+            }
             open(
                 PaneContent::Plugin(plugin.location, events::map(plugin.configuration)),
                 dir(None),

@@ -168,6 +168,15 @@ impl Run {
             }
             panes.insert(id, watched);
         }
+        if let (Some(id), at @ Some(_)) = (response.pane, translation.at) {
+            let pane = Some(protocol::PaneId { is_plugin: false, id });
+            let command = actions::place(protocol::PanePlacement { pane, at });
+            // The plugin gets the pane's ID even if the pane cannot be moved.
+            if let Err(error) = self.mailbox.request(command).await {
+                self.log
+                    .warn_once(format!("cannot place the pane of {name:?}: {error}"));
+            }
+        }
         Ok(success_reply(name, response))
     }
 

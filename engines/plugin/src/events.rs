@@ -211,10 +211,11 @@ impl Run {
         let current = now.tabs.iter().flat_map(|tab| &tab.panes);
         let current = BTreeMap::from_iter(current.map(|pane| (pane.id, pane)));
         let closed = before.tabs.iter().flat_map(|tab| &tab.panes);
-        let closed = Vec::from_iter(closed.filter(|pane| !current.contains_key(&pane.id)));
+        let closed = closed.filter(|pane| !current.contains_key(&pane.id));
         self.watched_panes.lock().retain(|&id, watched| {
-            let (pane, is_closed) = (current.get(&id), closed.iter().any(|pane| pane.id == id));
-            let has_exited = is_closed || pane.is_some_and(|pane| pane.has_exited);
+            // The session syncs before it responds, so an absent pane has closed, even if no state ever listed it.
+            let pane = current.get(&id);
+            let has_exited = pane.is_none_or(|pane| pane.has_exited);
             if !std::mem::replace(&mut watched.has_exited, has_exited) && has_exited {
                 let (exit_code, context) = (pane.and_then(|pane| pane.exit_status), watched.context.clone());
                 let exited = Some(protocol::PaneExited { id, exit_code, context });
@@ -224,7 +225,7 @@ impl Run {
                     (self.mailbox).post(EventType::CommandPaneExited, |event| event.command_exited = exited);
                 }
             }
-            !is_closed
+            pane.is_some()
         });
         for pane in closed {
             (self.mailbox).post(EventType::PaneClosed, |event| {

@@ -1,9 +1,9 @@
 //! The directories that a plugin sees.
 
 use std::{
-    fs::{self, Permissions},
+    fs::{self, File, Permissions},
     io,
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -13,20 +13,50 @@ use qd_plugin_protocol::{Files, Metadata};
 use crate::log::Log;
 
 const MAX_SCANNED_ENTRIES: usize = 50_000;
+const SCRATCH_PREFIX: &str = "qd-plugin-";
+const SCRATCH_DIRS: [&str; 3] = ["data", "tmp", "cache"];
 
 pub(crate) struct Dirs {
     host: Mutex<PathBuf>,
     cache: PathBuf,
     /// Holds `/data` and `/tmp`.
     scratch: tempfile::TempDir,
+    /// Protects `scratch` from [`remove_abandoned`] and from systemd-tmpfiles.
+    _lock: File,
+}
+
+/// Removes the scratch directories that the user's killed servers have left beside `own`.
+fn remove_abandoned(own: &Path) -> io::Result<()> {
+    let owner = own.metadata()?.uid();
+    for entry in fs::read_dir(own.join(".."))?.flatten() {
+        let (name, path) = (entry.file_name(), entry.path());
+        // A directory is locked before it gets its content.
+        if name.to_string_lossy().starts_with(SCRATCH_PREFIX)
+            && entry
+                .metadata()
+                .is_ok_and(|found| found.is_dir() && found.uid() == owner)
+            && SCRATCH_DIRS.iter().all(|name| path.join(name).is_dir())
+            && File::open(&path).is_ok_and(|dir| dir.try_lock().is_ok())
+        {
+            let _removed_by_another_plugin = fs::remove_dir_all(path);
+        }
+    }
+    Ok(())
 }
 
 impl Dirs {
     pub(crate) fn create(host: PathBuf, cache: PathBuf, log: &Log) -> io::Result<Self> {
         let mut builder = tempfile::Builder::new();
-        builder.prefix("qd-plugin-").permissions(Permissions::from_mode(0o700));
+        builder
+            .prefix(SCRATCH_PREFIX)
+            .permissions(Permissions::from_mode(0o700));
         let scratch = builder.tempdir()?;
-        for name in ["data", "tmp", "cache"] {
+        let lock = File::open(scratch.path())?;
+        // Without locks, as on some network file systems, nothing is removed.
+        if lock.try_lock().is_ok() {
+            let _unlistable = remove_abandoned(scratch.path());
+        }
+        for name in SCRATCH_DIRS {
             fs::create_dir(scratch.path().join(name))?;
         }
         let created = qd_os::private::create_dir_all(&cache).map(|()| cache.clone());
@@ -38,7 +68,12 @@ impl Dirs {
             scratch.path().join("cache")
         });
         let host = Mutex::new(host);
-        Ok(Self { host, cache, scratch })
+        Ok(Self {
+            host,
+            cache,
+            scratch,
+            _lock: lock,
+        })
     }
 
     pub(crate) fn host(&self) -> PathBuf {

@@ -98,7 +98,10 @@ impl Session {
     fn recorded_layout(&self, redaction: &Redaction) -> String {
         let mut model = self.model.clone();
         for info in self.model.panes() {
-            if let Some(track) = self.track(info.id) {
+            if self.model.is_bar(info.id) {
+                // Plugin bars are not recorded, so the replay gets the built-in ones.
+                model.describe(info.id, PaneSpec::plugin("tab-bar", [].into()));
+            } else if let Some(track) = self.track(info.id) {
                 let spec = replay::spec(
                     &info.spec.kind,
                     self.source_of(info.id),

@@ -472,7 +472,7 @@ impl Session {
                 if let (Some(slot), Some(tape)) =
                     (session.slots.get_mut(&p.pane), session.ops.tapes.panes.get_mut(&p.pane))
                     && (seen || now < tape.lively)
-                    && p.content.cols >= 18
+                    && (p.content.cols >= 18 || slot.spec.kind == PaneSpec::PLUGIN)
                     && p.content.rows >= 3
                 {
                     tape.draw(slot, p.content, title, &theme, &recorder);

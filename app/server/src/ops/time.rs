@@ -119,6 +119,7 @@ impl Session {
             for (id, slot) in self
                 .slots
                 .iter()
+                .filter(|(id, _)| !self.model.is_bar(**id))
                 .filter(|(_, s)| !has_history(&s.spec.kind) && (self.options.replay.is_some() || rewinds(s)))
             {
                 time.stills.entry(*id).or_insert_with(|| {

@@ -104,7 +104,7 @@ impl Session {
         } else if is_installed(location) {
             Ok(())
         } else {
-            Err(format!("cannot start the plugin {location}: its file was not found"))
+            Err(format!("cannot start the plugin {location}: file not found"))
         }
     }
 
@@ -161,15 +161,15 @@ impl Session {
 
     /// Starts the plugins of `load_plugins`.
     pub(crate) fn start_background_plugins(&mut self) {
+        let mut warnings = Vec::new();
         for spec in Vec::from_iter(self.plugin_config.background()) {
             // zellij's default configuration names one of its own plugins.
             let is_optional = spec
                 .plugin_location()
                 .is_some_and(|location| location.starts_with("zellij:"));
-            if let Some(error) = self.start_hidden(&spec).err().filter(|_| !is_optional) {
-                self.report(Level::Warn, &error);
-            }
+            warnings.extend(self.start_hidden(&spec).err().filter(|_| !is_optional));
         }
+        self.report_warnings("load_plugins", warnings);
     }
 
     /// Returns the receivers of a message: one pane, the instances of a plugin, or else all plugins.
@@ -205,6 +205,27 @@ impl Session {
             self.start_hidden(&spec)
         };
         Ok(vec![pane?])
+    }
+
+    /// Returns whether a key's message would reach a plugin. Reports each missing or stopped plugin once.
+    pub(crate) fn has_receiver(&mut self, message: &PluginMessage) -> bool {
+        let Some(spec) = message.plugin.clone().map(|spec| self.plugin_config.resolve(spec)) else {
+            return self
+                .plugins()
+                .any(|(pane, _)| message.pane.is_none_or(|wanted| wanted == pane));
+        };
+        let (instances, location) = (self.instances(&spec), spec.plugin_location().unwrap_or_default());
+        let problem = if message.launch_new || instances.is_empty() {
+            self.check_startable(&spec).err()
+        } else {
+            let has_stopped = instances.iter().all(|pane| self.plugin(*pane).is_none());
+            has_stopped.then(|| format!("the plugin {location} has stopped"))
+        };
+        let Some(problem) = problem else { return true };
+        if self.plugins.unreachable.insert(location.to_owned()) {
+            self.report(Level::Warn, &problem);
+        }
+        false
     }
 
     /// Returns the number of plugins that accepted the message.

@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use qd_mux::{PluginOp, Target};
+use qd_mux::{PluginMessage, PluginOp, Target};
 
 use crate::session::Session;
 
@@ -30,6 +30,10 @@ impl Session {
 
     pub(crate) fn plugin_op(&mut self, _: Option<u32>, _: &PluginOp, _: Target) -> Result<String, String> {
         Err(qd_panes::missing_engine_error("plugin").unwrap_or_default())
+    }
+
+    pub(crate) fn has_receiver(&mut self, _message: &PluginMessage) -> bool {
+        false
     }
 
     pub(crate) fn pipe_to_plugins(&mut self, _client: u32, _name: &str, _payload: &str) -> usize {

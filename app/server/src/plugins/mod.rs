@@ -9,7 +9,7 @@ mod sessions;
 mod state;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -34,6 +34,8 @@ pub(crate) struct PluginState {
     bars: BTreeMap<PaneId, bool>,
     /// The denied requests. The bar of a new tab does not ask again.
     denied: Vec<PermissionRequest>,
+    /// The locations that a key could not send its message to, and that have been reported.
+    unreachable: BTreeSet<String>,
     last_key: Option<Instant>,
     /// When a plugin last toggled the pane frames.
     frames_toggled: Option<Instant>,

@@ -177,7 +177,7 @@ impl Session {
                 is_hidden: placement.is_none(),
                 is_selectable: self.is_selectable(pane),
                 has_exited: slot.pane.is_dead(),
-                exit_status: None,
+                exit_status: slot.exit_code.filter(|_| slot.pane.is_dead()),
                 area: placement.map(|placement| placement.outer).unwrap_or_default(),
                 content: placement.map(|placement| placement.inner).unwrap_or_default(),
             }

@@ -120,9 +120,16 @@ messages! {
     NewTab { 1 name: optional string, 2 cwd: optional string }
     TabLayout { 1 layout: optional message(Layout) }
     File { 1 path: string, 2 line: optional int32, 3 cwd: optional string }
-    OpenFile { 1 file: optional message(File), 3 context: repeated message(Pair), 4 close_plugin: bool }
+    OpenFile {
+        1 file: optional message(File), 2 at: optional message(Coordinates), 3 context: repeated message(Pair),
+        4 close_plugin: bool
+    }
     Program { 1 path: string, 2 args: repeated string, 3 cwd: optional string }
-    OpenProgram { 1 program: optional message(Program), 3 context: repeated message(Pair), 4 close_plugin: bool }
+    OpenProgram {
+        1 program: optional message(Program), 2 at: optional message(Coordinates), 3 context: repeated message(Pair),
+        4 close_plugin: bool
+    }
+    FloatingPlugin { 3 at: optional message(Coordinates) }
     OpenPlugin { 1 location: string, 2 configuration: repeated message(Pair) }
     RunCommand {
         1 argv: repeated string, 2 env: repeated message(Pair), 3 cwd: string, 4 context: repeated message(Pair)

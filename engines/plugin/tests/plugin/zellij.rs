@@ -1,8 +1,9 @@
-//! zellij's own plugins, from `$QD_ZELLIJ/plugins`.
+//! zellij's own plugins, from `$QD_ZELLIJ/plugins`. Each takes seconds to compile, so `tests/real/zellij_plugins.py` runs
+//! the others.
 
 use std::{path::PathBuf, sync::Arc};
 
-use qd_plugin::{Command, InputMode, PaneContent, PipeMessage, PipeSource, Placement};
+use qd_plugin::Command;
 use qd_tty::{InputEvent, Mods, MouseButton, MouseEvent, MouseKind, Size};
 
 use crate::harness::*;
@@ -23,62 +24,24 @@ fn open(world: &World, name: &str, size: Size) -> Option<Session> {
 }
 
 #[test]
-fn strider_walks_directories_and_opens_a_file() {
+fn the_tab_bar_follows_the_tabs_and_takes_clicks() {
     let world = World::new();
-    std::fs::create_dir(world.host().join("folder")).unwrap();
-    std::fs::write(world.host().join("folder/notes.txt"), "").unwrap();
-    let Some(mut session) = open(&world, "strider", PANE) else {
+    let Some(mut session) = open(&world, "tab-bar", BAR) else {
         return;
     };
-    session.shows("folder");
-    session.press("f o l Enter");
-    session.shows("notes.txt");
-    session.press("n o t Enter");
-    session.sends(&Command::OpenPane {
-        content: PaneContent::File(world.host().join("folder/notes.txt"), None),
-        cwd: world.host().join("folder"),
-        placement: Placement::Tiled,
-    });
-    assert_eq!(session.prompts.len(), 1);
-}
-
-#[test]
-fn tab_bars_follow_the_tabs_and_take_clicks() {
-    let world = World::new();
-    for name in ["tab-bar", "compact-bar"] {
-        let Some(mut session) = open(&world, name, BAR) else {
-            return;
-        };
-        session.shows("second");
-        assert!(session.screen().contains("(here)") && !session.plugin.is_selectable());
-        let col = session.screen().split("second").next().unwrap().chars().count() as u16;
-        let (kind, row, mods) = (MouseKind::Press(MouseButton::Left), 0, Mods::empty());
-        session
-            .plugin
-            .input(&InputEvent::Mouse(MouseEvent { kind, col, row, mods }));
-        session.sends(&action("go-to-tab 2"));
-        let mut state = state();
-        state.tabs[0].name = "renamed".to_owned();
-        session.plugin.sync(OWN_PANE, true, &Arc::new(state));
-        session.shows("renamed");
-        assert_eq!(session.prompts.len(), 1);
-    }
-}
-
-#[test]
-fn the_status_bar_shows_the_keys_of_the_mode() {
-    let world = World::new();
-    let Some(mut session) = open(&world, "status-bar", BAR) else {
-        return;
-    };
-    session.shows("Ctrl p");
-    session.shows("PANE");
+    session.shows("second");
+    assert!(session.screen().contains("(here)") && !session.plugin.is_selectable());
+    let col = session.screen().split("second").next().unwrap().chars().count() as u16;
+    let (kind, row, mods) = (MouseKind::Press(MouseButton::Left), 0, Mods::empty());
+    session
+        .plugin
+        .input(&InputEvent::Mouse(MouseEvent { kind, col, row, mods }));
+    session.sends(&action("go-to-tab 2"));
     let mut state = state();
-    state.mode.mode = InputMode::Pane;
+    state.tabs[0].name = "renamed".to_owned();
     session.plugin.sync(OWN_PANE, true, &Arc::new(state));
-    for hint in ["New", "Close", "←↓↑→"] {
-        session.shows(hint);
-    }
+    session.shows("renamed");
+    assert_eq!(session.prompts.len(), 1);
 }
 
 #[test]
@@ -94,25 +57,4 @@ fn the_session_manager_switches_sessions() {
         |command: &Command| matches!(command, Command::SwitchSession { name: Some(name), .. } if name == "elsewhere");
     session.wait("switch", |session| session.commands.iter().any(switches));
     assert_eq!(session.prompts.len(), 1);
-}
-
-/// Compiling them all takes about a minute.
-#[test]
-#[ignore = "slow"]
-fn every_shipped_plugin_loads_and_takes_keys() {
-    let (world, Some(dir)) = (World::new(), plugins()) else {
-        return;
-    };
-    for file in dir.read_dir().unwrap() {
-        let mut session = world.open(file.unwrap().path().to_str().unwrap(), PANE, Some(true));
-        session.wait("picture", |session| session.plugin.picture().is_some());
-        let source = PipeSource::Cli("last".to_owned());
-        session.press("Down Tab Up Esc");
-        session.plugin.pipe(PipeMessage {
-            source,
-            ..PipeMessage::default()
-        });
-        session.sends(&Command::PipeDone("last".to_owned()));
-        assert_eq!(session.plugin.failure(), None, "{}", session.plugin.location());
-    }
 }
