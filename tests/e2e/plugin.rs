@@ -126,6 +126,7 @@ fn a_denied_plugin_can_do_nothing_and_its_bar_gives_way() {
     let house = House::new();
     use_bar(&house, &write_plugin(&house, "bar.wasm", REQUEST, "(call $command)"));
     let term = house.term(&[], 100, 30);
+    term.wait_text(QUESTION);
     wait_plugins(&house, "prompting", 2);
     answer(&term, false);
     term.wait_text("Tab #1");
@@ -214,6 +215,10 @@ fn plugins_restart_with_the_server_and_in_a_restored_session() {
     });
     house.act("quit");
     term.wait_end();
+    let files = [house.socket("main"), house.socket("main").with_extension("lock")];
+    until("the server to exit", || {
+        files.iter().all(|file| !file.exists()).then_some(())
+    });
     house.file("config/quarterdeck/layouts/default.kdl", "layout");
     house.term(&["attach", "--restore", "main"], 100, 30).wait_text("ready");
     assert!(house.act("dump-layout").contains("colour \"red\""));
