@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Compares `qd worker dev` with workerd: worker.py [--full]
 
-Each Worker runs in both servers, under 64 connections of wrk. CPU is that of the server's process per request, as the median
-of alternating rounds. Memory is its resident size after the load, and the part of that which no file backs. Needs root.
+Each Worker runs in both servers, without a request log, under 64 connections of wrk. CPU is that of the server's process per request,
+as the median of alternating rounds. Memory is its resident size after the load, and the part of that which no file backs. Needs root.
 """
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
 import workerlib  # noqa: E402
 from containerlib import run  # noqa: E402
 
-ROUNDS, SECONDS = (5, 5) if "--full" in sys.argv else (2, 1)
+ROUNDS, SECONDS = (5, 5) if "--full" in sys.argv else (3, 2)
 PATH = "/users/42?q=x"
 WORKERS = {
-    "small": """export default { async fetch(request) {
+    "constant": """export default { fetch() { return new Response("Hello"); } }""",
+    "headers": """export default { async fetch(request) {
         return new Response(`Hello ${request.headers.get("host")}`, { headers: { "x-worker": "1" } }); } }""",
     "hono": """import { Hono } from "hono";
         export default new Hono()
@@ -62,7 +63,7 @@ def main() -> None:
         entry = Path(f"{name}.js").absolute()
         entry.write_text(source)
         script = workerlib.bundle(entry)
-        with workerlib.qd(script) as ours, workerlib.workerd(script) as peer:
+        with workerlib.qd(script, "--quiet") as ours, workerlib.workerd(script) as peer:
             if Path(f"/proc/{peer.process.pid}/comm").read_text().strip() != "workerd":
                 sys.exit("node_modules/.bin/workerd is a wrapper, whose process cannot be measured")
             if found := workerlib.differences(ours.send(workerlib.Request(PATH)), peer.send(workerlib.Request(PATH))):

@@ -3,7 +3,7 @@ const { inspect, tag } = require("core");
 const { isPlainValue } = native;
 const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 const MAX_CACHED_NAMES = 256;
-const UNSET = Symbol("unset");
+const SHARED = Symbol("shared");
 const names = new Map();
 
 function nameOf(input) {
@@ -46,7 +46,10 @@ function parse(init) {
   const list = [];
   if (init[Symbol.iterator] === undefined) {
     const keys = Object.keys(init);
-    for (let i = 0; i < keys.length; i++) list.push(nameOf(keys[i]), valueOf(init[keys[i]]));
+    for (let i = 0, count = keys.length; i < count; i++) {
+      const key = keys[i], value = `${init[key]}`;
+      list.push(names.get(key) ?? nameOf(key), isPlainValue(value) ? value : valueOf(value));
+    }
     return list;
   }
   const existing = listOf(init);
@@ -59,26 +62,23 @@ function parse(init) {
   return list;
 }
 
-let listOf, view;
+let listOf;
 
 class Headers {
   #list;
-  #isImmutable = false;
+  #isImmutable;
 
-  constructor(init = undefined) {
-    if (init !== UNSET) this.#list = init === undefined ? [] : parse(init);
+  // A message passes SHARED and its own list.
+  constructor(init = undefined, list, isImmutable) {
+    if (init === SHARED) {
+      this.#list = list;
+      this.#isImmutable = isImmutable;
+    } else {
+      this.#list = init === undefined ? [] : parse(init);
+    }
   }
 
-  static {
-    listOf = (object) => #list in object && object.#list;
-    // Returns the Headers of a message, which share its list.
-    view = (list, isImmutable) => {
-      const headers = new Headers(UNSET);
-      headers.#list = list;
-      headers.#isImmutable = isImmutable;
-      return headers;
-    };
-  }
+  static { listOf = (object) => #list in object && object.#list; }
 
   #mutable() {
     if (this.#isImmutable) throw new TypeError("Can't modify immutable headers.");
@@ -87,10 +87,11 @@ class Headers {
 
   get(name) {
     const list = this.#list;
-    let index = find(list, name = nameOf(name), 0);
-    if (index < 0) return null;
-    let value = list[index + 1];
-    while ((index = find(list, name, index + 2)) >= 0) value += `, ${list[index + 1]}`;
+    name = names.get(name) ?? nameOf(name);
+    let value = null;
+    for (let i = 0, count = list.length; i < count; i += 2) {
+      if (list[i] === name) value = value === null ? list[i + 1] : `${value}, ${list[i + 1]}`;
+    }
     return value;
   }
 
@@ -137,4 +138,4 @@ class Headers {
 }
 tag(Headers);
 
-return { Headers, TOKEN, find, parse, remove, toList, toText, valueOf, view };
+return { Headers, SHARED, TOKEN, find, parse, remove, toList, toText, valueOf };

@@ -4,7 +4,7 @@
 //   id: the incoming request that a Request is or derives from; isEncoded: whether `encodeBody` is manual
 //   stream: the value of `body`, once it exists; isUsed: whether the source was taken
 const { decode, encode, inspect, tag, toBytes } = require("core");
-const { TOKEN, find, parse, toList, valueOf, view } = require("headers");
+const { Headers, SHARED, TOKEN, parse, toList, valueOf } = require("headers");
 const INTERNAL = Symbol("internal");
 const TEXT = "text/plain;charset=UTF-8", TEXT_FIELDS = `content-type\n${TEXT}`;
 const NULL_BODY_STATUSES = [101, 204, 205, 304], REDIRECT_STATUSES = [301, 302, 303, 307, 308];
@@ -18,8 +18,11 @@ const isUsed = (state) => state.isUsed || (!!state.stream && isDisturbed(state.s
 const pick = (object, keys) => Object.fromEntries(keys.split(" ").map((key) => [key, object[key]]));
 
 function setDefaultType(state, type) {
-  if (state.fields === "") state.fields = type === TEXT ? TEXT_FIELDS : `content-type\n${type}`;
-  else if (find(state.fields = toList(state.fields), "content-type", 0) < 0) state.fields.push("content-type", type);
+  const { fields } = state;
+  if (fields === "") return void (state.fields = type === TEXT ? TEXT_FIELDS : `content-type\n${type}`);
+  const list = typeof fields === "string" ? state.fields = fields.split("\n") : fields;
+  for (let i = 0, count = list.length; i < count; i += 2) if (list[i] === "content-type") return;
+  list.push("content-type", type);
 }
 
 // Classes are recognised by their tags, because naming one would load its source.
@@ -108,7 +111,7 @@ class Body {
 
   get headers() {
     const state = this.#state;
-    return state.headers ??= view(state.fields = toList(state.fields), state.isImmutable === true);
+    return state.headers ??= new Headers(SHARED, state.fields = toList(state.fields), state.isImmutable);
   }
 
   get body() { return streamOf(this.#state); }
@@ -191,13 +194,16 @@ class Request extends Body {
 }
 
 function responseState(body, init) {
-  const state = { status: 200, fields: "", source: null };
-  if (init instanceof Response && hasState(init)) {
+  const state = { status: 200, fields: "", source: null, isUsed: false };
+  if (init === undefined || init === null) {
+    if (typeof body === "string") state.fields = TEXT_FIELDS;
+  } else if (typeof init !== "object") {
+    throw new TypeError("The options of a Response must be an object.");
+  } else if (hasState(init) && init instanceof Response) {
     const other = stateOf(init);
     ({ status: state.status, statusText: state.statusText, isEncoded: state.isEncoded } = other);
     state.fields = copyFields(other);
-  } else if (init !== undefined && init !== null) {
-    if (typeof init !== "object") throw new TypeError("The options of a Response must be an object.");
+  } else {
     const { status, statusText, headers, encodeBody } = init;
     if (status !== undefined) state.status = Math.trunc(status);
     if (statusText !== undefined && /[\0-\x08\n-\x1f\x7f]/.test(state.statusText = `${statusText}`)) {
@@ -216,7 +222,10 @@ function responseState(body, init) {
     throw new RangeError("Responses may only be constructed with status codes in the range 200 to 599, inclusive.");
   }
   if (body === undefined || body === null) return state;
-  if (state.status === 200 || !NULL_BODY_STATUSES.includes(state.status)) {
+  if (state.status === 200 && typeof body === "string") {
+    state.source = body;
+    if (state.fields !== TEXT_FIELDS) setDefaultType(state, TEXT);
+  } else if (!NULL_BODY_STATUSES.includes(state.status)) {
     setBody(state, body);
   } else if (body !== "") {
     throw new TypeError("Response with null body status (101, 204, 205, or 304) cannot have a body.");

@@ -42,12 +42,11 @@ function disconnect(id) {
 
 function succeed(call, response) {
   try {
-    if (!(response instanceof Response)) {
-      throw new TypeError("Incorrect type for Promise: the Promise did not resolve to 'Response'.");
-    }
     const state = stateOf(response);
     if (state.status === 0) throw new TypeError("The handler returned Response.error().");
-    const body = toNative(take(state));
+    let body = state.source;
+    if (typeof body === "string" && !state.isUsed && !state.stream) state.isUsed = true;
+    else body = toNative(take(state));
     respond(call.id, state.status, state.statusText ?? "", toText(state.fields), body, state.isEncoded === true);
   } catch (error) {
     fail(call, error);
@@ -64,7 +63,11 @@ function fail(call, error) {
 function settle(call, promise) {
   // Only the reactions refer to this, so the host notices when the promise is freed without having settled.
   const watched = { call, watch: native.watch(call.id) };
-  promise.then((response) => succeed(watched.call, response), (error) => fail(watched.call, error));
+  const finish = (result) => {
+    if (result instanceof Response) return succeed(watched.call, result);
+    fail(watched.call, new TypeError("Incorrect type for Promise: the Promise did not resolve to 'Response'."));
+  };
+  promise.then(finish, (error) => fail(watched.call, error));
 }
 
 function dispatch(id, method, url, fields, body) {
