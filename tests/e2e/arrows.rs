@@ -268,7 +268,6 @@ fn the_log_engine_keeps_its_order() {
 fn what_the_proxy_decides_needs_no_socket() {
     let g = graph();
     for c in [
-        "qd-proxy-cache",
         "qd-proxy-config",
         "qd-proxy-content",
         "qd-proxy-policy",
@@ -281,6 +280,7 @@ fn what_the_proxy_decides_needs_no_socket() {
         // The contract of engines brings tokio; none of these uses it.
         assert!(g.get(c).is_some_and(|d| !d.contains("tokio")), "{c} uses tokio");
     }
+    assert!(!reach(&g, "qd-proxy-cache").contains("qd-proxy"));
     for pure in ["qd-tree", "qd-proxy-content"] {
         assert!(!reach(&g, pure).contains("tokio"), "{pure} reaches tokio");
     }

@@ -190,6 +190,7 @@ fn example(name: &str) -> &'static [&'static str] {
         "time" => &["live"],
         "note" | "save-view" | "remove-alert" => &["named"],
         "remove-pipe" => &["1"],
+        plugin if plugin.contains("plugin") => &["file:absent.wasm"],
         other => panic!("{other} needs arguments: give it an example here"),
     }
 }

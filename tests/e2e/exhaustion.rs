@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 use crate::{
-    harness::{House, until},
+    harness::House,
     logout::{assert_same_shell, kill_server, start},
 };
 
@@ -33,9 +33,7 @@ fn storing_resumes_when_the_state_directory_becomes_usable() {
     assert_eq!(log.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert!(obstacle.join("quarterdeck/sessions/main/000000000001.session").exists());
     house.act("note recovered");
-    until("the note", || {
-        house.ok(&["records", "event:note"]).contains("recovered").then_some(())
-    });
+    crate::console::wait_record(&house, "event:note recovered");
 }
 
 #[test]

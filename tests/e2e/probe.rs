@@ -248,8 +248,10 @@ fn a_pane_lists_filters_and_records_events_until_its_target_exits() {
     term.wait_text(&format!("process {} has exited", target.0.id()));
     term.wait_text("/bin/false second");
 
+    // The command fails until the recording has been created.
     let records = until("the records", || {
-        Some(house.ok(&["records", "--json"])).filter(|text| text.contains("/bin/false second"))
+        let text = String::from_utf8(house.run(&["records", "--json"]).stdout).unwrap();
+        Some(text).filter(|text| text.contains("/bin/false second"))
     });
     assert!(
         records.contains("/bin/true first") && !records.contains("hunter2secret"),

@@ -66,7 +66,7 @@ class Target:
         deadline = time.monotonic() + 30
         while not holds(value := sample()) and time.monotonic() < deadline:
             time.sleep(0.2)
-        self.check(what, holds(value), value)
+        self.check(what, holds(value), str(value)[-500:])
 
 
 def check_rows(target: Target) -> None:
@@ -182,6 +182,20 @@ def check_logs(target: Target) -> None:
     lines = target.qd("logs", "terminal").stdout.replace("x" * 40000, "long").splitlines()
     target.equal("a terminal's lines contain no timestamps", [line[:80] for line in lines], ["typed slowly", "long"])
     target.qd("rm", "terminal")
+
+    # Podman drops lines from a stream that is still behind when the container exits.
+    numbers = [str(number) for number in range(1, 30001)]
+    target.create("burst", f"echo 0; until [ -e /tmp/go ]; do sleep 0.1; done; seq {len(numbers)}")
+    followers = [follow(target, "burst")]
+    wait_for("the first line", followers[0][1].read_text)
+    target.client("exec", "burst", "touch", "/tmp/go", check=False)
+    target.client("wait", "burst")
+    followers.append(follow(target, "burst", "--tail", "40000"))
+    for (_, path), when in zip(followers, ("before", "after"), strict=True):
+        target.eventually(f"following from {when} the exit yields every line", lambda path=path: path.read_text().split(),
+                          lambda lines: lines == ["0", *numbers])
+    target.qd("rm", "burst")
+    target.equal("following ends with a stopped container", [process.wait(120) for process, _ in followers], [0, 0])
 
 
 def kill_shell_commands() -> None:

@@ -1,4 +1,7 @@
 //! Reads a log from a daemon, whose stream ends whenever the container or the daemon stops.
+//!
+//! Once a container has exited, Podman drops random lines from a stream that follows it (Podman issue 21914). So its
+//! stopped containers are read without following, and other output is held until the same run is known to continue.
 
 use std::{
     hash::{DefaultHasher, Hasher},
@@ -6,12 +9,12 @@ use std::{
 };
 
 use bollard::{container::LogOutput, query_parameters::LogsOptions};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream::BoxStream};
 use qd_core::{Clock, RealClock, Timestamp};
 use tokio::sync::mpsc;
 
 use super::{LineJoiner, LogLine, LogOptions};
-use crate::{Client, Error, daemon::Daemon, model::parse_time};
+use crate::{Client, Container, Error, daemon::Daemon, model::parse_time};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of streams in a row that may fail within [`MIN_STREAM_TIME`] before the error is reported.
@@ -21,6 +24,9 @@ const MIN_STREAM_TIME: Duration = Duration::from_secs(10);
 const REPLAY_OVERLAP: Duration = Duration::from_secs(2);
 /// The length at which Docker splits a line.
 const DOCKER_CHUNK_BYTES: usize = 16 << 10;
+/// The longest time and the most bytes for which Podman's output is held.
+const HOLD_TIME: Duration = Duration::from_millis(200);
+const MAX_HELD_BYTES: usize = 1 << 20;
 
 /// The last chunk that was read from one output stream.
 ///
@@ -67,6 +73,13 @@ struct Reader {
     /// The positions in standard output and standard error, once the log's start is known.
     positions: Option<[Position; 2]>,
     joiner: LineJoiner,
+    /// Output that may have gaps. It is used only if the container is removed before it can be read again.
+    unconfirmed: Vec<LogOutput>,
+}
+
+/// Returns whether a container's program has certainly not exited. That of a stopping one may have.
+fn is_running(container: &Container) -> bool {
+    matches!(container.state.as_str(), "running" | "paused")
 }
 
 fn starting_at(time: Timestamp) -> [Position; 2] {
@@ -88,16 +101,16 @@ fn join_chunks(line: &[u8]) -> Vec<u8> {
 }
 
 impl Reader {
-    /// Reads one stream to its end.
-    async fn read(&mut self, daemon: &Daemon, id: &str, lines: &mpsc::Sender<LogLine>) -> Result<(), Error> {
-        let mut last = self.positions.map(|[stdout, stderr]| stdout.time.max(stderr.time));
+    /// Opens a stream that starts before the last chunk that was read.
+    fn open<'a>(&mut self, daemon: &'a Daemon, id: &'a str, follow: bool) -> BoxStream<'a, Result<LogOutput, Error>> {
+        let last = self.positions.map(|[stdout, stderr]| stdout.time.max(stderr.time));
         let since = last.map_or(0, |time| time.before(REPLAY_OVERLAP).0 / 1_000_000_000);
         let tail = self.options.tail.filter(|_| last.is_none());
         for position in self.positions.iter_mut().flatten() {
             position.replayed = Some(0);
         }
         let options = LogsOptions {
-            follow: self.options.follow,
+            follow,
             stdout: true,
             stderr: true,
             timestamps: true,
@@ -105,42 +118,93 @@ impl Reader {
             tail: tail.map_or("all".to_owned(), |count| count.to_string()),
             ..LogsOptions::default()
         };
-        let mut stream = daemon.docker.logs(id, Some(options)).boxed();
-        while let Some(output) = stream.next().await.transpose()? {
-            let is_stderr = matches!(output, LogOutput::StdErr { .. });
-            let frame = match output {
-                LogOutput::Console { message } if message.len() > DOCKER_CHUNK_BYTES => join_chunks(&message).into(),
-                other => other.into_bytes(),
-            };
-            let split = frame.iter().position(|byte| *byte == b' ').and_then(|end| {
-                let (stamp, rest) = frame.split_at(end);
-                Some((parse_time(str::from_utf8(stamp).ok()?)?, &rest[1..]))
-            });
-            // A frame without a timestamp is an error message of the daemon, or the remains of a cut stream.
-            let Some((time, chunk)) = split else {
-                let text = String::from_utf8_lossy(&frame);
-                return Err(Error::protocol(format!("{:.200}", text.trim_matches(char::is_control))));
-            };
-            let positions = self
-                .positions
-                .get_or_insert_with(|| starting_at(*last.get_or_insert(time)));
-            let (other, own) = (
-                positions[usize::from(!is_stderr)],
-                &mut positions[usize::from(is_stderr)],
-            );
-            // This stream has had no chunk yet, and this one precedes the tail that the other stream began with.
-            let precedes_tail = own.count == 0 && time == own.time && other.count > 0 && other.replayed.is_some();
-            if precedes_tail || !own.advance(time, chunk) {
-                continue;
+        daemon.docker.logs(id, Some(options)).err_into().boxed()
+    }
+
+    /// Reads one stream to its end.
+    async fn read(
+        &mut self,
+        daemon: &Daemon,
+        id: &str,
+        follow: bool,
+        lines: &mpsc::Sender<LogLine>,
+    ) -> Result<(), Error> {
+        let mut stream = self.open(daemon, id, follow);
+        while let Some(output) = stream.try_next().await? {
+            self.unconfirmed.clear();
+            self.accept(output, lines).await?;
+        }
+        Ok(())
+    }
+
+    /// Follows one run of a Podman container. Returns at its end, and leaves the last output unconfirmed.
+    async fn follow_run(
+        &mut self,
+        client: &Client,
+        daemon: &Daemon,
+        run: &Container,
+        lines: &mpsc::Sender<LogLine>,
+    ) -> Result<(), Error> {
+        let mut stream = self.open(daemon, &run.id, true).fuse();
+        while let Some(first) = stream.try_next().await? {
+            let (deadline, mut bytes) = (tokio::time::Instant::now() + HOLD_TIME, 0);
+            self.unconfirmed = vec![first];
+            while bytes < MAX_HELD_BYTES
+                && let Ok(next) = tokio::time::timeout_at(deadline, stream.try_next()).await
+                && let Some(output) = next?
+            {
+                bytes += output.as_ref().len();
+                self.unconfirmed.push(output);
             }
-            for part in chunk.split_inclusive(|byte| *byte == b'\n') {
-                let whole = part.strip_suffix(b"\n");
-                if let Some(line) = self
-                    .joiner
-                    .push(time, is_stderr, whole.unwrap_or(part), whole.is_some())
-                {
-                    let _caller_watches_for_closing = lines.send(line).await;
-                }
+            let now = client.inspect(&run.id).await.ok().flatten();
+            if !now.is_some_and(|now| is_running(&now) && now.started == run.started) {
+                break;
+            }
+            self.accept_unconfirmed(lines).await?;
+        }
+        Ok(())
+    }
+
+    async fn accept_unconfirmed(&mut self, lines: &mpsc::Sender<LogLine>) -> Result<(), Error> {
+        for output in std::mem::take(&mut self.unconfirmed) {
+            self.accept(output, lines).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the lines that a frame completes, unless it was read before.
+    async fn accept(&mut self, output: LogOutput, lines: &mpsc::Sender<LogLine>) -> Result<(), Error> {
+        let is_stderr = matches!(output, LogOutput::StdErr { .. });
+        let frame = match output {
+            LogOutput::Console { message } if message.len() > DOCKER_CHUNK_BYTES => join_chunks(&message).into(),
+            other => other.into_bytes(),
+        };
+        let split = frame.iter().position(|byte| *byte == b' ').and_then(|end| {
+            let (stamp, rest) = frame.split_at(end);
+            Some((parse_time(str::from_utf8(stamp).ok()?)?, &rest[1..]))
+        });
+        // A frame without a timestamp is an error message of the daemon, or the remains of a cut stream.
+        let Some((time, chunk)) = split else {
+            let text = String::from_utf8_lossy(&frame);
+            return Err(Error::protocol(format!("{:.200}", text.trim_matches(char::is_control))));
+        };
+        let positions = self.positions.get_or_insert_with(|| starting_at(time));
+        let (other, own) = (
+            positions[usize::from(!is_stderr)],
+            &mut positions[usize::from(is_stderr)],
+        );
+        // This stream has had no chunk yet, and this one precedes the tail that the other stream began with.
+        let precedes_tail = own.count == 0 && time == own.time && other.count > 0 && other.replayed.is_some();
+        if precedes_tail || !own.advance(time, chunk) {
+            return Ok(());
+        }
+        for part in chunk.split_inclusive(|byte| *byte == b'\n') {
+            let whole = part.strip_suffix(b"\n");
+            if let Some(line) = self
+                .joiner
+                .push(time, is_stderr, whole.unwrap_or(part), whole.is_some())
+            {
+                let _caller_watches_for_closing = lines.send(line).await;
             }
         }
         Ok(())
@@ -164,9 +228,10 @@ pub(super) async fn send(
         options,
         positions: None,
         joiner: LineJoiner::default(),
+        unconfirmed: Vec::new(),
     };
     if !options.follow {
-        let result = reader.read(daemon, id, lines).await;
+        let result = reader.read(daemon, id, false, lines).await;
         reader.flush(lines).await;
         return result;
     }
@@ -179,7 +244,12 @@ pub(super) async fn send(
             Ok(None) => break,
             Ok(Some(container)) if !container.is_active() && complete_until == Some(container.finished) => {}
             Ok(Some(container)) => {
-                let (began, result) = (Instant::now(), reader.read(daemon, id, lines).await);
+                let began = Instant::now();
+                let result = if daemon.is_podman && is_running(&container) {
+                    reader.follow_run(client, daemon, &container, lines).boxed().await
+                } else {
+                    reader.read(daemon, id, !daemon.is_podman, lines).await
+                };
                 let is_early = began.elapsed() < MIN_STREAM_TIME;
                 match result {
                     // The log is corrupt, or its driver does not support reading.
@@ -204,6 +274,7 @@ pub(super) async fn send(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+    reader.accept_unconfirmed(lines).await?;
     reader.flush(lines).await;
     Ok(())
 }
