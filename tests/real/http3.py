@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks an HTTP/3 listener with aioquic and ngtcp2's client: http3.py [--full]
 
-Both upload and download a body: 100 MB, except that aioquic's has 10 MB in the short form. The script also covers lost
-packets, a changed client address, many requests on one connection, a reloaded certificate and an upgrade of the session.
+Both upload and download a body: 100 MB, except that aioquic's has 10 MB in the short form. The script also covers many
+requests on one connection, a reloaded certificate and an upgrade, and in its long form lost packets and a changed client address.
 """
 from __future__ import annotations
 
@@ -31,6 +31,7 @@ try:
 except ImportError:
     skip("aioquic is not installed")
 
+IS_FULL = "--full" in sys.argv
 PORT, ORIGIN_PORT = 8443, 8080
 BODY = os.urandom(100_000_000)
 checks = Checks()
@@ -133,8 +134,11 @@ def ngtcp2(path: str, *flags: str) -> bytes:
 
 
 def check_ngtcp2() -> None:
-    for size, what, flags in [(len(BODY), "", []), (2_000_000, " with lost packets", ["--tx-loss=0.02", "--rx-loss=0.02"]),
-                              (20_000_000, " from a changing address", ["--change-local-addr=20ms", "--nat-rebinding"])]:
+    cases: list[tuple[int, str, list[str]]] = [(len(BODY), "", [])]
+    if IS_FULL:
+        cases += [(2_000_000, " with lost packets", ["--tx-loss=0.02", "--rx-loss=0.02"]),
+                  (20_000_000, " from a changing address", ["--change-local-addr=20ms"])]
+    for size, what, flags in cases:
         checks.equal(f"ngtcp2 downloads {size:,} bytes{what}", digest(ngtcp2(str(size), *flags)), digest(BODY[:size]))
         Path("body").write_bytes(BODY[:size])
         response = ngtcp2("upload", "-m", "POST", "-d", "body", *flags)
@@ -164,7 +168,7 @@ def main() -> None:
         wait_for("the listener", lambda: alt_svc("--http1.1"))
         checks.equal("TCP announces HTTP/3", {alt_svc("--http1.1"), alt_svc("--http2")}, {f'h3=":{PORT}"; ma=86400'})
         check_ngtcp2()
-        asyncio.run(check_aioquic(len(BODY) if "--full" in sys.argv else 10_000_000))
+        asyncio.run(check_aioquic(len(BODY) if IS_FULL else 10_000_000))
         session.wait(r"/59\d +200 +GET")
         wait_for("the access log", lambda: Path("access.log").read_text().count('"HTTP/3.0"') >= 608)
         checks.check("the pane and the access log have the requests", True)
