@@ -16,7 +16,12 @@ use serde_json::Value;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
-use crate::{Endpoint, Error, TlsConfig, client::blocking, discovery, model::items};
+use crate::{
+    Endpoint, Error, TlsConfig,
+    client::blocking,
+    discovery,
+    model::{items, text},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,6 +42,8 @@ struct Transport {
 pub(crate) struct Daemon {
     pub(crate) docker: Docker,
     pub(crate) is_podman: bool,
+    /// Whether the `tail` of a log loses and repeats lines, as in Podman 4.3.
+    pub(crate) has_faulty_tail: bool,
     transport: Arc<Transport>,
 }
 
@@ -207,6 +214,9 @@ impl Daemon {
         Ok(Self {
             docker: Docker::connect_with_custom_transport(send, address, timeout, API_DEFAULT_VERSION)?,
             is_podman: transport.is_podman,
+            has_faulty_tail: transport.is_podman
+                && text(&about["Version"])
+                    .is_some_and(|version| matches!(version.split('.').next(), Some("2" | "3" | "4"))),
             transport,
         })
     }

@@ -4,6 +4,7 @@
 //! stopped containers are read without following, and other output is held until the same run is known to continue.
 
 use std::{
+    collections::VecDeque,
     hash::{DefaultHasher, Hasher},
     time::{Duration, Instant},
 };
@@ -13,7 +14,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream::BoxStream};
 use qd_core::{Clock, RealClock, Timestamp};
 use tokio::sync::mpsc;
 
-use super::{LineJoiner, LogLine, LogOptions};
+use super::{LineJoiner, LogLine, LogOptions, MAX_QUEUED_LINES};
 use crate::{Client, Container, Error, daemon::Daemon, model::parse_time};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -137,6 +138,39 @@ impl Reader {
         Ok(())
     }
 
+    /// Reads the whole log and sends its last `count` lines.
+    async fn read_tail(
+        &mut self,
+        daemon: &Daemon,
+        id: &str,
+        count: u64,
+        lines: &mpsc::Sender<LogLine>,
+    ) -> Result<(), Error> {
+        let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_LINES);
+        self.options.tail = None;
+        let read = async move {
+            let result = self.read(daemon, id, false, &sender).await;
+            if !self.options.follow {
+                self.flush(&sender).await;
+            }
+            result
+        };
+        let mut tail = VecDeque::new();
+        let collect = async {
+            while let Some(line) = receiver.recv().await {
+                if tail.len() as u64 == count {
+                    tail.pop_front();
+                }
+                tail.push_back(line);
+            }
+        };
+        let (result, ()) = tokio::join!(read, collect);
+        for line in tail {
+            let _caller_watches_for_closing = lines.send(line).await;
+        }
+        result
+    }
+
     /// Follows one run of a Podman container. Returns at its end, and leaves the last output unconfirmed.
     async fn follow_run(
         &mut self,
@@ -230,7 +264,12 @@ pub(super) async fn send(
         joiner: LineJoiner::default(),
         unconfirmed: Vec::new(),
     };
-    if !options.follow {
+    if let Some(count @ 1..) = options.tail.filter(|_| daemon.has_faulty_tail) {
+        reader.read_tail(daemon, id, count, lines).boxed().await?;
+        if !options.follow {
+            return Ok(());
+        }
+    } else if !options.follow {
         let result = reader.read(daemon, id, false, lines).await;
         reader.flush(lines).await;
         return result;
