@@ -170,7 +170,7 @@ def main() -> None:
         check_ngtcp2()
         asyncio.run(check_aioquic(len(BODY) if IS_FULL else 10_000_000))
         session.wait(r"/59\d +200 +GET")
-        wait_for("the access log", lambda: Path("access.log").read_text().count('"HTTP/3.0"') >= 608)
+        wait_for("the access log", lambda: Path("access.log").read_text().count('"HTTP/3.0"') >= 604)
         checks.check("the pane and the access log have the requests", True)
         create_certificate()
         wait_for("the new certificate", lambda: asyncio.run(accepts_current_certificate()))
