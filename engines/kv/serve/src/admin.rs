@@ -144,6 +144,24 @@ fn failed(e: ServiceError) -> RestError {
     }
 }
 
+/// Repeats an idempotent operation while the scheduler moves leaders, or splits and merges regions.
+async fn retry_while_unavailable<T, E, F>(operation: impl Fn() -> F) -> Result<T, RestError>
+where
+    E: Into<ServiceError>,
+    F: Future<Output = Result<T, E>>,
+{
+    let mut failing_since = None;
+    loop {
+        match operation().await.map_err(Into::into) {
+            Err(ServiceError::Refused(refusal))
+                if !matches!(refusal, Refusal::Bad(_))
+                    && failing_since.get_or_insert_with(Instant::now).elapsed() < LEADER_TIMEOUT => {}
+            done => return done.map_err(failed),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 fn stored(key: &str, raw: bool) -> Result<Vec<u8>, String> {
     Ok(if raw { Space::Raw } else { Space::Txn }.stored(&unhex(key)?))
 }
@@ -403,23 +421,12 @@ impl Frontend {
     }
 
     async fn compact(&self, before: Option<u64>, scope: Scope) -> CommandResult {
-        let now = self.cluster().placement().now().await.map_err(refused)?;
+        let now = retry_while_unavailable(|| self.cluster().placement().now()).await?;
         let before = before.map_or(now, Ts);
         if before > now {
             return Err(refused(format!("timestamp {} is in the future", before.0)));
         }
-        let mut failing_since = None;
-        let gone = loop {
-            match self.cluster().compact(before).await.map_err(failed) {
-                // The scheduler moves leaders, splits and merges regions at any time.
-                Err(RestError::Unavailable(_))
-                    if failing_since.get_or_insert_with(Instant::now).elapsed() < LEADER_TIMEOUT =>
-                {
-                    sleep(POLL_INTERVAL).await;
-                }
-                done => break done?,
-            }
-        };
+        let gone = retry_while_unavailable(|| self.cluster().compact(before)).await?;
         self.cluster().reclaim().await;
         let mut message = format!("removed {gone} old versions");
         for (node, channel) in self.others(scope).map(|o| o.channels_up()).unwrap_or_default() {
