@@ -3,10 +3,12 @@
 
 #![cfg_attr(
     not(all(
+        feature = "build",
         feature = "container",
         feature = "host",
         feature = "kube",
         feature = "kv",
+        feature = "lint",
         feature = "logs",
         feature = "plugin",
         feature = "pod",
@@ -88,10 +90,12 @@ pub use timeline::{Recording, Request as TimelineRequest, Timeline};
 #[must_use]
 pub fn missing_engines() -> Vec<&'static str> {
     let engines = [
+        ("build", cfg!(feature = "build")),
         ("container", cfg!(feature = "container")),
         ("host", cfg!(feature = "host")),
         ("kube", cfg!(feature = "kube")),
         ("kv", cfg!(feature = "kv")),
+        ("lint", cfg!(feature = "lint")),
         ("logs", cfg!(feature = "logs")),
         ("plugin", cfg!(feature = "plugin")),
         ("pod", cfg!(feature = "pod")),

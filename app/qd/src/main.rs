@@ -2,10 +2,12 @@
 
 #![cfg_attr(
     not(all(
+        feature = "build",
         feature = "container",
         feature = "host",
         feature = "kube",
         feature = "kv",
+        feature = "lint",
         feature = "logs",
         feature = "plugin",
         feature = "pod",

@@ -1,0 +1,1 @@
+//! Evaluates BUCK files into an action graph.

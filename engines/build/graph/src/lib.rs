@@ -1,0 +1,1 @@
+//! The action graph, its content-addressed cache and its executor.

@@ -1,0 +1,1 @@
+//! Runs actions on a server of the Remote Execution API.

@@ -1,0 +1,1 @@
+//! Finds a project, builds it, and rebuilds it on change.

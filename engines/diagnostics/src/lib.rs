@@ -1,0 +1,1 @@
+//! Findings of linters and compilers, and the store that their producers share.

@@ -1,0 +1,1 @@
+//! ruff's command line, with writes that cannot truncate a source file.
