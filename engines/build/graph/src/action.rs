@@ -1,0 +1,147 @@
+//! The description of one action. Paths are relative to the project's root and separated by `/`.
+
+use std::{collections::BTreeMap, ffi::OsString, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+/// A position in a build file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Location {
+    /// The file.
+    pub path: String,
+    /// The line, from 1.
+    pub line: u32,
+}
+
+/// A node of the graph: a turbo task, or one step of a BUCK rule.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Action {
+    /// The unique name, such as `web#build` or `//app:main (link)`.
+    pub id: String,
+    /// The place that declares the action.
+    pub location: Option<Location>,
+    /// The IDs of the actions that must succeed first.
+    pub dependencies: Vec<String>,
+    /// Whether the keys of the dependencies are part of this action's key. Otherwise, only the files in `inputs` are.
+    pub inherits_keys: bool,
+    /// The work to do.
+    pub operation: Operation,
+    /// The files that are part of the key. They are listed and hashed after the dependencies have ended.
+    pub inputs: Vec<Arc<FileSet>>,
+    /// Further named parts of the key, such as a compiler's identity or a task's definition.
+    pub settings: BTreeMap<String, String>,
+    /// The files that the action produces.
+    pub outputs: Outputs,
+    /// Whether a successful result is stored and reused.
+    pub is_cacheable: bool,
+    /// Whether the action runs until it is stopped. Nothing may depend on it, and it does not count against the job limit.
+    pub is_persistent: bool,
+    /// Where the action may run.
+    pub placement: Placement,
+    /// The part of its log that a headless build prints.
+    pub log_mode: LogMode,
+}
+
+/// The work of an action.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Nothing. The action still has a key, so it passes changes on.
+    #[default]
+    None,
+    /// Runs a program.
+    Run(Command),
+    /// Writes a file.
+    Write {
+        /// The file.
+        path: String,
+        /// Its content.
+        content: Vec<u8>,
+        /// Whether it is executable.
+        is_executable: bool,
+    },
+}
+
+/// A program with its complete environment.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Command {
+    /// The program and its arguments. No shell interprets them.
+    pub arguments: Vec<String>,
+    /// The working directory. Empty means the root.
+    pub directory: String,
+    /// The variables that are part of the key.
+    pub env: BTreeMap<String, OsString>,
+    /// The variables that a local run also gets. They are not part of the key, and are never sent to a server.
+    pub pass_through_env: Arc<BTreeMap<OsString, OsString>>,
+}
+
+/// A selection of files.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum FileSet {
+    /// These files, and everything in these directories. A missing one is an error.
+    Paths(Vec<String>),
+    /// The files that match a pattern in `include` and none in `exclude`, whether or not git ignores them.
+    Globs {
+        /// Patterns from the root.
+        include: Vec<String>,
+        /// Patterns from the root.
+        exclude: Vec<String>,
+    },
+    /// The files in a directory that git tracks or would add, except those that match a pattern in `exclude`.
+    Sources {
+        /// The directory. Empty means the root.
+        directory: String,
+        /// Patterns from the root.
+        exclude: Vec<String>,
+    },
+}
+
+/// The files that an action produces.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub enum Outputs {
+    /// No files. The log is still cached.
+    #[default]
+    None,
+    /// Files or directories that belong to this action alone. They are removed before a run, and each must exist after it.
+    Paths(Vec<String>),
+    /// The files that match a pattern in `include` and none in `exclude`. Sources and other actions' files may match too.
+    Globs {
+        /// Patterns from the root.
+        include: Vec<String>,
+        /// Patterns from the root.
+        exclude: Vec<String>,
+    },
+}
+
+/// The machines on which an action may run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Placement {
+    /// This machine only.
+    #[default]
+    Local,
+    /// This machine or a remote executor.
+    Any,
+}
+
+/// The part of an action's log that a headless build prints, as in turbo's `outputLogs`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum LogMode {
+    /// All of it, also from the cache.
+    #[default]
+    Full,
+    /// Only the line with the key.
+    HashOnly,
+    /// All of it, unless it comes from the cache.
+    NewOnly,
+    /// All of it if the action fails.
+    ErrorsOnly,
+    /// Nothing.
+    None,
+}
