@@ -1,1 +1,1 @@
-//! Turns turbo.json and its workspaces into an action graph, and speaks its remote cache protocol.
+//! Turns turbo.json and its workspaces into an action graph.

@@ -1,1 +1,0 @@
-//! Runs actions on a server of the Remote Execution API.

@@ -1,0 +1,1 @@
+//! Clients of a Turborepo remote cache and of the Remote Execution API.
