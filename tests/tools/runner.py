@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import fnmatch
+import functools
 import os
 import platform
 import re
@@ -12,9 +13,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from background import BackgroundJob
 from suites import SUITES, Suite
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
@@ -40,7 +43,7 @@ class Results:
         self.skipped.setdefault(test, set()).add(reason)
 
 
-def run_cargo(arguments: list[str], results: Results) -> None:
+def run_cargo(arguments: list[str], results: Results, on_built: Callable[[], None] = lambda: None) -> None:
     """Runs the Rust tests, which report their skips to the file that QD_SKIP_LOG names."""
     command = ["cargo", "test", "--release", "--workspace", "--no-fail-fast", *arguments]
     failures = len(results.failed)
@@ -49,6 +52,7 @@ def run_cargo(arguments: list[str], results: Results) -> None:
                               errors="replace") as cargo:
             excerpt: list[str] | None = None
             for line in cargo.stdout or []:
+                on_built()
                 print(line, end="", flush=True)
                 if excerpt is not None and len(excerpt) < EXCERPT_LINES and not line.startswith(("----", "failures:")):
                     excerpt.append(line.rstrip("\n"))
@@ -79,6 +83,11 @@ def has_oci_libraries() -> bool:
     return shutil.which(command[0]) is not None and subprocess.run(command, check=False).returncode == 0
 
 
+@functools.cache
+def build_oci_runtime() -> bool:
+    return subprocess.run(BUILD_OCI_RUNTIME, check=False).returncode == 0
+
+
 def missing_requirement(suite: Suite) -> str | None:
     if missing := [program for program in suite.programs if not shutil.which(program)]:
         return f"{', '.join(missing)} is not installed"
@@ -104,7 +113,7 @@ def run_suite(suite: Suite, command: str, timeout: int, results: Results) -> Non
     if reason := missing_requirement(suite):
         results.skip(name, reason)
         return
-    if suite.needs_oci_runtime and subprocess.run(BUILD_OCI_RUNTIME, check=False).returncode != 0:
+    if suite.needs_oci_runtime and not build_oci_runtime():
         results.failed.append(f"{name}: cannot build qd-oci")
         return
     qd = TARGET / "release/qd"
@@ -138,6 +147,36 @@ def run_suite(suite: Suite, command: str, timeout: int, results: Results) -> Non
         results.passed += 1
 
 
+def run_suites(suites: list[Suite], options: argparse.Namespace, beside: BackgroundJob, results: Results) -> None:
+    for suite in suites:
+        command = suite.command(options.full)
+        if options.real:
+            command = (command or suite.full) if suite.name in options.real else None
+        if command:
+            with beside.paused() if suite.needs_idle_machine else contextlib.nullcontext():
+                run_suite(suite, command, SHORT_TIMEOUT if command == suite.short else FULL_TIMEOUT, results)
+
+
+def run_tests(options: argparse.Namespace, cargo_arguments: list[str], beside: BackgroundJob, results: Results) -> None:
+    """Runs the selected tests. `beside` starts after the last build, because it may hold cargo's lock."""
+    if cargo_arguments and not options.real:
+        run_cargo(cargo_arguments, results, beside.start)
+        return
+    needs_guest = not options.real and "GUEST" not in os.environ and os.geteuid() == 0 and has_kvm()
+    # A failure to build the guest's kernel is reported when a suite needs it.
+    with BackgroundJob(BUILD_GUEST if needs_guest else []) as guest:
+        guest.start()
+        run_suites([suite for suite in SUITES if suite.runs_cargo], options, beside, results)
+        if options.real:
+            subprocess.run(["cargo", "build", "--release"], check=True)
+        else:
+            run_cargo([], results, beside.start)
+        if "cargo test" in results.failed:
+            return
+        guest.finish()
+    run_suites([suite for suite in SUITES if not suite.runs_cargo], options, beside, results)
+
+
 def report(results: Results, expected: list[str], is_strict: bool) -> int:
     """Prints skips, failures and totals, and returns the exit status. `expected` has patterns for `test: reason`."""
     print()
@@ -161,6 +200,7 @@ def main() -> int:
     parser.add_argument("--real", nargs="+", metavar="NAME", choices=[suite.name for suite in SUITES], help="run only these")
     parser.add_argument("--no-install", action="store_true", help="install nothing")
     parser.add_argument("--install", action="store_true", help="install what is missing (the default)")
+    parser.add_argument("--beside", metavar="PROGRAM", help="also run this program, in the time that the tests leave idle")
     separator = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
     options, cargo_arguments = parser.parse_known_args(sys.argv[1:separator])
     cargo_arguments += sys.argv[separator:]
@@ -168,21 +208,13 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
     results = Results()
-    if options.real:
-        subprocess.run(["cargo", "build", "--release"], check=True)
-    elif cargo_arguments or "GUEST" in os.environ or os.geteuid() != 0 or not has_kvm():
-        run_cargo(cargo_arguments, results)
-    else:
-        # The guest's kernel compiles in the time that the tests leave idle. A failure is reported when a suite needs it.
-        with subprocess.Popen(["nice", "-n", "19", *BUILD_GUEST], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
-            run_cargo([], results)
-    if not cargo_arguments and "cargo test" not in results.failed:
-        for suite in SUITES:
-            command = suite.command(options.full)
-            if options.real:
-                command = (command or suite.full) if suite.name in options.real else None
-            if command:
-                run_suite(suite, command, SHORT_TIMEOUT if command == suite.short else FULL_TIMEOUT, results)
+    with BackgroundJob([options.beside] if options.beside else []) as beside:
+        run_tests(options, cargo_arguments, beside, results)
+        status, output = beside.finish()
+    print(output, end="")
+    if status != 0:
+        results.failed.append(options.beside)
+        results.excerpts[options.beside] = output.splitlines()[-2 * EXCERPT_LINES:]
     lines = Path("tests/expected-skips").read_text().splitlines()
     expected = [line for line in lines if line and not line.startswith("#")]
     return report(results, expected, is_strict=os.environ.get("CI", "") not in ("", "0", "false"))

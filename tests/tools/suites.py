@@ -1,6 +1,6 @@
 """The tests against real programs, each with a short form for every run and a long one for `tests/run --full`."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 
 @dataclass(frozen=True)
@@ -14,6 +14,10 @@ class Suite:
     needs_root: bool = False
     needs_guest: bool = False
     needs_oci_runtime: bool = False
+    # It measures the whole machine.
+    needs_idle_machine: bool = False
+    # It builds in the shared target directory.
+    runs_cargo: bool = False
 
     def command(self, is_full: bool) -> str | None:
         return (self.full or self.short) if is_full else self.short
@@ -32,22 +36,23 @@ def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, ne
 
 
 SUITES = [
-    Suite("oci-unit", "cargo test --release --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*}", needs_oci_runtime=True),
+    Suite("oci-unit", "cargo test --release --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*}",
+          needs_oci_runtime=True, runs_cargo=True),
     isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
     isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
     isolated("container-run", (*REGISTRY, "runc", "tmux"), needs_oci_runtime=True),
     isolated("containers", DAEMONS, needs_oci_runtime=True),
-    isolated("host-containers", DAEMONS, needs_oci_runtime=True),
+    replace(isolated("host-containers", DAEMONS, needs_oci_runtime=True), needs_idle_machine=True),
     isolated("kube-pane", CLUSTER),
     isolated("kube-logs", CLUSTER),
     isolated("pod-run", (*REGISTRY, "clang")),
     isolated("pod-node", (*CLUSTER, *REGISTRY, "clang")),
-    Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True),
-    Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True),
-    Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True),
+    Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True, needs_idle_machine=True),
+    Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True, needs_idle_machine=True),
+    Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True, needs_idle_machine=True),
     Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True),
     Suite("kernel-rust", None, f"{REAL}/kernel_rust.py", ("qemu-system-x86_64", "busybox", "cpio", "gcc", "c++filt")),
-    Suite("probe-peers", f"{REAL}/probe_peers.py", programs=("execsnoop", "bpftool", "ip"), needs_root=True),
+    Suite("probe-peers", f"{REAL}/probe_peers.py", programs=("execsnoop", "bpftool", "ip"), needs_root=True, needs_idle_machine=True),
     Suite("probe-http", f"{REAL}/probe_http.py", programs=("nginx", "openssl"), needs_root=True),
     Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD"),
     Suite("tikv-python", f"{REAL}/tikv_python.py"),
@@ -69,6 +74,11 @@ SUITES = [
     Suite("worker-bindings", f"{REAL}/worker_bindings.py", programs=("node",), needs_root=True),
     isolated("worker-wasi", ("node",)),
     Suite("zellij-plugins", f"{REAL}/zellij_plugins.py", f"{REAL}/zellij_plugins.py --full", ("tmux",)),
+    isolated("build-turbo", ("node", "npm", "git")),
+    isolated("build-random", ("node", "npm", "git")),
+    isolated("build-buck", ("g++", "rustc")),
+    isolated("build-remote", ("node", "npm", "git", "g++", "bwrap")),
+    isolated("lint-ruff", ("ruff",)),
     Suite("proxy-curl", f"{REAL}/proxy_curl.py"),
     Suite("proxy-load", f"{REAL}/proxy_load.py 2000", f"{REAL}/proxy_load.py"),
     Suite("proxy-process", None, f"{REAL}/proxy_process.py memory reloads transparent bad_input"),

@@ -2,8 +2,10 @@
 
 import contextlib
 import io
+import os
 import unittest
 
+from background import BackgroundJob
 from runner import Results, report, run_suite
 from suites import Suite
 
@@ -30,3 +32,16 @@ class Accounting(unittest.TestCase):
         self.assertEqual(outcome(skip, ["real::sample: no *"])[0], 0)
         self.assertEqual(outcome(skip, ["real::sample: no network"])[0], 1)
         self.assertEqual(outcome("true", programs=("no-such-program",)), (1, "0 passed, 1 failed, 1 skipped"))
+
+
+class Background(unittest.TestCase):
+    def test_a_job_that_was_never_started_still_runs(self):
+        with BackgroundJob(["sh", "-c", "nice; exit 3"]) as job:
+            self.assertEqual(job.finish(), (3, "19\n"))
+
+    def test_a_job_stops_while_paused_and_ends_with_its_block(self):
+        with BackgroundJob(["sleep", "600"]) as job:
+            job.start()
+            with job.paused():
+                self.assertTrue(os.WIFSTOPPED(os.waitpid(job.process.pid, os.WUNTRACED)[1]))
+        self.assertLess(job.process.returncode, 0)
