@@ -19,6 +19,7 @@ pub mod run;
 pub mod saved;
 mod text;
 mod token;
+mod watcher;
 mod work;
 
 pub use files::{Candidates, Files, IndexUnavailable};
@@ -29,6 +30,7 @@ pub use query::{Case, CompiledQuery, Field, Query, QueryError, shell_quote};
 pub use results::{Entry, Position, Results};
 pub use text::{Text, Texts};
 pub use token::{Generations, Token};
+pub use watcher::{TreeChanges, TreeWatcher};
 pub use work::{Fault, Progress, VisitResult, Visitor, Work};
 
 #[allow(deprecated)]

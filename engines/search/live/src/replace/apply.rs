@@ -44,7 +44,7 @@ impl CurrentFile {
             .open(beside)?;
         let done = (|| {
             new.write_all(text)?;
-            attributes::keep(&self.file, &self.meta, &new)?;
+            attributes::copy_metadata(&self.file, &self.meta, &new)?;
             new.sync_all()?;
             // Check once more for a concurrent change.
             if Stamp::of(&fs::symlink_metadata(path)?) != Stamp::of(&self.meta) {

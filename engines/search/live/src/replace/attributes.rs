@@ -14,8 +14,8 @@ use rustix::{
 /// Linux's size limit for an attribute list or value.
 const MAX_XATTR_BYTES: usize = 64 * 1024;
 
-/// Copies the old file's metadata to the new file.
-pub(super) fn keep(old: &File, meta: &Metadata, new: &File) -> io::Result<()> {
+/// Copies the owner, extended attributes and mode of `old`, whose metadata is `meta`, to its replacement.
+pub fn copy_metadata(old: &File, meta: &Metadata, new: &File) -> io::Result<()> {
     let fresh = new.metadata()?;
     if (fresh.uid(), fresh.gid()) != (meta.uid(), meta.gid()) {
         let (uid, gid) = (Uid::from_raw(meta.uid()), Gid::from_raw(meta.gid()));

@@ -10,6 +10,7 @@ mod stamp;
 use std::path::PathBuf;
 
 pub use apply::Replacer;
+pub use attributes::copy_metadata;
 pub use plan::{FilePlan, Hunk, Plan};
 pub use stamp::Stamp;
 

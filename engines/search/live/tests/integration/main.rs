@@ -6,3 +6,4 @@ mod cancel;
 mod index;
 mod live;
 mod replace;
+mod watcher;
