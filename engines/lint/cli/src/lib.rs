@@ -1,1 +1,76 @@
 //! ruff's command line, with writes that cannot truncate a source file.
+//!
+//! ruff truncates a file and then writes its new text. `intercept` turns that into one call of `replace`, which leaves
+//! either text whole. The executable must be linked with `--wrap` for `write`, `close` and `open64` (`open` with musl).
+
+mod intercept;
+mod replace;
+
+use std::{
+    ffi::OsString,
+    io::{self, Write},
+    path::PathBuf,
+    process::ExitCode,
+};
+
+use anyhow::Context;
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use colored::Colorize;
+use ruff::{ExitStatus, args::Args};
+
+/// Runs ruff with these arguments. `name` is the command's name in help and usage errors.
+///
+/// Call it once, before any thread or logger is started. It changes the process's panic hook and signal handling, exits
+/// on a usage error, and can overflow the stack on deeply nested code.
+pub fn run(name: &'static str, arguments: Vec<OsString>) -> ExitCode {
+    match parse_and_run(name, arguments) {
+        _ if intercept::has_failed() => ExitStatus::Error.into(),
+        Ok(status) => status.into(),
+        Err(error) => report(&error),
+    }
+}
+
+fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result<ExitStatus> {
+    let arguments = [name.into()].into_iter().chain(arguments);
+    let arguments = argfile::expand_args_from(arguments, argfile::parse_fromfile, argfile::PREFIX)
+        .context("Failed to read CLI arguments from files")?;
+    let hint = format!("For help with a specific command, see: `{name} help <command>`.");
+    let mut command = Args::command().bin_name(name).after_help(hint);
+    let matches = command
+        .try_get_matches_from_mut(arguments)
+        .unwrap_or_else(|error| error.exit());
+    let parsed = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
+    if let Some(("check" | "format", options)) = matches.subcommand() {
+        intercept::enable(exceptions(options)).context("cannot protect the source files")?;
+    }
+    ruff::run(parsed)
+}
+
+fn exceptions(options: &ArgMatches) -> intercept::Exceptions {
+    let is_watching = matches!(options.try_get_one("watch"), Ok(Some(&true)));
+    let named = options
+        .get_many::<PathBuf>("files")
+        .into_iter()
+        .flatten()
+        .filter(|_| is_watching);
+    intercept::Exceptions {
+        report: options.try_get_one::<PathBuf>("output_file").ok().flatten().cloned(),
+        watched: named.filter_map(|path| path.canonicalize().ok()).collect(),
+    }
+}
+
+/// Prints an error as ruff's executable does. A closed pipe is not an error.
+fn report(error: &anyhow::Error) -> ExitCode {
+    let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
+    if io_errors.any(|cause| cause.kind() == io::ErrorKind::BrokenPipe) {
+        return ExitCode::SUCCESS;
+    }
+    let causes = error.chain().map(|cause| format!("  {} {cause}\n", "Cause:".bold()));
+    let _ = write!(
+        io::stderr(),
+        "{}\n{}",
+        "ruff failed".red().bold(),
+        causes.collect::<String>()
+    );
+    ExitStatus::Error.into()
+}
