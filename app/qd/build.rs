@@ -1,4 +1,7 @@
-//! Packs the executable's relocations where the C library can load them, so that each start reads 6 MB less.
+//! Sets the executable's linker options.
+//!
+//! Relocations are packed where the C library can load them, so that each start reads 6 MB less. `qd lint` intercepts
+//! ruff's writes through three wrapped functions of the C library (`engines/lint/cli/src/intercept.rs`).
 
 use std::{env, process::Command};
 
@@ -18,5 +21,10 @@ fn main() {
     let is_native = env::var("HOST").is_ok_and(|host| host == target);
     if is_native && target.ends_with("-linux-gnu") && glibc_version() >= Some(MIN_GLIBC) {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+    }
+    if env::var_os("CARGO_FEATURE_LINT").is_some() {
+        let is_glibc = env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|name| name == "gnu");
+        let open = if is_glibc { "open64" } else { "open" };
+        println!("cargo::rustc-link-arg-bins=-Wl,--wrap={open},--wrap=write,--wrap=close");
     }
 }

@@ -39,6 +39,7 @@ mod kv_pane;
 mod kv_protocol;
 mod lifecycle;
 mod limits;
+mod lint;
 mod listeners;
 mod logout;
 mod logs;

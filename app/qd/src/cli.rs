@@ -238,6 +238,16 @@ pub(crate) enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENT")]
         arguments: Vec<std::ffi::OsString>,
     },
+    /// Lint and format Python, with ruff's commands and flags (see `qd lint --help`).
+    ///
+    /// When run through a link named `ruff`, qd is a drop-in replacement for ruff.
+    #[cfg(feature = "lint")]
+    #[command(disable_help_flag = true)]
+    Lint {
+        /// The command, such as `check` or `format`, with its flags and paths.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENT")]
+        arguments: Vec<std::ffi::OsString>,
+    },
     /// Open an incident bundle, or the recording of a session, as a read-only session.
     Replay {
         /// Bundle file or session name

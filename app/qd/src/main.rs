@@ -43,6 +43,8 @@ mod kernel;
 mod kube;
 #[cfg(feature = "kv")]
 mod kv;
+#[cfg(feature = "lint")]
+mod lint;
 #[cfg(feature = "logs")]
 mod logs;
 mod manual;
@@ -166,6 +168,7 @@ fn parse() -> Result<Cli, String> {
         .unwrap_or_default();
     let engine = match called.file_stem().and_then(|name| name.to_str()) {
         Some("rg") => "search",
+        Some("ruff") => "lint",
         Some("firecracker") => "vm",
         _ => "",
     };
@@ -183,6 +186,10 @@ fn main() -> ExitCode {
     #[cfg(feature = "search")]
     if let Some(status) = search::run(std::env::args_os()) {
         return ExitCode::from(status);
+    }
+    #[cfg(feature = "lint")]
+    if let Some(status) = lint::run() {
+        return status;
     }
     #[cfg(all(feature = "vm", target_arch = "x86_64"))]
     if let Some(status) = vm::firecracker(std::env::args_os()) {
@@ -255,6 +262,8 @@ fn main() -> ExitCode {
         Some(Command::Proxy(a)) => proxy::run(&cli, *a),
         #[cfg(feature = "search")]
         Some(Command::Search { .. }) => Err(Failure::usage("`search` must be the first argument: qd search PATTERN")),
+        #[cfg(feature = "lint")]
+        Some(Command::Lint { .. }) => Err(Failure::usage("`lint` must be the first argument: qd lint check")),
         Some(Command::Replay { file, at }) => connect::replay(&cli, &file, at),
         Some(Command::Doctor) => doctor::run(&cli),
         Some(Command::Records(r)) => records::run(&cli, &r),
