@@ -4,6 +4,7 @@
 //! calls [`Store::report_task`] for each task that ends, which finds the compilers' messages in the task's output.
 //! Both get a [`Change`] for their records. Readers take a [`Snapshot`]. Nothing is stored on disk.
 
+mod fields;
 mod model;
 mod parse;
 mod source;

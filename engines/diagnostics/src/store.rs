@@ -71,7 +71,8 @@ pub struct Entry {
 }
 
 impl Snapshot {
-    /// Lists all findings and failures, unordered. Those that several tasks report, as for a header, are merged.
+    /// Lists all findings and failures by severity, path and position. Those that several tasks report, as for a header,
+    /// are merged.
     pub fn entries(&self) -> Vec<Entry> {
         let (mut entries, mut seen) = (Vec::<Entry>::new(), HashMap::new());
         for set in self.sets.values() {
@@ -84,7 +85,8 @@ impl Snapshot {
                     index = *seen.entry(key).or_insert(index);
                 }
                 if let Some(entry) = entries.get_mut(index) {
-                    entry.tasks.extend(found.task.clone());
+                    let task = found.task.as_ref().filter(|task| entry.tasks.last() != Some(task));
+                    entry.tasks.extend(task.cloned());
                     entry.is_stale &= is_stale;
                 } else {
                     entries.push(Entry {
@@ -95,8 +97,15 @@ impl Snapshot {
                 }
             }
         }
+        entries.sort_by(|a, b| rank(a).cmp(&rank(b)));
         entries
     }
+}
+
+fn rank(entry: &Entry) -> impl Ord + '_ {
+    let found = &entry.diagnostic;
+    let path = found.path.as_deref().map(Path::as_os_str);
+    (found.severity, entry.is_stale, path, found.cell, found.range)
 }
 
 /// The difference that a replacement made. A finding that only moved within its file is neither new nor resolved.

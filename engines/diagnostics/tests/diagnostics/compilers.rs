@@ -2,7 +2,8 @@
 
 use std::{fs, path::Path, process::Command};
 
-use qd_diagnostics::{Diagnostic, Severity, Store, TaskOutput};
+use qd_core::{Filter, TimeContext, Timestamp};
+use qd_diagnostics::{Diagnostic, Entry, Severity, Store, TaskOutput};
 use qd_test_support::{external_files, installed};
 
 use crate::{describe, parse};
@@ -92,14 +93,23 @@ fn a_header_is_listed_once_with_its_include_chain_and_notes() {
             entries.iter().all(|entry| entry.tasks.join(",") == "a,b"),
             "{entries:#?}"
         );
-        let found = &entries[0].diagnostic;
+        let found = &entries.last().unwrap().diagnostic;
         assert!(describe(found, root.path()).starts_with("cc lib/inner.h:2:"));
-        let notes = found.notes.join("\n");
+        let notes = String::from_iter(entries.iter().flat_map(|entry| entry.diagnostic.notes.clone()));
         for part in ["from main.c:1", "outer.h:1", "declared here"] {
             assert!(notes.contains(part), "{compiler}: {notes}");
         }
+        let now = TimeContext::local(Timestamp(0));
+        for (text, expected) in [
+            ("task:b file:lib/* line:2", true),
+            ("task:c", false),
+            ("fix:safe", false),
+        ] {
+            let filter = Filter::new(text, &Entry::schema(), &now).unwrap();
+            assert_eq!(entries[0].matches(&filter, root.path()), expected, "{text}");
+        }
         if compiler == "gcc" {
-            assert_eq!(entries[1].diagnostic.code.as_deref(), Some("-Wunused-variable"));
+            assert_eq!(entries[0].diagnostic.code.as_deref(), Some("-Wunused-variable"));
         }
     }
 }
