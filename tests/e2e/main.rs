@@ -22,6 +22,7 @@ mod container_local;
 mod copy;
 mod copy_keys;
 mod deferred;
+mod diagnostics;
 mod direct;
 mod exhaustion;
 mod firsts;

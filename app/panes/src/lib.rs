@@ -32,6 +32,8 @@ mod compat;
 mod container;
 mod copy;
 mod crash_test;
+#[cfg(any(feature = "build", feature = "lint"))]
+mod diagnostics;
 mod history;
 #[cfg(feature = "host")]
 mod host;
@@ -117,6 +119,8 @@ pub fn missing_engines() -> Vec<&'static str> {
 pub fn engine_of(kind: &str) -> &str {
     match kind {
         "image" | "oci" => "container",
+        "diagnostics" if cfg!(feature = "build") => "build",
+        "diagnostics" => "lint",
         "kernel" => "host",
         "pipeline" => "logs",
         _ => kind,

@@ -20,6 +20,8 @@ use crate::{
 const KINDS: &[PaneKind] = &[
     #[cfg(feature = "container")]
     crate::container::KIND,
+    #[cfg(any(feature = "build", feature = "lint"))]
+    crate::diagnostics::KIND,
     #[cfg(feature = "host")]
     crate::host::KIND,
     #[cfg(feature = "host")]

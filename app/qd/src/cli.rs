@@ -192,6 +192,9 @@ pub(crate) enum Command {
     /// Show the kernel's log with folded oops, OOM and panic reports, its taint flags and its modules
     #[cfg(feature = "host")]
     Kernel(Box<crate::kernel::KernelArgs>),
+    /// List ruff's findings and the compiler errors of builds, with previews, fixes and undo
+    #[cfg(feature = "lint")]
+    Diagnostics(Box<crate::diagnostics::DiagnosticsArgs>),
     /// Trace running processes with eBPF: programs, files, connections, signals, disks, CPU, HTTP and packets
     #[cfg(feature = "probe")]
     Probe(Box<crate::probe::ProbeArgs>),

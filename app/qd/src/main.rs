@@ -30,6 +30,8 @@ mod connect;
 #[cfg(feature = "container")]
 mod container;
 mod control;
+#[cfg(feature = "lint")]
+mod diagnostics;
 mod doctor;
 mod events;
 mod filter;
@@ -240,6 +242,8 @@ fn main() -> ExitCode {
         Some(Command::Host(a)) => host::run(&cli, &a),
         #[cfg(feature = "host")]
         Some(Command::Kernel(a)) => kernel::run(&cli, &a),
+        #[cfg(feature = "lint")]
+        Some(Command::Diagnostics(a)) => diagnostics::run(&cli, &a),
         #[cfg(feature = "probe")]
         Some(Command::Probe(a)) => probe::run(&cli, &a),
         #[cfg(feature = "container")]

@@ -59,21 +59,15 @@ fn split_at_marks<'t>(text: &'t str, role: Role, offset: usize, marks: &[Range<u
     parts
 }
 
-/// Draws a line and highlights the bytes in `marks`. Returns the rest of the area.
-pub(super) fn draw_marked(
-    canvas: &mut Canvas<'_>,
-    mut area: Rect,
-    spans: &[(String, Role)],
-    marks: &[Range<usize>],
-) -> Rect {
-    let mut offset = 0;
+/// Expands a line's tabs and highlights the bytes in `marks`.
+pub(crate) fn mark(spans: &[(String, Role)], marks: &[Range<usize>]) -> Line {
+    let (mut marked, mut offset) = (Line::new(), 0);
     for (text, role) in spans {
-        for (part, role) in split_at_marks(text, *role, offset, marks) {
-            area = canvas.text(area, &expand_tabs(part), role);
-        }
+        let parts = split_at_marks(text, *role, offset, marks);
+        marked.extend(parts.into_iter().map(|(part, role)| (expand_tabs(part), role)));
         offset += text.len();
     }
-    area
+    marked
 }
 
 fn file_uri(path: &Path) -> Option<String> {
@@ -222,7 +216,7 @@ impl SearchView {
                     if *cut { canvas.theme.marks().more_left } else { "" },
                     Role::TextDim,
                 );
-                area = draw_marked(canvas, area, &line(text, Role::Text), marks);
+                area = canvas.line(area, &mark(&line(text, Role::Text), marks));
                 canvas.text(
                     area,
                     if marks.is_empty() {

@@ -42,8 +42,9 @@ use crate::{
     resource::SessionHooks,
 };
 use actions::SearchAction;
+pub(crate) use draw::mark;
 pub use picker::SearchPane;
-use preview::Preview;
+pub(crate) use preview::Preview;
 use replace::Replacement;
 use results::ResultList;
 

@@ -1,17 +1,18 @@
 //! The preview of the file around the selected line. A thread reads and highlights it.
 
 use std::{
-    path::PathBuf,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
     sync::{Arc, mpsc},
 };
 
 use qd_core::{Wake, WatchCell};
 use qd_kit::{Canvas, Line, indent, line, row_at};
-use qd_search_live::{Haystack, Position, paging::whole};
+use qd_search_live::{Files, Haystack, Position, Source, paging::whole};
 use qd_tty::Rect;
 use qd_ui::Role;
 
-use super::{SearchView, Snapshot, draw::draw_marked, highlight::Highlighter, source};
+use super::{SearchView, Snapshot, draw::mark, highlight::Highlighter, source};
 
 const MAX_FILE_BYTES: u64 = 10 << 20;
 const MAX_LINE_CHARS: usize = 2000;
@@ -38,15 +39,17 @@ struct Excerpt {
     lines: Result<Vec<Line>, String>,
 }
 
-pub(super) struct Preview {
+pub(crate) struct Preview {
     requests: mpsc::Sender<Request>,
     excerpt: WatchCell<Option<Excerpt>>,
     /// The search number and position of the latest request, and its line number.
     requested: Option<((u64, Position), u64)>,
+    /// The number of calls of [`Preview::load`].
+    loads: u64,
 }
 
 impl Preview {
-    fn open(wake: Wake) -> std::io::Result<Self> {
+    pub(crate) fn open(wake: Wake) -> std::io::Result<Self> {
         let ((requests, receiver), excerpt) = (mpsc::channel(), WatchCell::new(None));
         let output = excerpt.clone();
         std::thread::Builder::new()
@@ -56,7 +59,40 @@ impl Preview {
             requests,
             excerpt,
             requested: None,
+            loads: 0,
         })
+    }
+
+    /// Reads the lines around one line of a file, whose path is absolute.
+    pub(crate) fn load(&mut self, path: &Path, line: u64) {
+        self.loads += 1;
+        if let Some(haystack) = Files::new("/").again(path.as_os_str().as_encoded_bytes()) {
+            let (file, path) = ((self.loads, 0), Some(path.to_owned()));
+            let _ = self.requests.send(Request {
+                file,
+                line,
+                haystack,
+                path,
+            });
+        }
+    }
+
+    /// Returns the numbered lines of the latest [`Preview::load`], or why there are none, once it has finished.
+    pub(crate) fn lines(&self, numbers: RangeInclusive<u64>) -> Option<Result<Vec<(u64, Line)>, String>> {
+        let excerpt = self.excerpt.load();
+        let excerpt = Option::as_ref(&excerpt).filter(|excerpt| excerpt.file == (self.loads, 0))?;
+        let select = |lines: &Vec<Line>| {
+            let lines = (excerpt.first_line..)
+                .zip(lines)
+                .filter(|(number, _)| numbers.contains(number));
+            lines.map(|(number, spans)| (number, spans.clone())).collect()
+        };
+        Some(excerpt.lines.as_ref().map(select).map_err(String::clone))
+    }
+
+    /// Returns a number that increases when lines have been loaded or highlighted.
+    pub(crate) fn version(&self) -> u64 {
+        self.excerpt.version()
     }
 
     /// Requests the lines around a position, unless it was the previous one. Returns its line number.
@@ -112,7 +148,7 @@ impl Preview {
             let marks = query
                 .map(|query| query.marks(text().as_bytes(), MAX_MARKS))
                 .unwrap_or_default();
-            draw_marked(canvas, rest, spans, &marks);
+            canvas.line(rest, &mark(spans, &marks));
             if number == selected {
                 canvas.theme.highlight(canvas.frame, row);
             }
