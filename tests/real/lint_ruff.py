@@ -22,6 +22,8 @@ from containerlib import QD, Checks, isolate, run, skip, wait_for
 FULL = "--full" in sys.argv
 NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 UNFORMATTED = "import os\nx=[1,2]\n"
+# Temporary names, and the thread and source path of a panic, which one of the fixtures causes in both programs.
+VARYING = re.compile(rb"/\.tmp\w+|thread .* panicked at .*")
 checks = Checks()
 
 
@@ -55,7 +57,7 @@ def compare(what: str, create: Callable[[Path], object], commands: Sequence[str]
             done = subprocess.run(words, cwd=work, input=stdin.encode(), capture_output=True, timeout=300)
             outputs[f"{number} {command}: status"] = done.returncode
             outputs[f"{number} {command}: stdout"] = done.stdout
-            outputs[f"{number} {command}: stderr"] = sorted(re.sub(rb"/\.tmp\w+", b"/.tmp", done.stderr).splitlines())
+            outputs[f"{number} {command}: stderr"] = sorted(VARYING.sub(b"", done.stderr).splitlines())
         results.append(outputs | describe(work))
     ours, peer = results
     different = [key for key in {**ours, **peer} if ours.get(key) != peer.get(key)]
@@ -97,6 +99,7 @@ def compare_corpus(name: str, source: Path, select: str) -> None:
         others = shutil.ignore_patterns("__pycache__", "site-packages", "*.snap", "*.expect", "*.a")
         shutil.copytree(source, root, symlinks=True, ignore=others)
     check = f"check --isolated {select}"
+    # The diffs of `format --check` are equal only with the version of `similar` in ruff's own lock file.
     reading = [f"{check} -n", f"{check} -n --output-format json", "format --isolated -n --check"] if FULL else []
     compare(f"{name}: check, fix and format", create, [*reading, f"{check} --fix --output-format concise", "format --isolated"])
     if FULL:
