@@ -105,7 +105,7 @@ impl TaskOutput<'_> {
 
     fn scan(&self, text: &str, patterns: &Patterns) -> Vec<Diagnostic> {
         let mut sources = Sources::new(self.root, self.directory);
-        let is_gcc = ["\u{2018}", ": In function", ": At top level"]
+        let is_gcc = ["\u{2018}", ": In ", ": At top level"]
             .iter()
             .any(|mark| text.contains(mark));
         let (mut findings, mut preamble) = (Vec::<Diagnostic>::new(), Vec::new());
@@ -126,6 +126,11 @@ impl TaskOutput<'_> {
                 _ if line.contains(": error: linker command failed") => {}
                 Some((tool, found, more)) if tool != "ld" || !line.ends_with(':') => {
                     let mut diagnostic = convert(tool, &found);
+                    // GNU ld gives neither its errors nor its remarks a level.
+                    if tool == "ld" && (self.failure.is_none() || line.contains("warning: ") || line.contains("NOTE: "))
+                    {
+                        diagnostic.severity = Severity::Warning;
+                    }
                     diagnostic.notes = std::mem::take(&mut preamble);
                     let unit = |source: &str| match tool {
                         "cc" => ColumnUnit::from_caret(rest, source, number(&found, "column"), is_gcc),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_core::{Fields, Filter};
-use qd_diagnostics::{Entry, SetState, Snapshot};
+use qd_diagnostics::{Entry, Set, SetState, Snapshot};
 use qd_kit::{Row, RowSource, format::filter_value};
 use qd_ui::Role;
 
@@ -34,37 +34,46 @@ pub(super) struct Listing {
     pub(super) groups: [Vec<Row<Item>>; 3],
     /// The number of findings of each severity, before filtering.
     pub(super) counts: [u64; 3],
-    pub(super) dropped: usize,
-    /// The state of ruff's findings, once it has started.
-    pub(super) ruff: Option<SetState>,
+    pub(super) snapshot: Snapshot,
+    pub(super) filter: Arc<Option<Filter>>,
 }
 
 impl Listing {
-    pub(super) fn new(root: &Arc<Path>, snapshot: &Snapshot, filter: Option<&Filter>) -> Self {
+    pub(super) fn new(root: &Arc<Path>, snapshot: Snapshot, filter: Arc<Option<Filter>>) -> Self {
         let (mut entries, mut counts, mut repeats) = (Vec::new(), [0; 3], HashMap::new());
         for entry in snapshot.entries() {
             let (found, mut hasher) = (&entry.diagnostic, DefaultHasher::new());
-            (&found.path, &found.code, &found.message).hash(&mut hasher);
+            (found.path.as_deref().map(Path::as_os_str), &found.code, &found.message).hash(&mut hasher);
             let repeat = repeats.entry(hasher.finish()).or_insert(0);
             *repeat += 1;
             counts[found.severity as usize] += 1;
-            if filter.is_none_or(|filter| entry.matches(filter, root)) {
+            if Option::as_ref(&filter).is_none_or(|filter| entry.matches(filter, root)) {
                 entries.push((hasher.finish().wrapping_add(*repeat), entry));
             }
         }
-        if let Some(filter) = filter {
+        if let Some(filter) = &*filter {
             entries.sort_by(|(_, a), (_, b)| filter.compare(&a.fields(root), &b.fields(root)));
             entries.truncate(filter.limit().map_or(usize::MAX, |limit| limit as usize));
         }
-        let ruff = snapshot.sets.iter().find(|(producer, _)| producer.task.is_none());
+
         Self {
             root: Arc::clone(root),
             groups: GROUPS.map(|field| group(&entries, field, root)),
             entries,
             counts,
-            dropped: snapshot.sets.values().map(|set| set.dropped).sum(),
-            ruff: ruff.map(|(_, set)| set.state),
+            snapshot,
+            filter,
         }
+    }
+
+    /// Returns whether these inputs give the same rows, as they do when a run has only started.
+    pub(super) fn is_current(&self, snapshot: &Snapshot, filter: &Arc<Option<Filter>>) -> bool {
+        let identity = |set: &Set| {
+            let failure = set.failure.as_ref().map(Arc::as_ptr);
+            (set.findings.as_ptr(), failure, set.state == SetState::Stale)
+        };
+        let [old, new] = [&self.snapshot, snapshot].map(|snapshot| snapshot.sets.values().map(identity));
+        Arc::ptr_eq(&self.filter, filter) && old.eq(new)
     }
 }
 

@@ -32,13 +32,11 @@ use listing::{Item, Listing, ROLES};
 
 type Context = qd_kit::Context<DiagnosticsView>;
 
-/// The number of source lines before and after a finding.
-const MARGIN_LINES: u64 = 3;
 const FINDINGS: &[Column] = &[
     Column::new("location", 20, Text, "").up_to(50).keep_end(),
     Column::new("severity", 9, Keyword, ""),
     Column::new("code", 9, Keyword, "").up_to(18),
-    Column::new("message", 36, Text, "").up_to(300),
+    Column::new("message", 28, Text, "").up_to(300),
     Column::new("fix", 7, Keyword, "").from_table_width(100),
     Column::new("task", 18, Keyword, "").from_table_width(120),
 ];
@@ -83,8 +81,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     // Builds share the session's store. ruff's findings belong to this pane, and go with it.
     let stores = [context.share(|| Ok(Store::default()))?, Arc::default()];
     let filter = WatchCell::new(None::<Filter>);
-    let listing = Arc::new(Listing::new(&root, &Snapshot::default(), None));
-    let latest = WatchCell::new(Arc::clone(&listing));
+    let listing = Arc::new(Listing::new(&root, Snapshot::default(), filter.load()));
+    let latest = WatchCell::new((Arc::clone(&listing), None));
 
     let (sender, changes) = mpsc::sync_channel(1);
     let notify: Wake = Arc::new(move || _ = sender.try_send(()));
@@ -100,9 +98,16 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         let ((stores, filter, latest, root), mut _previous) = (shared, None);
         for () in changes {
             let sets = stores.iter().flat_map(|store| store.snapshot().sets.clone()).collect();
-            let listing = Listing::new(&root, &Snapshot { sets }, Option::as_ref(&filter.load()));
-            _previous = Some(latest.load());
-            latest.publish(Arc::new(listing));
+            let (snapshot, filter, mut listing) = (Snapshot { sets }, filter.load(), Arc::clone(&latest.load().0));
+            let ruff = snapshot.sets.iter().find(|(producer, _)| producer.task.is_none());
+            let state = ruff.map(|(_, set)| set.state);
+            if !listing.is_current(&snapshot, &filter) {
+                _previous = Some(std::mem::replace(
+                    &mut listing,
+                    Arc::new(Listing::new(&root, snapshot, filter)),
+                ));
+            }
+            latest.publish((listing, state));
         }
     };
     (std::thread::Builder::new().name("qd-diagnostics".into()).spawn(list)).map_err(refuse)?;
@@ -116,6 +121,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         filter: (String::new(), filter),
         listing,
         latest,
+        ruff_state: None,
         shown: None,
         edit: None,
         version: 0,
@@ -143,7 +149,9 @@ struct DiagnosticsView {
     preview: Preview,
     filter: (String, WatchCell<Option<Filter>>),
     listing: Arc<Listing>,
-    latest: WatchCell<Arc<Listing>>,
+    /// The state of ruff's findings in the listing, once it has started.
+    ruff_state: Option<SetState>,
+    latest: WatchCell<(Arc<Listing>, Option<SetState>)>,
     /// The finding whose source the preview loads.
     shown: Option<Arc<Diagnostic>>,
     /// The finding to open in the editor once its line is loaded.
@@ -166,7 +174,7 @@ impl DiagnosticsView {
     fn ruff_status(&self) -> (String, Role) {
         #[cfg(feature = "lint")]
         if let Some(ruff) = &self.ruff {
-            return match (self.listing.ruff, ruff.handle.snapshot().files) {
+            return match (self.ruff_state, ruff.handle.snapshot().files) {
                 _ if ruff.pending.is_some() => ("working\u{2026}".into(), Role::TextInfo),
                 (Some(SetState::Failed), _) => ("ruff failed \u{b7} r checks again".into(), Role::TextError),
                 (Some(SetState::Current), Some(0)) => ("no Python files".into(), Role::TextDim),
@@ -250,7 +258,8 @@ impl View for DiagnosticsView {
     }
 
     fn update(&mut self, cx: &mut Context) {
-        let previous = std::mem::replace(&mut self.listing, Arc::clone(&self.latest.load()));
+        let previous = Arc::clone(&self.listing);
+        (self.listing, self.ruff_state) = (*self.latest.load()).clone();
         if !Arc::ptr_eq(&previous, &self.listing) {
             // The kit selects from the new rows after this call.
             cx.redraw_in(std::time::Duration::ZERO);
@@ -300,7 +309,7 @@ impl View for DiagnosticsView {
 
     fn empty_text(&self, _: usize) -> String {
         match self.listing.counts.iter().sum() {
-            0 if self.listing.ruff == Some(SetState::Current) => format!("No findings: {}.", self.ruff_status().0),
+            0 if self.ruff_state == Some(SetState::Current) => format!("No findings: {}.", self.ruff_status().0),
             0 => format!(
                 "Nothing yet: {}\nCompiler errors appear here when a build pane runs a task.",
                 self.ruff_status().0
@@ -309,14 +318,14 @@ impl View for DiagnosticsView {
         }
     }
 
-    fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
+    fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
         #[cfg(feature = "lint")]
         if let Some(diff) = self.ruff.as_ref().and_then(|ruff| ruff.diff(&self.listing.root)) {
             return Some(diff);
         }
         let (found, tasks) = (self.shown.as_ref()?, &cx.selected()?.entry.tasks);
         let mut lines = vec![line(found.to_string(), ROLES[found.severity as usize])];
-        lines.extend(source::excerpt(found, &self.preview, MARGIN_LINES).unwrap_or_default());
+        lines.extend(source::excerpt(found, &self.preview, width).unwrap_or_default());
         lines.extend(found.notes.iter().map(|note| line(note, Role::Text)));
         lines.extend((!tasks.is_empty()).then(|| line(format!("reported by {}", tasks.join(", ")), Role::TextDim)));
         #[cfg(feature = "lint")]
@@ -364,6 +373,8 @@ impl View for DiagnosticsView {
         let (shown, total) = (self.listing.entries.len() as u64, self.listing.counts.iter().sum());
         if self.filter.0.is_empty() {
             String::new()
+        } else if !Arc::ptr_eq(&self.listing.filter, &self.filter.1.load()) {
+            "filtering\u{2026}".to_owned()
         } else {
             format::filter_status(&self.filter.0, shown, total)
         }
@@ -382,7 +393,8 @@ impl View for DiagnosticsView {
     }
 
     fn banners(&self) -> Vec<Line> {
-        let dropped = Some(self.listing.dropped as u64).filter(|count| *count > 0);
+        let dropped = self.listing.snapshot.sets.values().map(|set| set.dropped as u64);
+        let dropped = Some(dropped.sum()).filter(|count| *count > 0);
         let warnings =
             dropped.map(|count| format!("{} over the limit and not listed", format::plural(count, "finding")));
         #[cfg(feature = "lint")]

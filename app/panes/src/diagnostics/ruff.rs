@@ -93,10 +93,10 @@ impl Ruff {
             (ActionSpec::new(keys, label, Action::Lint(command)).short(short)).require(scope.is_some(), reason)
         };
         let all = [
-            (fix("F o", "fix this finding\u{2026}", Safe, 0).hint("fix"))
+            fix("F o", "fix this finding\u{2026}", Safe, 0)
                 .require(is_safe == Some(true), "its fix is unsafe; U o shows it"),
             fix("F f", "fix this file\u{2026}", Safe, 1),
-            fix("F a", "fix all files\u{2026}", Safe, 2).hint("fix all"),
+            fix("F a", "fix all files\u{2026}", Safe, 2).hint("fix"),
             fix("U o", "fix this finding, even unsafely\u{2026}", Unsafe, 0),
             fix("U f", "fix this file, with unsafe fixes\u{2026}", Unsafe, 1),
             fix("U a", "fix all files, with unsafe fixes\u{2026}", Unsafe, 2),

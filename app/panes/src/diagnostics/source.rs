@@ -12,6 +12,8 @@ use crate::{
     search::{Preview, mark},
 };
 
+/// The number of source lines before and after a finding.
+const MARGIN_LINES: u64 = 3;
 const EDITOR_TAB_WIDTH: usize = 8;
 
 /// Returns the line and column in the file. The position in a notebook's cell is not one.
@@ -30,10 +32,10 @@ fn offset(text: &str, column: usize) -> usize {
 }
 
 /// Returns the numbered lines around a finding, with its range highlighted and a caret below its start.
-pub(super) fn excerpt(found: &Diagnostic, preview: &Preview, margin: u64) -> Option<Vec<Line>> {
+pub(super) fn excerpt(found: &Diagnostic, preview: &Preview, columns: u16) -> Option<Vec<Line>> {
     let (selected, column) = position(found)?;
     let mut rows = Vec::new();
-    for (number, spans) in match preview.lines(selected.saturating_sub(margin)..=selected + margin)? {
+    for (number, spans) in match preview.lines(selected.saturating_sub(MARGIN_LINES)..=selected + MARGIN_LINES)? {
         Ok(lines) => lines,
         Err(reason) => return Some(vec![line(format!("no preview: {reason}"), Role::TextDim)]),
     } {
@@ -44,8 +46,10 @@ pub(super) fn excerpt(found: &Diagnostic, preview: &Preview, margin: u64) -> Opt
             offset(&text, end.map_or(column + 1, |end| end.column as usize)),
         );
         let marked = mark(&spans, (number == selected).then_some(start..end).as_slice());
+        // A caret would point at the wrong character of a wrapped line.
+        let fits = gutter.len() + width(&plain(&marked)) < usize::from(columns);
         rows.push([line(&gutter, Role::TextDim), marked].concat());
-        if number == selected {
+        if number == selected && fits {
             let before = mark(&spans, std::slice::from_ref(&(start..text.len())));
             let before = plain(
                 &before

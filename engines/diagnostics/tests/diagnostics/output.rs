@@ -26,6 +26,10 @@ fn each_output_gives_its_rows() {
             &["cc app/a.c:7 error: bad [x]"],
         ),
         (b"a.c:0:99999999999: error: zero\n", &["cc app/a.c error: zero"]),
+        (
+            b"/usr/bin/ld: NOTE: deprecated\n",
+            &["ld - warning: NOTE: deprecated", FAILED],
+        ),
         (b"a.c:1:1: note: alone\n", &[FAILED]),
         (
             b"cc1: fatal error: a.c: No such file\n",
