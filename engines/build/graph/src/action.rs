@@ -64,7 +64,7 @@ pub enum Operation {
 }
 
 /// A program with its complete environment.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Command {
     /// The program and its arguments. No shell interprets them.

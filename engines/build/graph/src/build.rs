@@ -1,0 +1,583 @@
+//! The steps of one action: hash, look up, run, check and store.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    io::{self, ErrorKind, Write},
+    os::unix::process::ExitStatusExt,
+    path::Path,
+    process::ExitStatus,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Instant,
+};
+
+use parking_lot::Mutex;
+
+use crate::{
+    Action, ActionPreview, ActionResult, ActionState, CacheStatus, CancelToken, Command, Digest, Event, FileKind,
+    Graph, Observer, Operation, Outputs, Placement, Reason, RemoteCache, RemoteError, RemoteRequest, ResultSource,
+    RunOptions, archive,
+    disk::{self, TempPath},
+    files::{File, Listing, Workspace},
+    hash,
+    key::Key,
+    outputs::{self, INCREMENTAL_STATE_SUFFIX, OutputArea},
+    owners::Owners,
+    process::{LogBuffer, Watchdog},
+    store::{Entry, Store},
+};
+
+/// The shared state of one build or dry run.
+pub(crate) struct Build<'a> {
+    pub(crate) graph: &'a Graph,
+    options: &'a RunOptions,
+    observer: &'a dyn Observer,
+    pub(crate) cancel: CancelToken,
+    pub(crate) workspace: Workspace,
+    pub(crate) owners: Owners,
+    pub(crate) store: Store,
+    /// For each action that succeeded, the digest and the inputs that its dependents inherit.
+    results: Vec<OnceLock<(Digest, Listing)>>,
+    first_start: OnceLock<i64>,
+    is_remote_cache_down: AtomicBool,
+    is_remote_executor_down: AtomicBool,
+    reported: Mutex<HashSet<&'static str>>,
+}
+
+impl<'a> Build<'a> {
+    pub(crate) fn new(
+        graph: &'a Graph,
+        options: &'a RunOptions,
+        observer: &'a dyn Observer,
+        cancel: CancelToken,
+    ) -> Self {
+        let workspace = Workspace::open(graph.root(), cancel.clone());
+        Self {
+            graph,
+            options,
+            observer,
+            cancel,
+            owners: Owners::open(&workspace.state),
+            workspace,
+            store: Store::new(&graph.root().join(&options.cache_directory), options.max_cache_size),
+            results: vec![OnceLock::new(); graph.actions().len()],
+            first_start: OnceLock::new(),
+            is_remote_cache_down: AtomicBool::new(false),
+            is_remote_executor_down: AtomicBool::new(false),
+            reported: Mutex::default(),
+        }
+    }
+
+    fn warn(&self, id: Option<&str>, message: &str) {
+        self.observer.on_event(Event::Warning { id, message });
+    }
+
+    /// Warns of the first failure of an operation on a directory.
+    pub(crate) fn warn_once(&self, operation: &'static str, directory: &Path, result: io::Result<()>) {
+        if let Err(error) = result
+            && self.reported.lock().insert(operation)
+        {
+            self.warn(None, &format!("cannot {operation} {}: {error}", directory.display()));
+        }
+    }
+
+    pub(crate) fn check_state(&self, result: io::Result<()>) {
+        self.warn_once("write the build state in", &self.workspace.state, result);
+    }
+
+    /// Turns a remote's error into a warning and `None`, or into a failure if the build is remote only.
+    fn tolerate<T>(&self, id: &str, is_down: &AtomicBool, result: Result<T, RemoteError>) -> io::Result<Option<T>> {
+        match result {
+            Ok(value) => return Ok(Some(value)),
+            Err(_) if self.cancel.is_cancelled() => {}
+            Err(error) if self.options.remote_only => return Err(io::Error::other(error)),
+            Err(RemoteError::Unavailable(_)) if is_down.swap(true, Ordering::Relaxed) => {}
+            Err(RemoteError::Unavailable(cause)) => self.warn(None, &format!("{cause}; building locally")),
+            Err(error) => self.warn(Some(id), &error.to_string()),
+        }
+        Ok(None)
+    }
+
+    fn remote_cache(&self) -> Option<&dyn RemoteCache> {
+        self.options
+            .remote_cache
+            .as_deref()
+            .filter(|_| !self.is_remote_cache_down.load(Ordering::Relaxed))
+    }
+
+    fn area(&self, index: usize) -> OutputArea<'_> {
+        let first_start = self.first_start.get().copied();
+        OutputArea {
+            workspace: &self.workspace,
+            owners: &self.owners,
+            graph: self.graph,
+            index,
+            first_start,
+        }
+    }
+
+    /// Returns the key, unless an inherited result is unknown.
+    fn key(&self, index: usize, inputs: &Listing) -> Option<Key> {
+        let action = &self.graph.actions()[index];
+        let mut dependencies = BTreeMap::new();
+        for &other in self.graph.dependencies(index).iter().filter(|_| action.inherits_keys) {
+            dependencies.insert(self.graph.actions()[other].id.as_str(), self.results[other].get()?.0);
+        }
+        Some(Key::new(action, inputs, &dependencies))
+    }
+
+    /// Returns the reason not to look into the caches.
+    fn bypass(&self, action: &Action) -> Option<Reason> {
+        if action.is_persistent || !action.is_cacheable {
+            return Some(Reason::NotCacheable);
+        }
+        self.options.force.then_some(Reason::Forced)
+    }
+
+    /// Performs an action. For a persistent command, it only computes the key and returns the state `Running`.
+    pub(crate) fn perform(&self, index: usize) -> ActionResult {
+        let started = Instant::now();
+        let mut result = ActionResult {
+            id: self.graph.actions()[index].id.clone(),
+            ..ActionResult::default()
+        };
+        if let Err(error) = self.try_perform(index, &mut result) {
+            result.fail(&error, &self.cancel);
+        }
+        result.duration = Some(started.elapsed());
+        result
+    }
+
+    fn try_perform(&self, index: usize, result: &mut ActionResult) -> io::Result<()> {
+        let (action, area) = (&self.graph.actions()[index], self.area(index));
+        let inputs = area.inputs()?;
+        let key = self
+            .key(index, &inputs)
+            .ok_or_else(|| io::Error::other("a dependency has no result"))?;
+        (result.key, result.state) = (Some(key.digest), ActionState::Succeeded);
+        let entry = match &action.operation {
+            Operation::None => Entry::default(),
+            Operation::Write {
+                path,
+                content,
+                is_executable,
+            } => {
+                if self.is_written(action)? {
+                    self.report_hit(result, ResultSource::LocalCache, &[]);
+                } else {
+                    (result.reasons, result.source) = (
+                        key.explain(&self.workspace.state, &action.id),
+                        Some(ResultSource::Local),
+                    );
+                    self.observer.on_event(Event::Started {
+                        id: &action.id,
+                        key: key.digest,
+                        reasons: &result.reasons,
+                    });
+                    area.create_parents(path)?;
+                    let location = self.workspace.resolve(path);
+                    disk::remove_all(&location)
+                        .and_then(|()| outputs::create_file(&location, *is_executable)?.write_all(content))
+                        .map_err(disk::context("write", path))?;
+                    self.workspace.invalidate();
+                }
+                Entry::default()
+            }
+            Operation::Run(_) if action.is_persistent => {
+                self.first_start.get_or_init(disk::timestamp_barrier);
+                (result.state, result.reasons) = (ActionState::Running, vec![Reason::NotCacheable]);
+                return Ok(());
+            }
+            Operation::Run(command) => match self.restore(&area, &key, &inputs, result)? {
+                Some(entry) => entry,
+                None => self.run(&area, command, key.digest, &inputs, result)?,
+            },
+        };
+        if result.source.is_some() {
+            self.check_state(key.record(&self.workspace.state, &action.id));
+        }
+        let is_inherited = self
+            .graph
+            .dependents(index)
+            .iter()
+            .any(|&other| self.graph.actions()[other].inherits_keys);
+        let digest = Entry {
+            key: key.digest,
+            ..entry
+        }
+        .result_digest();
+        self.results[index].get_or_init(|| (digest, if is_inherited { inputs } else { Listing::default() }));
+        Ok(())
+    }
+
+    /// Returns whether the file of an [`Operation::Write`] is already correct.
+    fn is_written(&self, action: &Action) -> io::Result<bool> {
+        let Operation::Write {
+            path,
+            content,
+            is_executable,
+        } = &action.operation
+        else {
+            return Ok(false);
+        };
+        let kind = if *is_executable {
+            FileKind::Executable
+        } else {
+            FileKind::Regular
+        };
+        Ok(self
+            .workspace
+            .file(path, false)?
+            .is_some_and(|file| file.kind == kind && file.digest == hash::digest(content)))
+    }
+
+    fn report_hit(&self, result: &mut ActionResult, source: ResultSource, log: &[u8]) {
+        (result.state, result.source, result.reasons) = (ActionState::Cached, Some(source), Vec::new());
+        self.observer.on_event(Event::Restored {
+            id: &result.id,
+            key: result.key.unwrap_or_default(),
+            source,
+        });
+        log.chunks(64 << 10)
+            .for_each(|bytes| self.observer.on_event(Event::Log { id: &result.id, bytes }));
+    }
+
+    /// Restores the action from the local or the remote cache. After a miss, `result` has the reasons.
+    fn restore(
+        &self,
+        area: &OutputArea<'_>,
+        key: &Key,
+        inputs: &Listing,
+        result: &mut ActionResult,
+    ) -> io::Result<Option<Entry>> {
+        let action = &self.graph.actions()[area.index];
+        if let Some(reason) = self
+            .bypass(action)
+            .or_else(|| area.check_no_links().err().map(|_| Reason::NotCacheable))
+        {
+            result.reasons.push(reason);
+            return Ok(None);
+        }
+        let mut apply = |entry: io::Result<Option<Entry>>, blobs: &Path, source| {
+            let restored =
+                entry.and_then(|entry| entry.map(|it| Ok((area.restore(&it, blobs, inputs)?, it))).transpose());
+            match restored {
+                Ok(None) => {}
+                Ok(Some((None, entry))) => {
+                    result.saved = Some(entry.duration);
+                    self.report_hit(result, source, &entry.log);
+                    return Some(entry);
+                }
+                Ok(Some((Some(path), _))) => result.reasons = vec![Reason::FileChanged(path)],
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    result.reasons = vec![Reason::CorruptEntry(error.to_string())];
+                    let place = if source == ResultSource::RemoteCache {
+                        "remote "
+                    } else {
+                        ""
+                    };
+                    self.warn(Some(&action.id), &format!("corrupt {place}cache entry: {error}"));
+                }
+                Err(error) => self.warn_once("restore outputs from", &self.store.directory, Err(error)),
+            }
+            None
+        };
+        let (local, state) = (self.store.directory.join("blobs"), &self.workspace.state);
+        if !self.options.remote_only
+            && let Some(entry) = apply(self.store.get(&key.digest, true), &local, ResultSource::LocalCache)
+        {
+            return Ok(Some(entry));
+        }
+        if let Some(remote) = self.remote_cache()
+            && let Ok(staging) = TempPath::directory(state)
+            && let download = staging.0.join("archive")
+            && let response = remote.get(&key.digest, &download, &self.cancel)
+            && self.tolerate(&action.id, &self.is_remote_cache_down, response)? == Some(true)
+        {
+            let entry = archive::unpack(&download, &key.digest, self.options.max_cache_size, &staging.0);
+            let entry = entry.map_err(|it| {
+                if it.raw_os_error().is_some() {
+                    it
+                } else {
+                    disk::corrupt(it.to_string())
+                }
+            });
+            if let Some(entry) = apply(entry.map(Some), &staging.0, ResultSource::RemoteCache) {
+                self.store_locally(&entry);
+                return Ok(Some(entry));
+            }
+        }
+        if result.reasons.is_empty() {
+            result.reasons = key.explain(state, &action.id);
+        }
+        Ok(None)
+    }
+
+    fn store_locally(&self, entry: &Entry) {
+        if !self.options.no_cache && !self.options.remote_only {
+            self.warn_once(
+                "write to the cache",
+                &self.store.directory,
+                self.store.put(entry, &self.workspace),
+            );
+        }
+    }
+
+    fn run(
+        &self,
+        area: &OutputArea<'_>,
+        command: &Command,
+        key: Digest,
+        inputs: &Listing,
+        result: &mut ActionResult,
+    ) -> io::Result<Entry> {
+        let action = &self.graph.actions()[area.index];
+        let id = action.id.as_str();
+        if self.cancel.is_cancelled() {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        self.observer.on_event(Event::Started {
+            id,
+            key,
+            reasons: &result.reasons,
+        });
+        let guard = area.prepare(inputs).inspect_err(|_| self.workspace.invalidate())?;
+        let barrier = disk::timestamp_barrier();
+        self.first_start.get_or_init(|| barrier);
+        let (started, mut log) = (Instant::now(), LogBuffer::default());
+        let mut on_output = |bytes: &[u8]| {
+            log.push(bytes);
+            self.observer.on_event(Event::Log { id, bytes });
+        };
+        // The watchdog lives until the outputs have an owner.
+        let mut watchdog = None;
+        let outcome = self
+            .run_remotely(area, command, inputs, &mut on_output)
+            .transpose()
+            .unwrap_or_else(|| {
+                let watchdog = watchdog.insert(Watchdog::spawn(guard.open_marker())?);
+                Ok((
+                    watchdog.run(command, self.graph.root(), &self.cancel, &mut on_output)?,
+                    ResultSource::Local,
+                ))
+            });
+        let duration = started.elapsed();
+        self.workspace.invalidate();
+        let entry = area.collect(guard, inputs);
+        drop(watchdog);
+        let (status, source) = outcome?;
+        result.source = Some(source);
+        result.set_status(status, &self.cancel)?;
+        if source == ResultSource::RemoteCache {
+            (result.state, result.reasons) = (ActionState::Cached, Vec::new());
+        }
+        let entry = Entry {
+            key,
+            duration,
+            log: log.finish(),
+            ..entry?
+        };
+        if let Some(path) = action
+            .output_paths()
+            .iter()
+            .find(|path| self.workspace.resolve(path).symlink_metadata().is_err())
+        {
+            return Err(io::Error::other(format!(
+                "output {path} not found after the command succeeded"
+            )));
+        }
+        if !action.is_cacheable || self.options.no_cache {
+            return Ok(entry);
+        }
+        if let Err(error) = area
+            .check_no_links()
+            .and_then(|()| self.check_inputs(area, inputs, barrier))
+        {
+            if !self.cancel.is_cancelled() {
+                self.warn(Some(id), &format!("result not cached: {error}"));
+            }
+            return Ok(entry);
+        }
+        self.store_locally(&entry);
+        if let Some(remote) = self.remote_cache() {
+            let archive = TempPath::new(&self.workspace.state);
+            let packed = archive::pack(&entry, &self.workspace, &archive.0);
+            let packed = packed.map_err(|error| RemoteError::Failed(format!("cannot pack the outputs: {error}")));
+            let response = packed.and_then(|()| remote.put(&key, &archive.0, duration, &self.cancel));
+            self.tolerate(id, &self.is_remote_cache_down, response)?;
+        }
+        Ok(entry)
+    }
+
+    /// Returns `None` if the command has to run on this machine.
+    fn run_remotely(
+        &self,
+        area: &OutputArea<'_>,
+        command: &Command,
+        inputs: &Listing,
+        on_output: &mut dyn FnMut(&[u8]),
+    ) -> io::Result<Option<(ExitStatus, ResultSource)>> {
+        let action = &self.graph.actions()[area.index];
+        let is_eligible = action.placement == Placement::Any
+            && !matches!(action.outputs, Outputs::Globs { .. })
+            && !self.is_remote_executor_down.load(Ordering::Relaxed);
+        let Some(executor) = self.options.remote_executor.as_ref().filter(|_| is_eligible) else {
+            return Ok(None);
+        };
+        let staging =
+            TempPath::directory(&self.workspace.state).map_err(disk::context("write", disk::STATE_DIRECTORY))?;
+        let response = executor.execute(&RemoteRequest {
+            action,
+            command,
+            root: self.graph.root(),
+            inputs: &inputs.iter().map(File::to_input).collect::<Vec<_>>(),
+            outputs: action.output_paths(),
+            staging: &staging.0,
+            skip_cache: self.bypass(action).is_some(),
+            cancel: &self.cancel,
+        });
+        let Some(outcome) = self.tolerate(&action.id, &self.is_remote_executor_down, response)? else {
+            return if self.cancel.is_cancelled() {
+                Err(ErrorKind::Interrupted.into())
+            } else {
+                Ok(None)
+            };
+        };
+        outcome.log.chunks(64 << 10).for_each(on_output);
+        for path in action.output_paths().iter().filter(|_| outcome.exit_code == 0) {
+            disk::check_no_links(&staging.0, disk::split(path).0)?;
+            if staging.0.join(path).symlink_metadata().is_ok() {
+                area.install(&staging.0.join(path), path)?;
+            }
+        }
+        let status = ExitStatus::from_raw(i32::from(u8::try_from(outcome.exit_code).unwrap_or(u8::MAX)) << 8);
+        Ok(Some((
+            status,
+            if outcome.is_cached {
+                ResultSource::RemoteCache
+            } else {
+                ResultSource::Remote
+            },
+        )))
+    }
+
+    /// Fails if an input differs from its digest in the key, or was written after the time `barrier`.
+    fn check_inputs(&self, area: &OutputArea<'_>, before: &Listing, barrier: i64) -> io::Result<()> {
+        let compare = |old: &File, new: Option<&File>| {
+            // A command may rewrite its own output with the same content.
+            let may_rewrite = area.contains(&old.path) || old.path.ends_with(INCREMENTAL_STATE_SUFFIX);
+            let is_untouched = |new: &File| new.stamp == old.stamp || new.stamp.ctime <= barrier || may_rewrite;
+            match new {
+                Some(new) if new.has_same_content(old) && is_untouched(new) => Ok(()),
+                _ => Err(io::Error::other(format!("{} changed while the action ran", old.path))),
+            }
+        };
+        let after = area.inputs()?;
+        before.iter().try_for_each(|old| compare(old, after.get(&old.path)))?;
+        if let Some(new) = after.iter().find(|new| before.get(&new.path).is_none()) {
+            return Err(io::Error::other(format!("{} was added while the action ran", new.path)));
+        }
+        // A command also reads the sources of its dependencies, which its key covers through theirs.
+        let mut seen = HashSet::new();
+        let ancestors = self.graph.actions()[area.index]
+            .inherits_keys
+            .then(|| self.graph.ancestors(area.index));
+        for (_, inputs) in ancestors
+            .into_iter()
+            .flatten()
+            .filter_map(|other| self.results[other].get())
+        {
+            for old in inputs
+                .iter()
+                .filter(|old| seen.insert((&old.path, old.digest)) && !area.contains(&old.path))
+            {
+                compare(
+                    old,
+                    self.workspace
+                        .file(&old.path, old.kind != FileKind::Symlink)?
+                        .as_deref(),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fills in a dry run's prediction. Its dependencies' must have been computed.
+    pub(crate) fn preview(&self, index: usize, with_git_hashes: bool, preview: &mut ActionPreview) -> io::Result<()> {
+        let action = &self.graph.actions()[index];
+        let is_unknown = |&&other: &&usize| self.results[other].get().is_none();
+        let pending = self.graph.dependencies(index).iter().filter(is_unknown);
+        preview.reasons = pending
+            .map(|&other| Reason::DependencyChanged(self.graph.actions()[other].id.clone()))
+            .take(20)
+            .collect();
+        let is_ready = preview.reasons.is_empty();
+        let inputs = match self.area(index).inputs() {
+            Err(_) if !is_ready => return Ok(()),
+            inputs => inputs?,
+        };
+        preview.inputs = inputs.iter().map(File::to_input).collect();
+        for file in inputs.iter().filter(|_| with_git_hashes) {
+            preview.git_hashes.push(hash::git_blob(
+                &mut self.workspace.read(&file.path, file.kind)?,
+                file.size,
+            )?);
+        }
+        let Some(key) = self.key(index, &inputs).filter(|_| is_ready) else {
+            return Ok(());
+        };
+        let (is_command, bypass) = (matches!(action.operation, Operation::Run(_)), self.bypass(action));
+        let reads_cache = is_command && bypass.is_none();
+        let stored = (reads_cache && !self.options.remote_only)
+            .then(|| self.store.get(&key.digest, false).ok()?)
+            .flatten();
+        preview.key = Some(key.digest);
+        if stored.is_some() || self.is_written(action)? {
+            preview.cache = CacheStatus::Local;
+        } else if let Some(remote) = self.remote_cache().filter(|_| reads_cache)
+            && self.tolerate(
+                &action.id,
+                &self.is_remote_cache_down,
+                remote.contains(&key.digest, &self.cancel),
+            )? == Some(true)
+        {
+            preview.cache = CacheStatus::Remote;
+        } else if !matches!(action.operation, Operation::None) {
+            preview.reasons = bypass.map_or_else(|| key.explain(&self.workspace.state, &action.id), |it| vec![it]);
+        }
+        let has_outputs = !action.output_paths().is_empty() || !self.graph.nodes[index].outputs.include.is_empty();
+        let writes = has_outputs && !matches!(action.operation, Operation::None);
+        if !writes || preview.cache == CacheStatus::Local {
+            let entry = Entry {
+                key: key.digest,
+                ..stored.unwrap_or_default()
+            };
+            self.results[index].get_or_init(|| (entry.result_digest(), Listing::default()));
+        }
+        Ok(())
+    }
+}
+
+impl ActionResult {
+    /// Records how a command ended. Fails unless it succeeded of its own accord.
+    pub(crate) fn set_status(&mut self, status: ExitStatus, cancel: &CancelToken) -> io::Result<()> {
+        (self.exit_code, self.signal, self.state) = (status.code(), status.signal(), ActionState::Succeeded);
+        match status.code() {
+            // A command that handles SIGTERM can exit with 0 before its work is done.
+            _ if cancel.is_cancelled() => Err(ErrorKind::Interrupted.into()),
+            Some(0) => Ok(()),
+            Some(code) => Err(io::Error::other(format!("exited with code {code}"))),
+            None => Err(io::Error::other(format!("ended by {status}"))),
+        }
+    }
+
+    pub(crate) fn fail(&mut self, error: &io::Error, cancel: &CancelToken) {
+        (self.state, self.error) = if cancel.is_cancelled() {
+            (ActionState::Cancelled, Some("the build stopped".to_owned()))
+        } else {
+            (ActionState::Failed, Some(error.to_string()))
+        };
+    }
+}

@@ -1,0 +1,197 @@
+//! The local cache: entries by key, file contents by digest, and eviction.
+
+use std::{
+    collections::HashSet,
+    fs,
+    io::{self, Read, Write},
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Digest,
+    disk::{self, TempPath, corrupt, optional},
+    files::{File, Workspace},
+    hash::{self, Hasher},
+};
+
+const BLOCK_SIZE: u64 = 4096;
+/// The length of the size journal above which the cache is measured again.
+const MAX_JOURNAL_LENGTH: usize = 256 << 10;
+
+/// The stored result of an action.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) key: Digest,
+    pub(crate) duration: Duration,
+    /// The files that the command wrote, sorted by path.
+    pub(crate) files: Vec<File>,
+    /// The files of unknown origin that match the output globs and that the command left alone. It may have found them
+    /// up to date, so the entry is valid only where they exist with this content.
+    pub(crate) required: Vec<File>,
+    /// The outputs of dependencies that the command deleted.
+    pub(crate) removed: Vec<String>,
+    #[serde(skip)]
+    pub(crate) log: Vec<u8>,
+}
+
+impl Entry {
+    /// Returns the digest of the key and the outputs, which dependents inherit.
+    pub(crate) fn result_digest(&self) -> Digest {
+        let mut files: Vec<&File> = self.files.iter().chain(&self.required).collect();
+        files.sort_by_key(|file| &file.path);
+        let mut hasher = Hasher::new();
+        hasher.field(self.key.0);
+        for file in files {
+            hasher.field(&file.path).field([file.kind as u8]).field(file.digest.0);
+        }
+        hasher.finish()
+    }
+
+    /// Returns an upper bound of the space that the files take on disk.
+    pub(crate) fn size(&self) -> u64 {
+        self.files
+            .iter()
+            .fold(0, |total, file| total.saturating_add(blocks(file.size)))
+    }
+}
+
+fn blocks(size: u64) -> u64 {
+    size.div_ceil(BLOCK_SIZE).max(1).saturating_mul(BLOCK_SIZE)
+}
+
+/// Copies the content of `file`, and fails unless it has the expected digest.
+pub(crate) fn copy_verified(file: &File, from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
+    if hash::copy(&mut from.take(file.size), to)? == file.digest {
+        return Ok(());
+    }
+    Err(corrupt(format!(
+        "the content of {} does not match its digest",
+        file.path
+    )))
+}
+
+/// A cache directory. Builds of several checkouts can use it at once.
+pub(crate) struct Store {
+    pub(crate) directory: PathBuf,
+    max_size: u64,
+}
+
+impl Store {
+    pub(crate) fn new(directory: &Path, max_size: u64) -> Self {
+        Self {
+            directory: directory.join(disk::STORE_NAME),
+            max_size,
+        }
+    }
+
+    /// Reads an entry. `is_use` protects it from eviction.
+    pub(crate) fn get(&self, key: &Digest, is_use: bool) -> io::Result<Option<Entry>> {
+        let path = self.directory.join(format!("entries/{key}"));
+        let Some(mut file) = optional(fs::File::open(path))? else {
+            return Ok(None);
+        };
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        let decoded = disk::decode::<(Entry, Digest)>(&bytes);
+        let verified = decoded.filter(|((entry, digest), log)| entry.key == *key && *digest == hash::digest(log));
+        let ((entry, _), log) = verified.ok_or_else(|| corrupt("checksum mismatch"))?;
+        if is_use {
+            // A read-only cache is still usable.
+            let _ = file.set_modified(SystemTime::now());
+        }
+        Ok(Some(Entry {
+            log: log.to_vec(),
+            ..entry
+        }))
+    }
+
+    /// Copies an entry's files from the working tree, then publishes the entry.
+    pub(crate) fn put(&self, entry: &Entry, workspace: &Workspace) -> io::Result<()> {
+        let record = [disk::encode(&(entry, hash::digest(&entry.log)))?.as_slice(), &entry.log].concat();
+        let size = entry.size().saturating_add(blocks(record.len() as u64));
+        if size > self.max_size {
+            return Err(io::Error::other(format!(
+                "a result exceeds the size limit of {} bytes",
+                self.max_size
+            )));
+        }
+        disk::create_private(&self.directory, &["blobs", "entries", "tmp"])?;
+        let lock = fs::File::open(&self.directory)?;
+        // Without locks, a concurrent eviction can only cause a miss.
+        let _ = lock.lock_shared();
+        let mut journal = fs::File::options()
+            .append(true)
+            .create(true)
+            .open(self.directory.join("size"))?;
+        journal.write_all(&size.to_le_bytes())?;
+        // An existing blob is replaced, because it may be the corrupt one that caused this run.
+        for file in &entry.files {
+            let staged = TempPath::new(&self.directory);
+            copy_verified(
+                file,
+                &mut workspace.read(&file.path, file.kind)?,
+                &mut fs::File::create_new(&staged.0)?,
+            )?;
+            fs::rename(&staged.0, self.directory.join(format!("blobs/{}", file.digest)))?;
+        }
+        let name = format!("entries/{}", entry.key);
+        disk::write_atomic(&self.directory, &name, &record)?;
+        fs::File::open(self.directory.join(name))?.set_modified(SystemTime::now())
+    }
+
+    /// Removes the least recently used entries if the cache may be over its limit.
+    pub(crate) fn evict(&self) -> io::Result<()> {
+        let Some(journal) = optional(fs::read(self.directory.join("size")))? else {
+            return Ok(());
+        };
+        let (sizes, rest) = journal.as_chunks();
+        let estimate = sizes
+            .iter()
+            .fold(0_u64, |total, size| total.saturating_add(u64::from_le_bytes(*size)));
+        if estimate <= self.max_size && rest.is_empty() && journal.len() < MAX_JOURNAL_LENGTH {
+            return Ok(());
+        }
+        let lock = fs::File::open(&self.directory)?;
+        if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+            // The build that is writing will evict when it ends.
+            return Ok(());
+        }
+        let list = |name| fs::read_dir(self.directory.join(name)).into_iter().flatten().flatten();
+        let mut entries: Vec<_> = list("entries").map(|entry| entry.path()).collect();
+        entries.sort_by_cached_key(|path| std::cmp::Reverse(path.metadata().and_then(|it| it.modified()).ok()));
+        let (mut total, mut kept, mut is_full) = (0_u64, HashSet::new(), false);
+        for path in entries {
+            if !is_full && let Some(entry) = disk::read_record::<Entry>(&path) {
+                let new = entry
+                    .files
+                    .iter()
+                    .filter(|file| !kept.contains(&file.digest.to_string()));
+                let size = new.fold(blocks(path.metadata()?.len()), |sum, file| {
+                    sum.saturating_add(blocks(file.size))
+                });
+                // A tenth stays free, so that the next builds need not measure again.
+                is_full = total.saturating_add(size)
+                    > if total == 0 {
+                        self.max_size
+                    } else {
+                        self.max_size / 10 * 9
+                    };
+                if !is_full {
+                    total += size;
+                    kept.extend(entry.files.iter().map(|file| file.digest.to_string()));
+                    continue;
+                }
+            }
+            disk::remove_all(&path)?;
+        }
+        let unused = list("blobs").filter(|blob| !kept.contains(&*blob.file_name().to_string_lossy()));
+        unused
+            .chain(list("tmp"))
+            .try_for_each(|entry| disk::remove_all(&entry.path()))?;
+        disk::create_private(&self.directory, &["tmp"])?;
+        disk::write_atomic(&self.directory, "size", &total.to_le_bytes())
+    }
+}
