@@ -1,0 +1,119 @@
+//! Translates turbo's patterns into sets of files.
+
+use std::sync::Arc;
+
+use qd_build_graph::{FileSet, GlobMatcher, Location};
+
+use crate::config::{DEFAULT_INPUTS, Definition, InputMode, ROOT_PREFIX, items};
+use crate::source::{child, join};
+use crate::workspace::{LOCK_FILES, Package};
+use crate::{Error, Repository};
+
+/// Patterns from the root: those to include, and those to exclude.
+pub(crate) type Patterns = (Vec<String>, Vec<String>);
+
+/// Converts patterns that are relative to `directory`.
+pub(crate) fn resolve(directory: &str, patterns: &[String], location: &Option<Location>) -> Result<Patterns, Error> {
+    let (mut include, mut exclude) = Patterns::default();
+    let directory = GlobMatcher::escape(directory);
+    for pattern in patterns
+        .iter()
+        .filter(|pattern| !pattern.is_empty() && *pattern != DEFAULT_INPUTS)
+    {
+        let body = pattern.strip_prefix('!').unwrap_or(pattern);
+        let path = body
+            .strip_prefix(ROOT_PREFIX)
+            .map_or_else(|| join(&directory, body), |rest| join("", rest));
+        let outside = || {
+            Error::at(
+                location.clone(),
+                format!("unsupported glob `{pattern}`: it leaves the root"),
+            )
+        };
+        let path = path.ok_or_else(outside)?;
+        if pattern.starts_with('!') {
+            &mut exclude
+        } else {
+            &mut include
+        }
+        .push(if path.is_empty() { "**".to_owned() } else { path });
+    }
+    Ok((include, exclude))
+}
+
+pub(crate) fn matcher(include: &[String], exclude: &[String]) -> Result<GlobMatcher, Error> {
+    GlobMatcher::new(include, exclude).map_err(|error| Error::new(error.to_string()))
+}
+
+/// Returns the set for some patterns, unless they include nothing.
+pub(crate) fn globs((include, exclude): Patterns) -> Option<Arc<FileSet>> {
+    (!include.is_empty()).then(|| Arc::new(FileSet::Globs { include, exclude }))
+}
+
+impl Repository {
+    /// Returns the root's lock files, or its package.json if it has none, and the matches of `globalDependencies`.
+    pub(crate) fn global_files(&self) -> Result<Vec<Arc<FileSet>>, Error> {
+        let names = LOCK_FILES
+            .iter()
+            .filter(|(manager, _)| *manager == self.workspace.manager);
+        let mut paths: Vec<_> = names.map(|(_, name)| (*name).to_owned()).collect();
+        paths.retain(|path| self.root.join(path).is_file());
+        if paths.is_empty() {
+            paths.push("package.json".to_owned());
+        }
+        let location = Some(Location {
+            path: self.config.path.clone(),
+            line: 1,
+        });
+        let declared = globs(resolve("", &self.config.global_dependencies, &location)?);
+        Ok(declared.into_iter().chain([Arc::new(FileSet::Paths(paths))]).collect())
+    }
+
+    /// Returns a task's own inputs, which turbo lists in a dry run.
+    pub(crate) fn inputs(&self, package: &Package, task: &Definition) -> Result<Vec<Arc<FileSet>>, Error> {
+        let mut patterns = items(&task.inputs).to_vec();
+        patterns.extend(patterns.is_empty().then(|| DEFAULT_INPUTS.to_owned()));
+        patterns.extend(
+            self.config
+                .global_inputs
+                .iter()
+                .map(|pattern| match pattern.strip_prefix('!') {
+                    Some(rest) => format!("!{ROOT_PREFIX}{rest}"),
+                    None => format!("{ROOT_PREFIX}{pattern}"),
+                }),
+        );
+        let mut sets = Vec::new();
+        if !patterns.iter().any(|pattern| pattern == DEFAULT_INPUTS) {
+            let config = if package.directory.is_empty() {
+                Some(&self.config)
+            } else {
+                package.config.as_ref()
+            };
+            let paths = config.map(|config| config.path.clone()).into_iter();
+            sets.push(Arc::new(FileSet::Paths(
+                paths.chain([child(&package.directory, "package.json")]).collect(),
+            )));
+        }
+        let deferred = task.deferred_inputs.iter().filter(|group| group.mode == InputMode::Jit);
+        for patterns in deferred
+            .map(|group| &group.globs[..])
+            .chain([&patterns[..], items(&task.dot_env)])
+        {
+            let (include, exclude) = resolve(&package.directory, patterns, &task.location)?;
+            if patterns.iter().any(|pattern| pattern == DEFAULT_INPUTS) {
+                // Here turbo matches only files, so the bare name of a directory excludes nothing.
+                let exclude = exclude
+                    .iter()
+                    .filter(|path| !self.root.join(path).is_dir())
+                    .cloned()
+                    .collect();
+                sets.push(Arc::new(FileSet::Sources {
+                    directory: package.directory.clone(),
+                    exclude,
+                }));
+            }
+            sets.extend(globs((include, exclude)));
+        }
+        Ok(sets)
+    }
+}

@@ -1,0 +1,96 @@
+//! The settings of the remote cache.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::{Environment, Error, RemoteCacheSettings, Repository, env::variable, source::Source};
+
+/// The shortest signature key, in bytes, under the future flag `longerSignatureKey`.
+const MIN_KEY_BYTES: usize = 32;
+
+/// The `remoteCache` block of turbo.json.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct RemoteCacheConfig {
+    api_url: Option<String>,
+    enabled: Option<bool>,
+    #[serde(rename = "loginUrl")]
+    _login_url: Option<String>,
+    preflight: Option<bool>,
+    signature: Option<bool>,
+    team_id: Option<String>,
+    team_slug: Option<String>,
+    timeout: Option<u64>,
+    upload_timeout: Option<u64>,
+}
+
+impl Repository {
+    /// Returns the settings of the remote cache. Put command-line values into `env` first, as `TURBO_API` and so on.
+    pub fn remote_cache(&self, env: &Environment) -> Result<RemoteCacheSettings, Error> {
+        let config = &self.config.remote_cache;
+        let local = Source::read(&self.root, ".turbo/config.json")?.filter(|source| !source.text.trim().is_empty());
+        let local = local.map(|source| source.parse_json()).transpose()?.unwrap_or_default();
+        let setting = |name: &str, key: &str, shared: &Option<String>| {
+            let local = local
+                .as_object()
+                .into_iter()
+                .flatten()
+                .find(|(k, _)| k.eq_ignore_ascii_case(key));
+            let value = variable(env, name).or(local.and_then(|(_, value)| value.as_str()));
+            value
+                .or(shared.as_deref())
+                .filter(|text| !text.is_empty())
+                .map(str::to_owned)
+        };
+        let seconds = |name: &str, shared: Option<u64>| {
+            let given = variable(env, name).map(str::parse).transpose();
+            let given = given.map_err(|_| Error::new(format!("invalid {name}: expected whole seconds")))?;
+            Ok::<_, Error>(given.or(shared).map(Duration::from_secs))
+        };
+        let is_signed = config.signature.or(local["signature"].as_bool()) == Some(true);
+        let key = variable(env, "TURBO_REMOTE_CACHE_SIGNATURE_KEY").filter(|_| is_signed);
+        let mut settings = RemoteCacheSettings {
+            url: setting("TURBO_API", "apiUrl", &config.api_url),
+            token: setting("TURBO_TOKEN", "token", &None),
+            team_slug: setting("TURBO_TEAM", "teamSlug", &config.team_slug),
+            team_id: setting("TURBO_TEAMID", "teamId", &config.team_id),
+            signature_key: key.map(Vec::from),
+            timeout: seconds("TURBO_REMOTE_CACHE_TIMEOUT", config.timeout)?,
+            upload_timeout: seconds("TURBO_REMOTE_CACHE_UPLOAD_TIMEOUT", config.upload_timeout)?,
+            warnings: Vec::new(),
+        };
+        let is_chosen = variable(env, "TURBO_API").is_some();
+        let min_key_bytes = if self.config.flags.contains_key("longerSignatureKey") {
+            MIN_KEY_BYTES
+        } else {
+            1
+        };
+        let mut warn = |text: String| settings.warnings.push(format!("remote cache: {text}"));
+        match settings.url.take() {
+            _ if config.enabled == Some(false) || !is_chosen && settings.token.is_none() => {}
+            None => warn("not used, because there is no default server; set TURBO_API".into()),
+            Some(_) if is_signed && key.map_or(0, str::len) < min_key_bytes => {
+                warn("not used, because TURBO_REMOTE_CACHE_SIGNATURE_KEY is missing or too short".into());
+            }
+            Some(url) => {
+                if !is_chosen && variable(env, "TURBO_TOKEN").is_some() {
+                    let authority = url
+                        .split_once("://")
+                        .map_or(&*url, |(_, rest)| rest)
+                        .split(['/', '\\', '?', '#'])
+                        .next();
+                    let host = authority.and_then(|text| text.rsplit('@').next()).unwrap_or_default();
+                    warn(format!(
+                        "sending your token to {host:?}, which the repository names; set TURBO_API to confirm"
+                    ));
+                }
+                if config.preflight == Some(true) {
+                    warn("`preflight` has no effect".into());
+                }
+                settings.url = Some(url);
+            }
+        }
+        Ok(settings)
+    }
+}
