@@ -84,7 +84,7 @@ impl TaskOutput<'_> {
         let Some(patterns) = &*PATTERNS else { return Vec::new() };
         let text = String::from_utf8_lossy(self.output);
         let text = patterns.escapes.replace_all(&text, "");
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let text = String::from_iter(text.lines().flat_map(|line| [line.trim_end(), "\n"])).replace('\r', "\n");
         let mut findings = self.scan(&text, patterns);
         let has_error = findings.iter().any(|found| found.severity == Severity::Error);
         if let Some(reason) = self.failure.filter(|_| !has_error) {
