@@ -66,17 +66,18 @@ impl Transport {
         call: impl AsyncFnOnce(Channel) -> Result<T, RemoteError>,
     ) -> Result<T, RemoteError> {
         let started = self.started.get_or_init(|| self.start().map_err(|e| e.to_string()));
-        let (runtime, client) = started.as_ref().map_err(|e| RemoteError::Unavailable(e.clone()))?;
+        let unavailable = |cause: &String| self.label(RemoteError::Unavailable(cause.clone()));
+        let (runtime, client) = started.as_ref().map_err(unavailable)?;
         let watchdog = Watchdog(Arc::new(Mutex::new((Instant::now(), idle_limit))));
         let mut call = pin!(call(Channel {
             client: client.clone(),
             headers: self.headers.clone(),
             watchdog: watchdog.clone()
         }));
-        runtime.block_on(async {
+        let result = runtime.block_on(async {
             while !cancel.is_cancelled() {
                 if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut call).await {
-                    return result.map_err(|error| self.redact(error));
+                    return result;
                 }
                 let (progress, limit) = *watchdog.0.lock();
                 if !limit.is_zero() && progress.elapsed() > limit {
@@ -84,11 +85,12 @@ impl Transport {
                 }
             }
             Err(RemoteError::Failed("cancelled".into()))
-        })
+        });
+        result.map_err(|error| self.label(error))
     }
 
-    /// Removes credentials and control characters from a message, which may quote the server.
-    fn redact(&self, mut error: RemoteError) -> RemoteError {
+    /// Names the client in a message, and removes the credentials and control characters that a server may quote.
+    fn label(&self, mut error: RemoteError) -> RemoteError {
         if let RemoteError::Unavailable(message) | RemoteError::Failed(message) = &mut error {
             let values = self.headers.values().filter_map(|value| value.to_str().ok());
             for secret in values
@@ -97,7 +99,8 @@ impl Transport {
             {
                 *message = message.replace(secret, "[redacted]");
             }
-            *message = format!("{:.1000}", message.replace(char::is_control, " "));
+            let name = if self.is_grpc { "executor" } else { "cache" };
+            *message = format!("remote {name}: {:.1000}", message.replace(char::is_control, " "));
         }
         error
     }

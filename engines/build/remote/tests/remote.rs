@@ -108,7 +108,7 @@ fn cache_follows_redirects_without_the_token() {
     assert!(cache.get(&Digest::default(), &copy, &cancel).unwrap());
     assert!(fs::read(&copy).unwrap() == fs::read(&archive).unwrap());
     let error = cache.get(&Digest([1; 32]), &copy, &cancel).unwrap_err();
-    assert_eq!(error.to_string(), "the artifact has an invalid signature");
+    assert_eq!(error.to_string(), "remote cache: the artifact has an invalid signature");
 }
 
 #[test]
@@ -118,14 +118,14 @@ fn cache_classifies_failures() {
     for (statuses, is_upload, expected) in [
         (vec![404], false, "Ok(false)"),
         (vec![503, 404], false, "Ok(false)"),
-        (vec![503, 503], false, "Unavailable(\"GET returned 503"),
-        (vec![401], false, "Unavailable(\"GET returned 401"),
-        (vec![200], false, "Failed(\"the artifact has no signature"),
-        (vec![302; 6], false, "Unavailable(\"too many redirects"),
-        (vec![], false, "Unavailable(\"timed out"),
-        (vec![403], true, "Failed(\"PUT returned 403"),
-        (vec![413], true, "Failed(\"PUT returned 413"),
-        (vec![404], true, "Unavailable(\"PUT returned 404"),
+        (vec![503, 503], false, "Unavailable(\"remote cache: GET returned 503"),
+        (vec![401], false, "Unavailable(\"remote cache: GET returned 401"),
+        (vec![200], false, "Failed(\"remote cache: the artifact has no signature"),
+        (vec![302; 6], false, "Unavailable(\"remote cache: too many redirects"),
+        (vec![], false, "Unavailable(\"remote cache: timed out"),
+        (vec![403], true, "Failed(\"remote cache: PUT returned 403"),
+        (vec![413], true, "Failed(\"remote cache: PUT returned 413"),
+        (vec![404], true, "Unavailable(\"remote cache: PUT returned 404"),
     ] {
         let timeout = statuses.is_empty().then_some(Duration::from_millis(100));
         let statuses = Mutex::new(statuses.into_iter());
@@ -419,14 +419,18 @@ fn executor_recovers_from_faults_or_reports_them() {
         (Fault::BrokenStream, 1, None),
         (Fault::InputsExpireOnce, 2, None),
         (Fault::CachedOutputExpired, 1, None),
-        (Fault::InputsAlwaysExpire, 2, Some("Failed(\"FailedPrecondition")),
+        (
+            Fault::InputsAlwaysExpire,
+            2,
+            Some("Failed(\"remote executor: FailedPrecondition"),
+        ),
         (Fault::CorruptOutput, 2, Some("does not match its digest")),
         (Fault::UndeclaredOutput, 1, Some("undeclared output `other`")),
         (Fault::InvalidName, 1, Some("file name `../file`")),
         (
             Fault::Denied,
             0,
-            Some("Unavailable(\"Unauthenticated: bad [redacted]\")"),
+            Some("Unavailable(\"remote executor: Unauthenticated: bad [redacted]\")"),
         ),
         (Fault::Cancelled, 1, Some("cancelled")),
     ] {
