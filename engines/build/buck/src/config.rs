@@ -1,0 +1,271 @@
+//! Root discovery, `.buckconfig` files and cells.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
+
+use qd_build_graph::Location;
+
+use crate::{
+    Error,
+    files::{join, parent, read_text},
+};
+
+/// The deepest chain of `<file:…>` includes or `$(config …)` references.
+const MAX_DEPTH: usize = 16;
+
+/// Values by section and key.
+pub(crate) type Sections = BTreeMap<String, BTreeMap<String, String>>;
+
+/// Returns the outermost directory with a `.buckconfig` at or above `start`. The search ends at a `.buckroot`.
+pub fn find_root(start: &Path) -> Option<PathBuf> {
+    let mut root = None;
+    for directory in start.ancestors() {
+        if directory.join(".buckconfig").is_file() {
+            root = Some(directory.to_owned());
+        }
+        if directory.join(".buckroot").exists() {
+            break;
+        }
+    }
+    root
+}
+
+/// A directory tree with its own configuration.
+#[derive(Default)]
+pub(crate) struct Cell {
+    pub(crate) directory: String,
+    pub(crate) sections: Sections,
+}
+
+impl Cell {
+    pub(crate) fn get(&self, section: &str, key: &str) -> Option<&str> {
+        self.sections.get(section)?.get(key).map(String::as_str)
+    }
+
+    /// Returns the items of a comma-separated value.
+    pub(crate) fn list(&self, section: &str, key: &str) -> impl Iterator<Item = &str> {
+        self.get(section, key)
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+    }
+
+    /// Returns the names and paths in `[cells]`, or in the older `[repositories]`.
+    fn declared_cells(&self) -> impl Iterator<Item = (&String, &String)> {
+        ["cells", "repositories"]
+            .into_iter()
+            .filter_map(|section| self.sections.get(section))
+            .flatten()
+    }
+}
+
+/// The cells of a project.
+pub(crate) struct Config {
+    pub(crate) cells: BTreeMap<String, Cell>,
+    pub(crate) root_cell: String,
+    /// Every file that was looked for.
+    pub(crate) files: BTreeSet<String>,
+}
+
+impl Config {
+    pub(crate) fn load(root: &Path, overrides: &[String]) -> Result<Self, Error> {
+        let mut config = Self {
+            cells: BTreeMap::new(),
+            root_cell: "root".into(),
+            files: BTreeSet::new(),
+        };
+        let mut directories = BTreeMap::new();
+        for (name, path) in config.read_cell(root, "", "", overrides)?.declared_cells() {
+            let outside = || {
+                Error::new(format!(
+                    "invalid cell `{name}` in .buckconfig: {path} is outside the project"
+                ))
+            };
+            let directory = Some(join("", path))
+                .filter(|path| !crate::files::is_outside(path))
+                .ok_or_else(outside)?;
+            if !directories.contains_key(&directory) || name == "root" {
+                directories.insert(directory, name.clone());
+            }
+        }
+        config.root_cell = directories.entry(String::new()).or_insert("root".into()).clone();
+        for (directory, name) in directories {
+            let cell = config.read_cell(root, &name, &directory, overrides)?;
+            config.cells.insert(name, cell);
+        }
+        config.cells.entry("prelude".into()).or_insert(Cell {
+            directory: "<prelude>".into(),
+            ..Cell::default()
+        });
+        Ok(config)
+    }
+
+    pub(crate) fn root(&self) -> &Cell {
+        &self.cells[&self.root_cell]
+    }
+
+    /// Returns the cell that files in the cell `from` mean by `alias`.
+    pub(crate) fn resolve(&self, alias: &str, from: &str) -> Result<(&str, &Cell), Error> {
+        let mut name = if alias.is_empty() { from } else { alias };
+        for cell in self.cells.get(from).into_iter().chain([self.root()]) {
+            name = cell
+                .get("cell_aliases", name)
+                .or(cell.get("repository_aliases", name))
+                .unwrap_or(name);
+            let declared = cell.declared_cells().find(|entry| entry.0 == name);
+            let directory = declared.map(|(_, path)| join(&cell.directory, path));
+            let found = self
+                .cells
+                .iter()
+                .find(|(_, cell)| Some(&cell.directory) == directory.as_ref());
+            name = found.map_or(name, |(name, _)| name);
+        }
+        if name == "config" && !self.cells.contains_key(name) {
+            name = "prelude";
+        }
+        if name != "prelude" && self.root().get("external_cells", name).is_some() {
+            return Err(Error::new(format!(
+                "unsupported external cell `{name}`: check it out as an ordinary cell"
+            )));
+        }
+        let unknown = || Error::new(format!("unknown cell `{alias}`: add it to [cells] in .buckconfig"));
+        self.cells
+            .get_key_value(name)
+            .map(|(name, cell)| (name.as_str(), cell))
+            .ok_or_else(unknown)
+    }
+
+    /// Returns the innermost cell that contains a path, and the rest of the path.
+    pub(crate) fn owner<'a>(&self, path: &'a str) -> (&str, &'a str) {
+        let rest = |cell: &Cell| Path::new(path).strip_prefix(&cell.directory).ok()?.to_str();
+        let owners = self
+            .cells
+            .iter()
+            .filter_map(|(name, cell)| Some((name.as_str(), rest(cell)?)));
+        owners
+            .min_by_key(|(_, rest)| rest.len())
+            .unwrap_or((&self.root_cell, path))
+    }
+
+    fn read_cell(&mut self, root: &Path, name: &str, directory: &str, overrides: &[String]) -> Result<Cell, Error> {
+        let extra = join(directory, ".buckconfig.d");
+        let entries = fs::read_dir(root.join(&extra))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|e| e.path().is_file());
+        let extra: BTreeSet<_> = entries
+            .map(|entry| join(&extra, &entry.file_name().to_string_lossy()))
+            .collect();
+        let mut raw = Cell::default();
+        for path in extra
+            .into_iter()
+            .chain([".buckconfig", ".buckconfig.local"].map(|file| join(directory, file)))
+        {
+            self.read_file(root, &path, &mut raw.sections, &mut None, 0)?;
+        }
+        for text in overrides {
+            let invalid = || {
+                Error::new(format!(
+                    "invalid configuration value `{text}`: expected section.key=value"
+                ))
+            };
+            let (key, value) = text.split_once('=').ok_or_else(invalid)?;
+            let (cell, key) = key.split_once("//").unwrap_or((name, key));
+            let (section, key) = key.split_once('.').ok_or_else(invalid)?;
+            if cell == name || (cell.is_empty() && directory.is_empty()) {
+                let section = raw.sections.entry(section.into()).or_default();
+                section.insert(key.into(), value.into());
+                section.retain(|name, _| name != key || !value.is_empty());
+            }
+        }
+        let mut sections = raw.sections.clone();
+        for (key, value) in sections.values_mut().flatten() {
+            let invalid = || {
+                format!(
+                    "invalid `{key}` in {}: unknown or cyclic $(config …)",
+                    join(directory, ".buckconfig")
+                )
+            };
+            *value = expand(&raw, value, 0).ok_or_else(|| Error::new(invalid()))?;
+        }
+        Ok(Cell {
+            directory: directory.into(),
+            sections,
+        })
+    }
+
+    /// Adds the values of a file, and returns whether it exists.
+    fn read_file(
+        &mut self,
+        root: &Path,
+        path: &str,
+        sections: &mut Sections,
+        section: &mut Option<String>,
+        depth: usize,
+    ) -> Result<bool, Error> {
+        self.files.insert(path.into());
+        let text = match read_text(&root.join(path)) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(false),
+            result => result.map_err(|error| Error::new(format!("cannot read {path}: {error}")))?,
+        };
+        let mut lines = text.lines().map(str::trim).zip(1..);
+        while let Some((line, number)) = lines.next() {
+            let error = |message: String| {
+                Error::at(
+                    Location {
+                        path: path.into(),
+                        line: number,
+                    },
+                    message,
+                )
+            };
+            if line.is_empty() || line.starts_with(['#', ';']) {
+                continue;
+            }
+            let mut line = line.to_owned();
+            while line.ends_with('\\') {
+                line.pop();
+                line.push_str(lines.next().map_or("", |(line, _)| line));
+            }
+            let include = line.strip_suffix('>').and_then(|line| line.split_once("file:"));
+            if let Some((marker @ ("<" | "<?"), file)) = include {
+                if depth == MAX_DEPTH {
+                    return Err(error(format!("cannot include {file}: cycle of includes")));
+                }
+                if !self.read_file(root, &join(parent(path), file), sections, section, depth + 1)? && marker == "<" {
+                    return Err(error(format!("cannot include {file}: not found")));
+                }
+            } else if let Some((name, _)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
+                *section = Some(name.trim().into());
+            } else if let (Some(section), Some((key, value))) = (&section, line.split_once('=')) {
+                sections
+                    .entry(section.clone())
+                    .or_default()
+                    .insert(key.trim().into(), value.trim().into());
+            } else {
+                return Err(error(
+                    "invalid line: expected `[section]`, or `key = value` in a section".into(),
+                ));
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Replaces each `$(config section.key)`.
+fn expand(cell: &Cell, value: &str, depth: usize) -> Option<String> {
+    let mut parts = value.split("$(config ");
+    let mut result = parts.next()?.to_owned();
+    for part in parts {
+        let (reference, rest) = part.split_once(')').filter(|_| depth < MAX_DEPTH)?;
+        let (section, key) = reference.trim().split_once('.')?;
+        result = result + &expand(cell, cell.get(section, key)?, depth + 1)? + rest;
+    }
+    Some(result)
+}

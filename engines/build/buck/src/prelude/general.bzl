@@ -1,0 +1,133 @@
+# The rules that belong to no language, and the targets of the prelude cell.
+
+def _prelude_rule(impl, **attributes):
+    return rule(impl, dict(labels = _STRINGS, contacts = _STRINGS, licenses = attrs.list(attrs.source(), default = []), **attributes))
+
+_NAMED_SOURCES = attrs.named_set(attrs.source(), default = [])
+
+def _by_name(sources):
+    return sources if type(sources) == "dict" else {source.short_path: source for source in sources}
+
+# Runs $1 in the directory srcs below $0, which holds copies of the sources. Only the directory out remains.
+_GENRULE_SCRIPT = 'command=$1; shift; rm -rf "$0/srcs" "$0/tmp"; mkdir -p "$0/srcs" "$0/tmp"; ' + _COPY_SCRIPT + """
+mkdir -p "$@"; (cd "$0/srcs" && exec bash -e -c "$command"); status=$?; rm -rf "$0/srcs" "$0/tmp"; exit $status"""
+
+def _genrule(ctx):
+    a, directory = ctx.attrs, ctx.actions._directory
+    if (a.bash or a.cmd) == None or (a.out == None) == (a.outs == None):
+        fail("invalid genrule: expected `cmd` or `bash`, and either `out` or `outs`")
+    is_directory = a.out in (None, ".")
+    out = ctx.actions.declare_output("out") if is_directory else ctx.actions.declare_output("out", a.out)
+    named = {name: map(out.project, paths) for name, paths in (a.outs or {}).items()}
+    defaults = map(out.project, a.default_outs) or [out]
+    sources, inside = _by_name(a.srcs), partial(cmd_args, relative_to = _artifact(directory + "/srcs", "srcs"))
+    env = dict(OUT = inside(out.as_output()), SRCDIR = ".", SRCS = " ".join(["./" + name for name in sources]), TMP = "../tmp")
+    pairs = [(source, _join(directory, "srcs", _checked_path(name))) for name, source in sources.items()]
+    parents = [file._path.rpartition("/")[0] for files in named.values() + [defaults] for file in files] + [directory + "/out"]
+    ctx.actions.run(
+        ["sh", "-c", _GENRULE_SCRIPT, directory, inside(a.bash or a.cmd), pairs, "--", _unique(parents)],
+        category = "genrule",
+        env = env | {name: inside(value) for name, value in a.env.items()},
+        local_only = a.remote == False,
+        _is_staged = True,
+    )
+    describe = lambda files, **more: [DefaultInfo(default_outputs = files, **more)] + ([RunInfo(args = files)] if a.executable else [])
+    return describe(defaults, sub_targets = {name: describe(files) for name, files in named.items()})
+
+genrule = _prelude_rule(
+    _genrule,
+    srcs = _NAMED_SOURCES,
+    out = _OPTIONAL_STRING,
+    outs = attrs.option(attrs.dict(attrs.string(), _STRINGS)),
+    default_outs = _STRINGS,
+    cmd = attrs.option(attrs.arg()),
+    bash = attrs.option(attrs.arg()),
+    cmd_exe = attrs.any(default = None),
+    type = _OPTIONAL_STRING,
+    env = _ENV,
+    executable = attrs.bool(default = False),
+    remote = attrs.option(attrs.bool()),
+)
+
+def _export_file(ctx):
+    source = ctx.attrs.src or ctx._source(ctx.label.name)
+    return [DefaultInfo(source if ctx.attrs.mode == "reference" else ctx.actions.copy_file(ctx.attrs.out or ctx.label.name, source))]
+
+export_file = _prelude_rule(_export_file, src = attrs.option(attrs.source()), out = _OPTIONAL_STRING, mode = attrs.enum(["copy", "reference"], default = "copy"))
+filegroup = _prelude_rule(
+    lambda ctx: [DefaultInfo(ctx.actions.copied_dir(ctx.attrs.out or ctx.label.name, _by_name(ctx.attrs.srcs)))],
+    srcs = _NAMED_SOURCES,
+    out = _OPTIONAL_STRING,
+    copy = attrs.bool(default = True),
+)
+alias = _prelude_rule(lambda ctx: ctx.attrs.actual.providers, actual = attrs.dep())
+toolchain_alias = alias
+
+def _test_providers(ctx, kind, program):
+    command = [program] + ctx.attrs.args
+    return [DefaultInfo(program), RunInfo(args = command), ExternalRunnerTestInfo(type = kind, command = command, env = ctx.attrs.env)]
+
+def _constraint(setting, label):
+    return ConfigurationInfo(constraints = {setting: ConstraintValueInfo(setting = ConstraintSettingInfo(label = setting), label = label)}, values = {})
+
+def _merged(configurations, values = {}):
+    return ConfigurationInfo(constraints = {key: value for info in configurations for key, value in info.constraints.items()}, values = values)
+
+def _platform(ctx):
+    inherited = [dep[PlatformInfo].configuration for dep in ctx.attrs.deps]
+    return [PlatformInfo(label = str(ctx.label), configuration = _merged(inherited + [dep[ConfigurationInfo] for dep in ctx.attrs.constraint_values]))]
+
+constraint_setting = _prelude_rule(lambda ctx: [ConstraintSettingInfo(label = ctx.label)])
+constraint_value = _prelude_rule(lambda ctx: [_constraint(ctx.attrs.constraint_setting[ConstraintSettingInfo].label, ctx.label)], constraint_setting = attrs.dep())
+config_setting = _prelude_rule(
+    lambda ctx: [_merged([dep[ConfigurationInfo] for dep in ctx.attrs.constraint_values], ctx.attrs.values)],
+    constraint_values = _DEPS,
+    values = attrs.dict(attrs.string(), attrs.string(), default = {}),
+)
+platform = _prelude_rule(_platform, constraint_values = _DEPS, deps = _DEPS)
+
+_PRELUDE_CONSTRAINTS = {
+    "os": "android freebsd fuchsia ios iphoneos linux macos netbsd none openbsd unknown wasi watchos windows".split(" "),
+    "cpu": "arm32 arm64 riscv64 wasm32 x86_32 x86_64".split(" "),
+    "abi": "gnu msvc musl".split(" "),
+}
+
+def _prelude_constraint(setting, name):
+    return _constraint(_label("prelude", setting + "/constraints", setting), _label("prelude", setting + "/constraints", name))
+
+_HOST_CONSTRAINTS = _merged([_prelude_constraint("os", "linux"), _prelude_constraint("cpu", _qd.arch.replace("aarch64", "arm64"))]).constraints
+
+def _host_platform(ctx):
+    configuration = ConfigurationInfo(constraints = _HOST_CONSTRAINTS, values = {})
+    return [PlatformInfo(label = str(ctx.label), configuration = configuration), ExecutionPlatformRegistrationInfo(platforms = [])]
+
+def _builtin_target(label):
+    setting = label.package.removesuffix("/constraints")
+    found = {"platforms:default": rule(_host_platform, {}), "toolchains:cxx": system_cxx_toolchain, "toolchains:rust": system_rust_toolchain}.get(label.package + ":" + label.name)
+    if label.name in _PRELUDE_CONSTRAINTS.get(setting, []):
+        found = rule(lambda _: [_prelude_constraint(setting, label.name)], {})
+    if not found:
+        fail("unsupported target `{}`: qd supports only a part of buck2's prelude".format(label))
+    return struct(rule = found, values = dict(name = label.name, visibility = ["PUBLIC"]), label = label, location = {"path": ".buckconfig", "line": 1})
+
+def system_demo_toolchains():
+    system_cxx_toolchain(name = "cxx", visibility = ["PUBLIC"])
+    system_rust_toolchain(name = "rust", visibility = ["PUBLIC"])
+
+# These toolchains have no settings that the supported rules use.
+system_genrule_toolchain = _prelude_rule(lambda _: [])
+system_python_bootstrap_toolchain = _prelude_rule(lambda _: [], interpreter = _OPTIONAL_STRING)
+system_python_toolchain = _prelude_rule(lambda _: [], interpreter = _OPTIONAL_STRING)
+noop_test_toolchain = _prelude_rule(lambda _: [])
+remote_test_execution_toolchain = _prelude_rule(lambda _: [])
+
+def _unsupported_rules(names):
+    """Returns rules whose targets can be declared, so that the rest of their package builds, but not analysed."""
+    placeholder = rule(None, {})
+    return [partial(placeholder, _rule = name) for name in names.split(" ")]
+
+python_binary, python_library, python_test = _unsupported_rules("python_binary python_library python_test")
+go_binary, go_library, go_test = _unsupported_rules("go_binary go_library go_test")
+sh_binary, sh_test, command_alias, test_suite = _unsupported_rules("sh_binary sh_test command_alias test_suite")
+http_archive, http_file, prebuilt_cxx_library = _unsupported_rules("http_archive http_file prebuilt_cxx_library")
+
