@@ -13,6 +13,7 @@
 mod actions;
 mod arrows;
 mod basics;
+mod build;
 mod cli;
 mod compat;
 mod config;

@@ -27,6 +27,8 @@
 )]
 
 mod access;
+#[cfg(feature = "build")]
+mod build;
 mod compat;
 #[cfg(feature = "container")]
 mod container;

@@ -18,6 +18,8 @@ use crate::{
 };
 
 const KINDS: &[PaneKind] = &[
+    #[cfg(feature = "build")]
+    crate::build::KIND,
     #[cfg(feature = "container")]
     crate::container::KIND,
     #[cfg(any(feature = "build", feature = "lint"))]

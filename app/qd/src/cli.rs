@@ -213,6 +213,9 @@ pub(crate) enum Command {
     /// Run WASI programs as Kubernetes pods, with or without a cluster
     #[cfg(feature = "pod")]
     Pod(Box<crate::pod::PodArgs>),
+    /// Run the tasks of turbo.json or the targets of BUCK files with a cache, and show why each ran
+    #[cfg(feature = "build")]
+    Build(Box<crate::build::BuildArgs>),
     /// Run a Cloudflare-style Worker or a wasi:http component locally
     #[cfg(feature = "worker")]
     Worker(Box<crate::worker::WorkerArgs>),

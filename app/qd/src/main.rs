@@ -25,6 +25,8 @@
 )]
 
 mod attach;
+#[cfg(feature = "build")]
+mod build;
 mod cli;
 mod connect;
 #[cfg(feature = "container")]
@@ -152,6 +154,15 @@ pub(crate) fn ensure_descriptors() {
     let _unchanged = setrlimit(Resource::Nofile, limit);
 }
 
+/// Returns whether the process was started with `nohup`, which a handler would defeat.
+pub(crate) fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.is_some_and(|mask| {
+        u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & (1 << (signal_hook::consts::SIGHUP - 1)) != 0)
+    })
+}
+
 pub(crate) fn require_terminal() -> Result<(), Failure> {
     if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         return Ok(());
@@ -199,6 +210,10 @@ fn main() -> ExitCode {
     }
     // A process that is started through /proc/self/exe would be named `exe`. Discovery also relies on this name.
     let _unchanged = rustix::thread::set_name(c"qd");
+    #[cfg(feature = "build")]
+    if let Some(status) = qd_build::run_early().or_else(|| build::run_early().map(exit_code)) {
+        return status;
+    }
     #[cfg(feature = "pod")]
     if let Some(result) = pod::run_early() {
         return exit_code(result);
@@ -256,6 +271,8 @@ fn main() -> ExitCode {
         Some(Command::Kube(a)) => kube::run(&cli, &a),
         #[cfg(feature = "pod")]
         Some(Command::Pod(a)) => pod::run(&cli, &a),
+        #[cfg(feature = "build")]
+        Some(Command::Build(a)) => build::run(Some(&cli), &a),
         #[cfg(feature = "worker")]
         Some(Command::Worker(a)) => worker::run(&cli, &a),
         #[cfg(feature = "logs")]

@@ -116,7 +116,7 @@ fn run_headless(mut config: RunnerConfig, is_json: bool) -> Result<(), Failure> 
     };
     let signals = [SIGINT, SIGTERM]
         .into_iter()
-        .chain((!is_hangup_ignored()).then_some(SIGHUP));
+        .chain((!crate::is_hangup_ignored()).then_some(SIGHUP));
     let mut signals = signal_hook::iterator::Signals::new(signals).map_err(Failure::failed)?;
     let runtime = crate::runtime("qd-pod", 1)?;
     let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
@@ -156,13 +156,6 @@ fn run_headless(mut config: RunnerConfig, is_json: bool) -> Result<(), Failure> 
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Failure::new(128 + SIGPIPE as u8, "")),
         Err(error) => Err(Failure::failed(format!("cannot write the pods' output: {error}"))),
     }
-}
-
-/// Returns whether the process was started with `nohup`, which a handler would defeat.
-fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & (1 << (SIGHUP - 1)) != 0))
 }
 
 /// Prints records until all pods have finished or the engine has stopped, and returns the exit code.
