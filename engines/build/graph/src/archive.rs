@@ -51,12 +51,14 @@ pub(crate) fn pack(entry: &Entry, workspace: &Workspace, destination: &Path) -> 
             FileKind::Symlink => (EntryType::Symlink, 0o777),
         };
         if kind.is_symlink() {
-            let (target, mut header) = (workspace.resolve(&file.path).read_link()?, header(kind, mode, 0));
-            // `append_link` normalizes a short target, which would change its digest.
-            match header.set_link_name_literal(target.as_os_str().as_encoded_bytes()) {
-                Ok(()) => builder.append_data(&mut header, name, io::empty())?,
-                Err(_) => builder.append_link(&mut header, name, target)?,
-            }
+            // `append_link` normalizes the target, which would change its digest. A GNU long link is kept as it is.
+            let target = workspace.resolve(&file.path).read_link()?;
+            let target = [target.as_os_str().as_encoded_bytes(), b"\0"].concat();
+            let mut long_link = header(EntryType::GNULongLink, 0o644, target.len() as u64);
+            builder.append_data(&mut long_link, "@LongLink", target.as_slice())?;
+            let mut link = header(kind, mode, 0);
+            link.set_link_name_literal(&target[..(target.len() - 1).min(99)])?;
+            builder.append_data(&mut link, name, io::empty())?;
         } else {
             let content = workspace.read(&file.path, file.kind)?.take(file.size);
             builder.append_data(&mut header(kind, mode, file.size), name, content)?;

@@ -21,7 +21,7 @@ pub(crate) struct Repository {
     /// Sorted root-relative paths.
     tracked: Vec<String>,
     /// Whether the index is in an unknown format. Every file then counts as tracked.
-    pub(crate) is_unreadable: bool,
+    is_unreadable: bool,
     /// The rules from outside the root, weakest first, each with the root's path from its directory.
     outer: Vec<(String, Arc<Gitignore>)>,
     /// Compiled rules by their text, which packages often share.

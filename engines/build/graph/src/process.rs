@@ -25,7 +25,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_LOG_HEAD: usize = 1 << 20;
 const MAX_LOG_TAIL: usize = 1 << 20;
 /// Reads process groups until the end of input, and kills the last one. An empty line stands for none.
-const WATCHDOG_SCRIPT: &str = r#"g=; while read -r line; do g=$line; done; [ -z "$g" ] || kill -s KILL -- "-$g"; echo"#;
+const WATCHDOG_SCRIPT: &str = r#"g=; while read -r line; do g=$line; done; [ -z "$g" ] || kill -9 "-$g"; echo"#;
 
 /// The start and the end of a log.
 #[derive(Default)]

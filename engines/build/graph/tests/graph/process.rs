@@ -1,0 +1,115 @@
+//! Scheduling, logs and the lifetime of commands.
+
+use super::*;
+
+fn command(id: &str, script: &str, dependencies: &[&str]) -> Action {
+    let mut action = task(id, script, dependencies, &[]);
+    action.inputs.clear();
+    action
+}
+
+#[test]
+fn continue_skips_only_dependents() {
+    let mut project = Project::new(&[]);
+    let actions = [
+        command("#a", "exit 3", &[]),
+        command("#b", "true", &["#a"]),
+        command("#c", "true", &[]),
+    ];
+    project.options.jobs = 1;
+    let failed = "failed exited with code 3, first run";
+    assert_eq!(
+        project.build(&actions),
+        [failed, "skipped dependency #a failed", "skipped the build stopped"]
+    );
+    project.options.continue_on_failure = true;
+    assert_eq!(
+        project.build(&actions),
+        [failed, "skipped dependency #a failed", "succeeded first run"]
+    );
+}
+
+#[test]
+fn a_failure_ends_other_commands_with_their_descendants() {
+    let project = Project::new(&[]);
+    let slow = "trap 'exit 0' TERM; setsid sleep 300 & a=$!; sleep 300 & echo $a $! > pids; wait";
+    let actions = [
+        command("#slow", slow, &[]),
+        command("#fail", "until test -s pids; do sleep 0.01; done; false", &[]),
+    ];
+    assert_eq!(project.build(&actions)[0], "cancelled the build stopped, first run");
+    wait_until(|| !project.read("pids").split(' ').any(is_alive));
+    assert!(project.tree(".qd/cache").is_empty());
+}
+
+#[test]
+fn a_background_child_does_not_hold_up_the_build() {
+    let project = Project::new(&[]);
+    let script = "sleep 300 & echo $! > pid; cat; grep -E 'Sig(Blk|Ign)' /proc/self/status | tr -d '0\t'";
+    assert_eq!(project.build(&[command("#a", script, &[])]), ["succeeded first run"]);
+    assert_eq!(project.log(), "SigBlk:\nSigIgn:\n");
+    wait_until(|| !is_alive(&project.read("pid")));
+}
+
+#[test]
+fn a_stored_log_states_its_loss() {
+    let (project, actions) = (
+        Project::new(&[]),
+        [command("#a", "yes | head -c 3000000; echo end", &[])],
+    );
+    project.build(&actions);
+    assert_eq!(project.log().len(), 3_000_004);
+    project.build(&actions);
+    let log = project.log();
+    assert!(log.contains("[902852 bytes of this log were not stored]") && log.ends_with("end\n"));
+}
+
+#[test]
+fn persistent_commands_outlive_rebuilds() {
+    let mut project = Project::new(&[]);
+    project.options.jobs = 1;
+    let mut actions = [
+        command("#dev", "echo $$ > pid$MODE; exec sleep 300", &[]),
+        command("#a", "true", &[]),
+    ];
+    actions[0].is_persistent = true;
+    let (mut executor, cancel) = (project.executor(), CancelToken::default());
+    let pid = |name| {
+        wait_until(|| project.read(name).ends_with('\n'));
+        project.read(name)
+    };
+    assert!(executor.run(&project.graph(&actions), &cancel).is_success());
+    let first = pid("pid");
+    assert_eq!(
+        describe(&executor.run(&project.graph(&actions), &cancel)),
+        ["running not cacheable", "cached"]
+    );
+    assert!(is_alive(&first));
+    set_variable(&mut actions[0], "2");
+    executor.run(&project.graph(&actions), &cancel);
+    let second = pid("pid2");
+    assert!(!is_alive(&first) && is_alive(&second));
+    cancel.cancel();
+    assert_eq!(executor.wait_persistent(&cancel)[0].state, ActionState::Cancelled);
+    assert!(!is_alive(&second));
+}
+
+#[test]
+fn a_second_build_waits_for_the_first() {
+    let (project, actions) = (
+        Project::new(&[]),
+        [command(
+            "#a",
+            "touch started; until test -e go; do sleep 0.01; done",
+            &[],
+        )],
+    );
+    std::thread::scope(|scope| {
+        scope.spawn(|| project.build(&actions));
+        wait_until(|| project.path("started").exists());
+        let second = scope.spawn(|| project.build(&actions));
+        wait_until(|| project.warnings().starts_with("waiting for another build"));
+        project.write("go", "");
+        assert_eq!(second.join().unwrap(), ["cached"]);
+    });
+}
