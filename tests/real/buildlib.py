@@ -22,9 +22,11 @@ LOCK_FILES = {
 }
 # The variables that generated repositories refer to.
 VARIABLES = ("GLOBAL_MODE", "APP_ONE", "APP_TWO", "APP_IGNORED", "TEST_MODE", "SECRET_KEY", "NEXT_PUBLIC_URL", "VITE_URL", "UNRELATED")
-# Replaces a package manager, whose start takes most of a short script's time. It runs the script of `PROGRAM run NAME`.
+# Replaces a package manager, whose start takes most of a short script's time. It runs the script of `PROGRAM run NAME`,
+# and appends the directory and the name to the file `runs` beside itself.
 FAST_MANAGER = """#!/bin/sh
 script=$(sed -n "s/^ *\\"$2\\": \\"\\(.*\\)\\",\\{0,1\\}$/\\1/p" package.json)
+echo "$(pwd -P) $2" >> "${0%/*}/runs"
 exec sh -c "$script"
 """
 
@@ -108,7 +110,8 @@ class Repository:
         elif kind == "rename":
             (self.root / path).rename(self.root / directory / f"src/{token}.ts")
         else:
-            others = [f"{directory}/{name}" for name in ("README.md", ".env", "debug.log", "test/a.ts")] + ["shared.txt", "base.txt", "notes.txt"]
+            others = [f"{directory}/{name}" for name in ("README.md", ".env", "debug.log", "test/a.ts")]
+            others += ["shared.txt", "base.txt", "notes.txt"]
             path = {"add": f"{directory}/src/{token}.ts", "other": rng.choice(others)}.get(kind, path)
             self.write(path, f"{token}\n")
         return f"{kind} {path}"
@@ -122,6 +125,8 @@ def dry_run(result: Result) -> Any:
 def _vary_tasks(rng: random.Random, config: dict[str, Any], tasks: dict[str, Any], names: list[str], major: int) -> None:
     root_file = "$TURBO_ROOT$/base.txt" if major == 2 else "../../base.txt"
     tasks["build"]["inputs"] = rng.choice([[], ["src/**"], ["$TURBO_DEFAULT$", "!**/*.md", ".env"], ["./src/**/*.{ts,tsx}", root_file]])
+    if not tasks["build"]["inputs"]:
+        del tasks["build"]["inputs"]
     tasks["build"]["outputs"] += rng.choice([[], ["!dist/cache/**"]])
     tasks["test"]["inputs"] = rng.choice([[], ["test/**", "src/**", "!src/d0"], ["$TURBO_DEFAULT$", "!test/**"]])
     tasks["lint"] = rng.choice([{}, {"dependsOn": ["^lint"]}, {"dependsOn": ["//#check"], "cache": False}])
@@ -138,7 +143,8 @@ def _vary_tasks(rng: random.Random, config: dict[str, Any], tasks: dict[str, Any
         tasks["lint"]["with"] = rng.choice([[], [f"{names[0]}#build"]])
 
 
-def generate(root: Path, seed: int, packages: int = 8, files: int = 4, manager: str = "npm", major: int = 2, varied: bool = False) -> Repository:
+def generate(root: Path, seed: int, packages: int = 8, files: int = 4, manager: str = "npm", major: int = 2,
+             varied: bool = False) -> Repository:
     """Creates and commits a repository with `files` sources in each package.
 
     The task `build` writes dist/out.txt from a package's sources, APP_ONE and its dependencies' outputs; `test` and `lint` write nothing.
@@ -161,6 +167,7 @@ def generate(root: Path, seed: int, packages: int = 8, files: int = 4, manager: 
             manifest.setdefault(section if varied else "dependencies", {})[other] = version if varied else any_version
         if varied:
             manifest["dependencies"].update(rng.choice([{}, {}, {"next": "15"}, {"vite": "6"}]))
+            scripts["test"] = "true"
             scripts.pop(rng.choice(["build", "test", "lint", "none", "none"]), None)
             if rng.random() < 0.3:
                 inherited = rng.choice([[], ["$TURBO_EXTENDS$"]]) if major == 2 else []

@@ -116,6 +116,9 @@ impl Definition {
         if other.inputs.is_some() && !items(&other.inputs).iter().any(|item| item == INHERITED) {
             self.deferred_inputs.clear();
         }
+        if items(&self.inputs).is_empty() && items(&other.inputs).iter().any(|item| item == INHERITED) {
+            self.inputs = Some(vec![DEFAULT_INPUTS.to_owned()]);
+        }
         self.deferred_inputs.extend_from_slice(&other.deferred_inputs);
         if other.depends_on.is_some() || self.depends_on.is_none() {
             self.location.clone_from(&other.location);

@@ -60,7 +60,8 @@ impl Repository {
                     warnings.push(format!("task `{}`: `{key}` has no effect", id.1));
                 }
             }
-            let (name, script) = (id.1.clone(), package.script(&id.1).map(str::to_owned));
+            let script = package.script(&id.1).filter(|_| !definition.is_excluded);
+            let (name, script) = (id.1.clone(), script.map(str::to_owned));
             let (package, directory, definition) =
                 (package.name.clone(), package.directory.clone(), definition.clone());
             summary.tasks.insert(
@@ -108,7 +109,7 @@ impl Repository {
     /// Returns a task's action without its inputs and the global settings.
     fn action(&self, id: &TaskId, task: &Task, env: &TaskEnv, request: &Request) -> Result<Action, Error> {
         let (package, name, definition) = (&self.workspace.packages[id.0], &id.1, &task.definition);
-        let script = package.script(name);
+        let script = package.script(name).filter(|_| !definition.is_excluded);
         let mut action = Action::default();
         action.id = self.name(id);
         action.location.clone_from(&definition.location);

@@ -148,9 +148,12 @@ impl Repository {
 
     /// Adds the tasks that `dependsOn` and `with` name, directly or not.
     fn expand(&self, entries: &BTreeSet<TaskId>, request: &Request) -> Result<BTreeMap<TaskId, Task>, Error> {
-        let is_wanted = |id: &TaskId| {
-            !request.only || entries.contains(id) || self.config.is_legacy && request.tasks.contains(&id.1)
-        };
+        // With `--only`, turbo 1 compares the text in `dependsOn`, and turbo 2 the task that it stands for.
+        let is_named = |text: &&String| request.tasks.iter().any(|task| task == text.trim_start_matches('^'));
+        let (checks_text, checks_task) = (
+            request.only && self.config.is_legacy,
+            request.only && !self.config.is_legacy,
+        );
         let mut tasks = BTreeMap::new();
         let mut pending: Vec<_> = entries.iter().map(|id| (id.clone(), None)).collect();
         while let Some((id, origin)) = pending.pop() {
@@ -169,7 +172,10 @@ impl Repository {
                 self.task_id(index, text).ok_or_else(unknown)
             };
             let mut dependencies = BTreeSet::new();
-            for text in items(&definition.depends_on) {
+            for text in items(&definition.depends_on)
+                .iter()
+                .filter(|text| !checks_text || is_named(text))
+            {
                 let Some(text) = text.strip_prefix('^') else {
                     dependencies.insert(resolve(id.0, text)?);
                     continue;
@@ -178,7 +184,7 @@ impl Repository {
                     dependencies.insert(resolve(*index, text)?);
                 }
             }
-            dependencies.retain(is_wanted);
+            dependencies.retain(|id| !checks_task || entries.contains(id));
             for text in items(&definition.with) {
                 pending.push((resolve(id.0, text)?, definition.location.clone()));
             }
