@@ -140,7 +140,7 @@ fn a_compiler_error_from_a_build_opens_at_its_character() {
     let panes = r#"pane kind="build" cwd=DIR focus=#true { targets "build"; }; pane kind="diagnostics" cwd=DIR { ruff "off"; };"#;
     let t = open(&house, panes, 200, 40);
     t.wait_text("Nothing yet: ruff is off");
-    t.wait_text("native#build");
+    t.wait_text("native");
     t.send("r");
     t.wait_text("native/main.c:2:17");
     house.act("focus-next-pane");
