@@ -17,10 +17,7 @@ use crate::{
 };
 
 /// The extensions of files that are scanned, and of those that count when an include cannot be followed.
-const EXTENSIONS: [&str; 20] = [
-    "c", "cc", "cpp", "cxx", "c++", "C", "S", "m", "mm", "cu", "h", "hh", "hpp", "hxx", "inc", "inl", "ipp", "tcc",
-    "tpp", "def",
-];
+const EXTENSIONS: &str = "c,cc,cpp,cxx,c++,C,S,m,mm,cu,h,hh,hpp,hxx,inc,inl,ipp,tcc,tpp,def";
 const DIRECTORY_FLAGS: [&str; 4] = ["-I", "-isystem", "-iquote", "-idirafter"];
 /// A file name after a directive, also in `__has_include` and in the definition of a macro.
 const NAME_PATTERN: &str =
@@ -86,47 +83,37 @@ impl<'a> Scanner<'a> {
         self.files.entry(path.into()).or_insert(directives.map(Rc::new)).clone()
     }
 
-    /// Adds the included files to a step's inputs.
+    /// Returns a step's arguments, and the words in them and in the response files and scripts that the build writes.
+    fn words(&self, step: &Step) -> Vec<String> {
+        let written = step.inputs.iter().filter_map(|path| self.generated.get(path)?.as_ref());
+        let texts = step.arguments.iter().chain(written);
+        let split = texts.flat_map(|text| text.split_whitespace());
+        let unquoted = split.map(|word| word.trim_matches(['\'', '"']).to_owned());
+        step.arguments.iter().cloned().chain(unquoted).collect()
+    }
+
+    /// Adds the included files to a step's inputs. For Rust sources, it adds all those in and below their directories.
     pub(crate) fn scan(&mut self, step: &mut Step) {
-        let is_source = |path: &&String| path.rsplit_once('.').is_some_and(|(_, end)| EXTENSIONS.contains(&end));
+        let crates = step.inputs.iter().filter(|path| path.ends_with(".rs"));
+        step.globs.extend(crates.filter_map(|path| glob(parent(path), "rs")));
+        let is_source = |path: &&String| EXTENSIONS.split(',').any(|end| path.rsplit('.').next() == Some(end));
         let mut pending: Vec<_> = step.inputs.iter().filter(is_source).cloned().collect();
         if pending.is_empty() {
             return;
         }
-        let (mut directories, mut forced) = (Vec::new(), Vec::new());
-        // Response files and scripts that the build writes may hold flags too.
-        let written = step
-            .inputs
-            .iter()
-            .filter_map(|path| self.generated.get(path)?.as_deref());
-        let split = step
-            .arguments
-            .iter()
-            .map(String::as_str)
-            .chain(written)
-            .flat_map(str::split_whitespace);
-        let words = step
-            .arguments
-            .iter()
-            .map(String::as_str)
-            .chain(split.map(|word| word.trim_matches(['\'', '"'])));
-        let words: Vec<_> = words.collect();
+        let (words, mut directories, mut forced) = (self.words(step), BTreeSet::new(), Vec::new());
         for (index, word) in words.iter().enumerate() {
-            let next = words.get(index + 1).copied();
-            let value = |flag: &&str| {
-                word.strip_prefix(flag)
-                    .and_then(|rest| if rest.is_empty() { next } else { Some(rest) })
-            };
+            let next = words.get(index + 1).map_or("", String::as_str);
+            let value = |flag: &&str| Some(if word == flag { next } else { word.strip_prefix(flag)? });
             directories.extend(DIRECTORY_FLAGS.iter().find_map(value).map(|path| join("", path)));
             forced.extend(["-include", "-imacros"].iter().find_map(value));
             let definition = word.strip_prefix("-D").and_then(|text| text.split_once('='));
             forced.extend(definition.map(|(_, name)| name.trim_matches(['"', '<', '>'])));
         }
-        let mut directories: BTreeSet<_> = directories.into_iter().collect();
         for directory in directories.iter().map(String::as_str).chain([""]) {
             pending.extend(forced.iter().map(|name| join(directory, name)));
         }
-        let (mut seen, mut is_incomplete) = (BTreeSet::new(), false);
+        let (mut seen, mut searched, mut is_incomplete) = (BTreeSet::new(), BTreeSet::new(), false);
         while let Some(path) = pending.pop() {
             let Some(directives) = self.directives(&path).filter(|_| seen.insert(path.clone())) else {
                 continue;
@@ -134,36 +121,29 @@ impl<'a> Scanner<'a> {
             if directives.is_incomplete && !is_incomplete && !is_outside(&path) {
                 is_incomplete = true;
                 let is_reachable = |path: &&String| directories.iter().any(|d| !d.is_empty() && path.starts_with(d));
-                pending.extend(
-                    self.generated
-                        .iter()
-                        .filter(|e| e.1.is_some())
-                        .map(|e| e.0)
-                        .filter(is_reachable)
-                        .cloned(),
-                );
+                let written = self.generated.iter().filter(|(_, content)| content.is_some());
+                pending.extend(written.map(|(path, _)| path).filter(is_reachable).cloned());
             }
-            for directory in directories.iter().map(String::as_str).chain([parent(&path)]) {
-                pending.extend(directives.names.iter().map(|name| join(directory, name)));
+            for name in &directives.names {
+                pending.push(join(parent(&path), name));
+                if searched.insert(name.clone()) {
+                    pending.extend(directories.iter().map(|directory| join(directory, name)));
+                }
             }
         }
         if is_incomplete {
             directories.extend(seen.iter().map(|path| parent(path).to_owned()));
-            for directory in directories
-                .iter()
-                .filter(|d| !is_outside(d) && !d.starts_with(OUTPUT_DIRECTORY))
-            {
-                let escape = |c: char| {
-                    (!c.is_alphanumeric() && !"/._-".contains(c))
-                        .then_some('\\')
-                        .into_iter()
-                        .chain([c])
-                };
-                let directory: String = directory.chars().flat_map(escape).collect();
-                step.globs
-                    .push(join(&directory, &format!("**/*.{{{}}}", EXTENSIONS.join(","))));
-            }
+            step.globs
+                .extend(directories.iter().filter_map(|d| glob(d, EXTENSIONS)));
         }
         step.inputs.append(&mut seen);
     }
+}
+
+/// Returns the pattern for the files with these extensions in a source directory, and `None` for any other directory.
+fn glob(directory: &str, extensions: &str) -> Option<String> {
+    let escape = |text: String, c| text.replace(c, &format!("\\{c}"));
+    let escaped = "\\*?[]{}".chars().fold(directory.to_owned(), escape);
+    let is_source = !is_outside(directory) && !directory.starts_with(OUTPUT_DIRECTORY);
+    is_source.then(|| join(&escaped, &format!("**/*.{{{extensions}}}")))
 }

@@ -40,7 +40,7 @@ pub(crate) struct Step {
     pub(crate) content: Option<String>,
     is_executable: bool,
     pub(crate) inputs: BTreeSet<String>,
-    pub(crate) globs: Vec<String>,
+    pub(crate) globs: BTreeSet<String>,
     pub(crate) outputs: Vec<String>,
     is_local: bool,
     /// Whether the command works on copies of its inputs, so that it cannot include other files.
@@ -137,7 +137,7 @@ pub(crate) fn complete(project: &Project, job: &Job, mut analysis: Analysis) -> 
         let compilers = step
             .arguments
             .iter()
-            .filter_map(|text| text.rsplit('=').next())
+            .flat_map(|text| text.split([' ', '\n', '=', ';', '(']))
             .filter(|p| tools::is_compiler(p));
         for name in step.arguments.first().map(String::as_str).into_iter().chain(compilers) {
             if !name.starts_with(OUTPUT_DIRECTORY) && !step.inputs.contains(name) {
@@ -192,7 +192,7 @@ pub(crate) fn into_plan(analysis: Analysis, request: &Request) -> Plan {
         if !step.globs.is_empty() {
             let exclude = vec![format!("{OUTPUT_DIRECTORY}/**")];
             action.inputs.push(Arc::new(FileSet::Globs {
-                include: step.globs,
+                include: Vec::from_iter(step.globs),
                 exclude,
             }));
         }

@@ -278,6 +278,10 @@ fn errors_name_the_file_and_line() {
             "filegroup(name = 't', target_compatible_with = ['config//os:macos'])",
             "BUCK:1: //:t: the target is incompatible",
         ),
+        (
+            "filegroup(name = 't')\n--- PACKAGE\nset_cfg_modifiers([])",
+            "PACKAGE:1: unknown rule",
+        ),
         ("glob(['../*'])", "BUCK:1: invalid glob `../*`"),
         ("def f(): f()\nf()", "BUCK:1: Starlark call stack overflow"),
         ("\n--- .buckconfig\n[a]\nb", ".buckconfig:2: invalid line"),

@@ -9,7 +9,7 @@ def _artifact(path, short_path, owner = None, associated = []):
     artifact = _qd.object("artifact", fields, path)
     fields.update(
         as_output = lambda: _qd.object("output_artifact", {"_path": path, "as_input": lambda: artifact}, path),
-        project = lambda inner: _artifact(_join(path, _checked_path(inner)), _join(short_path, inner), owner, associated),
+        project = lambda inner, hide_prefix = False: _artifact(_join(path, _checked_path(inner)), _join("" if hide_prefix else short_path, inner), owner, associated),
         with_associated_artifacts = lambda others: _artifact(path, short_path, owner, associated + list(others)),
         without_associated_artifacts = lambda: _artifact(path, short_path, owner),
     )

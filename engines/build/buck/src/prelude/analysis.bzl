@@ -25,12 +25,11 @@ def _find(state, label):
 def _package_patterns(state, label, key):
     """Returns the `visibility` or `within_view` of the enclosing PACKAGE files, each with the label it is relative to."""
     parts, patterns = label.package.split("/") if label.package else [], []
-    for count in range(len(parts), -1, -1):
+    for count in range(len(parts) + 1):
         package = "/".join(parts[:count])
         values = _qd.declarations(_directory(label.cell, package), "PACKAGE") or {"inherit": True}
-        patterns += [(pattern, _label(label.cell, package, "")) for pattern in values.get(key, [])]
-        if not values["inherit"]:
-            break
+        own = [(pattern, _label(label.cell, package, "")) for pattern in values.get(key, [])]
+        patterns = own + (patterns if values["inherit"] else [])
     return patterns
 
 def _check_visibility(state, user, target):
@@ -89,6 +88,9 @@ def _dependency(state, label, user = None):
 def _analyse(state, target):
     if not target.rule._impl:
         fail("unsupported rule `{}`".format(target.values.get("_rule", target.rule)))
+
+    # PACKAGE files can change a configuration in unsupported ways. Loading them reports that.
+    _package_patterns(state, target.label, "visibility")
     if not _is_compatible(state, target):
         fail("the target is incompatible with the platform")
     values = {name: _attribute_value(state, target, name) for name in target.rule._attrs}

@@ -18,8 +18,9 @@ def _genrule(ctx):
         fail("invalid genrule: expected `cmd` or `bash`, and either `out` or `outs`")
     is_directory = a.out in (None, ".")
     out = ctx.actions.declare_output("out") if is_directory else ctx.actions.declare_output("out", a.out)
-    named = {name: map(out.project, paths) for name, paths in (a.outs or {}).items()}
-    defaults = map(out.project, a.default_outs) or [out]
+    project = partial(out.project, hide_prefix = True)
+    named = {name: map(project, paths) for name, paths in (a.outs or {}).items()}
+    defaults = map(project, a.default_outs) or [out]
     sources, inside = _by_name(a.srcs), partial(cmd_args, relative_to = _artifact(directory + "/srcs", "srcs"))
     env = dict(OUT = inside(out.as_output()), SRCDIR = ".", SRCS = " ".join(["./" + name for name in sources]), TMP = "../tmp")
     pairs = [(source, _join(directory, "srcs", _checked_path(name))) for name, source in sources.items()]
@@ -96,6 +97,8 @@ def _prelude_constraint(setting, name):
     return _constraint(_label("prelude", setting + "/constraints", setting), _label("prelude", setting + "/constraints", name))
 
 _HOST_CONSTRAINTS = _merged([_prelude_constraint("os", "linux"), _prelude_constraint("cpu", _qd.arch.replace("aarch64", "arm64"))]).constraints
+
+host_configuration = struct(os = "prelude//os:linux", cpu = "prelude//cpu:" + _qd.arch.replace("aarch64", "arm64"))
 
 def _host_platform(ctx):
     configuration = ConfigurationInfo(constraints = _HOST_CONSTRAINTS, values = {})
