@@ -123,7 +123,11 @@ impl ReapiExecutor {
             let instance_name = self.instance.clone();
             let request = re::GetCapabilitiesRequest { instance_name };
             let mut client = CapabilitiesClient::with_origin(channel.clone(), origin.clone());
-            client.get_capabilities(request).await.map(tonic::Response::into_inner)
+            match client.get_capabilities(request).await {
+                // An unknown instance fails every action alike.
+                Err(status) if status.code() == Code::InvalidArgument => Err(Status::unavailable(status.message())),
+                result => result.map(tonic::Response::into_inner),
+            }
         };
         let engine = get(&self.engine).await?;
         let cache = get(&self.storage).await?.cache_capabilities.unwrap_or_default();
