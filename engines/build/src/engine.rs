@@ -149,9 +149,9 @@ impl Controller {
 
 /// Runs the jobs. Between them it watches, and lists the targets once.
 fn work(tracker: &Arc<Tracker>, jobs: &mpsc::Receiver<Job>, mut request: BuildRequest, mut cancel: Arc<AtomicBool>) {
-    let mut builder = Builder::with_tracker(Arc::clone(tracker));
+    let (mut builder, mut is_listed) = (Builder::with_tracker(Arc::clone(tracker)), false);
     loop {
-        let (is_watching, is_listed) = tracker.read(|state| (state.is_watching, state.targets.is_some()));
+        let is_watching = tracker.read(|state| state.is_watching);
         let timeout = if is_watching {
             Duration::ZERO
         } else if is_listed {
@@ -170,7 +170,9 @@ fn work(tracker: &Arc<Tracker>, jobs: &mpsc::Receiver<Job>, mut request: BuildRe
                 let _no_client = reply.send(builder.build(&request, only.as_deref(), &cancel));
                 request.options.force = false;
                 // The build files may have been repaired since.
-                tracker.change(|state| state.targets.take_if(|targets| targets.is_err()));
+                is_listed &= tracker
+                    .change(|state| state.targets.take_if(|targets| targets.is_err()))
+                    .is_none();
             }
             Ok(Job::Stop) if tracker.read(|state| state.counts().running == 0) => {}
             Ok(Job::Stop) => {
@@ -179,10 +181,14 @@ fn work(tracker: &Arc<Tracker>, jobs: &mpsc::Receiver<Job>, mut request: BuildRe
             }
             Ok(Job::Exit) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) if !is_listed => {
-                let mut all = request.clone();
+                // Evaluating every package can take long, and must not delay a build.
+                let (mut all, tracker, cancel) = (request.clone(), Arc::clone(tracker), Arc::clone(&cancel));
                 all.options.targets.clear();
-                let targets = list_targets(&all, &cancel).map_err(|error| tracker.redact(error.to_string()));
-                tracker.change(|state| state.targets = Some(Arc::new(targets)));
+                let list = move || {
+                    let targets = list_targets(&all, &cancel).map_err(|error| tracker.redact(error.to_string()));
+                    tracker.change(|state| state.targets = Some(Arc::new(targets)));
+                };
+                is_listed = std::thread::Builder::new().spawn(list).is_ok();
             }
             // The watcher starts with a build that is about to be queued.
             Err(RecvTimeoutError::Timeout) if tracker.read(|state| state.phase.is_active()) => std::thread::yield_now(),

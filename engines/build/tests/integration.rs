@@ -18,6 +18,7 @@ fn project(script: &str) -> (tempfile::TempDir, BuildRequest, Builder) {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
     write(root, "bin/npm", "#!/bin/sh\nexec sh ./build.sh\n");
+    write(root, ".gitignore", "dist\n");
     write(root, "turbo.json", r#"{"tasks": {"build": {"outputs": ["dist/**"]}}}"#);
     write(
         root,

@@ -242,6 +242,7 @@ impl View for BuildView {
             (TARGETS, Some(Err(error)), _) | (TASKS, _, Some(error)) => error,
             (TARGETS, Some(Ok(_)), _) => "the project has no tasks or targets",
             (TARGETS, ..) => "reading the build files",
+            (TASKS, ..) if self.state.phase.is_active() => "reading the build files",
             (TASKS, ..) => "no tasks yet \u{b7} r builds, and 3 lists the targets",
             _ => "the chain of tasks that took longest appears when a build has ended",
         }
@@ -271,6 +272,7 @@ impl View for BuildView {
             Phase::Running => line(format!("building: {progress}"), Role::TextInfo),
             Phase::Cancelled => line(format!("cancelled: {progress}"), Role::TextWarn),
             Phase::Ended if state.error.is_some() => line("failed before any task ran", Role::TextError),
+            Phase::Ended if state.is_success() && state.counts().running > 0 => line(progress, Role::TextInfo),
             Phase::Ended if state.is_success() => line(format!("succeeded in {time}: {progress}"), Role::TextOk),
             Phase::Ended => line(format!("failed in {time}: {progress}"), Role::TextError),
         })

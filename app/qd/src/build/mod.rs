@@ -15,6 +15,8 @@ use crate::{Failure, cli::Cli, connect, control, output, pane};
 use printer::Printer;
 
 const PANE_TIMEOUT: Duration = Duration::from_secs(15);
+const MIN_SIDE_BY_SIDE_COLUMNS: u16 = 130;
+const MIN_STACKED_ROWS: u16 = 18;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, clap::Args)]
@@ -147,6 +149,9 @@ fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Fail
     ));
     let prefix = String::from_iter(hash.iter().take(6).map(|byte| format!("{byte:02x}")));
     let failed = |error| Failure::failed(format!("cannot build in a pane: {error}; --headless builds here"));
+    // Half of a narrow terminal has no room for the reasons.
+    let size = rustix::termios::tcgetwinsize(std::io::stdout());
+    let is_below = size.is_ok_and(|size| size.ws_col < MIN_SIDE_BY_SIDE_COLUMNS && size.ws_row >= MIN_STACKED_ROWS);
     output::print_stderr("building in the build pane; Ctrl-C here cancels");
     for name in (0..).map(|number: u32| format!("{prefix}-{number}")) {
         let path = control::socket_dir("build")?.join(format!("{name}.sock"));
@@ -157,7 +162,7 @@ fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Fail
                 "build",
                 &[("path", Some(root.to_owned())), ("socket", Some(name))],
                 None,
-                None,
+                is_below.then_some("down"),
             )?;
         }
         while stream.is_err() && started.elapsed() < PANE_TIMEOUT {
