@@ -22,9 +22,9 @@ use crate::{
     Outputs, Placement, Reason, RemoteCache, RemoteError, RemoteRequest, ResultSource, RunOptions, archive,
     disk::{self, TempPath},
     files::{File, Listing, Workspace},
-    hash,
+    hash, incremental,
     key::Key,
-    outputs::{self, INCREMENTAL_STATE_SUFFIX, OutputArea},
+    outputs::{self, OutputArea},
     owners::Owners,
     process::{LogBuffer, Watchdog},
     store::{Entry, Store},
@@ -468,7 +468,7 @@ impl<'a> Build<'a> {
     fn check_inputs(&self, area: &OutputArea<'_>, before: &Listing, barrier: i64) -> io::Result<()> {
         let compare = |old: &File, new: Option<&File>| {
             // A command may rewrite its own output with the same content.
-            let may_rewrite = area.contains(&old.path) || old.path.ends_with(INCREMENTAL_STATE_SUFFIX);
+            let may_rewrite = area.contains(&old.path) || incremental::has_state_name(&old.path);
             let is_untouched = |new: &File| new.stamp == old.stamp || new.stamp.ctime <= barrier || may_rewrite;
             match new {
                 Some(new) if new.has_same_content(old) && is_untouched(new) => Ok(()),

@@ -13,6 +13,7 @@ mod git;
 mod glob;
 mod graph;
 mod hash;
+mod incremental;
 mod key;
 mod options;
 mod outputs;

@@ -17,15 +17,13 @@ use crate::{
     Action, FileKind, GlobMatcher, Graph, Operation, Outputs,
     disk::{self, TempPath, context, corrupt, is_within, optional, split},
     files::{File, Listing, Workspace},
-    hash,
+    hash, incremental,
     owners::Owners,
     store::{Entry, copy_verified},
 };
 
 /// The owner of a file that appeared during a build without being a declared output of its writer.
 const UNKNOWN_OWNER: &str = "";
-/// The suffix of the files in which `tsc` notes what it need not write again.
-pub(crate) const INCREMENTAL_STATE_SUFFIX: &str = ".tsbuildinfo";
 
 /// The note of a command in progress, from which the next build attributes its files after a kill.
 #[derive(Serialize, Deserialize)]
@@ -207,17 +205,18 @@ impl OutputArea<'_> {
         }
         let (stale, mut kept): (Vec<_>, _) = self.list()?.0.into_iter().partition(|file| self.is_stale(file, inputs));
         stale.iter().try_for_each(|file| self.remove(file))?;
-        let beside = fs::read_dir(self.workspace.resolve(self.directory()))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let beside = beside.map(|entry| disk::join(self.directory(), &disk::name_to_string(&entry.file_name())));
-        let is_state =
-            |path: &String| path.ends_with(INCREMENTAL_STATE_SUFFIX) && !self.workspace.git().is_tracked(path);
-        for path in beside.chain(kept.iter().map(|file| file.path.clone())).filter(is_state) {
-            optional(fs::remove_file(self.workspace.resolve(&path))).map_err(context("remove", &path))?;
+        let mut states = incremental::state_files(&self.workspace.root, self.directory());
+        let matching = kept.iter().filter(|file| file.kind != FileKind::Directory);
+        states.extend(
+            matching
+                .map(|file| file.path.clone())
+                .filter(|path| incremental::has_state_name(path)),
+        );
+        states.retain(|path| !self.workspace.git().is_tracked(path));
+        for path in &states {
+            optional(fs::remove_file(self.workspace.resolve(path))).map_err(context("remove", path))?;
         }
-        kept.retain(|file| !is_state(&file.path));
+        kept.retain(|file| !states.contains(&file.path));
         let sources = kept.iter().filter(|file| self.owners.get(&file.path).is_none());
         let marker = Marker {
             id: self.action().id.clone(),

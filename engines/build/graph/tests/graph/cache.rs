@@ -251,3 +251,37 @@ fn output_paths_belong_to_their_action() {
     );
     assert!(project.path("out/d/empty").is_dir());
 }
+
+#[test]
+fn incremental_state_does_not_outlive_the_outputs() {
+    for state in [
+        "tsconfig.tsbuildinfo",
+        ".cache/tsbuildinfo.json",
+        "node_modules/.cache/tsbuildinfo.json",
+        "node_modules/.tmp/app.tsbuildinfo",
+        "../tmp/p.state",
+    ] {
+        let project = Project::new(&[
+            (".gitignore", "dist\n.cache\ntmp\n*.tsbuildinfo\n"),
+            (
+                "p/tsconfig.json",
+                r#"{"tsBuildInfoFile": "${configDir}/../tmp/p.state"}"#,
+            ),
+            ("p/tsconfig.old.json", r#"// "tsBuildInfoFile": "./notes""#),
+            ("p/notes", "mine"),
+        ]);
+        let script = format!(
+            r#"mkdir -p dist $(dirname {state}); test -e {state} || echo 1 > dist/a; echo '{{"program":1}}' > {state}"#
+        );
+        let actions = [task("p#build", &script, &[], &["p/dist/**"])];
+        for source in ["1", "2"] {
+            project.write("p/source", source);
+            assert!(project.build(&actions)[0].starts_with("succeeded"), "{state}");
+            assert_eq!(
+                [project.read("p/dist/a"), project.read("p/notes")],
+                ["1\n", "mine"],
+                "{state}"
+            );
+        }
+    }
+}
