@@ -120,6 +120,8 @@ impl OutputArea<'_> {
                 && !is_within(self.directory(), &pattern.base)
                 && pattern.is_match(path)
                 && ignores_all(&pattern.base)
+                // A rule with `!` can make one file of such a directory a source.
+                && git.matches(&git.rules(split(path).0), path, false)
                 && !git.rules(self.directory()).is_ignored
         })
     }

@@ -285,3 +285,21 @@ fn incremental_state_does_not_outlive_the_outputs() {
         }
     }
 }
+
+#[test]
+fn a_file_that_git_does_not_ignore_stays_in_an_ignored_output_directory() {
+    let project = Project::new(&[
+        ("p/.gitignore", "dist/*\n!dist/keep\n"),
+        ("p/dist/keep", "mine"),
+        ("p/dist/stray", "old"),
+    ]);
+    let mut actions = [task("p#build", "echo 1 > dist/a", &[], &["p/dist/**"])];
+    actions[0].inputs.clear();
+    for expected in ["succeeded first run", "cached"] {
+        assert_eq!(project.build(&actions), [expected]);
+        assert_eq!(
+            [project.read("p/dist/keep"), project.read("p/dist/stray")],
+            ["mine", "missing"]
+        );
+    }
+}
