@@ -312,6 +312,48 @@ fn errors_name_the_file_and_line() {
     }
 }
 
+fn arguments(action: &Action) -> &[String] {
+    let Operation::Run(command) = &action.operation else {
+        panic!("{action:?}")
+    };
+    &command.arguments
+}
+
+/// Returns the first directory of forwarding headers that a compiler searches.
+fn header_tree(action: &Action) -> &str {
+    let mut directories = arguments(action).iter().filter_map(|text| text.strip_prefix("-I"));
+    directories.find(|path| path.starts_with("buck-out/")).unwrap()
+}
+
+#[test]
+fn the_forwarding_header_of_a_removed_header_is_out_of_reach() {
+    let tree = |files: &str| {
+        let text = "--- BUCK\ncxx_binary(name = 'a', srcs = ['a.c'], headers = glob(['*.h']), header_namespace = 'n')";
+        let plan = plan(&format!("{text}\n--- a.c\n--- a.h\n{files}"), ":a").unwrap();
+        header_tree(action(&plan, "//:a (compile a.c)")).to_owned()
+    };
+    assert_eq!(tree(""), tree("--- other.txt\n"));
+    assert_ne!(tree(""), tree("--- b.h\n"));
+}
+
+#[test]
+fn system_libraries_follow_the_archive_that_needs_them() {
+    let text = r#"--- BUCK
+cxx_binary(name = "app", srcs = ["a.c"], deps = [":a", ":b"])
+cxx_library(name = "a", srcs = ["a.c"], exported_linker_flags = ["-lz"])
+cxx_library(name = "b", srcs = ["a.c"], deps = [":a"], exported_linker_flags = ["-before"], exported_post_linker_flags = ["-after"])
+--- a.c
+"#;
+    let plan = plan(text, ":app").unwrap();
+    let names = arguments(action(&plan, "//:app (link)"))
+        .iter()
+        .filter_map(|text| text.rsplit('/').next());
+    assert_eq!(
+        Vec::from_iter(names)[3..],
+        ["a.c.o", "-before", "libb.a", "-after", "liba.a", "-lz"]
+    );
+}
+
 #[test]
 fn a_source_depends_on_the_headers_that_it_includes() {
     let text = r#"--- PACKAGE
@@ -335,14 +377,16 @@ cxx_library(name = "lib", srcs = ["lib.c"], exported_headers = ["lib.h"], header
 "#;
     let plan = plan(text, "//app").unwrap();
     let main = action(&plan, "//app:app (compile src/main.cpp)");
-    let forwarding = "buck-out/v2/gen/root/lib/__lib__/headers/short/lib.h";
+    let directory = "buck-out/v2/gen/root/lib/__lib__/";
+    let tree = header_tree(main).strip_prefix(directory).unwrap();
+    let forwarding = format!("{directory}{tree}/short/lib.h");
     assert_eq!(
         inputs(main),
         format!("app/first.h app/src/main.cpp app/src/util.h app/table.txt {forwarding} lib/lib.h")
     );
     assert_eq!(
         (main.inputs.len(), &main.dependencies[..]),
-        (1, &["//lib:lib (write headers/short/lib.h)".into()][..])
+        (1, &[format!("//lib:lib (write {tree}/short/lib.h)")][..])
     );
     assert!(main.settings.keys().any(|name| name.starts_with("program ")));
     assert!(matches!(

@@ -38,6 +38,10 @@ def _header_flags(ctx, headers, tree):
     root = _directory(ctx.label.cell, "")
     namespace = ctx.label.package if ctx.attrs.header_namespace == None else ctx.attrs.header_namespace
     flags = []
+
+    # Each set of headers has its own directory, so that no compiler finds the forwarding header of an earlier build.
+    paths = sorted([(name, header._path) for name, header in _by_name(headers).items()])
+    tree += "-%x" % (hash(repr((namespace, paths))) & 0x7fffffff)
     for name, header in _by_name(headers).items():
         name = _join(namespace, name)
         if header._path != _join(root, name):
@@ -89,9 +93,12 @@ def _cxx_library(ctx):
     if objects:
         archives.append(ctx.actions.declare_output("lib{}.a".format(ctx.label.name.replace("/", "_"))))
         ctx.actions.run([toolchain.archiver, "qcsD", archives[0].as_output(), objects], category = "archive")
-    link = [a.exported_linker_flags, ["-Wl,--whole-archive", archives, "-Wl,--no-whole-archive"] if a.link_whole else archives]
+    own = ["-Wl,--whole-archive", archives, "-Wl,--no-whole-archive"] if a.link_whole else archives
+
+    # GNU ld ignores a `-l` that precedes its users, so the flags follow the archive unless they are meant to enclose it.
+    link = [a.exported_linker_flags, own, a.exported_post_linker_flags] if a.exported_post_linker_flags else [own, a.exported_linker_flags]
     compile = {label: flags for library in _cxx_libraries(a.exported_deps) for label, flags in library.compile.items()}
-    link = {ctx.label: link + [a.exported_post_linker_flags]} | _link_order(libraries)
+    link = {ctx.label: link} | _link_order(libraries)
     return [DefaultInfo(default_outputs = archives), _CxxLibraryInfo(compile = {ctx.label: exported} | compile, link = link)]
 
 def _cxx_program(ctx):
