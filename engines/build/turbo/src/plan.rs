@@ -60,7 +60,7 @@ impl Repository {
                     warnings.push(format!("task `{}`: `{key}` has no effect", id.1));
                 }
             }
-            let script = package.script(&id.1).filter(|_| !definition.is_excluded);
+            let script = definition.is_excluded.then_some("<OPT OUT>").or(package.script(&id.1));
             let (name, script) = (id.1.clone(), script.map(str::to_owned));
             let (package, directory, definition) =
                 (package.name.clone(), package.directory.clone(), definition.clone());

@@ -221,7 +221,7 @@ fn links_plain_ranges(root: &Path, manager: &str, major: u32, tree: &Node, is_le
     let default = manager != "pnpm" || major < 9;
     let configured = match manager {
         "yarn" if !is_legacy => setting("enableTransparentWorkspaces"),
-        "pnpm" if !is_legacy => {
+        "pnpm" if !is_legacy || default => {
             let npmrc = Source::read(root, ".npmrc")?
                 .map(|source| source.text)
                 .unwrap_or_default();
