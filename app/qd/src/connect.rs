@@ -463,11 +463,15 @@ pub(crate) fn action(cli: &Cli, words: Vec<String>) -> Result<(), Failure> {
     }
     // Report an invalid action even if no session is running.
     qd_mux::Invocation::parse(&words).map_err(|e| Failure::usage(e.to_string()))?;
-    let dir = sockets()?;
-    let name = session_of(cli, &dir)?;
     // A screen dump contains escape sequences only if --ansi requested them.
     let is_screen_dump = words.first().is_some_and(|word| word == "dump-screen");
-    let print: fn(&str) = if is_screen_dump { print } else { output::print_data };
+    send_action(cli, words, if is_screen_dump { print } else { output::print_data })
+}
+
+/// Performs an action in the session, and passes its output to `print`.
+pub(crate) fn send_action(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failure> {
+    let dir = sockets()?;
+    let name = session_of(cli, &dir)?;
     let request = ActionRequest {
         words,
         cwd: std::env::current_dir().ok().map(|p| p.to_string_lossy().into_owned()),

@@ -44,6 +44,24 @@ pub(crate) fn placement(session: &str, kind: &str, name: Option<&str>, direction
     words
 }
 
+/// Returns the action that opens an engine pane with the settings that have a value.
+pub(crate) fn open_action(
+    session: &str,
+    kind: &str,
+    settings: &[(&str, Option<String>)],
+    name: Option<&str>,
+    direction: Option<&str>,
+) -> Vec<String> {
+    let mut words = placement(session, kind, name, direction);
+    words.push(format!("--kind={kind}"));
+    words.extend(
+        settings
+            .iter()
+            .filter_map(|(key, value)| Some(format!("--arg={key}={}", value.as_ref()?))),
+    );
+    words
+}
+
 /// Opens an engine pane with the settings that have a value. Outside a session, also creates one and attaches to it.
 pub(crate) fn open(
     cli: &Cli,
@@ -61,14 +79,7 @@ pub(crate) fn open(
     if is_outside {
         connect::ensure(&cli, &session)?;
     }
-    let mut words = placement(&session, kind, name, direction);
-    words.push(format!("--kind={kind}"));
-    words.extend(
-        settings
-            .iter()
-            .filter_map(|(key, value)| Some(format!("--arg={key}={}", value.as_ref()?))),
-    );
-    connect::action(&cli, words)?;
+    connect::action(&cli, open_action(&session, kind, settings, name, direction))?;
     if is_outside {
         connect::attach(&cli, &AttachArgs::default())?;
     }

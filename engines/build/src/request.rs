@@ -138,7 +138,8 @@ impl BuildRequest {
         let missing = |file| PlanError::new(format!("{file} not found in {} or above it", directory.display()));
         let buck = || qd_build_buck::find_root(directory).map(Project::Buck);
         if targets.iter().any(|name| is_label(&name)) {
-            return buck().ok_or_else(|| missing(".buckconfig"));
+            let fix = "create an empty one in the project's root";
+            return buck().ok_or_else(|| PlanError::new(format!("{}: {fix}", missing(".buckconfig"))));
         }
         let turbo = qd_build_turbo::find_root(directory).map(Project::Turbo);
         turbo.or_else(buck).ok_or_else(|| missing("turbo.json or .buckconfig"))

@@ -143,10 +143,12 @@ fn dry_run(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
 
 /// Sends the request to the session's first idle pane of this project, which is opened if there is none.
 fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Failure> {
-    let hash = Sha256::digest(format!(
-        "{:?} {root}",
-        cli.session.clone().or_else(connect::current_session)
-    ));
+    let session = cli
+        .session
+        .clone()
+        .or_else(connect::current_session)
+        .unwrap_or_default();
+    let hash = Sha256::digest(format!("{session:?} {root}"));
     let prefix = String::from_iter(hash.iter().take(6).map(|byte| format!("{byte:02x}")));
     let failed = |error| Failure::failed(format!("cannot build in a pane: {error}; --headless builds here"));
     // Half of a narrow terminal has no room for the reasons.
@@ -157,13 +159,9 @@ fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Fail
         let path = control::socket_dir("build")?.join(format!("{name}.sock"));
         let (mut stream, started) = (UnixStream::connect(&path), Instant::now());
         if stream.is_err() {
-            pane::open(
-                cli,
-                "build",
-                &[("path", Some(root.to_owned())), ("socket", Some(name))],
-                None,
-                is_below.then_some("down"),
-            )?;
+            let settings = [("path", Some(root.to_owned())), ("socket", Some(name))];
+            let action = pane::open_action(&session, "build", &settings, None, is_below.then_some("down"));
+            connect::send_action(cli, action, |_pane_id| {})?;
         }
         while stream.is_err() && started.elapsed() < PANE_TIMEOUT {
             std::thread::sleep(POLL_INTERVAL);

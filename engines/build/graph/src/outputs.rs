@@ -9,6 +9,7 @@ use std::{
     fs, io,
     os::unix::{ffi::OsStringExt, fs::OpenOptionsExt},
     path::Path,
+    sync::Arc,
 };
 
 use serde::{Deserialize, Serialize};
@@ -140,7 +141,31 @@ impl OutputArea<'_> {
             !self.is_exclusive(&file.path)
                 && (!self.matcher().is_match(&file.path) || self.owner(file).is_none_or(|id| id == UNKNOWN_OWNER))
         });
+        for link in inputs.0.iter_mut().filter(|file| file.kind == FileKind::Symlink) {
+            if let Some(target) = self.link_target(link)? {
+                let link = Arc::make_mut(link);
+                link.digest = hash::digest(format!("{} {:?} {}", link.digest, target.kind, target.digest));
+                link.stamp = target.stamp;
+            }
+        }
         Ok(inputs)
+    }
+
+    /// Hashes the file that an input links to. Returns `None` for any other target, and for the action's own outputs.
+    fn link_target(&self, link: &File) -> io::Result<Option<Arc<File>>> {
+        let Ok(target) = self.workspace.resolve(&link.path).canonicalize() else {
+            return Ok(None);
+        };
+        let root = self.workspace.root.canonicalize()?;
+        let relative = target.strip_prefix(root).ok().and_then(Path::to_str);
+        if !target.is_file() || self.contains(&link.path) || relative.is_some_and(|path| self.contains(path)) {
+            return Ok(None);
+        }
+        match self.workspace.file(&link.path, true) {
+            // The command cannot read it either.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(None),
+            result => result,
+        }
     }
 
     /// Returns whether a file is left over from an earlier run.

@@ -303,3 +303,15 @@ fn a_file_that_git_does_not_ignore_stays_in_an_ignored_output_directory() {
         );
     }
 }
+
+#[test]
+fn a_linked_source_counts_with_its_content() {
+    let project = Project::new(&[(".gitignore", "dist\n"), ("shared", "1"), ("p/other", "")]);
+    project.shell("ln -s ../shared p/settings; ln -s dist/a p/own");
+    let actions = [task("p", "mkdir -p dist; cp settings dist/a", &[], &["p/dist/**"])];
+    assert_eq!(project.build(&actions), ["succeeded first run"]);
+    assert_eq!(project.build(&actions), ["cached"]);
+    project.write("shared", "2");
+    assert_eq!(project.build(&actions), ["succeeded p/settings changed"]);
+    assert_eq!(project.read("p/dist/a"), "2");
+}
