@@ -72,6 +72,14 @@ const ENGINES: &[&str] = &[
     "qd-os",
     "qd-terminal",
     "qd-tty",
+    "qd-build",
+    "qd-build-buck",
+    "qd-build-graph",
+    "qd-build-remote",
+    "qd-build-turbo",
+    "qd-diagnostics",
+    "qd-lint",
+    "qd-lint-cli",
     "qd-container",
     "qd-container-local",
     "qd-image",
@@ -286,6 +294,12 @@ fn what_the_proxy_decides_needs_no_socket() {
     }
 }
 
+/// ruff sets process-wide state and can abort, so the session's server must only run it as a child.
+#[test]
+fn the_server_cannot_call_ruff() {
+    assert!(!reach(&graph(), "qd-server").contains("ruff"));
+}
+
 #[test]
 fn only_the_machine_knows_kvm() {
     let g = graph();
@@ -335,9 +349,11 @@ fn every_crate_takes_the_workspace_lints() {
 #[test]
 fn a_feature_brings_only_its_own_engine() {
     let engines = [
+        ("build", "starlark"),
         ("container", "qd-container"),
         ("kube", "qd-kube"),
         ("kv", "qd-kv-model"),
+        ("lint", "ruff"),
         ("logs", "qd-logs-model"),
         ("plugin", "qd-plugin"),
         ("pod", "qd-pod"),
@@ -357,7 +373,8 @@ fn a_feature_brings_only_its_own_engine() {
         ]);
         let is_built = |package| tree.lines().any(|line| line.split(' ').next() == Some(package));
         for (engine, package) in engines {
-            let is_needed = engine == feature || (engine, feature) == ("proxy", "worker");
+            let included = [("proxy", "worker"), ("search", "build"), ("search", "lint")];
+            let is_needed = engine == feature || included.contains(&(engine, feature));
             assert_eq!(is_built(package), is_needed, "{package} with the features `{feature}`");
         }
         assert_eq!(

@@ -1,9 +1,11 @@
 //! The contract of every registered kind of pane: readable cells in every theme, and one meaning for each verb's key.
 #![cfg(all(
+    feature = "build",
     feature = "container",
     feature = "host",
     feature = "kube",
     feature = "kv",
+    feature = "lint",
     feature = "logs",
     feature = "plugin",
     feature = "pod",
@@ -53,6 +55,15 @@ const PLUGIN: &str = r#"(module
     (data (i32.const 16) "\1bPztext;0/0/9/;x0$1$97,98\1b\\\n\1bPzribbon;0$99,100\1b\\\1b[34m drawn")
     (func (export "render") (param i32 i32) (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))"#;
 
+/// A stand-in for ruff, because the built-in one is a child of the `qd` executable.
+const RUFF: &str = r#"#!/bin/sh
+case "$*" in
+  *--show-files*) echo "$PWD/a.py" ;;
+  *json-lines*) printf '{"filename":"%s/a.py","location":{"row":1,"column":8},"code":"F401","message":"unused"}\n' "$PWD" ;;
+  *) echo "pass" ;;
+esac
+"#;
+
 const KERNEL_LOG: &str = include_str!("../../../engines/kernel/tests/kernel/data/debian.log");
 const STACKS: &str = "app;main;parse 6\napp;main;[libc.so.6];vfs_write_[k] 3\napp;fib_[j] 1\n";
 
@@ -65,11 +76,13 @@ type Fixture = (
 
 fn fixture(kind: &str) -> Fixture {
     match kind {
+        "build" => (&[], "compile", &["3 Enter", "1 l", "1 W"]),
         "container" => (
             &[("endpoint", "unix://DIR/docker.sock")],
             "running",
             &["Enter", "Space", "D"],
         ),
+        "diagnostics" => (&[("ruff", "./ruff")], "F401", &["1 p", "1 = f"]),
         "host" => (&[], "pressure", &["2 x", "2 Enter", "4 B", "5 I", "6", "8", "2 D"]),
         "kernel" => (
             &[("file", "kernel.log")],
@@ -194,6 +207,20 @@ fn for_each_kind(mut check: impl FnMut(&str, &mut dyn Pane, &mut BTreeSet<String
     std::fs::write(dir.path().join("pod.yaml"), POD).unwrap();
     std::fs::write(dir.path().join("a.wat"), PROGRAM).unwrap();
     std::fs::write(dir.path().join("plugin.wat"), PLUGIN).unwrap();
+    std::fs::write(dir.path().join("turbo.json"), r#"{"tasks": {"compile": {}}}"#).unwrap();
+    let package = r#"{"name": "a", "packageManager": "npm@10.0.0", "scripts": {"compile": "echo done"}}"#;
+    std::fs::write(dir.path().join("package.json"), package).unwrap();
+    std::fs::write(dir.path().join("a.py"), "import os\n").unwrap();
+    // A child writes the program. Another test's fork could inherit our descriptor, and make it busy.
+    let write = ["-c", "printf %s \"$0\" >ruff && chmod +x ruff", RUFF];
+    assert!(
+        std::process::Command::new("sh")
+            .args(write)
+            .current_dir(&dir)
+            .status()
+            .unwrap()
+            .success()
+    );
     mock::MockDaemon::start(dir.path(), &["web"]);
     let context = PaneContext {
         state: Some(dir.path().to_owned()),
