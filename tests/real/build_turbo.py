@@ -28,7 +28,7 @@ def variable_names(section: dict[str, Any]) -> dict[str, Any]:
 
 def facts(document: Any) -> dict[str, Any]:
     """Flattens the parts of a dry run on which both programs must agree."""
-    found = {"global variables": variable_names(document["globalCacheInputs"]["environmentVariables"])}
+    found: dict[str, Any] = {"global variables": variable_names(document["globalCacheInputs"]["environmentVariables"])}
     if document["envMode"] == "loose":  # The lists have no effect, and turbo 1 leaves them out.
         found["global variables"].update(passthrough=[], passThroughEnv=[])
     # We always hash the lock file, which turbo parses, and turbo hashes package.json if it cannot.
@@ -48,7 +48,7 @@ def compare(repository: Repository, *arguments: str, directory: str = "") -> Any
     ours, theirs = (run("--dry=json", *arguments, directory=directory, check=False) for run in (repository.qd, repository.turbo))
     what = f"{Path(repository.root.name, directory)}: {' '.join(arguments)}"
     if ours.returncode or theirs.returncode:
-        checks.check(f"{what}: refused", ours.returncode == theirs.returncode, f"qd: {ours.stderr}\nturbo: {theirs.stderr}{theirs.stdout[:300]}")
+        checks.check(f"{what}: refused", ours.returncode == theirs.returncode, f"qd: {ours.stderr}\nturbo: {theirs.stderr}")
         return None
     got, expected = facts(dry_run(ours)), facts(dry_run(theirs))
     differences = [f"\n    {key}: got {got.get(key)}, expected {expected.get(key)}"[:600]

@@ -186,7 +186,8 @@ def generate(root: Path, seed: int, packages: int = 8, files: int = 4, manager: 
     manifest = {"name": "root", "private": True, "packageManager": MANAGERS[manager], "scripts": {"check": "true"}}
     if varied:
         _vary_tasks(rng, config, tasks, names, major)
-        manifest["devDependencies"] = rng.choice([{}, {}, {names[1]: any_version}])
+        # The first package has no dependencies. turbo misses changes to equally named files in several packages that the root uses.
+        manifest["devDependencies"] = rng.choice([{}, {}, {names[0]: any_version}])
     if manager == "pnpm":
         repository.write("pnpm-workspace.yaml", "packages:\n  - apps/*\n  - 'packages/**'\n")
     else:
