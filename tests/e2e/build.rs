@@ -250,6 +250,9 @@ fn a_shell_builds_in_a_pane_with_its_own_environment_and_gets_the_result() {
     term.wait_text("status=0");
     assert_eq!(read(&house, "repo/packages/web/dist/out"), "mint\n");
     term.wait_text("succeeded in");
+    term.line("echo focus=$((6 * 7))");
+    term.wait_text("focus=42");
+    house.act("focus-next-pane");
     term.send("l");
     term.wait_text("built [redacted]");
     let stored = house.act("dump-layout") + &house.act("list-panes --json") + &house.ok(&["records"]);

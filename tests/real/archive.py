@@ -14,8 +14,8 @@ from pathlib import Path
 from screen import check_default_layout, shell, start
 
 # The budget of 55 MB, 3 MB for the clients of Kafka and PostgreSQL, 1 MB for the pane kit, 6 MB for the host and probes,
-# 25 MB for wasmtime, Kubernetes and containers, and 8 MB for Workers, HTTP/3 and plugins.
-MAX_BYTES = 99_000_000
+# 25 MB for wasmtime, Kubernetes and containers, 8 MB for Workers, HTTP/3 and plugins, and 25 MB for ruff and builds.
+MAX_BYTES = 124_000_000
 
 if os.getpid() != 1:
     with tempfile.TemporaryDirectory() as directory:

@@ -160,7 +160,11 @@ fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Fail
         let (mut stream, started) = (UnixStream::connect(&path), Instant::now());
         if stream.is_err() {
             let settings = [("path", Some(root.to_owned())), ("socket", Some(name))];
-            let action = pane::open_action(&session, "build", &settings, None, is_below.then_some("down"));
+            let mut action = pane::open_action(&session, "build", &settings, None, is_below.then_some("down"));
+            // Ctrl-C and the next command are for the shell.
+            if action.first().is_some_and(|name| name == "new-pane") {
+                action.push("--no-focus".to_owned());
+            }
             connect::send_action(cli, action, |_pane_id| {})?;
         }
         while stream.is_err() && started.elapsed() < PANE_TIMEOUT {

@@ -76,8 +76,6 @@ pub struct RemoteCacheSettings {
     pub signature_key: Option<Vec<u8>>,
     /// The time limit of a request. `None` means the default, and zero means no limit.
     pub timeout: Option<Duration>,
-    /// The time limit of an upload, in the same form.
-    pub upload_timeout: Option<Duration>,
     /// Messages for the user, such as the reason why `url` is `None` although a server is named.
     pub warnings: Vec<String>,
 }

@@ -22,7 +22,8 @@ pub(crate) struct RemoteCacheConfig {
     team_id: Option<String>,
     team_slug: Option<String>,
     timeout: Option<u64>,
-    upload_timeout: Option<u64>,
+    #[serde(rename = "uploadTimeout")]
+    _upload_timeout: Option<u64>,
 }
 
 impl Repository {
@@ -57,7 +58,6 @@ impl Repository {
             team_id: setting("TURBO_TEAMID", "teamId", &config.team_id),
             signature_key: key.map(Vec::from),
             timeout: seconds("TURBO_REMOTE_CACHE_TIMEOUT", config.timeout)?,
-            upload_timeout: seconds("TURBO_REMOTE_CACHE_UPLOAD_TIMEOUT", config.upload_timeout)?,
             warnings: Vec::new(),
         };
         let is_chosen = variable(env, "TURBO_API").is_some();
