@@ -4,10 +4,6 @@
 
 use std::{ffi::OsStr, path::Path, process::ExitCode};
 
-#[cfg(target_env = "gnu")]
-#[global_allocator]
-static ALLOCATOR: qd_lint_cli::Allocator = qd_lint_cli::Allocator;
-
 /// Runs ruff and returns its exit status, or `None` if the arguments are for another command.
 pub(crate) fn run() -> Option<ExitCode> {
     let mut arguments = std::env::args_os();

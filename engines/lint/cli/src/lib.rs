@@ -3,8 +3,6 @@
 //! ruff truncates a file and then writes its new text. `intercept` turns that into one call of `replace`, which leaves
 //! either text whole. The executable must be linked with `--wrap` for `write`, `close` and `open64` (`open` with musl).
 
-#[cfg(target_env = "gnu")]
-mod allocator;
 mod intercept;
 mod replace;
 
@@ -15,8 +13,6 @@ use std::{
     process::ExitCode,
 };
 
-#[cfg(target_env = "gnu")]
-pub use allocator::Allocator;
 use anyhow::Context;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use colored::Colorize;
