@@ -21,10 +21,23 @@ pub(super) fn add(all: &mut Interface, group: &str, items: impl IntoIterator<Ite
     all.extend(items.into_iter().map(|item| (group.to_owned(), item.into())));
 }
 
+/// Returns the lines of a help text. A list in brackets that clap has wrapped is joined again.
+fn unwrapped_lines(help: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for line in help.lines() {
+        match lines.last_mut().filter(|last| last.rfind('[') > last.rfind(']')) {
+            Some(last) => last.extend([" ", line.trim_start()]),
+            None => lines.push(line.to_owned()),
+        }
+    }
+    lines
+}
+
 /// Returns the subcommands in clap's help text, and all names: those, their aliases, the flags and the flags' values.
 fn parse_help(help: &str) -> (Vec<String>, Vec<String>) {
     let (mut commands, mut names, mut section, mut flag) = (Vec::new(), Vec::new(), "", "");
-    for line in help.lines() {
+    let lines = unwrapped_lines(help);
+    for line in &lines {
         let text = line.trim_start();
         let indent = line.len() - text.len();
         let list_after = |label| text.split(label).nth(1).and_then(|rest: &str| rest.split(']').next());
@@ -58,10 +71,10 @@ fn parse_help(help: &str) -> (Vec<String>, Vec<String>) {
 fn add_command(all: &mut Interface, house: &House, words: &[&str]) {
     let (commands, names) = parse_help(&house.ok(&[words, &["--help"]].concat()));
     add(all, &[&["qd"], words].concat().join(" "), names);
-    // `search` has a help of its own, and `oci` runs an executable that may be absent.
+    // `search` and `lint` have their peers' help, and `oci` runs an executable that may be absent.
     for command in commands
         .iter()
-        .filter(|command| !["search", "oci"].contains(&command.as_str()))
+        .filter(|command| !["search", "lint", "oci"].contains(&command.as_str()))
     {
         add_command(all, house, &[words, &[command.as_str()]].concat());
     }
