@@ -485,21 +485,16 @@ impl<'a> Build<'a> {
         let ancestors = self.graph.actions()[area.index]
             .inherits_keys
             .then(|| self.graph.ancestors(area.index));
-        for (_, inputs) in ancestors
-            .into_iter()
-            .flatten()
-            .filter_map(|other| self.results[other].get())
-        {
+        for other in ancestors.into_iter().flatten() {
+            let Some((_, inputs)) = self.results[other].get() else {
+                continue;
+            };
+            let other = self.area(other);
             for old in inputs
                 .iter()
                 .filter(|old| seen.insert((&old.path, old.digest)) && !area.contains(&old.path))
             {
-                compare(
-                    old,
-                    self.workspace
-                        .file(&old.path, old.kind != FileKind::Symlink)?
-                        .as_deref(),
-                )?;
+                compare(old, other.rehash_input(old)?.as_deref())?;
             }
         }
         Ok(())

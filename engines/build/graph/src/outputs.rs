@@ -141,14 +141,30 @@ impl OutputArea<'_> {
             !self.is_exclusive(&file.path)
                 && (!self.matcher().is_match(&file.path) || self.owner(file).is_none_or(|id| id == UNKNOWN_OWNER))
         });
-        for link in inputs.0.iter_mut().filter(|file| file.kind == FileKind::Symlink) {
-            if let Some(target) = self.link_target(link)? {
-                let link = Arc::make_mut(link);
-                link.digest = hash::digest(format!("{} {:?} {}", link.digest, target.kind, target.digest));
-                link.stamp = target.stamp;
-            }
-        }
+        inputs
+            .0
+            .iter_mut()
+            .try_for_each(|file| self.include_link_target(file))?;
         Ok(inputs)
+    }
+
+    /// Hashes a file of [`Self::inputs`] again.
+    pub(crate) fn rehash_input(&self, old: &File) -> io::Result<Option<Arc<File>>> {
+        let mut file = self.workspace.file(&old.path, old.kind != FileKind::Symlink)?;
+        file.iter_mut().try_for_each(|file| self.include_link_target(file))?;
+        Ok(file)
+    }
+
+    /// Makes the digest of a link also cover the file that it points to.
+    fn include_link_target(&self, file: &mut Arc<File>) -> io::Result<()> {
+        if file.kind == FileKind::Symlink
+            && let Some(target) = self.link_target(file)?
+        {
+            let link = Arc::make_mut(file);
+            link.digest = hash::digest(format!("{} {:?} {}", link.digest, target.kind, target.digest));
+            link.stamp = target.stamp;
+        }
+        Ok(())
     }
 
     /// Hashes the file that an input links to. Returns `None` for any other target, and for the action's own outputs.

@@ -45,7 +45,8 @@ fn a_failure_ends_other_commands_with_their_descendants() {
 #[test]
 fn a_background_child_does_not_hold_up_the_build() {
     let project = Project::new(&[]);
-    let script = "sleep 300 & echo $! > pid; cat; grep -E 'Sig(Blk|Ign)' /proc/self/status | tr -d '0\t'";
+    // The masks' last digits cover signals 1 to 28. The C library may leave those that it reserves ignored.
+    let script = r"sleep 300 & echo $! > pid; cat; sed -En 's/(Sig(Blk|Ign):).{10}0*/\1/p' /proc/self/status";
     assert_eq!(project.build(&[command("#a", script, &[])]), ["succeeded first run"]);
     assert_eq!(project.log(), "SigBlk:\nSigIgn:\n");
     wait_until(|| !is_alive(&project.read("pid")));
