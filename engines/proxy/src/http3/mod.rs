@@ -154,7 +154,14 @@ pub(crate) async fn accept(shared: Arc<Shared>, worker: usize, slot: Arc<Slot>, 
         Ok(opened) => opened,
         Err(error) => return tracing::error!("listener `{}`: cannot start HTTP/3: {error}", slot.name),
     };
-    while let Some(Some(incoming)) = listener.closed.run_until_cancelled(endpoint.accept()).await {
+    loop {
+        // Closing comes first, because a waiting connection may be meant for a later listener on this endpoint.
+        let incoming = tokio::select! {
+            biased;
+            () = listener.closed.cancelled() => None,
+            incoming = endpoint.accept() => incoming,
+        };
+        let Some(incoming) = incoming else { break };
         if endpoint.open_connections() >= MAX_CONNECTIONS_WITHOUT_RETRY && !incoming.remote_address_validated() {
             let _ = incoming.retry();
         } else if slot.conns.load(Ordering::Relaxed) >= slot.state.load().plan.bounds.connections {
