@@ -255,7 +255,11 @@ fn a_shell_builds_in_a_pane_with_its_own_environment_and_gets_the_result() {
     house.act("focus-next-pane");
     term.send("l");
     term.wait_text("built [redacted]");
-    let stored = house.act("dump-layout") + &house.act("list-panes --json") + &house.ok(&["records"]);
+    let records = until("the task is recorded", || {
+        let text = String::from_utf8(house.run(&["records"]).stdout).ok()?;
+        text.contains("web#build").then_some(text)
+    });
+    let stored = house.act("dump-layout") + &house.act("list-panes --json") + &records;
     assert!(!stored.contains("zq81Lw77xk02") && !stored.contains("mint"), "{stored}");
 
     house.file(

@@ -35,8 +35,8 @@ type Context = qd_kit::Context<DiagnosticsView>;
 const FINDINGS: &[Column] = &[
     Column::new("location", 20, Text, "").up_to(50).keep_end(),
     Column::new("severity", 9, Keyword, "").from_table_width(66),
-    Column::new("code", 9, Keyword, "").up_to(18).from_table_width(46),
-    Column::new("message", 14, Text, "").up_to(300),
+    Column::new("code", 9, Keyword, "").up_to(18).from_table_width(57),
+    Column::new("message", 24, Text, "").up_to(300),
     Column::new("fix", 7, Keyword, "").from_table_width(100),
     Column::new("task", 18, Keyword, "").from_table_width(120),
 ];
