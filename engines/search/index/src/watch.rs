@@ -54,8 +54,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(600);
 /// How long the tree must be quiet before the rescan after lost events.
 const QUIET: Duration = Duration::from_millis(200);
 
-/// The time limit for scanning process maps on each request.
-const MAP_SCAN_TIMEOUT: Duration = Duration::from_millis(20);
+/// The CPU time for scanning process maps on each request. If it is not enough, the search checks the files itself.
+const MAP_SCAN_BUDGET: Duration = Duration::from_millis(50);
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -123,8 +123,8 @@ struct Watcher {
     paths: HashMap<i32, Vec<u8>>,
     watches: BTreeMap<Vec<u8>, i32>,
     changes: Sets,
-    /// Mapped files, as of the last request.
-    mapped: Vec<Vec<u8>>,
+    /// Mapped files, as of the last request. `None` if that scan did not finish.
+    mapped: Option<Vec<Vec<u8>>>,
     behind: Option<&'static str>,
     /// The last rescan did not catch up.
     stuck: bool,
@@ -185,7 +185,7 @@ impl Watcher {
             paths: HashMap::new(),
             watches: BTreeMap::new(),
             changes: Sets::default(),
-            mapped: Vec::new(),
+            mapped: Some(Vec::new()),
             behind: Some("the initial scan is still running"),
             stuck: false,
             update: None,
@@ -415,7 +415,7 @@ impl Watcher {
             Some(Request::Changes) => {
                 // Collect all changes that precede the request. Scan the maps first, because an unmap during the scan
                 // raises an event.
-                self.mapped = mapped::mapped(&self.place.root, Instant::now() + MAP_SCAN_TIMEOUT);
+                self.mapped = mapped::mapped(&self.place.root, MAP_SCAN_BUDGET);
                 self.drain()?;
                 self.end_update()?;
                 self.asked_since_sweep = true;
@@ -440,11 +440,16 @@ impl Watcher {
             list
         };
         let mut dirty = all(&self.changes.dirty, before.map(|b| &b.dirty));
-        dirty.extend(self.mapped.iter().filter(|m| !self.changes.dirty.contains(*m)).cloned());
+        let mapped = self.mapped.iter().flatten();
+        dirty.extend(mapped.filter(|m| !self.changes.dirty.contains(*m)).cloned());
+        let unscanned = self
+            .mapped
+            .is_none()
+            .then_some("the memory maps of all processes could not be read in time");
         Reply {
             pid: std::process::id(),
             generation: self.generation,
-            behind: self.behind.map(str::to_owned),
+            behind: self.behind.or(unscanned).map(str::to_owned),
             alarm: self.alarm.clone(),
             distrusted: self.alarm.is_some() && self.update.is_some(),
             watched: self.watches.len() as u64,

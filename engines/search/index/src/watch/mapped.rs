@@ -9,24 +9,23 @@ use std::fs::File;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::Instant;
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
 
 const MAX_MAPS_BYTES: u64 = 16 << 20;
 
 /// Returns the files under `root`, relative to it, that are mapped shared by processes whose maps are readable.
-/// Read-only maps count too, as they may have been writable earlier. Scans the newest processes first and stops at
-/// `until`.
-pub(super) fn mapped(root: &Path, until: Instant) -> Vec<Vec<u8>> {
-    let Ok(entries) = std::fs::read_dir("/proc") else {
-        return Vec::new();
-    };
+/// Read-only maps count too, as they may have been writable earlier. Returns `None` if `/proc` cannot be listed, or
+/// if the scan needs more CPU time than `budget`.
+pub(super) fn mapped(root: &Path, budget: Duration) -> Option<Vec<Vec<u8>>> {
+    let until = thread_cpu_time() + budget;
+    let entries = std::fs::read_dir("/proc").ok()?;
     let number = |name: &OsStr| name.to_str().and_then(|n| n.parse::<u32>().ok());
-    let mut processes: Vec<u32> = entries.flatten().filter_map(|e| number(&e.file_name())).collect();
-    processes.sort_unstable_by(|a, b| b.cmp(a));
     let (mut found, mut maps) = (Vec::new(), Vec::new());
-    for process in processes {
-        if Instant::now() >= until {
-            break;
+    for process in entries.flatten().filter_map(|e| number(&e.file_name())) {
+        if thread_cpu_time() >= until {
+            return None;
         }
         maps.clear();
         // This fails if the process has exited or belongs to another user.
@@ -38,7 +37,11 @@ pub(super) fn mapped(root: &Path, until: Instant) -> Vec<Vec<u8>> {
     }
     found.sort_unstable();
     found.dedup();
-    found
+    Some(found)
+}
+
+fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 /// The paths below `root` in a list of maps that are shared.
@@ -72,7 +75,6 @@ fn unescaped(path: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
     use std::os::fd::AsRawFd;
-    use std::time::Duration;
 
     #[test]
     fn paths_below_the_root_that_are_shared() {
@@ -98,8 +100,8 @@ mod tests {
         let path = root.join("file");
         std::fs::write(&path, [b'x'; 5000]).unwrap();
         let file = File::options().read(true).write(true).open(&path).unwrap();
-        let until = || Instant::now() + Duration::from_secs(60);
-        assert!(mapped(&root, until()).is_empty());
+        let budget = Duration::from_secs(60);
+        assert_eq!(mapped(&root, budget), Some(Vec::new()));
         let rights = libc::PROT_READ | libc::PROT_WRITE;
         // SAFETY: a new map of a file that is open, at an address of the system's choice, which is unmapped below.
         let map = unsafe {
@@ -114,10 +116,10 @@ mod tests {
         };
         assert_ne!(map, libc::MAP_FAILED);
         drop(file);
-        assert_eq!(mapped(&root, until()), [b"file"]);
-        assert!(mapped(&root, Instant::now()).is_empty(), "there was no time");
+        assert_eq!(mapped(&root, budget).unwrap(), [b"file"]);
+        assert_eq!(mapped(&root, Duration::ZERO), None, "an unfinished scan has no result");
         // SAFETY: this is the mapping created above, and no references to it remain.
         unsafe { libc::munmap(map, 5000) };
-        assert!(mapped(&root, until()).is_empty());
+        assert_eq!(mapped(&root, budget), Some(Vec::new()));
     }
 }
