@@ -174,8 +174,8 @@ fn a_fresh_entry_is_served_and_then_revalidated() {
     assert_eq!(flows[1].end().unwrap().response_body.data, b"one");
     let line = "route_cache_requests_total{listener=\"in\",route_name=\"site\",result=\"hit\"} 4\n";
     assert!(site.front.proxy.metrics().contains(line));
-    // The connection of the 304 went back to the pool.
-    let _client = site.send("GET /next", "");
+    // The connection of the 304 went back to the pool. Each worker has its own, so the same client must ask.
+    client.send("GET /next HTTP/1.1\r\nHost: a.test\r\n\r\n");
     assert!(upstream.head().starts_with("GET /next "));
 }
 
