@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from background import BackgroundJob
+from benchmarks import BENCHMARKS
 from suites import SUITES, Suite
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
@@ -106,9 +107,9 @@ def missing_requirement(suite: Suite) -> str | None:
     return None
 
 
-def run_suite(suite: Suite, command: str, timeout: int, results: Results) -> None:
+def run_suite(suite: Suite, command: str, timeout: int, results: Results, group: str = "real") -> None:
     """Runs one script. It fails by its exit status, and skips by printing a line that starts with `skipped`."""
-    name = f"real::{suite.name}"
+    name = f"{group}::{suite.name}"
     print(f"\n-- {name}", flush=True)
     if reason := missing_requirement(suite):
         results.skip(name, reason)
@@ -177,6 +178,17 @@ def run_tests(options: argparse.Namespace, cargo_arguments: list[str], beside: B
     run_suites([suite for suite in SUITES if not suite.runs_cargo], options, beside, results)
 
 
+def run_benchmarks(options: argparse.Namespace, results: Results) -> None:
+    """Runs the named benchmarks, or all of them, one at a time."""
+    subprocess.run(["cargo", "build", "--release"], check=True)
+    for benchmark in BENCHMARKS:
+        command = benchmark.command(options.full)
+        if options.bench:
+            command = (command or benchmark.full) if benchmark.name in options.bench else None
+        if command:
+            run_suite(benchmark, command, FULL_TIMEOUT, results, "bench")
+
+
 def report(results: Results, expected: list[str], is_strict: bool) -> int:
     """Prints skips, failures and totals, and returns the exit status. `expected` has patterns for `test: reason`."""
     print()
@@ -198,6 +210,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/run", allow_abbrev=False, epilog="Other arguments go to `cargo test`.")
     parser.add_argument("--full", action="store_true", help="run the long forms of the tests against real programs")
     parser.add_argument("--real", nargs="+", metavar="NAME", choices=[suite.name for suite in SUITES], help="run only these")
+    parser.add_argument("--bench", nargs="*", metavar="NAME", choices=[benchmark.name for benchmark in BENCHMARKS],
+                        help="run these benchmarks, or all of them, instead of the tests")
     parser.add_argument("--no-install", action="store_true", help="install nothing")
     parser.add_argument("--install", action="store_true", help="install what is missing (the default)")
     parser.add_argument("--beside", metavar="PROGRAM", help="also run this program, in the time that the tests leave idle")
@@ -209,7 +223,10 @@ def main() -> int:
 
     results = Results()
     with BackgroundJob([options.beside] if options.beside else []) as beside:
-        run_tests(options, cargo_arguments, beside, results)
+        if options.bench is None:
+            run_tests(options, cargo_arguments, beside, results)
+        else:
+            run_benchmarks(options, results)
         status, output = beside.finish()
     print(output, end="")
     if status != 0:

@@ -1,0 +1,29 @@
+"""The benchmarks that `tests/run --bench` runs. BENCHMARKS.md has the figures of their long forms."""
+
+from suites import CLUSTER, Suite
+
+BENCH = "python3 tests/bench"
+LINUX_SOURCE = "/usr/src/linux-source-6.1.tar.xz"
+
+
+def script(name: str, programs: tuple[str, ...] = (), needs_root: bool = False) -> Suite:
+    """Returns a benchmark whose long form is `--full`."""
+    return Suite(name, f"{BENCH}/{name}.py", f"{BENCH}/{name}.py --full", programs, needs_root)
+
+
+BENCHMARKS = [
+    Suite("mux", f"{BENCH}/mux", programs=("tmux",)),
+    Suite("start", f"{BENCH}/start.py", programs=("rg", "readelf")),
+    Suite("search", None, f'tar -C "$SCRATCH" -xf {LINUX_SOURCE} && QD_SEARCH="$QD search --no-index" {BENCH}/search/run "$SCRATCH"',
+          ("rg", "xz")),
+    script("kv", ("etcd",)),
+    script("cache", ("nginx", "h2load"), needs_root=True),
+    script("worker", ("node", "wrk"), needs_root=True),
+    Suite("vm", f"{BENCH}/vm.py linux", f"{BENCH}/vm.py", ("qemu-system-x86_64",), needs_root=True, needs_guest=True),
+    Suite("host", f"{BENCH}/host.py sample --seconds 30", programs=("btop",)),
+    Suite("oci", f"{BENCH}/oci.py", programs=("runc", "busybox"), needs_root=True, needs_oci_runtime=True),
+    Suite("kube", None, f"{BENCH}/kube.py", (*CLUSTER, "k9s"), needs_root=True),
+    Suite("pod", f"{BENCH}/pod.py", programs=("clang",)),
+    script("build", ("node", "npm", "git"), needs_root=True),
+    script("lint", ("ruff",)),
+]
