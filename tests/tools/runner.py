@@ -39,6 +39,8 @@ class Results:
     excerpts: dict[str, list[str]] = field(default_factory=dict)
     # Reasons by test. A test that ran in part is here, and not among the passed.
     skipped: dict[str, set[str]] = field(default_factory=dict)
+    # The lines in which benchmarks reported a missed goal. Timing depends on the machine, so they do not fail the run.
+    missed: list[str] = field(default_factory=list)
 
     def skip(self, test: str, reason: str) -> None:
         self.skipped.setdefault(test, set()).add(reason)
@@ -138,13 +140,15 @@ def run_suite(suite: Suite, command: str, timeout: int, results: Results, group:
     reasons = re.findall(r"^skipped:? (.*)", output, re.MULTILINE)
     for reason in reasons:
         results.skip(name, reason)
+    missed = [f"{name}: {line.strip()}" for line in output.splitlines() if group == "bench" and "MISSED" in line]
+    results.missed += missed
     if status != 0:
         results.failed.append(name)
         lines = output.splitlines()
         # A script that waited for a screen prints it after the reason.
         marked = [line for line in lines if line.startswith(("FAILED", "no `", "timed out"))]
         results.excerpts[name] = marked[:EXCERPT_LINES] + lines[-EXCERPT_LINES:]
-    elif not reasons:
+    elif not reasons and not missed:
         results.passed += 1
 
 
@@ -198,11 +202,14 @@ def report(results: Results, expected: list[str], is_strict: bool) -> int:
             print(f"skipped {line}")
             if is_strict and not any(fnmatch.fnmatchcase(line, pattern) for pattern in expected):
                 failed.append(f"unexpected skip of {line}")
+    for line in results.missed:
+        print(line)
     for failure in failed:
         print(f"FAILED {failure}")
         for line in results.excerpts.get(failure, []):
             print(f"    {line[:400]}")
-    print(f"{results.passed} passed, {len(failed)} failed, {len(results.skipped)} skipped")
+    missed = f", {len(results.missed)} missed" if results.missed else ""
+    print(f"{results.passed} passed, {len(failed)} failed, {len(results.skipped)} skipped{missed}")
     return 1 if failed else 0
 
 

@@ -10,10 +10,10 @@ from runner import Results, report, run_suite
 from suites import Suite
 
 
-def outcome(command, expected=(), is_strict=True, timeout=60, **needs):
+def outcome(command, expected=(), is_strict=True, timeout=60, group="real", **needs):
     results, output = Results(), io.StringIO()
     with contextlib.redirect_stdout(output):
-        run_suite(Suite("sample", command, **needs), command, timeout, results)
+        run_suite(Suite("sample", command, **needs), command, timeout, results, group)
         status = report(results, list(expected), is_strict)
     return status, output.getvalue().splitlines()[-1]
 
@@ -26,6 +26,9 @@ class Accounting(unittest.TestCase):
 
     def test_a_skip_is_not_a_pass(self):
         self.assertEqual(outcome("echo 'skipped: no disk'", is_strict=False), (0, "0 passed, 0 failed, 1 skipped"))
+
+    def test_a_missed_goal_is_neither_a_pass_nor_a_failure(self):
+        self.assertEqual(outcome("echo 'goal MISSED'", group="bench"), (0, "0 passed, 0 failed, 0 skipped, 1 missed"))
 
     def test_only_expected_skips_pass_in_ci(self):
         skip = "echo 'skipped: no disk'"
