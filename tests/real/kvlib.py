@@ -11,6 +11,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from typing import Any
 
 QD = os.path.abspath(os.environ.get("QD", Path(__file__).parents[2] / "target/release/qd"))
 WORK = Path(tempfile.mkdtemp(prefix="qd-kv-"))
@@ -34,7 +35,7 @@ def kill(*processes):
         process.wait()
 
 
-def serve(data, *args, listen="127.0.0.1:0", prefix=(), **options):
+def serve(data, *args, listen="127.0.0.1:0", prefix=(), **options) -> Any:
     """Starts `qd kv serve`. The process's `address` is empty if it refused to start."""
     command = [*prefix, QD, "kv", "serve", "--quiet", "--data", data, "--listen", listen, *args]
     process = spawn(*command, stdout=subprocess.PIPE, **options)
@@ -58,14 +59,14 @@ def status(address, **options):
     return json.loads(ok(address, "status", "--json", **options))
 
 
-def replicated_on(nodes, address, **options):
+def replicated_on(nodes, address, **options) -> Any:
     """Whether every region has a leader, and voters on exactly these nodes."""
     regions = status(address, **options)["regions"]
     wanted = {(node, "voter") for node in nodes}
     return regions and all(r["leader"] and {(p["node"], p["role"]) for p in r["peers"]} == wanted for r in regions)
 
 
-def until(what, condition, seconds=60):
+def until(what, condition, seconds=60) -> Any:
     deadline = time.monotonic() + seconds
     while not (found := condition()):
         assert time.monotonic() < deadline, f"timed out waiting for {what}"
@@ -95,7 +96,7 @@ def free_addresses(count):
 class Etcd:
     """A cluster of Debian's etcd with its default settings."""
 
-    def __init__(self, count, *flags, scheme="http"):
+    def __init__(self, count, *flags, scheme="http") -> None:
         addresses = free_addresses(2 * count)
         self.urls = [f"{scheme}://{a}" for a in addresses[:count]]
         self.peers = [f"http://{a}" for a in addresses[count:]]
