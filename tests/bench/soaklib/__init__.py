@@ -1,0 +1,6 @@
+"""The parts of soak.py. scale.py uses `rig` too."""
+
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "real"))
