@@ -1,11 +1,11 @@
-"""Each measurement starts fresh sessions of one multiplexer and returns a line of results."""
+"""Each measurement starts fresh sessions of one multiplexer and returns a `Result`."""
 
 import itertools
 import multiprocessing
 import random
 import re
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 from time import perf_counter, sleep
@@ -22,6 +22,14 @@ KEYS = b"QZXJKVY"
 SESSIONS = 5
 
 
+@dataclass(frozen=True)
+class Result:
+    """A line of results, and the figure that is compared with tmux's. Lower is better."""
+
+    text: str
+    figure: float | None = None
+
+
 def prepare(directory: Path) -> None:
     """Writes the shell, the configurations and the texts that the measurements use."""
     rng = random.Random(7)
@@ -31,7 +39,8 @@ def prepare(directory: Path) -> None:
     files = {
         "quarterdeck/greeted": "",
         "shell": f'#!/bin/sh\n[ $# -gt 0 ] && exec bash "$@"\nexec bash --rcfile {directory}/rc -i\n',
-        "rc": f"PS1='{PROMPT.decode()} '\nunset PROMPT_COMMAND\nbind 'set enable-bracketed-paste off'\n",
+        "rc": f"PS1='{PROMPT.decode()} '\nunset PROMPT_COMMAND\nbind 'set enable-bracketed-paste off'\n"
+        f'[ "${{MUXBENCH_LINES:-0}}" = 0 ] || head -n "$MUXBENCH_LINES" {directory}/flood.txt\n',
         "zellij.kdl": "show_startup_tips false\nshow_release_notes false\n",
         "follow.kdl": 'layout { tab split_direction="vertical" { pane focus=#true; '
         f'pane kind="logs" {{ path "{directory}/follow.log"; }}; }}; }}',
@@ -49,7 +58,7 @@ def start_echo(terminal: Terminal) -> None:
     terminal.drain(0.5, 2)
 
 
-def type_keys(terminal: Terminal, count: int) -> str:
+def type_keys(terminal: Terminal, count: int) -> Result:
     times = []
     for n in range(count):
         key, start = bytes([KEYS[n % len(KEYS)]]), perf_counter()
@@ -61,40 +70,42 @@ def type_keys(terminal: Terminal, count: int) -> str:
             terminal.drain(0.03, 0.2)
         terminal.drain(0.012, 0.012)
     times.sort()
-    return "key echo " + ", ".join(f"p{p} {times[len(times) * p // 100]:.2f} ms" for p in (50, 90, 99))
+    return Result("key echo " + ", ".join(f"p{p} {times[len(times) * p // 100]:.2f} ms" for p in (50, 90, 99)), median(times))
 
 
-def startup(mux: Multiplexer, directory: Path) -> str:
+def startup(mux: Multiplexer, directory: Path) -> Result:
     times = []
     for _ in range(SESSIONS):
         with Session(mux, directory) as session:
             times.append(session.startup * 1000)
-    return f"to a prompt: median {median(times):.0f} ms, worst {max(times):.0f} ms"
+    return Result(f"to a prompt: median {median(times):.0f} ms, worst {max(times):.0f} ms", median(times))
 
 
-def idle(mux: Multiplexer, directory: Path) -> str:
+def idle(mux: Multiplexer, directory: Path) -> Result:
     with Session(mux, directory) as session:
         session.terminal.drain(3, 3)
         received, cpu = session.terminal.received, session.cpu_seconds()
         session.terminal.drain(10, 10)
-        return f"in 10 s: {session.terminal.received - received} bytes, {(session.cpu_seconds() - cpu) * 1000:.0f} ms of CPU"
+        return Result(f"in 10 s: {session.terminal.received - received} bytes, {(session.cpu_seconds() - cpu) * 1000:.0f} ms of CPU")
 
 
-def latency(mux: Multiplexer, directory: Path) -> str:
+def latency(mux: Multiplexer, directory: Path) -> Result:
     with Session(mux, directory) as session:
         start_echo(session.terminal)
         received = session.terminal.received
-        return f"{type_keys(session.terminal, 400)}; {(session.terminal.received - received) / 400:.0f} bytes a key"
+        echo = type_keys(session.terminal, 400)
+        return Result(f"{echo.text}; {(session.terminal.received - received) / 400:.0f} bytes a key", echo.figure)
 
 
-def load(mux: Multiplexer, directory: Path) -> str:
+def load(mux: Multiplexer, directory: Path) -> Result:
     """Types beside a visible pane that floods."""
     with Session(mux, directory) as session:
         start_echo(session.terminal)
         session.run(mux.run, f"sh {directory}/flood.sh")
         session.terminal.drain(2, 2)
         start, cpu = perf_counter(), session.cpu_seconds()
-        return f"{type_keys(session.terminal, 200)}; server CPU {(session.cpu_seconds() - cpu) / (perf_counter() - start):.0%}"
+        echo = type_keys(session.terminal, 200)
+        return Result(f"{echo.text}; server CPU {(session.cpu_seconds() - cpu) / (perf_counter() - start):.0%}", echo.figure)
 
 
 def write_log(path: Path) -> None:
@@ -108,10 +119,10 @@ def write_log(path: Path) -> None:
             sleep(max(0, start + (tick + 1) / 100 - perf_counter()))
 
 
-def follow(mux: Multiplexer, directory: Path) -> str:
+def follow(mux: Multiplexer, directory: Path) -> Result:
     """Types beside a pane that follows a growing log."""
     if not mux.start_following:
-        return "not measured"
+        return Result("not measured")
     (directory / "follow.log").write_bytes(b"")
     writer = multiprocessing.Process(target=write_log, args=(directory / "follow.log",))
     writer.start()
@@ -122,20 +133,21 @@ def follow(mux: Multiplexer, directory: Path) -> str:
         writer.join()
 
 
-def cat(mux: Multiplexer, directory: Path, rate: int = 0) -> str:
+def cat(mux: Multiplexer, directory: Path, rate: int = 0) -> Result:
     with Session(mux, directory) as session:
         session.terminal.rate, cpu = rate, session.cpu_seconds()
         session.terminal.send(f"cat {directory}/cat.txt; printf '\\104ONE\\100\\n'\r".encode())
         seconds = session.terminal.wait(b"DONE@", 180)
-        return f"{(directory / 'cat.txt').stat().st_size / 1e6:.0f} MB in {seconds:.2f} s; server CPU {session.cpu_seconds() - cpu:.2f} s"
+        megabytes = (directory / "cat.txt").stat().st_size / 1e6
+        return Result(f"{megabytes:.0f} MB in {seconds:.2f} s; server CPU {session.cpu_seconds() - cpu:.2f} s", seconds)
 
 
-def slow(mux: Multiplexer, directory: Path) -> str:
+def slow(mux: Multiplexer, directory: Path) -> Result:
     """`cat` with a client that reads 100 KB a second."""
     return cat(mux, directory, 100_000)
 
 
-def ctrlc(mux: Multiplexer, directory: Path) -> str:
+def ctrlc(mux: Multiplexer, directory: Path) -> Result:
     times = []
     for _ in range(3):
         with Session(mux, directory) as session:
@@ -143,10 +155,10 @@ def ctrlc(mux: Multiplexer, directory: Path) -> str:
             session.terminal.drain(2, 2)
             session.terminal.send(b"\x03")
             times.append(session.terminal.wait(PROMPT) * 1000)
-    return f"from Ctrl-c in a flood to a prompt: median {median(times):.0f} ms"
+    return Result(f"from Ctrl-c in a flood to a prompt: median {median(times):.0f} ms", median(times))
 
 
-def attach(mux: Multiplexer, directory: Path) -> str:
+def attach(mux: Multiplexer, directory: Path) -> Result:
     times = []
     with Session(mux, directory) as session:
         session.terminal.send(b"seq 1 3000\r")
@@ -156,10 +168,10 @@ def attach(mux: Multiplexer, directory: Path) -> str:
             sleep(0.3)
             session.terminal = Terminal(session.fill(mux.attach), session.env)
             times.append(session.terminal.wait(PROMPT) * 1000)
-    return f"after a hangup: median {median(times):.0f} ms, worst {max(times):.0f} ms"
+    return Result(f"after a hangup: median {median(times):.0f} ms, worst {max(times):.0f} ms", median(times))
 
 
-def resize(mux: Multiplexer, directory: Path) -> str:
+def resize(mux: Multiplexer, directory: Path) -> Result:
     times = []
     with Session(mux, directory) as session:
         session.terminal.send(b"seq 1 20000\r")
@@ -167,24 +179,34 @@ def resize(mux: Multiplexer, directory: Path) -> str:
         for n in range(10):
             session.terminal.resize(200 - 20 * (n % 2 + 1), 60 - 3 * (n % 3))
             times.append(session.terminal.drain(0.25, 3) * 1000)
-    return f"to the last byte: median {median(times):.0f} ms, worst {max(times):.0f} ms"
+    return Result(f"to the last byte: median {median(times):.0f} ms, worst {max(times):.0f} ms", median(times))
 
 
-def rss(mux: Multiplexer, directory: Path) -> str:
-    """Resident MiB of each server process, with the private part, after opening tabs."""
-    results = []
-    with Session(mux, directory) as session:
+def rss(mux: Multiplexer, directory: Path, lines: int = 0) -> Result:
+    """Resident MiB of each server process, with the private part, after opening tabs. The figure is their private MiB per tab."""
+    results, private = [], {}
+    session = Session(mux, directory)
+    session.env["MUXBENCH_LINES"] = str(lines)
+    with session:
+        # qd frees its start-up memory after three seconds, which must not be credited to the tabs.
+        session.terminal.drain(3, 3)
         for before, tabs in itertools.pairwise((1, 1, 10, 50)):
             for _ in range(before, tabs):
                 session.run(mux.new_tab)
                 session.terminal.drain(0.02, 0.3)
-            session.terminal.drain(0.5, 4)
-            usage = (dict(re.findall(r"(\w+): +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())) for pid in session.servers())
+            session.terminal.drain(1, 4)
+            usage = [dict(re.findall(r"(\w+): +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())) for pid in session.servers()]
             sizes = (f"{int(kib['Rss']) / 1024:.1f} ({int(kib['Private_Dirty']) / 1024:.1f})" for kib in usage)
             results.append(f"{tabs} tabs: {' + '.join(sizes)} MiB")
-    return "; ".join(results)
+            private[tabs] = sum(int(kib["Private_Dirty"]) for kib in usage) / 1024
+    return Result("; ".join(results), (private[50] - private[1]) / 49)
 
 
-MEASUREMENTS: dict[str, Callable[[Multiplexer, Path], str]] = {
-    function.__name__: function for function in (startup, idle, latency, cat, load, follow, ctrlc, slow, attach, resize, rss)
+def used(mux: Multiplexer, directory: Path) -> Result:
+    """`rss` with shells that have printed 200 lines."""
+    return rss(mux, directory, 200)
+
+
+MEASUREMENTS: dict[str, Callable[[Multiplexer, Path], Result]] = {
+    function.__name__: function for function in (startup, idle, latency, cat, load, follow, ctrlc, slow, attach, resize, rss, used)
 }
