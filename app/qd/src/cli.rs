@@ -2,7 +2,10 @@
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{
+    Args, Parser, Subcommand, ValueEnum,
+    builder::{PossibleValuesParser, TypedValueParser},
+};
 use qd_core::{UnitError, parse_duration};
 
 /// An operations console for the terminal: shells and engines in a session that outlives the connection.
@@ -11,7 +14,7 @@ use qd_core::{UnitError, parse_duration};
 /// Everything you type goes to the focused pane; Ctrl-Space opens the menu.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "qd", version, max_term_width = 100)]
-pub(crate) struct Cli {
+pub(crate) struct CommandLine<C: Subcommand> {
     /// Session name (default: the current session)
     #[arg(short, long, global = true, value_name = "NAME")]
     pub(crate) session: Option<String>,
@@ -31,7 +34,38 @@ pub(crate) struct Cli {
     #[arg(skip)]
     pub(crate) options: Option<String>,
     #[command(subcommand)]
-    pub(crate) command: Option<Command>,
+    pub(crate) command: Option<C>,
+}
+
+pub(crate) type Cli = CommandLine<Command>;
+
+/// The commands that run before a new session's first prompt.
+#[derive(Debug, Clone, Subcommand)]
+enum StartupCommand {
+    Hold(ServerArgs),
+    Server(ServerArgs),
+}
+
+impl Cli {
+    /// Parses like [`Parser::try_parse_from`]. Defining every command takes milliseconds, so the three processes that
+    /// start a session are tried first.
+    pub(crate) fn try_parse_from(args: Vec<OsString>) -> Result<Self, clap::Error> {
+        let Ok(line) = CommandLine::<StartupCommand>::try_parse_from(&args) else {
+            return <Self as Parser>::try_parse_from(args);
+        };
+        Ok(Self {
+            session: line.session,
+            config: line.config,
+            layout: line.layout,
+            ascii: line.ascii,
+            nested: line.nested,
+            options: line.options,
+            command: line.command.map(|command| match command {
+                StartupCommand::Hold(args) => Command::Hold(args),
+                StartupCommand::Server(args) => Command::Server(args),
+            }),
+        })
+    }
 }
 
 /// Parses the value of a flag whose unit defaults to seconds. A bare number is capped at 584 years, the limit of
@@ -463,6 +497,13 @@ pub(crate) enum Shell {
     Elvish,
 }
 
+/// Parses the shell of `--shell-integration`. Elvish is not offered, but gets its own error.
+fn integration_shell() -> impl TypedValueParser<Value = Shell> {
+    let shells = Shell::value_variants().iter();
+    PossibleValuesParser::new(shells.filter_map(|shell| Some(shell.to_possible_value()?.hide(*shell == Shell::Elvish))))
+        .try_map(|name| Shell::from_str(&name, false))
+}
+
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct SetupArgs {
@@ -485,7 +526,7 @@ pub(crate) struct SetupArgs {
     #[arg(long)]
     pub(crate) generate_man: bool,
     /// Print a shell script that marks prompts and output, for jumping between prompts and copying the last output
-    #[arg(long, value_name = "SHELL")]
+    #[arg(long, value_name = "SHELL", value_parser = integration_shell())]
     pub(crate) shell_integration: Option<Shell>,
 }
 
