@@ -297,7 +297,8 @@ pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<()
     attachment.run(cli)
 }
 
-/// Starts a session's server. The socket is bound first, so clients can connect immediately.
+/// Starts the server of a session that the caller has just failed to find. The socket is bound first, so
+/// clients can connect immediately.
 pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) -> Result<(), Failure> {
     // A client that attaches sees the error in the session.
     if args.detached.is_some() {
@@ -305,7 +306,13 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     }
     crate::ensure_descriptors();
     let scope = qd_server::logind::scope_command();
-    let claim = dir.claim(name).map_err(|e| Failure::from_error(&e))?;
+    // Another search of all processes is only worth its time after the slow probe for a scope.
+    let claim = if scope.is_some() {
+        dir.claim(name)
+    } else {
+        dir.claim_files(name)
+    };
+    let claim = claim.map_err(|e| Failure::from_error(&e))?;
     // The server reports a log that cannot be opened, and retries.
     let log = SessionLog::open(&paths()?.state_dir, name).map_or_else(|_| Stdio::null(), Stdio::from);
     let exe = std::env::current_exe().map_err(|e| Failure::failed(format!("cannot find the qd executable: {e}")))?;

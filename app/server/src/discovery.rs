@@ -158,15 +158,15 @@ impl Discovered {
 
 /// Lists this user's processes that may be qd.
 fn qd_processes() -> impl Iterator<Item = u32> {
-    let own_name = fs::read_to_string("/proc/self/comm").unwrap_or_default();
+    let own_name = process_name(Path::new("/proc/self")).unwrap_or_default();
     let uid = geteuid().as_raw();
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(move |entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
         entry.metadata().ok().filter(|meta| meta.uid() == uid)?;
-        let name = fs::read_to_string(entry.path().join("comm")).ok()?;
+        let name = process_name(&entry.path())?;
         // The first release's servers are named `exe`.
-        if !(name.starts_with("qd") || name == "exe\n" || name == own_name) {
+        if !(name.starts_with(b"qd") || name == b"exe\n" || name == own_name) {
             return None;
         }
         // Another user chooses the name, environment and descriptors of a set-uid program, so the real uid must match too.
@@ -174,6 +174,13 @@ fn qd_processes() -> impl Iterator<Item = u32> {
         let uids = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
         uids.split_whitespace().all(|id| id.parse() == Ok(uid)).then_some(pid)
     })
+}
+
+/// Reads a process's name, with its newline, in one system call.
+fn process_name(process: &Path) -> Option<Vec<u8>> {
+    let mut name = [0; 16];
+    let length = rustix::io::read(fs::File::open(process.join("comm")).ok()?, &mut name).ok()?;
+    Some(name[..length].to_vec())
 }
 
 /// Returns the directories that a process was started with.

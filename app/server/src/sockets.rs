@@ -346,8 +346,8 @@ impl SocketDir {
         self.claim_files(name)
     }
 
-    /// Claims a name in this directory only.
-    pub(crate) fn claim_files(&self, name: &str) -> Result<Claim, SocketError> {
+    /// Claims a name in this directory only. Use it right after [`SocketDir::connect`] has searched the others.
+    pub fn claim_files(&self, name: &str) -> Result<Claim, SocketError> {
         Self::open(&self.dir)?;
         check_name(name)?;
         let lock_path = self.lock_path(name);
