@@ -54,10 +54,6 @@ impl Lines {
         from..more.map_or(self.list.len(), |m| n + 1 + m)
     }
 
-    fn weight(&self) -> usize {
-        self.data.len() + self.list.len() * std::mem::size_of::<Line>() + self.records.len() * 64 + 256
-    }
-
     /// Reads a block of a store of `len` bytes, continuing from the reader's state.
     pub(crate) fn read(store: &Store, reader: &mut Reader, block: u64, len: u64) -> std::io::Result<Lines> {
         let start = block * BLOCK;
@@ -104,55 +100,108 @@ impl Lines {
             .checked_sub(1)
             .map_or(Ok(()), |before| Lines::read(store, reader, before, len).map(drop))
     }
+}
 
-    /// Returns the merge keys of the lines: their times, made non-decreasing and clamped to the block's bounds.
-    pub(crate) fn keys(&self, floor: i64, ceiling: i64) -> Vec<i64> {
-        let mut high = floor;
+/// The merge keys of a block's lines: their times, made non-decreasing and clamped to the block's bounds.
+#[derive(Debug)]
+pub(crate) struct BlockKeys {
+    pub list: Vec<i64>,
+    /// The least key, unless that is the time carried into the block, and the greatest.
+    pub bounds: (Option<i64>, i64),
+    extent: Extent,
+}
+
+impl BlockKeys {
+    pub(crate) fn new(lines: &Lines, bounds: (Option<i64>, i64)) -> BlockKeys {
+        let (mut high, ceiling) = (bounds.0.unwrap_or(lines.carry), bounds.1);
         let key = |line: &Line| {
             high = high.max(line.time.min(ceiling));
             high
         };
-        self.list.iter().map(key).collect()
+        BlockKeys {
+            list: lines.list.iter().map(key).collect(),
+            bounds,
+            extent: lines.extent(),
+        }
     }
 }
 
-/// An LRU cache of blocks, limited by size in bytes.
+/// The part of a source that a cached block was made from.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Extent {
+    /// The offset of the end of its last line.
+    end: u64,
+    /// The source's length at that time.
+    source_len: u64,
+}
+
+/// A form of a block that can be cached.
+pub(crate) trait Cacheable {
+    /// Returns the approximate size in bytes.
+    fn weight(&self) -> usize;
+    fn extent(&self) -> Extent;
+}
+
+impl Cacheable for Lines {
+    fn weight(&self) -> usize {
+        self.data.len() + self.list.len() * std::mem::size_of::<Line>() + self.records.len() * 64 + 256
+    }
+
+    fn extent(&self) -> Extent {
+        Extent {
+            end: self.offset + self.data.len() as u64,
+            source_len: self.upto,
+        }
+    }
+}
+
+impl Cacheable for BlockKeys {
+    fn weight(&self) -> usize {
+        std::mem::size_of_val(&self.list[..]) + 256
+    }
+
+    fn extent(&self) -> Extent {
+        self.extent
+    }
+}
+
+/// An LRU cache of blocks by source, revision and number, limited by size in bytes.
 #[derive(Debug)]
-pub(crate) struct Cache {
-    map: HashMap<(u32, u32, u64), (Arc<Lines>, u64)>,
+pub(crate) struct Cache<T> {
+    map: HashMap<(u32, u32, u64), (Arc<T>, u64)>,
     weight: usize,
-    limit: usize,
     tick: u64,
 }
 
-impl Cache {
-    pub(crate) fn new(limit: usize) -> Cache {
+impl<T: Cacheable> Cache<T> {
+    pub(crate) fn new() -> Self {
         Cache {
             map: HashMap::new(),
             weight: 0,
-            limit,
             tick: 0,
         }
     }
 
-    /// Looks up a block by source, revision and number. Misses if the block has grown since it was cached.
-    pub(crate) fn get(&mut self, key: (u32, u32, u64), len: u64) -> Option<Arc<Lines>> {
+    /// Looks up a block of a source of `len` bytes. Misses if the block has grown since it was cached.
+    pub(crate) fn get(&mut self, key: (u32, u32, u64), len: u64) -> Option<Arc<T>> {
         self.tick += 1;
-        let (lines, tick) = self.map.get_mut(&key)?;
-        if lines.upto != len && lines.offset + lines.data.len() as u64 + BLOCK + 1 >= lines.upto {
+        let (block, tick) = self.map.get_mut(&key)?;
+        let Extent { end, source_len } = block.extent();
+        if source_len != len && end + BLOCK + 1 >= source_len {
             return None;
         }
         *tick = self.tick;
-        Some(Arc::clone(lines))
+        Some(Arc::clone(block))
     }
 
-    pub(crate) fn put(&mut self, key: (u32, u32, u64), lines: Arc<Lines>) {
+    /// Stores a block, and evicts others until at most `limit` bytes or four blocks remain.
+    pub(crate) fn put(&mut self, key: (u32, u32, u64), block: Arc<T>, limit: usize) {
         self.tick += 1;
-        self.weight += lines.weight();
-        if let Some((old, _)) = self.map.insert(key, (lines, self.tick)) {
+        self.weight += block.weight();
+        if let Some((old, _)) = self.map.insert(key, (block, self.tick)) {
             self.weight -= old.weight();
         }
-        while self.weight > self.limit && self.map.len() > 4 {
+        while self.weight > limit && self.map.len() > 4 {
             let Some(oldest) = self.map.iter().min_by_key(|(_, (_, tick))| *tick).map(|(key, _)| *key) else {
                 break;
             };
@@ -160,5 +209,11 @@ impl Cache {
                 self.weight -= old.weight();
             }
         }
+    }
+
+    /// Removes the blocks of a source.
+    pub(crate) fn forget(&mut self, source: u32) {
+        let removed = self.map.extract_if(|key, _| key.0 == source);
+        self.weight -= removed.map(|(_, (block, _))| block.weight()).sum::<usize>();
     }
 }

@@ -11,11 +11,16 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::error::{Error, Result};
 use crate::shared::Shared;
 use crate::store::Identity;
+use crate::view::MAX_SOURCES;
 
-/// The maximum number of files opened from a directory, newest first.
-const MAX_FILES: usize = 128;
-/// The same limit in a view for queries.
-const MAX_QUERY_FILES: usize = 900;
+/// The number of files that a view for queries opens from a directory under any limit on open files.
+const MIN_QUERY_FILE_LIMIT: usize = 900;
+/// The maximum number of compressed files that other views open from a directory. Each is unpacked by a thread.
+const MAX_COMPRESSED_FILES: usize = 128;
+/// The formats of more files than this are detected in the background, because each takes milliseconds.
+const MAX_EAGER_FILES: usize = 32;
+/// The end of the messages about files beyond a limit.
+pub(crate) const OVERFLOW_SUFFIX: &str = "most recently modified are read";
 /// How often empty files are checked for content.
 const EMPTY_FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// The next listing waits this many times as long as the last one took, so a large, busy directory uses 5% of a core.
@@ -26,6 +31,8 @@ pub(crate) struct Directory {
     path: PathBuf,
     /// Files already opened from here, so that a file the user closed is not reopened.
     seen: HashSet<(PathBuf, Identity)>,
+    /// Whether files beyond the limit have been reported.
+    has_overflowed: bool,
     /// The directory's modification time at the last listing.
     changed: Option<SystemTime>,
     /// Empty files, which cannot be classified until they have content.
@@ -45,8 +52,26 @@ struct Listing {
     skipped: Vec<String>,
 }
 
-/// Lists the log files of a directory: at most `limit`, those that changed last. Hidden files are ignored.
-fn list(path: &Path, limit: usize) -> Result<Listing> {
+impl Listing {
+    /// Returns the message about files beyond a limit, if there are any.
+    fn overflow(&self) -> Option<&String> {
+        self.skipped.first().filter(|text| text.ends_with(OVERFLOW_SUFFIX))
+    }
+}
+
+/// Returns the maximum number of files to open from a directory. It leaves room for their rotated predecessors.
+fn file_limit(view: &Shared) -> usize {
+    let half = view.source_limit() / 2;
+    if view.is_for_queries {
+        half.max(MIN_QUERY_FILE_LIMIT)
+    } else {
+        half
+    }
+}
+
+/// Lists the log files of a directory: those that changed last, up to the view's limits. Hidden files are ignored.
+fn list(path: &Path, view: &Shared) -> Result<Listing> {
+    let limit = file_limit(view);
     let failed = |error| Error::Io {
         path: path.to_owned(),
         error,
@@ -63,7 +88,7 @@ fn list(path: &Path, limit: usize) -> Result<Listing> {
             Ok(meta) if meta.len() == 0 => {
                 listing
                     .empty_files
-                    .extend((listing.empty_files.len() < MAX_FILES).then_some(path));
+                    .extend((listing.empty_files.len() < limit).then_some(path));
                 continue;
             }
             Ok(meta) => match is_log(&path, &name) {
@@ -78,14 +103,26 @@ fn list(path: &Path, limit: usize) -> Result<Listing> {
         listing.skipped.push(format!("skipped {}: {reason}", path.display()));
     }
     listing.skipped.sort();
-    if found.len() > limit {
-        let (older, path) = (found.len() - limit, path.display());
-        listing.skipped.insert(
-            0,
-            format!("skipped {older} files in {path}: only the {limit} most recently modified are read"),
-        );
-    }
     found.sort_by_key(|item| std::cmp::Reverse(item.0));
+    let mut report = |count: usize, kind: &str, limit: usize| {
+        if let older @ 1.. = count.saturating_sub(limit) {
+            let text = format!(
+                "skipped {older} {kind} in {}: only the {limit} {OVERFLOW_SUFFIX}",
+                path.display()
+            );
+            listing.skipped.insert(0, text);
+        }
+    };
+    if !view.is_for_queries {
+        let mut compressed = 0;
+        found.retain(|(_, path)| {
+            let is_archive = is_compressed(&path.to_string_lossy());
+            compressed += usize::from(is_archive);
+            !is_archive || compressed <= MAX_COMPRESSED_FILES
+        });
+        report(compressed, "compressed files", MAX_COMPRESSED_FILES);
+    }
+    report(found.len(), "files", limit);
     listing.files = found.into_iter().take(limit).map(|(_, path)| path).collect();
     listing.files.sort();
     Ok(listing)
@@ -125,17 +162,18 @@ fn stem(name: &str) -> &str {
 impl Directory {
     /// Adds the log files of a directory to a view, and returns their source numbers. It fails only if none can be opened.
     pub(crate) fn open(path: &Path, view: &Arc<Shared>) -> Result<Vec<u32>> {
-        let mut listing = list(
-            path,
-            if view.is_for_queries {
-                MAX_QUERY_FILES
-            } else {
-                MAX_FILES
-            },
-        )?;
+        let mut listing = list(path, view)?;
+        let is_eager = view.is_for_queries || listing.files.len() <= MAX_EAGER_FILES;
         let (mut ids, mut first_error) = (Vec::new(), None);
         for file in &listing.files {
-            match view.add_path(file, file.display().to_string()) {
+            let name = file.display().to_string();
+            let inserted = if is_eager {
+                view.insert_path(file, name)
+            } else {
+                view.open_source(file, None, name)
+                    .and_then(|source| view.insert(source))
+            };
+            match inserted {
                 Ok(id) => ids.push(id),
                 Err(error) => {
                     listing.skipped.push(skipped(file, &error));
@@ -146,21 +184,20 @@ impl Directory {
         if ids.is_empty() {
             return Err(first_error.unwrap_or_else(|| Error::EmptyDirectory(path.to_owned())));
         }
-        listing.skipped.into_iter().for_each(|text| view.report_skipped(text));
         if !view.is_for_queries {
-            view.directories
-                .lock()
-                .push(Directory::new(path.to_owned(), &listing.files));
+            view.directories.lock().push(Directory::new(path.to_owned(), &listing));
         }
-        view.changed();
+        listing.skipped.into_iter().for_each(|text| view.report_skipped(text));
+        view.sources_added();
         Ok(ids)
     }
 
-    fn new(path: PathBuf, files: &[PathBuf]) -> Directory {
+    fn new(path: PathBuf, listing: &Listing) -> Directory {
         let with_identity = |file: &PathBuf| Some((file.clone(), identity(&std::fs::metadata(file).ok()?)));
         Directory {
             path,
-            seen: files.iter().filter_map(with_identity).collect(),
+            seen: listing.files.iter().filter_map(with_identity).collect(),
+            has_overflowed: listing.overflow().is_some(),
             // Forces one more listing, for files created while the directory was being opened.
             changed: None,
             empty_files: Vec::new(),
@@ -192,10 +229,18 @@ impl Directory {
         if self.changed == Some(changed) && !self.is_filled(now) {
             return;
         }
-        let Ok(listing) = list(&self.path, MAX_FILES) else {
+        let Ok(listing) = list(&self.path, view) else {
             return;
         };
         self.next_listing = Instant::now() + now.elapsed() * LISTING_PAUSE_FACTOR;
+        if let Some(text) = listing.overflow().filter(|_| !self.has_overflowed) {
+            view.report_skipped(text.clone());
+            self.has_overflowed = true;
+        }
+        if self.seen.len() > 2 * MAX_SOURCES {
+            let listed: HashSet<&PathBuf> = listing.files.iter().collect();
+            self.seen.retain(|(path, _)| listed.contains(path));
+        }
         self.empty_files = listing.empty_files;
         // A second change within the timestamp resolution would be missed, so a recent change is listed again.
         let settled = changed.elapsed().is_ok_and(|age| age.as_millis() > 100);
@@ -220,7 +265,7 @@ impl Directory {
             if packed && stems.contains(&stem_of(&path)) {
                 continue;
             }
-            if let Err(error) = view.add_path(&path, path.display().to_string()) {
+            if let Err(error) = view.insert_path(&path, path.display().to_string()) {
                 view.report_skipped(skipped(&path, &error));
             }
         }

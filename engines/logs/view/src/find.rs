@@ -178,6 +178,7 @@ impl View {
         let (theirs, view) = (Arc::clone(&slot), Arc::clone(self.shared()));
         let work = move || {
             let cancelled = || theirs.cancelled.load(Ordering::Relaxed) || view.stopped();
+            view.finish_opening();
             let result = run(&view, &cancelled);
             *theirs.result.lock() = Some(result);
             theirs.done.notify_all();

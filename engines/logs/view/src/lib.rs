@@ -76,6 +76,7 @@ mod screen;
 mod settings;
 mod shared;
 mod source;
+mod source_list;
 mod split;
 mod spool;
 mod sql;

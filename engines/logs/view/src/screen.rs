@@ -10,6 +10,7 @@ use crate::error::Result;
 use crate::filter::{Condition, FilterEntry, FilterKind, FilterSet, MAX_FILTERS, Matcher, Preview, SavedFilters};
 use crate::index::CHUNK_BLOCKS;
 use crate::row::{LineNumber, Pos, Row, Screen, SharedPredicate};
+use crate::shared::Shared;
 use crate::stamp::NONE;
 use crate::view::View;
 use crate::walk::{Budget, Origin, Stream, Walk};
@@ -45,9 +46,16 @@ impl Anchor {
     }
 }
 
-pub(crate) fn row(stream: &Stream, numbers: &mut Option<(u32, u64, LineNumber)>) -> Option<Row> {
-    let (block, n, lines) = stream.here()?;
-    let pos = stream.pos()?;
+/// Returns the row at a stream's cursor.
+pub(crate) fn row(
+    view: &Shared,
+    stream: &mut Stream,
+    numbers: &mut Option<(u32, u64, LineNumber)>,
+) -> Result<Option<Row>> {
+    let Some((pos, lines)) = stream.pos().zip(stream.lines(view)?) else {
+        return Ok(None);
+    };
+    let (block, n) = (pos.block, pos.line);
     // The first line number is computed once per block.
     let first = match numbers {
         Some((source, b, first)) if *source == pos.source && *b == block => *first,
@@ -64,11 +72,11 @@ pub(crate) fn row(stream: &Stream, numbers: &mut Option<(u32, u64, LineNumber)>)
         }
     };
     let number = match first {
-        LineNumber::At(first) => LineNumber::At(first + n as u64),
-        LineNumber::FromEnd(last) => LineNumber::FromEnd(last - n as u64),
+        LineNumber::At(first) => LineNumber::At(first + u64::from(n)),
+        LineNumber::FromEnd(last) => LineNumber::FromEnd(last.saturating_sub(n.into())),
         LineNumber::Unknown => LineNumber::Unknown,
     };
-    Row::new(&stream.source, lines, pos, number)
+    Ok(Row::new(&stream.source, &lines, pos, number))
 }
 
 fn too_many() -> crate::Error {
@@ -90,7 +98,9 @@ impl View {
         walk.seek_backward(&places)?;
         while screen.rows.len() < before {
             let Some(n) = walk.best(false) else { break };
-            screen.rows.extend(row(&walk.streams[n], &mut numbers));
+            screen
+                .rows
+                .extend(row(self.shared(), &mut walk.streams[n], &mut numbers)?);
             walk.advance(n, false)?;
         }
         screen.at_start = walk.best(false).is_none() && !walk.budget.spent();
@@ -99,7 +109,9 @@ impl View {
         walk.seek_forward(&places)?;
         while screen.rows.len() < screen.at + after {
             let Some(n) = walk.best(true) else { break };
-            screen.rows.extend(row(&walk.streams[n], &mut numbers));
+            screen
+                .rows
+                .extend(row(self.shared(), &mut walk.streams[n], &mut numbers)?);
             walk.advance(n, true)?;
         }
         screen.at_end = walk.best(true).is_none() && !walk.budget.spent();

@@ -1,8 +1,6 @@
 //! State shared by the threads of a view: sources, caches, filters and pending work.
 
 use std::collections::{HashMap, HashSet};
-use std::io::Read;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -11,25 +9,23 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Condvar, Mutex};
 use qd_core::WatchCell;
 
-use crate::block::{Cache, Lines};
+use crate::block::{BlockKeys, Cache, Lines};
 use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::filter::{FilterSet, Matcher, Preview, PreviewState};
 use crate::index::{CHUNK_BLOCKS, Index};
 use crate::mask::{Mask, Neighbours};
 use crate::program::ChildProcess;
-use crate::settings::SourceSettings;
 use crate::source::Source;
-use crate::store::{Store, UnpackOptions};
-use crate::view::{MAX_SOURCES, Options, SearchState, Snapshot, SourceState};
+use crate::view::{Options, SearchState, Snapshot, SourceState};
 use crate::walk::Budget;
 
-/// The number of sources of a view for queries. Each has an open file.
-const MAX_QUERY_SOURCES: usize = 1000;
 /// The number of skipped files that are listed.
 const MAX_SKIPPED: usize = 1000;
-/// The number of rotated files kept open per path.
-const MAX_ROTATED_FILES: usize = 4;
+/// With more sources than this, the progress of indexing is published at intervals, since a snapshot lists them all.
+const FEW_SOURCES: usize = 16;
+/// The size of the cache of merge keys for each source, in bytes. A frame needs the keys of a few blocks of every source.
+const KEY_BYTES_PER_SOURCE: usize = 64 << 10;
 
 /// Single-block masks by source and block, each with the source's length when it was computed.
 type BlockMasks = HashMap<(u32, u64), (u64, Mask)>;
@@ -50,7 +46,8 @@ pub(crate) struct Shared {
     skipped: Mutex<Vec<String>>,
     pub(crate) sources: ArcSwap<Vec<Arc<Source>>>,
     pub(crate) next_source: AtomicU32,
-    cache: Mutex<Cache>,
+    cache: Mutex<Cache<Lines>>,
+    key_cache: Mutex<Cache<BlockKeys>>,
     set: ArcSwap<FilterSet>,
     search: ArcSwapOption<Matcher>,
     preview: ArcSwapOption<Preview>,
@@ -91,7 +88,8 @@ impl Shared {
             is_for_queries,
             is_deferred: AtomicBool::new(is_for_queries),
             skipped: Mutex::default(),
-            cache: Mutex::new(Cache::new(options.cache)),
+            cache: Mutex::new(Cache::new()),
+            key_cache: Mutex::new(Cache::new()),
             options,
             sources: ArcSwap::default(),
             next_source: AtomicU32::new(0),
@@ -205,10 +203,6 @@ impl Shared {
         self.stop.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn poll_ms(&self) -> u64 {
-        self.options.poll.as_millis() as u64
-    }
-
     /// A block's lines, from the cache or read now.
     pub(crate) fn lines(&self, source: &Source, index: &Index, block: u64) -> Result<Arc<Lines>> {
         let key = (source.id, index.revision, block);
@@ -216,8 +210,26 @@ impl Shared {
             return Ok(found);
         }
         let lines = Arc::new(source.load(index, block)?);
-        self.cache.lock().put(key, Arc::clone(&lines));
+        self.cache.lock().put(key, Arc::clone(&lines), self.options.cache);
         Ok(lines)
+    }
+
+    /// Returns a block's merge keys. They are cached apart from its text, which only the sources on the screen need.
+    pub(crate) fn keys(&self, source: &Source, index: &Index, block: u64) -> Result<Arc<BlockKeys>> {
+        let key = (source.id, index.revision, block);
+        let floor = block.checked_sub(1).and_then(|before| index.ceiling(before));
+        let bounds = (
+            floor.filter(|floor| *floor != i64::MAX),
+            index.ceiling(block).unwrap_or(i64::MAX),
+        );
+        let cached = self.key_cache.lock().get(key, index.len);
+        if let Some(found) = cached.filter(|found| found.bounds == bounds) {
+            return Ok(found);
+        }
+        let keys = Arc::new(BlockKeys::new(&*self.lines(source, index, block)?, bounds));
+        let limit = self.sources.load().len() * KEY_BYTES_PER_SOURCE;
+        self.key_cache.lock().put(key, Arc::clone(&keys), limit);
+        Ok(keys)
     }
 
     /// Loads a block, and the adjacent blocks that its first and last entries extend into.
@@ -391,65 +403,17 @@ impl Shared {
         if let Some(search) = self.search_matcher() {
             search.masks.forget(source);
         }
+        self.cache.lock().forget(source);
+        self.key_cache.lock().forget(source);
         self.quick.lock().1.clear();
         self.hints.lock().remove(&source);
     }
 
-    /// Opens new files in the watched directories.
-    pub(crate) fn poll_directories(self: &Arc<Self>) {
+    /// Opens new files in the watched directories, and returns whether there were any.
+    pub(crate) fn poll_directories(self: &Arc<Self>) -> bool {
+        let next_id = self.next_source.load(Ordering::Relaxed);
         self.directories.lock().iter_mut().for_each(|d| d.poll(self));
-    }
-
-    /// Opens the file that now has the path of a rotated source, as a new source.
-    pub(crate) fn follow_rotation(self: &Arc<Self>, old: &Source) {
-        let Some(path) = old.path() else { return };
-        let same = |s: &&Arc<Source>| s.path().as_deref() == Some(&path);
-        if self.sources.load().iter().filter(same).count() > MAX_ROTATED_FILES {
-            let mut kept = Vec::clone(&self.sources.load());
-            if let Some(oldest) = kept.iter().position(|s| same(&s)) {
-                let gone = kept.remove(oldest);
-                self.forget(gone.id);
-                self.sources.store(Arc::new(kept));
-            }
-        }
-        if let Err(error) = self.add_path(&path, old.name.clone()) {
-            old.note(error.to_string());
-        }
-    }
-
-    pub(crate) fn grown(self: &Arc<Self>) -> Arc<dyn Fn() + Send + Sync> {
-        let weak = Arc::downgrade(self);
-        Arc::new(move || {
-            if let Some(view) = weak.upgrade() {
-                view.notify_growth();
-            }
-        })
-    }
-
-    /// Adds the file at `path`, or a stream of that name.
-    pub(crate) fn add_input(
-        self: &Arc<Self>,
-        path: &Path,
-        stream: Option<Box<dyn Read + Send>>,
-        name: String,
-    ) -> Result<u32> {
-        let reading = SourceSettings::new(&self.options, path)?;
-        let unpacking = UnpackOptions {
-            directory: &self.options.spill_dir,
-            limit: self.options.spill_limit,
-            encoding: reading.encoding,
-            grown: self.grown(),
-        };
-        let store = match stream {
-            Some(stream) => Store::spool(path, stream, unpacking),
-            None => Store::open(path, unpacking),
-        }?;
-        let id = self.next_source.fetch_add(1, Ordering::Relaxed);
-        self.add(Source::file(id, name, store, reading))
-    }
-
-    pub(crate) fn add_path(self: &Arc<Self>, path: &Path, name: String) -> Result<u32> {
-        self.add_input(path, None, name)
+        self.next_source.load(Ordering::Relaxed) != next_id
     }
 
     /// Records that something in a directory was not opened.
@@ -459,26 +423,6 @@ impl Shared {
             skipped.push(text);
             self.dirty.store(true, Ordering::Relaxed);
         }
-    }
-
-    pub(crate) fn add(&self, source: Source) -> Result<u32> {
-        let _edit = self.edit.lock();
-        let mut list = Vec::clone(&self.sources.load());
-        let limit = if self.is_for_queries {
-            MAX_QUERY_SOURCES
-        } else {
-            MAX_SOURCES
-        };
-        if list.len() >= limit {
-            return Err(Error::TooManySources(limit));
-        }
-        let id = source.id;
-        list.push(Arc::new(source));
-        self.sources.store(Arc::new(list));
-        self.wake_workers();
-        self.notify_growth();
-        self.changed();
-        Ok(id)
     }
 
     /// Kills the child process of one source, or of all sources with `None`.
@@ -522,6 +466,15 @@ impl Shared {
     /// Publishes a new snapshot now.
     pub(crate) fn changed(&self) {
         self.publish();
+    }
+
+    /// As `changed` with few sources, and as `changed_soon` with many.
+    pub(crate) fn progressed(&self) {
+        if self.sources.load().len() <= FEW_SOURCES {
+            self.changed();
+        } else {
+            self.changed_soon();
+        }
     }
 
     /// As `changed`, but at most twenty times a second.

@@ -84,15 +84,30 @@ pub(crate) struct Source {
     pub streamed_cuts: Mutex<TruncatedLines>,
     /// Whether the path now refers to another file. The old file is still readable.
     pub rotated: AtomicBool,
+    /// Whether the file that replaced it has been opened.
+    pub is_replaced: AtomicBool,
     /// Whether a live source has unindexed records.
     pub fresh: AtomicBool,
 }
 
 impl Source {
+    /// Creates a source that counts as unindexed and has no blocks until the first [`Source::grow`].
     pub(crate) fn file(id: u32, name: String, store: Arc<Store>, reading: SourceSettings) -> Source {
+        let mut index = Index {
+            len: store.len(),
+            chunks: vec![None],
+            open: 1,
+            ..Index::default()
+        };
+        index.add_up();
         let source = Source::new(id, name, Kind::File(ArcSwap::new(store)), Some(reading));
-        source.grow();
+        source.index.store(Arc::new(index));
         source
+    }
+
+    /// Whether it is a file whose format has not been detected yet.
+    pub(crate) fn is_opening(&self) -> bool {
+        self.reading.is_some() && self.index().profile.is_none()
     }
 
     pub(crate) fn live(id: u32, name: String, capacity: usize) -> Source {
@@ -112,6 +127,7 @@ impl Source {
             streamed_cuts: Mutex::default(),
             notes: Mutex::default(),
             rotated: AtomicBool::new(false),
+            is_replaced: AtomicBool::new(false),
             fresh: AtomicBool::new(false),
         }
     }
@@ -226,10 +242,11 @@ impl Source {
     }
 
     fn grow_file(&self, store: &Store) -> bool {
+        // A length from before the lock could be older than the index, which would look like a truncation.
+        let mut work = self.work.lock();
         // The length is final if it is read after this.
         let is_unpacking = !store.settled();
         let status = store.status();
-        let mut work = self.work.lock();
         let old = work.index.len;
         let mut changed = false;
         if status.moved && !self.rotated.swap(true, Ordering::AcqRel) {

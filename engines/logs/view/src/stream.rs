@@ -43,6 +43,7 @@ impl View {
 
     pub(crate) fn visit(&self, order: Order, cancelled: &dyn Fn() -> bool, each: Visitor<'_>) -> Result<()> {
         let shared = self.shared();
+        shared.finish_opening();
         if shared.is_for_queries {
             self.wait_for(cancelled, |_| {
                 shared.sources().iter().all(|source| !source.index().is_unpacking)
@@ -72,7 +73,7 @@ impl View {
         walk.seek_forward(&places)?;
         let (mut count, mut numbers) = (0u64, None);
         while let Some(n) = walk.best(true) {
-            if let Some(row) = crate::screen::row(&walk.streams[n], &mut numbers)
+            if let Some(row) = crate::screen::row(shared, &mut walk.streams[n], &mut numbers)?
                 && !each(&row)?
             {
                 break;

@@ -1,6 +1,6 @@
 //! Yields each line appended to a view's logs once, regardless of filters.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use qd_core::Timestamp;
 
@@ -39,7 +39,8 @@ impl Tail {
     pub fn read(&mut self, most: usize, mut each: impl FnMut(&str, Row)) -> (u64, bool) {
         let (mut passed, mut more) = (0, false);
         let sources = self.view.shared().sources();
-        self.done.retain(|id, _| sources.iter().any(|s| s.id == *id));
+        let ids: HashSet<u32> = sources.iter().map(|source| source.id).collect();
+        self.done.retain(|id, _| ids.contains(id));
         for source in sources.iter() {
             // The view reports read errors itself.
             more |= self.read_one(source, most, &mut passed, &mut each).unwrap_or(false);

@@ -17,8 +17,8 @@ use crate::settings::SourceRule;
 use crate::shared::Shared;
 use crate::source::Source;
 
-/// The maximum number of sources per view.
-pub const MAX_SOURCES: usize = 256;
+/// The maximum number of sources per view. A low limit on open files reduces it.
+pub const MAX_SOURCES: usize = 2048;
 
 /// Options for opening logs.
 #[derive(Debug, Clone)]
@@ -133,6 +133,14 @@ impl Snapshot {
         !self.skipped.is_empty() || self.sources.iter().any(|source| !source.omissions.is_empty())
     }
 
+    /// Whether logs or parts of them were left out. Subdirectories and binary files do not count.
+    pub fn has_unread_lines(&self) -> bool {
+        self.skipped
+            .iter()
+            .any(|text| text.ends_with(crate::directory::OVERFLOW_SUFFIX))
+            || self.sources.iter().any(|source| !source.omissions.is_empty())
+    }
+
     /// Returns all omissions and warnings, each with the name of its source.
     pub fn problems(&self) -> Vec<String> {
         let of_source = |source: &SourceState| {
@@ -206,7 +214,8 @@ impl View {
             return Ok(vec![self.add_reader("-", Box::new(std::io::stdin()))?]);
         }
         if !path.is_dir() {
-            return Ok(vec![self.shared().add_path(path, path.display().to_string())?]);
+            let source = self.shared().open_source(path, None, path.display().to_string())?;
+            return Ok(vec![self.shared().add(source)?]);
         }
         Directory::open(path, self.shared())
     }
@@ -252,7 +261,10 @@ impl View {
 
     /// Adds a stream. Its data is spooled to an unnamed temporary file, up to the spill limit.
     pub fn add_reader(&self, name: &str, reader: Box<dyn Read + Send>) -> Result<u32> {
-        self.shared().add_input(Path::new(name), Some(reader), name.to_owned())
+        let source = self
+            .shared()
+            .open_source(Path::new(name), Some(reader), name.to_owned())?;
+        self.shared().add(source)
     }
 
     /// Adds a source fed with records. It retains at least the newest `capacity` records, up to 64 MiB in total and 256

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::block::Lines;
+use crate::block::{BlockKeys, Lines};
 use crate::error::Result;
 use crate::index::Index;
 use crate::mask::Mask;
@@ -30,8 +30,9 @@ pub(crate) struct Stream {
 #[derive(Clone)]
 struct LoadedBlock {
     block: u64,
-    lines: Arc<Lines>,
-    keys: Arc<[i64]>,
+    /// Read when a row of the block is needed.
+    lines: Option<Arc<Lines>>,
+    keys: Arc<BlockKeys>,
     mask: Mask,
 }
 
@@ -104,7 +105,7 @@ impl Stream {
 
     /// Returns the current line's key, with the source's clock offset applied.
     pub(crate) fn key(&self) -> Option<i64> {
-        let key = *self.loaded.as_ref()?.keys.get(self.line?)?;
+        let key = *self.loaded.as_ref()?.keys.list.get(self.line?)?;
         Some(if key == NONE {
             NONE
         } else {
@@ -112,13 +113,24 @@ impl Stream {
         })
     }
 
-    pub(crate) fn here(&self) -> Option<(u64, usize, &Arc<Lines>)> {
-        let loaded = self.loaded.as_ref()?;
-        Some((loaded.block, self.line?, &loaded.lines))
+    /// Returns the current block and line.
+    fn here(&self) -> Option<(u64, usize)> {
+        Some((self.loaded.as_ref()?.block, self.line?))
+    }
+
+    /// Returns the lines of the current block.
+    pub(crate) fn lines(&mut self, view: &Shared) -> Result<Option<Arc<Lines>>> {
+        let Some(loaded) = &mut self.loaded else {
+            return Ok(None);
+        };
+        if loaded.lines.is_none() {
+            loaded.lines = Some(view.lines(&self.source, &self.index, loaded.block)?);
+        }
+        Ok(loaded.lines.clone())
     }
 
     pub(crate) fn pos(&self) -> Option<Pos> {
-        let (block, line, _) = self.here()?;
+        let (block, line) = self.here()?;
         Some(Pos {
             source: self.source.id,
             generation: self.index.generation,
@@ -131,17 +143,10 @@ impl Stream {
         if self.loaded.as_ref().is_some_and(|l| l.block == block) {
             return Ok(());
         }
-        let lines = view.lines(&self.source, &self.index, block)?;
-        let floor = block
-            .checked_sub(1)
-            .and_then(|b| self.index.ceiling(b))
-            .filter(|k| *k != i64::MAX);
-        let floor = floor.unwrap_or(lines.carry);
-        let ceiling = self.index.ceiling(block).unwrap_or(i64::MAX);
         self.loaded = Some(LoadedBlock {
             block,
-            keys: lines.keys(floor, ceiling).into(),
-            lines,
+            keys: view.keys(&self.source, &self.index, block)?,
+            lines: None,
             mask,
         });
         Ok(())
@@ -167,7 +172,7 @@ impl Stream {
             if mask != Mask::None && !empty {
                 self.load(view, block, mask)?;
                 if let Some(loaded) = &self.loaded
-                    && let Some(found) = loaded.mask.next(line, loaded.lines.list.len())
+                    && let Some(found) = loaded.mask.next(line, loaded.keys.list.len())
                 {
                     self.line = Some(found);
                     return Ok(());
@@ -196,7 +201,7 @@ impl Stream {
             if mask != Mask::None && !empty {
                 self.load(view, block, mask)?;
                 if let Some(loaded) = &self.loaded
-                    && let Some(last) = loaded.lines.list.len().checked_sub(1)
+                    && let Some(last) = loaded.keys.list.len().checked_sub(1)
                     && let Some(found) = loaded.mask.back(line.min(last))
                 {
                     self.line = Some(found);
@@ -213,7 +218,7 @@ impl Stream {
     }
 
     pub(crate) fn step(&mut self, view: &Shared, forward: bool, budget: &Budget) -> Result<()> {
-        let Some((block, line, _)) = self.here() else {
+        let Some((block, line)) = self.here() else {
             return Ok(());
         };
         match (forward, line.checked_sub(1)) {
@@ -253,7 +258,7 @@ impl Stream {
         let line = self
             .loaded
             .as_ref()
-            .map_or(0, |l| l.keys.partition_point(|k| *k < key || (after && *k == key)));
+            .map_or(0, |l| l.keys.list.partition_point(|k| *k < key || (after && *k == key)));
         // The block was loaded with `Mask::All` rather than the view's mask.
         self.loaded = None;
         Ok((low, line))
@@ -321,7 +326,9 @@ impl<'v> Walk<'v> {
                 }
                 stream.load(view, block, Mask::All)?;
                 let keys = stream.loaded.as_ref().map(|l| Arc::clone(&l.keys));
-                let key = keys.and_then(|k| k.get(line).or(k.last()).copied()).unwrap_or(NONE);
+                let key = keys
+                    .and_then(|k| k.list.get(line).or(k.list.last()).copied())
+                    .unwrap_or(NONE);
                 let key = if key == NONE {
                     NONE
                 } else {

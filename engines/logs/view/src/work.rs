@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::block::Lines;
 use crate::error::Result;
@@ -14,6 +14,12 @@ use crate::source::{Claim, Source};
 
 /// The number of indexing and filtering threads.
 const THREADS: usize = 2;
+/// The interval between checks for growth while sources grow.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The least pause between those checks for each source, so that they use a few percent of a core with any number.
+const POLL_PAUSE_PER_SOURCE: Duration = Duration::from_micros(200);
+/// During a long check, such as the first one of a large directory, indexing starts at this interval.
+const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 
 enum Job {
     Index(Arc<Source>, Claim),
@@ -41,10 +47,10 @@ fn worker(view: &Shared) {
         match next(view) {
             Some(Job::Index(source, claim)) => {
                 if source.run(&claim, &|| view.stopped()) {
-                    view.changed();
+                    view.progressed();
                 }
                 if source.open_chunks() == 0 {
-                    view.changed();
+                    view.progressed();
                     view.wake_workers();
                 }
             }
@@ -262,27 +268,31 @@ fn resize_mask(mask: Mask, lines: &Lines, known: u32) -> Mask {
 /// Watches for growth and publishes new records of live sources.
 fn follow(view: &Arc<Shared>) {
     while !view.stopped() {
-        let mut changed = false;
-        for source in view.sources().iter() {
+        let (sources, mut changed, mut woken) = (view.sources(), false, Instant::now());
+        for source in sources.iter().take_while(|_| !view.stopped()) {
             let before = source.index().revision;
-            let was_rotated = source.rotated.load(Ordering::Relaxed);
-            if source.grow() {
+            changed |= source.grow();
+            if source.index().revision != before {
+                view.forget(source.id);
+            }
+            if source.rotated.load(Ordering::Relaxed) && !source.is_replaced.swap(true, Ordering::Relaxed) {
+                view.follow_rotation(source);
                 changed = true;
-                if source.index().revision != before {
-                    view.forget(source.id);
-                }
-                if !was_rotated && source.rotated.load(Ordering::Relaxed) {
-                    view.follow_rotation(source);
-                }
+            }
+            if changed && woken.elapsed() >= WAKE_INTERVAL {
+                view.wake_workers();
+                woken = Instant::now();
             }
         }
-        view.poll_directories();
+        let least_pause = POLL_PAUSE_PER_SOURCE * sources.len() as u32;
+        drop(sources);
+        changed |= view.poll_directories();
         if changed {
             view.wake_workers();
             view.changed();
         } else {
             view.publish_if_due();
         }
-        view.wait_for_growth(Duration::from_millis(if changed { 20 } else { view.poll_ms() }));
+        view.wait_for_growth(if changed { BUSY_POLL_INTERVAL } else { view.options.poll }.max(least_pause));
     }
 }

@@ -176,7 +176,7 @@ fn a_directory_is_read_whole_or_reported() {
     };
     assert_eq!(count(), ("202".into(), Vec::new()));
     let pane = View::open([directory.path()], Options::default()).unwrap();
-    assert!(pane.snapshot().skipped[0].starts_with("skipped 74 files"));
+    assert_eq!(pane.snapshot().sources.len(), 202);
     put("wtmp", b"\x07\0\0\0\x01");
     put("old.log", b"PK\x03\x04");
     std::fs::create_dir(directory.path().join("nginx")).unwrap();

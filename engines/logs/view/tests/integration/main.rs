@@ -6,6 +6,7 @@ mod common;
 mod input;
 mod levels;
 mod loghub;
+mod many_files;
 mod oracle;
 mod sql;
 mod times;

@@ -1,0 +1,125 @@
+//! Opens the sources of a view, replaces rotated ones, and limits their number.
+
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rustix::process::{Resource, getrlimit};
+
+use crate::error::{Error, Result};
+use crate::settings::SourceSettings;
+use crate::shared::Shared;
+use crate::source::Source;
+use crate::store::{Store, UnpackOptions};
+use crate::view::MAX_SOURCES;
+
+/// The number of sources that a view may have under any limit on open files.
+const MIN_SOURCE_LIMIT: usize = 256;
+/// The same for a view for queries, which has the process to itself.
+const MIN_QUERY_SOURCE_LIMIT: usize = 1000;
+/// The number of rotated files kept open per path.
+const MAX_ROTATED_FILES: usize = 4;
+
+impl Shared {
+    /// Returns the maximum number of sources. Each has an open file, and the process needs descriptors for other work too.
+    pub(crate) fn source_limit(&self) -> usize {
+        let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let least = if self.is_for_queries {
+            MIN_QUERY_SOURCE_LIMIT
+        } else {
+            MIN_SOURCE_LIMIT
+        };
+        usize::try_from(open_files / 2).map_or(MAX_SOURCES, |half| half.clamp(least, MAX_SOURCES))
+    }
+
+    /// Opens the file at `path`, or a stream of that name. Nothing is known about its lines until [`Source::grow`].
+    pub(crate) fn open_source(
+        self: &Arc<Self>,
+        path: &Path,
+        stream: Option<Box<dyn Read + Send>>,
+        name: String,
+    ) -> Result<Source> {
+        let reading = SourceSettings::new(&self.options, path)?;
+        let view = Arc::downgrade(self);
+        let unpacking = UnpackOptions {
+            directory: &self.options.spill_dir,
+            limit: self.options.spill_limit,
+            encoding: reading.encoding,
+            grown: Arc::new(move || {
+                if let Some(view) = view.upgrade() {
+                    view.notify_growth();
+                }
+            }),
+        };
+        let store = match stream {
+            Some(stream) => Store::spool(path, stream, unpacking),
+            None => Store::open(path, unpacking),
+        }?;
+        let id = self.next_source.fetch_add(1, Ordering::Relaxed);
+        Ok(Source::file(id, name, store, reading))
+    }
+
+    /// Adds a source to the list without notifying other threads. At the limit, it replaces the oldest rotated file.
+    pub(crate) fn insert(&self, source: Source) -> Result<u32> {
+        let _edit = self.edit.lock();
+        let (mut list, limit, id) = (Vec::clone(&self.sources.load()), self.source_limit(), source.id);
+        if list.len() >= limit {
+            let rotated = list.iter().position(|old| old.rotated.load(Ordering::Relaxed));
+            self.forget(list.remove(rotated.ok_or(Error::TooManySources(limit))?).id);
+        }
+        list.push(Arc::new(source));
+        self.sources.store(Arc::new(list));
+        Ok(id)
+    }
+
+    /// Detects the format of a file that the following thread has found, and inserts it.
+    pub(crate) fn insert_path(self: &Arc<Self>, path: &Path, name: String) -> Result<u32> {
+        let source = self.open_source(path, None, name)?;
+        source.grow();
+        self.insert(source)
+    }
+
+    /// Inserts a source and publishes it.
+    pub(crate) fn add(&self, source: Source) -> Result<u32> {
+        source.grow();
+        let id = self.insert(source)?;
+        self.sources_added();
+        Ok(id)
+    }
+
+    /// Starts the work on inserted sources, and publishes them.
+    pub(crate) fn sources_added(&self) {
+        self.wake_workers();
+        self.notify_growth();
+        self.changed();
+    }
+
+    /// Detects the formats that the following thread has not reached yet, so that a job sees the lines of all sources.
+    pub(crate) fn finish_opening(&self) {
+        let sources = self.sources();
+        let pending = sources.iter().filter(|source| source.is_opening());
+        if pending.filter(|source| !self.stopped() && source.grow()).count() > 0 {
+            self.sources_added();
+        }
+    }
+
+    /// Opens the file that now has the path of a rotated source, as a new source.
+    pub(crate) fn follow_rotation(self: &Arc<Self>, old: &Source) {
+        let Some(path) = old.path() else { return };
+        {
+            let _edit = self.edit.lock();
+            let mut list = Vec::clone(&self.sources.load());
+            let has_path = |source: &Arc<Source>| source.rotated.load(Ordering::Relaxed) && source.path() == old.path();
+            if list.iter().filter(|source| has_path(source)).count() > MAX_ROTATED_FILES
+                && let Some(oldest) = list.iter().position(has_path)
+            {
+                self.forget(list.remove(oldest).id);
+                self.sources.store(Arc::new(list));
+            }
+        }
+        if let Err(error) = self.insert_path(&path, old.name.clone()) {
+            old.fail(format!("cannot follow the new file: {error}"));
+        }
+    }
+}
