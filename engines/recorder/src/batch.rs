@@ -20,8 +20,8 @@ use crate::{
 const RESUME_SPACE: usize = 256 << 10;
 /// Uncompressed size in bytes at which a pack of records is closed.
 const RECORD_PACK_BYTES: usize = 512 << 10;
-/// Number of small packs that forces a merge.
-const MAX_SMALL_PACKS: usize = 128;
+/// Number of small packs that forces a merge. Each merged pack of records has an index of at least 8 KiB.
+const MAX_SMALL_PACKS: usize = 256;
 
 /// Small packs awaiting a merge. Their contents are reread for the merge, not kept in memory.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use qd_core::{Record, Timestamp};
@@ -17,13 +17,16 @@ use crate::batch::{Batch, TapeBatch, Writer};
 use crate::stream::PendingStreams;
 use crate::{Limits, RecorderError, Redaction, Track};
 
-/// Time for which a batch is collected. A killed process loses this much data.
-const BATCH_INTERVAL: Duration = Duration::from_millis(400);
+/// Time from the arrival of a batch's first data to its commit. A killed process loses this much data.
+const BATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// The same for the first batch, which also has to open the file, and may hold what a killed predecessor lost.
+const FIRST_BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum pending records, and maximum bytes of their text.
 const MAX_PENDING_RECORDS: usize = 50_000;
 const MAX_PENDING_TEXT: usize = 32 << 20;
-/// Maximum pending bytes per terminal. Further output is skipped until the next keyframe.
+/// Maximum bytes per terminal in a batch, and in [`OUTPUT_WINDOW`]. Further output is skipped until the next keyframe.
 const MAX_PENDING_OUTPUT: usize = 128 << 10;
+const OUTPUT_WINDOW: Duration = Duration::from_millis(400);
 /// Bytes of output after which a new keyframe, and with it a new pack, is requested.
 const KEYFRAME_BYTES: usize = 128 << 10;
 /// Time after which a new keyframe is requested, so that output does not expire early with an old keyframe.
@@ -78,7 +81,7 @@ struct Slot {
     skipped: Vec<u8>,
     /// The time of the last keyframe and the bytes since. `None` while output is being skipped.
     since: Option<(Timestamp, usize)>,
-    /// Pending bytes of output.
+    /// Bytes of output in the current window.
     waiting: usize,
 }
 
@@ -89,7 +92,10 @@ struct Inbox {
     tapes: BTreeMap<Track, Slot>,
     streams: PendingStreams,
     settings: Option<Settings>,
-    fresh: bool,
+    /// When the first data of the next batch arrived.
+    fresh_since: Option<Instant>,
+    /// When the current [`OUTPUT_WINDOW`] started. A flush ends it.
+    window_start: Option<Instant>,
     /// Whether a caller is waiting for the next batch.
     urgent: bool,
     closing: bool,
@@ -151,11 +157,11 @@ impl Recorder {
 
     fn update_inbox<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
         let mut inbox = self.shared.inbox.lock();
-        let done = change(&mut inbox);
-        if !std::mem::replace(&mut inbox.fresh, true) {
+        if inbox.fresh_since.is_none() {
+            inbox.start_batch();
             self.shared.more.notify_one();
         }
-        done
+        change(&mut inbox)
     }
 
     /// Changes the settings, starting with the next batch.
@@ -293,9 +299,11 @@ impl Recorder {
     /// Fails with the message of the write error.
     pub fn flush(&self) -> Result<(), String> {
         let mut inbox = self.shared.inbox.lock();
-        inbox.fresh |= inbox.streams.make_due();
-        let wanted = inbox.taken + u64::from(inbox.fresh);
-        inbox.urgent = inbox.fresh;
+        if inbox.streams.make_due() && inbox.fresh_since.is_none() {
+            inbox.start_batch();
+        }
+        inbox.urgent = inbox.fresh_since.is_some();
+        let wanted = inbox.taken + u64::from(inbox.urgent);
         self.shared.more.notify_one();
         while inbox.done < wanted {
             self.shared.written.wait(&mut inbox);
@@ -320,13 +328,22 @@ impl Drop for Recorder {
 }
 
 impl Inbox {
+    fn start_batch(&mut self) {
+        let now = Instant::now();
+        self.fresh_since = Some(now);
+        if self.window_start.is_none_or(|start| now >= start + OUTPUT_WINDOW) {
+            self.window_start = Some(now);
+            self.tapes.values_mut().for_each(|slot| slot.waiting = 0);
+        }
+    }
+
     fn take(&mut self) -> Batch {
-        (self.fresh, self.urgent, self.text) = (false, false, 0);
+        self.window_start = self.window_start.filter(|_| !self.urgent);
+        (self.fresh_since, self.urgent, self.text) = (None, false, 0);
         self.taken += 1;
         let mut tapes = Vec::new();
         self.tapes.retain(|track, slot| {
             let ended = slot.batch.ended || self.closing;
-            slot.waiting = 0;
             if ended || !slot.batch.tape.is_empty() || slot.batch.name.is_some() {
                 tapes.push((
                     *track,
@@ -353,20 +370,24 @@ impl Inbox {
 fn run(shared: &Shared, mut writer: Writer) {
     loop {
         let mut inbox = shared.inbox.lock();
-        while !inbox.fresh {
-            let retry = inbox
-                .stats
-                .trouble
-                .as_ref()
-                .map(|_| std::time::Instant::now() + RETRY_INTERVAL);
+        while inbox.fresh_since.is_none() {
+            let retry = inbox.stats.trouble.as_ref().map(|_| Instant::now() + RETRY_INTERVAL);
             match retry.into_iter().chain(inbox.streams.due).min() {
                 None => shared.more.wait(&mut inbox),
                 Some(due) if shared.more.wait_until(&mut inbox, due).timed_out() => break,
                 Some(_) => {}
             }
         }
-        let until = std::time::Instant::now() + BATCH_INTERVAL;
-        while !inbox.urgent && !shared.more.wait_until(&mut inbox, until).timed_out() {}
+        // The time that data waited for the previous commit counts towards its interval.
+        if let Some(since) = inbox.fresh_since {
+            let until = since
+                + if inbox.taken == 0 {
+                    FIRST_BATCH_INTERVAL
+                } else {
+                    BATCH_INTERVAL
+                };
+            while !inbox.urgent && !shared.more.wait_until(&mut inbox, until).timed_out() {}
+        }
         let batch = inbox.take();
         if let Some(settings) = inbox.settings.take() {
             writer.settings = settings;
