@@ -1,12 +1,21 @@
 //! `qd records`: queries a session's recording on disk. The session does not have to be running.
 
-use std::{fmt::Write as _, path::PathBuf};
+use std::{
+    fmt::Write as _,
+    io::{self, Write as _},
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use clap::Args;
 use qd_core::{Record, TimeContext, TimeSpec, Timestamp, clock::Clock, clock::RealClock};
-use qd_recorder::{Query, Reader, RecordRedactor, Redaction, bundle};
+use qd_recorder::{Query, Reader, RecordRedactor, Redaction, Search, SearchOrder, bundle};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::{Failure, cli::Cli, connect, output, print};
+
+/// A search that ends sooner shows no progress.
+const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecordsArgs {
@@ -121,32 +130,22 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
         .and_then(|l| usize::try_from(l).ok())
         .unwrap_or(args.limit);
     let limit = if limit == 0 { usize::MAX } else { limit };
-    let mut query = Query {
-        filter,
+    let query = Query {
+        filter: filter.clone(),
         schema,
         limit,
         ..Query::default()
     };
-    let mut pages = Vec::new();
-    let mut count = 0;
-    loop {
-        let page = reader.records(&query).map_err(failure)?;
-        count += page.records.len();
-        pages.push(page.records);
-        query.limit = limit.saturating_sub(count);
-        query.before = page.next;
-        if page.next.is_none() || count >= limit {
-            break;
-        }
-    }
-    let mut records: Vec<Record> = pages.into_iter().rev().flatten().collect();
+    let Some(mut records) = search(reader, query)? else {
+        return Ok(());
+    };
     records.sort_by_key(Record::wall);
     for record in &mut records {
         *record = redactor.redact(rules, record);
     }
     records.drain(..records.len().saturating_sub(limit));
-    if !query.filter.sort().is_empty() {
-        records.sort_by(|a, b| query.filter.compare(a, b));
+    if !filter.sort().is_empty() {
+        records.sort_by(|a, b| filter.compare(a, b));
     }
     let mut out = String::new();
     for record in &records {
@@ -162,6 +161,59 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
     }
     print(&out);
     Ok(())
+}
+
+/// Returns the newest matches, or `None` if standard output was closed during the search.
+fn search(reader: &Reader, query: Query) -> Result<Option<Vec<Record>>, Failure> {
+    let (mut search, mut progress) = (Search::new(query, SearchOrder::NewestFirst), ProgressLine::default());
+    let (started, mut pages, mut count) = (Instant::now(), Vec::new(), 0);
+    loop {
+        let page = search.next_page(reader).map_err(failure)?;
+        count += page.len();
+        pages.push(page);
+        if search.is_done() {
+            return Ok(Some(pages.into_iter().rev().flatten().collect()));
+        }
+        if is_stdout_closed() {
+            return Ok(None);
+        }
+        if started.elapsed() >= PROGRESS_DELAY {
+            let percent = search.progress().percent();
+            progress.show(&format!("searching: {percent}%, {count} found (Ctrl-C cancels)"));
+        }
+    }
+}
+
+/// Detects a pipe without a reader, without writing to it.
+fn is_stdout_closed() -> bool {
+    let stdout = io::stdout();
+    let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
+    poll(&mut polled, Some(&Timespec::default())).is_ok()
+        && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}
+
+/// A line on standard error that is erased when it is dropped.
+#[derive(Default)]
+struct ProgressLine {
+    is_shown: bool,
+}
+
+impl ProgressLine {
+    /// Does nothing unless standard error is a terminal on which this process is in the foreground.
+    fn show(&mut self, text: &str) {
+        if rustix::termios::tcgetpgrp(io::stderr()) == Ok(rustix::process::getpgrp()) {
+            self.is_shown = true;
+            let _ = io::stderr().write_all(format!("\r{text}\x1b[K").as_bytes());
+        }
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        if self.is_shown {
+            let _ = io::stderr().write_all(b"\r\x1b[K");
+        }
+    }
 }
 
 fn push_escaped(out: &mut String, text: &str) {

@@ -97,6 +97,10 @@ fn main() -> Result<(), Failure> {
         "\"order 4242 in\"",
         "4bf92f3577b34da6a3ce929d0e0e4736",
         "/\\d{9}/",
+        "-order",
+        "-source:logs -path:/api/*",
+        "duration:42ms",
+        "~xyzzy",
     ];
     for text in filters {
         let filter = Filter::new(text, &Schema::records(), &TimeContext::utc(last)).map_err(|_| text)?;

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use rusqlite::{Connection, OptionalExtension as _, types::ValueRef};
 
 use crate::{
-    Reader, RecorderError, pack, salvage,
+    Reader, RecorderError, salvage,
     store::{self, RECORDS, StoredPack},
-    tape::{Tape, entries},
+    tape::Tape,
 };
 
 /// Maximum number of damaged parts that a report names.
@@ -114,18 +114,15 @@ impl Reader {
             return Ok((Tape::default(), false));
         };
         let tape = stored.unpack();
-        let decoded = match (stored.is_intact, stored.track) {
-            (Some(true), _) => tape.count,
-            (_, RECORDS) => pack::records(&tape.raw)
-                .filter(|r| (tape.first..=tape.last).contains(&r.wall()))
-                .count() as u64,
-            _ => entries(tape.first, &tape.raw).count() as u64,
-        };
-        let is_complete = decoded == tape.count;
+        let is_complete = stored.is_complete(&tape);
         if !is_complete {
-            self.note_pack(id, &stored, "cannot be decoded");
+            self.note_undecodable(id, &stored);
         }
         Ok((tape, is_complete))
+    }
+
+    pub(crate) fn note_undecodable(&self, id: i64, pack: &StoredPack) {
+        self.note_pack(id, pack, "cannot be decoded");
     }
 
     fn note_pack(&self, id: i64, pack: &StoredPack, cause: &str) {

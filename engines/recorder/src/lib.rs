@@ -1,7 +1,7 @@
 //! The flight recorder: a session's recent history on disk, bounded in size and age.
 //!
 //! It stores engine *records* and *tapes*. A tape is a terminal's timestamped output between *keyframes* of the whole
-//! screen, from which an emulator can rebuild the screen at any time. Both are committed in batches of 400 ms, which is
+//! screen, from which an emulator can rebuild the screen at any time. Both are committed in batches of 200 ms, which is
 //! all that a killed process loses. An engine can also store its own history as an opaque *stream*, which is committed
 //! every 20 seconds.
 //!
@@ -13,11 +13,15 @@ pub mod bundle;
 mod compat;
 pub mod export;
 mod integrity;
+mod matcher;
 mod pack;
+mod prefilter;
 mod printable;
 mod read;
+mod record_view;
 mod redact;
 mod salvage;
+mod search;
 mod store;
 mod stream;
 mod summary;
@@ -35,6 +39,7 @@ use std::time::{Duration, SystemTime};
 pub use printable::Lines;
 pub use read::{HistogramBucket, Page, Query, Reader, TrackInfo};
 pub use redact::{RecordRedactor, Redaction, RuleError};
+pub use search::{Search, SearchOrder, SearchProgress};
 pub use stream::{RedactEntry, StreamFormat, StreamSegment};
 pub use tape::{ScreenReplay, TapeEntry, keyframe_header, parse_keyframe};
 pub use write::{CaptureHint, Recorder, Settings, Stats};

@@ -3,8 +3,10 @@
 use std::io::{Read as _, Write as _};
 
 use memchr::memmem;
-use qd_core::Record;
 use qd_core::input_priority::yielding;
+use qd_core::{Record, Timestamp};
+
+use crate::record_view::RecordView;
 
 /// Maximum uncompressed size of a pack. Readers do not trust a larger declared size.
 pub(crate) const MAX_PACK_BYTES: usize = 32 << 20;
@@ -26,24 +28,29 @@ pub(crate) fn push(raw: &mut Vec<u8>, record: &Record) -> bool {
     true
 }
 
-/// Decodes the records of an uncompressed pack, stopping at the first invalid one.
-pub(crate) fn records(raw: &[u8]) -> impl Iterator<Item = Record> + '_ {
-    records_with(raw, "")
+/// Decodes one of the [`encoded`] records.
+pub(crate) fn decode(bytes: &[u8]) -> Option<Record> {
+    postcard::from_bytes(bytes).ok()
 }
 
-/// Like [`records`], but skips without decoding most records that lack `clue`, which is lower-case ASCII and matched
-/// case-insensitively.
-pub(crate) fn records_with<'a>(raw: &'a [u8], clue: &str) -> impl Iterator<Item = Record> + use<'a> {
-    let hits = (!clue.is_empty()).then(|| {
-        let lower = raw.to_ascii_lowercase();
-        // The long s and the Kelvin sign case-fold to ASCII letters.
-        let mut ends: Vec<usize> = [clue, "\u{17f}", "\u{212a}"]
-            .into_iter()
-            .flat_map(|needle| memmem::find_iter(&lower, needle).map(|at| at + needle.len()))
-            .collect();
-        ends.sort_unstable();
-        ends
-    });
+/// Decodes the records of an uncompressed pack, stopping at the first invalid one.
+pub(crate) fn records(raw: &[u8]) -> impl Iterator<Item = Record> + '_ {
+    encoded(raw, "").map_while(decode)
+}
+
+/// Returns the timestamps of [`records`], without building the records.
+pub(crate) fn timestamps(raw: &[u8]) -> impl Iterator<Item = Timestamp> + '_ {
+    let mut view = RecordView::default();
+    encoded(raw, "").map_while(move |bytes| match view.parse(bytes) {
+        Some(view) => view.is_valid().then(|| view.wall()),
+        None => decode(bytes).map(|record| record.wall()),
+    })
+}
+
+/// Splits an uncompressed pack into encoded records. Skips most records that lack `clue`, which is lower-case ASCII and
+/// matched case-insensitively.
+pub(crate) fn encoded<'a>(raw: &'a [u8], clue: &str) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let hits = (!clue.is_empty()).then(|| clue_ends(raw, clue));
     let mut end = 0;
     let spans = std::iter::from_fn(move || {
         let (len, _) = raw.get(end..)?.split_first_chunk::<4>()?;
@@ -58,7 +65,27 @@ pub(crate) fn records_with<'a>(raw: &'a [u8], clue: &str) -> impl Iterator<Item 
                     .is_some_and(|end| *end <= span.end)
             })
         })
-        .map_while(|span| postcard::from_bytes(raw.get(span)?).ok())
+        .map_while(|span| raw.get(span))
+}
+
+/// Returns the sorted offsets at which `clue` ends in any case, or a letter that could be a part of it.
+fn clue_ends(raw: &[u8], clue: &str) -> Vec<usize> {
+    // A copy of the whole pack would cost a page fault for every page.
+    const STEP: usize = 16 << 10;
+    // The long s and the Kelvin sign case-fold to ASCII letters.
+    let finders = [clue, "\u{17f}", "\u{212a}"].map(memmem::Finder::new);
+    let overlap = clue.len().max('\u{212a}'.len_utf8());
+    let (mut lower, mut ends) = (Vec::new(), Vec::new());
+    for start in (0..raw.len()).step_by(STEP) {
+        lower.clear();
+        lower.extend_from_slice(&raw[start..raw.len().min(start + STEP + overlap)]);
+        lower.make_ascii_lowercase();
+        for finder in &finders {
+            ends.extend(finder.find_iter(&lower).map(|at| start + at + finder.needle().len()));
+        }
+    }
+    ends.sort_unstable();
+    ends
 }
 
 /// Compresses at a fast level, since most data is never read.
@@ -118,10 +145,20 @@ mod tests {
         assert_eq!(records(&back[..back.len() - 1]).count(), 49);
     }
 
+    #[test]
+    fn a_clue_is_found_across_the_steps_of_its_search() {
+        for start in (16 << 10) - 8..(16 << 10) + 8 {
+            let raw = [&vec![b' '; start][..], b"Order "].concat();
+            assert_eq!(clue_ends(&raw, "order").first(), Some(&(start + 5)));
+        }
+    }
+
     proptest! {
         #[test]
         fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = records(&bytes).count();
+            let framed = [&(bytes.len() as u32).to_le_bytes(), bytes.as_slice()].concat();
+            let _ = timestamps(&framed).count();
             let _ = records(&decompress(&bytes)).count();
         }
     }

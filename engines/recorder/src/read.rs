@@ -2,16 +2,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use qd_core::{Filter, Record, Schema, Timestamp};
-use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params};
+use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
 
+use crate::matcher::Matcher;
 use crate::store::{self, COARSE_INTERVAL, FINE_INTERVAL, RECORDS};
 use crate::tape::{ScreenReplay, TapeEntry, entries};
 use crate::trigram_index::Requirement;
-use crate::{RecorderError, Track, pack, salvage};
+use crate::{RecorderError, SearchOrder, Track, salvage};
 
 /// An open recording. Use one per thread.
 #[derive(Debug)]
@@ -58,6 +60,12 @@ impl Default for Query {
 }
 
 impl Query {
+    /// Returns the time range that both the query and its filter allow.
+    pub(crate) fn times(&self) -> RangeInclusive<Timestamp> {
+        let (since, until) = self.filter.window();
+        since.map_or(self.from, |since| since.max(self.from))..=until.map_or(self.to, |until| until.min(self.to))
+    }
+
     /// Returns the filter term that matches one source.
     #[must_use]
     pub fn source_term(source: &str) -> String {
@@ -172,46 +180,10 @@ impl Reader {
         &self.db
     }
 
-    /// Returns a page of the newest matching records.
+    /// Returns a page of the newest matching records. [`crate::Search`] also reports the progress.
     pub fn records(&self, query: &Query) -> Result<Page, RecorderError> {
-        self.recovering(|| self.page(query))
-    }
-
-    fn page(&self, query: &Query) -> rusqlite::Result<Page> {
-        let began = Instant::now();
-        let need = Requirement::from_expr(&query.filter.query().expr, &query.schema);
-        let (since, until) = query.filter.window();
-        let from = since.map_or(query.from, |s| s.max(query.from));
-        let to = until.map_or(query.to, |u| u.min(query.to));
-        let mut packs = self
-            .db
-            .prepare_cached("SELECT id FROM pack WHERE track=? AND id<? AND last>=? AND first<=? ORDER BY id DESC")?;
-        let mut rows = packs.query(params![RECORDS, query.before.unwrap_or(i64::MAX), from.0, to.0])?;
-        // Packs are read newest first, but the records in a pack are oldest first.
-        let mut found: Vec<Vec<Record>> = Vec::new();
-        let mut count = 0;
-        let mut next = None;
-        while let Some(row) = rows.next()? {
-            let id: i64 = row.get(0)?;
-            let indexed = self.with_index(id, |index| need.clue(index))?;
-            // Never end a page before a small pack (one without an index): it may be merged into a newer pack before
-            // the next page is read.
-            if indexed.is_some() && next.is_some() && (count >= query.limit || began.elapsed() >= query.within) {
-                let records = found.into_iter().rev().flatten().collect();
-                return Ok(Page { records, next });
-            }
-            next = Some(id);
-            let Some(clue) = indexed.unwrap_or(Some("")) else {
-                continue;
-            };
-            let raw = self.unpack(id)?.0.raw;
-            let wanted = |r: &Record| r.wall() >= from && r.wall() <= to && query.filter.matches(r);
-            let matching: Vec<Record> = pack::records_with(&raw, clue).filter(wanted).collect();
-            count += matching.len();
-            found.push(matching);
-        }
-        let records = found.into_iter().rev().flatten().collect();
-        Ok(Page { records, next: None })
+        let (page, _) = self.recovering(|| self.page(query, SearchOrder::NewestFirst, query.before))?;
+        Ok(page)
     }
 
     /// Returns record counts for `stretches` buckets of `length`, starting at `from`. Counts are stored per second, and
@@ -280,13 +252,13 @@ impl Reader {
     pub fn scan(&self, query: &Query, mut each: impl FnMut(Record) -> bool) -> Result<(), RecorderError> {
         let began = Instant::now();
         let need = Requirement::from_expr(&query.filter.query().expr, &query.schema);
+        let matcher = Matcher::new(query);
         self.each_pack(RECORDS, 0, query.from, query.to, |id| {
             let Some(clue) = self.with_index(id, |index| need.clue(index))?.unwrap_or(Some("")) else {
                 return Ok(true);
             };
-            let raw = self.unpack(id)?.0.raw;
-            let wanted = |r: &Record| (query.from..=query.to).contains(&r.wall()) && query.filter.matches(r);
-            Ok(pack::records_with(&raw, clue).filter(wanted).all(&mut each) && began.elapsed() < query.within)
+            let matching = matcher.find(&self.unpack(id)?.0.raw, clue);
+            Ok(matching.into_iter().all(&mut each) && began.elapsed() < query.within)
         })
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use qd_core::Timestamp;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
-use crate::pack::{compress, decompress};
+use crate::pack::{compress, decompress, timestamps};
 use crate::tape::{Tape, entries};
 use crate::tape_redactor::overwrite_end;
 use crate::{Limits, RecorderError, Track};
@@ -139,6 +139,18 @@ impl StoredPack {
             count: self.count,
             raw: decompress(&self.data),
         }
+    }
+
+    /// Returns whether the result of [`Self::unpack`] has every entry. Without a checksum, this decodes them.
+    pub(crate) fn is_complete(&self, tape: &Tape) -> bool {
+        let decoded = match (self.is_intact, self.track) {
+            (Some(true), _) => return true,
+            (_, RECORDS) => timestamps(&tape.raw)
+                .filter(|at| (tape.first..=tape.last).contains(at))
+                .count(),
+            _ => entries(tape.first, &tape.raw).count(),
+        };
+        decoded as u64 == tape.count
     }
 }
 

@@ -91,16 +91,16 @@ pub(crate) struct Probe {
     pub(crate) integer: bool,
 }
 
-/// An item whose fields all have this value.
-struct SingleValue<'a>(ValueRef<'a>);
+/// An item whose fields all have this value. A string is also its only text.
+pub(crate) struct SingleValue<'a>(pub(crate) ValueRef<'a>);
 
 impl Fields for SingleValue<'_> {
     fn field(&self, _name: &str) -> Option<ValueRef<'_>> {
         Some(self.0)
     }
 
-    fn search(&self, _found: &mut dyn FnMut(&str) -> bool) -> bool {
-        false
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        matches!(self.0, ValueRef::Str(text) if found(text))
     }
 }
 
@@ -126,6 +126,17 @@ impl Summary {
                 None => self.more = true,
             }
         }
+    }
+
+    /// Returns every combination of the pack's sources and levels.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = (&str, Severity)> {
+        let sources = self.sources.iter();
+        sources.flat_map(|source| self.levels.iter().map(|level| (source.as_str(), *level)))
+    }
+
+    /// Returns true only if no record of the pack has its own field with this name.
+    pub(crate) fn lacks(&self, name: &str) -> bool {
+        !self.more && self.values(name).is_none()
     }
 
     /// Returns whether every value of the field in this pack is a string.
@@ -158,7 +169,11 @@ impl Summary {
         built_in
             || match self.values(&probe.name) {
                 None => self.more,
-                Some(Values::Few(all)) => all.iter().any(|v| holds(v.as_ref())),
+                Some(Values::Few(all)) => all.iter().any(|value| match *value {
+                    // The two zeros are equal, so only one is listed, but their texts differ.
+                    Value::Float(0.0) => holds(ValueRef::Float(0.0)) || holds(ValueRef::Float(-0.0)),
+                    _ => holds(value.as_ref()),
+                }),
                 Some(Values::Between(Value::Int(_) | Value::Uint(_), _)) if probe.integer && !in_texts() => false,
                 Some(Values::Between(low, high)) => probe
                     .bounds

@@ -98,6 +98,11 @@ pub(crate) fn is_decodable(index: &[u8]) -> bool {
     StoredIndex::decode(index).is_some()
 }
 
+/// Returns the field summary of a stored index.
+pub(crate) fn summary(index: &[u8]) -> Option<Summary> {
+    StoredIndex::decode(index).map(|index| index.summary)
+}
+
 /// An ASCII string that a text must contain, ignoring case.
 #[derive(Debug, Clone)]
 pub(crate) struct Literal {
@@ -239,7 +244,7 @@ impl Requirement {
     }
 
     /// Returns `None` if the index rules the pack out. Otherwise returns a string, possibly empty, that every matching
-    /// record's bytes contain, for [`crate::pack::records_with`]. A corrupt index rules nothing out.
+    /// record's bytes contain, for [`crate::pack::encoded`]. A corrupt index rules nothing out.
     pub(crate) fn clue(&self, index: &[u8]) -> Option<&str> {
         let Some(index) = StoredIndex::decode(index) else {
             return Some("");
@@ -298,7 +303,7 @@ mod tests {
         let need = Requirement::from_expr(&filter.query().expr, &Schema::records());
         let found: Option<Vec<_>> = need
             .clue(&index.encode().unwrap())
-            .map(|clue| pack::records_with(&raw, clue).collect());
+            .map(|clue| pack::encoded(&raw, clue).map_while(pack::decode).collect());
         let matches = |record: &&Record| filter.matches(*record);
         assert!(
             found

@@ -4,6 +4,8 @@
 
 #[path = "recording/damage.rs"]
 mod damage;
+#[path = "recording/search.rs"]
+mod search;
 #[path = "recording/secrets.rs"]
 mod secrets;
 #[path = "recording/streams.rs"]
