@@ -1,6 +1,10 @@
 //! Opens sources: paths, the output of programs, and the records of other panes.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    path::Path,
+    sync::Arc,
+};
 
 use qd_core::Overflow;
 use qd_kit::{PaneEvent, format::plural};
@@ -181,11 +185,8 @@ impl LogView {
     /// Shows new omissions and warnings, once each.
     pub(super) fn report_problems(&mut self, cx: &mut Context) {
         let problems = self.snapshot().problems();
-        let new = Vec::from_iter(
-            problems
-                .iter()
-                .filter(|problem| !self.reported_problems.contains(problem)),
-        );
+        let reported: HashSet<&String> = self.reported_problems.iter().collect();
+        let new = Vec::from_iter(problems.iter().filter(|problem| !reported.contains(problem)));
         match new[..] {
             [] => return,
             [only] => cx.error(plain(only)),

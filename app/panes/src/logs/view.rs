@@ -130,7 +130,7 @@ impl View for LogView {
         if !self.marked.lines.is_empty() {
             parts.push(format!("({} marked)", grouped(self.marked.lines.len() as u64)));
         }
-        if snapshot.sources.iter().any(|source| !source.omissions.is_empty()) {
+        if snapshot.has_unread_lines() {
             parts.push("(incomplete)".to_owned());
         }
         if !snapshot.indexed {
