@@ -202,6 +202,10 @@ impl View for ProxyView {
         }
     }
 
+    fn rows_version(&self, tab: usize) -> Option<u64> {
+        (tab == WORKER_LOG).then(|| self.workers.log_version())
+    }
+
     fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
         Some(self.flows.list(tab)?)
     }

@@ -56,34 +56,39 @@ pub(super) enum WorkerAction {
     Remove(String),
 }
 
+/// The newest messages of the Workers.
+#[derive(Default)]
+struct WorkerLog {
+    events: VecDeque<Arc<WorkerEvent>>,
+    /// Counts the changes of `events`.
+    version: u64,
+}
+
 /// The pane's link to the engine's Workers.
 pub(super) struct WorkerState {
     workers: Workers,
-    events: Arc<Mutex<VecDeque<Arc<WorkerEvent>>>>,
+    log: Arc<Mutex<WorkerLog>>,
     drafts: Arc<Mutex<Vec<Draft>>>,
 }
 
 impl WorkerState {
     /// Also returns the task that collects the log.
     pub(super) fn new(workers: Workers, wake: Wake) -> (WorkerState, impl Future<Output = ()> + use<>) {
-        let events = Arc::default();
-        let task = collect(workers.log(), Arc::clone(&events), wake);
+        let log = Arc::default();
+        let task = collect(workers.log(), Arc::clone(&log), wake);
         let drafts = Arc::default();
-        (
-            WorkerState {
-                workers,
-                events,
-                drafts,
-            },
-            task,
-        )
+        (WorkerState { workers, log, drafts }, task)
     }
 
     pub(super) fn rows(&self, tab: usize) -> Vec<Row<Item>> {
         match tab {
             WORKERS => self.workers.list().into_iter().map(worker_row).collect(),
-            _ => self.events.lock().iter().map(event_row).collect(),
+            _ => self.log.lock().events.iter().map(event_row).collect(),
         }
+    }
+
+    pub(super) fn log_version(&self) -> u64 {
+        self.log.lock().version
     }
 
     /// Returns the banners of the handlers and of the first few errors, or else one that leads to the Workers.
@@ -110,12 +115,13 @@ impl WorkerState {
     }
 }
 
-async fn collect(mut log: LogReader, events: Arc<Mutex<VecDeque<Arc<WorkerEvent>>>>, wake: Wake) {
+async fn collect(mut reader: LogReader, log: Arc<Mutex<WorkerLog>>, wake: Wake) {
     loop {
-        log.changed().await;
+        reader.changed().await;
         {
-            let mut events = events.lock();
-            events.extend(log.take());
+            let WorkerLog { events, version } = &mut *log.lock();
+            *version += 1;
+            events.extend(reader.take());
             // One more than the engine keeps, so that a notice of dropped messages stays.
             let excess = events.len().saturating_sub(MAX_EVENTS + 1);
             events.drain(..excess);
