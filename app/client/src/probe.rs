@@ -150,6 +150,7 @@ fn shows_true_color(reply: &Reply) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decode::{DecodedInput, Decoder};
 
     fn env(vars: &[(&str, &str)]) -> Capabilities {
         from_env(&|name| vars.iter().find(|(n, _)| *n == name).map(|(_, v)| (*v).to_owned()))
@@ -204,7 +205,12 @@ mod tests {
         ] {
             let mut caps = env(&[("TERM", "xterm-256color")]);
             assert!(caps.paint.hyperlinks);
-            apply(&mut caps, &crate::keys::string(reply));
+            let mut decoded = Vec::new();
+            Decoder::new().push(&[b"\x1b", reply, b"\x1b\\"].concat(), &mut decoded);
+            let [DecodedInput::Reply(reply)] = &decoded[..] else {
+                panic!("{decoded:?}")
+            };
+            apply(&mut caps, reply);
             assert_eq!(caps.paint.depth, depth);
         }
         assert!(!env(&[("TERM", "linux")]).paint.hyperlinks);

@@ -3,10 +3,12 @@
 //! thread.
 //!
 //! After writing its setup, the client offers the terminal to the server for direct writes. From then on, its own
-//! output goes through the server, so that it cannot land in the middle of a frame.
+//! output goes through the server, so that it cannot land in the middle of a frame. While the user only types
+//! keys, the server also reads the terminal ([`qd_proto::loan`]), and both threads sleep.
 
 use std::{
-    io::{self, Read, Write},
+    io::{self, IoSlice, Read, Write},
+    mem::MaybeUninit,
     net::Shutdown,
     os::{
         fd::{AsFd, BorrowedFd, OwnedFd},
@@ -17,17 +19,18 @@ use std::{
 };
 
 use qd_proto::{Attach, Capabilities, ClientMsg, CreateMode, FrameBuf, Hello, ProtoError, Purpose, ServerMsg};
-use qd_tty::Size;
+use qd_tty::{InputEvent, Size};
 use rustix::{
     event::{PollFd, PollFlags, poll},
     io::Errno,
-    net::{SendFlags, send},
+    net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, send, sendmsg},
     termios::{QueueSelector, tcflush},
 };
 
 pub use crate::modes::Mouse;
 use crate::{
     decode::{DecodedInput, Decoder, Reply},
+    loan::{InputOwner, Offer},
     modes, probe,
     signals::Signals,
     tty::{self, Guard, terminal_size, timespec},
@@ -43,7 +46,7 @@ pub enum Probe {
     Trust,
 }
 
-/// The process that writes frames to the terminal.
+/// The process that writes frames to the terminal and reads typed keys from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Writer {
     /// The server if it can open the terminal, otherwise the client.
@@ -139,6 +142,22 @@ impl Shared {
         if qd_proto::encode(msg, &mut q).is_ok() {
             self.push_out(&mut q);
         }
+    }
+
+    /// Sends a message with descriptors. Returns false, having sent nothing, if it would have to be queued.
+    fn send_with(&self, msg: &ClientMsg, descriptors: [BorrowedFd<'_>; 2]) -> bool {
+        let mut q = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
+        if !q.is_empty() || qd_proto::encode(msg, &mut q).is_err() {
+            return false;
+        }
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&descriptors));
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        let sent = sendmsg(&self.stream, &[IoSlice::new(&q)], &mut control, flags);
+        let done = sent.unwrap_or(q.len());
+        q.drain(..done);
+        sent.is_ok()
     }
 
     fn flush(&self) {
@@ -254,6 +273,7 @@ pub fn run_on(
         signals: &signals,
         options,
         decoder: Decoder::new(),
+        owner: InputOwner::ClientOnly,
         size,
         caps,
         fence: (options.probe == Probe::Ask).then(Instant::now),
@@ -389,6 +409,7 @@ struct InputThread<'a> {
     signals: &'a Signals,
     options: Options,
     decoder: Decoder,
+    owner: InputOwner,
     size: Size,
     caps: Capabilities,
     /// The time of the queries, until the last reply arrives.
@@ -399,6 +420,8 @@ struct InputThread<'a> {
 #[derive(Clone, Copy)]
 struct Ready {
     input: bool,
+    /// A packet about the loan has arrived.
+    loan: bool,
     nothing: bool,
 }
 
@@ -426,11 +449,17 @@ impl InputThread<'_> {
                 self.shared.send_msg(&ClientMsg::Repaint);
             }
             self.shared.flush();
-            if ready.input {
+            let mut length = 0;
+            if ready.loan {
+                let returned = self.owner.receive();
+                length = returned.len();
+                last_input = Instant::now();
+                self.decoder.push(&returned, &mut decoded);
+            } else if ready.input {
                 match rustix::io::read(self.input, buf.as_mut_slice()) {
                     Ok(0) => return Exit::Hangup,
                     Ok(n) => {
-                        last_input = Instant::now();
+                        (length, last_input) = (n, Instant::now());
                         self.decoder.push(buf.get(..n).unwrap_or_default(), &mut decoded);
                     }
                     Err(Errno::INTR | Errno::AGAIN) => {}
@@ -439,13 +468,24 @@ impl InputThread<'_> {
             } else if ready.nothing && deadline.is_some_and(|d| Instant::now() >= d) {
                 self.decoder.flush(&mut decoded);
             }
+            // The server would only return the input again during a mouse gesture or bulk input.
+            let is_typing = length < qd_proto::loan::MAX_READ
+                && decoded
+                    .last()
+                    .is_some_and(|last| !matches!(last, DecodedInput::Event(InputEvent::Mouse(_))));
             self.deliver(&mut decoded);
+            if is_typing {
+                self.lend_input();
+            }
         }
     }
 
+    fn awaits_replies(&self) -> bool {
+        self.fence.is_some_and(|f| f.elapsed() < PROBE_TIMEOUT)
+    }
+
     fn flush_timeout(&self) -> Option<Duration> {
-        let asked = self.fence.is_some_and(|f| f.elapsed() < PROBE_TIMEOUT);
-        self.decoder.flush_timeout(if asked {
+        self.decoder.flush_timeout(if self.awaits_replies() {
             self.options.escape.max(PROBE_ESCAPE_TIMEOUT)
         } else {
             self.options.escape
@@ -455,7 +495,7 @@ impl InputThread<'_> {
     /// Waits for something to do; `None` when a signal came in between.
     fn wait(&self, deadline: Option<Instant>) -> Option<Ready> {
         let waiting = self.shared.waiting();
-        let keys = if waiting > MAX_BACKLOG {
+        let keys = if waiting > MAX_BACKLOG || !self.owner.is_client() {
             PollFlags::empty()
         } else {
             PollFlags::IN
@@ -468,7 +508,10 @@ impl InputThread<'_> {
         let mut fds = [
             PollFd::from_borrowed_fd(self.signals.pipe.as_fd(), PollFlags::IN),
             PollFd::from_borrowed_fd(self.woken.as_fd(), PollFlags::IN),
-            PollFd::from_borrowed_fd(self.input.as_fd(), keys),
+            match self.owner.channel() {
+                Some(channel) => PollFd::from_borrowed_fd(channel, PollFlags::IN),
+                None => PollFd::from_borrowed_fd(self.input.as_fd(), keys),
+            },
             PollFd::from_borrowed_fd(self.shared.stream.as_fd(), socket),
         ];
         // A socket that hung up would be reported for ever; the reader of frames sees it too.
@@ -483,7 +526,12 @@ impl InputThread<'_> {
         if woken {
             let _ = (&*self.woken).read(&mut sink);
         }
-        Some(Ready { input, nothing: n == 0 })
+        let is_lent = self.owner.channel().is_some();
+        Some(Ready {
+            input: input && !is_lent,
+            loan: input && is_lent,
+            nothing: n == 0,
+        })
     }
 
     /// Sends the terminal's size if it changed, and returns whether it did.
@@ -513,14 +561,30 @@ impl InputThread<'_> {
         self.lend();
     }
 
-    /// Offers the terminal to the server.
-    fn lend(&self) {
+    /// Offers the terminal to the server for writing.
+    fn lend(&mut self) {
         if self.options.writer == Writer::Server
             && let Some(tty) = tty::identity(self.output.as_fd())
             && let Ok(server) = self.shared.stream.try_clone()
         {
             self.guard.lend(Some(server));
             self.shared.send_msg(&ClientMsg::Direct(tty));
+            self.owner.allow_loan();
+        }
+    }
+
+    /// Offers the terminal's input to the server, unless this thread is still decoding some or expects replies.
+    fn lend_input(&mut self) {
+        if !matches!(self.owner, InputOwner::Client) || !self.decoder.is_idle() || self.awaits_replies() {
+            return;
+        }
+        let Some(offer) = Offer::new(self.input.as_fd(), self.output.as_fd()) else {
+            self.owner = InputOwner::ClientOnly;
+            return;
+        };
+        let descriptors = offer.lent.each_ref().map(AsFd::as_fd);
+        if self.shared.send_with(&ClientMsg::Direct(offer.tty), descriptors) {
+            self.owner = InputOwner::Offered(offer.channel);
         }
     }
 

@@ -1,6 +1,8 @@
 //! Compares a frame with a shadow copy of the terminal's contents and emits the difference. Writes only to the caller's
 //! buffer, and stops allocating once its own buffers have grown.
 
+use std::ops::Range;
+
 use qd_tty::{Attrs, Cell, Color, CursorShape, LinkId, Size, same_cells};
 
 use crate::{
@@ -99,16 +101,21 @@ impl Painter {
 
     /// Appends to `out` the bytes that make the terminal show `frame`. Returns whether there were any.
     pub fn paint(&mut self, frame: &Frame, out: &mut Vec<u8>) -> bool {
+        self.paint_rows(frame, 0..frame.size().rows, out)
+    }
+
+    /// Like [`Painter::paint`], for a frame in which only `rows` may have changed since the last paint.
+    pub fn paint_rows(&mut self, frame: &Frame, rows: Range<u16>, out: &mut Vec<u8>) -> bool {
         self.w.buf.clear();
         let full = self.known == ShadowValidity::No || self.size != frame.size();
         if full {
             self.start_over(frame);
-        } else {
+        } else if rows.start == 0 && rows.end >= self.size.rows {
             self.try_scroll(frame);
         }
         let cols = usize::from(self.size.cols);
         let blank_from = if full { self.blank_rows(frame) } else { self.size.rows };
-        for y in 0..blank_from {
+        for y in (0..blank_from).filter(|y| full || rows.contains(y)) {
             let at = usize::from(y) * cols;
             let Some(old) = self.shadow.get_mut(at..at + cols) else {
                 break;

@@ -1,5 +1,5 @@
 //! The wire protocol between a client and a session's server: a version-independent handshake, then length-delimited
-//! messages.
+//! messages. Both sides read terminals, so the input decoder is here too.
 //!
 //! Each side first writes a [`Hello`] in a fixed layout (magic `QDCK`, protocol version as u16 LE, length of the
 //! build's name as u8, the name). After that every frame is a u32 LE length (at most [`MAX_FRAME`]) and that many bytes
@@ -7,6 +7,8 @@
 
 mod compat;
 mod control;
+pub mod decode;
+pub mod loan;
 mod message;
 mod wire;
 
@@ -19,8 +21,25 @@ pub use message::{
 };
 pub use wire::{FrameBuf, Hello, MAX_FRAME, PROTOCOL, ProtoError, encode, protocol, read_hello, read_msg, write_msg};
 
-/// Entry points for fuzzing: bytes from a socket.
+/// Entry points for fuzzing: bytes from a socket or a terminal.
 pub mod fuzz {
+    use crate::decode::Decoder;
+
+    /// Feeds arbitrary bytes to the input decoder, whole and cut in three, and flushes it.
+    pub fn decoder(data: &[u8]) {
+        let mut whole = Vec::new();
+        let mut d = Decoder::new();
+        d.push(data, &mut whole);
+        d.flush(&mut whole);
+        let mut cut = Vec::new();
+        let mut d = Decoder::new();
+        for part in data.chunks(data.len() / 3 + 1) {
+            d.push(part, &mut cut);
+        }
+        d.flush(&mut cut);
+        assert!(whole == cut, "the decoder depends on how its input is cut");
+    }
+
     /// Feeds arbitrary bytes to the handshake and to both directions of the frame decoder.
     pub fn frames(data: &[u8]) {
         let _ = super::read_hello(&mut &data[..]);

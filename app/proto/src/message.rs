@@ -151,7 +151,8 @@ pub enum ClientMsg {
     /// One message of a pipe.
     Pipe(String),
     /// Lets the server write to this terminal directly. The client does not write to it again until the server releases
-    /// it, by sending a final message or closing the connection.
+    /// it, by sending a final message or closing the connection. The message may carry a [loan](crate::loan) of the
+    /// terminal's input.
     Direct(Tty),
     /// Bytes that the client needs written to its terminal. The server sends them before the next frame, by the same
     /// path.

@@ -3,8 +3,10 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    io::{ErrorKind, Read, Write},
-    os::unix::net::UnixStream,
+    io::{ErrorKind, IoSliceMut, Write},
+    mem::MaybeUninit,
+    ops::Range,
+    os::{fd::OwnedFd, unix::net::UnixStream},
     time::{Duration, Instant},
 };
 
@@ -13,11 +15,16 @@ use qd_mux::PaneId;
 use qd_proto::{AttachMode, Capabilities, FrameBuf, ServerMsg, Tty};
 use qd_tty::{Rect, Size};
 use qd_ui::{Glyphs, ResolvedTheme, Theme};
+use rustix::{
+    io::Errno,
+    net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg},
+};
 use tracing::debug;
 
 use crate::{
     direct::{Direct, runs},
     events::Subscription,
+    loan::InputLoan,
     views::ClientView,
 };
 
@@ -101,8 +108,12 @@ pub(crate) struct Client {
     pub(crate) remote: bool,
     /// Its terminal, while the server writes to it directly.
     pub(crate) direct: Option<Direct>,
+    /// Its terminal, while the server reads keys from it directly.
+    pub(crate) loan: Option<InputLoan>,
+    /// The descriptors that came with the last read.
+    pub(crate) descriptors: Vec<OwnedFd>,
     /// When it was last known not to be stopped.
-    alive: Instant,
+    pub(crate) alive: Instant,
     pub(crate) input: FrameBuf,
     pub(crate) frame: Frame,
     pub(crate) painter: Painter,
@@ -157,6 +168,8 @@ impl Client {
             agent: None,
             remote: false,
             direct: None,
+            loan: None,
+            descriptors: Vec::new(),
             alive: now,
             input: FrameBuf::new(),
             frame: Frame::new(Size::default()),
@@ -193,7 +206,7 @@ impl Client {
 
     /// Sets the size and clears the frame.
     pub(crate) fn set_size(&mut self, size: Size) {
-        self.size = Size::new(size.cols.clamp(1, 2000), size.rows.clamp(1, 1000));
+        self.size = limit_size(size);
         self.frame.resize(self.size);
         self.redraw();
     }
@@ -241,7 +254,14 @@ impl Client {
         let mut buf = [0u8; 16 * 1024];
         let mut total = 0;
         while total < READ_TURN {
-            match self.stream.read(&mut buf) {
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+            let mut control = RecvAncillaryBuffer::new(&mut space);
+            let data = &mut [IoSliceMut::new(&mut buf)];
+            let received = recvmsg(&self.stream, data, &mut control, RecvFlags::CMSG_CLOEXEC);
+            if let Some(RecvAncillaryMessage::ScmRights(descriptors)) = control.drain().next() {
+                self.descriptors = descriptors.collect();
+            }
+            match received.map(|message| message.bytes) {
                 Ok(0) => return Connection::Closed,
                 Ok(n) => {
                     self.input.push(&buf[..n]);
@@ -251,8 +271,8 @@ impl Client {
                         break;
                     }
                 }
-                Err(e) if e.kind() == ErrorKind::WouldBlock => break,
-                Err(e) if e.kind() == ErrorKind::Interrupted => {}
+                Err(Errno::AGAIN) => break,
+                Err(Errno::INTR) => {}
                 Err(_) => return Connection::Closed,
             }
         }
@@ -304,8 +324,16 @@ impl Client {
         }
     }
 
-    /// Sends the last message. Nothing is written to its terminal afterwards.
+    /// Lets the client read its terminal again, starting with `unused`.
+    pub(crate) fn return_loan(&mut self, unused: &[u8]) {
+        if let Some(loan) = self.loan.take() {
+            loan.give_back(unused);
+        }
+    }
+
+    /// Sends the last message. Its terminal is neither read nor written afterwards.
     pub(crate) fn send_last(&mut self, msg: &ServerMsg) {
+        self.loan = None;
         if self.is_attached() {
             self.stop_direct();
             if self.has_extra() {
@@ -338,6 +366,7 @@ impl Client {
         let now = Instant::now();
         if now.saturating_duration_since(self.alive) > LIVENESS_INTERVAL {
             if !self.pid.is_some_and(runs) {
+                self.return_loan(&[]);
                 self.stop_direct();
                 return self.send_frame_bytes();
             }
@@ -372,11 +401,11 @@ impl Client {
         self.is_attached() && self.out.is_empty() && (room || boosted == Boost::Yes && light())
     }
 
-    /// Paints the composed frame, and sends what differs.
-    pub(crate) fn send_frame(&mut self) -> Connection {
+    /// Paints the composed frame, and sends what differs. Only `rows` have changed since the last frame.
+    pub(crate) fn send_frame(&mut self, rows: Range<u16>) -> Connection {
         self.paint_buf.clear();
         self.paint_buf.append(&mut self.extra);
-        self.painter.paint(&self.frame, &mut self.paint_buf);
+        self.painter.paint_rows(&self.frame, rows, &mut self.paint_buf);
         if self.paint_buf.is_empty() {
             return Connection::Open;
         }
@@ -454,6 +483,11 @@ impl Client {
     pub(crate) fn has_output(&self) -> bool {
         !self.out.is_empty()
     }
+}
+
+/// Returns the size that the server uses for a terminal of this size.
+pub(crate) fn limit_size(size: Size) -> Size {
+    Size::new(size.cols.clamp(1, 2000), size.rows.clamp(1, 1000))
 }
 
 /// Whether a frame echoes a key.

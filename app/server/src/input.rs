@@ -67,7 +67,7 @@ impl Session {
         }
     }
 
-    fn on_message(&mut self, id: u32, msg: ClientMsg) {
+    pub(crate) fn on_message(&mut self, id: u32, msg: ClientMsg) {
         self.select_client(id);
         let Some(c) = self.clients.get_mut(&id) else { return };
         match (c.stage, msg) {

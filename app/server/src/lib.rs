@@ -18,6 +18,7 @@ mod input;
 mod jump;
 mod listener;
 mod lists;
+mod loan;
 mod log;
 pub mod logind;
 mod manager;

@@ -110,7 +110,7 @@ impl Session {
         let (tab, pane) = self.focus_of(c);
         json!({
             "id": c.id, "pid": c.pid, "tty": c.tty, "columns": c.size.cols, "rows": c.size.rows,
-            "read_only": !c.is_interactive(), "direct": c.is_direct(),
+            "read_only": !c.is_interactive(), "direct": c.is_direct(), "direct_input": c.loan.is_some(),
             "tab_id": tab.map(|t| t.0), "pane_id": pane.map(|p| p.0),
         })
     }

@@ -3,7 +3,7 @@
 
 use std::{
     io,
-    os::fd::{AsFd, OwnedFd},
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
     sync::Arc,
     time::Duration,
 };
@@ -18,6 +18,8 @@ pub(crate) enum Token {
     Holder,
     Client(u32),
     Tty(u32),
+    /// Input on the terminal that a client has lent.
+    Keys(u32),
     Pane(u32),
 }
 
@@ -31,6 +33,7 @@ impl Token {
             Self::Client(n) => 1 << 32 | u64::from(n),
             Self::Pane(n) => 2 << 32 | u64::from(n),
             Self::Tty(n) => 3 << 32 | u64::from(n),
+            Self::Keys(n) => 4 << 32 | u64::from(n),
         }
     }
 
@@ -40,6 +43,7 @@ impl Token {
             1 => Self::Client(low),
             2 => Self::Pane(low),
             3 => Self::Tty(low),
+            4 => Self::Keys(low),
             _ => match low {
                 0 => Self::Listener,
                 1 => Self::Wake,
@@ -79,16 +83,34 @@ impl Interest {
     }
 }
 
+/// A descriptor that is polled until it is dropped. Closing alone would not end that while another process has a copy.
+pub(crate) struct Registration {
+    epoll: Arc<OwnedFd>,
+    fd: OwnedFd,
+}
+
+impl AsFd for Registration {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let _ = epoll::delete(&self.epoll, &self.fd);
+    }
+}
+
 /// An epoll set.
 pub(crate) struct Reactor {
-    epoll: OwnedFd,
+    epoll: Arc<OwnedFd>,
     wake: Arc<OwnedFd>,
     buf: Vec<epoll::Event>,
 }
 
 impl Reactor {
     pub(crate) fn new() -> io::Result<Self> {
-        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+        let epoll = Arc::new(epoll::create(epoll::CreateFlags::CLOEXEC)?);
         let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
         epoll::add(
             &epoll,
@@ -122,6 +144,13 @@ impl Reactor {
             epoll::EventData::new_u64(token.pack()),
             interest.flags(),
         )?)
+    }
+
+    /// Polls a descriptor for reading.
+    pub(crate) fn register(&self, fd: OwnedFd, token: Token) -> io::Result<Registration> {
+        self.add(&fd, token, Interest::Read)?;
+        let epoll = Arc::clone(&self.epoll);
+        Ok(Registration { epoll, fd })
     }
 
     pub(crate) fn modify(&self, fd: impl AsFd, token: Token, interest: Interest) -> io::Result<()> {
@@ -174,6 +203,7 @@ mod tests {
             Token::Client(u32::MAX),
             Token::Pane(7),
             Token::Tty(7),
+            Token::Keys(7),
         ] {
             assert_eq!(Token::unpack(t.pack()), t);
         }

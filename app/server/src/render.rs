@@ -2,7 +2,12 @@
 //! the configured rate, except the first after an idle period. A key's echo is drawn at once and alone, so that it does
 //! not wait for a flood in another pane.
 
-use std::time::{Duration, Instant};
+mod damage;
+
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use qd_kit::Canvas;
 use qd_mux::{PaneId, PaneInfo, PaneStyle, Placement, Rgb, TabId};
@@ -25,6 +30,8 @@ const IDLE_ATTACHED: Duration = Duration::from_secs(1);
 
 /// The shortest interval of a pane's timed redraws.
 const SHORTEST_DUE: Duration = Duration::from_millis(10);
+
+const ALL_ROWS: Range<u16> = 0..u16::MAX;
 
 /// The status line shows round trips of at least this length.
 const SLOW_LINK: Duration = Duration::from_millis(50);
@@ -73,7 +80,7 @@ impl Session {
                 sooner(d);
                 continue;
             }
-            self.compose(id, boost, now);
+            let rows = self.compose(id, boost, now);
             let is_native = |slot: &Slot| slot.pane.fd().is_none() && slot.crashed.is_none();
             drawn.extend(
                 self.model
@@ -81,7 +88,7 @@ impl Session {
                     .filter(|pane| self.slots.get(pane).is_some_and(is_native)),
             );
             if let Some(c) = self.clients.get_mut(&id) {
-                let gone = c.send_frame() == Connection::Closed;
+                let gone = c.send_frame(rows) == Connection::Closed;
                 self.after_client(id, gone);
             }
         }
@@ -137,9 +144,11 @@ impl Session {
         need
     }
 
-    /// Brings a client's frame up to date.
-    fn compose(&mut self, id: u32, boost: Boost, now: Instant) {
-        let Some(mut c) = self.clients.remove(&id) else { return };
+    /// Brings a client's frame up to date. Returns the rows that may have changed.
+    fn compose(&mut self, id: u32, boost: Boost, now: Instant) -> Range<u16> {
+        let Some(mut c) = self.clients.remove(&id) else {
+            return ALL_ROWS;
+        };
         let placements = self.model.placements();
         // A menu's bar that lies over a full-screen pane must be redrawn with it.
         let bar = self.model.bottom_bar();
@@ -156,6 +165,7 @@ impl Session {
         }
         // The redrawn areas. Floating panes over them must be redrawn too.
         let mut below: Vec<Rect> = Vec::new();
+        let mut changed = (whole || !self.visible_toasts().is_empty() || !c.is_interactive()).then_some(ALL_ROWS);
         let floats = placements.iter().any(|p| p.floating);
         for (i, p) in placements.iter().enumerate() {
             let (rewound, time) = (self.is_rewound(p.pane), self.time_mark(p.pane));
@@ -179,7 +189,16 @@ impl Session {
                 (false, false) => "",
             };
             let still = self.ops.time.stills.get_mut(&p.pane).filter(|_| rewound);
-            let cursor = draw_pane(still.map_or(s, |(still, _)| still), p, &mut c, info, [time, marks]);
+            let partial = if rewound || spoilt {
+                None
+            } else {
+                damage::draw_damage(s, p, &mut c, info)
+            };
+            let (rows, cursor) = partial.unwrap_or_else(|| {
+                let shown = still.map_or(&mut *s, |(still, _)| still);
+                (ALL_ROWS, draw_pane(shown, p, &mut c, info, [time, marks]))
+            });
+            changed = Some(if changed.is_none() { rows } else { ALL_ROWS });
             let hidden =
                 |(x, y, _): &(u16, u16, CursorShape)| placements[i + 1..].iter().any(|p| p.outer.contains(*x, *y));
             let cursor = cursor.filter(|at| !hidden(at));
@@ -216,6 +235,7 @@ impl Session {
             draw_watch_bar(&mut c);
         }
         self.clients.insert(id, c);
+        changed.unwrap_or(ALL_ROWS)
     }
 
     pub(crate) fn screen_of(&self, c: &Client) -> Rect {

@@ -337,6 +337,7 @@ impl Session {
                 match r.token {
                     Token::Client(id) => self.on_client(id, *r),
                     Token::Tty(id) => self.on_tty(id),
+                    Token::Keys(id) => self.on_keys(id),
                     Token::Listener => self.accept(),
                     Token::Wake => {
                         self.reactor.clear_wake();
@@ -429,6 +430,7 @@ impl Session {
         if ready.readable && !gone {
             gone |= c.read() == Connection::Closed;
             self.read_messages(id);
+            self.accept_loan(id);
             self.select_last_typist();
         }
         self.after_client(id, gone);

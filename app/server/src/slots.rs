@@ -1,6 +1,9 @@
 //! The session's panes: starting them, polling their PTYs, input, events and exits. A pane's panic stays in its slot.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use qd_config::Config;
 use qd_mux::{PaneId, PaneSpec, PaneState};
@@ -42,6 +45,8 @@ pub(crate) struct Slot {
     pub(crate) pane: Box<dyn Pane>,
     /// Grows with every visible change.
     pub(crate) generation: u64,
+    /// The last generation that changed only some rows of its screen, and those rows.
+    pub(crate) damage: Option<(u64, Range<u16>)>,
     /// Output until then is the echo of a key.
     pub(crate) boost_until: Option<Instant>,
     /// The message of its last panic, until it is restarted.
@@ -326,6 +331,7 @@ impl Session {
                     wrote = true;
                     client_vars = turn.bytes;
                     unsettled = t.unsettled();
+                    s.damage = t.changed_rows().map(|rows| (s.generation + 1, rows));
                     let sync = t.engine().vt().sync_pending();
                     s.sync_since = sync.then(|| s.sync_since.unwrap_or_else(Instant::now));
                     s.generation += 1;
@@ -493,6 +499,7 @@ impl Slot {
         Self {
             pane,
             generation: 1,
+            damage: None,
             boost_until: None,
             crashed: None,
             exit_code: None,

@@ -3,7 +3,7 @@
 
 mod select;
 
-use std::time::Instant;
+use std::{ops::Range, time::Instant};
 
 use qd_frame::Frame;
 use qd_mux::{Action, CopyOp, PaneSpec};
@@ -236,21 +236,18 @@ impl ScreenView {
         Ok(())
     }
 
-    /// Draws the screen with its highlights and returns the cursor.
-    pub(crate) fn draw(
-        &mut self,
-        vt: &Vt,
-        frame: &mut Frame,
-        area: Rect,
-        theme: &ResolvedTheme,
-        focus: Focus,
-        program: ProgramState,
-    ) -> Cursor {
+    /// Returns whether the view shows the live screen without highlights.
+    pub(crate) fn is_plain(&self, vt: &Vt) -> bool {
+        self.copy.is_none() && self.selection.is_none() && vt.scroll_offset() == 0
+    }
+
+    /// Draws some rows of the screen, without highlights.
+    pub(crate) fn draw_rows(&mut self, vt: &Vt, frame: &mut Frame, area: Rect, range: Range<u16>) {
         let cols = vt.size().cols;
         self.row.resize(usize::from(cols), Cell::BLANK);
         let rows = vt.size().rows;
         let w = usize::from(area.w.min(cols));
-        for y in 0..area.h {
+        for y in range {
             let dest_y = area.y + y;
             if dest_y >= frame.size().rows {
                 break;
@@ -276,6 +273,19 @@ impl ScreenView {
                 dest.fill(Cell::BLANK);
             }
         }
+    }
+
+    /// Draws the screen with its highlights and returns the cursor.
+    pub(crate) fn draw(
+        &mut self,
+        vt: &Vt,
+        frame: &mut Frame,
+        area: Rect,
+        theme: &ResolvedTheme,
+        focus: Focus,
+        program: ProgramState,
+    ) -> Cursor {
+        self.draw_rows(vt, frame, area, 0..area.h);
         if self.copy.is_some() || self.selection.is_some() {
             self.draw_highlights(vt, frame, area, theme);
         }

@@ -1,7 +1,9 @@
 //! The terminal pane: a program on a PTY, with scrollback and copy mode. `qd-terminal` owns the emulator and the
 //! process. This module draws the screen and forwards input.
 
-use std::{os::fd::BorrowedFd, path::PathBuf, sync::Arc, time::Instant};
+mod damage;
+
+use std::{ops::Range, os::fd::BorrowedFd, path::PathBuf, sync::Arc, time::Instant};
 
 use qd_frame::Frame;
 use qd_mux::{Action, CopyKeys, PaneId};
@@ -14,6 +16,7 @@ use qd_terminal::{
 use qd_tty::{InputEvent, Mods, MouseEvent, Rect, Size};
 use qd_ui::{ResolvedTheme, pane_frame::Scroll};
 
+use self::damage::DamageTracker;
 use crate::{
     Cursor, Focus, Pane, PaneEvent, Refused, Screen,
     screen::{self, ProgramState, ScreenView},
@@ -71,6 +74,10 @@ pub struct TerminalPane {
     events: Vec<PaneEvent>,
     /// The output since [`TerminalPane::take_printed`].
     printed: Vec<u8>,
+    damage: DamageTracker,
+    changed_rows: Option<Range<u16>>,
+    /// Whether the next output must redraw every row, as after a selection that a key has cleared.
+    is_view_stale: bool,
     /// When the shell's current command started.
     command_started_at: Option<Instant>,
     progress: Progress,
@@ -84,7 +91,9 @@ impl TerminalPane {
     /// Starts the program of `spec`. Fails when it cannot be started.
     pub fn spawn(spec: SpawnSpec, options: TerminalOptions, owner: ProcessOwner) -> Result<Self, Refused> {
         let term = owner.spawn(&spec)?;
-        Ok(Self::new(term, spec, options, owner))
+        let mut pane = Self::new(term, spec, options, owner);
+        pane.damage = DamageTracker::at_start();
+        Ok(pane)
     }
 
     /// Takes over a terminal from the previous server. Fails when its saved state cannot be read.
@@ -117,6 +126,9 @@ impl TerminalPane {
             events: Vec::new(),
             command_started_at: None,
             printed: Vec::new(),
+            damage: DamageTracker::default(),
+            changed_rows: None,
+            is_view_stale: false,
             progress: Progress::Clear,
             size,
             scheme: Scheme::Dark,
@@ -143,6 +155,7 @@ impl TerminalPane {
 
     /// Reads about `budget` bytes of the program's output at most.
     pub fn read_turn(&mut self, budget: usize) -> ReadOutcome {
+        let (start, cursor) = (self.printed.len(), self.term.vt().cursor_cell());
         let turn = self
             .term
             .read_turn_with(budget, &mut |bytes| self.printed.extend_from_slice(bytes))
@@ -151,9 +164,26 @@ impl TerminalPane {
                 more: ReadStatus::Eof,
             });
         if turn.bytes > 0 {
+            let vt = self.term.vt();
+            let is_plain = !std::mem::take(&mut self.is_view_stale) && self.view.is_plain(vt) && self.exit.is_none();
+            let rows = self.damage.changed_rows(&self.printed[start..], cursor, vt);
+            self.changed_rows = rows.filter(|_| is_plain);
             self.collect();
         }
         turn
+    }
+
+    /// Returns the rows that the last output has changed, if nothing else needs to be redrawn for it.
+    #[must_use]
+    pub fn changed_rows(&self) -> Option<Range<u16>> {
+        self.changed_rows.clone()
+    }
+
+    /// Draws [`TerminalPane::changed_rows`] over the pane's previous contents in `area`, and returns the cursor.
+    pub fn draw_rows(&mut self, frame: &mut Frame, area: Rect, rows: Range<u16>) -> Cursor {
+        self.view.draw_rows(self.term.vt(), frame, area, rows);
+        let (x, y, shape) = self.term.vt().cursor()?;
+        (x < area.w && y < area.h).then_some((area.x + x, area.y + y, shape))
     }
 
     /// Takes the output read since the last call. Call it after every round of reads.
@@ -251,6 +281,7 @@ impl TerminalPane {
 
     /// Shows the result of [`TerminalPane::past_text`] above the program's output.
     pub fn show_past(&mut self, text: &str) {
+        self.is_view_stale = true;
         self.term
             .show(format!("{text}\r\n\x1b[2m[end of restored output]\x1b[0m\r\n").as_bytes());
     }
@@ -382,6 +413,7 @@ impl Pane for TerminalPane {
         } else {
             ProgramState::Running
         };
+        self.is_view_stale |= !self.view.is_plain(self.term.vt());
         self.view.draw(self.term.vt(), frame, area, theme, focus, program)
     }
 
@@ -468,6 +500,8 @@ impl Pane for TerminalPane {
         spec.size = self.size;
         self.term = self.owner.spawn(&spec)?;
         self.exit = None;
+        self.damage = DamageTracker::at_start();
+        self.is_view_stale = true;
         self.view.reset();
         Ok(())
     }

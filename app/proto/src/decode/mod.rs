@@ -2,11 +2,13 @@
 //! kilobytes of an incomplete sequence at most, plus any paste in progress. It has no clock: the caller calls
 //! [`Decoder::flush`] once [`Decoder::flush_timeout`] has elapsed.
 
+mod keys;
+
 use std::time::Duration;
 
 use qd_tty::{InputEvent, Key, KeyEvent, Mods, MouseButton};
 
-use crate::keys::{self, Csi};
+use self::keys::Csi;
 
 #[allow(deprecated)]
 pub use crate::compat::Decoded;
@@ -177,6 +179,12 @@ impl Decoder {
     #[must_use]
     pub fn pending(&self) -> bool {
         self.flush_timeout(SEQUENCE_TIMEOUT).is_some()
+    }
+
+    /// Returns whether the input so far has ended outside any sequence or paste.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.paste.is_none() && !self.pending()
     }
 
     /// Returns how long to wait for more bytes before [`Decoder::flush`]: `escape` if the buffer could be a key press,
@@ -484,5 +492,4 @@ fn text(s: &[u8], mods: Mods, out: &mut Vec<DecodedInput>) -> Progress {
 }
 
 #[cfg(test)]
-#[path = "decode_tests.rs"]
 mod tests;

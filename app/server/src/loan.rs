@@ -1,0 +1,145 @@
+//! The server's side of [`qd_proto::loan`]: reads keys from a client's terminal.
+
+use std::{
+    fs::File,
+    io,
+    os::{fd::OwnedFd, unix::fs::FileExt},
+    time::Instant,
+};
+
+use qd_proto::{
+    ClientMsg,
+    loan::{ACCEPTED, MAX_READ, RETURNED, typed_events},
+};
+use qd_tty::Size;
+use rustix::{
+    fs::OFlags,
+    io::Errno,
+    net::{SendFlags, send},
+    termios::{isatty, tcgetwinsize},
+};
+use tracing::debug;
+
+use crate::{
+    client::limit_size,
+    reactor::{Reactor, Registration, Token},
+    session::Session,
+};
+
+/// A client's terminal input. Dropping it leaves the keys to the client's next connection.
+pub(crate) struct InputLoan {
+    terminal: Registration,
+    channel: OwnedFd,
+    /// The client's `/proc/PID/stat`.
+    client_stat: File,
+}
+
+impl InputLoan {
+    fn accept([terminal, channel]: [OwnedFd; 2], pid: i32, reactor: &Reactor, token: Token) -> io::Result<Self> {
+        if !isatty(&terminal) || !rustix::fs::fcntl_getfl(&terminal)?.contains(OFlags::NONBLOCK) {
+            return Err(io::Error::other("not a terminal in non-blocking mode"));
+        }
+        let loan = Self {
+            client_stat: File::open(format!("/proc/{pid}/stat"))?,
+            terminal: reactor.register(terminal, token)?,
+            channel,
+        };
+        loan.send(&[ACCEPTED])?;
+        Ok(loan)
+    }
+
+    fn send(&self, packet: &[u8]) -> Result<usize, Errno> {
+        send(&self.channel, packet, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
+    }
+
+    /// Returns the loan to the client, with bytes that were read but not used.
+    pub(crate) fn give_back(self, unused: &[u8]) {
+        // The socket has room for this one packet, so sending fails only if the client has exited.
+        let _ = self.send(&[&[RETURNED], unused].concat());
+    }
+
+    /// Returns whether the client may read the terminal. Job control does not apply to the server, which would
+    /// otherwise take the keys of the shell after the client was stopped or killed.
+    fn is_client_in_foreground(&self) -> bool {
+        let mut stat = [0; 160];
+        let length = self.client_stat.read_at(&mut stat, 0).unwrap_or(0);
+        is_in_foreground(&stat[..length])
+    }
+
+    /// Returns whether the terminal has a size that the client has yet to report.
+    fn is_resized(&self, reported: Size) -> bool {
+        tcgetwinsize(&self.terminal)
+            .is_ok_and(|w| w.ws_col > 0 && w.ws_row > 0 && limit_size(Size::new(w.ws_col, w.ws_row)) != reported)
+    }
+}
+
+/// Parses the start of `/proc/PID/stat`.
+fn is_in_foreground(stat: &[u8]) -> bool {
+    // The name, in parentheses, may hold anything.
+    let mut fields = stat
+        .rsplit(|b| *b == b')')
+        .next()
+        .unwrap_or_default()
+        .split(|b| *b == b' ');
+    let (Some(state), Some(group), Some(foreground)) = (fields.nth(1), fields.nth(1), fields.nth(2)) else {
+        return false;
+    };
+    !matches!(state, b"T" | b"t" | b"Z" | b"X") && (foreground == group || foreground == b"-1")
+}
+
+impl Session {
+    /// Accepts or refuses the loan that came with a client's messages. Those must have been handled, since they may
+    /// contain earlier keys.
+    pub(crate) fn accept_loan(&mut self, id: u32) {
+        let Some(c) = self.clients.get_mut(&id) else { return };
+        let descriptors = <[OwnedFd; 2]>::try_from(std::mem::take(&mut c.descriptors));
+        if let (Ok(descriptors), Some(pid), Some(_)) = (descriptors, c.pid, &c.direct) {
+            c.loan = InputLoan::accept(descriptors, pid, &self.reactor, Token::Keys(id))
+                .inspect_err(|e| debug!(client = id, "cannot read its terminal directly: {e}"))
+                .ok();
+        }
+    }
+
+    /// Handles input on a lent terminal.
+    pub(crate) fn on_keys(&mut self, id: u32) {
+        let Some(c) = self.clients.get_mut(&id) else { return };
+        let Some(loan) = &c.loan else { return };
+        // After a resize, the client sends the new size ahead of the next key.
+        if !loan.is_client_in_foreground() || loan.is_resized(c.size) {
+            return c.return_loan(&[]);
+        }
+        c.alive = Instant::now();
+        let mut buf = [0; MAX_READ];
+        let bytes = match rustix::io::read(&loan.terminal, &mut buf) {
+            Err(Errno::AGAIN | Errno::INTR) => return,
+            // The client will detect the hangup itself.
+            Ok(0) | Err(_) => return c.return_loan(&[]),
+            Ok(length) => &buf[..length],
+        };
+        let Some(events) = typed_events(bytes) else {
+            return c.return_loan(bytes);
+        };
+        self.on_message(id, ClientMsg::Input(events));
+        self.select_last_typist();
+        self.after_client(id, false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_running_foreground_process_may_read() {
+        for (stat, expected) in [
+            ("7 (qd) S 1 7 5 34816 7 4194560", true),
+            ("7 (a) T (b) R 1 7 5 0 -1 4194560", true),
+            ("7 (qd) T 1 7 5 34816 7 4194560", false),
+            ("7 (qd) Z 1 7 5 0 -1 4194560", false),
+            ("7 (qd) S 1 7 5 34816 5 4194560", false),
+            ("", false),
+        ] {
+            assert_eq!(is_in_foreground(stat.as_bytes()), expected, "{stat}");
+        }
+    }
+}
