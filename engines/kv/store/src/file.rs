@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use rustix::fs::FallocateFlags;
+use rustix::fs::{Advice, FallocateFlags};
 
 use crate::StoreError;
 
@@ -18,7 +18,7 @@ pub trait FileShim: Sync {
     /// Replaces `fdatasync`. An error fails the sync.
     fn sync(&self, path: &Path) -> io::Result<()>;
 
-    /// Called before a file is removed. An error fails the removal.
+    /// Called before a file is removed or renamed. An error fails the operation.
     fn before_remove(&self, path: &Path) -> io::Result<()>;
 }
 
@@ -97,6 +97,11 @@ impl StoreFile {
         );
     }
 
+    /// Starts reading a range into the page cache.
+    pub(crate) fn prefetch(&self, offset: u64, len: u64) {
+        let _ = rustix::fs::fadvise(&self.file, offset, len.try_into().ok(), Advice::WillNeed);
+    }
+
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         SHIM.get()
             .map_or_else(|| self.file.sync_data(), |shim| shim.sync(&self.path))
@@ -112,6 +117,14 @@ impl StoreFile {
             self.write_at(offset, &self.read_at(offset, CHUNK.min(len - offset))?)?;
         }
         self.sync()
+    }
+
+    pub(crate) fn rename(self, path: PathBuf) -> Result<Self, StoreError> {
+        SHIM.get()
+            .map_or(Ok(()), |shim| shim.before_remove(&self.path))
+            .and_then(|()| std::fs::rename(&self.path, &path))
+            .map_err(StoreError::io("rename", &self.path))?;
+        Ok(Self { path, ..self })
     }
 
     pub(crate) fn remove(self) -> Result<(), StoreError> {

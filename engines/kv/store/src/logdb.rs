@@ -12,16 +12,16 @@ use std::path::PathBuf;
 use qd_kv_model::{HardState, LogEntry, LogWrite, RegionId, RegionLog};
 use rusqlite::{Connection, params};
 
-use crate::file::sync_dir;
+use crate::file::{StoreFile, sync_dir};
 use crate::pragma::{self, Sync};
-use crate::segment::{Commit, Segment};
+use crate::segment::{Commit, Segment, Summary};
 use crate::watermark::Watermark;
 use crate::{DurableIndexes, StoreDir, StoreError};
 
 /// A segment is closed at this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
-/// Above this count the oldest segment is folded, however little of it is purged.
-const MAX_SEGMENTS: usize = 16;
+/// Above this count the oldest segment is folded, however little of it is purged. Spare files fit in the same limit.
+const MAX_SEGMENTS: usize = 32;
 
 /// The logs of all regions, written by a single thread.
 #[derive(Debug)]
@@ -40,6 +40,8 @@ pub struct LogDb {
     dir: PathBuf,
     /// The oldest first.
     segments: VecDeque<Segment>,
+    /// Files of folded segments, for reuse.
+    spares: Vec<StoreFile>,
     watermark: Watermark,
     failed: bool,
 }
@@ -157,6 +159,7 @@ impl LogDb {
             folded: sequence,
             dir: dir.path().to_owned(),
             segments: VecDeque::new(),
+            spares: Vec::new(),
             watermark,
             failed: false,
         };
@@ -172,6 +175,7 @@ impl LogDb {
     /// Folds all existing segments in one transaction. After a kill or a failed sync they may exist only in the page
     /// cache, so they cannot be appended to.
     fn recover(&mut self) -> Result<(), StoreError> {
+        Segment::remove_spares(&self.dir)?;
         let segments = Segment::all(&self.dir)?;
         let (mut commits, mut source) = (Vec::new(), self.path.as_path());
         for segment in &segments {
@@ -305,17 +309,17 @@ impl LogDb {
     /// entries leave a gap.
     pub fn commit(&mut self, writes: &[LogWrite]) -> Result<CommitStats, StoreError> {
         let (ends, written) = (self.ends_after(writes)?, CommitStats::of(writes));
-        self.guarded(|this| this.append(writes))?;
+        self.guarded(|this| this.append(writes, written.steps()))?;
         self.ends = ends;
         self.sequence += written.steps();
         self.watermark.set(self.sequence);
         Ok(written)
     }
 
-    fn append(&mut self, writes: &[LogWrite]) -> Result<(), StoreError> {
+    fn append(&mut self, writes: &[LogWrite], steps: i64) -> Result<(), StoreError> {
         let open = self.segments.pop_back_if(|newest| newest.len() < SEGMENT_BYTES);
-        let mut newest = open.map_or_else(|| Segment::create(&self.dir, self.sequence), Ok)?;
-        newest.append(self.sequence, writes)?;
+        let mut newest = open.map_or_else(|| Segment::create(&self.dir, self.sequence, self.spares.pop()), Ok)?;
+        newest.append(self.sequence..self.sequence + steps, writes)?;
         self.segments.push_back(newest);
         Ok(())
     }
@@ -381,6 +385,47 @@ impl LogDb {
         pragma::checkpoint(&self.db, &self.path).map(drop)
     }
 
+    /// Folds the oldest full segments that have only purged entries, in one transaction and without reading them.
+    fn fold_purged(&mut self) -> Result<(), StoreError> {
+        let full = self
+            .segments
+            .iter()
+            .take_while(|segment| segment.len() >= SEGMENT_BYTES);
+        let summaries: Vec<Summary> = full
+            .map_while(|segment| segment.summary(|region| purged_in(&self.ends, region)))
+            .collect();
+        let Some(last) = summaries.last() else { return Ok(()) };
+        let mut write = || {
+            let tx = self.db.transaction()?;
+            // No entry is inserted, so the order of the deletions does not matter.
+            for summary in &summaries {
+                for (region, first) in &summary.replaced {
+                    if let Some(rows) = self.rows.get_mut(region) {
+                        delete_rows(&tx, rows.drain(rows.partition_point(|(index, _)| index < first)..))?;
+                    }
+                }
+                replay(&tx, &mut self.rows, &mut 0, &summary.writes, |_| u64::MAX)?;
+            }
+            tx.execute("INSERT OR REPLACE INTO sequence VALUES (1,?1)", [last.end])?;
+            tx.commit()
+        };
+        write().map_err(StoreError::sql("write the log", &self.path))?;
+        self.folded = last.end;
+        pragma::checkpoint(&self.db, &self.path)?;
+        let folded: Vec<Segment> = self.segments.drain(..summaries.len()).collect();
+        folded.into_iter().try_for_each(|segment| self.retire(segment))
+    }
+
+    /// Keeps a folded segment's file for reuse if it has the usual size, or removes it.
+    fn retire(&mut self, segment: Segment) -> Result<(), StoreError> {
+        let has_usual_size = (SEGMENT_BYTES..2 * SEGMENT_BYTES).contains(&segment.len());
+        if has_usual_size && self.segments.len() + self.spares.len() < MAX_SEGMENTS {
+            self.spares.push(segment.into_spare()?);
+            return Ok(());
+        }
+        segment.remove()
+    }
+
     fn fold_oldest(&mut self) -> Result<(), StoreError> {
         let Some(segment) = self.segments.pop_front() else {
             return Ok(());
@@ -395,12 +440,13 @@ impl LogDb {
         }
         let ends = self.ends.clone();
         self.fold(&commits, |region| purged_in(&ends, region))?;
-        segment.remove()
+        self.retire(segment)
     }
 
     /// Folds the oldest segment if it is due, which takes milliseconds. Call it periodically to bound the files' size.
     /// Fails on an I/O error, which disables further writes.
     pub fn compact(&mut self) -> Result<(), StoreError> {
+        self.guarded(Self::fold_purged)?;
         let spent = |oldest: &Segment| {
             oldest.len() >= SEGMENT_BYTES
                 && oldest.live_bytes(|region| purged_in(&self.ends, region)) <= oldest.len() / 8
@@ -422,6 +468,7 @@ impl LogDb {
         while stored > pragma::MIN_RECLAIMED && !self.segments.is_empty() {
             self.checkpoint()?;
         }
+        self.guarded(|this| this.spares.drain(..).try_for_each(StoreFile::remove))?;
         self.guarded(|this| pragma::reclaim(&this.db, &this.path))
     }
 

@@ -114,6 +114,11 @@ impl View {
     pub fn region(&self, id: RegionId) -> Result<Option<RegionState>, StoreError> {
         kvdb::region(self.rows()?.db, &self.home.0.path, id)
     }
+
+    /// Returns up to `limit` keys of a range in order, each with the length of its value. Reads no large values.
+    pub fn scan_lengths(&self, cf: Cf, range: Range<'_>, limit: usize) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
+        self.rows()?.scan_lengths(cf, range, limit)
+    }
 }
 
 impl Drop for View {

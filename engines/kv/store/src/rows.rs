@@ -96,6 +96,29 @@ impl<V: ReadValue> Rows<'_, &V> {
         Ok(found)
     }
 
+    /// Returns keys in order, each with the length of its value. Checksums are not verified.
+    pub(crate) fn scan_lengths(
+        &self,
+        cf: Cf,
+        range: Range<'_>,
+        limit: usize,
+    ) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
+        let sql = format!(
+            "SELECT key, value FROM cf_{cf} WHERE {} ORDER BY key LIMIT ?3",
+            within(range)
+        );
+        let params = params![range.start, range.end, i64::try_from(limit).unwrap_or(i64::MAX)];
+        let key_and_length = |row: &rusqlite::Row<'_>| {
+            let value = row.get_ref(1)?;
+            let inline = value.as_bytes().map_or(0, |bytes| bytes.len() as u64);
+            Ok((row.get(0)?, extent(value).map_or(inline, |extent| extent.len)))
+        };
+        self.db
+            .prepare_cached(&sql)
+            .and_then(|mut query| query.query_map(params, key_and_length)?.collect())
+            .map_err(StoreError::sql("read", self.path))
+    }
+
     /// Verifies every row, and returns the extents they refer to.
     pub(crate) fn verify(&self) -> Result<Vec<Extent>, StoreError> {
         let mut used = Vec::new();

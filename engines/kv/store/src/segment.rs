@@ -2,14 +2,22 @@
 //!
 //! A record is its length (8 bytes, little-endian), the CRC-32C of its content (4 bytes) and the content. The first
 //! incomplete record ends the segment. If that commit was acknowledged, `raft.seq` reveals the loss.
+//!
+//! The file of a folded segment is kept as `raft-N.spare` and reused, because overwriting allocates no blocks and a sync
+//! then has no metadata to write. In such a file, zeros follow the last record. If a power loss drops them, old records
+//! may follow. They precede the folded sequence number, so recovery ignores them.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use qd_kv_model::{CodecError, HardState, LogEntry, LogWrite, Reader, RegionId, Writer};
 
 use crate::StoreError;
 use crate::file::{StoreFile, sync_dir};
+
+/// The size of a record's length and checksum.
+const HEADER_BYTES: usize = 12;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
@@ -22,42 +30,76 @@ pub(crate) struct Commit {
 pub(crate) struct Segment {
     file: StoreFile,
     len: u64,
-    /// Each region's last index and entry bytes, counting only appends since the segment was opened.
-    regions: BTreeMap<RegionId, (u64, u64)>,
+    is_reused: bool,
+    // The other fields describe only the commits since the segment was opened.
+    regions: BTreeMap<RegionId, Appended>,
+    /// The writes that are not appends, in order.
+    other_writes: Vec<LogWrite>,
+    /// The log's sequence number after the last commit.
+    end: i64,
+}
+
+/// A summary of one region's entries in a segment.
+#[derive(Debug)]
+struct Appended {
+    lowest: u64,
+    highest: u64,
+    bytes: u64,
+}
+
+/// The effect of a segment whose entries are all purged.
+#[derive(Debug)]
+pub(crate) struct Summary {
+    /// For each region, the index from which earlier entries were replaced.
+    pub(crate) replaced: Vec<(RegionId, u64)>,
+    pub(crate) writes: Vec<LogWrite>,
+    pub(crate) end: i64,
 }
 
 impl Segment {
-    /// Creates the segment that starts after a sequence number.
-    pub(crate) fn create(dir: &Path, after: i64) -> Result<Self, StoreError> {
-        let segment = Self::open(dir, after)?;
+    /// Creates the segment that starts after a sequence number, in a spare file if there is one.
+    pub(crate) fn create(dir: &Path, after: i64, spare: Option<StoreFile>) -> Result<Self, StoreError> {
+        let segment = match spare {
+            Some(spare) => Self {
+                is_reused: true,
+                ..Self::new(spare.rename(segment_path(dir, after))?, 0, after)
+            },
+            None => Self::open(dir, after)?,
+        };
         sync_dir(dir)?;
         Ok(segment)
     }
 
     fn open(dir: &Path, after: i64) -> Result<Self, StoreError> {
-        let file = StoreFile::open(dir.join(format!("raft-{after}.log")))?;
-        Ok(Self {
-            len: file.len()?,
+        let file = StoreFile::open(segment_path(dir, after))?;
+        let len = file.len()?;
+        Ok(Self::new(file, len, after))
+    }
+
+    const fn new(file: StoreFile, len: u64, end: i64) -> Self {
+        Self {
             file,
+            len,
+            is_reused: false,
             regions: BTreeMap::new(),
-        })
+            other_writes: Vec::new(),
+            end,
+        }
     }
 
     /// Opens all segments in a directory, oldest first.
     pub(crate) fn all(dir: &Path) -> Result<Vec<Self>, StoreError> {
-        let mut numbers = std::collections::BTreeSet::new();
-        for entry in std::fs::read_dir(dir).map_err(StoreError::io("list", dir))? {
-            let name = entry.map_err(StoreError::io("list", dir))?.file_name();
-            let number = || {
-                name.to_str()?
-                    .strip_prefix("raft-")?
-                    .strip_suffix(".log")?
-                    .parse::<i64>()
-                    .ok()
-            };
-            numbers.extend(number());
-        }
-        numbers.into_iter().map(|after| Self::open(dir, after)).collect()
+        numbers(dir, ".log")?
+            .into_iter()
+            .map(|after| Self::open(dir, after))
+            .collect()
+    }
+
+    /// Removes the spare files of an earlier run.
+    pub(crate) fn remove_spares(dir: &Path) -> Result<(), StoreError> {
+        numbers(dir, ".spare")?
+            .into_iter()
+            .try_for_each(|n| StoreFile::open(segment_path(dir, n).with_extension("spare"))?.remove())
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -73,25 +115,52 @@ impl Segment {
         let live = self
             .regions
             .iter()
-            .filter(|(region, (last, _))| *last > purged(**region));
-        live.map(|(_, (_, bytes))| bytes).sum()
+            .filter(|(region, appended)| appended.highest > purged(**region));
+        live.map(|(_, appended)| appended.bytes).sum()
     }
 
-    /// Appends a commit, durably.
-    pub(crate) fn append(&mut self, after: i64, writes: &[LogWrite]) -> Result<(), StoreError> {
-        let content = encode(after, writes);
-        let (len, sum) = (content.len() as u64, crc32c::crc32c(&content));
-        let record = [&len.to_le_bytes()[..], &sum.to_le_bytes(), &content].concat();
+    /// Returns the segment's effect without reading it, if all its entries are purged.
+    pub(crate) fn summary(&self, purged: impl Fn(RegionId) -> u64) -> Option<Summary> {
+        let mut regions = self.regions.iter();
+        let is_purged = regions.all(|(region, appended)| appended.highest <= purged(*region));
+        is_purged.then(|| Summary {
+            replaced: self
+                .regions
+                .iter()
+                .map(|(region, appended)| (*region, appended.lowest))
+                .collect(),
+            writes: self.other_writes.clone(),
+            end: self.end,
+        })
+    }
+
+    /// Appends a commit, durably. `sequence` spans the log's sequence numbers before and after it.
+    pub(crate) fn append(&mut self, sequence: Range<i64>, writes: &[LogWrite]) -> Result<(), StoreError> {
+        let mut record = encode(sequence.start, writes);
+        let len = record.len() as u64;
+        if self.is_reused {
+            record.extend_from_slice(&[0; HEADER_BYTES]);
+        }
         self.file.write_at(self.len, &record)?;
         self.file.sync()?;
-        self.len += record.len() as u64;
+        self.len += len;
+        self.end = sequence.end;
         for write in writes {
-            if let LogWrite::Append(region, entries) = write {
-                let (last, bytes) = self.regions.entry(*region).or_default();
-                for entry in entries {
-                    (*last, *bytes) = (entry.index, *bytes + entry.data.len() as u64);
-                }
-            }
+            let LogWrite::Append(region, entries) = write else {
+                self.other_writes.push(write.clone());
+                continue;
+            };
+            let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+                continue;
+            };
+            let appended = self.regions.entry(*region).or_insert(Appended {
+                lowest: first.index,
+                highest: last.index,
+                bytes: 0,
+            });
+            appended.lowest = appended.lowest.min(first.index);
+            appended.highest = appended.highest.max(last.index);
+            appended.bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
         }
         Ok(())
     }
@@ -111,6 +180,33 @@ impl Segment {
     pub(crate) fn remove(self) -> Result<(), StoreError> {
         self.file.remove()
     }
+
+    /// Keeps the file of a folded segment for reuse.
+    pub(crate) fn into_spare(self) -> Result<StoreFile, StoreError> {
+        let path = self.path().with_extension("spare");
+        self.file.rename(path)
+    }
+}
+
+fn segment_path(dir: &Path, after: i64) -> PathBuf {
+    dir.join(format!("raft-{after}.log"))
+}
+
+/// Returns the sequence numbers in the names of the log files with a suffix.
+fn numbers(dir: &Path, suffix: &str) -> Result<BTreeSet<i64>, StoreError> {
+    let mut numbers = BTreeSet::new();
+    for entry in std::fs::read_dir(dir).map_err(StoreError::io("list", dir))? {
+        let name = entry.map_err(StoreError::io("list", dir))?.file_name();
+        let number = || {
+            name.to_str()?
+                .strip_prefix("raft-")?
+                .strip_suffix(suffix)?
+                .parse::<i64>()
+                .ok()
+        };
+        numbers.extend(number());
+    }
+    Ok(numbers)
 }
 
 /// Returns the first record's content and the remaining bytes, if that record is intact.
@@ -122,8 +218,16 @@ fn record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     (!content.is_empty() && crc32c::crc32c(content) == u32::from_le_bytes(*sum)).then_some((content, rest))
 }
 
+/// Returns a commit's record.
 fn encode(after: i64, writes: &[LogWrite]) -> Vec<u8> {
-    let mut w = Writer::with_capacity(4096);
+    let size = |write: &LogWrite| match write {
+        LogWrite::Append(_, entries) => entries.iter().map(|e| e.data.len() + 32).sum(),
+        _ => 32,
+    };
+    let mut w = Writer::with_capacity(writes.iter().map(size).sum::<usize>() + 64);
+    for _ in 0..HEADER_BYTES {
+        w.byte(0);
+    }
     w.num(after as u64);
     for write in writes {
         match write {
@@ -139,7 +243,11 @@ fn encode(after: i64, writes: &[LogWrite]) -> Vec<u8> {
             LogWrite::Forget(region) => w.byte(4).num(*region),
         };
     }
-    w.finish()
+    let mut record = w.finish();
+    let (header, content) = record.split_at_mut(HEADER_BYTES);
+    header[..8].copy_from_slice(&(content.len() as u64).to_le_bytes());
+    header[8..].copy_from_slice(&crc32c::crc32c(content).to_le_bytes());
+    record
 }
 
 fn decode(content: &[u8]) -> Result<Commit, CodecError> {

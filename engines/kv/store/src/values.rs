@@ -16,6 +16,12 @@ const LEN_BITS: u32 = 24;
 /// Adjacent values are buffered into writes of up to this size.
 const BUFFER_BYTES: usize = 64 << 10;
 
+/// A transaction syncs after this many bytes. One large sync would hold up the log's syncs on the same disk.
+const SYNC_BYTES: usize = 2 << 20;
+
+/// The sweep reads ahead in steps of this size. Otherwise each hole in an uncached page would wait for a disk read.
+const PREFETCH_BYTES: u64 = 256 << 10;
+
 /// Smaller holes keep their blocks.
 const MIN_PUNCHED: u64 = 16 << 10;
 
@@ -132,6 +138,9 @@ pub(crate) struct Values {
     /// Unwritten bytes and their offset.
     buffer: Vec<u8>,
     buffer_at: u64,
+    unsynced: usize,
+    /// The step in which the sweep last read ahead.
+    prefetched: Option<u64>,
     /// Extents that the open transaction has allocated and released.
     added: Vec<Extent>,
     dropped: Vec<Extent>,
@@ -167,6 +176,8 @@ impl Values {
             space: Space::around(used),
             buffer: Vec::new(),
             buffer_at: 0,
+            unsynced: 0,
+            prefetched: None,
             added: Vec::new(),
             dropped: Vec::new(),
             retired: Vec::new(),
@@ -182,6 +193,11 @@ impl Values {
         }
         let extent = self.space.allocate(len);
         self.added.push(extent);
+        if let Some(step) = self.space.sweep.map(|offset| offset / PREFETCH_BYTES)
+            && self.prefetched.replace(step) != Some(step)
+        {
+            self.file.prefetch(step * PREFETCH_BYTES, 4 * PREFETCH_BYTES);
+        }
         if self.buffer.len() >= BUFFER_BYTES || extent.offset != self.buffer_at + self.buffer.len() as u64 {
             self.flush()?;
             self.buffer_at = extent.offset;
@@ -196,12 +212,17 @@ impl Values {
     }
 
     fn flush(&mut self) -> Result<(), StoreError> {
-        let buffer = std::mem::take(&mut self.buffer);
-        if buffer.is_empty() {
-            Ok(())
-        } else {
-            self.file.write_at(self.buffer_at, &buffer)
+        if self.buffer.is_empty() {
+            return Ok(());
         }
+        self.file.write_at(self.buffer_at, &self.buffer)?;
+        self.unsynced += self.buffer.len();
+        self.buffer.clear();
+        if self.unsynced >= SYNC_BYTES {
+            self.unsynced = 0;
+            self.file.sync()?;
+        }
+        Ok(())
     }
 
     /// Makes the transaction's values durable. Must precede the commit of their rows, which may reach the disk at any
@@ -209,6 +230,7 @@ impl Values {
     pub(crate) fn commit(&mut self) -> Result<(), StoreError> {
         if !std::mem::take(&mut self.added).is_empty() {
             self.flush()?;
+            (self.buffer, self.unsynced) = (Vec::new(), 0);
             self.file.sync()?;
         }
         self.retired.append(&mut self.dropped);
@@ -224,6 +246,8 @@ impl Values {
     /// Frees retired extents. Call it only when all commits are durable and no older reader remains.
     pub(crate) fn checkpointed(&mut self) {
         self.has_new_holes |= !self.retired.is_empty();
+        // In file order, consecutive releases touch the same nodes of the allocator's trees.
+        self.retired.sort_unstable();
         std::mem::take(&mut self.retired)
             .into_iter()
             .for_each(|extent| self.space.release(extent));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use qd_kv_model::{Cf, LogEntry, LogWrite, Region, RegionState, Snapshot};
+use qd_kv_model::{Cf, HardState, LogEntry, LogWrite, Region, RegionState, Snapshot};
 use qd_kv_store::{DurableIndexes, Identity, KvDb, LogDb, StoreDir, StoreError};
 
 use crate::vfs::{self, Fault};
@@ -120,5 +120,67 @@ fn what_a_restart_finds_after_a_failed_sync_is_not_taken_back_by_a_loss_of_power
             Some(vec![4]),
             "seed {seed}"
         );
+    }
+}
+
+/// Appends entries of 2 MiB up to `last`, and purges all but the last one. Four of them fill a segment.
+fn fill_log(log: &mut LogDb, acked: &mut u64, last: u64) -> Result<(), StoreError> {
+    (*acked + 1..=last).try_for_each(|index| {
+        let entry = LogEntry {
+            index,
+            term: 1,
+            data: vec![index as u8; 2 << 20],
+            ..LogEntry::default()
+        };
+        log.commit(&[LogWrite::Append(1, vec![entry]), LogWrite::Purge(1, index - 1, 1)])?;
+        *acked = index;
+        log.compact()
+    })
+}
+
+#[test]
+fn a_power_loss_while_a_segment_file_is_reused_loses_nothing() {
+    vfs::install();
+    // The points cover the rename, the first commit into the reused file, and the start of the next fold.
+    for point in 1..=6 {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = StoreDir::open(&tmp.path().canonicalize().unwrap(), Identity { cluster: 7, node: 1 }).unwrap();
+        let (durable, mut acked) = (DurableIndexes::new(), 0);
+        let (mut kv, _) = KvDb::open(&dir, durable.clone()).unwrap();
+        let mut batch = kv.begin().unwrap();
+        let region = Region {
+            id: 1,
+            ..Region::default()
+        };
+        batch
+            .put_region(&RegionState {
+                region,
+                applied: 100,
+                ..RegionState::default()
+            })
+            .unwrap();
+        batch.commit().unwrap();
+        kv.checkpoint().unwrap();
+        let (mut log, _) = LogDb::open(&dir, durable.clone()).unwrap();
+        let vote = HardState {
+            term: 1,
+            vote: 5,
+            commit: 0,
+        };
+        log.commit(&[LogWrite::State(1, vote)]).unwrap();
+        fill_log(&mut log, &mut acked, 8).unwrap();
+        let spare = dir.path().join("raft-0.spare");
+        assert!(spare.exists());
+        vfs::inject(dir.path(), Fault::Dead, point);
+        assert!(fill_log(&mut log, &mut acked, 10).is_err());
+        assert_eq!(spare.exists(), point == 1);
+        drop((log, kv));
+        vfs::lose_power(dir.path(), point);
+        let found = LogDb::open(&dir, durable).unwrap().1.remove(0);
+        let last = found.entries.last().unwrap();
+        assert!((acked..=acked + 1).contains(&last.index), "point {point}");
+        assert!(last.data == vec![last.index as u8; 2 << 20]);
+        assert_eq!(found.hard, vote);
+        assert!(!spare.exists());
     }
 }
