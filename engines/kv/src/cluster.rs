@@ -75,6 +75,11 @@ pub trait RemoteTransport: Send + Sync + 'static {
     /// Sends a message, or drops it. Must not block.
     fn send(&self, env: Envelope);
 
+    /// Sends several messages to one node in order, or drops them. Must not block.
+    fn send_to(&self, _node: NodeId, messages: Vec<Envelope>) {
+        messages.into_iter().for_each(|env| self.send(env));
+    }
+
     /// Calls [`Placement::timestamps`] in the process that leads the root region.
     fn timestamps(&self, count: u64) -> BoxFuture<Ts>;
 
@@ -190,17 +195,21 @@ struct LocalTransport {
 
 impl Transport for LocalTransport {
     fn send(&self, env: Envelope) {
-        {
-            let cuts = self.cuts.read();
-            if !cuts.is_empty() && cuts.contains(&(env.from, env.to)) {
-                return;
+        self.send_all(vec![env]);
+    }
+
+    fn send_all(&self, mut messages: Vec<Envelope>) {
+        while let Some((from, to)) = messages.first().map(|env| (env.from, env.to)) {
+            let batch = messages.extract_if(.., |env| env.to == to).collect();
+            if self.cuts.read().contains(&(from, to)) {
+                continue;
             }
-        }
-        let to = self.registry.read().get(&env.to).cloned();
-        match (to, &self.abroad) {
-            (Some(to), _) => to.receive(env),
-            (None, Some(abroad)) => abroad.send(env),
-            (None, None) => {}
+            let member = self.registry.read().get(&to).cloned();
+            match (member, &self.abroad) {
+                (Some(member), _) => member.receive_all(batch),
+                (None, Some(abroad)) => abroad.send_to(to, batch),
+                (None, None) => {}
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use qd_kv_txn::{LatchId, Latches};
 use tokio::sync::{oneshot, watch};
 
 /// The number of latch slots. Keys that hash to the same slot block each other.
-const SLOTS: usize = 4096;
+const SLOTS: usize = 1 << 30;
 
 type Keys = Arc<[Vec<u8>]>;
 

@@ -72,10 +72,15 @@ pub struct Flusher {
     memtable: Memtable,
     kv: Arc<Mutex<KvDb>>,
     durable: DurableIndexes,
-    _dir: Arc<StoreDir>,
+    dir: Arc<StoreDir>,
 }
 
 impl Flusher {
+    /// Returns the size of `kv.db`, which excludes large values.
+    pub(crate) fn database_bytes(&self) -> usize {
+        std::fs::metadata(self.dir.path().join("kv.db")).map_or(0, |file| file.len() as usize)
+    }
+
     /// Makes everything applied so far durable, and returns each region's durable index.
     /// Fails on a write error. The node must stop.
     pub fn checkpoint(&self) -> Result<Vec<(RegionId, u64)>, DiskError> {
@@ -155,7 +160,7 @@ impl Disk {
                         memtable: memtable.clone(),
                         kv: Arc::new(Mutex::new(kv)),
                         durable,
-                        _dir: dir,
+                        dir,
                     },
                     memtable,
                 },
@@ -297,6 +302,7 @@ impl DataDisk {
             install(&mut batch, &i.state, pieces(&i.data)?)?;
         }
         batch.commit()?;
+        self.memtable.count_snapshot();
         // A reader of an older snapshot can briefly block the checkpoint.
         while !kv.checkpoint()?.complete() {
             std::thread::sleep(std::time::Duration::from_millis(1));
@@ -306,16 +312,7 @@ impl DataDisk {
 
     /// Applies entries as one atomic batch. Fails if the data cannot be read or written. The node must stop.
     pub fn apply(&mut self, tasks: &[ApplyTask]) -> Result<Vec<ApplyResult>, DiskError> {
-        if tasks.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut target = Batch::new(&self.views);
-        let mut done = Vec::with_capacity(tasks.len());
-        for t in tasks {
-            done.extend(apply(&mut target, t.region, &t.entries)?);
-        }
-        target.commit();
-        Ok(done)
+        apply_batch(&self.views, tasks)
     }
 
     /// Deletes the data of removed replicas. Fails on a write error. The node must stop.
@@ -349,6 +346,20 @@ impl DataDisk {
         }
         Ok(Some((state, w.finish())))
     }
+}
+
+/// Applies entries to the memtable as one atomic batch. Only one thread may do so at a time.
+pub(crate) fn apply_batch(views: &Views, tasks: &[ApplyTask]) -> Result<Vec<ApplyResult>, DiskError> {
+    if tasks.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut target = Batch::new(views);
+    let mut done = Vec::with_capacity(tasks.len());
+    for t in tasks {
+        done.extend(apply(&mut target, t.region, &t.entries)?);
+    }
+    target.commit();
+    Ok(done)
 }
 
 fn pieces(data: &[u8]) -> Result<Vec<&[u8]>, CodecError> {

@@ -6,6 +6,7 @@
 
 mod access;
 mod admin;
+mod applier;
 mod cluster;
 mod cluster_dir;
 mod compat;
@@ -14,6 +15,7 @@ mod disk;
 mod feed;
 mod member;
 mod memtable;
+mod outbox;
 mod placement;
 mod reclaim;
 mod resolve;

@@ -20,8 +20,10 @@ use qd_kv_node::{
 };
 use tokio::sync::{broadcast, oneshot};
 
+use crate::applier::{Applier, ApplyQueue};
 use crate::feed::{Feed, Update};
-use crate::threads::{Applier, RaftWorker};
+use crate::memtable::WriteCounts;
+use crate::threads::RaftWorker;
 use crate::{Disk, DiskError, Flusher, View, Views};
 
 /// Maximum queued inputs.
@@ -33,6 +35,11 @@ const MAX_TASKS: usize = 64;
 pub trait Transport: Send + 'static {
     /// Sends a message, or drops it.
     fn send(&self, env: Envelope);
+
+    /// Sends several messages in order, or drops them.
+    fn send_all(&self, messages: Vec<Envelope>) {
+        messages.into_iter().for_each(|env| self.send(env));
+    }
 }
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
@@ -55,7 +62,7 @@ impl From<&ReplicaStatus> for Fence {
 }
 
 pub(crate) enum Input {
-    Message(Box<Envelope>),
+    Messages(Vec<Envelope>),
     Write(RegionId, Fence, Vec<Modify>, Reply<Outcome>),
     Merge(RegionId, Reply<Outcome>),
     Campaign(RegionId),
@@ -73,6 +80,8 @@ pub(crate) enum Input {
     Reclaimed(Vec<(RegionId, u64)>, Reclaim),
     // From the apply thread. Not counted in the queue limit, because the task limit bounds them.
     Applied(Vec<ApplyResult>),
+    /// This many tasks are done, and their results were sent before.
+    Finished(usize),
     Built(Box<RegionState>, Vec<u8>),
     Durable(Vec<(RegionId, u64)>),
     Failed(String),
@@ -81,6 +90,8 @@ pub(crate) enum Input {
 
 pub(crate) enum Task {
     Apply(Vec<ApplyTask>),
+    /// The Raft thread has written to the memtable.
+    CheckFlush,
     Destroy(Vec<RegionState>),
     Install(Vec<SnapshotInstall>, SyncSender<()>),
     Build(Vec<RegionId>),
@@ -185,6 +196,7 @@ impl Member {
             feed: Feed::new(),
         };
         let feed = handle.feed.clone();
+        let tasks = ApplyQueue::new(tasks, handle.readers.clone(), feed.clone());
         let applier = std::thread::Builder::new()
             .name(format!("kv-apply-{id}"))
             .spawn(move || Applier::new(data, todo, input, feed).run())?;
@@ -288,11 +300,16 @@ impl MemberHandle {
 
     /// Queues a message from another node, or drops it if the queue is full.
     pub fn receive(&self, env: Envelope) {
-        if self.shared.waiting.fetch_add(1, Ordering::Relaxed) >= MAX_WAITING {
-            self.shared.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.receive_all(vec![env]);
+    }
+
+    /// Like [`MemberHandle::receive`], for messages whose entries should share one log sync.
+    pub fn receive_all(&self, messages: Vec<Envelope>) {
+        if self.shared.waiting.fetch_add(messages.len(), Ordering::Relaxed) >= MAX_WAITING {
+            self.shared.waiting.fetch_sub(messages.len(), Ordering::Relaxed);
             return;
         }
-        let _ = self.input.send(Input::Message(Box::new(env)));
+        let _ = self.input.send(Input::Messages(messages));
     }
 
     fn ask<T>(
@@ -380,6 +397,11 @@ impl MemberHandle {
     /// Returns a snapshot of the local data. Blocks on a connection and on disk I/O.
     pub fn view(&self) -> Result<View, Refusal> {
         self.readers.view().map_err(|e| Refusal::Bad(e.to_string()))
+    }
+
+    /// Returns counters of the applied writes that need maintenance later.
+    pub(crate) fn write_counts(&self) -> WriteCounts {
+        self.readers.write_counts()
     }
 
     /// Subscribes to applied changes. A slow subscriber sees a gap.

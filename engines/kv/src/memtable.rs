@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::vec::IntoIter;
 
 use parking_lot::RwLock;
-use qd_kv_model::{Cf, Direction, Modify, Pair, Range, ReadError, RegionId, RegionState, Snapshot};
+use qd_kv_model::{Cf, Direction, Modify, Pair, Range, RawValue, ReadError, RegionId, RegionState, Snapshot};
 use qd_kv_node::Target;
 use qd_kv_store::{KvDb, Readers, StoreError};
 
@@ -24,6 +24,18 @@ use crate::DiskError;
 type Version = (Vec<u8>, Reverse<u64>);
 /// Keys with their values, or `None` for deletions.
 type Rows = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// Converts a value for a scan's result.
+type CopyValue = fn(&[u8]) -> Vec<u8>;
+
+/// Counters that increase when a node applies writes that need maintenance later, once those are visible.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct WriteCounts {
+    /// Raw values with a TTL.
+    pub(crate) expiring: u64,
+    /// Versions of transactional keys.
+    pub(crate) versions: u64,
+}
 
 #[derive(Debug, Default)]
 struct Layer {
@@ -43,7 +55,7 @@ impl Layer {
     }
 
     /// Returns up to `n` keys of a range as of batch `at`, in the given order.
-    fn scan_at(&self, cf: Cf, range: Range<'_>, n: usize, direction: Direction, at: u64) -> Rows {
+    fn scan_at(&self, cf: Cf, range: Range<'_>, n: usize, direction: Direction, at: u64, copy: CopyValue) -> Rows {
         let all = &self.cfs[cf as usize];
         let mut out: Rows = Vec::new();
         if all.is_empty() || range.is_empty() {
@@ -59,7 +71,7 @@ impl Layer {
                     }
                     // The first version at or before `at` is the visible one.
                     if *batch <= at && new {
-                        out.push((k.clone(), v.clone()));
+                        out.push((k.clone(), v.as_deref().map(copy)));
                     }
                 }
             }
@@ -80,7 +92,7 @@ impl Layer {
                     } else if out.len() == n {
                         break;
                     }
-                    out.push((k.clone(), v.clone()));
+                    out.push((k.clone(), v.as_deref().map(copy)));
                 }
             }
         }
@@ -98,6 +110,7 @@ struct Layers {
     flushing: Option<Shared>,
     /// The number of flushes that have started to commit.
     commits: u64,
+    counts: WriteCounts,
 }
 
 /// Unflushed writes. Clones share them.
@@ -141,6 +154,13 @@ impl Memtable {
     /// Returns the approximate size of the active layer in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.read().written.read().bytes
+    }
+
+    /// Records that a snapshot, which may contain any kind of write, was committed to the database.
+    pub(crate) fn count_snapshot(&self) {
+        let counts = &mut self.0.write().counts;
+        counts.expiring += 1;
+        counts.versions += 1;
     }
 
     /// Writes everything applied so far to the database, durably. Concurrent writes wait for the next flush.
@@ -206,6 +226,10 @@ impl Views {
         Self { memtable, readers }
     }
 
+    pub(crate) fn write_counts(&self) -> WriteCounts {
+        self.memtable.0.read().counts
+    }
+
     /// Returns a snapshot of the current data. Blocks while all connections are in use.
     pub fn view(&self) -> Result<View, StoreError> {
         loop {
@@ -233,6 +257,26 @@ impl View {
             Some(state) => Ok(Some(state)),
             None => self.old.region(id),
         }
+    }
+
+    /// Returns up to `limit` keys of a range in order, each with the length of its value. Reads no large values.
+    pub(crate) fn scan_lengths(
+        &self,
+        cf: Cf,
+        range: Range<'_>,
+        limit: usize,
+    ) -> Result<Vec<(Vec<u8>, u64)>, ReadError> {
+        // Cursors carry byte strings, so the lengths are encoded on the way.
+        let encode: CopyValue = |value| (value.len() as u64).to_le_bytes().to_vec();
+        let mut all = layer_cursors(&self.overlay, cf, range, limit, Direction::Forward, encode);
+        all.push(cursor(range, limit, Direction::Forward, |range, n| {
+            let rows = self.old.scan_lengths(cf, range, n)?.into_iter();
+            Ok(rows.map(|(key, len)| (key, Some(len.to_le_bytes().to_vec()))).collect())
+        }));
+        let rows = merge(all, limit, Direction::Forward)?.into_iter();
+        Ok(rows
+            .map(|(key, len)| (key, len.try_into().map_or(0, u64::from_le_bytes)))
+            .collect())
     }
 }
 
@@ -324,6 +368,24 @@ fn cursor<'s>(
     }
 }
 
+fn layer_cursors<'s>(
+    overlay: &'s Overlay,
+    cf: Cf,
+    range: Range<'_>,
+    limit: usize,
+    direction: Direction,
+    copy: CopyValue,
+) -> Vec<Cursor<'s>> {
+    let mut all: Vec<Cursor<'s>> = Vec::with_capacity(4);
+    for l in &overlay.layers {
+        if !l.read().cfs[cf as usize].is_empty() {
+            let read = move |r: Range<'_>, n| Ok(l.read().scan_at(cf, r, n, direction, overlay.batch, copy));
+            all.push(cursor(range, limit, direction, read));
+        }
+    }
+    all
+}
+
 fn cursors<'s, S: Snapshot>(
     overlay: &'s Overlay,
     old: &'s S,
@@ -332,13 +394,7 @@ fn cursors<'s, S: Snapshot>(
     limit: usize,
     direction: Direction,
 ) -> Vec<Cursor<'s>> {
-    let mut all: Vec<Cursor<'s>> = Vec::with_capacity(4);
-    for l in &overlay.layers {
-        if !l.read().cfs[cf as usize].is_empty() {
-            let read = move |r: Range<'_>, n| Ok(l.read().scan_at(cf, r, n, direction, overlay.batch));
-            all.push(cursor(range, limit, direction, read));
-        }
-    }
+    let mut all = layer_cursors(overlay, cf, range, limit, direction, <[u8]>::to_vec);
     let read = move |r: Range<'_>, n| {
         let rows = old.scan(cf, r, n, direction)?;
         Ok(rows.into_iter().map(|(k, v)| (k, Some(v))).collect())
@@ -401,6 +457,9 @@ impl Batch {
         // Hold the lock throughout, so that a flush never takes a layer with half a batch.
         let mut heads = self.views.memtable.0.write();
         let batch = heads.batch + 1;
+        let puts = |cf: Cf| self.cfs[cf as usize].values().flatten();
+        heads.counts.expiring += u64::from(puts(Cf::Raw).any(|value| RawValue::expiry_of(value) != Some(0)));
+        heads.counts.versions += u64::from(puts(Cf::Write).next().is_some());
         {
             let mut layer = heads.written.write();
             for (cf, all) in self.cfs.into_iter().enumerate() {
@@ -533,7 +592,7 @@ mod tests {
     fn op() -> impl Strategy<Value = Modify> {
         let key = || prop::collection::vec(b'a'..b'e', 0..3);
         prop_oneof![
-            6 => (key(), any::<u8>()).prop_map(|(k, v)| Modify::Put(Cf::Raw, k, vec![v])),
+            6 => (key(), any::<u8>()).prop_map(|(k, v)| Modify::Put(Cf::Raw, k, vec![v; 4 * usize::from(v)])),
             3 => key().prop_map(|k| Modify::Delete(Cf::Raw, k)),
             1 => (key(), key()).prop_map(|(a, b)| Modify::DeleteRange(Cf::Raw, a, b)),
         ]
@@ -566,6 +625,10 @@ mod tests {
                     _ => {}
                 }
                 same(&views.view().unwrap(), &model);
+                let everything = Range::new(b"", b"");
+                let pairs = model.scan(Cf::Raw, everything, 5, Direction::Forward).unwrap();
+                let lengths: Vec<_> = pairs.into_iter().map(|(k, v)| (k, v.len() as u64)).collect();
+                assert_eq!(views.view().unwrap().scan_lengths(Cf::Raw, everything, 5).unwrap(), lengths);
             }
         }
     }

@@ -14,6 +14,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 const GC_INTERVAL: Duration = Duration::from_secs(60);
 /// The logs are emptied after an interval in which fewer bytes were appended to them.
 const QUIET_BYTES: u64 = 1 << 20;
+/// No space is reclaimed after an interval with more bytes per member, because new writes are about to reuse it.
+const BUSY_BYTES: u64 = 64 << 20;
 /// Initial and maximum backoff before restarting a failed member.
 const MIN_RESTART_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(30);
@@ -62,9 +64,11 @@ impl Cluster {
             loop {
                 let before = log_bytes();
                 sleep(GC_INTERVAL).await;
-                let is_quiet = log_bytes().abs_diff(before) < QUIET_BYTES;
+                let written = log_bytes().abs_diff(before);
                 let _ = timeout(10 * GC_INTERVAL, self.collect()).await;
-                self.reclaim_space(is_quiet).await;
+                if written < BUSY_BYTES * self.settings().members.len() as u64 {
+                    self.reclaim_space(written < QUIET_BYTES).await;
+                }
             }
         };
         let merge = async {
@@ -193,15 +197,31 @@ impl Cluster {
         }
         let now = self.placement().now().await?;
         let to = Ts::compose(now.physical_ms().saturating_sub(keep.as_millis() as u64), 0);
-        self.compact(to).await.map(drop)
+        let led = self.led();
+        if let Some(safe_point) = self.advance_safe_point(&led, to).await? {
+            for (region, service) in &led {
+                service.collect_if_changed(*region, safe_point).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Garbage-collects versions before `to`, or before the oldest live transaction if that is earlier. Returns the
     /// number of records deleted. Fails if no timestamp is available or a region cannot be read.
-    pub async fn compact(&self, mut to: Ts) -> Result<usize, ServiceError> {
-        let led = self.led();
-        if led.len() == self.routes().len() {
+    pub async fn compact(&self, to: Ts) -> Result<usize, ServiceError> {
+        let (led, mut gone) = (self.led(), 0);
+        if let Some(safe_point) = self.advance_safe_point(&led, to).await? {
             for (region, service) in &led {
+                gone += service.collect(*region, safe_point).await?;
+            }
+        }
+        Ok(gone)
+    }
+
+    /// Moves the safe point towards `to` and returns it. Returns `None` if there are too many live locks to examine.
+    async fn advance_safe_point(&self, led: &[(RegionId, Service)], mut to: Ts) -> Result<Option<Ts>, ServiceError> {
+        if led.len() == self.routes().len() {
+            for (region, service) in led {
                 let at = RegionRef {
                     region: *region,
                     epoch: None,
@@ -219,7 +239,7 @@ impl Cluster {
                         (false, _) => break,
                         (true, true) => {}
                         // The page has live locks, and older ones may follow it.
-                        (true, false) => return Ok(0),
+                        (true, false) => return Ok(None),
                     }
                 }
             }
@@ -233,11 +253,7 @@ impl Cluster {
             // A region without a leader may have unknown locks, so do not advance the safe point.
             to = self.placement().safe_point().await?;
         }
-        let mut gone = 0;
-        for (region, service) in &led {
-            gone += service.collect(*region, to).await?;
-        }
-        Ok(gone)
+        Ok(Some(to))
     }
 }
 

@@ -156,6 +156,25 @@ impl Command {
         r.end()?;
         Ok(Self { epoch, payload })
     }
+
+    /// Returns whether an encoded command only puts and deletes single keys. Copies nothing.
+    pub fn is_point_write(bytes: &[u8]) -> bool {
+        let check = |r: &mut Reader<'_>| -> Result<bool, CodecError> {
+            let (format, _conf_ver, _version, payload) = (r.byte()?, r.num()?, r.num()?, r.byte()?);
+            if (format, payload) != (1, 0) {
+                return Ok(false);
+            }
+            for _ in 0..r.count()? {
+                match (r.byte()?, read_cf(r)?, r.bytes()?) {
+                    (0, ..) => r.bytes()?,
+                    (1, ..) => continue,
+                    _ => return Ok(false),
+                };
+            }
+            Ok(true)
+        };
+        check(&mut Reader::new(ENTRY_NAME, bytes)).unwrap_or(false)
+    }
 }
 
 fn read_all<T>(
@@ -249,6 +268,17 @@ mod tests {
                 assert!(Command::decode(&bytes[..n]).is_err());
             }
         }
+    }
+
+    #[test]
+    fn only_puts_and_deletions_are_point_writes() {
+        let mut commands = all();
+        assert!(!commands.iter().any(|c| Command::is_point_write(&c.encode())));
+        if let Payload::Write(writes) = &mut commands[0].payload {
+            writes.pop();
+        }
+        assert!(Command::is_point_write(&commands[0].encode()));
+        assert!(!Command::is_point_write(b""));
     }
 
     proptest! {

@@ -118,6 +118,11 @@ impl RawValue {
         Ok(Self { expires, value })
     }
 
+    /// Returns the expiry time of an encoded value, or `None` if it is invalid.
+    pub fn expiry_of(bytes: &[u8]) -> Option<u64> {
+        Reader::new("raw value", bytes).num().ok()
+    }
+
     /// Returns whether the value is unexpired at `now`, in Unix seconds.
     pub const fn is_live(&self, now: u64) -> bool {
         self.expires == 0 || now < self.expires

@@ -5,7 +5,7 @@ use qd_kv_model::{LogWrite, PeerId, RegionId, RegionState};
 use crate::apply::ApplyResult;
 use crate::codec;
 use crate::node::Node;
-use crate::work::{Event, NodeError, Refusal};
+use crate::work::{Event, NodeError, Refusal, Work};
 
 impl Node {
     /// Reports that the work with sequence number `seq`, and all earlier work, is on disk. Fails on a fatal Raft error.
@@ -140,8 +140,15 @@ impl Node {
                 let _ = p.raw.campaign();
                 p.set_election_timeout(&config);
             }
+            self.deliver_early_vote(id);
         }
         Ok(())
+    }
+
+    /// Moves the outcomes and reads that have completed since [`Node::work`] returned into its result.
+    pub fn add_responses(&mut self, work: &mut Work) {
+        work.outcomes.append(&mut self.out.outcomes);
+        work.reads.append(&mut self.out.reads);
     }
 
     /// Delivers a requested snapshot: the region's state and its encoded data.

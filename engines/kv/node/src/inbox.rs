@@ -8,6 +8,9 @@ use crate::node::Node;
 use crate::peer::Peer;
 use crate::work::{Body, Envelope, NodeError};
 
+/// Maximum vote requests kept for regions that a pending split may create.
+const MAX_EARLY_VOTES: usize = 64;
+
 impl Node {
     /// Handles a message from another node.
     pub fn receive(&mut self, env: Envelope) {
@@ -39,7 +42,11 @@ impl Node {
             }
             Some(_) => {}
             None => {
-                if !self.may_be_new(&env) || self.create_empty_peer(&env).is_err() {
+                if !self.may_be_new(&env) {
+                    self.keep_early_vote(env);
+                    return;
+                }
+                if self.create_empty_peer(&env).is_err() {
                     return;
                 }
             }
@@ -65,6 +72,23 @@ impl Node {
                 }
             }
             Body::Raft(m) => self.step(env.region, env.from_peer, env.from, *m),
+        }
+    }
+
+    /// Keeps a vote request that may have overtaken the split that creates its region. Without it, the region would
+    /// have no leader until an election timeout.
+    fn keep_early_vote(&mut self, env: Envelope) {
+        if matches!(&env.body, Body::Raft(m) if m.get_msg_type() == MessageType::MsgRequestPreVote) {
+            self.early_votes.truncate(MAX_EARLY_VOTES - 1);
+            self.early_votes.push_front(env);
+        }
+    }
+
+    /// Delivers the latest vote request that arrived before a region was created.
+    pub(crate) fn deliver_early_vote(&mut self, region: RegionId) {
+        let position = self.early_votes.iter().position(|env| env.region == region);
+        if let Some(env) = position.and_then(|position| self.early_votes.remove(position)) {
+            self.receive(env);
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use protobuf::Message as _;
 use qd_kv_model::{CodecError, Epoch, Reader, Region, Writer};
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 
 use crate::view::{ReplicaList, ReplicaStatus};
 use crate::work::{Body, Envelope, MergeVote};
@@ -24,6 +24,14 @@ pub enum MessageError {
 }
 
 impl Envelope {
+    /// Returns the number of entries if this is a leader's append. One without entries reports the commit index.
+    pub fn appended_entries(&self) -> Option<usize> {
+        match &self.body {
+            Body::Raft(m) if m.get_msg_type() == MessageType::MsgAppend => Some(m.entries.len()),
+            _ => None,
+        }
+    }
+
     /// Encodes the message. Fails if the Raft message is larger than 2 GiB.
     pub fn encode(&self) -> Result<Vec<u8>, MessageError> {
         let mut w = Writer::with_capacity(256);

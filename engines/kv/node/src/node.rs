@@ -70,6 +70,8 @@ pub struct Node {
     /// Tombstones of removed peers, and whether each one's log has been dropped.
     pub(crate) gone: BTreeMap<RegionId, (RegionState, bool)>,
     pub(crate) pending: VecDeque<PendingWork>,
+    /// Vote requests for regions that are not on this node yet, newest first.
+    pub(crate) early_votes: VecDeque<Envelope>,
     seq: u64,
     pub(crate) now: u64,
     /// An error found while handling a message. The next call to `work` returns it.
@@ -96,6 +98,7 @@ impl Node {
             orphans: logs.into_iter().map(|l| (l.region, l)).collect(),
             gone: BTreeMap::new(),
             pending: VecDeque::new(),
+            early_votes: VecDeque::new(),
             seq: 0,
             now: 0,
             fatal: None,

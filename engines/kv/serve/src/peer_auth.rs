@@ -3,7 +3,7 @@
 //! Each side sends a nonce, then proves that it knows the secret with an HMAC over both. Every later message carries an
 //! HMAC over its sequence number and body, with a key derived from the nonces. Only TLS provides encryption.
 
-use ring::hmac::{HMAC_SHA256, Key, sign, verify};
+use ring::hmac::{Context, HMAC_SHA256, Key, sign, verify};
 use ring::rand::{SecureRandom, SystemRandom};
 
 /// The secret of a cluster.
@@ -22,6 +22,7 @@ const MIN_SECRET_LEN: usize = 16;
 fn parts<'p>(all: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     for p in all {
+        out.reserve(8 + p.len());
         out.extend_from_slice(&(p.len() as u64).to_le_bytes());
         out.extend_from_slice(p);
     }
@@ -78,19 +79,18 @@ pub(crate) struct StreamAuth {
 }
 
 impl StreamAuth {
-    fn place(&mut self, body: &[u8]) -> Vec<u8> {
-        self.next += 1;
-        parts([&self.next.to_le_bytes(), body])
-    }
-
+    /// Returns the HMAC of the next sequence number and a body, laid out as by [`parts`].
     pub(crate) fn seal(&mut self, body: &[u8]) -> Vec<u8> {
-        let all = self.place(body);
-        sign(&self.key, &all).as_ref().to_vec()
+        self.next += 1;
+        let mut context = Context::with_key(&self.key);
+        context.update([8, self.next, body.len() as u64].map(u64::to_le_bytes).as_flattened());
+        context.update(body);
+        context.sign().as_ref().to_vec()
     }
 
     pub(crate) fn is_next(&mut self, body: &[u8], seal: &[u8]) -> bool {
-        let all = self.place(body);
-        verify(&self.key, &all, seal).is_ok()
+        self.next += 1;
+        verify(&self.key, &parts([&self.next.to_le_bytes(), body]), seal).is_ok()
     }
 }
 

@@ -20,7 +20,7 @@ use tonic::{Status, Streaming, transport::Channel};
 
 use crate::peer_auth::{Secret, nonce};
 
-/// Maximum messages queued per process.
+/// Maximum batches queued per process.
 const QUEUE_LEN: usize = 4096;
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Pings detect a partitioned connection, and reconnecting is faster than waiting for TCP to retransmit.
@@ -140,17 +140,23 @@ async fn handshake(
     Ok((other, tx, auth, inbound))
 }
 
-/// Batches a message with those queued after it, so that they are signed and sent together.
-fn batch(first: &[u8], waiting: &mut mpsc::Receiver<Vec<u8>>) -> Vec<u8> {
-    let (mut w, mut size) = (Writer::with_capacity(first.len() + 256), first.len());
-    w.bytes(first);
-    while size < CHUNK_BYTES
-        && let Ok(next) = waiting.try_recv()
-    {
-        size += next.len();
-        w.bytes(&next);
+/// Encodes messages as a batch. Batches can be concatenated.
+fn encode_batch(messages: &[Vec<u8>]) -> Vec<u8> {
+    let mut w = Writer::with_capacity(messages.iter().map(|message| message.len() + 8).sum());
+    for message in messages {
+        w.bytes(message);
     }
     w.finish()
+}
+
+/// Extends a batch with those queued after it, so that they are signed and sent together.
+fn extend_batch(mut batch: Vec<u8>, waiting: &mut mpsc::Receiver<Vec<u8>>) -> Vec<u8> {
+    while batch.len() < CHUNK_BYTES
+        && let Ok(next) = waiting.try_recv()
+    {
+        batch.extend_from_slice(&next);
+    }
+    batch
 }
 
 impl RemoteNodes {
@@ -318,7 +324,7 @@ impl RemoteNodes {
                     _ = inbound.message() => break,
                 };
                 let Some(first) = first else { return };
-                let message = batch(&first, &mut rx);
+                let message = extend_batch(first, &mut rx);
                 let count = message.len().div_ceil(CHUNK_BYTES);
                 for (i, chunk) in message.chunks(CHUNK_BYTES).enumerate() {
                     // The first byte marks whether more chunks follow.
@@ -330,9 +336,10 @@ impl RemoteNodes {
         }
     }
 
-    fn enqueue(&self, node: NodeId, body: Vec<u8>) {
+    fn enqueue(&self, node: NodeId, messages: &[Vec<u8>]) {
+        let batch = encode_batch(messages);
         if let Some(o) = self.0.known.write().get_mut(&node) {
-            let _ = o.queue.try_send(body);
+            let _ = o.queue.try_send(batch);
         }
     }
 
@@ -360,22 +367,35 @@ impl RemoteNodes {
             silent += 1;
             if now != before || silent >= MAX_SKIPPED_REPORTS {
                 for (n, _) in addresses {
-                    self.enqueue(n, now.clone());
+                    self.enqueue(n, std::slice::from_ref(&now));
                 }
                 (before, silent) = (now, 0);
             }
         }
     }
 
-    fn handle_message(&self, from: NodeId, body: &[u8]) -> Result<(), String> {
+    /// Handles a batch. Its Raft messages reach the member together, so that they share a log sync.
+    fn handle_batch(&self, from: NodeId, batch: &[u8]) -> Result<(), String> {
+        let (mut r, mut raft) = (Reader::new("batch", batch), Vec::new());
+        while r.left() > 0 {
+            self.handle_message(from, r.bytes().map_err(|e| e.to_string())?, &mut raft)?;
+        }
+        let member = self.0.cluster.get().and_then(|cluster| cluster.member(self.0.node));
+        if let Some(member) = member.filter(|_| !raft.is_empty()) {
+            member.receive_all(raft);
+        }
+        Ok(())
+    }
+
+    fn handle_message(&self, from: NodeId, body: &[u8], raft: &mut Vec<Envelope>) -> Result<(), String> {
         let Some(cluster) = self.0.cluster.get() else {
             return Ok(());
         };
         match body.split_first() {
             Some((0, encoded)) => {
                 let env = Envelope::decode(encoded).map_err(|e| e.to_string())?;
-                if let Some(m) = cluster.member(env.to).filter(|_| env.from == from) {
-                    m.receive(env);
+                if env.from == from && env.to == self.0.node {
+                    raft.push(env);
                 }
                 Ok(())
             }
@@ -452,18 +472,18 @@ impl RemoteNodes {
             if message.len() + chunk.len() > MAX_MESSAGE_BYTES {
                 return Err(Status::resource_exhausted("message too large"));
             }
-            message.extend_from_slice(chunk);
-            if *more == 0 {
-                let batch = std::mem::take(&mut message);
-                let mut r = Reader::new("batch", &batch);
-                while r.left() > 0 {
-                    let inbound = r
-                        .bytes()
-                        .map_err(|e| e.to_string())
-                        .and_then(|one| self.handle_message(other.node, one));
-                    inbound.map_err(Status::invalid_argument)?;
-                }
+            if *more != 0 {
+                message.extend_from_slice(chunk);
+                continue;
             }
+            let mut earlier = std::mem::take(&mut message);
+            let batch = if earlier.is_empty() {
+                chunk
+            } else {
+                earlier.extend_from_slice(chunk);
+                &earlier
+            };
+            self.handle_batch(other.node, batch).map_err(Status::invalid_argument)?;
         }
         Ok(())
     }
@@ -512,12 +532,12 @@ impl RemoteNodes {
 
 impl RemoteTransport for RemoteNodes {
     fn send(&self, env: Envelope) {
-        if let Ok(encoded) = env.encode() {
-            let mut body = Vec::with_capacity(encoded.len() + 1);
-            body.push(0);
-            body.extend_from_slice(&encoded);
-            self.enqueue(env.to, body);
-        }
+        self.send_to(env.to, vec![env]);
+    }
+
+    fn send_to(&self, node: NodeId, messages: Vec<Envelope>) {
+        let encode = |env: Envelope| Some([&[0], env.encode().ok()?.as_slice()].concat());
+        self.enqueue(node, &messages.into_iter().filter_map(encode).collect::<Vec<_>>());
     }
 
     fn timestamps(&self, count: u64) -> BoxFuture<Ts> {

@@ -7,7 +7,44 @@ use super::{RegionRef, Service, ServiceError, cut};
 use crate::View;
 use crate::placement::now_ms;
 
+/// Identifies a region's content as far as a maintenance scan is concerned: the version of its range, and one of the
+/// node's write counters. The scan's findings hold until it changes.
+type Stamp = (u64, u64);
+
+/// The findings of a region's latest maintenance scans, which let the next ones be skipped.
+#[derive(Debug, Default)]
+pub(super) struct ScanHistory {
+    /// The earliest expiry time of a raw key, in Unix seconds.
+    next_expiry: Option<(Stamp, u64)>,
+    /// A timestamp above every version, and whether garbage was collected up to there.
+    newest_version: Option<(Stamp, Ts, bool)>,
+}
+
 impl Service {
+    /// Forgets the scans of regions that are no longer on this node, and returns a region's range version.
+    fn prepare_scan(&self, at: RegionRef) -> Result<u64, ServiceError> {
+        let replicas = self.0.member.replicas();
+        self.0.scans.lock().retain(|region, _| replicas.get(*region).is_some());
+        Ok(self.lead(at, &[])?.region.epoch.version)
+    }
+
+    /// Like [`Service::collect`], but skips a region that has no new versions since a collection that covered them all.
+    pub(crate) async fn collect_if_changed(&self, region: RegionId, safe_point: Ts) -> Result<(), ServiceError> {
+        let stamp = (
+            self.prepare_scan(RegionRef { region, epoch: None })?,
+            self.0.member.write_counts().versions,
+        );
+        let known = self.0.scans.lock().get(&region).and_then(|scans| scans.newest_version);
+        let newest = match known.filter(|(known, ..)| *known == stamp) {
+            Some((.., true)) => return Ok(()),
+            Some((_, newest, false)) => newest,
+            None => self.0.placement.now().await?,
+        };
+        self.collect(region, safe_point).await?;
+        self.0.scans.lock().entry(region).or_default().newest_version = Some((stamp, newest, safe_point > newest));
+        Ok(())
+    }
+
     /// Garbage-collects a region's versions up to a safe point. Returns the number of records deleted.
     /// Fails like [`Service::raw_put`].
     pub async fn collect(&self, region: RegionId, safe_point: Ts) -> Result<usize, ServiceError> {
@@ -36,7 +73,12 @@ impl Service {
     /// Deletes a region's expired raw keys and returns their count. Fails like [`Service::raw_put`].
     pub async fn expire(&self, region: RegionId) -> Result<usize, ServiceError> {
         let at = RegionRef { region, epoch: None };
-        let (mut from, mut gone) = (Space::Raw.stored(b""), 0);
+        let stamp = (self.prepare_scan(at)?, self.0.member.write_counts().expiring);
+        let known = self.0.scans.lock().get(&region).and_then(|scans| scans.next_expiry);
+        if known.is_some_and(|(known, expiry)| known == stamp && now_ms() / 1000 < expiry) {
+            return Ok(0);
+        }
+        let (mut from, mut gone, mut next_expiry) = (Space::Raw.stored(b""), 0, u64::MAX);
         loop {
             self.lead(at, &[])?;
             let begin = from.clone();
@@ -48,22 +90,27 @@ impl Service {
                     .scan(Cf::Raw, Range::new(&start, &end), 1024, Direction::Forward)
                     .map_err(TxnError::from)?;
                 let next = (rows.len() == 1024).then(|| rows.last().map(|(k, _)| [k.as_slice(), &[0]].concat()));
-                let now = now_ms() / 1000;
-                let dead = rows
+                let expiring = rows
                     .into_iter()
-                    .filter(|(_, v)| RawValue::decode(v).is_ok_and(|v| !v.is_live(now)));
-                Ok((dead.map(|(k, _)| k).collect::<Vec<_>>(), next.flatten()))
+                    .filter_map(|(k, v)| Some((k, RawValue::expiry_of(&v).filter(|expiry| *expiry != 0)?)));
+                Ok((expiring.collect::<Vec<_>>(), next.flatten()))
             };
-            let (dead, next) = self.with_view(at, Vec::new(), work).await?;
-            for key in dead {
+            let (expiring, next) = self.with_view(at, Vec::new(), work).await?;
+            for (key, expiry) in expiring {
                 // Check again under the latch, because the key may have been rewritten.
-                gone += usize::from(self.expire_one(at, key).await?);
+                if expiry <= now_ms() / 1000 && self.expire_one(at, key).await? {
+                    gone += 1;
+                } else {
+                    next_expiry = next_expiry.min(expiry);
+                }
             }
             match next {
                 Some(next) => from = next,
-                None => return Ok(gone),
+                None => break,
             }
         }
+        self.0.scans.lock().entry(region).or_default().next_expiry = Some((stamp, next_expiry));
+        Ok(gone)
     }
 
     async fn expire_one(&self, at: RegionRef, key: Vec<u8>) -> Result<bool, ServiceError> {
@@ -103,11 +150,11 @@ impl Service {
                 let mut from = region.start.clone();
                 while size < most {
                     let rows = view
-                        .scan(cf, Range::new(&from, &region.end), 256, Direction::Forward)
+                        .scan_lengths(cf, Range::new(&from, &region.end), 256)
                         .map_err(TxnError::from)?;
                     let more = rows.len() == 256;
-                    for (k, v) in &rows {
-                        size += (k.len() + v.len()) as u64;
+                    for (k, len) in &rows {
+                        size += k.len() as u64 + len;
                         from.clone_from(k);
                     }
                     from.push(0);

@@ -9,6 +9,7 @@ mod hot;
 mod maintenance;
 mod raw;
 mod replica;
+mod uncancellable;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -112,6 +113,7 @@ struct Inner {
     /// For each region: the version of its range, and the timestamp up to which this replica has every commit.
     safe_ts: Mutex<HashMap<RegionId, (u64, Ts)>>,
     hot: Mutex<hot::HotKeys>,
+    scans: Mutex<HashMap<RegionId, maintenance::ScanHistory>>,
 }
 
 impl Service {
@@ -130,6 +132,7 @@ impl Service {
                 last_writes: Mutex::default(),
                 safe_ts: Mutex::default(),
                 hot: Mutex::default(),
+                scans: Mutex::default(),
             }),
             Access::Leader,
         )

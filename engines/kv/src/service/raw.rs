@@ -3,6 +3,7 @@
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, Snapshot, Space};
 use qd_kv_txn::TxnError;
 
+use super::uncancellable::Uncancellable;
 use super::{Access, RegionRef, Service, ServiceError, cut};
 use crate::View;
 use crate::placement::now_ms;
@@ -117,10 +118,11 @@ impl Service {
         let keys: Vec<Vec<u8>> = writes.iter().map(|m| m.key().to_vec()).collect();
         if !exclusive {
             self.lead(at, &keys)?;
-            return self.write(at.region, None, writes).await;
+            // Boxed, so that the futures of all callers stay small.
+            return Box::pin(self.write(at.region, None, writes)).await;
         }
         let this = self.clone();
-        Self::finish(async move {
+        Uncancellable::new(async move {
             let _latches = this.0.latches.take(keys.clone()).await;
             this.lead(at, &keys)?;
             this.write(at.region, None, writes).await

@@ -11,6 +11,7 @@
 mod crash_points;
 mod faults;
 mod killed;
+mod maintenance;
 mod reads;
 mod three_nodes;
 mod vfs;

@@ -3,7 +3,8 @@
 //! Keys hash to a fixed number of slots. A step queues at all its slots at once, and runs when it is first in each. All
 //! queues share one arrival order, so latches cannot deadlock.
 
-use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
 
 /// A step's ID, chosen by the caller.
@@ -12,14 +13,17 @@ pub type LatchId = u64;
 /// A table of latch queues.
 #[derive(Debug)]
 pub struct Latches {
-    slots: Vec<VecDeque<LatchId>>,
+    /// The queue of each slot that is in use.
+    queues: HashMap<usize, VecDeque<LatchId>>,
+    mask: usize,
 }
 
 impl Latches {
-    /// Creates a table with at least `slots` slots.
+    /// Creates a table with at least `slots` slots. An unused slot takes no memory.
     pub fn new(slots: usize) -> Self {
         Self {
-            slots: vec![VecDeque::new(); slots.max(1).next_power_of_two()],
+            queues: HashMap::new(),
+            mask: slots.max(1).next_power_of_two() - 1,
         }
     }
 
@@ -29,7 +33,7 @@ impl Latches {
             .map(|k| {
                 let mut h = DefaultHasher::new();
                 h.write(k);
-                h.finish() as usize & (self.slots.len() - 1)
+                h.finish() as usize & self.mask
             })
             .collect();
         places.sort_unstable();
@@ -41,8 +45,9 @@ impl Latches {
     pub fn acquire(&mut self, id: LatchId, keys: &[&[u8]]) -> bool {
         let mut first = true;
         for at in self.places(keys) {
-            self.slots[at].push_back(id);
-            first &= self.slots[at].front() == Some(&id);
+            let queue = self.queues.entry(at).or_default();
+            queue.push_back(id);
+            first &= queue.front() == Some(&id);
         }
         first
     }
@@ -52,8 +57,14 @@ impl Latches {
     pub fn release(&mut self, id: LatchId, keys: &[&[u8]]) -> Vec<LatchId> {
         let mut next = Vec::new();
         for at in self.places(keys) {
-            self.slots[at].retain(|i| *i != id);
-            next.extend(self.slots[at].front().copied());
+            let Entry::Occupied(mut queue) = self.queues.entry(at) else {
+                continue;
+            };
+            queue.get_mut().retain(|i| *i != id);
+            match queue.get().front() {
+                Some(first) => next.push(*first),
+                None => drop(queue.remove()),
+            }
         }
         next.sort_unstable();
         next.dedup();
@@ -64,6 +75,6 @@ impl Latches {
     pub fn has_turn(&self, id: LatchId, keys: &[&[u8]]) -> bool {
         self.places(keys)
             .into_iter()
-            .all(|at| self.slots[at].front() == Some(&id))
+            .all(|at| self.queues.get(&at).and_then(VecDeque::front) == Some(&id))
     }
 }

@@ -8,11 +8,14 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
+use futures::{FutureExt, StreamExt, stream};
+use http::{HeaderMap, HeaderName, HeaderValue, header::CONTENT_TYPE};
+use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
 use prost::Message;
 use tonic::{
     Request, Response, Status,
     body::Body,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     codegen::{Service, http::uri::PathAndQuery},
     transport::Channel,
 };
@@ -21,6 +24,11 @@ use crate::call::MAX_MESSAGE_BYTES;
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 type Reply = BoxFuture<Result<Response<Vec<u8>>, Status>>;
+
+/// The size of a message's prefix: a compression flag and a big-endian length.
+const PREFIX_BYTES: usize = 5;
+/// tonic allocates two buffers for each call, of 8 KiB by default. They grow to fit the message.
+const INITIAL_BUFFER_BYTES: usize = 256;
 
 /// Passes messages through unchanged.
 struct RawCodec;
@@ -48,6 +56,10 @@ impl Encoder for RawCodec {
         buffer.put_slice(&message);
         Ok(())
     }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(INITIAL_BUFFER_BYTES, 32 << 10)
+    }
 }
 
 impl Decoder for RawCodec {
@@ -56,6 +68,10 @@ impl Decoder for RawCodec {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
         Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(INITIAL_BUFFER_BYTES, 32 << 10)
     }
 }
 
@@ -85,6 +101,35 @@ fn send_bytes(
     })
 }
 
+/// Returns the message in a frame that contains exactly one, uncompressed.
+fn single_message(frame: &Bytes) -> Option<Bytes> {
+    let ([0, len @ ..], message) = frame.split_first_chunk::<PREFIX_BYTES>()? else {
+        return None;
+    };
+    (u32::from_be_bytes(*len) as usize == message.len()).then(|| frame.slice(PREFIX_BYTES..))
+}
+
+/// Returns the response to a successful call.
+fn success(message: &[u8]) -> http::Response<Body> {
+    if message.len() > MAX_MESSAGE_BYTES {
+        // Clients recognise tonic's message, and retry with a smaller page.
+        return Status::out_of_range(format!(
+            "Error, encoded message length too large: found {} bytes, the limit is: {MAX_MESSAGE_BYTES} bytes",
+            message.len()
+        ))
+        .into_http();
+    }
+    let data = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
+    let trailers = HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from_static("0"))]);
+    let body = Full::new(Bytes::from(data)).with_trailers(std::future::ready(Some(Ok(trailers))));
+    // As a stream, the body gets no `content-length` header.
+    let mut response = http::Response::new(Body::new(StreamBody::new(BodyStream::new(body))));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
 /// The server's side of one method.
 #[derive(Clone)]
 pub(crate) struct Handler(Arc<dyn Fn(Bytes) -> Result<Reply, Status> + Send + Sync>);
@@ -97,12 +142,35 @@ impl Handler {
         W: Future<Output = Result<B, Status>> + Send + 'static,
     {
         Self(Arc::new(move |bytes| {
-            let work = handle(decode(bytes)?);
-            Ok(Box::pin(async move { Ok(Response::new(work.await?.encode_to_vec())) }))
+            let encode = |reply: Result<B, Status>| Ok(Response::new(reply?.encode_to_vec()));
+            Ok(Box::pin(handle(decode(bytes)?).map(encode)))
         }))
     }
 
-    pub(crate) fn serve(&self, request: http::Request<Body>) -> BoxFuture<http::Response<Body>> {
+    /// Serves a call. The usual request, one uncompressed message in one frame, bypasses tonic's streaming machinery.
+    pub(crate) async fn serve(&self, mut request: http::Request<Body>) -> http::Response<Body> {
+        let first = request.body_mut().frame().await;
+        let data = first.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        let Some(message) = data.and_then(single_message) else {
+            let restore = |rest| Body::new(StreamBody::new(stream::iter(first).chain(BodyStream::new(rest))));
+            return self.serve_streamed(request.map(restore)).await;
+        };
+        // A body that is dropped before its end resets the stream.
+        while let Some(frame) = request.body_mut().frame().await {
+            if let Err(status) = frame {
+                return status.into_http();
+            }
+        }
+        drop(request);
+        match (self.0)(message) {
+            Ok(reply) => reply
+                .await
+                .map_or_else(Status::into_http, |reply| success(reply.get_ref())),
+            Err(status) => status.into_http(),
+        }
+    }
+
+    fn serve_streamed(&self, request: http::Request<Body>) -> BoxFuture<http::Response<Body>> {
         let handler = self.clone();
         Box::pin(async move {
             let mut server = tonic::server::Grpc::new(RawCodec)

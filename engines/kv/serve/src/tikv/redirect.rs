@@ -232,9 +232,23 @@ impl Frontend {
     where
         W: Future<Output = RpcResult<C::Reply>>,
     {
-        let Some((start, end)) = self.mistaken_view(request.context()) else {
-            return handle(self, request).await;
-        };
+        match self.mistaken_view(request.context()) {
+            None => handle(self, request).await,
+            // Boxed, so that the future of an ordinary request stays small.
+            Some(view) => Box::pin(self.redirect(request, view, handle)).await,
+        }
+    }
+
+    /// Divides a request that was sent to a region's transactional range.
+    async fn redirect<C: RawCall, W>(
+        self,
+        mut request: C,
+        (start, end): (Vec<u8>, Vec<u8>),
+        handle: fn(Frontend, C) -> W,
+    ) -> RpcResult<C::Reply>
+    where
+        W: Future<Output = RpcResult<C::Reply>>,
+    {
         request.stop_at(Range::new(&start, &end));
         let retry = || self.error_response(ServiceError::Refused(Refusal::NotReady(qd_kv::ROOT)), Space::Raw);
         let routes = self.cluster().routes().into_iter();
