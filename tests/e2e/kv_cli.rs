@@ -311,6 +311,15 @@ fn a_scan_warns_when_it_is_truncated() {
 }
 
 #[test]
+fn the_load_generator_verifies_what_it_wrote() {
+    let house = House::new();
+    let (_server, address) = serve(&house, "--nodes 1 --data d");
+    let kv = Kv(&house, format!("--pd {address}"));
+    kv.retry("scan");
+    assert_eq!(kv.json("bench --verify --keys 1 --clients 2 --time 1s")["verified"], 1);
+}
+
+#[test]
 fn an_etcd_watch_outlasts_a_restart_and_large_values_are_exported() {
     if !is_there() {
         return;

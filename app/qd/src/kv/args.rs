@@ -361,6 +361,9 @@ pub(crate) struct BenchArgs {
     /// Number of connections that the clients share
     #[arg(long, value_name = "N", default_value_t = 4)]
     pub(crate) connections: usize,
+    /// After each run, read back a sample of the written keys, and fail if one lacks its latest value
+    #[arg(long)]
+    pub(crate) verify: bool,
     /// Server process IDs, separated by commas, for measuring CPU time and bytes written per operation
     #[arg(long, value_name = "PID", value_delimiter = ',')]
     pub(crate) pid: Vec<u32>,

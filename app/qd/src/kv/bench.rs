@@ -1,11 +1,12 @@
 //! `qd kv bench`: a closed-loop load generator that also measures the servers' CPU time and disk writes.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use qd_core::{Bytes, parse_duration};
@@ -18,6 +19,67 @@ use crate::{Failure, output};
 
 /// Microseconds per tick in `/proc/PID/stat`, which is independent of the kernel's timer frequency.
 const MICROS_PER_TICK: u64 = 10_000;
+/// `--verify` reads back about this many keys, spread evenly over the key range.
+const SAMPLED_KEYS: u64 = 1000;
+
+/// A put to one of the keys that `--verify` reads back.
+struct SampledPut {
+    /// The number from which the key and the value derive.
+    seed: u64,
+    started: Instant,
+    /// `None` after an error, when the put may still take effect at any time.
+    acknowledged: Option<Instant>,
+}
+
+/// The results of one run.
+#[derive(Default)]
+struct Measurements {
+    /// The latency of each successful operation, in microseconds.
+    times: Vec<u32>,
+    errors: Vec<String>,
+    samples: Vec<SampledPut>,
+}
+
+const fn key_index(seed: u64, keys: u64) -> u64 {
+    (seed >> 20) % keys
+}
+
+fn key(index: u64) -> Vec<u8> {
+    format!("bench/{index:012}").into_bytes()
+}
+
+fn value(seed: u64, size: usize) -> Vec<u8> {
+    let mut value = seed.to_le_bytes().repeat(size.div_ceil(8));
+    value.truncate(size);
+    value
+}
+
+/// Checks that each sampled key has the value of a put that no acknowledged put followed. Returns the number of keys.
+async fn verify(store: &Store, samples: Vec<SampledPut>, keys: u64, size: usize) -> Result<usize, Failure> {
+    let mut by_key: BTreeMap<u64, Vec<SampledPut>> = BTreeMap::new();
+    for put in samples {
+        by_key.entry(key_index(put.seed, keys)).or_default().push(put);
+    }
+    let mut verified = 0;
+    for (index, puts) in by_key {
+        let acknowledged = puts.iter().filter(|put| put.acknowledged.is_some());
+        let Some(last_start) = acknowledged.map(|put| put.started).max() else {
+            continue;
+        };
+        let found = store.get(&key(index), &ReadArgs::default()).await?;
+        let mut possible = puts
+            .iter()
+            .filter(|put| put.acknowledged.is_none_or(|at| at >= last_start));
+        if !possible.any(|put| found == Some(value(put.seed, size))) {
+            return Err(Failure::failed(format!(
+                "verification failed: {} does not have its last acknowledged value",
+                key(index).escape_ascii()
+            )));
+        }
+        verified += 1;
+    }
+    Ok(verified)
+}
 
 /// Returns the processes' total CPU time in microseconds, and their bytes written to disk.
 fn resource_usage(pids: &[u32]) -> Result<(u64, u64), Failure> {
@@ -75,8 +137,14 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
     }
     for clients in &a.clients {
         let before = resource_usage(&a.pid)?;
-        let (mut times, errors, took) = runtime.block_on(measure(a, &targets, *clients, time, size.0 as usize));
-        let after = resource_usage(&a.pid)?;
+        let begun = Instant::now();
+        let Measurements {
+            mut times,
+            errors,
+            samples,
+        } = runtime.block_on(measure(a, &targets, *clients, time, size.0 as usize));
+        let (took, after) = (begun.elapsed(), resource_usage(&a.pid)?);
+        let verified = runtime.block_on(verify(&targets[0], samples, a.keys.max(1), size.0 as usize))?;
         times.sort_unstable();
         if times.is_empty() {
             return Err(Failure::failed(format!(
@@ -95,6 +163,7 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
             output::print_json(&json!({
                 "clients": clients, "ops_per_second": rate, "p50_ms": at(0.5), "p99_ms": at(0.99), "p999_ms": at(0.999),
                 "errors": errors.len(), "cpu_us_per_op": cost.map(|c| c.0), "written_per_op": cost.map(|c| c.1),
+                "verified": verified,
             }));
         } else {
             let cost = cost.map_or((String::new(), String::new()), |(cpu, bytes)| {
@@ -108,48 +177,53 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn measure(
-    a: &BenchArgs,
-    targets: &[Store],
-    clients: usize,
-    time: Duration,
-    size: usize,
-) -> (Vec<u32>, Vec<String>, Duration) {
-    let begun = Instant::now();
-    let end = begun + time;
-    let turn = Arc::new(AtomicU64::new(begun.elapsed().subsec_nanos().into()));
+async fn measure(a: &BenchArgs, targets: &[Store], clients: usize, time: Duration, size: usize) -> Measurements {
+    let end = Instant::now() + time;
+    // Each run starts elsewhere in the sequence, or it would rewrite the previous run's keys in the same order.
+    let start = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_nanos() as u64);
+    let turn = Arc::new(AtomicU64::new(start));
     let mut all = tokio::task::JoinSet::new();
     for n in 0..clients {
         let target = targets[n % targets.len()].clone();
         let (turn, keys, reads) = (Arc::clone(&turn), a.keys.max(1), u64::from(a.reads));
+        let sample_step = a.verify.then(|| keys.div_ceil(SAMPLED_KEYS));
         all.spawn(async move {
-            let (mut times, mut errors) = (Vec::new(), Vec::new());
+            let mut own = Measurements::default();
             while Instant::now() < end {
-                // A multiplicative hash spreads operations over the keys, identically for every server.
-                let n = turn.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-                let key = format!("bench/{:012}", (n >> 20) % keys).into_bytes();
-                let at = Instant::now();
-                let done = if (n >> 8) % 100 < reads {
+                // A multiplicative hash spreads operations over the keys.
+                let seed = turn.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+                let (index, is_read) = (key_index(seed, keys), (seed >> 8) % 100 < reads);
+                let (key, started) = (key(index), Instant::now());
+                let done = if is_read {
                     target.get(&key, &ReadArgs::default()).await.map(drop)
                 } else {
-                    let mut value = n.to_le_bytes().repeat(size.div_ceil(8));
-                    value.truncate(size);
-                    target.put(key, value, 0).await.map(drop)
+                    target.put(key, value(seed, size), 0).await.map(drop)
                 };
+                if !is_read && sample_step.is_some_and(|step| index.is_multiple_of(step)) {
+                    let acknowledged = done.is_ok().then(Instant::now);
+                    own.samples.push(SampledPut {
+                        seed,
+                        started,
+                        acknowledged,
+                    });
+                }
                 match done {
-                    Ok(()) => times.push(u32::try_from(at.elapsed().as_micros()).unwrap_or(u32::MAX)),
-                    Err(e) => errors.push(e.text),
+                    Ok(()) => own
+                        .times
+                        .push(u32::try_from(started.elapsed().as_micros()).unwrap_or(u32::MAX)),
+                    Err(e) => own.errors.push(e.text),
                 }
             }
-            (times, errors)
+            own
         });
     }
-    let (mut times, mut errors) = (Vec::new(), Vec::new());
+    let mut total = Measurements::default();
     while let Some(done) = all.join_next().await {
-        if let Ok((t, e)) = done {
-            times.extend(t);
-            errors.extend(e);
+        if let Ok(own) = done {
+            total.times.extend(own.times);
+            total.errors.extend(own.errors);
+            total.samples.extend(own.samples);
         }
     }
-    (times, errors, begun.elapsed())
+    total
 }
