@@ -33,8 +33,12 @@ use crate::{
 /// Maximum bytes queued for the child. Any excess is dropped and counted.
 pub const WRITE_QUEUE_MAX: usize = 16 << 20;
 
-/// An idle terminal is checkpointed only if it has more than this many bytes of output since the last checkpoint.
-const IDLE_CHECKPOINT_BYTES: u64 = 64 * 1024;
+/// An idle terminal is checkpointed only if more than this many bytes of its output ring are in memory.
+const IDLE_CHECKPOINT_BYTES: u64 = 16 * 1024;
+
+/// After it starts, is resized or loses the focus, a terminal is packed again after each of this many reads.
+/// Shells that draw their prompts together then reuse the memory of one grid.
+const PROMPT_READS: u8 = 8;
 
 /// Children that outlived their terminal and are still to be reaped.
 static ORPHANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
@@ -206,6 +210,8 @@ pub struct Terminal {
     dropped: u64,
     scratch: Vec<u8>,
     held: Option<HolderSlot>,
+    /// The remainder of [`PROMPT_READS`].
+    prompt_reads: u8,
 }
 
 impl Terminal {
@@ -290,7 +296,8 @@ impl Terminal {
         Ok(term)
     }
 
-    fn new(vt: Vt, master: OwnedFd, pid: Option<Pid>) -> Self {
+    fn new(mut vt: Vt, master: OwnedFd, pid: Option<Pid>) -> Self {
+        vt.pack();
         Self {
             vt,
             master: Some(master),
@@ -301,6 +308,7 @@ impl Terminal {
             scratch: Vec::new(),
             tap: None,
             held: None,
+            prompt_reads: PROMPT_READS,
         }
     }
 
@@ -365,6 +373,10 @@ impl Terminal {
                 self.checkpoint();
             }
         }
+        if bytes > 0 && more != ReadStatus::Pending && self.prompt_reads > 0 {
+            self.prompt_reads -= 1;
+            self.vt.pack();
+        }
         if more == ReadStatus::Eof {
             self.close();
         }
@@ -426,7 +438,7 @@ impl Terminal {
     pub fn unsettled(&self) -> bool {
         self.held
             .as_ref()
-            .is_some_and(|h| h.store.pending() > IDLE_CHECKPOINT_BYTES)
+            .is_some_and(|h| h.store.resident() > IDLE_CHECKPOINT_BYTES)
     }
 
     /// Releases the memory that only a busy terminal needs. Call it after a period without output.
@@ -437,6 +449,17 @@ impl Terminal {
                 held.store.shrink();
             }
         }
+    }
+
+    /// Packs the screens of an idle terminal ([`Vt::pack`]).
+    pub fn pack(&mut self) {
+        self.vt.pack();
+    }
+
+    /// Unpacks the screens, so that the echo of a key does not wait for that.
+    pub fn unpack(&mut self) {
+        self.prompt_reads = 0;
+        self.vt.unpack();
     }
 
     fn close(&mut self) {
@@ -511,6 +534,7 @@ impl Terminal {
 
     /// Sends a key, encoded for the program's current modes.
     pub fn key(&mut self, key: &KeyEvent) {
+        self.prompt_reads = 0;
         self.send(|vt, out| vt.encode_key(key, out));
     }
 
@@ -530,8 +554,16 @@ impl Terminal {
         self.scratch.shrink_to(BUFFER_SIZE);
     }
 
-    /// Reports a focus change if the program enabled mode 1004.
+    /// Reports a focus change if the program enabled mode 1004. The screens are packed when the terminal loses the
+    /// focus, and unpacked when it gains it.
     pub fn focus(&mut self, focus: Focus) {
+        match focus {
+            Focus::In => self.unpack(),
+            Focus::Out => {
+                self.prompt_reads = PROMPT_READS;
+                self.pack();
+            }
+        }
         if self.vt.modes().focus_events {
             self.write(match focus {
                 Focus::In => b"\x1b[I",
@@ -547,6 +579,9 @@ impl Terminal {
             return;
         }
         self.vt.resize(size);
+        if self.vt.is_packed() {
+            self.prompt_reads = PROMPT_READS;
+        }
         if let Some(held) = &mut self.held
             && !held.store.note_size(size)
         {

@@ -126,6 +126,8 @@ pub(crate) struct Store {
     clean: u64,
     /// The position up to which the latest checkpoint covers the output.
     base: u64,
+    /// Bytes written to the ring since its memory was last released.
+    resident: u64,
     /// The number of the newest checkpoint; 0 is none.
     number: u64,
     /// File offset for the next closed block.
@@ -195,6 +197,7 @@ impl Store {
             head: 0,
             clean: RING,
             base: 0,
+            resident: 0,
             number: 0,
             blocks_end: BLOCKS,
             blocks: VecDeque::new(),
@@ -235,6 +238,8 @@ impl Store {
             head: 0,
             clean: 0,
             base: 0,
+            // Recovery touches the ring ahead of the head.
+            resident: RING,
             number: 0,
             blocks_end: BLOCKS,
             blocks: VecDeque::new(),
@@ -362,6 +367,7 @@ impl Store {
     /// Advances the head over `n` bytes read into [`Store::room`].
     pub(crate) fn advance(&mut self, n: usize) {
         self.head += n as u64;
+        self.resident += n as u64;
         self.map.word(AT_HEAD).store(self.head, Ordering::Release);
     }
 
@@ -383,6 +389,11 @@ impl Store {
     /// Bytes since the newest checkpoint.
     pub(crate) fn pending(&self) -> u64 {
         self.head - self.base
+    }
+
+    /// Returns the bytes of the ring that were written since [`Store::shrink`].
+    pub(crate) fn resident(&self) -> u64 {
+        self.resident
     }
 
     /// Whether a checkpoint is due.
@@ -437,6 +448,7 @@ impl Store {
         if self.base != self.head {
             return;
         }
+        self.resident = 0;
         let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         if rustix::fs::fallocate(&self.fd, hole, PAGE as u64, RING).is_ok() {
             self.set_clean(self.base + RING);

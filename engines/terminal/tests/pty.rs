@@ -244,3 +244,20 @@ fn the_cwd_is_known() {
     assert_eq!(t.cwd(), Some(PathBuf::from("/usr/bin").canonicalize().unwrap()));
     assert_eq!(t.foreground_group(), t.pid());
 }
+
+#[test]
+fn only_a_terminal_without_the_focus_packs_itself() {
+    let mut t = sh("printf prompt; exec cat");
+    until(&mut t, shows("prompt"));
+    assert!(t.vt().is_packed());
+    t.focus(Focus::In);
+    assert!(!t.vt().is_packed());
+    t.write(b"1");
+    until(&mut t, shows("prompt1"));
+    assert!(!t.vt().is_packed());
+    t.focus(Focus::Out);
+    assert!(t.vt().is_packed());
+    t.key(&KeyEvent::new(Key::Char('2'), Mods::empty()));
+    until(&mut t, shows("prompt12"));
+    assert!(!t.vt().is_packed(), "typing keeps it unpacked");
+}

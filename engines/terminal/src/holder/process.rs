@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io::{self, Read},
     os::{
-        fd::{AsFd, OwnedFd},
+        fd::{AsFd, AsRawFd, OwnedFd},
         unix::net::UnixStream,
     },
     path::{Path, PathBuf},
@@ -15,7 +15,7 @@ use std::{
 use qd_os::descriptors::Reserve;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions},
+    process::{Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, WaitOptions, getrlimit, setrlimit},
 };
 use signal_hook::consts::SIGCHLD;
 
@@ -186,6 +186,24 @@ fn ended(child: &mut Child, gone: bool) -> Option<ExitStatus> {
     })
 }
 
+/// Renumbers a descriptor to above the soft limit on open files, once half of the numbers below it are in use. Only the
+/// hard limit then bounds the number of terminals. The soft limit stays, because programs inherit it.
+fn move_above_limit(fd: OwnedFd) -> OwnedFd {
+    let limit = getrlimit(Resource::Nofile);
+    let soft = limit.current.and_then(|soft| i32::try_from(soft).ok());
+    let Some(soft) = soft.filter(|soft| fd.as_raw_fd() >= soft / 2) else {
+        return fd;
+    };
+    let raised = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    let moved = setrlimit(Resource::Nofile, raised).and_then(|()| rustix::io::fcntl_dupfd_cloexec(&fd, soft));
+    // Lowering a limit cannot fail.
+    let _ = setrlimit(Resource::Nofile, limit);
+    moved.unwrap_or(fd)
+}
+
 impl Holder {
     fn start(&self, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>) -> io::Result<Server> {
         let (ours, theirs) = pair()?;
@@ -276,7 +294,7 @@ impl Holder {
         let made = pty::open(&spec)
             .map_err(|e| e.to_string())
             .and_then(|(master, pid)| match (store::file(), pid) {
-                (Ok(store), Some(pid)) => Ok((master, store, pid)),
+                (Ok(store), Some(pid)) => Ok((move_above_limit(master), move_above_limit(store), pid)),
                 (Err(e), _) => Err(format!("cannot allocate the terminal's output buffer: {e}")),
                 (_, None) => Err("cannot get the PID of the started program".to_owned()),
             });

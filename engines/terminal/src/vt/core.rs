@@ -21,6 +21,7 @@ use super::{
     cells::{self, RowHint},
     commands::Commands,
     grid::{Dims, Tabs, new_term},
+    packed::PackedScreens,
     parser::{Params, Perform, Terminator},
     types::Pos,
 };
@@ -79,6 +80,8 @@ pub(super) struct Mark {
 /// The emulator's state.
 pub(super) struct Core {
     pub(super) term: Term<VoidListener>,
+    /// The rows of `term`, while they are packed.
+    pub(super) packed: Option<PackedScreens>,
     pub(super) dims: Dims,
     /// The size reported to programs, which may be below the grid's minimum.
     pub(super) reported_size: Size,
@@ -128,8 +131,9 @@ impl Core {
     pub(super) fn new(size: Size, mut store: Scrollback) -> Self {
         let dims = Dims::of(size);
         store.rewrap(dims.cols, &mut []);
-        Self {
+        let mut core = Self {
             term: new_term(dims),
+            packed: None,
             dims,
             reported_size: size,
             path: Path::Fast,
@@ -159,7 +163,9 @@ impl Core {
             replies: Vec::new(),
             events: Vec::new(),
             generation: 0,
-        }
+        };
+        core.release_alt();
+        core
     }
 
     pub(super) fn reply(&mut self, bytes: &[u8]) {

@@ -521,6 +521,7 @@ impl Core {
         if alt {
             self.hot_behind = self.term.grid().history_size();
             self.alt_used = true;
+            self.allocate_alt();
         }
         self.term.swap_alt();
         self.touched = true;

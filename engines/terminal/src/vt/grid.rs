@@ -85,6 +85,11 @@ fn line(i: usize) -> Line {
     Line(i32::try_from(i).unwrap_or(i32::MAX))
 }
 
+/// Returns all rows, from the oldest above the screen.
+pub(super) fn rows_of(grid: &Grid<Cell>) -> impl Iterator<Item = Line> + use<> {
+    (-line(grid.history_size()).0..line(grid.screen_lines()).0).map(Line)
+}
+
 /// Creates a blank grid with `history` rows above the screen and capacity for `spare` more.
 pub(super) fn blank(dims: Dims, history: usize, spare: usize, history_max: usize) -> Grid<Cell> {
     let Dims { cols, rows } = dims;
@@ -160,6 +165,26 @@ impl Core {
         out
     }
 
+    /// Replaces the hidden alternate grid with a placeholder of one cell, which no screen has.
+    pub(super) fn release_alt(&mut self) {
+        self.replace_alt(Dims { cols: 1, rows: 1 });
+    }
+
+    /// Allocates the hidden alternate grid, if it was released. Call it before that grid is shown or resized.
+    pub(super) fn allocate_alt(&mut self) {
+        self.replace_alt(self.dims);
+    }
+
+    fn replace_alt(&mut self, dims: Dims) {
+        self.with_hidden(|grid| {
+            if grid.columns() != dims.cols {
+                let saved_cursor = std::mem::take(&mut grid.saved_cursor);
+                *grid = Grid::new(dims.rows, dims.cols, 0);
+                grid.saved_cursor = saved_cursor;
+            }
+        });
+    }
+
     /// Makes sure that `n` more rows may scroll off the main screen without loss.
     #[inline]
     pub(super) fn room(&mut self, n: usize) {
@@ -232,6 +257,9 @@ impl Core {
         }
         let mut anchors = self.anchors();
         let alt = self.alt();
+        if !alt {
+            self.allocate_alt();
+        }
         let grow = dims.rows.saturating_sub(old.rows);
         // The grid drops rows beyond its limit during reflow, so raise the limit to the worst case. A wide character
         // may leave the last column of every row blank.
@@ -276,7 +304,7 @@ impl Core {
             self.term.grid_mut().truncate();
             touch_rows(self.term.grid_mut());
         } else {
-            self.with_hidden(touch_rows);
+            self.release_alt();
         }
         self.tabs.resize(old.cols, dims.cols);
         self.roomy = false;

@@ -12,6 +12,7 @@ mod flood;
 mod grid;
 mod input;
 mod osc;
+mod packed;
 mod parser;
 mod reset;
 mod search;
@@ -23,7 +24,7 @@ mod view;
 
 use std::time::Instant;
 
-use alacritty_terminal::{grid::Dimensions, term::TermMode};
+use alacritty_terminal::term::TermMode;
 use qd_tty::{Cell, CursorShape, KeyEvent, MouseEvent, Size};
 
 pub(crate) use self::checkpoint::seal_checkpoint;
@@ -35,6 +36,7 @@ pub use self::types::{
 use self::{
     core::{Core, MarkKind, Sync},
     grid::Dims,
+    packed::PackedScreens,
     parser::Parser,
 };
 use crate::{
@@ -63,6 +65,7 @@ impl Vt {
     /// Parses program output. The stream may be split at any byte.
     pub fn feed(&mut self, bytes: &[u8]) {
         if !bytes.is_empty() {
+            self.core.unpack();
             self.core.generation += 1;
             let mut rest = bytes;
             if bytes.len() >= flood::MIN_FLOOD_BYTES {
@@ -103,7 +106,7 @@ impl Vt {
             // The shell redraws its prompt after a resize and marks the start of input again.
             self.core.commands.from = None;
             self.core.reported_size = size;
-            self.core.set_dims(Dims::of(size));
+            self.with_unpacked(|vt| vt.core.set_dims(Dims::of(size)));
         }
     }
 
@@ -363,7 +366,7 @@ impl Vt {
     /// Clears the scrollback and command history, but not the screen.
     pub fn clear_scrollback(&mut self) {
         self.core.generation += 1;
-        self.core.clear_history();
+        self.with_unpacked(|vt| vt.core.clear_history());
         self.core.commands.all.clear();
     }
 
@@ -371,7 +374,7 @@ impl Vt {
     pub fn reset(&mut self) {
         self.core.generation += 1;
         self.parser = Parser::new();
-        self.core.full_reset();
+        self.with_unpacked(|vt| vt.core.full_reset());
     }
 
     /// Sets the colours that queries are answered with.
@@ -438,13 +441,45 @@ impl Vt {
         self.core.answer_clipboard(data);
     }
 
+    /// Stores the screens compactly until the next output. This changes nothing but the memory use and the time that
+    /// the next output or resize takes. Reading leaves them packed.
+    pub fn pack(&mut self) {
+        self.core.pack();
+    }
+
+    /// Undoes [`Vt::pack`] now, so that the next output does not have to.
+    pub fn unpack(&mut self) {
+        self.core.unpack();
+    }
+
+    /// Returns whether the screens are packed.
+    #[must_use]
+    pub fn is_packed(&self) -> bool {
+        self.core.packed.is_some()
+    }
+
+    /// Runs `f` on unpacked screens, and packs them again if they were packed.
+    fn with_unpacked<R>(&mut self, f: impl FnOnce(&mut Self) -> R) -> R {
+        let was_packed = self.is_packed();
+        self.unpack();
+        let result = f(self);
+        if was_packed {
+            self.pack();
+        }
+        result
+    }
+
     /// Returns the approximate memory use in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        let grid = self.core.term.grid();
-        let rows = grid.total_lines() + self.core.dims.rows;
+        let core = &self.core;
+        let rows = core.hot() + core.dims.rows * (1 + usize::from(core.alt_used));
         let cell = size_of::<alacritty_terminal::term::cell::Cell>();
-        size_of::<Self>() + rows * (grid.columns() * cell + 32) + self.core.store.memory() + self.parser.memory()
+        let grids = core
+            .packed
+            .as_ref()
+            .map_or(rows * (core.dims.cols * cell + 32), PackedScreens::memory);
+        size_of::<Self>() + grids + core.store.memory() + self.parser.memory()
     }
 
     /// Changes the scrollback's limits.

@@ -1,9 +1,10 @@
 //! Tests of the emulator: goldens, budgets, views and searches; the properties are in `props`.
 
 mod checkpoint;
+mod packed;
 mod props;
 
-use alacritty_terminal::index::Line;
+use alacritty_terminal::{grid::Dimensions, index::Line};
 use qd_tty::{Attrs, Color, Sym};
 
 use super::*;

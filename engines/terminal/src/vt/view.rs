@@ -1,6 +1,8 @@
 //! Access to lines by number across the cold store, the grid's history and the screen. Also extracts text ranges and
 //! tracks positions across a reflow.
 
+use std::borrow::Cow;
+
 use alacritty_terminal::{
     grid::Dimensions,
     index::{Column, Line},
@@ -23,7 +25,7 @@ const TEXT_MAX: usize = 256 << 20;
 /// A row, wherever it is kept.
 pub(super) enum RowRef<'a> {
     Cold(RowView<'a>),
-    Grid(&'a [Src]),
+    Grid(Cow<'a, [Src]>),
 }
 
 impl RowRef<'_> {
@@ -117,14 +119,18 @@ impl Core {
         self.store.copy(from)
     }
 
-    fn grid_row(&self, line: i64) -> Option<&[Src]> {
+    fn grid_row(&self, line: i64) -> Option<Cow<'_, [Src]>> {
         let grid = self.term.grid();
         let hot = i64::try_from(self.term.grid().history_size()).ok()?;
         if line < -hot || line >= i64::try_from(self.dims.rows).ok()? {
             return None;
         }
+        if let Some(packed) = &self.packed {
+            let index = usize::try_from(line + hot).ok()?;
+            return Some(Cow::Owned(packed.row(self.alt(), index, self.dims.cols)));
+        }
         let row = &grid[Line(i32::try_from(line).ok()?)];
-        Some(&row[Column(0)..Column(row.len())])
+        Some(Cow::Borrowed(&row[Column(0)..Column(row.len())]))
     }
 
     pub(super) fn line(&self, line: u64) -> Option<RowRef<'_>> {

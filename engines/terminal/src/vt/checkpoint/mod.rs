@@ -8,12 +8,7 @@ mod state;
 
 use std::ops::Range;
 
-use alacritty_terminal::{
-    Grid,
-    grid::Dimensions,
-    index::{Column, Line},
-    term::cell::Cell,
-};
+use alacritty_terminal::{Grid, grid::Dimensions, index::Column, term::cell::Cell};
 use qd_tty::Size;
 
 use self::rows::{CellReader, CellWriter};
@@ -21,7 +16,7 @@ use super::{
     Vt,
     cells::RowHint,
     core::Core,
-    grid::{self, Dims},
+    grid::{self, Dims, rows_of},
     types::ScrollbackLimits,
 };
 use crate::{
@@ -95,6 +90,10 @@ impl Vt {
     /// This is cheap enough to call during heavy output. It costs about a memory copy of the screen's text, as many
     /// lines above it, and the open block (up to about 50 KB of text). Each closed block is copied once.
     pub fn checkpoint(&mut self, state: &mut Vec<u8>, blocks: &mut Vec<u8>) -> Checkpoint {
+        self.with_unpacked(|vt| vt.write_checkpoint(state, blocks))
+    }
+
+    fn write_checkpoint(&mut self, state: &mut Vec<u8>, blocks: &mut Vec<u8>) -> Checkpoint {
         self.core.with_main(|c| c.drain(c.dims.keep()));
         let closed = self.core.store.export_blocks(blocks);
         let from = state.len();
@@ -244,12 +243,6 @@ fn save_grid<'h>(
         let row = &grid[row];
         w.row(&row[Column(0)..Column(row.len())], hint, out);
     }
-}
-
-/// All rows, from the oldest above the screen.
-fn rows_of(grid: &Grid<Cell>) -> impl Iterator<Item = Line> + use<> {
-    let number = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
-    (-number(grid.history_size())..number(grid.screen_lines())).map(Line)
 }
 
 /// Loads the output of [`save_grid`] into a blank grid.

@@ -57,7 +57,7 @@ fn grid_rows(vt: &Vt) -> Vec<Vec<Src>> {
 }
 
 /// Compares the visible and internal state of two emulators.
-fn assert_equal(a: &mut Vt, b: &mut Vt) {
+pub(super) fn assert_equal(a: &mut Vt, b: &mut Vt) {
     assert_eq!(a.size(), b.size());
     assert_eq!(a.generation(), b.generation());
     assert_eq!(a.cursor(), b.cursor());
@@ -121,7 +121,7 @@ fn assert_equal(a: &mut Vt, b: &mut Vt) {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
+pub(super) enum Step {
     Feed(Vec<u8>),
     Resize(u16, u16),
     Scroll(i64),
@@ -129,7 +129,7 @@ enum Step {
 }
 
 impl Step {
-    fn apply(&self, vt: &mut Vt) {
+    pub(super) fn apply(&self, vt: &mut Vt) {
         match self {
             Self::Feed(bytes) => vt.feed(bytes),
             Self::Resize(cols, rows) => vt.resize(Size::new(*cols, *rows)),
@@ -279,7 +279,7 @@ fn stream() -> impl Strategy<Value = Vec<u8>> {
     .prop_map(|t| t.concat())
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         8 => (stream(), prop::collection::vec(any::<prop::sample::Index>(), 0..3)).prop_map(|(s, cuts)| {
             chunks(&s, &cuts).into_iter().map(Step::Feed).collect()
@@ -291,7 +291,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..7).prop_map(|s: Vec<Vec<Step>>| s.concat())
 }
 
-fn limits() -> impl Strategy<Value = ScrollbackLimits> {
+pub(super) fn limits() -> impl Strategy<Value = ScrollbackLimits> {
     (
         prop_oneof![Just(0), 1..3000u32, Just(100_000)],
         prop_oneof![Just(0), 1..200_000usize, Just(1 << 24)],
@@ -299,7 +299,7 @@ fn limits() -> impl Strategy<Value = ScrollbackLimits> {
         .prop_map(|(lines, bytes)| ScrollbackLimits { lines, bytes })
 }
 
-fn cases(n: u32) -> ProptestConfig {
+pub(super) fn cases(n: u32) -> ProptestConfig {
     ProptestConfig {
         cases: std::env::var("QD_CASES").ok().and_then(|n| n.parse().ok()).unwrap_or(n),
         ..ProptestConfig::default()
