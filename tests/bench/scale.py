@@ -60,7 +60,7 @@ def processes(count: int) -> Iterator[Pane]:
     children: list[int] = []
     try:
         children.extend(os.posix_spawn("/bin/sleep", ["sleep", "600"], {}) for _ in range(count))
-        yield Pane("host", {"view": "processes", "filter": "name:sleep"}, "sleep 600", "processes by", status=f" {count}/")
+        yield Pane("host", {"view": "processes", "filter": 'command:"sleep 600"'}, "sleep 600", "processes by", status=f" {count}/")
     finally:
         for pid in children:
             os.kill(pid, signal.SIGKILL)
@@ -116,10 +116,10 @@ def search_matches(count: int) -> Iterator[Pane]:
 
 @contextlib.contextmanager
 def proxy_routes(count: int) -> Iterator[Pane]:
-    """Yields a proxy with `count` routes and ten flows for each."""
+    """Yields a proxy with `count` routes and three flows for each."""
     def send(_: Client) -> None:
         with contextlib.closing(http.client.HTTPConnection(address, timeout=60)) as connection:
-            for path in [*(f"/r{number % count}/item" for number in range(count * 10 - 1)), "/r0/last"]:
+            for path in [*(f"/r{number % count}/item" for number in range(count * 3 - 1)), "/r0/last"]:
                 connection.request("HEAD", path)
                 if (response := connection.getresponse()).status != 200:
                     raise SessionError(f"the proxy returned {response.status} for {path}")
@@ -161,9 +161,11 @@ def store_keys(count: int) -> Iterator[Pane]:
         client.act("palette")
         client.type("show raw keys\r")
         client.wait("user/")
-        client.act("filter", f"user/{count // 1000 - 1:03}/")
+        client.run("kv", "get", "--raw", json.loads(keys[-1])["key"])
+        # A filter scans only the first 200,000 keys.
+        client.act("filter", "user/001/")
 
-    yield Pane("kv", {"listen": "127.0.0.1:0", "nodes": "1", "view": "keys"}, r"\[2 Keys\]", f"value {count - 1000}", fill=load)
+    yield Pane("kv", {"listen": "127.0.0.1:0", "nodes": "1", "view": "keys"}, r"\[2 Keys\]", "value 1000", fill=load)
 
 
 @contextlib.contextmanager
@@ -221,7 +223,7 @@ CASES = {
     "containers": Case(containers, 50),
     "kube": Case(cluster_pods, 500),
     "kernel": Case(kernel_messages, 1000),
-    "build": Case(build_tasks, 50),
+    "build": Case(build_tasks, 20),
     "diagnostics": Case(diagnostics, 2000),
 }
 
@@ -241,12 +243,12 @@ def measure(case: Case, size: int, rest_seconds: float) -> list[float]:
     with case.fixture(size) as pane, Client(f"s{time.monotonic_ns()}", ["prlimit", f"--nofile={case.open_files}"]) as client:
         start, start_cpu = time.monotonic(), cpu_seconds(client.server)
         client.open_tab("measured", pane.kind, pane.options)
-        client.wait(pane.first, interval=0.01)
+        client.wait(pane.first)
         first = time.monotonic() - start
         pane.fill(client)
-        client.wait(pane.complete, interval=0.05)
+        client.wait(pane.complete)
         complete, loading_cpu = time.monotonic() - start, cpu_seconds(client.server) - start_cpu
-        time.sleep(1)
+        time.sleep(0.5)
         before = cpu_seconds(client.server)
         time.sleep(rest_seconds)
         cpu = (cpu_seconds(client.server) - before) / rest_seconds

@@ -87,6 +87,11 @@ class Terminal(Load):
 class Shell(Load):
     name, kind = "shell", "terminal"
 
+    def fill(self) -> None:
+        self.client.wait("host>")
+        self.client.type("seq 1234\r")
+        self.client.wait(r"1233\s+1234")
+
     def visit(self) -> None:
         self.client.type(f"env printf 'mark%s\\n' {now()}\r")
 
@@ -271,6 +276,10 @@ class Timeline(Shell):
     name = "timeline"
 
     def fill(self) -> None:
+        super().fill()
+        self.write_note()
+
+    def write_note(self) -> None:
         self.note = "".join(random.choices(string.ascii_uppercase, k=12))
         self.client.act("note", f"timeline {self.note}")
 
@@ -284,7 +293,7 @@ class Timeline(Shell):
         time.sleep(1)
         self.client.type("q")
         super().visit()
-        self.fill()
+        self.write_note()
 
 
 class VirtualMachine(Load):

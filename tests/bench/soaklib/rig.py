@@ -151,13 +151,14 @@ class Client:
         """Returns the text of the focused pane."""
         return self.act("dump-screen")
 
-    def wait(self, pattern: str, seconds: float = TIMEOUT, interval: float = 0.25) -> re.Match[str]:
+    def wait(self, pattern: str) -> re.Match[str]:
         """Returns the match of a regular expression in the focused pane."""
-        deadline = time.monotonic() + seconds
+        start = time.monotonic()
         while not (found := re.search(pattern, screen := self.screen())):
-            if time.monotonic() > deadline:
+            if (elapsed := time.monotonic() - start) > TIMEOUT:
                 raise SessionError(f"timed out waiting for `{pattern}` in:\n{screen}")
-            time.sleep(interval)
+            # Each look draws the pane, so their number must not grow in proportion to the time.
+            time.sleep(0.01 + elapsed / 10)
         return found
 
     def usage(self) -> dict[str, Usage]:
