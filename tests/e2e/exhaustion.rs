@@ -96,6 +96,25 @@ fn clients_connect_and_shells_survive_without_descriptors() {
 }
 
 #[test]
+fn the_holder_has_terminals_beyond_the_soft_limit_that_programs_inherit() {
+    let house = House::new();
+    start(&house);
+    limit_descriptors(house.holder("work"), Some(48));
+    for _ in 0..24 {
+        house.ok(&["action", "new-tab"]);
+    }
+    for pane in house.list("list-panes").iter().skip(1) {
+        let pid = pane["pid"].as_u64().expect("every pane has a program");
+        let limits = fs::read_to_string(format!("/proc/{pid}/limits")).unwrap();
+        let files = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+        assert_eq!(files.and_then(|text| text.split_whitespace().next()), Some("48"));
+    }
+    kill_server(&house, house.server_pid("work"));
+    assert_same_shell(&house, "recovered");
+    assert!(house.list("list-panes").iter().all(|pane| pane["pid"].is_u64()));
+}
+
+#[test]
 fn the_default_layout_gives_a_shell_under_tight_limits() {
     let limits = ["-n 24", "-n 28", "-n 40", "-f 0"];
     for (limit, layout) in limits

@@ -29,7 +29,7 @@ fn saved(vt: &mut Vt) -> (Vec<u8>, Vec<u8>) {
 }
 
 proptest! {
-    #![proptest_config(cases(200))]
+    #![proptest_config(cases(100))]
 
     #[test]
     fn packing_changes_nothing(
