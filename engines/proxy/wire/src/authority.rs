@@ -14,6 +14,19 @@ pub struct Authority {
 impl Authority {
     /// Parses an authority. Accepts an RFC 3986 `reg-name`, but no userinfo.
     pub fn parse(text: &[u8]) -> Option<Authority> {
+        let (host, port) = Authority::split(text)?;
+        Some(Authority {
+            host: host.to_ascii_lowercase(),
+            port,
+        })
+    }
+
+    /// Returns whether [`Authority::parse`] accepts the text, without allocating.
+    pub fn is_valid(text: &[u8]) -> bool {
+        Authority::split(text).is_some()
+    }
+
+    fn split(text: &[u8]) -> Option<(&str, Option<u16>)> {
         let text = std::str::from_utf8(text).ok()?;
         if text.len() > 300 {
             return None;
@@ -62,10 +75,7 @@ impl Authority {
             Some(p) if p.len() <= 5 && p.bytes().all(|b| b.is_ascii_digit()) => Some(p.parse().ok()?),
             Some(_) => return None,
         };
-        Some(Authority {
-            host: host.to_ascii_lowercase(),
-            port,
-        })
+        Some((host, port))
     }
 
     /// The address, if the host is one.

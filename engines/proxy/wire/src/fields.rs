@@ -69,50 +69,42 @@ pub enum KnownHeader {
 impl KnownHeader {
     /// Looks up a name, ignoring case.
     pub fn of(name: &[u8]) -> KnownHeader {
-        let among = |list: &[(&str, KnownHeader)]| {
-            list.iter()
-                .find(|(n, _)| name.eq_ignore_ascii_case(n.as_bytes()))
-                .map_or(KnownHeader::Other, |(_, k)| *k)
-        };
         match name.len() {
-            2 => among(&[("te", KnownHeader::Te)]),
-            3 => among(&[("via", KnownHeader::Via)]),
-            4 => among(&[("host", KnownHeader::Host)]),
-            6 => among(&[("expect", KnownHeader::Expect), ("cookie", KnownHeader::Cookie)]),
-            7 => among(&[("upgrade", KnownHeader::Upgrade), ("trailer", KnownHeader::Trailer)]),
-            9 => among(&[("forwarded", KnownHeader::Forwarded)]),
-            10 => among(&[
-                ("connection", KnownHeader::Connection),
-                ("keep-alive", KnownHeader::KeepAlive),
-            ]),
-            11 => among(&[
-                ("retry-after", KnownHeader::RetryAfter),
-                ("grpc-status", KnownHeader::GrpcStatus),
-                ("traceparent", KnownHeader::Traceparent),
-            ]),
-            12 => among(&[
-                ("content-type", KnownHeader::ContentType),
-                ("grpc-message", KnownHeader::GrpcMessage),
-                ("grpc-timeout", KnownHeader::GrpcTimeout),
-            ]),
-            14 => among(&[
-                ("content-length", KnownHeader::ContentLength),
-                ("http2-settings", KnownHeader::Http2Settings),
-            ]),
-            15 => among(&[("x-forwarded-for", KnownHeader::XForwardedFor)]),
-            16 => among(&[
-                ("proxy-connection", KnownHeader::ProxyConnection),
-                ("x-forwarded-host", KnownHeader::XForwardedHost),
-            ]),
-            17 => among(&[
-                ("transfer-encoding", KnownHeader::TransferEncoding),
-                ("x-forwarded-proto", KnownHeader::XForwardedProto),
-            ]),
-            18 => among(&[("proxy-authenticate", KnownHeader::ProxyAuthenticate)]),
-            19 => among(&[("proxy-authorization", KnownHeader::ProxyAuthorization)]),
+            2 if equals(name, b"te") => KnownHeader::Te,
+            3 if equals(name, b"via") => KnownHeader::Via,
+            4 if equals(name, b"host") => KnownHeader::Host,
+            6 if equals(name, b"expect") => KnownHeader::Expect,
+            6 if equals(name, b"cookie") => KnownHeader::Cookie,
+            7 if equals(name, b"upgrade") => KnownHeader::Upgrade,
+            7 if equals(name, b"trailer") => KnownHeader::Trailer,
+            9 if equals(name, b"forwarded") => KnownHeader::Forwarded,
+            10 if equals(name, b"connection") => KnownHeader::Connection,
+            10 if equals(name, b"keep-alive") => KnownHeader::KeepAlive,
+            11 if equals(name, b"retry-after") => KnownHeader::RetryAfter,
+            11 if equals(name, b"grpc-status") => KnownHeader::GrpcStatus,
+            11 if equals(name, b"traceparent") => KnownHeader::Traceparent,
+            12 if equals(name, b"content-type") => KnownHeader::ContentType,
+            12 if equals(name, b"grpc-message") => KnownHeader::GrpcMessage,
+            12 if equals(name, b"grpc-timeout") => KnownHeader::GrpcTimeout,
+            14 if equals(name, b"content-length") => KnownHeader::ContentLength,
+            14 if equals(name, b"http2-settings") => KnownHeader::Http2Settings,
+            15 if equals(name, b"x-forwarded-for") => KnownHeader::XForwardedFor,
+            16 if equals(name, b"proxy-connection") => KnownHeader::ProxyConnection,
+            16 if equals(name, b"x-forwarded-host") => KnownHeader::XForwardedHost,
+            17 if equals(name, b"transfer-encoding") => KnownHeader::TransferEncoding,
+            17 if equals(name, b"x-forwarded-proto") => KnownHeader::XForwardedProto,
+            18 if equals(name, b"proxy-authenticate") => KnownHeader::ProxyAuthenticate,
+            19 if equals(name, b"proxy-authorization") => KnownHeader::ProxyAuthorization,
             _ => KnownHeader::Other,
         }
     }
+}
+
+/// Compares a name with a lower-case one, ignoring case. The fixed length lets the compiler unroll and vectorize it.
+#[inline(always)]
+fn equals<const N: usize>(name: &[u8], lower: &[u8; N]) -> bool {
+    let difference = |sum, (a, b): (&u8, &u8)| sum | ((a | if b.is_ascii_lowercase() { 0x20 } else { 0 }) ^ b);
+    name.len() == N && name.iter().zip(lower).fold(0, difference) == 0
 }
 
 /// A range of the buffer.
@@ -165,9 +157,47 @@ pub const fn is_token(b: u8) -> bool {
     matches!(b, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'!' | b'#' | b'$' | b'%' | b'&' | b'\'' | b'*' | b'+' | b'-' | b'.' | b'^' | b'_' | b'`' | b'|' | b'~')
 }
 
+/// [`is_token`] for each byte.
+static TOKEN_BYTES: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0;
+    while byte < 128 {
+        table[byte as usize] = is_token(byte);
+        byte += 1;
+    }
+    table
+};
+
+/// Returns the number of leading bytes that a name may contain.
+pub(crate) fn name_length(text: &[u8]) -> usize {
+    text.iter().take_while(|b| TOKEN_BYTES[usize::from(**b)]).count()
+}
+
+/// Returns the number of leading bytes that a value may contain.
+pub(crate) fn value_length(text: &[u8]) -> usize {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let mut at = 0;
+    // Eight bytes at a time. The lowest marked byte is exact; those above it may be marked wrongly by a borrow.
+    while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
+        let word = u64::from_le_bytes(*word);
+        let below_space = word.wrapping_sub(ONES * 0x20);
+        let delete = (word ^ (ONES * 0x7f)).wrapping_sub(ONES);
+        let controls = (below_space | delete) & !word & (ONES * 0x80);
+        at += controls.trailing_zeros() as usize / 8;
+        if controls != 0 {
+            if text.get(at) != Some(&b'\t') {
+                return at;
+            }
+            at += 1;
+        }
+    }
+    let rest = text.get(at..).unwrap_or_default();
+    at + rest.iter().take_while(|b| is_value(&[**b])).count()
+}
+
 /// Checks for a valid header name.
 pub fn is_name(name: &[u8]) -> bool {
-    !name.is_empty() && name.iter().all(|b| is_token(*b))
+    !name.is_empty() && name_length(name) == name.len()
 }
 
 /// Checks for a valid header value: no control bytes except tab. Bytes above 127 are allowed.
@@ -388,6 +418,27 @@ pub fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_ends_at_its_first_invalid_byte() {
+        for filler in [b'a', b' ', b'\t', b'~', 0x80, 0xff] {
+            for (at, byte) in (0..20).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+                let mut text = [filler; 20];
+                text[at] = byte;
+                assert_eq!(value_length(&text), if is_value(&[byte]) { 20 } else { at }, "{text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn known_names_ignore_only_the_case_of_letters() {
+        for (at, byte) in (0..14).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            let mut name = *b"HTTP2-Settings";
+            name[at] = byte;
+            let is_known = KnownHeader::of(&name) == KnownHeader::Http2Settings;
+            assert_eq!(is_known, name.eq_ignore_ascii_case(b"http2-settings"), "{name:?}");
+        }
+    }
 
     #[test]
     fn order_and_case_are_kept() {

@@ -7,7 +7,7 @@ use memchr::memchr;
 
 use crate::{
     Limits,
-    fields::{Fields, Span, is_name, is_token, is_value, trimmed},
+    fields::{Fields, Span, is_name, is_token, is_value, name_length, trimmed, value_length},
 };
 
 /// The protocol's version of a message.
@@ -198,29 +198,13 @@ fn version(text: &[u8]) -> Result<Version, HeadError> {
 fn lines(fields: &mut Fields, mut at: usize, limits: &Limits) -> Result<(), HeadError> {
     loop {
         let rest = fields.bytes().get(at..).unwrap_or_default();
-        let Some(end) = memchr(b'\n', rest) else {
-            return Ok(());
+        let colon = name_length(rest);
+        let Some([b':', after @ ..]) = rest.get(colon..).filter(|_| colon > 0) else {
+            return check_last_line(rest);
         };
-        let line = rest.get(..end.saturating_sub(1)).unwrap_or_default();
-        if line.is_empty() {
-            return Ok(());
-        }
-        if matches!(line.first(), Some(b' ' | b'\t')) {
-            return Err(HeadError::Folded);
-        }
-        let colon = memchr(b':', line).ok_or(HeadError::Name)?;
-        let name = line.get(..colon).unwrap_or_default();
-        if !is_name(name) {
-            return Err(HeadError::Name);
-        }
-        let raw = line.get(colon + 1..).unwrap_or_default();
-        if !is_value(raw) {
-            return Err(if memchr(b'\r', raw).is_some() {
-                HeadError::BareCr
-            } else {
-                HeadError::Value
-            });
-        }
+        let Some((raw, [b'\r', b'\n', ..])) = after.split_at_checked(value_length(after)) else {
+            return check_last_line(rest);
+        };
         let lead = raw.iter().position(|b| !matches!(b, b' ' | b'\t')).unwrap_or(raw.len());
         let value = trimmed(raw);
         if fields.len() >= limits.fields {
@@ -228,9 +212,28 @@ fn lines(fields: &mut Fields, mut at: usize, limits: &Limits) -> Result<(), Head
         }
         let start = at + colon + 1 + lead;
         let (name, value) = (fields.part(at, at + colon), fields.part(start, start + value.len()));
+        at += colon + raw.len() + b":\r\n".len();
         fields.push_spans(name, value);
-        at += end + 1;
     }
+}
+
+/// Checks a line that is not a valid field. Only an empty or incomplete line is accepted, as the end of the fields.
+fn check_last_line(rest: &[u8]) -> Result<(), HeadError> {
+    if rest.starts_with(b"\r\n") {
+        return Ok(());
+    }
+    let Some(end) = memchr(b'\n', rest) else {
+        return Ok(());
+    };
+    let line = rest.get(..end).and_then(|line| line.strip_suffix(b"\r"));
+    let line = line.ok_or(HeadError::BareLf)?;
+    let colon = name_length(line);
+    Err(match line.first() {
+        Some(b' ' | b'\t') => HeadError::Folded,
+        _ if colon == 0 || line.get(colon) != Some(&b':') => HeadError::Name,
+        _ if line.contains(&b'\r') => HeadError::BareCr,
+        _ => HeadError::Value,
+    })
 }
 
 /// Reads field lines alone, as trailers are. Fails in the same cases as a head.
@@ -514,6 +517,48 @@ mod tests {
             (b"\r\n\r\nGET / HTTP/1.1\r\n\r\n", HeadError::RequestLine),
         ] {
             assert_eq!(read(text).unwrap_err(), error, "{:?}", String::from_utf8_lossy(text));
+        }
+    }
+
+    type Field<'a> = (&'a [u8], &'a [u8]);
+
+    /// Applies the grammar to each line in the plainest way.
+    fn reference_fields(text: &[u8]) -> Result<Vec<Field<'_>>, HeadError> {
+        let mut fields = Vec::new();
+        for line in text.split_inclusive(|b| *b == b'\n') {
+            let line = line.strip_suffix(b"\r\n").ok_or(HeadError::BareLf)?;
+            match line.first() {
+                None => break,
+                Some(b' ' | b'\t') => return Err(HeadError::Folded),
+                Some(_) => {}
+            }
+            let (name, rest) = line.split_at(memchr(b':', line).ok_or(HeadError::Name)?);
+            match &rest[1..] {
+                _ if name.is_empty() || !name.iter().all(|b| is_token(*b)) => return Err(HeadError::Name),
+                value if value.contains(&b'\r') => return Err(HeadError::BareCr),
+                value if !is_value(value) => return Err(HeadError::Value),
+                value => fields.push((name, trimmed(value))),
+            }
+        }
+        Ok(fields)
+    }
+
+    #[test]
+    fn field_lines_match_the_reference_after_any_two_changed_bytes() {
+        const TEXT: &[u8] = b"Ab: 0123456789 \r\nC:d\r\n\r\n";
+        let changes =
+            |bytes: Vec<u8>| (0..TEXT.len() - 4).flat_map(move |at| bytes.clone().into_iter().map(move |b| (at, b)));
+        for (first_at, first) in changes(b"\r\n\t :\x7f".to_vec()) {
+            for (second_at, second) in changes((0..=0x21).chain(*b":A\x7f\x80\xff").collect()) {
+                let mut text = TEXT.to_vec();
+                (text[first_at], text[second_at]) = (first, second);
+                let parsed = parse_trailers(&text, &Limits::default());
+                let parsed = parsed
+                    .as_ref()
+                    .map(|fields| fields.iter().collect::<Vec<_>>())
+                    .map_err(|e| *e);
+                assert_eq!(parsed, reference_fields(&text), "{text:?}");
+            }
         }
     }
 

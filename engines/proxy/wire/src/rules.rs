@@ -5,6 +5,8 @@
 
 use std::{fmt::Write as _, net::IpAddr};
 
+use smallvec::SmallVec;
+
 use crate::{
     fields::{Fields, KnownHeader, elements},
     head::{RequestHead, Scheme, Version},
@@ -132,19 +134,41 @@ pub enum Trust {
     Proxy,
 }
 
+/// A field value that usually needs no allocation.
+type ShortText = SmallVec<[u8; 64]>;
+
+/// Formats a client's address. IPv4 avoids `Display`, which costs as much as parsing a header.
+fn address_text(client: Option<IpAddr>) -> ShortText {
+    match client.map(|address| address.to_canonical()) {
+        None => ShortText::from_slice(b"unix"),
+        Some(IpAddr::V6(v6)) => ShortText::from_slice(v6.to_string().as_bytes()),
+        Some(IpAddr::V4(v4)) => {
+            let mut text = ShortText::new();
+            for octet in v4.octets() {
+                if octet >= 100 {
+                    text.push(b'0' + octet / 100);
+                }
+                if octet >= 10 {
+                    text.push(b'0' + octet / 10 % 10);
+                }
+                text.push(b'0' + octet % 10);
+                text.push(b'.');
+            }
+            text.pop();
+            text
+        }
+    }
+}
+
 /// Adds `X-Forwarded-For`, `-Proto` and `-Host`, and appends to a trusted `Forwarded`.
 pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
-    let client = match client {
-        Some(IpAddr::V6(v6)) => v6.to_ipv4_mapped().map_or(IpAddr::V6(v6), IpAddr::V4).to_string(),
-        Some(v4) => v4.to_string(),
-        None => "unix".to_owned(),
-    };
+    let client = address_text(client);
     let proto = head.scheme.name();
-    let host = head.host().map(<[u8]>::to_vec);
+    let host = head.host().map(ShortText::from_slice);
     let fields = &mut head.fields;
     if trust == Trust::Stranger {
         fields.remove(KnownHeader::Forwarded);
-        fields.set(b"X-Forwarded-For", client.as_bytes());
+        fields.set(b"X-Forwarded-For", &client);
         fields.set(b"X-Forwarded-Proto", proto.as_bytes());
         if let Some(host) = host {
             fields.set(b"X-Forwarded-Host", &host);
@@ -156,7 +180,7 @@ pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
         chain.extend_from_slice(value);
         chain.extend_from_slice(b", ");
     }
-    chain.extend_from_slice(client.as_bytes());
+    chain.extend_from_slice(&client);
     fields.set(b"X-Forwarded-For", &chain);
     if !fields.has(KnownHeader::XForwardedProto) {
         fields.push(b"X-Forwarded-Proto", proto.as_bytes());
@@ -165,7 +189,7 @@ pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
         fields.push(b"X-Forwarded-Host", &host);
     }
     if fields.has(KnownHeader::Forwarded) {
-        let mut element = String::new();
+        let (mut element, client) = (String::new(), String::from_utf8_lossy(&client));
         let _ = match client.contains(':') {
             true => write!(element, "for=\"[{client}]\";proto={proto}"),
             false => write!(element, "for={client};proto={proto}"),
@@ -225,6 +249,14 @@ mod tests {
         let mut f = Fields::new();
         list.iter().for_each(|(n, v)| f.push(n.as_bytes(), v.as_bytes()));
         f
+    }
+
+    #[test]
+    fn addresses_are_formatted_like_display() {
+        for octet in 0..=u8::MAX {
+            let address = IpAddr::from([octet, 0, 10, u8::MAX - octet]);
+            assert_eq!(address_text(Some(address))[..], *address.to_string().as_bytes());
+        }
     }
 
     fn text(f: &Fields) -> String {
