@@ -22,6 +22,7 @@ use crate::{
     side::{Encoder, PumpState, Source, Watch},
     switch,
     tap::Capture,
+    task::{boxed, yield_to_batch},
 };
 
 /// Time allowed for the rest of a request body after an early response.
@@ -119,6 +120,9 @@ impl AttemptRunner<'_> {
         let wants_trailers = self.options.hop.trailers || web.is_some();
         let mut up = Up::send_request(link, head, framing, upgrade, wants_trailers).await?;
         sum.reused = up.is_reused();
+        if matches!(up, Up::H1(_)) {
+            yield_to_batch().await;
+        }
         let mut taking = sum.capture.as_deref_mut().map(|capture| {
             capture.request.restart();
             capture.observers().0
@@ -242,8 +246,8 @@ impl AttemptRunner<'_> {
         let (mut framing, mut kept) = (framing, None);
         if self.cx.shared.holds.any() && self.cx.again.is_none() && !switches {
             let route = &self.route_state.route.name;
-            let held = hold::answer(self.cx, route, head, answer, (down, &mut up), framing, sum);
-            if let Some((then, body, took)) = Box::pin(held).await? {
+            let held = boxed(|| hold::answer(self.cx, route, head, answer, (down, &mut up), framing, sum));
+            if let Some((then, body, took)) = held.await? {
                 framing = then;
                 kept = Some(body);
                 // The user may have edited the response.
@@ -286,6 +290,9 @@ impl AttemptRunner<'_> {
             }
         }
         down.send_head(answer, out)?;
+        if matches!(down, Down::H1(_)) {
+            yield_to_batch().await;
+        }
         let in_headers = grpc_status(answer.fields.first(KnownHeader::GrpcStatus));
         let status = answer.status;
         let mut observers = sum.capture.as_deref_mut().map(Capture::observers);
@@ -419,13 +426,17 @@ impl Watch for ResponseWatch<'_, '_> {
             next.trailers(trailers);
         }
     }
+
+    fn needs_data(&self) -> bool {
+        self.next.is_some()
+    }
 }
 
 fn grpc_status(value: Option<&[u8]>) -> Option<u16> {
     GrpcCode::parse(value?).map(|code| code.0)
 }
 
-/// `Retry-ConnAction` in seconds; dates are not read.
+/// Parses `Retry-After` in seconds. Dates are not supported.
 fn seconds(value: &[u8]) -> Option<Duration> {
     let text = std::str::from_utf8(value).ok()?;
     text.parse::<u32>().ok().map(|s| Duration::from_secs(u64::from(s)))

@@ -147,8 +147,8 @@ impl ConnEntry {
         }
     }
 
-    /// Works until it is done or the connection is killed.
-    pub(crate) async fn unless_killed(&self, work: impl Future<Output = ()>) {
+    /// Runs `work` to its end, or returns `None` once the connection is killed.
+    pub(crate) async fn unless_killed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         let mut registered = false;
         std::future::poll_fn(|cx| {
@@ -158,11 +158,11 @@ impl ConnEntry {
                 registered = true;
             }
             match self.command.load(Ordering::Acquire) {
-                KILL => Poll::Ready(()),
-                _ => work.as_mut().poll(cx),
+                KILL => Poll::Ready(None),
+                _ => work.as_mut().poll(cx).map(Some),
             }
         })
-        .await;
+        .await
     }
 }
 

@@ -99,7 +99,7 @@ async fn discover(
         Ok(Err(e)) => return Reply::Refused(e.to_string()),
         Err(e) => return Reply::Refused(e.to_string()),
     }
-    let body = format!("the endpoints of {} are {}", cluster.name, names.join(", "));
+    let body = format!("cluster `{}` now has the endpoints {}", cluster.name, names.join(", "));
     cx.records().offer(
         cx.record(Severity::Info)
             .field("event", "endpoints")

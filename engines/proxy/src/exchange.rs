@@ -96,6 +96,9 @@ impl Source for Down<'_> {
     fn take(&mut self, n: usize) -> Bytes {
         either!(self, a => a.take(n), b => b.body.take(n), c => c.take(n))
     }
+    fn direct_source(&mut self) -> Option<&mut H1> {
+        either!(self, a => Some(a), _b => None, _c => None)
+    }
 }
 
 impl Sink for Down<'_> {
@@ -110,6 +113,9 @@ impl Sink for Down<'_> {
     }
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         either!(self, a => a.poll_flush(cx), b => b.body.poll_flush(cx), c => c.poll_flush(cx))
+    }
+    fn direct_sink(&mut self) -> Option<&mut H1> {
+        either!(self, a => Some(a), _b => None, _c => None)
     }
 }
 
@@ -126,6 +132,9 @@ impl Source for Up {
     fn take(&mut self, n: usize) -> Bytes {
         either!(self, a => a.side.take(n), b => b.body.take(n))
     }
+    fn direct_source(&mut self) -> Option<&mut H1> {
+        either!(self, a => Some(&mut a.side), _b => None)
+    }
 }
 
 impl Sink for Up {
@@ -140,6 +149,9 @@ impl Sink for Up {
     }
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
         either!(self, a => a.side.poll_flush(cx), b => b.body.poll_flush(cx))
+    }
+    fn direct_sink(&mut self) -> Option<&mut H1> {
+        either!(self, a => Some(&mut a.side), _b => None)
     }
 }
 

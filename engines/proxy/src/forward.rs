@@ -37,6 +37,7 @@ use crate::{
     sinks::RequestInfo,
     stats,
     tap::Capture,
+    task::boxed,
     tunnel,
 };
 
@@ -337,7 +338,7 @@ async fn route(
     }
     if let Some(authority) = authority {
         if head.method() == b"CONNECT" {
-            return tunnel::connect(cx, state, scratch, down, &authority, sum).await;
+            return boxed(|| tunnel::connect(cx, state, scratch, down, &authority, sum)).await;
         }
         let cluster = cx.shared.host(&authority.host, authority.port.unwrap_or(80));
         let cluster = cluster.ok_or_else(|| Fault::NoEndpoint(Arc::from(authority.to_string())))?;
@@ -492,7 +493,7 @@ pub(crate) async fn acquire(
     if shares && let Some(link) = endpoint.link(cx.worker) {
         return Ok(Err(link));
     }
-    let work = async {
+    let work = boxed(|| async {
         // One opens a shared connection, the others wait for it.
         let _dialling = match (shares, endpoint.dialling.get(cx.worker)) {
             (true, Some(lock)) => Some(lock.lock().await),
@@ -525,7 +526,7 @@ pub(crate) async fn acquire(
             Connected::H1(conn) => Ok(Ok(conn)),
             Connected::H2(link) => Ok(Err(link)),
         }
-    };
+    });
     match by {
         Some(by) => timeout_at(by, work).await.map_err(|_| Fault::Timeout)?,
         None => work.await,
@@ -541,7 +542,7 @@ async fn hold(
     sum: &mut RequestSummary,
 ) -> Result<Option<(Framing, Duration)>, Fault> {
     match cx.shared.holds.any() && cx.again.is_none() {
-        true => Box::pin(hold::request(cx, route, scratch, down, framing, sum)).await,
+        true => boxed(|| hold::request(cx, route, scratch, down, framing, sum)).await,
         false => Ok(None),
     }
 }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use futures::future::BoxFuture;
 use qd_os::handover::IDLE_GRACE;
 use qd_proxy_policy::breaker::Verdict;
 use qd_proxy_wire::{
@@ -40,6 +41,7 @@ use crate::{
     router, serve_h2,
     shared::{ListenerState, Shared, Slot},
     side::H1,
+    task::boxed,
     tunnel::{expect_body, pass, poll_discard},
 };
 
@@ -48,6 +50,8 @@ const LINGER: usize = 512 * 1024;
 const LINGER_TIME: Duration = Duration::from_secs(2);
 /// Wait for a silent client before checking whether the upstream sends first.
 pub(crate) const SERVER_FIRST_DELAY: Duration = Duration::from_millis(100);
+
+type Http1Future = BoxFuture<'static, ()>;
 
 pub(crate) async fn connection(
     shared: Arc<Shared>,
@@ -58,8 +62,7 @@ pub(crate) async fn connection(
     listed: ConnGuard,
     phase: Phase,
 ) {
-    let state = slot.state.load_full();
-    let mut cx = ConnCx {
+    let cx = ConnCx {
         entry: Arc::clone(&listed.entry),
         local: slot.local,
         shared,
@@ -72,50 +75,59 @@ pub(crate) async fn connection(
         again: None,
         destination: None,
     };
-    let entry = Arc::clone(&listed.entry);
-    let work = async {
-        let mut conn = conn;
-        if phase == Phase::Http1 && state.tls.is_none() {
-            return http1_within(cx, conn, state.plan.bounds.idle_timeout).await;
-        }
-        if let Err(fault) = begin(&mut cx, &state, &mut conn).await {
-            tracing::debug!(connection = cx.entry.id, "connection rejected: {fault}");
-            return;
-        }
-        if state.plan.transparent == Transparent::On {
-            return redirected(cx, &state, conn).await;
-        }
-        if state.tls.is_some() && cx.slot.handover.is_some() && conn.rbuf.is_empty() {
-            // A connection can be handed over until its handshake starts.
-            tokio::select! {
-                read = timeout(state.plan.bounds.handshake_timeout, more(&mut conn)) => {
-                    let Ok(Some(_)) = read else { return };
-                }
-                () = cx.handover_due() => return cx.park(&conn, Phase::New),
+    // HTTP/1 runs after the set-up instead of inside it, so that the set-up's large future is freed.
+    let mut handoff = None;
+    let entry = &listed.entry;
+    entry
+        .unless_killed(boxed(|| set_up(cx, conn, phase, &mut handoff)))
+        .await;
+    if let Some(http1) = handoff {
+        entry.unless_killed(http1).await;
+    }
+}
+
+/// Handles the PROXY header, TLS and protocol detection. Leaves the future that serves HTTP/1 in `handoff`, and serves
+/// other protocols itself.
+async fn set_up(mut cx: ConnCx, mut conn: Conn, phase: Phase, handoff: &mut Option<Http1Future>) {
+    let state = cx.slot.state.load_full();
+    if phase == Phase::Http1 && state.tls.is_none() {
+        *handoff = Some(boxed(|| http1_within(cx, conn, state.plan.bounds.idle_timeout)));
+        return;
+    }
+    if let Err(fault) = begin(&mut cx, &state, &mut conn).await {
+        tracing::debug!(connection = cx.entry.id, "connection rejected: {fault}");
+        return;
+    }
+    if state.plan.transparent == Transparent::On {
+        return redirected(cx, &state, conn).await;
+    }
+    if state.tls.is_some() && cx.slot.handover.is_some() && conn.rbuf.is_empty() {
+        // A connection can be handed over until its handshake starts.
+        tokio::select! {
+            read = timeout(state.plan.bounds.handshake_timeout, more(&mut conn)) => {
+                let Ok(Some(_)) = read else { return };
             }
+            () = cx.handover_due() => return cx.park(&conn, Phase::New),
         }
-        let conn = match &state.tls {
-            Some(acceptor) => match secure(&state, acceptor.live.get(), conn).await {
-                Some((conn, h2, names, tls_info)) => {
-                    cx.times.handshake = Some(cx.times.accepted.elapsed());
-                    cx.tls = true;
-                    cx.names = names;
-                    cx.entry.is_tls(tls_info);
-                    if h2 {
-                        cx.times.detected();
-                        return serve_h2::connection(cx, &state, conn).await;
-                    }
-                    conn
+    }
+    let conn = match &state.tls {
+        Some(acceptor) => match secure(&state, acceptor.live.get(), conn).await {
+            Some((conn, h2, names, tls_info)) => {
+                cx.times.handshake = Some(cx.times.accepted.elapsed());
+                cx.tls = true;
+                cx.names = names;
+                cx.entry.is_tls(tls_info);
+                if h2 {
+                    cx.times.detected();
+                    return boxed(|| serve_h2::connection(cx, &state, conn)).await;
                 }
-                None => return,
-            },
-            None => conn,
-        };
-        detect_and_serve(cx, &state, conn).await;
+                conn
+            }
+            None => return,
+        },
+        None => conn,
     };
-    // The future of a connection is large, and most connections do nothing most of the time.
-    entry.unless_killed(Box::pin(work)).await;
-    drop(listed);
+    detect_and_serve(cx, &state, conn, handoff).await;
 }
 
 async fn redirected(mut cx: ConnCx, state: &ListenerState, conn: Conn) {
@@ -203,7 +215,7 @@ pub(crate) async fn secure(
     }
 }
 
-async fn detect_and_serve(mut cx: ConnCx, state: &ListenerState, mut conn: Conn) {
+async fn detect_and_serve(mut cx: ConnCx, state: &ListenerState, mut conn: Conn, handoff: &mut Option<Http1Future>) {
     let target = fork(&cx, state, state.opaque.as_ref());
     if state.plan.protocol == Protocol::Opaque {
         match target {
@@ -284,7 +296,7 @@ async fn detect_and_serve(mut cx: ConnCx, state: &ListenerState, mut conn: Conn)
     };
     cx.times.detected();
     match detected {
-        DetectedProtocol::Http2 => serve_h2::connection(cx, state, conn).await,
+        DetectedProtocol::Http2 => boxed(|| serve_h2::connection(cx, state, conn)).await,
         DetectedProtocol::Http1 => {
             if let (Some(mut up), Some(cluster)) = (early, target)
                 && !up.side.conn.is_stale()
@@ -294,13 +306,13 @@ async fn detect_and_serve(mut cx: ConnCx, state: &ListenerState, mut conn: Conn)
                     endpoint.checkin(cx.worker, up, cluster.plan.idle, Instant::now());
                 }
             }
-            http1(cx, conn).await;
+            *handoff = Some(http1(cx, conn));
         }
         _ => match (target, state.plan.protocol) {
             (Some(cluster), Protocol::Auto) => opaque(&cx, state, cluster, conn, early).await,
             _ => {
                 // Without an opaque destination, respond with an HTTP error.
-                http1(cx, conn).await;
+                *handoff = Some(http1(cx, conn));
             }
         },
     }
@@ -503,16 +515,16 @@ fn check_host(scratch: &RequestScratch) -> Option<Fault> {
     }
     if let Some(host) = head.host()
         && !host.is_empty()
-        && qd_proxy_wire::Authority::parse(host).is_none()
+        && !qd_proxy_wire::Authority::is_valid(host)
     {
         return Some(Fault::Request("invalid Host header"));
     }
     None
 }
 
-pub(crate) fn http1(cx: ConnCx, conn: Conn) -> impl Future<Output = ()> {
+pub(crate) fn http1(cx: ConnCx, conn: Conn) -> Http1Future {
     let first_request = cx.slot.state.load().plan.bounds.head_timeout;
-    http1_within(cx, conn, first_request)
+    boxed(|| http1_within(cx, conn, first_request))
 }
 
 /// Serves HTTP/1 requests, the first of which must start within `idle`.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use h2::{Reason, RecvStream, SendStream};
 use qd_proxy_wire::{BodyError, DecodeStep, Decoder, Fields, Framing, Limits, body, rules};
 
-use crate::{io::Conn, translate};
+use crate::{io::Conn, splice, translate};
 
 #[derive(Debug)]
 pub(crate) enum Filled {
@@ -50,6 +50,10 @@ pub(crate) trait Source {
     fn front(&self) -> &[u8];
     fn consume(&mut self, n: usize);
     fn take(&mut self, n: usize) -> Bytes;
+    /// Returns the HTTP/1 connection, if the rest of the body comes from it unchanged and is not copied elsewhere.
+    fn direct_source(&mut self) -> Option<&mut H1> {
+        None
+    }
 }
 
 pub(crate) trait Sink {
@@ -60,6 +64,10 @@ pub(crate) trait Sink {
     /// Ends the body.
     fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), TransferError>;
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>>;
+    /// Returns the HTTP/1 connection, if the body goes to it unchanged.
+    fn direct_sink(&mut self) -> Option<&mut H1> {
+        None
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +114,9 @@ impl H1 {
     }
 }
 
+/// Chunks up to this size are copied out of the read buffer, so that the next read can reuse it.
+const MAX_COPIED_BYTES: usize = 1024;
+
 impl Source for H1 {
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
         loop {
@@ -132,6 +143,11 @@ impl Source for H1 {
     }
 
     fn take(&mut self, n: usize) -> Bytes {
+        if let Some(data) = self.conn.rbuf.get(..n).filter(|_| n <= MAX_COPIED_BYTES) {
+            let data = Bytes::copy_from_slice(data);
+            self.consume(n);
+            return data;
+        }
         self.decoder.taken(n);
         self.conn.rbuf.split_to(n.min(self.conn.rbuf.len())).freeze()
     }
@@ -302,10 +318,16 @@ impl Sink for H2 {
 
     fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
         let data = from.take(n);
-        match &mut self.send {
-            Some(send) => Ok(send.send_data(data, false)?),
-            None => Ok(()),
+        let Some(send) = &mut self.send else {
+            return Ok(());
+        };
+        // A body with `Content-Length` has no trailers, so its last frame can end the stream.
+        let is_last = from.direct_source().is_some_and(|side| side.decoder.is_over());
+        send.send_data(data, is_last)?;
+        if is_last {
+            self.send = None;
         }
+        Ok(())
     }
 
     fn end(&mut self, trailers: Option<Box<Fields>>) -> Result<(), TransferError> {
@@ -432,6 +454,10 @@ impl<S: Source> Source for Replayed<'_, S> {
         self.consume(n);
         data
     }
+
+    fn direct_source(&mut self) -> Option<&mut H1> {
+        self.from.direct_source().filter(|_| self.kept.overflowed)
+    }
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -453,6 +479,10 @@ pub(crate) enum PumpError {
 pub(crate) trait Watch: Send {
     fn data(&mut self, data: &[u8]);
     fn trailers(&mut self, trailers: Option<&Fields>);
+    /// Returns whether it reads or counts the bytes. If not, `data` may get an empty slice in their place.
+    fn needs_data(&self) -> bool {
+        true
+    }
 }
 
 /// Moves available data. Resolves once the whole body is flushed.
@@ -464,6 +494,15 @@ pub(crate) fn poll_pump(
     mut watch: Option<&mut dyn Watch>,
 ) -> Poll<Result<(), PumpError>> {
     while !state.ended {
+        if let (Some(source), Some(sink)) = (from.direct_source(), to.direct_sink())
+            && watch.as_deref().is_none_or(|watch| !watch.needs_data())
+            && ready!(splice::poll_chunk(cx, source, sink, state))?
+        {
+            if let Some(watch) = watch.as_deref_mut() {
+                watch.data(&[]);
+            }
+            continue;
+        }
         let Poll::Ready(room) = to.poll_room(cx).map_err(PumpError::Sink)? else {
             return Poll::Pending;
         };

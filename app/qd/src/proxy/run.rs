@@ -125,6 +125,8 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         return open_pane(cli, a, &source);
     }
     crate::raise_descriptor_limit();
+    // Without any subscriber, `tracing` prepares a `log` record for each of the HTTP/2 library's spans.
+    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::default());
     let deadline = a.deadline.unwrap_or(read.deadline);
     let runtime = crate::runtime("qd-proxy", 1)?;
     let config = EngineConfig {

@@ -128,7 +128,7 @@ impl CacheRunner<'_> {
     ) -> Result<ConnAction, Fault> {
         let body = match self.hit(scratch, sum) {
             Some(body) => body,
-            None => match Box::pin(self.miss(scratch, down, sum)).await? {
+            None => match crate::task::boxed(|| self.miss(scratch, down, sum)).await? {
                 Reply::Local(body) => body,
                 Reply::Sent(after) => return Ok(after),
             },

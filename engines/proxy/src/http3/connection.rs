@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use h3::error::{Code, StreamError};
-use qd_proxy_wire::{Framing, KnownHeader, RequestHead, Scheme, Version, body};
+use qd_proxy_wire::{Framing, HeadError, KnownHeader, RequestHead, Scheme, Version, body};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
@@ -21,7 +21,7 @@ use super::{
     transport::{SharedOutput, Transport},
 };
 use crate::{
-    account,
+    account, answer,
     exchange::Down,
     fault::Fault,
     forward::{self, ConnCx, RequestScratch},
@@ -126,6 +126,13 @@ async fn respond(cx: &ConnCx, bounds: &Bounds, resolver: Resolver, output: &Shar
         _ => head.fields.has(KnownHeader::ContentLength).then_some(0),
     };
     let mut down = DownH3::new(stream, output.clone(), length);
+    // Fields are counted as HTTP/1 would send them: with `Host`, and with all cookies in one.
+    if head.fields.len() > bounds.head.fields {
+        let fault = Fault::Head(HeadError::TooMany);
+        answer::fault(&mut Down::H3(&mut down), &fault, answer::Kind::of(head, true)).await;
+        discard_body(&mut down).await;
+        return Err(fault);
+    }
     let framing = match length {
         Some(0) => Framing::None,
         Some(length) => Framing::Length(length),

@@ -91,6 +91,34 @@ async fn a_request_becomes_one_of_http_1() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_inherits_nothing_from_the_one_before() {
+    let origin = Origin::new();
+    let front = h1_front(&origin);
+    let mut client = connect(&front).await;
+    let first = request("POST", "/1").header("x-first", "1").header("content-length", 3);
+    let (response, mut send) = ask(&mut client, first.body(()).unwrap(), false).await;
+    send.send_data(Bytes::from_static(b"one"), true).unwrap();
+    let mut upstream = tokio::task::block_in_place(|| origin.accept());
+    assert_eq!(tokio::task::block_in_place(|| upstream.message()).1, "one");
+    upstream.send("HTTP/1.1 201 Created\r\nX-First: 1\r\nContent-Length: 1\r\n\r\n1");
+    assert_eq!(body(response.await.unwrap().unwrap().body_mut()).await.unwrap().0, "1");
+
+    let second = request("POST", "/2").header("content-length", 4);
+    let (response, mut send) = ask(&mut client, second.body(()).unwrap(), false).await;
+    send.send_data(Bytes::from_static(b"next"), true).unwrap();
+    let (head, text) = tokio::task::block_in_place(|| upstream.message());
+    assert!(head.starts_with("POST /2 "), "{head}");
+    assert_eq!((header(&head, "x-first"), text.as_str()), (None, "next"));
+    upstream.send(OK);
+    let mut response = response.await.unwrap().unwrap();
+    assert_eq!(
+        (response.status().as_u16(), response.headers().get("x-first")),
+        (200, None)
+    );
+    assert_eq!(body(response.body_mut()).await.unwrap().0, "ok");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_body_without_a_length_becomes_chunks_and_trailers_follow() {
     let origin = Origin::new();
     let front = h1_front(&origin);

@@ -191,6 +191,33 @@ async fn a_malformed_request_resets_only_its_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn too_many_headers_get_431() {
+    let mut setup = setup(|_, _| {});
+    setup.plan.listeners[0].bounds.head.fields = 3;
+    block_in_place(|| setup.front.proxy.apply(&setup.plan)).unwrap();
+    let (mut driver, mut client) = h3::client::new(h3_quinn::Connection::new(setup.connect().await))
+        .await
+        .unwrap();
+    tokio::spawn(async move { poll_fn(|cx| driver.poll_close(cx)).await });
+    // The authority counts as one field, and so do all cookies together.
+    let at_limit = || {
+        let request = http::Request::get("https://shop.example/").header("x-a", "1");
+        request.header("cookie", "a=1").header("cookie", "b=2")
+    };
+    let over_limit = at_limit().header("x-b", "2").body(()).unwrap();
+    let mut stream = client.send_request(over_limit).await.unwrap();
+    stream.finish().await.unwrap();
+    let refusal = tokio::time::timeout(TIMEOUT, stream.recv_response()).await.unwrap();
+    assert_eq!(refusal.unwrap().status(), 431);
+    assert!(!setup.origin.was_asked());
+    let mut stream = client.send_request(at_limit().body(()).unwrap()).await.unwrap();
+    stream.finish().await.unwrap();
+    let (mut upstream, _) = setup.upstream();
+    upstream.send(OK);
+    assert_eq!(stream.recv_response().await.unwrap().status(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_request_body_must_match_its_length() {
     let setup = setup(|_, _| {});
     let connection = setup.connect().await;

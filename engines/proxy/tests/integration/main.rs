@@ -22,6 +22,7 @@ mod headers;
 mod hold;
 mod hop;
 mod http3;
+mod large_bodies;
 mod limits;
 mod modes;
 mod policies;

@@ -181,6 +181,28 @@ fn without_descriptors_it_sleeps_and_comes_back() {
 }
 
 #[test]
+fn a_large_body_is_copied_without_descriptors_for_a_pipe() {
+    let origin = Origin::new();
+    let served = Served::start(origin.address);
+    let mut client = served.connect();
+    client.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    let mut upstream = origin.accept();
+    upstream.head();
+    let pid = Pid::from_raw(i32::try_from(served.child.id()).unwrap());
+    let limit = Rlimit {
+        current: Some(0),
+        maximum: Some(0),
+    };
+    rustix::process::prlimit(pid, Resource::Nofile, limit).unwrap();
+    let body = "0123456".repeat(100_000);
+    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    std::thread::scope(|scope| {
+        scope.spawn(|| upstream.send(response));
+        assert!(client.message().1 == body);
+    });
+}
+
+#[test]
 fn a_reader_that_stands_still_costs_no_memory() {
     let origin = Origin::new();
     let served = Served::start(origin.address);
