@@ -14,7 +14,7 @@ use qd_ui::{
     width,
 };
 
-use super::{Content, Timeline};
+use super::{Content, SearchState, Timeline};
 
 /// The rows of the histogram, its marks and its axis.
 const STRIP_ROWS: u16 = 4;
@@ -80,8 +80,11 @@ impl Timeline {
         };
         canvas.clear(outer);
         let peak = self.draw_strip(canvas);
-        let searching = if self.data.searching { "searching \u{b7} " } else { "" };
-        let right = format!("{searching}peak {} in {}", count(peak), HumanDuration(self.query.step));
+        let right = match self.data.search {
+            SearchState::Running(percent) => format!("searching {percent}%"),
+            SearchState::Cancelled(percent) => format!("search cancelled at {percent}%"),
+            SearchState::Complete => format!("peak {} in {}", count(peak), HumanDuration(self.query.step)),
+        };
         PaneFrame {
             title: &title,
             right: &right,
@@ -124,7 +127,12 @@ impl Timeline {
             (_, None, error) | (_, _, error @ Some(_)) => {
                 let text = match error {
                     Some(error) => error,
-                    None if self.data.number != self.query.number || self.data.searching => "reading the recording",
+                    None if self.data.number != self.query.number || self.data.search.is_running() => {
+                        "reading the recording"
+                    }
+                    None if self.data.search != SearchState::Complete => {
+                        "no record matched before the search was cancelled"
+                    }
                     None if self.filter.is_empty() => "nothing is recorded yet",
                     None => "no record matches; \\ clears the filter",
                 };

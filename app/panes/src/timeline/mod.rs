@@ -19,9 +19,10 @@ use qd_ui::{Outcome, Overlay, ResolvedTheme, Submit};
 
 use crate::{Refused, compat::DEFAULT_TIME_CURSOR};
 pub use fetch::Recording;
-use fetch::{TimelineData, TimelineQuery};
+use fetch::{SearchState, TimelineData, TimelineQuery};
 
 const BAR_SECONDS: [u64; 6] = [1, 5, 15, 60, 300, 1200];
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A request from a timeline to the session.
 #[derive(Debug, Clone, PartialEq)]
@@ -86,6 +87,7 @@ impl Timeline {
             published,
             query: TimelineQuery {
                 step: Duration::from_secs(BAR_SECONDS[0]),
+                page_time: PROGRESS_INTERVAL,
                 ..TimelineQuery::default()
             },
             end,
@@ -170,7 +172,16 @@ impl Timeline {
     }
 
     fn reload(&mut self) {
-        self.query.number += 1;
+        (self.query.number, self.query.is_cancelled) = (self.query.number + 1, false);
+        let _ = self.queries.send(self.query.clone());
+    }
+
+    fn can_cancel(&self) -> bool {
+        self.data.search.is_running() && self.data.number == self.query.number && !self.query.is_cancelled
+    }
+
+    fn cancel(&mut self) {
+        self.query.is_cancelled = true;
         let _ = self.queries.send(self.query.clone());
     }
 
@@ -231,7 +242,9 @@ impl Timeline {
             return;
         };
         self.time_version = self.time.set(Some(at));
-        if !self.query.around && (self.query.at.is_none() || self.row == 0 || self.row == last) {
+        // Loading the neighbouring rows would restart a cancelled search.
+        let is_fixed = self.query.around || matches!(self.data.search, SearchState::Cancelled(_));
+        if !is_fixed && (self.query.at.is_none() || self.row == 0 || self.row == last) {
             self.move_to(Some(at));
         }
     }
@@ -375,6 +388,7 @@ impl Overlay for Timeline {
             Key::Char('@' | '\'') => self.requests.push(Request::Do(ConsoleOp::ViewPicker)),
             Key::Char('t') => self.requests.push(Request::Do(ConsoleOp::TimeMenu)),
             Key::Esc if matches!(self.content, Content::Record | Content::Help) => self.content = Content::List,
+            Key::Esc if self.can_cancel() => self.cancel(),
             Key::Esc | Key::Char('q') => return Outcome::Close,
             _ => return Outcome::Ignored,
         }
@@ -414,6 +428,7 @@ impl Overlay for Timeline {
     fn hints(&self) -> Vec<(String, String)> {
         let hints: &[(&str, &str)] = match (&self.prompt, self.query.around) {
             (Some(_), _) => &[("Enter", "done"), ("Tab", "complete"), ("Esc", "cancel")],
+            (None, _) if self.can_cancel() => &[("Esc", "cancel the search"), ("/", "filter"), ("q", "close")],
             (None, true) => &[
                 ("1-9 Enter", "go there"),
                 ("n", "next pane"),
