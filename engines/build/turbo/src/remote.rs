@@ -22,8 +22,7 @@ pub(crate) struct RemoteCacheConfig {
     team_id: Option<String>,
     team_slug: Option<String>,
     timeout: Option<u64>,
-    #[serde(rename = "uploadTimeout")]
-    _upload_timeout: Option<u64>,
+    upload_timeout: Option<u64>,
 }
 
 impl Repository {
@@ -87,6 +86,9 @@ impl Repository {
                 }
                 if config.preflight == Some(true) {
                     warn("`preflight` has no effect".into());
+                }
+                if config.upload_timeout.is_some() {
+                    warn("`uploadTimeout` has no effect; `timeout` also applies to uploads".into());
                 }
                 settings.url = Some(url);
             }

@@ -298,6 +298,12 @@ fn remote_cache_needs_a_server_and_reports_where_a_token_goes() {
             None,
             "SIGNATURE_KEY",
         ),
+        (
+            r#"{"remoteCache": {"uploadTimeout": 60}}"#,
+            "TURBO_API=https://own.example",
+            Some("https://own.example"),
+            "`uploadTimeout` has no effect",
+        ),
     ] {
         let root = checkout(&[("turbo.json", config)]);
         let settings = Repository::open(root.path())
