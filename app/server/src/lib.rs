@@ -42,6 +42,7 @@ mod saved_state;
 mod searching;
 mod session;
 mod settings;
+mod settle;
 mod shell_command;
 mod signals;
 mod slots;

@@ -5,6 +5,7 @@
 mod damage;
 
 use std::{
+    collections::HashMap,
     ops::Range,
     time::{Duration, Instant},
 };
@@ -296,22 +297,19 @@ impl Session {
 
     fn tab_items(&self) -> Vec<TabItem> {
         let active = self.model.active_tab().map(|t| t.id);
-        let marks = |tab: TabId| {
-            let of_tab = || {
-                self.slots
-                    .iter()
-                    .filter(|(id, _)| self.model.pane_tab(**id) == Some(tab))
-                    .map(|(_, s)| s)
-            };
-            let any = |f: fn(&Slot) -> bool| of_tab().any(f);
-            (any(|s| s.bell), any(|s| s.activity), any(|s| s.silent))
-        };
+        let mut marks = HashMap::<Option<TabId>, (bool, bool, bool)>::new();
+        for (id, slot) in self.slots.iter().filter(|(_, s)| s.bell || s.activity || s.silent) {
+            let (bell, activity, silence) = marks.entry(self.model.pane_tab(*id)).or_default();
+            *bell |= slot.bell;
+            *activity |= slot.activity;
+            *silence |= slot.silent;
+        }
         self.model
             .tabs()
             .iter()
             .enumerate()
             .map(|(i, t)| {
-                let (bell, activity, silence) = marks(t.id);
+                let (bell, activity, silence) = marks.get(&Some(t.id)).copied().unwrap_or_default();
                 TabItem {
                     index: i + 1,
                     name: if t.synced {

@@ -25,6 +25,7 @@ use crate::{
     reactor::{Interest, Reactor, Ready, Token},
     restore::{ArchiveWriter, RestorePolicy},
     saved_state::{HolderResources, StateFile},
+    settle::SettleState,
     signals::{Signal, Signals},
     slots::{PANE_TURN, SHORT_TURN, Slot, guarded},
     sockets::{Claim, SocketDir},
@@ -157,8 +158,7 @@ pub(crate) struct Session {
     pub(crate) last_shell: Option<PaneId>,
     /// When to kill programs that ignored the hangup.
     pub(crate) orphans_due: Option<Instant>,
-    /// When to release the memory of idle terminals.
-    pub(crate) settle_due: Option<Instant>,
+    pub(crate) settling: SettleState,
     /// When to release the memory that start-up used.
     release_due: Option<Instant>,
     /// `qd action` requests that wait for panes.
@@ -277,7 +277,7 @@ impl Session {
             budget: (1, now),
             last_shell: None,
             orphans_due: None,
-            settle_due: None,
+            settling: SettleState::new(now),
             release_due: Some(now + crate::resident::STARTUP_TIME),
             waiting: Vec::new(),
             state_file: None,
@@ -398,7 +398,7 @@ impl Session {
             for left in self.archive_left().into_iter().chain(self.silence_left()) {
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
             }
-            for t in self.settle_due.into_iter().chain(self.release_due) {
+            for t in self.settling.due().into_iter().chain(self.release_due) {
                 let left = t.saturating_duration_since(Instant::now());
                 timeout = Some(timeout.map_or(left, |t| t.min(left)));
             }
@@ -607,7 +607,7 @@ impl Session {
             self.touch(id);
             let tab = self.model.pane_tab(id);
             for (other, s) in &mut self.slots {
-                if self.model.pane_tab(*other) == tab {
+                if (s.activity || s.silent) && self.model.pane_tab(*other) == tab {
                     s.activity = false;
                     s.silent = false;
                 }
@@ -696,9 +696,7 @@ impl Session {
             self.orphans_due = None;
             qd_terminal::kill_orphans();
         }
-        if self.settle_due.is_some_and(|t| now >= t) {
-            self.settle();
-        }
+        self.settle(now);
         if self.release_due.take_if(|t| now >= *t).is_some() {
             crate::resident::release_startup_memory();
         }

@@ -17,6 +17,7 @@ use crate::{
     messages::Level,
     reactor::{Interest, Ready, Token},
     session::Session,
+    settle::IdleTimer,
 };
 
 /// Bytes that a pane may parse before other panes and client input are polled again.
@@ -36,9 +37,6 @@ const TYPING_PERIOD: Duration = Duration::from_secs(1);
 const TYPING_BUDGET: (usize, Duration) = (64 * 1024, Duration::from_millis(16));
 /// How long after a key its pane's output is drawn at once.
 const ECHO_PERIOD: Duration = Duration::from_millis(100);
-/// After this long without output, terminals release memory, one at a time.
-const SETTLE_DELAY: Duration = Duration::from_secs(2);
-const SETTLE_NEXT: Duration = Duration::from_millis(20);
 
 /// A pane and the session's state for it.
 pub(crate) struct Slot {
@@ -70,6 +68,7 @@ pub(crate) struct Slot {
     pub(crate) pipe: Option<String>,
     /// Why it has not been opened yet.
     pub(crate) deferred: Option<Deferred>,
+    pub(crate) idle: IdleTimer,
 }
 
 impl Session {
@@ -201,6 +200,7 @@ impl Session {
                 Err(e) => warn!(pane = id.0, "cannot poll its terminal: {e}"),
             }
             s.writing = false;
+            self.settle_later(id);
         }
     }
 
@@ -319,7 +319,7 @@ impl Session {
 
     pub(crate) fn on_pane(&mut self, id: PaneId, ready: Ready, budget: usize) {
         let Some(s) = self.slots.get_mut(&id) else { return };
-        let (mut eof, mut wrote, mut unsettled, mut client_vars) = (false, false, false, 0);
+        let (mut eof, mut wrote, mut client_vars) = (false, false, 0);
         if let Some(t) = s.pane.terminal() {
             if ready.writable {
                 t.flush();
@@ -330,16 +330,12 @@ impl Session {
                 if turn.bytes > 0 {
                     wrote = true;
                     client_vars = turn.bytes;
-                    unsettled = t.unsettled();
                     s.damage = t.changed_rows().map(|rows| (s.generation + 1, rows));
                     let sync = t.engine().vt().sync_pending();
                     s.sync_since = sync.then(|| s.sync_since.unwrap_or_else(Instant::now));
                     s.generation += 1;
                 }
             }
-        }
-        if unsettled {
-            self.settle_due = Some(Instant::now() + SETTLE_DELAY);
         }
         if client_vars > 0 && self.typed.is_some() {
             self.charge_budget(id, client_vars, Instant::now());
@@ -349,6 +345,7 @@ impl Session {
         }
         self.after_pane(id);
         if wrote {
+            self.settle_later(id);
             self.archive_soon();
             self.delay_typing(id);
             if self.config.monitor_silence > 0
@@ -361,21 +358,6 @@ impl Session {
         if eof {
             self.reap(id);
         }
-    }
-
-    /// Releases the memory that an idle terminal only needs while it is busy.
-    pub(crate) fn settle(&mut self) {
-        for s in self.slots.values_mut() {
-            if let Some(t) = s.pane.terminal()
-                && t.unsettled()
-            {
-                t.settle();
-                // One at a time, so that checkpoints do not delay typing.
-                self.settle_due = Some(Instant::now() + SETTLE_NEXT);
-                return;
-            }
-        }
-        self.settle_due = None;
     }
 
     /// Handles a pane's events and updates its PTY's epoll interest.
@@ -513,6 +495,7 @@ impl Slot {
             silent: false,
             pipe: None,
             deferred: None,
+            idle: IdleTimer::default(),
         }
     }
 

@@ -153,6 +153,16 @@ impl TerminalPane {
         self.term.settle();
     }
 
+    /// Packs the screen of an idle terminal ([`Terminal::pack`]).
+    pub fn pack(&mut self) {
+        self.term.pack();
+    }
+
+    /// Unpacks the screen ahead of the next key ([`Terminal::unpack`]).
+    pub fn unpack(&mut self) {
+        self.term.unpack();
+    }
+
     /// Reads about `budget` bytes of the program's output at most.
     pub fn read_turn(&mut self, budget: usize) -> ReadOutcome {
         let (start, cursor) = (self.printed.len(), self.term.vt().cursor_cell());
@@ -429,6 +439,9 @@ impl Pane for TerminalPane {
 
     fn input(&mut self, event: &InputEvent) -> bool {
         if self.exit.is_some() && !matches!(event, InputEvent::Mouse(_)) {
+            if matches!(event, InputEvent::FocusLost) {
+                self.pack();
+            }
             return false;
         }
         match event {

@@ -1,6 +1,6 @@
 //! Describes the session's modes, keys, tabs and panes in zellij's terms.
 
-use qd_mux::{Action, Keymap, Mode, Tab};
+use qd_mux::{Action, Keymap, Mode, Tab, TabId};
 use qd_plugin::{InputMode, KeyBinding, ModeInfo, PaneInfo, SessionState, TabInfo};
 use qd_tty::{Chord, Key, Mods};
 
@@ -144,7 +144,13 @@ impl Session {
                 || self.config.ascii.is_on()
                 || self.clients.values().any(|client| client.caps.ascii),
         };
-        let tabs = self.model.tabs().iter().map(|tab| self.describe_tab(tab)).collect();
+        let pane_tabs = Vec::from_iter(self.slots.keys().map(|&pane| self.model.pane_tab(pane)));
+        let tabs = self
+            .model
+            .tabs()
+            .iter()
+            .map(|tab| self.describe_tab(tab, &pane_tabs))
+            .collect();
         SessionState {
             mode,
             tabs,
@@ -153,13 +159,15 @@ impl Session {
         }
     }
 
-    fn describe_tab(&self, tab: &Tab) -> TabInfo {
+    /// `pane_tabs` has the tab of each slot, in the slots' order.
+    fn describe_tab(&self, tab: &Tab, pane_tabs: &[Option<TabId>]) -> TabInfo {
         let is_active = self.model.active_tab().is_some_and(|active| active.id == tab.id);
         let placements = self.model.placements_of(tab.id);
         let slots = || {
             self.slots
                 .iter()
-                .filter(|(pane, _)| self.model.pane_tab(**pane) == Some(tab.id))
+                .zip(pane_tabs)
+                .filter_map(|(slot, owner)| (*owner == Some(tab.id)).then_some(slot))
         };
         let panes = slots().map(|(&pane, slot)| {
             let placement = placements.iter().find(|placement| placement.pane == pane);
