@@ -81,6 +81,11 @@ impl Progress {
         self.inner.lock().entry.clone()
     }
 
+    /// Tests the entry without copying it.
+    pub(crate) fn matches(&self, predicate: impl FnOnce(&Entry) -> bool) -> bool {
+        predicate(&self.inner.lock().entry)
+    }
+
     /// Returns the end of the contiguous delivered range.
     pub(crate) fn offset(&self) -> u64 {
         self.inner.lock().entry.offset

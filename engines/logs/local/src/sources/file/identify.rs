@@ -67,11 +67,7 @@ fn alike(a: &[u8], b: &[u8]) -> bool {
 }
 
 impl DiscoveredFile<'_> {
-    /// Whether this is the checkpoint's file, and still has the content that was read.
-    fn is_saved(&self, saved: &Entry) -> io::Result<bool> {
-        Ok(same_place(self.entry, saved) && self.has_saved(saved)?)
-    }
-
+    /// Whether the file has the content that was read up to the checkpoint.
     fn has_saved(&self, saved: &Entry) -> io::Result<bool> {
         Ok(saved.head.begins(self.head) && has_tail(self.file, self.kind, saved.offset, saved.tail)?)
     }
@@ -118,7 +114,7 @@ pub(crate) fn identify<'a>(
 ) -> io::Result<Verdict> {
     for i in (0..retired.len()).rev() {
         let Some(r) = retired.get(i) else { continue };
-        let same = same_place(found.entry, &r.known.progress.entry());
+        let same = r.known.progress.matches(|entry| same_place(found.entry, entry));
         let read = if same {
             found.read_in(&r.known)?.filter(|end| *end == r.known.sent)
         } else if copies {
@@ -138,15 +134,11 @@ pub(crate) fn identify<'a>(
             break;
         }
         for i in (0..saved.len()).rev() {
-            let Some(entry) = saved.get(i).map(|p| p.entry()) else {
+            let is_candidate = |entry: &Entry| !own_place || same_place(found.entry, entry);
+            let Some(entry) = saved.get(i).filter(|p| p.matches(is_candidate)).map(|p| p.entry()) else {
                 continue;
             };
-            let known = if own_place {
-                found.is_saved(&entry)?
-            } else {
-                entry.offset >= MIN_COPY_OFFSET && found.has_saved(&entry)?
-            };
-            if known {
+            if (own_place || entry.offset >= MIN_COPY_OFFSET) && found.has_saved(&entry)? {
                 let progress = saved.remove(i);
                 return Ok(Verdict::Read {
                     offset: entry.offset,
