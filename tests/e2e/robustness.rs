@@ -346,6 +346,28 @@ fn closing_the_last_pane_ends_the_session() {
 }
 
 #[test]
+fn output_that_does_not_fit_on_the_disk_is_an_error() {
+    let house = House::new();
+    house.ok(&["attach", "-b", "main"]);
+    for args in [
+        &["setup", "--dump-config"][..],
+        &["ls", "--json"],
+        &["action", "list-panes"],
+    ] {
+        let out = std::process::Command::new(crate::harness::qd())
+            .args(args)
+            .env_clear()
+            .envs(house.vars())
+            .stdout(std::fs::File::create("/dev/full").expect("/dev/full exists"))
+            .output()
+            .expect("it runs");
+        let error = String::from_utf8_lossy(&out.stderr);
+        assert_eq!(out.status.code(), Some(1), "{args:?}: {error}");
+        assert!(error.contains("No space left on device"), "{args:?}: {error}");
+    }
+}
+
+#[test]
 fn a_layout_is_written_even_into_a_full_pipe() {
     // A reader that exits early does not crash the writer.
     let house = House::new();

@@ -303,7 +303,7 @@ fn main() -> ExitCode {
 
 /// Prints a command's error, if it has one, and returns the exit status.
 fn exit_code(result: Result<(), Failure>) -> ExitCode {
-    match result {
+    match result.and_then(|()| output::finish().map_err(Failure::failed)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(f) => {
             if !f.text.is_empty() {

@@ -1,23 +1,47 @@
-//! Text, table and JSON output for all commands. The `print` functions ignore a closed output; `write` ones report it.
+//! Text, table and JSON output for all commands. The `write` functions return errors. The `print` functions ignore a
+//! closed output, and keep other errors for [`finish`].
 
 use std::{
     fmt::Display,
     io::{self, IsTerminal, Write},
     ops::Range,
-    sync::LazyLock,
+    sync::{LazyLock, OnceLock},
 };
 
 use qd_os::text::{escape_controls, escape_json_controls, escape_line};
+use rustix::io::Errno;
 use serde_json::Value;
 
 /// A wider cell overflows its column instead of widening it.
 const MAX_COLUMN_WIDTH: usize = 80;
 
 static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+/// The first error of a `print` function, such as a full disk.
+static PRINT_ERROR: OnceLock<io::Error> = OnceLock::new();
+
+fn keep_error(result: io::Result<()>) {
+    // These mean that the pipe's reader or the terminal has gone.
+    if let Err(error) = result
+        && !matches!(
+            Errno::from_io_error(&error),
+            Some(Errno::PIPE | Errno::CONNRESET | Errno::IO)
+        )
+    {
+        PRINT_ERROR.get_or_init(|| error);
+    }
+}
+
+/// Flushes the output, and fails if any printed text was lost.
+pub(crate) fn finish() -> Result<(), String> {
+    keep_error(io::stdout().flush());
+    PRINT_ERROR
+        .get()
+        .map_or(Ok(()), |error| Err(format!("cannot write to standard output: {error}")))
+}
 
 /// Prints trusted text unchanged.
 pub(crate) fn print(text: &str) {
-    let _ = io::stdout().write_all(text.as_bytes());
+    keep_error(io::stdout().write_all(text.as_bytes()));
 }
 
 pub(crate) fn print_stderr(text: &str) {
@@ -36,7 +60,7 @@ pub(crate) fn write_data(bytes: &[u8]) -> io::Result<()> {
 }
 
 pub(crate) fn print_data<T: AsRef<[u8]> + ?Sized>(data: &T) {
-    let _ = write_data(data.as_ref());
+    keep_error(write_data(data.as_ref()));
 }
 
 /// Returns JSON with a final newline, and with every control character in its strings escaped.
@@ -49,7 +73,7 @@ pub(crate) fn write_json(json: &impl Display) -> io::Result<()> {
 }
 
 pub(crate) fn print_json(json: &impl Display) {
-    let _ = write_json(json);
+    keep_error(write_json(json));
 }
 
 /// Formats a JSON value as an escaped table cell. Null becomes `-`.
