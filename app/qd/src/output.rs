@@ -19,9 +19,10 @@ static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal()
 /// The first error of a `print` function, such as a full disk.
 static PRINT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
+/// Flushes the output after a write, and keeps the error of either.
 fn keep_error(result: io::Result<()>) {
     // These mean that the pipe's reader or the terminal has gone.
-    if let Err(error) = result
+    if let Err(error) = result.and_then(|()| io::stdout().flush())
         && !matches!(
             Errno::from_io_error(&error),
             Some(Errno::PIPE | Errno::CONNRESET | Errno::IO)
@@ -31,9 +32,8 @@ fn keep_error(result: io::Result<()>) {
     }
 }
 
-/// Flushes the output, and fails if any printed text was lost.
+/// Fails if any printed text was lost.
 pub(crate) fn finish() -> Result<(), String> {
-    keep_error(io::stdout().flush());
     PRINT_ERROR
         .get()
         .map_or(Ok(()), |error| Err(format!("cannot write to standard output: {error}")))
