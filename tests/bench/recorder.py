@@ -204,7 +204,10 @@ def main() -> None:
     parser.add_argument("--file", type=lambda name: Path(name).resolve(), help="query this recording instead of creating one")
     parser.add_argument("queries", nargs="*", default=QUERIES, metavar="QUERY", help="filters to run instead of the built-in ones")
     args = parser.parse_args()
-    released = os.path.abspath(os.environ.get("QD_RELEASED") or sys.exit("set QD_RELEASED to the binary of an earlier release"))
+    if not os.environ.get("QD_RELEASED"):
+        print("skipped: set QD_RELEASED to the binary of an earlier release")
+        return
+    released = os.path.abspath(os.environ["QD_RELEASED"])
     home = enter_home()
     if args.loss:
         seconds = FULL_SECONDS if args.full else SHORT_SECONDS

@@ -8,17 +8,18 @@ LINUX_SOURCE = "/usr/src/linux-source-6.1.tar.xz"
 
 def script(name: str, programs: tuple[str, ...] = (), needs_root: bool = False) -> Suite:
     """Returns a benchmark whose long form is `--full`."""
-    return Suite(name, f"{BENCH}/{name}.py", f"{BENCH}/{name}.py --full", programs, needs_root)
+    return Suite(name.replace("/", "-").replace("_", "-"), f"{BENCH}/{name}.py", f"{BENCH}/{name}.py --full", programs, needs_root)
 
 
 BENCHMARKS = [
-    Suite("mux", f"{BENCH}/mux", programs=("tmux",)),
+    Suite("mux", f"{BENCH}/mux", f"{BENCH}/mux --full", ("tmux",)),
     Suite("start", f"{BENCH}/start.py", programs=("rg", "readelf")),
     Suite("search", None, f'tar -C "$SCRATCH" -xf {LINUX_SOURCE} && QD_SEARCH="$QD search --no-index" {BENCH}/search/run "$SCRATCH"',
           ("rg", "xz")),
     Suite("kv", f"{BENCH}/kv.py --seconds 2 --rounds 1 --clients 32", f"{BENCH}/kv.py --seconds 5", ("etcd",)),
     script("kv_long", ("etcd",)),
     Suite("proxy", f"{BENCH}/proxy/compare.py 3 20000", f"{BENCH}/proxy/compare.py 25 20000", ("haproxy", "nginx", "h2load", "wrk")),
+    script("proxy/cpu", ("haproxy", "nginx", "h2load", "openssl")),
     script("cache", ("nginx", "h2load"), needs_root=True),
     script("worker", ("node", "wrk"), needs_root=True),
     Suite("vm", f"{BENCH}/vm.py linux", f"{BENCH}/vm.py", ("qemu-system-x86_64",), needs_root=True, needs_guest=True),
@@ -28,4 +29,8 @@ BENCHMARKS = [
     Suite("pod", f"{BENCH}/pod.py", programs=("clang",)),
     script("build", ("node", "npm", "git"), needs_root=True),
     script("lint", ("ruff",)),
+    script("recorder"),
+    Suite("recorder-loss", f"{BENCH}/recorder.py --loss", f"{BENCH}/recorder.py --loss --full"),
+    script("scale", ("prlimit",)),
+    script("soak"),
 ]
