@@ -25,6 +25,7 @@ from soaklib.rig import Client, SessionError, Usage, isolate, tree_cpu_seconds, 
 
 TICK_SECONDS = 2
 TAB_SECONDS = 3
+MAX_FAILED_VISITS = 5
 REPORT_SECONDS = 120
 # One visit in this many opens and closes a second pane. It is prime, so that every kind gets its turn.
 DUPLICATE_INTERVAL = 7
@@ -111,7 +112,7 @@ def judge(samples: Sequence[Sample]) -> bool:
 
 def soak(seconds: float, names: Sequence[str], log: TextIO) -> bool:
     samples: list[Sample] = []
-    stop = Event()
+    stop, failed_visits = Event(), 0
     with Client("soak") as client, contextlib.ExitStack() as cleanup, ThreadPoolExecutor(1) as pool:
         if not (loads := open_loads(client, names, cleanup)):
             raise SessionError("none of the selected panes can run here")
@@ -122,7 +123,14 @@ def soak(seconds: float, names: Sequence[str], log: TextIO) -> bool:
                 # A pane's second visit is the first that proves progress.
                 if worker.done() or (time.monotonic() - start >= seconds + TICK_SECONDS and count >= 2 * len(loads)):
                     break
-                visit(client, load, count % DUPLICATE_INTERVAL == 0)
+                try:
+                    visit(client, load, count % DUPLICATE_INTERVAL == 0)
+                except SessionError as error:
+                    # One failed visit should not cost the measurements of a long run.
+                    failed_visits += 1
+                    if failed_visits > MAX_FAILED_VISITS:
+                        raise
+                    print(f"FAILED: {error}", flush=True)
                 time.sleep(min(TAB_SECONDS, seconds / len(loads) / 3))
                 if (recent := samples[reported:]) and recent[-1].second - recent[0].second >= REPORT_SECONDS - TICK_SECONDS:
                     reported += len(recent)
@@ -139,8 +147,8 @@ def soak(seconds: float, names: Sequence[str], log: TextIO) -> bool:
             raise SessionError(f"panes have stopped: {failed}")
         elapsed = time.monotonic() - start
         cpu = (tree_cpu_seconds(os.getpid()) - start_cpu) / elapsed
-        print(f"{len(loads)} panes were live at all {count} visits in {elapsed:.0f} s; with the load they used {cpu:.1%} of a core")
-    return judge(samples)
+        print(f"{len(loads)} panes were live at {count - failed_visits} of {count} visits in {elapsed:.0f} s; with the load they used {cpu:.1%} of a core")
+    return judge(samples) and not failed_visits
 
 
 def main() -> None:
