@@ -147,7 +147,8 @@ def soak(seconds: float, names: Sequence[str], log: TextIO) -> bool:
             raise SessionError(f"panes have stopped: {failed}")
         elapsed = time.monotonic() - start
         cpu = (tree_cpu_seconds(os.getpid()) - start_cpu) / elapsed
-        print(f"{len(loads)} panes were live at {count - failed_visits} of {count} visits in {elapsed:.0f} s; with the load they used {cpu:.1%} of a core")
+        print(f"{len(loads)} panes were live at {count - failed_visits} of {count} visits in {elapsed:.0f} s; "
+              f"with the load they used {cpu:.1%} of a core")
     return judge(samples) and not failed_visits
 
 
