@@ -165,7 +165,8 @@ def store_keys(count: int) -> Iterator[Pane]:
         # A filter scans only the first 200,000 keys.
         client.act("filter", "user/001/")
 
-    yield Pane("kv", {"listen": "127.0.0.1:0", "nodes": "1", "view": "keys"}, r"\[2 Keys\]", "value 1000", fill=load)
+    scanned = r"(?s)\A(?!.*keys scanned).*value 1000"
+    yield Pane("kv", {"listen": "127.0.0.1:0", "nodes": "1", "view": "keys"}, r"\[2 Keys\]", scanned, fill=load)
 
 
 @contextlib.contextmanager
