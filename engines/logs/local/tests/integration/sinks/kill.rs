@@ -29,7 +29,9 @@ fn child() {
             let events = (n..n + 100).map(|i| json!({"message": format!("number {i}"), "n": i}));
             assert_eq!(sink.deliver(batch(events)).await, Delivery::Delivered);
             n += 100;
-            writeln!(std::io::stderr(), "acknowledged {n}").unwrap();
+            // One write, so that the kill cannot cut the line.
+            let line = format!("acknowledged {n}\n");
+            std::io::stderr().write_all(line.as_bytes()).unwrap();
         }
     });
 }
