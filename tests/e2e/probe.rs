@@ -297,7 +297,10 @@ fn a_cut_or_wrapped_secret_is_masked_in_recorded_screens() {
         "x".repeat(55)
     ));
     term.wait_text("ACME-5ec2e7ab");
-    term.wait_text("4 events");
+    term.wait("the selection on the second command", |screen| {
+        let is_selected = |row: &str| row.contains('\u{258c}') && row.contains("/bin/true xxx");
+        screen.contents().lines().any(is_selected)
+    });
     term.send("\rw");
     term.wait_text("hunter2secret4567890123456");
     let path = house.path().join("pane.cast");

@@ -38,6 +38,8 @@ struct EventView {
     rows: EventRows,
     /// The number of events that the store had received when `rows` were copied from it.
     total: u64,
+    /// The number that it had received at the last update. It exceeds `total` only while older events are being read.
+    received: u64,
     filter: String,
 }
 
@@ -97,6 +99,7 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec, kind: EventKind) 
             events: Default::default(),
         },
         total: 0,
+        received: 0,
         filter: String::new(),
     };
     Ok(Box::new(context.pane(view, spec)?))
@@ -149,6 +152,7 @@ impl View for EventView {
     /// Copies new events. While the user reads older ones, it stops before any of those would be dropped.
     fn update(&mut self, cx: &mut Context<Self>) {
         let store = self.store.lock();
+        self.received = store.total;
         let oldest = self.rows.events.front().zip(store.shown().front());
         let drops_rows = oldest.is_some_and(|(own, stored)| own.sequence != stored.sequence);
         if self.total != store.total && (cx.is_following(0) || !drops_rows) {
@@ -222,10 +226,10 @@ impl View for EventView {
     }
 
     fn summary(&self, _: &Context<Self>) -> Option<Line> {
-        let (state, total) = (self.child.state(), self.store.lock().total);
+        let state = self.child.state();
         let listed = self.rows.events.len() as u64;
         let parts = [
-            Some(format::plural(total, "event")),
+            Some(format::plural(self.received, "event")),
             Some(format!("{} lost", format::grouped(state.lost))),
             (self.filter.is_empty() && listed < self.total).then(|| format!("{} listed", format::grouped(listed))),
             (state.unrecorded > 0).then(|| format!("{} not recorded", format::grouped(state.unrecorded))),
