@@ -4,8 +4,8 @@
 //! incomplete record ends the segment. If that commit was acknowledged, `raft.seq` reveals the loss.
 //!
 //! The file of a folded segment is kept as `raft-N.spare` and reused, because overwriting allocates no blocks and a sync
-//! then has no metadata to write. In such a file, zeros follow the last record. If a power loss drops them, old records
-//! may follow. They precede the folded sequence number, so recovery ignores them.
+//! then has no metadata to write. Its old bytes include users' values, which may look like records. They are zeroed
+//! durably ahead of the appends, so recovery never reaches them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,6 +18,8 @@ use crate::file::{StoreFile, sync_dir};
 
 /// The size of a record's length and checksum.
 const HEADER_BYTES: usize = 12;
+/// The minimum distance by which a reused file is zeroed ahead. A larger commit may need a second sync.
+const ZERO_AHEAD_BYTES: u64 = 512 << 10;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
@@ -30,7 +32,8 @@ pub(crate) struct Commit {
 pub(crate) struct Segment {
     file: StoreFile,
     len: u64,
-    is_reused: bool,
+    /// The part of a reused file that still has its old content.
+    stale: Range<u64>,
     // The other fields describe only the commits since the segment was opened.
     regions: BTreeMap<RegionId, Appended>,
     /// The writes that are not appends, in order.
@@ -60,10 +63,13 @@ impl Segment {
     /// Creates the segment that starts after a sequence number, in a spare file if there is one.
     pub(crate) fn create(dir: &Path, after: i64, spare: Option<StoreFile>) -> Result<Self, StoreError> {
         let segment = match spare {
-            Some(spare) => Self {
-                is_reused: true,
-                ..Self::new(spare.rename(segment_path(dir, after))?, 0, after)
-            },
+            Some(spare) => {
+                let mut segment = Self::new(spare, 0, after);
+                segment.stale = 0..segment.file.len()?;
+                segment.zero_durably(HEADER_BYTES as u64)?;
+                segment.file = segment.file.rename(segment_path(dir, after))?;
+                segment
+            }
             None => Self::open(dir, after)?,
         };
         sync_dir(dir)?;
@@ -80,7 +86,7 @@ impl Segment {
         Self {
             file,
             len,
-            is_reused: false,
+            stale: 0..0,
             regions: BTreeMap::new(),
             other_writes: Vec::new(),
             end,
@@ -136,14 +142,13 @@ impl Segment {
 
     /// Appends a commit, durably. `sequence` spans the log's sequence numbers before and after it.
     pub(crate) fn append(&mut self, sequence: Range<i64>, writes: &[LogWrite]) -> Result<(), StoreError> {
-        let mut record = encode(sequence.start, writes);
-        let len = record.len() as u64;
-        if self.is_reused {
-            record.extend_from_slice(&[0; HEADER_BYTES]);
-        }
+        let record = encode(sequence.start, writes);
+        let len = self.len + record.len() as u64;
+        self.zero_durably(len + HEADER_BYTES as u64)?;
         self.file.write_at(self.len, &record)?;
+        self.zero(len + ZERO_AHEAD_BYTES)?;
         self.file.sync()?;
-        self.len += len;
+        self.len = len;
         self.end = sequence.end;
         for write in writes {
             let LogWrite::Append(region, entries) = write else {
@@ -161,6 +166,25 @@ impl Segment {
             appended.lowest = appended.lowest.min(first.index);
             appended.highest = appended.highest.max(last.index);
             appended.bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
+        }
+        Ok(())
+    }
+
+    /// Zeroes any stale bytes before `end`, and some after it. Returns whether there were any.
+    fn zero(&mut self, end: u64) -> Result<bool, StoreError> {
+        if self.stale.start >= self.stale.end.min(end) {
+            return Ok(false);
+        }
+        let end = self.stale.end.min(end + ZERO_AHEAD_BYTES);
+        let zeros = vec![0; (end - self.stale.start) as usize];
+        self.file.write_at(self.stale.start, &zeros)?;
+        self.stale.start = end;
+        Ok(true)
+    }
+
+    fn zero_durably(&mut self, end: u64) -> Result<(), StoreError> {
+        if self.zero(end)? {
+            self.file.sync()?;
         }
         Ok(())
     }

@@ -141,8 +141,8 @@ fn fill_log(log: &mut LogDb, acked: &mut u64, last: u64) -> Result<(), StoreErro
 #[test]
 fn a_power_loss_while_a_segment_file_is_reused_loses_nothing() {
     vfs::install();
-    // The points cover the rename, the first commit into the reused file, and the start of the next fold.
-    for point in 1..=6 {
+    // The points cover the zeroing, the rename, the first commit into the reused file, and the start of the next fold.
+    for point in 1..=10 {
         let tmp = tempfile::tempdir().unwrap();
         let dir = StoreDir::open(&tmp.path().canonicalize().unwrap(), Identity { cluster: 7, node: 1 }).unwrap();
         let (durable, mut acked) = (DurableIndexes::new(), 0);
@@ -173,9 +173,15 @@ fn a_power_loss_while_a_segment_file_is_reused_loses_nothing() {
         assert!(spare.exists());
         vfs::inject(dir.path(), Fault::Dead, point);
         assert!(fill_log(&mut log, &mut acked, 10).is_err());
-        assert_eq!(spare.exists(), point == 1);
+        assert_eq!(spare.exists(), point <= 3);
         drop((log, kv));
         vfs::lose_power(dir.path(), point);
+        // Recovery could take an old value for a commit, so none may be left where the new commit has begun.
+        for file in std::fs::read_dir(dir.path()).unwrap() {
+            let bytes = std::fs::read(file.unwrap().path()).unwrap();
+            let holds = |entry: u8| bytes.chunks(512).take(4100).any(|sector| sector == [entry; 512]);
+            assert!(!holds(9) || !(holds(1) || holds(2)), "point {point}");
+        }
         let found = LogDb::open(&dir, durable).unwrap().1.remove(0);
         let last = found.entries.last().unwrap();
         assert!((acked..=acked + 1).contains(&last.index), "point {point}");
