@@ -381,6 +381,19 @@ fn a_machine_at_80x24_and_its_verbs() {
 }
 
 #[test]
+fn the_leader_works_in_the_timeline_and_the_graph() {
+    let house = House::new();
+    let t = open(&house, "pane\nalert name=\"a\" filter=\"x\"", 80, 24);
+    t.leader("e");
+    t.wait_text("peak");
+    t.leader("|");
+    t.wait_text("RECORDER");
+    t.leader("e");
+    t.wait_gone("RECORDER");
+    t.wait_text("peak");
+}
+
+#[test]
 fn the_timeline_and_the_graph_fit_any_size() {
     let house = House::new();
     let t = open(

@@ -17,6 +17,15 @@ use crate::{
 /// The name under which a client passes its `--layout` among its environment variables.
 pub const LAYOUT_VARIABLE: &str = "QD_LAYOUT";
 
+/// Returns whether an overlay looks like a pane, so that users expect the leader to work in it.
+fn closes_on_leader(overlay: &dyn std::any::Any) -> bool {
+    #[cfg(feature = "search")]
+    if overlay.is::<crate::searching::SearchOverlay>() {
+        return true;
+    }
+    overlay.is::<qd_panes::Timeline>() || overlay.is::<crate::ops::Board>()
+}
+
 impl Session {
     /// Handles every complete message from a client.
     pub(crate) fn read_messages(&mut self, id: u32) {
@@ -288,10 +297,8 @@ impl Session {
     pub(crate) fn on_key(&mut self, client: u32, k: &KeyEvent) {
         qd_core::courtesy::key_pressed();
         self.note_key_for_plugins();
-        // This overlay looks like a pane, so the leader works in it too.
-        #[cfg(feature = "search")]
         if let [only] = self.overlays.as_slice()
-            && (&*only.overlay as &dyn std::any::Any).is::<crate::searching::SearchOverlay>()
+            && closes_on_leader(&*only.overlay)
             && k.kind != KeyKind::Release
             && self.keymap.leader() == Some(k.chord())
         {

@@ -30,7 +30,7 @@ fn row(text: impl Into<String>, role: Role) -> Row {
     }
 }
 
-struct Board {
+pub(crate) struct Board {
     rows: Vec<Row>,
     /// The selection, as an index among the removable rows.
     at: usize,

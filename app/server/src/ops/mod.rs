@@ -27,6 +27,7 @@ use qd_proto::{ActionReply, ServerMsg};
 use qd_ui::Prompt;
 
 use crate::{messages::Level, overlays::Purpose, session::Session};
+pub(crate) use board::Board;
 #[cfg(feature = "search")]
 pub(crate) use past::past_sessions;
 pub use replay::Replay;
