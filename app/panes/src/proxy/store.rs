@@ -20,6 +20,7 @@ use qd_proxy::{
 };
 
 const MAX_FLOWS: usize = 10_000;
+/// Applies to each of the two lists.
 const MAX_BYTES: usize = 16 << 20;
 /// Failed flows are also stored in a list of their own, so that they outlive the others.
 const MAX_ERRORS: usize = 1000;
@@ -182,6 +183,7 @@ pub(super) struct StoreState {
     pub(super) flows: VecDeque<Arc<StoredFlow>>,
     pub(super) errors: VecDeque<Arc<StoredFlow>>,
     bytes: usize,
+    error_bytes: usize,
     /// The number of flows ever stored, which is also the last sequence number.
     pub(super) total: u64,
     /// The number of flows that were missed because the tap's queue was full.
@@ -191,20 +193,20 @@ pub(super) struct StoreState {
 impl StoreState {
     fn push(&mut self, mut flow: StoredFlow, evicted: &mut Vec<Arc<StoredFlow>>) {
         self.total += 1;
-        self.bytes += flow.size;
         flow.seq = self.total;
         let flow = Arc::new(flow);
-        if flow.is_failed {
-            if self.errors.len() >= MAX_ERRORS {
-                evicted.extend(self.errors.pop_front());
+        let mut append = |list: &mut VecDeque<Arc<StoredFlow>>, bytes: &mut usize, max_len: usize| {
+            *bytes += flow.size;
+            list.push_back(Arc::clone(&flow));
+            while list.len() > max_len || *bytes > MAX_BYTES && list.len() > 1 {
+                let Some(oldest) = list.pop_front() else { break };
+                *bytes -= oldest.size;
+                evicted.push(oldest);
             }
-            self.errors.push_back(Arc::clone(&flow));
-        }
-        self.flows.push_back(flow);
-        while self.flows.len() > MAX_FLOWS || self.bytes > MAX_BYTES && self.flows.len() > 1 {
-            let Some(oldest) = self.flows.pop_front() else { break };
-            self.bytes -= oldest.size;
-            evicted.push(oldest);
+        };
+        append(&mut self.flows, &mut self.bytes, MAX_FLOWS);
+        if flow.is_failed {
+            append(&mut self.errors, &mut self.error_bytes, MAX_ERRORS);
         }
     }
 }
@@ -414,6 +416,14 @@ pub(super) mod tests {
         assert_eq!(store.read(|state| state.total), 2);
         store.load(vec![record("/", 200, 0)]);
         assert_eq!(wakes.load(Ordering::SeqCst), 2);
+    }
+
+    #[test]
+    fn errors_with_large_bodies_are_bounded_in_bytes() {
+        let store = FlowStore::new(Arc::new(|| ()));
+        store.load((0..100).map(|_| record("/", 500, 1 << 20)).collect());
+        store.load((0..100).map(|_| record("/", 200, 1 << 20)).collect());
+        store.read(|state| assert_eq!((state.errors.len(), state.errors[14].seq), (15, 100)));
     }
 
     #[test]
