@@ -187,6 +187,7 @@ pub(crate) struct Session {
 /// Serves a session on the claim's socket until it ends. The socket and the lock are then removed. Fails when the event
 /// loop cannot be set up or fails.
 pub fn serve(options: Options, claim: Claim, resources: Option<HolderResources>) -> Result<(), ServeError> {
+    qd_os::memory::limit_retention();
     let link = resources.as_ref().map(|h| h.link.clone());
     let mut session = Session::new(options, claim, resources)?;
     let served = session.run();
