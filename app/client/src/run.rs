@@ -6,9 +6,11 @@
 //! output goes through the server, so that it cannot land in the middle of a frame. While the user only types
 //! keys, the server also reads the terminal ([`qd_proto::loan`]), and both threads sleep.
 
+mod frames;
+mod shared;
+
 use std::{
-    io::{self, IoSlice, Read, Write},
-    mem::MaybeUninit,
+    io::{self, Read, Write},
     net::Shutdown,
     os::{
         fd::{AsFd, BorrowedFd, OwnedFd},
@@ -18,12 +20,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_proto::{Attach, Capabilities, ClientMsg, CreateMode, FrameBuf, Hello, ProtoError, Purpose, ServerMsg};
+use qd_proto::{Attach, Capabilities, ClientMsg, CreateMode, Hello, ProtoError, Purpose};
 use qd_tty::{InputEvent, Size};
 use rustix::{
     event::{PollFd, PollFlags, poll},
     io::Errno,
-    net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, send, sendmsg},
     termios::{QueueSelector, tcflush},
 };
 
@@ -35,6 +36,8 @@ use crate::{
     signals::Signals,
     tty::{self, Guard, terminal_size, timespec},
 };
+use frames::FrameThread;
+use shared::Shared;
 
 /// Whether to query the terminal for its capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -124,79 +127,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_DRAIN_TIMEOUT: Duration = Duration::from_millis(150);
 /// Time to wait on exit for the thread that writes frames.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// State shared by both threads.
-struct Shared {
-    stream: UnixStream,
-    /// Bytes for the server that the socket did not take yet.
-    backlog: Mutex<Vec<u8>>,
-    exit: Mutex<Option<Exit>>,
-    /// Wakes the thread that waits for keys.
-    wake: UnixStream,
-}
-
-impl Shared {
-    /// Sends a message without blocking, queueing what does not fit. The reading thread detects a broken socket.
-    fn send_msg(&self, msg: &ClientMsg) {
-        let mut q = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
-        if qd_proto::encode(msg, &mut q).is_ok() {
-            self.push_out(&mut q);
-        }
-    }
-
-    /// Sends a message with descriptors. Returns false, having sent nothing, if it would have to be queued.
-    fn send_with(&self, msg: &ClientMsg, descriptors: [BorrowedFd<'_>; 2]) -> bool {
-        let mut q = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
-        if !q.is_empty() || qd_proto::encode(msg, &mut q).is_err() {
-            return false;
-        }
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        control.push(SendAncillaryMessage::ScmRights(&descriptors));
-        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        let sent = sendmsg(&self.stream, &[IoSlice::new(&q)], &mut control, flags);
-        let done = sent.unwrap_or(q.len());
-        q.drain(..done);
-        sent.is_ok()
-    }
-
-    fn flush(&self) {
-        self.push_out(&mut self.backlog.lock().unwrap_or_else(PoisonError::into_inner));
-    }
-
-    fn waiting(&self) -> usize {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner).len()
-    }
-
-    fn push_out(&self, q: &mut Vec<u8>) {
-        let mut done = 0;
-        while let Some(rest) = q.get(done..).filter(|r| !r.is_empty()) {
-            match send(&self.stream, rest, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
-                Ok(n) => done += n,
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => break,
-                Err(_) => done = q.len(),
-            }
-        }
-        q.drain(..done);
-        if q.capacity() > MAX_BACKLOG && q.len() < 4096 {
-            q.shrink_to(4096);
-        }
-    }
-
-    fn wake(&self) {
-        // A full pipe wakes as well.
-        let _ = send(&self.wake, b"w", SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
-    }
-
-    fn end(&self, exit: Exit) {
-        self.exit
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert(exit);
-        self.wake();
-    }
-}
 
 /// Attaches the terminal on standard input and output to the session on `stream`, until either ends. The terminal is
 /// set up only after the handshake, and is restored on every exit path.
@@ -306,97 +236,6 @@ pub fn run_on(
     drop(guard);
     let _ = shared.stream.shutdown(Shutdown::Both);
     Ok(exit)
-}
-
-/// The thread that receives and writes frames.
-struct FrameThread {
-    shared: Arc<Shared>,
-    /// Reaches end of file when this thread should stop.
-    stopped: UnixStream,
-    output: OwnedFd,
-}
-
-/// Notifies the input thread when the frame thread ends, even by panic.
-struct ExitGuard(Arc<Shared>);
-
-impl Drop for ExitGuard {
-    fn drop(&mut self) {
-        self.0
-            .end(Exit::Failed("the terminal output thread exited unexpectedly".into()));
-    }
-}
-
-impl FrameThread {
-    fn run(self) {
-        let _exit_guard = ExitGuard(self.shared.clone());
-        if let Some(exit) = self.frames() {
-            self.shared.end(exit);
-        }
-    }
-
-    /// Handles messages until the session ends. Returns `None` if the input thread stopped it.
-    fn frames(&self) -> Option<Exit> {
-        let mut frames = FrameBuf::new();
-        let mut buf = vec![0; 64 << 10];
-        loop {
-            let (stopped, data) = {
-                let mut fds = [
-                    PollFd::from_borrowed_fd(self.stopped.as_fd(), PollFlags::IN),
-                    PollFd::from_borrowed_fd(self.shared.stream.as_fd(), PollFlags::IN),
-                ];
-                match poll(&mut fds, None) {
-                    Ok(_) => (!fds[0].revents().is_empty(), !fds[1].revents().is_empty()),
-                    Err(Errno::INTR) => continue,
-                    Err(e) => return Some(Exit::Failed(e.to_string())),
-                }
-            };
-            if stopped {
-                return None;
-            }
-            if !data {
-                continue;
-            }
-            match (&self.shared.stream).read(&mut buf) {
-                Ok(0) => return Some(Exit::ServerGone),
-                Ok(n) => frames.push(buf.get(..n).unwrap_or_default()),
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-                Err(_) => return Some(Exit::ServerGone),
-            }
-            loop {
-                match frames.take_msg() {
-                    Ok(None) => break,
-                    Err(e) => return Some(Exit::Failed(e.to_string())),
-                    Ok(Some(msg)) => {
-                        if let Some(exit) = self.message(msg) {
-                            return Some(exit);
-                        }
-                    }
-                }
-            }
-        }
-    }
-
-    fn message(&self, msg: ServerMsg) -> Option<Exit> {
-        match msg {
-            ServerMsg::Frame { number, bytes } => {
-                if tty::write_all(self.output.as_fd(), &bytes).is_err() {
-                    return Some(Exit::Hangup);
-                }
-                self.shared.send_msg(&ClientMsg::Ack(number));
-                if self.shared.waiting() > 0 {
-                    // The socket is full; the other thread waits for it to drain.
-                    self.shared.wake();
-                }
-                None
-            }
-            ServerMsg::Detached { reason } => Some(Exit::Detached(reason)),
-            ServerMsg::Ended { reason } => Some(Exit::Ended(reason)),
-            ServerMsg::Switch { session, make } => Some(Exit::SwitchTo(session, make)),
-            ServerMsg::Upgraded { exe } => Some(Exit::Upgraded(exe)),
-            ServerMsg::Refused { reason } => Some(Exit::Failed(reason)),
-            ServerMsg::Action(_) | ServerMsg::Info(_) | ServerMsg::Event(_) => None,
-        }
-    }
 }
 
 /// The thread that waits for keys.

@@ -24,7 +24,8 @@ use crate::{
     cluster::{Cluster, UpConn},
     forward::ConnCx,
     io::{Conn, Io},
-    serve::{SERVER_FIRST_DELAY, connect_early, http1, more, opaque, secure},
+    serve::{SERVER_FIRST_DELAY, connect_early, more, opaque, secure},
+    serve_h1::http1,
     serve_h2,
     shared::ListenerState,
 };

@@ -52,6 +52,7 @@ mod retries;
 mod route_state;
 mod router;
 mod serve;
+mod serve_h1;
 mod serve_h2;
 mod shared;
 mod side;

@@ -1,20 +1,20 @@
 //! A child process on a pseudo-terminal, with its emulator and input queue. All I/O is non-blocking and driven by the
 //! caller's poll loop.
 
+mod read;
+mod spawn;
+
 use std::{
     cell::RefCell,
     collections::VecDeque,
-    ffi::OsString,
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Mutex, PoisonError},
 };
 
-use portable_pty::{CommandBuilder, PtySize, native_pty_system};
 use qd_tty::{KeyEvent, MouseEvent, Size};
 use rustix::{
-    fs::OFlags,
     io::Errno,
     process::{Pid, Signal, WaitOptions, WaitStatus},
     termios::Winsize,
@@ -25,10 +25,11 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CHECKPOINT_FORM, Checkpoint, ScrollbackLimits, TerminalError, Vt, VtEvent,
     holder::{InheritedTerminal, Link},
-    program::{check_program, directory, environment},
     split_blocks,
     store::{RecoveredState, ReplyState, Step, Store},
 };
+use read::{read_held, read_plain};
+pub(crate) use spawn::open;
 
 /// Maximum bytes queued for the child. Any excess is dropped and counted.
 pub const WRITE_QUEUE_MAX: usize = 16 << 20;
@@ -44,8 +45,6 @@ const PROMPT_READS: u8 = 8;
 static ORPHANS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// One read buffer for all terminals of a thread: a pane must cost nothing while it is idle.
-    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// Shared buffers for checkpoints and their scrollback blocks.
     static CHECKPOINT: RefCell<(Vec<u8>, Vec<u8>)> = const { RefCell::new((Vec::new(), Vec::new())) };
 }
@@ -131,53 +130,6 @@ fn store_error(source: io::Error) -> TerminalError {
         doing: "storing its output",
         source,
     }
-}
-
-/// Starts a child on a new PTY. Returns the non-blocking master and the PID.
-pub(crate) fn open(spec: &SpawnSpec) -> Result<(OwnedFd, Option<Pid>), TerminalError> {
-    let program = spec
-        .command
-        .first()
-        .filter(|p| !p.is_empty())
-        .ok_or(TerminalError::EmptyCommand)?;
-    let size = size_of(spec);
-    let mut command = CommandBuilder::from_argv(spec.command.iter().map(OsString::from).collect());
-    environment(&mut command, spec);
-    let cwd = directory(spec.cwd.as_deref(), command.get_env("HOME").map(Path::new));
-    command.env("PWD", &cwd);
-    command.cwd(&cwd);
-    check_program(program, &cwd, command.get_env("PATH"))?;
-
-    let pair = native_pty_system()
-        .openpty(PtySize {
-            rows: size.rows,
-            cols: size.cols,
-            pixel_width: 0,
-            pixel_height: 0,
-        })
-        .map_err(|e| TerminalError::OpenPty(e.root_cause().to_string()))?;
-    let raw = pair
-        .master
-        .as_raw_fd()
-        .ok_or_else(|| TerminalError::OpenPty("no file descriptor".to_owned()))?;
-    #[allow(unsafe_code)]
-    // SAFETY: `pair.master` owns the descriptor and outlives this borrow, which ends with the duplication.
-    let borrowed = unsafe { BorrowedFd::borrow_raw(raw) };
-    let io = |doing| move |source: io::Error| TerminalError::Io { doing, source };
-    let master = borrowed
-        .try_clone_to_owned()
-        .map_err(io("duplicating its descriptor"))?;
-    let flags = rustix::fs::fcntl_getfl(&master).map_err(|e| io("reading its flags")(e.into()))?;
-    rustix::fs::fcntl_setfl(&master, flags | OFlags::NONBLOCK).map_err(|e| io("making it non-blocking")(e.into()))?;
-
-    let child = pair.slave.spawn_command(command).map_err(|e| TerminalError::Spawn {
-        program: program.clone(),
-        cwd: cwd.clone(),
-        reason: e.root_cause().to_string(),
-    })?;
-    // Dropping the handle neither kills nor reaps the child. Only the PID is needed.
-    let pid = child.process_id().and_then(|p| Pid::from_raw(i32::try_from(p).ok()?));
-    Ok((master, pid))
 }
 
 /// Whether to restore a terminal's saved screen when adopting it.
@@ -717,102 +669,6 @@ impl Drop for Terminal {
             }
         }
     }
-}
-
-enum PtyRead {
-    Bytes(usize),
-    End(ReadStatus),
-}
-
-fn read(master: &OwnedFd, buffer: &mut [u8]) -> Result<PtyRead, TerminalError> {
-    loop {
-        return match rustix::io::read(master, &mut *buffer) {
-            // The kernel returns EIO once every process has closed the slave side.
-            Ok(0) | Err(Errno::IO) => Ok(PtyRead::End(ReadStatus::Eof)),
-            Ok(n) => Ok(PtyRead::Bytes(n)),
-            Err(Errno::INTR) => continue,
-            Err(Errno::AGAIN) => Ok(PtyRead::End(ReadStatus::Drained)),
-            Err(e) => Err(TerminalError::Io {
-                doing: "reading",
-                source: e.into(),
-            }),
-        };
-    }
-}
-
-/// Reads into the thread's buffer and parses from there.
-fn read_plain(
-    master: &OwnedFd,
-    vt: &mut Vt,
-    on_read: &mut dyn FnMut(&[u8]),
-    budget: usize,
-) -> Result<(usize, ReadStatus), TerminalError> {
-    let mut bytes = 0;
-    BUFFER.with_borrow_mut(|buffer| {
-        buffer.resize(BUFFER_SIZE, 0);
-        while bytes < budget {
-            // The kernel returns 4 KB at a time, and the emulator is faster with larger chunks.
-            let want = BUFFER_SIZE.min(budget - bytes);
-            let mut got = 0;
-            let mut end = None;
-            while got < want && end.is_none() {
-                match read(master, &mut buffer[got..want]) {
-                    Ok(PtyRead::Bytes(n)) => got += n,
-                    Ok(PtyRead::End(more)) => end = Some(Ok((bytes + got, more))),
-                    Err(e) => end = Some(Err(e)),
-                }
-            }
-            bytes += got;
-            vt.feed(&buffer[..got]);
-            on_read(&buffer[..got]);
-            if let Some(end) = end {
-                return end;
-            }
-        }
-        Ok((bytes, ReadStatus::Pending))
-    })
-}
-
-/// Reads into the store and parses from there.
-fn read_held(
-    master: &OwnedFd,
-    vt: &mut Vt,
-    on_read: &mut dyn FnMut(&[u8]),
-    held: &mut HolderSlot,
-    budget: usize,
-) -> Result<(usize, ReadStatus), TerminalError> {
-    let mut bytes = 0;
-    while bytes < budget {
-        let want = BUFFER_SIZE.min(budget - bytes);
-        let mut got = 0;
-        let mut end = None;
-        while got < want && end.is_none() {
-            let Some(room) = held.store.room(want - got) else { break };
-            let piece = room.len();
-            match read(master, room) {
-                Ok(PtyRead::Bytes(n)) => {
-                    held.store.advance(n);
-                    got += n;
-                    // The ring wraps here, so the next bytes are not contiguous.
-                    if n == piece && held.store.at_seam() {
-                        break;
-                    }
-                }
-                Ok(PtyRead::End(more)) => end = Some(Ok((bytes + got, more))),
-                Err(e) => end = Some(Err(e)),
-            }
-        }
-        bytes += got;
-        vt.feed(held.store.last(got));
-        on_read(held.store.last(got));
-        if let Some(end) = end {
-            return end;
-        }
-        if held.store.is_full() {
-            return Ok((bytes, ReadStatus::Pending));
-        }
-    }
-    Ok((bytes, ReadStatus::Pending))
 }
 
 /// Reaps children that outlived their terminal; call it on SIGCHLD, or now and then. Returns how many still live.

@@ -12,6 +12,7 @@ pub mod head;
 pub mod hello;
 pub mod preamble;
 pub mod rules;
+mod status;
 
 pub use authority::Authority;
 pub use body::{BodyError, DecodeStep, Decoder, Framing};
