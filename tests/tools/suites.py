@@ -36,7 +36,9 @@ def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, ne
 
 
 SUITES = [
-    Suite("oci-unit", "cargo test --release --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*}",
+    # Tests unwind and qd-oci aborts, so they share no library. Without optimisation, the second build is short.
+    Suite("oci-unit", "cargo test --release --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*} "
+          "--config profile.release.opt-level=0",
           needs_oci_runtime=True, runs_cargo=True),
     isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
     isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
