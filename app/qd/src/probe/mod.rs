@@ -40,6 +40,8 @@ enum ProbeCommand {
 }
 
 pub(crate) fn run(cli: &Cli, args: &ProbeArgs) -> Result<(), Failure> {
+    // Otherwise the probe would keep the 18 MiB that loading its program frees.
+    qd_os::memory::limit_retention();
     match &args.probe {
         ProbeCommand::Exec(args) => events::run(cli, args, exec::KIND, exec::start),
         ProbeCommand::Open(args) => events::run(cli, args, open::KIND, open::start),
