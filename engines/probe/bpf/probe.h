@@ -70,6 +70,14 @@ static __always_inline struct task_struct *current_task(void)
 	return (struct task_struct *)bpf_get_current_task();
 }
 
+// Returns a pointer as a scalar. After a cast, the verifier would still treat a tracepoint's argument as a pointer.
+static __always_inline u64 address_of(void *pointer)
+{
+	u64 address = 0;
+	bpf_probe_read_kernel(&address, sizeof(address), &pointer);
+	return address;
+}
+
 // Global functions are verified once, not at every call. They take scalars, and read the task through helpers.
 __noinline u32 namespace_tid(u64 task)
 {
@@ -92,7 +100,7 @@ static __always_inline u32 task_tid(struct task_struct *task)
 {
 	if (settings.pid_namespace == INITIAL_PID_NAMESPACE)
 		return BPF_CORE_READ(task, pid);
-	return namespace_tid((u64)task);
+	return namespace_tid(address_of(task));
 }
 
 // Returns the ID of a thread's process in qd's pid namespace, or 0 if it is outside.
@@ -147,7 +155,7 @@ static __always_inline bool is_target(struct task_struct *task)
 		return false;
 	if (settings.uid != ANY_UID && task_uid(task) != settings.uid)
 		return false;
-	return !settings.cgroup_id || is_in_cgroup((u64)task);
+	return !settings.cgroup_id || is_in_cgroup(address_of(task));
 }
 
 // Sets every field of a header. `comm` is the name of the process, not of the thread.

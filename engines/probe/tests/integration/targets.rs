@@ -3,14 +3,15 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
-use qd_probe::{open, signal};
+use qd_probe::{block, exec, open, signal, tcp};
 use qd_probe_loader::{Target, start_ticks};
-use qd_test_support::skip;
+use qd_test_support::{installed, skip};
 use serde_json::{Value, json};
 
-use crate::support::{Workload, can_trace, collect, matching, one};
+use crate::support::{Start, Workload, can_trace, collect, matching, one};
 
 const OPEN_MARK: &str = "def mark(name): ctypes.CDLL(None).open(b'/mark/' + name.encode(), 0)\n";
 
@@ -153,6 +154,44 @@ fn a_v1_cgroup_selects_its_descendants() {
     if can_trace() {
         check_cgroup("pids");
     }
+}
+
+/// The verifier leaves out the code of unused filters, so it can reject a program for one filter alone.
+#[test]
+fn every_probe_loads_with_every_filter() {
+    if !can_trace() {
+        return;
+    }
+    let Some(cgroup) = Cgroup::create("", "load").or_else(|| Cgroup::create("pids", "load")) else {
+        return skip("cannot create a cgroup");
+    };
+    let workload = Workload::start("ready()");
+    let filtered = Target {
+        cgroup: Some(cgroup.0.clone()),
+        uid: Some(0),
+        ..workload.target()
+    };
+    let probes: [Start; 5] = [block::start, exec::start, open::start, signal::start, tcp::start];
+    for start in probes {
+        for target in [&Target::default(), &filtered] {
+            assert_eq!(start(target).err().map(|error| error.to_string()), None);
+        }
+    }
+}
+
+#[test]
+fn every_probe_loads_in_a_pid_namespace() {
+    if !can_trace() || !installed("unshare") {
+        return;
+    }
+    let output = Command::new("unshare")
+        .args(["--pid", "--fork", "--mount-proc"])
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", "targets::every_probe_loads_with_every_filter"])
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("ok. 1 passed"), "{report}");
 }
 
 #[test]
