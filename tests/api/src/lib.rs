@@ -1,29 +1,25 @@
 //! Checks that the items that a release exported are still there, with the same signatures.
 //!
-//! `qd-api-check CHECKOUT` prints a checkout's snapshot. `qd-api-check CHECKOUT SNAPSHOT` prints the promises of the
-//! snapshot that the checkout breaks, and exits with 1 if there are any.
+//! The crate is a test that compares this checkout with each `tests/compat/api-RELEASE.txt`.
 //!
 //! It reads the source, so it needs no build of the libraries. It compares types by their last name, and does not see
 //! `Send` and `Sync`, the bounds of `impl` blocks, or which cargo feature an item needs.
+
+#![cfg(test)]
 
 mod expand;
 mod modules;
 mod promises;
 mod signature;
-#[cfg(test)]
 mod tests;
 
-use std::{
-    collections::BTreeSet,
-    env, fs,
-    io::{self, Write},
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{collections::BTreeSet, env, fs, path::Path};
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 
 use promises::Snapshot;
+
+const RELEASES: [&str; 1] = ["fe26cdc3"];
 
 fn snapshot(checkout: &Path) -> Result<Snapshot> {
     Ok(promises::promises(&modules::Modules::read(checkout)?))
@@ -61,17 +57,17 @@ fn breaks(released: &str, current: &Snapshot) -> Vec<String> {
         .collect()
 }
 
-fn main() -> Result<ExitCode> {
-    let arguments: Vec<_> = env::args_os().skip(1).map(PathBuf::from).collect();
-    let lines = match &arguments[..] {
-        [checkout] => Vec::from_iter(snapshot(checkout)?.lines),
-        [checkout, file] => {
-            let released = fs::read_to_string(file).with_context(|| file.display().to_string())?;
-            breaks(&released, &snapshot(checkout)?)
-        }
-        _ => bail!("usage: qd-api-check CHECKOUT [SNAPSHOT]"),
-    };
-    let mut out = io::stdout().lock();
-    lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
-    Ok(u8::from(arguments.len() == 2 && !lines.is_empty()).into())
+#[test]
+fn this_checkout_exports_what_each_release_did() {
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    let file = |release: &str| root.join(format!("tests/compat/api-{release}.txt"));
+    let current = snapshot(root).unwrap();
+    if let Ok(release) = env::var("QD_API_RELEASE") {
+        let lines: String = current.lines.iter().flat_map(|line| [line, "\n"]).collect();
+        fs::write(file(&release), lines).unwrap();
+    }
+    for release in RELEASES {
+        let broken = breaks(&fs::read_to_string(file(release)).unwrap(), &current).join("\n");
+        assert!(broken.is_empty(), "this breaks programs that use {release}:\n{broken}");
+    }
 }
