@@ -98,6 +98,30 @@ fn installed_files(house: &House) -> Vec<std::ffi::OsString> {
     entries.map(|entry| entry.unwrap().file_name()).collect()
 }
 
+fn size(path: impl AsRef<std::path::Path>) -> u64 {
+    path.as_ref().metadata().unwrap().len()
+}
+
+#[test]
+fn a_host_with_gzip_gets_a_compressed_copy() {
+    if !qd_test_support::installed("gzip") {
+        return;
+    }
+    let with_gzip = |filter| {
+        let house = without_remote_qd(House::new(), filter);
+        std::os::unix::fs::symlink("/bin/gzip", house.path().join("remote/gzip")).unwrap();
+        house
+    };
+    let install = ["attach", "-b", "--install", "ssh://host"];
+    let house = with_gzip("tee sent |");
+    house.ok(&install);
+    assert!(size(house.path().join("sent")) < size(house.path().join("home/.local/bin/qd")) / 2);
+
+    let house = with_gzip("dd bs=1 count=1000 status=none |");
+    assert!(house.fails(&install, 1).contains("checksum"));
+    assert_eq!(installed_files(&house), [""; 0]);
+}
+
 #[test]
 fn a_host_without_qd_gets_a_copy_only_after_a_yes() {
     let house = without_remote_qd(House::new(), "");
@@ -114,8 +138,7 @@ fn a_host_without_qd_gets_a_copy_only_after_a_yes() {
     term.line("y");
     term.wait_prompt();
     assert_eq!(installed_files(&house), ["qd"]);
-    let copy = std::fs::read(house.path().join("home/.local/bin/qd")).unwrap();
-    assert!(copy == std::fs::read(qd()).unwrap());
+    assert!(size(house.path().join("home/.local/bin/qd")) < size(qd()) / 10 * 9);
     house.ok(&["attach", "-b", "ssh://host/second"]);
     assert_eq!(house.ok(&["ls", "-q"]), "second\nwork\n");
 }

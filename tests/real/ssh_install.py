@@ -4,7 +4,6 @@
 Needs root, sshd, tmux and four shells. The accounts, mounts, ports and processes exist only in namespaces of its own.
 """
 
-import filecmp
 import os
 import shutil
 import sys
@@ -51,7 +50,8 @@ for name, (uid, _) in accounts.items():
     terminal.wait("main +1 ")
     terminal.type("echo here as `id -un`" if name != "qdfish" else "echo here as (id -un)")
     terminal.wait(f"here as {name}")
-    assert filecmp.cmp("qd", home / ".local/bin/qd", shallow=False)
+    sections = shell(f"readelf --wide --sections '{home}/.local/bin/qd' 2>&1")
+    assert ".text" in sections and ".symtab" not in sections and "readelf:" not in sections, sections
     assert os.listdir(home / ".local/bin") == ["qd"]
 
     cut = Path("ssh.pid").read_text()

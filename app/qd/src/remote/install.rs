@@ -1,7 +1,8 @@
 //! Copies a qd binary into the user's home on a host that has none.
 //!
 //! A single ssh connection is used, so a password is asked for once. The host reports its platform, then reads a
-//! checksum and the binary. The copy gets its name only when the checksum matches and it runs there.
+//! checksum and the binary, which has no symbols and is compressed if the host has gzip. The copy gets its name only
+//! when the checksum matches and it runs there.
 
 use std::{
     io::{self, BufRead, BufReader, IsTerminal, Read, Write},
@@ -9,21 +10,25 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use flate2::{Compression, write::GzEncoder};
 use qd_core::Bytes;
 use qd_os::text::{escape_controls, shell_quote};
 use sha2::{Digest, Sha256};
 
+use super::symbols;
 use crate::cli::AttachArgs;
 
-/// Starts the line on which [`SCRIPT`] reports the system, the architecture and the destination.
+/// Starts the line on which [`SCRIPT`] reports the system, the architecture, the decoder and the destination.
 const MARKER: &str = "qd-install: ";
 /// Runs on the host. It is one line without `!`, so that csh passes it to sh unchanged.
 const SCRIPT: &str = concat!(
-    r#"dir=$HOME/.local/bin; new=$dir/.qd.$$; echo; echo "qd-install: $(uname -s) $(uname -m) $dir/qd"; "#,
+    r#"dir=$HOME/.local/bin; new=$dir/.qd.$$; decoder=cat; option=; "#,
+    r#"if command -v gzip >/dev/null; then decoder=gzip; option=-dc; fi; "#,
+    r#"echo; echo "qd-install: $(uname -s) $(uname -m) $decoder $dir/qd"; "#,
     r#"read -r want || exit 0; "#,
     r#"if [ -e "$dir/qd" ]; then exit 10; fi; "#,
     r#"trap "exit 11" HUP INT TERM PIPE; clean() { rm -f "$new"; }; trap clean EXIT; "#,
-    r#"umask 022; mkdir -p "$dir" && cat >"$new" && chmod 755 "$new" || exit 11; "#,
+    r#"umask 022; mkdir -p "$dir" && $decoder $option 2>/dev/null | cat >"$new" && chmod 755 "$new" || exit 11; "#,
     r#"sum=$(sha256sum <"$new" || openssl dgst -sha256 -r <"$new") 2>/dev/null || exit 12; "#,
     r#"[ "${sum%% *}" = "$want" ] || exit 13; "#,
     r#"case $("$new" --version) in "qd "*) ;; *) exit 14 ;; esac; "#,
@@ -31,6 +36,8 @@ const SCRIPT: &str = concat!(
 );
 /// Bytes that the remote shell's start-up files may print before the report.
 const MAX_PREAMBLE: u64 = 1 << 20;
+/// Higher levels take longer than they save on all but slow links.
+const COMPRESSION: Compression = Compression::new(3);
 
 /// Which binary to copy, and whether the user has agreed already.
 #[derive(Debug, Clone)]
@@ -43,6 +50,7 @@ pub(crate) struct Installer {
 struct Target {
     system: String,
     architecture: String,
+    has_gzip: bool,
     path: String,
 }
 
@@ -104,13 +112,22 @@ impl Installer {
             .collect();
         if let Some(input) = &mut ssh.stdin {
             // A write fails when the script has ended, and its exit status has the reason.
-            let _ended = writeln!(input, "{checksum}").and_then(|()| input.write_all(binary));
+            let _ended = writeln!(input, "{checksum}").and_then(|()| write_binary(input, binary, target.has_gzip));
         }
         Ok(Some(target.path))
     }
 }
 
-/// Returns a binary's bytes, and its architecture as `uname -m` spells it.
+fn write_binary(mut output: impl Write, binary: &[u8], is_compressed: bool) -> io::Result<()> {
+    if !is_compressed {
+        return output.write_all(binary);
+    }
+    let mut encoder = GzEncoder::new(output, COMPRESSION);
+    encoder.write_all(binary)?;
+    encoder.try_finish()
+}
+
+/// Returns a binary's bytes without its symbols, and its architecture as `uname -m` spells it.
 fn read_binary(path: &Path) -> Result<(Vec<u8>, &'static str), String> {
     let failed = |e: io::Error| format!("cannot read {}: {e}", path.display());
     let mut file = std::fs::File::open(path).map_err(failed)?;
@@ -128,6 +145,7 @@ fn read_binary(path: &Path) -> Result<(Vec<u8>, &'static str), String> {
         }
     };
     file.read_to_end(&mut bytes).map_err(failed)?;
+    symbols::remove(&mut bytes);
     Ok((bytes, architecture))
 }
 
@@ -138,10 +156,11 @@ fn read_target(output: impl Read) -> Option<Target> {
     let line = lines.find(|line| line.starts_with(MARKER.as_bytes()))?;
     let line = String::from_utf8_lossy(&line[MARKER.len()..]);
     let line = escape_controls(&line);
-    let mut words = line.splitn(3, ' ').map(str::to_owned);
+    let mut words = line.splitn(4, ' ').map(str::to_owned);
     Some(Target {
         system: words.next()?,
         architecture: words.next()?,
+        has_gzip: words.next()? == "gzip",
         path: words.next()?,
     })
 }

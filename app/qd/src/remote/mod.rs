@@ -2,6 +2,7 @@
 //! session's socket. Keys, agents, jump hosts and passwords are left to ssh.
 
 mod install;
+mod symbols;
 
 use std::{
     io::{Read, Write},
