@@ -5,7 +5,7 @@ use std::{
     process::Command,
 };
 
-fn cargo(args: &[&str]) -> String {
+pub(crate) fn cargo(args: &[&str]) -> String {
     let out = Command::new(env!("CARGO"))
         .args(args)
         .args(["--offline", "--locked"])
@@ -16,7 +16,7 @@ fn cargo(args: &[&str]) -> String {
     String::from_utf8(out.stdout).expect("text")
 }
 
-fn metadata() -> serde_json::Value {
+pub(crate) fn metadata() -> serde_json::Value {
     // A build downloads only this platform's crates.
     serde_json::from_str(&cargo(&[
         "metadata",

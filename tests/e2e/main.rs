@@ -14,6 +14,7 @@ mod actions;
 mod arrows;
 mod basics;
 mod build;
+mod build_cost;
 mod cli;
 mod compat;
 mod config;

@@ -20,7 +20,7 @@ const CHILD_ARGUMENT: &str = "--internal-evaluate-buck";
 /// The defaults of `qd.evaluation_timeout` in seconds and `qd.evaluation_memory` in MiB.
 const DEFAULT_TIMEOUT: u64 = 30;
 const DEFAULT_MEMORY: u64 = 2048;
-const STACK_SIZE: usize = 128 << 20;
+pub(crate) const STACK_SIZE: usize = 128 << 20;
 const MAX_MESSAGES: usize = 1000;
 const MAX_MESSAGE_CHARS: usize = 4096;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

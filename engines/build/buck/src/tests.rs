@@ -42,10 +42,12 @@ fn request(root: &tempfile::TempDir, arguments: &str) -> Request {
 fn plan(text: &str, arguments: &str) -> Result<Plan, Error> {
     let root = project(text);
     let request = request(&root, arguments);
-    Ok(lower::into_plan(
-        decode(Job::new(&request, false).run(&|_| {})?)?,
-        &request,
-    ))
+    let result = std::thread::scope(|scope| {
+        let evaluator = std::thread::Builder::new().stack_size(crate::child::STACK_SIZE);
+        let job = evaluator.spawn_scoped(scope, || Job::new(&request, false).run(&|_| {}));
+        job.unwrap().join().unwrap()
+    });
+    Ok(lower::into_plan(decode(result?)?, &request))
 }
 
 fn action<'a>(plan: &'a Plan, id: &str) -> &'a Action {

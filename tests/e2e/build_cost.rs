@@ -1,0 +1,64 @@
+//! What keeps the workspace's build short, and that it drops no test.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+use crate::arrows::{cargo, metadata};
+
+/// Returns each package that this selection builds, with its features.
+fn packages(selection: &[&str]) -> BTreeSet<String> {
+    let tree = cargo(&[&["tree", "--prefix=none", "--format={p} [{f}]"], selection].concat());
+    tree.lines().map(|line| line.replace(" (*)", "")).collect()
+}
+
+#[test]
+fn the_tests_build_no_crate_of_qd_again() {
+    let tested = packages(&["--workspace", "--edges=normal,build,dev"]);
+    let built = packages(&["--edges=normal,build"]);
+    let changed = Vec::from_iter(built.difference(&tested));
+    assert!(changed.is_empty(), "the tests turn on more features of {changed:#?}");
+}
+
+#[test]
+fn the_server_features_leave_out_the_compilers() {
+    let built = packages(&["--edges=normal", "--no-default-features", "--features=server"]);
+    let has = |name: &str| built.iter().any(|line| line.split(' ').next() == Some(name));
+    assert!(["qd-host", "qd-logs", "qd-kube", "qd-probe"].into_iter().all(has));
+    assert!(!["ruff", "starlark", "wasmtime", "rquickjs"].into_iter().any(has));
+}
+
+fn source_below(directory: &Path) -> String {
+    let read = |entry: fs::DirEntry| match entry.path() {
+        path if path.is_dir() => source_below(&path),
+        path if path.extension().is_some_and(|extension| extension == "rs") => fs::read_to_string(path).unwrap(),
+        _ => String::new(),
+    };
+    fs::read_dir(directory).unwrap().flatten().map(read).collect()
+}
+
+fn has_doctest(source: &str) -> bool {
+    let comments = source.lines().filter_map(|line| {
+        let line = line.trim_start();
+        line.strip_prefix("///").or(line.strip_prefix("//!"))
+    });
+    let fences = comments.filter_map(|comment| comment.trim_start().strip_prefix("```"));
+    let is_rust = |tag| ["", "rust", "no_run", "should_panic", "compile_fail"].contains(&tag);
+    fences.step_by(2).any(|tags| tags.split(',').any(is_rust))
+}
+
+#[test]
+fn a_library_has_a_harness_exactly_if_it_has_tests_for_it() {
+    let (meta, mut wrong) = (metadata(), Vec::new());
+    let packages = meta["packages"].as_array().unwrap().iter();
+    let members = packages.filter(|package| meta["workspace_members"].as_array().unwrap().contains(&package["id"]));
+    let targets = members.flat_map(|package| package["targets"].as_array().unwrap());
+    for library in targets.filter(|target| target["kind"][0] == "lib") {
+        let source = source_below(Path::new(library["src_path"].as_str().unwrap()).parent().unwrap());
+        let has_tests = source.contains("#[test]") || source.contains("::test]") || source.contains("::test(");
+        for (key, is_needed) in [("test", has_tests), ("doctest", has_doctest(&source))] {
+            if library[key] != is_needed {
+                wrong.push(format!("{}: [lib] needs {key} = {is_needed}", library["name"]));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
