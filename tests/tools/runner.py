@@ -2,8 +2,6 @@
 
 import argparse
 import contextlib
-import fnmatch
-import functools
 import os
 import re
 import shlex
@@ -12,63 +10,39 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from background import BackgroundJob
 from benchmarks import BENCHMARKS
 from emulator import Harness, emulator, has_kvm, needing_kvm
+from results import EXCERPT_LINES, Results, count_tests, report
 from suites import SUITES, Suite
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 TOOLS = TARGET / "tools"
-# The reason of an ignored test that is only the entry point of another test's child process.
-HELPER = "helper process of other tests"
 BUILD_GUEST = ["tests/guest/build", str(TOOLS / "guest")]
-BUILD_OCI_RUNTIME = ["cargo", "build", "--release", "--locked", "--manifest-path", "app/oci/Cargo.toml", "--target-dir", str(TARGET)]
 SHORT_TIMEOUT = 15 * 60
 FULL_TIMEOUT = 3 * 60 * 60
-# Lines of a failure's output that are repeated at the end, where a truncated log still has them.
-EXCERPT_LINES = 12
+# The short forms wait for much of their time, so more of them run at once than there are processors.
+PARALLEL_SUITES = min(len(os.sched_getaffinity(0)) + 1, 6)
+# `nohup` and a shell's `&` ignore these signals. Children inherit that, and the tests send them.
+DEFAULT_SIGNALS = ["env", "--default-signal=HUP,INT,QUIT"]
+# Set when the run is interrupted, to end the suites in other threads.
+STOP = threading.Event()
 
 
-@dataclass
-class Results:
-    passed: int = 0
-    failed: list[str] = field(default_factory=list)
-    excerpts: dict[str, list[str]] = field(default_factory=dict)
-    # Reasons by test. A test that ran in part is here, and not among the passed.
-    skipped: dict[str, set[str]] = field(default_factory=dict)
-    # The lines in which benchmarks reported a missed goal. Timing depends on the machine, so they do not fail the run.
-    missed: list[str] = field(default_factory=list)
-
-    def skip(self, test: str, reason: str) -> None:
-        self.skipped.setdefault(test, set()).add(reason)
+def profile() -> str:
+    """Returns cargo's name for the profile under test. The suites read it from the environment too."""
+    return os.environ.get("QD_TEST_PROFILE", "dev")
 
 
-def count_tests(lines: Iterable[str], results: Results) -> list[tuple[str, str]]:
-    """Prints and counts the output of Rust tests. Returns the skips that they wrote there."""
-    excerpt: list[str] | None = None
-    skips = []
-    for line in lines:
-        print(line, end="", flush=True)
-        if excerpt is not None and len(excerpt) < EXCERPT_LINES and not line.startswith(("----", "failures:")):
-            excerpt.append(line.rstrip("\n"))
-        else:
-            excerpt = None
-        if match := re.match(r"thread '(.+)'.* panicked at", line):
-            excerpt = results.excerpts[match[1]] = [line.rstrip("\n")]
-        elif match := re.match(r"test result: \w+\. (\d+) passed", line):
-            results.passed += int(match[1])
-        elif match := re.match(r"test (.+) \.\.\. FAILED", line):
-            results.failed.append(match[1])
-        elif (match := re.match(r"test (.+) \.\.\. ignored(?:, (.*))?", line)) and match[2] != HELPER:
-            results.skip(match[1], match[2] or "ignored")
-        elif match := re.match(r"(?:test .+ \.\.\. )?skipped: (\S+): (.*)", line):
-            skips.append((match[1], match[2]))
-    return skips
+def build(*arguments: str) -> bool:
+    command = ["cargo", "build", "--locked", "--profile", profile(), "--target-dir", str(TARGET), *arguments]
+    return subprocess.run(command, check=False).returncode == 0
 
 
 def run_emulated(prefix: list[str], harness: Harness, names: list[str], results: Results) -> list[tuple[str, str]]:
@@ -84,10 +58,11 @@ def run_emulated(prefix: list[str], harness: Harness, names: list[str], results:
     return skips
 
 
-def run_cargo(arguments: list[str], results: Results, on_built: Callable[[], None] = lambda: None) -> None:
-    """Runs the Rust tests, which report their skips to the file that QD_SKIP_LOG names."""
+def run_cargo(arguments: list[str], results: Results, on_built: Callable[[], None], prefix: list[str]) -> None:
+    """Runs the Rust tests, which report their skips to the file that QD_SKIP_LOG names. Those that need KVM run again
+    after `prefix`, if it is not empty."""
     messages = [] if any(word.startswith("--message-format") for word in arguments) else ["--message-format=json-render-diagnostics"]
-    command = ["cargo", "test", "--release", "--workspace", "--no-fail-fast", *messages, *arguments]
+    command = ["cargo", "test", "--profile", profile(), "--workspace", "--no-fail-fast", *messages, *arguments]
     failures = len(results.failed)
     harnesses: list[Harness] = []
 
@@ -106,7 +81,7 @@ def run_cargo(arguments: list[str], results: Results, on_built: Callable[[], Non
         skips += [(test, reason) for test, _, reason in (line.rstrip("\n").partition("\t") for line in log)]
     if cargo.returncode != 0 and len(results.failed) == failures:
         results.failed.append("cargo test")
-    if prefix := emulator(TOOLS):
+    if prefix:
         for harness, names in needing_kvm(harnesses, skips):
             # Only the second run of these tests counts.
             repeated = {f"{harness.package}::{name}" for name in names}
@@ -120,11 +95,6 @@ def run_cargo(arguments: list[str], results: Results, on_built: Callable[[], Non
 def has_oci_libraries() -> bool:
     command = ["pkg-config", "--exists", "libseccomp", "libelf", "zlib"]
     return shutil.which(command[0]) is not None and subprocess.run(command, check=False).returncode == 0
-
-
-@functools.cache
-def build_oci_runtime() -> bool:
-    return subprocess.run(BUILD_OCI_RUNTIME, check=False).returncode == 0
 
 
 def missing_requirement(suite: Suite, is_emulated: bool) -> str | None:
@@ -145,39 +115,38 @@ def missing_requirement(suite: Suite, is_emulated: bool) -> str | None:
     return None
 
 
-def run_suite(suite: Suite, command: str, timeout: int, results: Results, group: str = "real") -> None:
-    """Runs one script. It fails by its exit status, and skips by printing a line that starts with `skipped`."""
-    name = f"{group}::{suite.name}"
-    print(f"\n-- {name}", flush=True)
-    # The benchmarks and the long forms measure time, so they need KVM itself.
-    prefix = emulator(TOOLS) if suite.needs_guest and group == "real" and command == suite.short else []
-    if reason := missing_requirement(suite, bool(prefix)):
-        results.skip(name, reason)
-        return
-    if prefix:
-        print("on emulated KVM", flush=True)
-        command = shlex.join([*prefix, "sh", "-c", command])
-    if suite.needs_oci_runtime and not build_oci_runtime():
-        results.failed.append(f"{name}: cannot build qd-oci")
-        return
-    qd = TARGET / "release/qd"
-    start = time.monotonic()
+def run_script(command: str, timeout: int) -> tuple[int | None, str]:
+    """Runs a shell command and ends what it leaves behind. Returns its exit status, or None after a timeout, and its output."""
+    qd = TARGET / ("debug" if profile() == "dev" else profile()) / "qd"
+    deadline = time.monotonic() + timeout
     with tempfile.TemporaryDirectory() as scratch, tempfile.TemporaryFile("w+", errors="replace") as log:
         env = {**os.environ, "QD": str(qd), "PROXY": f"{qd} proxy --headless", "SCRATCH": scratch, "PYTHONUNBUFFERED": "1"}
-        script = subprocess.Popen(command, shell=True, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+        script = subprocess.Popen([*DEFAULT_SIGNALS, "sh", "-c", command], env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                   start_new_session=True)
         try:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                script.wait(timeout)
-            status = script.poll()
+            while (status := script.poll()) is None and time.monotonic() < deadline and not STOP.wait(0.1):
+                pass
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(script.pid, signal.SIGKILL)
             script.wait()
         log.seek(0)
-        output = log.read()
+        return status, log.read()
+
+
+def run_suite(suite: Suite, command: str, timeout: int, group: str = "real") -> Results:
+    """Runs one script. It fails by its exit status, and skips by printing a line that starts with `skipped`."""
+    name, results = f"{group}::{suite.name}", Results()
+    # The benchmarks and the long forms measure time, so they need KVM itself.
+    prefix = emulator(TOOLS) if suite.needs_guest and group == "real" and command == suite.short else []
+    if reason := missing_requirement(suite, bool(prefix)):
+        results.skip(name, reason)
+        return results
+    print(f"-- {name} starts{' on emulated KVM' if prefix else ''}\n", end="", flush=True)
+    start = time.monotonic()
+    status, output = run_script(shlex.join([*prefix, "sh", "-c", command]) if prefix else command, timeout)
     outcome = "timed out" if status is None else f"exit status {status}"
-    print(f"{output}-- {outcome} after {time.monotonic() - start:.0f} s", flush=True)
+    print(f"\n-- {name}\n{output}-- {name}: {outcome} after {time.monotonic() - start:.0f} s\n", end="", flush=True)
     reasons = re.findall(r"^skipped:? (.*)", output, re.MULTILINE)
     for reason in reasons:
         results.skip(name, reason)
@@ -191,90 +160,99 @@ def run_suite(suite: Suite, command: str, timeout: int, results: Results, group:
         results.excerpts[name] = marked[:EXCERPT_LINES] + lines[-EXCERPT_LINES:]
     elif not reasons and not missed:
         results.passed += 1
+    return results
 
 
-def run_suites(suites: list[Suite], options: argparse.Namespace, beside: BackgroundJob, results: Results) -> None:
-    for suite in suites:
-        command = suite.command(options.full)
-        if options.real:
-            command = (command or suite.full) if suite.name in options.real else None
-        if command:
+def selected(suites: list[Suite], names: list[str] | None, is_full: bool) -> list[tuple[Suite, str]]:
+    """Returns the named suites, or all that have the wanted form, each with its command."""
+    chosen = [suite for suite in suites if suite.name in names] if names else suites
+    return [(suite, command) for suite in chosen if (command := suite.command(is_full) or (names and suite.full))]
+
+
+def run_suites(suites: list[tuple[Suite, str]], beside: BackgroundJob, results: Results) -> None:
+    """Runs the short forms side by side, and then one at a time those that measure time or the whole machine."""
+    together = [(suite, command) for suite, command in suites if command == suite.short and not suite.needs_idle_machine]
+    # The slowest go first, so that none of them runs alone at the end.
+    together.sort(key=lambda pair: not (pair[0].is_slow or pair[0].needs_guest))
+    with ThreadPoolExecutor(PARALLEL_SUITES) as pool:
+        try:
+            for outcome in pool.map(lambda pair: run_suite(pair[0], pair[1], SHORT_TIMEOUT), together):
+                results.add(outcome)
+        except KeyboardInterrupt:
+            STOP.set()
+            raise
+    for suite, command in suites:
+        if (suite, command) not in together:
             with beside.paused() if suite.needs_idle_machine else contextlib.nullcontext():
-                run_suite(suite, command, SHORT_TIMEOUT if command == suite.short else FULL_TIMEOUT, results)
+                results.add(run_suite(suite, command, SHORT_TIMEOUT if command == suite.short else FULL_TIMEOUT))
 
 
-def run_tests(options: argparse.Namespace, cargo_arguments: list[str], beside: BackgroundJob, results: Results) -> None:
-    """Runs the selected tests. `beside` starts after the last build, because it may hold cargo's lock."""
-    if cargo_arguments and not options.real:
-        run_cargo(cargo_arguments, results, beside.start)
-        return
-    needs_guest = not options.real and "GUEST" not in os.environ and os.geteuid() == 0 and (has_kvm() or emulator(TOOLS))
+def build_programs(suites: list[tuple[Suite, str]], results: Results) -> bool:
+    """Builds qd, and qd-oci if one of the suites can use it."""
+    needs_runtime = any(suite.needs_oci_runtime for suite, _ in suites) and has_oci_libraries()
+    is_built = build() and (not needs_runtime or build("--manifest-path", "app/oci/Cargo.toml"))
+    if not is_built:
+        results.failed.append("cargo build")
+    return is_built
+
+
+def run_with_suites(options: argparse.Namespace, beside: BackgroundJob, results: Results) -> None:
+    """Runs the suites, and the Rust tests unless suites are named. `beside` starts after the last build, because it may
+    hold cargo's lock."""
+    suites = selected(SUITES, options.real, options.full)
+    can_boot = os.geteuid() == 0 and (has_kvm() or emulator(TOOLS))
+    needs_guest = can_boot and "GUEST" not in os.environ and any(suite.needs_guest for suite, _ in suites)
     # A failure to build the guest's kernel is reported when a suite needs it.
     with BackgroundJob(BUILD_GUEST if needs_guest else []) as guest:
         guest.start()
-        run_suites([suite for suite in SUITES if suite.runs_cargo], options, beside, results)
-        if options.real:
-            subprocess.run(["cargo", "build", "--release"], check=True)
-        else:
-            run_cargo([], results, beside.start)
+        if not build_programs(suites, results):
+            return
+        run_suites([pair for pair in suites if pair[0].runs_cargo], beside, results)
+        if not options.real:
+            run_cargo([], results, beside.start, emulator(TOOLS))
         if "cargo test" in results.failed:
             return
         guest.finish()
-    run_suites([suite for suite in SUITES if not suite.runs_cargo], options, beside, results)
+    run_suites([pair for pair in suites if not pair[0].runs_cargo], beside, results)
 
 
 def run_benchmarks(options: argparse.Namespace, results: Results) -> None:
     """Runs the named benchmarks, or all of them, one at a time."""
-    subprocess.run(["cargo", "build", "--release"], check=True)
-    for benchmark in BENCHMARKS:
-        command = benchmark.command(options.full)
-        if options.bench:
-            command = (command or benchmark.full) if benchmark.name in options.bench else None
-        if command:
-            run_suite(benchmark, command, FULL_TIMEOUT, results, "bench")
-
-
-def report(results: Results, expected: list[str], is_strict: bool) -> int:
-    """Prints skips, failures and totals, and returns the exit status. `expected` has patterns for `test: reason`."""
-    print()
-    failed = list(results.failed)
-    for test, reasons in sorted(results.skipped.items()):
-        for line in (f"{test}: {reason}" for reason in sorted(reasons)):
-            print(f"skipped {line}")
-            if is_strict and not any(fnmatch.fnmatchcase(line, pattern) for pattern in expected):
-                failed.append(f"unexpected skip of {line}")
-    for line in results.missed:
-        print(line)
-    for failure in failed:
-        print(f"FAILED {failure}")
-        for line in results.excerpts.get(failure, []):
-            print(f"    {line[:400]}")
-    missed = f", {len(results.missed)} missed" if results.missed else ""
-    print(f"{results.passed} passed, {len(failed)} failed, {len(results.skipped)} skipped{missed}")
-    return 1 if failed else 0
+    benchmarks = selected(BENCHMARKS, options.bench, options.full)
+    if build_programs(benchmarks, results):
+        for benchmark, command in benchmarks:
+            results.add(run_suite(benchmark, command, FULL_TIMEOUT, "bench"))
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/run", allow_abbrev=False, epilog="Other arguments go to `cargo test`.")
+    parser.add_argument("--all", action="store_true", help="also run the tests against real programs")
+    parser.add_argument("--release", action="store_true", help="test the release build")
     parser.add_argument("--full", action="store_true", help="run the long forms of the tests against real programs")
     parser.add_argument("--real", nargs="+", metavar="NAME", choices=[suite.name for suite in SUITES], help="run only these")
     parser.add_argument("--bench", nargs="*", metavar="NAME", choices=[benchmark.name for benchmark in BENCHMARKS],
                         help="run these benchmarks, or all of them, instead of the tests")
     parser.add_argument("--no-install", action="store_true", help="install nothing")
-    parser.add_argument("--install", action="store_true", help="install what is missing (the default)")
+    parser.add_argument("--install", action="store_true", help="install what is missing, also without root")
     parser.add_argument("--beside", metavar="PROGRAM", help="also run this program, in the time that the tests leave idle")
     separator = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
     options, cargo_arguments = parser.parse_known_args(sys.argv[1:separator])
     cargo_arguments += sys.argv[separator:]
     # A shell starts background jobs with SIGINT ignored, and the tests would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    os.environ["QD_TEST_PROFILE"] = "release" if options.release or options.full or options.bench is not None else "dev"
+    has_all_programs = options.all or options.full or options.real or options.bench is not None
 
     results = Results()
     with BackgroundJob([options.beside] if options.beside else []) as beside:
-        if options.bench is None:
-            run_tests(options, cargo_arguments, beside, results)
-        else:
+        if options.bench is not None:
             run_benchmarks(options, results)
+        elif options.real or (has_all_programs and not cargo_arguments):
+            run_with_suites(options, beside, results)
+        else:
+            run_cargo(cargo_arguments, results, beside.start, emulator(TOOLS) if has_all_programs else [])
+            for suite, _ in [] if cargo_arguments else selected(SUITES, None, False):
+                results.skip(f"real::{suite.name}", "needs tests/run --all")
         status, output = beside.finish()
     print(output, end="")
     if status != 0:
@@ -282,7 +260,8 @@ def main() -> int:
         results.excerpts[options.beside] = output.splitlines()[-2 * EXCERPT_LINES:]
     lines = Path("tests/expected-skips").read_text().splitlines()
     expected = [line for line in lines if line and not line.startswith("#")]
-    return report(results, expected, is_strict=os.environ.get("CI", "") not in ("", "0", "false"))
+    is_ci = os.environ.get("CI", "") not in ("", "0", "false")
+    return report(results, expected, is_strict=is_ci and has_all_programs)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The tests against real programs, each with a short form for every run and a long one for `tests/run --full`."""
+"""The tests against real programs, each with a short form for `tests/run --all` and a long one for `tests/run --full`."""
 
 from dataclasses import dataclass, replace
 
@@ -18,6 +18,8 @@ class Suite:
     needs_idle_machine: bool = False
     # It builds in the shared target directory.
     runs_cargo: bool = False
+    # Its short form takes more than a minute.
+    is_slow: bool = False
 
     def command(self, is_full: bool) -> str | None:
         return (self.full or self.short) if is_full else self.short
@@ -36,17 +38,16 @@ def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, ne
 
 
 SUITES = [
-    # Tests unwind and qd-oci aborts, so they share no library. Without optimisation, the second build is short.
-    Suite("oci-unit", "cargo test --release --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*} "
-          "--config profile.release.opt-level=0",
+    Suite("oci-unit", "cargo test --profile $QD_TEST_PROFILE --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*}",
           needs_oci_runtime=True, runs_cargo=True),
     isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
     isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
     isolated("container-run", (*REGISTRY, "runc", "tmux"), needs_oci_runtime=True),
-    isolated("containers", DAEMONS, needs_oci_runtime=True),
+    replace(isolated("containers", DAEMONS, needs_oci_runtime=True), is_slow=True),
     replace(isolated("host-containers", DAEMONS, needs_oci_runtime=True), needs_idle_machine=True),
     isolated("kube-pane", CLUSTER),
     isolated("kube-logs", CLUSTER),
+    Suite("json-fields", f"{REAL}/json_fields.py", programs=(*CLUSTER, *DAEMONS, "git"), needs_root=True),
     isolated("pod-run", (*REGISTRY, "clang")),
     isolated("pod-node", (*CLUSTER, *REGISTRY, "clang")),
     Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True, needs_idle_machine=True),
@@ -56,7 +57,7 @@ SUITES = [
     Suite("kernel-rust", None, f"{REAL}/kernel_rust.py", ("qemu-system-x86_64", "busybox", "cpio", "gcc", "c++filt")),
     Suite("probe-peers", f"{REAL}/probe_peers.py", programs=("execsnoop", "bpftool", "ip"), needs_root=True, needs_idle_machine=True),
     Suite("probe-http", f"{REAL}/probe_http.py", programs=("nginx", "openssl"), needs_root=True),
-    Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD"),
+    Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD", is_slow=True),
     Suite("tikv-python", f"{REAL}/tikv_python.py"),
     Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),
     Suite("kv-processes", None, f"{REAL}/kv_processes.py"),
@@ -66,7 +67,8 @@ SUITES = [
     Suite("server-kill", f"{REAL}/survive.py --qd $QD --cycles 10", f"{REAL}/survive.py --qd $QD"),
     Suite("server-upgrade", f"{REAL}/survive.py --qd $QD --upgrade --cycles 5", f"{REAL}/survive.py --qd $QD --upgrade"),
     Suite("incident", None, f"{REAL}/incident.py 100"),
-    Suite("ssh", f"{REAL}/ssh_install.py", programs=("sshd", "ssh", "tmux", "fish", "zsh", "tcsh"), needs_root=True),
+    Suite("ssh", f"{REAL}/ssh_install.py", programs=("sshd", "ssh", "tmux", "fish", "zsh", "tcsh", "readelf"), needs_root=True,
+          is_slow=True),
     Suite("ssh-slow-link", None, f"{REAL}/ssh.py --qd $QD"),
     Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
     Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),
@@ -104,7 +106,7 @@ SUITES = [
     Suite("vm-faults", None, f"{REAL}/vm_faults.py", needs_root=True, needs_guest=True),
     Suite("vm-upgrade", None, f"{REAL}/upgrade.py", needs_root=True, needs_guest=True),
     Suite("vm-guides", f"{REAL}/guides.py --vm", programs=("tmux", "busybox"), needs_root=True, needs_guest=True),
-    Suite("guides", f"{REAL}/guides.py --no-vm", programs=("tmux", "make", "busybox", "htop", "pgrep"), needs_root=True),
+    Suite("guides", f"{REAL}/guides.py --no-vm", programs=("tmux", "make", "busybox", "htop", "pgrep"), needs_root=True, is_slow=True),
     Suite("release-archive", None, f'.ci/release "$SCRATCH" && {REAL}/archive.py "$SCRATCH"', ("tmux",), needs_root=True),
     Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
 ]

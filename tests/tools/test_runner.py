@@ -4,20 +4,22 @@ import contextlib
 import io
 import json
 import os
+import signal
 import tempfile
 import unittest
 from pathlib import Path
 from unittest import mock
 
 from background import BackgroundJob
-from runner import Results, report, run_cargo, run_suite
+from results import Results, report
+from runner import run_cargo, run_suite, run_suites, selected
 from suites import Suite
 
 
 def outcome(command, expected=(), is_strict=True, timeout=60, group="real", **needs):
-    results, output = Results(), io.StringIO()
+    output = io.StringIO()
     with contextlib.redirect_stdout(output):
-        run_suite(Suite("sample", command, **needs), command, timeout, results, group)
+        results = run_suite(Suite("sample", command, **needs), command, timeout, group)
         status = report(results, list(expected), is_strict)
     return status, output.getvalue().splitlines()[-1]
 
@@ -40,6 +42,24 @@ class Accounting(unittest.TestCase):
         self.assertEqual(outcome(skip, ["real::sample: no network"])[0], 1)
         self.assertEqual(outcome("true", programs=("no-such-program",)), (1, "0 passed, 1 failed, 1 skipped"))
 
+    def test_a_suite_does_not_inherit_nohup(self):
+        self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_IGN))
+        self.assertEqual(outcome("sh -c 'kill -HUP $$'; [ $? = 129 ]"), (0, "1 passed, 0 failed, 0 skipped"))
+
+
+class SideBySide(unittest.TestCase):
+    def test_short_forms_overlap_and_a_measuring_suite_follows_them(self):
+        with tempfile.TemporaryDirectory() as directory:
+            def meet(own, other):
+                return f"cd {directory}; touch {own}; timeout 60 sh -c 'until [ -e {other} ]; do sleep 0.05; done' && touch {own}.done"
+
+            suites = [Suite("alone", f"cd {directory}; [ -e a.done -a -e b.done ]", needs_idle_machine=True),
+                      Suite("a", meet("a", "b")), Suite("b", meet("b", "a")), Suite("fails", "false"), Suite("long", None, "false")]
+            results = Results()
+            with BackgroundJob([]) as beside, contextlib.redirect_stdout(io.StringIO()):
+                run_suites(selected(suites, None, False), beside, results)
+        self.assertEqual((results.passed, results.failed), (3, ["real::fails"]))
+
 
 class Emulated(unittest.TestCase):
     """cargo reports three passes, of which `boots` skipped for lack of KVM and `signs` for another reason."""
@@ -60,9 +80,8 @@ class Emulated(unittest.TestCase):
             harness.chmod(0o755)
             cargo.chmod(0o755)
             results = Results()
-            with mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}"), \
-                    mock.patch("runner.emulator", return_value=list(prefix)), contextlib.redirect_stdout(io.StringIO()):
-                run_cargo([], results)
+            with mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}"), contextlib.redirect_stdout(io.StringIO()):
+                run_cargo([], results, lambda: None, list(prefix))
         return results.passed, results.failed, sorted(results.skipped)
 
     def test_the_second_run_decides(self):
