@@ -1,0 +1,271 @@
+#!/usr/bin/env python3
+"""Runs every command that has `--json`, and checks that its output has the fields of tests/compat/json.txt.
+
+With QD_BLESS=1 it adds new fields to that file. A field is checked whenever the object around it is in the output, and
+each command must print at least one of its fields.
+"""
+
+import json
+import os
+import shlex
+import socket
+import subprocess
+import urllib.request
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import containerlib
+import kubelib
+from containerlib import QD, run, wait_for
+
+ROOT = Path(__file__).resolve().parents[2]
+FIELDS = ROOT / "tests/compat/json.txt"
+HEADER = """\
+# Fields of the `--json` outputs. Never remove one. `a.b` is a field of an object, `a[].b` of a list's items, and `*` any key.
+# `QD_BLESS=1 tests/run --real json-fields` adds new ones.
+"""
+# Objects whose keys are data.
+MAPS = {"labels", "annotations", "inputs", "buckets", "statuses", "broken_in"}
+# Fields that are named after a machine's drives.
+DATA_FIELDS = {"[].metrics.block_scratch"}
+# `qd search --json` is compared with ripgrep's output by the search engine's own tests. `--json` after these commands is
+# that of their default subcommand.
+ELSEWHERE = {"search", "container", "host", "image"}
+HOST_TABLES = ("cgroups", "disks", "filesystems", "interfaces", "processes", "services", "sockets", "system", "units")
+WORKER = """export default { async fetch(request) {
+  console.log('note');
+  await fetch('http://127.0.0.1:8000/');
+  throw new Error('on purpose');
+} };"""
+
+containerlib.isolate(*kubelib.PROGRAMS, "dockerd", "docker", "docker-registry", "skopeo", "umoci", "git")
+checks = containerlib.Checks()
+# For each command: the paths of the fields that it printed, and of its objects.
+printed: dict[str, set[str]] = {}
+objects: dict[str, set[str]] = {}
+
+
+def values(text: str) -> Iterator[object]:
+    while text := text.lstrip():
+        value, end = json.JSONDecoder().raw_decode(text)
+        yield value
+        text = text[end:]
+
+
+def note(command: str, value: object, path: str = "") -> None:
+    printed.setdefault(command, set())
+    if isinstance(value, list):
+        for item in value:
+            note(command, item, f"{path}[]")
+    elif isinstance(value, dict) and value:
+        objects.setdefault(command, set()).add(path)
+        for key, item in value.items():
+            field = f"{path}.{'*' if path.rpartition('.')[2] in MAPS else key}".lstrip(".")
+            if field not in DATA_FIELDS:
+                printed[command].add(field)
+                note(command, item, field)
+
+
+def words(command: str, arguments: str) -> list[str]:
+    return [QD, *command.split(), *shlex.split(arguments if "json" in arguments.replace("=", " ").split() else f"--json {arguments}")]
+
+
+def sample(command: str, arguments: str = "", stdin: str = "", statuses: tuple[int, ...] = (0,)) -> None:
+    """Runs a command, again if it fails while its server settles."""
+    def attempt() -> containerlib.Result | None:
+        result = run(*words(command, arguments), check=False, stdin=stdin)
+        print(result.stderr if result.returncode not in statuses else "", end="")
+        return result if result.returncode in statuses else None
+
+    for value in values(wait_for(f"qd {command} {arguments}", attempt).stdout):
+        note(command, value)
+
+
+def start(*command: str) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+
+
+def follow(command: str, arguments: str, stimulus: Callable[[], object], *expected: str) -> None:
+    """Runs a command that streams, and repeats `stimulus` until its lines have each expected text."""
+    file = Path("stream")
+    with file.open("w") as output:
+        process = subprocess.Popen(words(command, arguments), stdin=subprocess.DEVNULL, stdout=output)
+
+    def complete_lines() -> str | None:
+        stimulus()
+        text = file.read_text().rpartition("\n")[0]
+        return text if all(part in text for part in expected) else None
+
+    text = wait_for(f"the output of qd {command}", complete_lines)
+    process.terminate()
+    process.wait()
+    for value in values(text):
+        note(command, value)
+
+
+def write(name: str, text: str) -> None:
+    Path(name).parent.mkdir(parents=True, exist_ok=True)
+    Path(name).write_text(text)
+
+
+def get(port: int) -> bool:
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://127.0.0.1:{port}/", timeout=60):
+            return True
+    except OSError:
+        return False
+
+
+def session() -> None:
+    # The machine is listed with its error where there is no KVM.
+    write("layout.kdl", 'layout { tab { pane; pane kind="vm" { guest "demo"; }; }; }')
+    terminal = ["tmux", "-S", "tmux.sock"]
+    run(*terminal, "new-session", "-d", f"{QD} --layout layout.kdl")
+    wait_for("a client", lambda: '"id"' in run(QD, "action", "list-clients", "--json", check=False).stdout)
+    for action in ("current-tab-info", "list-clients", "list-commands", "list-panes", "list-tabs"):
+        sample(f"action {action}")
+    sample("ls")
+    sample("vm ls")
+    run(QD, "action", "note", "sample")
+    wait_for("the note", lambda: run(QD, "records", "sample", check=False).stdout)
+    sample("records", "sample")
+    run(QD, "kill", "--all")
+
+
+def host() -> None:
+    # No systemd runs in these namespaces.
+    write("bin/systemctl", "#!/bin/sh\n[ \"$1\" = show ] || echo 'web.service loaded failed failed Web'\n")
+    Path("bin/systemctl").chmod(0o755)
+    os.makedirs("/run/systemd/system")
+    os.environ["PATH"] = f"{Path('bin').resolve()}:{os.environ['PATH']}"
+    for table in HOST_TABLES:
+        sample(f"host {table}")
+    os.rmdir("/run/systemd/system")
+    with socket.create_server(("127.0.0.1", 8009), backlog=1):
+        clients = []
+
+        def overflow() -> None:
+            clients.append(socket.socket())
+            clients[-1].setblocking(False)
+            clients[-1].connect_ex(("127.0.0.1", 8009))
+
+        follow("host findings", "--follow --filter rule:listen-overflow", overflow, "began")
+    log = ROOT / "engines/kernel/tests/kernel/data/debian.log"
+    for command in ("kernel", "kernel modules", "kernel reports", "kernel status"):
+        sample(command, str(log))
+
+
+def kv() -> None:
+    server = start(QD, "kv", "serve", "-q", "--nodes", "4", "--data", "kv")
+    sample("kv put", "a 1")
+    [region] = json.loads(run(QD, "kv", "status", "--json").stdout)["regions"]
+    first, second, third, spare = (peer["node"] for peer in region["peers"])
+    for command, arguments in [
+        ("get", "a"), ("cas", "a 2 --expect 1"), ("txn", "'get a' 'put b 2'"), ("scan", ""), ("mvcc", "a"),
+        ("export", ""), ("snapshot save", "backup"), ("delete", "a"), ("delete", "b"), ("snapshot restore", "backup"), ("compact", ""),
+        ("bench", "--clients 1 --time 100ms"), ("transfer-leader", f"1 {second}"), ("remove-peer", f"1 {spare}"),
+        ("move-peer", f"1 {third} {spare}"), ("add-learner", f"1 {third}"), ("promote", f"1 {third}"), ("remove-peer", f"1 {third}"),
+        ("add-peer", f"1 {third}"), ("split", "m"), ("regions", ""), ("members", ""), ("status", ""), ("check", ""), ("merge", "1"),
+        ("node", f"kill {first}"), ("remove-node", str(first)),
+    ]:
+        sample(f"kv {command}", arguments)
+    sample("kv import", stdin='{"key": "c", "value": "3"}\n')
+    follow("kv watch", "", lambda: run(QD, "kv", "put", "w", "1", check=False), '"w"', "resolved")
+    server.terminate()
+
+
+def logs() -> None:
+    write("app.log", '{"time": "2026-01-31T12:00:00Z", "level": "error", "msg": "failed"}\n')
+    sample("logs query", "--output json app.log")
+    write("pipeline.yaml", "data_dir: .\nsources: {in: {type: demo_logs, format: json}}\nsinks: {out: {type: blackhole, inputs: [in]}}")
+    pipeline = start(QD, "logs", "run", "-q", "-c", "pipeline.yaml")
+    sample("logs top", "--once")
+    pipeline.terminate()
+
+
+def traffic(origin: int) -> None:
+    proxy = start(QD, "proxy", "--headless", "--listen", "127.0.0.1:8001", "--to", "127.0.0.1:8000", "--cache")
+    wait_for("the proxy", lambda: get(8001))
+    follow("proxy tap", "", lambda: get(8001), "path")
+    for command, arguments in [("stat", ""), ("routes", ""), ("endpoints", ""), ("top", "-n 1"), ("purge", "--route default")]:
+        sample(f"proxy {command}", arguments)
+    proxy.terminate()
+    follow("probe http", f"--pid {origin}", lambda: get(8000), "path")
+
+    write("app.js", WORKER)
+    write("wrangler.toml", "main = 'app.js'\n[[d1_databases]]\nbinding = 'DB'\ndatabase_name = 'shop'\ndatabase_id = 'x'\n")
+    write("migrations/0001_t.sql", "CREATE TABLE t (name TEXT);")
+    sample("worker check")
+    sample("worker d1 migrations apply", "DB")
+    sample("worker d1 migrations list", "DB")
+    sample("worker d1 execute", "DB --command 'SELECT * FROM t'")
+    follow("worker dev", "--listen 127.0.0.1:8002 --allow-fetch 127.0.0.1:8000", lambda: get(8002), '"fetch"', '"request"', "on purpose")
+
+
+def probes() -> None:
+    sample("probe exec", "-- true")
+    sample("probe open", "-- cat /dev/null")
+    sample("probe signal", "-- sh -c 'trap : USR1; kill -USR1 $$'")
+    sample("probe tcp", "-- curl -so /dev/null --noproxy '*' http://127.0.0.1:8000/")
+    sample("probe object", f"--list {ROOT}/engines/probe/tests/objects/counter.bpf.o")
+    follow("probe xdp", "lo", lambda: get(8000), "8000")
+    follow("probe block", "", lambda: run("dd", "if=/dev/zero", "of=block", "count=1", "conv=fsync"), "{")
+    sample("probe profile", "-n 2 -F 499 -- sh -c 'while :; do :; done'")
+
+
+def code() -> None:
+    write("repo/package.json", '{"name": "repo", "packageManager": "npm@10.0.0", "workspaces": ["lib"]}')
+    write("repo/lib/package.json", '{"name": "lib", "scripts": {"build": "echo built"}}')
+    write("repo/turbo.json", '{"tasks": {"build": {}}}')
+    write("repo/app.py", "import os\n")
+    os.chdir("repo")
+    sample("build", "build")
+    sample("diagnostics", statuses=(1,))
+    os.chdir("..")
+
+
+def containers() -> None:
+    image = containerlib.Registry().push(containerlib.build_image("app"))
+    for command, arguments in [("pull", f"--plain-http {image}"), ("ls", ""), ("unpack", f"--plain-http {image} unpacked"), ("rm", image)]:
+        sample(f"image {command}", arguments)
+    docker = containerlib.Docker()
+    docker.pull(image)
+    docker("run", "-d", "--network", "none", "--name", "web", image, "sh", "-c", "echo ready; sleep 600")
+    wait_for("the container's log", lambda: docker.out("logs", "web"))
+    sample("container ls", f"--stats --endpoint {docker.socket}")
+    sample("container logs", f"--endpoint {docker.socket} web")
+
+
+def pods() -> None:
+    guide = (ROOT / "assets/guide/pods.md").read_text()
+    for language in ("wat", "yaml"):
+        write(f"hello.{language}", guide.split(f"```{language}\n")[1].split("```")[0])
+    sample("pod run", "hello.yaml")
+    with kubelib.Cluster() as cluster:
+        cluster.create([kubelib.pod("web")])
+        sample("kube", f"--kubeconfig {cluster.admin}")
+        follow("pod node", f"--kubeconfig {cluster.node}", lambda: None, "joined")
+
+
+def read_list(file: Path) -> dict[str, set[str]]:
+    lines = (line.partition(":") for line in file.read_text().splitlines() if not line.startswith("#"))
+    return {group.removeprefix("qd "): set(items.split()) for group, _, items in lines}
+
+
+origin = start("python3", "-c", "import http.server as s; s.SimpleHTTPRequestHandler.log_message = print; "
+               "s.test(s.SimpleHTTPRequestHandler, bind='127.0.0.1')")
+for part in (session, host, kv, logs, lambda: traffic(origin.pid), probes, code, containers, pods):
+    part()
+
+listed = read_list(FIELDS)
+if os.environ.get("QD_BLESS"):
+    listed |= {command: fields | listed.get(command, set()) for command, fields in printed.items()}
+    FIELDS.write_text(HEADER + "".join(" ".join([f"qd {command}:", *sorted(fields)]) + "\n" for command, fields in sorted(listed.items())))
+commands = {group for group, items in read_list(ROOT / "tests/compat/interface.txt").items() if items & {"--json", "--output=json"}}
+for command in sorted(commands - ELSEWHERE):
+    checks.check(f"qd {command} is listed", command in listed)
+for command, fields in sorted(listed.items()):
+    seen = printed.get(command, set())
+    gone = {field for field in fields - seen if not seen or field.rpartition(".")[0] in objects.get(command, ())}
+    checks.check(f"qd {command} has its fields", not gone and (not fields or seen & fields), f"missing: {' '.join(sorted(gone))}")
+checks.finish("json_fields")
