@@ -21,7 +21,7 @@ def check_default_layout(terminal: Session) -> None:
     terminal.wait("1 console.*2 traffic.*3 cluster")
     terminal.type("echo $((6 * 7)) typed")
     terminal.wait("42 typed")
-    terminal.wait("findings")
+    terminal.wait("1 Findings")
     terminal.keys("C-Space", "2")
     terminal.wait(r"/metrics +200 +GET")
     terminal.keys("C-Space", "3")
