@@ -2,7 +2,10 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+use rustix::{
+    process::{Pid, Resource, Rlimit, getrlimit, prlimit},
+    thread::{CapabilitySet, remove_capability_from_bounding_set},
+};
 
 use crate::{
     harness::House,
@@ -97,6 +100,12 @@ fn clients_connect_and_shells_survive_without_descriptors() {
 
 #[test]
 fn the_holder_has_terminals_beyond_the_soft_limit_that_programs_inherit() {
+    // These exempt root from the limit on descriptors in flight. The change is to this thread and its children.
+    if rustix::process::geteuid().is_root() {
+        for capability in [CapabilitySet::SYS_ADMIN, CapabilitySet::SYS_RESOURCE] {
+            remove_capability_from_bounding_set(capability).unwrap();
+        }
+    }
     let house = House::new();
     start(&house);
     limit_descriptors(house.holder("work"), Some(48));

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io::{self, Read},
     os::{
-        fd::{AsFd, AsRawFd, OwnedFd},
+        fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
         unix::net::UnixStream,
     },
     path::{Path, PathBuf},
@@ -15,6 +15,7 @@ use std::{
 use qd_os::descriptors::Reserve;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
+    io::Errno,
     process::{Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, WaitOptions, getrlimit, setrlimit},
 };
 use signal_hook::consts::SIGCHLD;
@@ -34,6 +35,8 @@ const MAX_FAILED_STARTS: u32 = 3;
 const MAX_FAILED_START_DELAY: Duration = Duration::from_secs(30);
 /// Pause after a failed system call, so that a lasting error does not become a busy loop.
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
+/// How long to wait for the user's other processes to receive their descriptors.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Descriptors that starting a server needs, kept free of terminals.
 const RESERVED_DESCRIPTORS: usize = 6;
 
@@ -189,19 +192,44 @@ fn ended(child: &mut Child, gone: bool) -> Option<ExitStatus> {
 /// Renumbers a descriptor to above the soft limit on open files, once half of the numbers below it are in use. Only the
 /// hard limit then bounds the number of terminals. The soft limit stays, because programs inherit it.
 fn move_above_limit(fd: OwnedFd) -> OwnedFd {
-    let limit = getrlimit(Resource::Nofile);
-    let soft = limit.current.and_then(|soft| i32::try_from(soft).ok());
+    let soft = getrlimit(Resource::Nofile).current;
+    let soft = soft.and_then(|soft| i32::try_from(soft).ok());
     let Some(soft) = soft.filter(|soft| fd.as_raw_fd() >= soft / 2) else {
         return fd;
     };
+    with_hard_limit(|| rustix::io::fcntl_dupfd_cloexec(&fd, soft)).unwrap_or(fd)
+}
+
+/// Calls `work` with the soft limit on open files raised to the hard one.
+fn with_hard_limit<T>(work: impl FnOnce() -> T) -> T {
+    let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
         ..limit
     };
-    let moved = setrlimit(Resource::Nofile, raised).and_then(|()| rustix::io::fcntl_dupfd_cloexec(&fd, soft));
+    // If the limit stays, `work` fails and reports it.
+    let _ = setrlimit(Resource::Nofile, raised);
+    let result = work();
     // Lowering a limit cannot fail.
     let _ = setrlimit(Resource::Nofile, limit);
-    moved.unwrap_or(fd)
+    result
+}
+
+/// Without root, all descriptors that a user has sent and nobody has received yet count against the sender's limit.
+fn send_descriptors(link: &OwnedFd, message: &FromHolder, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
+    loop {
+        match with_hard_limit(|| send(link, message, fds)) {
+            Err(error) if has_too_many_in_flight(&error) && Instant::now() < deadline => {
+                std::thread::sleep(ERROR_BACKOFF);
+            }
+            result => return result,
+        }
+    }
+}
+
+fn has_too_many_in_flight(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::TOOMANYREFS)
 }
 
 impl Holder {
@@ -227,9 +255,8 @@ impl Holder {
             upgraded: self.upgraded,
             refused: self.refused.clone(),
         };
-        // Send errors are ignored: they surface when the server exits.
         let keep = [self.keep.listener.as_fd(), self.keep.lock.as_fd(), self.state.as_fd()];
-        let mut sent = send(&server.link, &hello, &keep);
+        let mut sent = send_descriptors(&server.link, &hello, &keep);
         for (key, h) in &self.held {
             let message = FromHolder::Held {
                 key: *key,
@@ -238,7 +265,11 @@ impl Holder {
                 exit: h.exit,
                 spec: h.spec.clone(),
             };
-            sent = sent.and_then(|()| send(&server.link, &message, &[h.master.as_fd(), h.store.as_fd()]));
+            sent = sent.and_then(|()| send_descriptors(&server.link, &message, &[h.master.as_fd(), h.store.as_fd()]));
+        }
+        if sent.is_err() {
+            // The server would wait for the rest forever. This makes it exit, and another is started.
+            let _ = rustix::net::shutdown(&server.link, rustix::net::Shutdown::Write);
         }
         Ok(server)
     }
@@ -254,7 +285,7 @@ impl Holder {
         let mut fds = vec![PollFd::new(children, PollFlags::IN)];
         fds.extend(server.map(|s| PollFd::new(&s.link, PollFlags::IN)));
         match poll(&mut fds, left.as_ref()) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(()),
+            Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(e) => Err(e.into()),
         }
     }
@@ -311,7 +342,7 @@ impl Holder {
             key,
             pid: pid.as_raw_nonzero().get(),
         };
-        let _ = send(link, &message, &[master.as_fd(), store.as_fd()]);
+        let sent = send_descriptors(link, &message, &[master.as_fd(), store.as_fd()]);
         let held = HeldTerminal {
             meta,
             pid,
@@ -321,6 +352,11 @@ impl Holder {
             exit: None,
         };
         self.held.insert(key, held);
+        if let Some(error) = sent.err().filter(has_too_many_in_flight) {
+            self.release(key);
+            let why = format!("cannot pass the terminal to the server: {error}");
+            let _ = send(link, &FromHolder::Failed { why }, &[]);
+        }
     }
 
     fn release(&mut self, key: u64) {
