@@ -13,9 +13,9 @@ from pathlib import Path
 
 from screen import check_default_layout, shell, start
 
-# The budget of 55 MB, 3 MB for the clients of Kafka and PostgreSQL, 1 MB for the pane kit, 6 MB for the host and probes,
-# 25 MB for wasmtime, Kubernetes and containers, 8 MB for Workers, HTTP/3 and plugins, and 25 MB for ruff and builds.
-MAX_BYTES = 124_000_000
+# The goal is 100 MB.
+MAX_BYTES = 105_000_000
+MAX_SERVER_BYTES = 65_000_000
 
 if os.getpid() != 1:
     with tempfile.TemporaryDirectory() as directory:
@@ -31,7 +31,7 @@ for name in ["man/man1/qd.1.gz", "bash-completion/completions/qd", "zsh/vendor-c
              "doc/quarterdeck/LICENSE-MIT", "doc/quarterdeck/LICENSE-APACHE", "doc/quarterdeck/THIRD-PARTY-LICENSES"]:
     assert Path("tar/share", name).stat().st_size > 500, name
 size = Path("tar/bin/qd").stat().st_size
-assert size <= MAX_BYTES, f"qd has {size} bytes"
+assert size < (MAX_SERVER_BYTES if any(dist.glob("quarterdeck-server-*")) else MAX_BYTES), f"qd has {size} bytes"
 assert json.loads(shell("env -u QD_OCI tar/bin/qd oci features"))["linux"]["seccomp"]["enabled"]
 assert "libcontainer v" in Path("tar/share/doc/quarterdeck/THIRD-PARTY-LICENSES").read_text()
 assert "libseccomp2" in shell(f"dpkg-deb --field '{dist}'/*.deb Recommends")
