@@ -89,7 +89,7 @@ fn results_update_while_typing() {
     t.wait_gone("let needle");
     t.wait_text("[regex]");
     t.send("\x15zzz");
-    t.wait_text("no matches in ");
+    t.wait_text("no matches in 3 files");
 }
 
 #[test]
@@ -152,8 +152,7 @@ fn results_can_be_folded_marked_copied_and_saved() {
     t.send("mmine\r");
     t.wait_text("saved as mine");
     t.send("\\hay\r");
-    // The number of searched files depends on whether the search for `h` or `ha` had ended, and ruled some out.
-    wait_list(&t, "5 matches in 1 of ");
+    wait_list(&t, "5 matches in 1 of 3 files");
     t.send("'");
     t.wait_text("rg -F -S -e needle");
     t.send("\r");

@@ -129,10 +129,11 @@ impl EngineState {
             }
         };
         self.view.error = None;
-        let only = self.candidates(&query).filter(|_| !whole);
+        let (only, ruled_out) = self.candidates(&query).filter(|_| !whole).unzip();
         let token = self.generations.begin();
         let results = Arc::new(Results::default());
         let progress = Arc::new(Progress::default());
+        progress.files.store(ruled_out.unwrap_or(0), Ordering::Relaxed);
         let run = Run {
             compiled: compiled.clone(),
             token: token.clone(),
@@ -166,8 +167,9 @@ impl EngineState {
         Ok(())
     }
 
-    /// Returns the haystacks of the last completed query, if it is recent and `query` extends it.
-    pub(super) fn candidates(&self, query: &Query) -> Option<Vec<Vec<Vec<u8>>>> {
+    /// Returns the haystacks of the last completed query, if it is recent and `query` extends it, and the number of
+    /// those that it searched in vain.
+    pub(super) fn candidates(&self, query: &Query) -> Option<(Vec<Vec<Vec<u8>>>, u64)> {
         let base = [&self.next, &self.shown]
             .into_iter()
             .flatten()
@@ -175,7 +177,10 @@ impl EngineState {
         if !query.narrows(&base.compiled.query) || base.progress.fault_count() > 0 {
             return None;
         }
-        base.results.names(self.sources.len())
+        let names = base.results.names(self.sources.len())?;
+        let matching = names.iter().map(|ids| ids.len() as u64).sum();
+        let searched = base.progress.files.load(Ordering::Relaxed);
+        Some((names, searched.saturating_sub(matching)))
     }
 
     /// Makes the query that runs the one that is shown.

@@ -358,6 +358,7 @@ fn an_extended_text_is_looked_for_where_the_shorter_one_was() {
     house.search("foob");
     assert_eq!(house.done("foob").totals.lines, 3);
     assert_eq!(source.1.load(Ordering::SeqCst), 3);
+    assert_eq!(house.done("foob").files, 4, "those that were ruled out count too");
     // A repeated or unrelated query searches everything.
     house.ask(Command::Again).unwrap();
     house.until("everywhere", |v| {
