@@ -16,6 +16,9 @@ use qd_logs_patterns::{Miner, PatternId};
 const MAX_PATTERNS: usize = 64;
 const MAX_PUBLISHED: usize = 8;
 const MAX_LAST_LINES: usize = 6;
+/// Estimates of the memory that a map entry needs beside its text, and that the miner needs for each byte of a pattern.
+const ENTRY_BYTES: usize = 256;
+const MINER_BYTES_PER_BYTE: usize = 4;
 const MIN_COUNT: f64 = 2.0;
 /// A longer pause ends a series.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
@@ -60,6 +63,10 @@ impl Counts {
         self.0.retain(|second, _| window.contains(second));
     }
 
+    fn size(&self) -> usize {
+        ENTRY_BYTES + 2 * self.0.len() * size_of::<(i64, f64)>()
+    }
+
     fn total_from(&self, second: i64) -> f64 {
         self.0.range(second..).map(|(_, count)| count).sum()
     }
@@ -78,6 +85,9 @@ struct Series {
 pub(crate) struct Tally {
     /// Without it, only equal messages are counted together.
     miner: Option<Miner>,
+    /// The miner's newest pattern, and an estimate of its memory in bytes.
+    newest_mined: Option<PatternId>,
+    miner_size: usize,
     series: BTreeMap<Key, Series>,
     entries: Counts,
     last_lines: VecDeque<LogLine>,
@@ -96,6 +106,8 @@ impl Tally {
     pub(crate) fn literal() -> Self {
         Self {
             miner: None,
+            newest_mined: None,
+            miner_size: 0,
             series: BTreeMap::new(),
             entries: Counts::default(),
             last_lines: VecDeque::new(),
@@ -107,7 +119,14 @@ impl Tally {
             (ErrorClass::Status(499..), _) => Template::Mined(None),
             // A scanner asks for many paths, and users for the same ones.
             (ErrorClass::Status(_), _) | (_, None) => Template::Literal(error.text.clone()),
-            (_, Some(miner)) => Template::Mined(miner.add(&error.text).map(|id| miner.group(id))),
+            (_, Some(miner)) => {
+                let id = miner.add(&error.text);
+                if id > self.newest_mined {
+                    self.newest_mined = id;
+                    self.miner_size += ENTRY_BYTES + MINER_BYTES_PER_BYTE * error.text.len();
+                }
+                Template::Mined(id.map(|id| miner.group(id)))
+            }
         };
         (error.class, error.is_client_fault, template)
     }
@@ -144,6 +163,15 @@ impl Tally {
         self.last_lines.iter().cloned().collect()
     }
 
+    /// Returns an estimate of its memory in bytes.
+    pub(crate) fn size(&self) -> usize {
+        // A literal pattern has its text in the key too.
+        let series =
+            (self.series.values()).map(|it| ENTRY_BYTES + 2 * it.pattern.example.text.len() + it.counts.size());
+        let lines = self.last_lines.iter().map(|it| ENTRY_BYTES + it.message.text.len());
+        series.chain(lines).sum::<usize>() + self.entries.size() + self.miner_size
+    }
+
     /// Returns whether it has no errors that time could expire.
     pub(crate) fn is_quiet(&self) -> bool {
         self.series.is_empty()
@@ -162,6 +190,7 @@ impl Tally {
         });
         if let Some(miner) = self.miner.as_mut().filter(|_| self.series.is_empty()) {
             *miner = Miner::new(MAX_PATTERNS);
+            (self.newest_mined, self.miner_size) = (None, 0);
         }
     }
 

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use qd_core::Timestamp;
 use qd_host_discovery::{is_log_name, kubelet_log};
 use qd_host_model::{Process, ProcessId, Sample, SocketState, container_id, evidence::LogOrigin};
 
@@ -162,6 +163,20 @@ impl Discovery {
     }
 }
 
+/// Chooses the file that gives way to a new one. The owner of the most files gives way first, so that one user cannot
+/// crowd out the logs of the others. Among one owner's files, the most recently written ones stay.
+fn replaced_file(files: &BTreeMap<FileId, LogFile>, owner: u32, modified: Timestamp) -> Option<FileId> {
+    let mut counts = BTreeMap::from([(owner, 1)]);
+    for file in files.values() {
+        *counts.entry(file.owner).or_insert(0_usize) += 1;
+    }
+    let (largest, _) = counts
+        .into_iter()
+        .max_by_key(|(user, count)| (*count, *user == owner))?;
+    let stalest = (files.values().filter(|file| file.owner == largest)).min_by_key(|file| file.modified)?;
+    (largest != owner || stalest.modified < modified).then_some(stalest.id)
+}
+
 impl Search<'_> {
     /// Adds the file that has replaced a rotated one, and removes files that nothing writes any more.
     fn follow_rotations(&mut self) {
@@ -181,14 +196,14 @@ impl Search<'_> {
     fn add(&mut self, info: &fs::Metadata, path: &str, label: &str, writer: Option<&Arc<Process>>, origin: LogOrigin) {
         let id = (info.dev(), info.ino());
         if self.files.len() >= MAX_FILES && !self.files.contains_key(&id) {
-            let stalest = self.files.values().map(|file| (file.modified, file.id)).min();
-            let Some((_, stalest)) = stalest.filter(|(time, _)| *time < modified(info)) else {
+            let Some(replaced) = replaced_file(self.files, info.uid(), modified(info)) else {
                 return;
             };
-            self.files.remove(&stalest);
+            self.files.remove(&replaced);
         }
         let file = self.files.entry(id).or_insert_with(|| LogFile {
             id,
+            owner: info.uid(),
             path: path.to_owned(),
             label: label.to_owned(),
             origin,
@@ -297,5 +312,25 @@ impl Search<'_> {
                 self.path(&path, &path, writer, LogOrigin::Nearby);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_user_cannot_crowd_out_the_logs_of_others() {
+        let file = |inode: u64, owner| LogFile {
+            id: (1, inode),
+            owner,
+            modified: Timestamp(100 + i64::try_from(inode).unwrap()),
+            ..LogFile::default()
+        };
+        let files = [file(0, 33), file(1, 1000), file(2, 1000), file(3, 1000)];
+        let files = files.into_iter().map(|file| (file.id, file)).collect();
+        assert_eq!(replaced_file(&files, 1000, Timestamp(200)), Some((1, 1)));
+        assert_eq!(replaced_file(&files, 1000, Timestamp(50)), None);
+        assert_eq!(replaced_file(&files, 0, Timestamp(50)), Some((1, 1)));
     }
 }

@@ -58,6 +58,8 @@ const WRAPPERS: [&str; 12] = [
 #[derive(Default)]
 pub(super) struct LogFile {
     pub(super) id: FileId,
+    /// The user ID of its owner.
+    pub(super) owner: u32,
     /// A path at which this process reaches it.
     pub(super) path: String,
     pub(super) label: String,
@@ -81,6 +83,7 @@ pub(super) struct ReadState {
     /// The nanoseconds to add to its times, if the writer's time zone is not ours.
     zone_offset: i64,
     sampled_at: Timestamp,
+    trimmed_at: Timestamp,
     compared_at: Timestamp,
     /// By the program that a syslog line names. Other lines have the empty name.
     streams: BTreeMap<String, Stream>,
@@ -106,6 +109,10 @@ fn read_lines(file: &File, range: Range<u64>, line_start: u64) -> Vec<u8> {
     bytes
 }
 
+fn stream_size((program, stream): (&String, &Stream)) -> usize {
+    program.len() + stream.tally.size()
+}
+
 fn program(entry: &ScannedEntry<'_>) -> String {
     let name = entry.format().starts_with("syslog").then(|| entry.field("program"));
     name.flatten().unwrap_or_default()
@@ -129,6 +136,27 @@ fn zone_offset(modified: Timestamp, last_entry: Timestamp) -> i64 {
 impl LogFile {
     pub(super) fn is_sampled(&self) -> bool {
         self.state.sampled_at > self.read_at.before(ERROR_WINDOW).max(Timestamp(0))
+    }
+
+    /// Returns whether some of its counts were dropped lately.
+    pub(super) fn is_trimmed(&self) -> bool {
+        self.state.trimmed_at > self.read_at.before(ERROR_WINDOW).max(Timestamp(0))
+    }
+
+    /// Returns an estimate of the memory of its counts in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.state.streams.iter().map(stream_size).sum()
+    }
+
+    /// Drops the counts of the program that has the most, and returns their size.
+    pub(super) fn trim(&mut self) -> usize {
+        let largest = self.state.streams.iter().map(|it| (stream_size(it), it.0)).max();
+        let Some((size, program)) = largest.map(|(size, program)| (size, program.clone())) else {
+            return 0;
+        };
+        self.state.streams.remove(&program);
+        self.state.trimmed_at = self.read_at;
+        size
     }
 
     pub(super) fn is_syslog(&self) -> bool {
@@ -377,6 +405,24 @@ mod tests {
         };
         let found = log.append(&(0..900).rev().map(line).collect::<String>());
         assert_eq!(now.since(found[0].since).as_secs(), 200);
+    }
+
+    #[test]
+    fn the_log_with_the_most_counts_gives_way_at_the_shared_limit() {
+        let (mut small, mut large) = (Fixture::new(), Fixture::new());
+        small.append("");
+        small.append(&"cannot save\n".repeat(3));
+        large.append("");
+        let line = |n| format!("Jan  1 00:00:00 web1 job{n}[7]: cannot {}\n", "load this ".repeat(50));
+        large.append(&(0..100).map(line).collect::<String>());
+        let (small_size, limit) = (small.1.size(), large.1.size() / 2);
+        assert!(limit > 100 * 250 && small_size < limit / 10, "{small_size} {limit}");
+
+        crate::logs::trim(vec![&mut small.1, &mut large.1], limit);
+        let total = small.1.size() + large.1.size();
+        assert!((limit * 9 / 10..=limit).contains(&total), "{total} of {limit}");
+        assert!(large.1.is_trimmed() && !small.1.is_trimmed());
+        assert_eq!(small.append("cannot save\n")[0].count, 4);
     }
 
     #[test]

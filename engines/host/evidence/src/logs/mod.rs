@@ -5,7 +5,10 @@ mod entries;
 mod file;
 mod journal;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BinaryHeap},
+    sync::Arc,
+};
 
 use qd_host_model::evidence::Log;
 
@@ -14,6 +17,8 @@ use crate::worker::{Collector, Input};
 
 /// The bytes of all files that one tick reads. The first tick reads eight times as much.
 const TICK_BUDGET: u64 = 512 << 10;
+/// The memory for the counts of all files together.
+const MAX_TALLY_BYTES: usize = 16 << 20;
 
 /// The device and inode of a file.
 type FileId = (u64, u64);
@@ -36,9 +41,10 @@ impl Collector for LogCollector {
         let mut budget = if self.tick == 0 { 8 * TICK_BUDGET } else { TICK_BUDGET };
         let mut files: Vec<_> = self.files.values_mut().collect();
         files.sort_by_key(|file| file.read_at);
-        for file in files {
+        for file in &mut files {
             file.read(input.sample.time, &mut budget);
         }
+        trim(files, MAX_TALLY_BYTES);
         for file in self.files.values_mut() {
             // A syslog daemon repeats the journal.
             let has_copy = self.journal.is_followed() && file.is_syslog();
@@ -57,8 +63,25 @@ impl Collector for LogCollector {
             LogFile::is_sampled,
             "Fast logs are sampled, so their counts are estimates",
         );
+        report(
+            LogFile::is_trimmed,
+            "Some logs have too many different errors to count them all",
+        );
         report(|file| file.is_denied, "Some logs are unreadable without sudo");
         self.tick += 1;
         logs
+    }
+}
+
+/// Drops counts from the files that have the most, until all fit into `limit` bytes.
+fn trim(mut files: Vec<&mut LogFile>, limit: usize) {
+    let mut sizes: BinaryHeap<_> = files.iter().map(|file| file.size()).zip(0_usize..).collect();
+    let mut total: usize = sizes.iter().map(|(size, _)| size).sum();
+    while total > limit
+        && let Some((size, index)) = sizes.pop()
+    {
+        let freed = files[index].trim();
+        total -= freed;
+        sizes.push((size - freed, index));
     }
 }
