@@ -14,7 +14,7 @@ fn opens_a_shell_and_echoes() {
         "the session's name is on the tab bar\n{}",
         t.text()
     );
-    assert!(t.text().contains("RAW"), "the mode is on the screen\n{}", t.text());
+    assert!(t.text().contains("TERMINAL"), "the mode is on the screen\n{}", t.text());
 }
 
 #[test]

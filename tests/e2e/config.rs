@@ -10,12 +10,12 @@ fn a_broken_configuration_is_shown_and_the_rest_counts() {
     t.wait_text("config.kdl:2:");
     // What is right in it counts.
     t.send("\x01m");
-    t.wait_mode("NAV");
+    t.wait_mode("VIEW");
     t.wait_text("\"loud\"");
     t.wait_text("config.kdl:4:");
     t.wait_text("escape_time");
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.line("echo works$((1+1))");
     t.wait_text("works2");
 }

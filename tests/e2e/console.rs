@@ -69,7 +69,7 @@ fn a_terminal_shows_its_screen_of_a_moment_to_the_one_who_asks_and_takes_no_keys
     t.wait_gone("early2");
     house.act(&format!("time {early}"));
     t.wait_text("early2 token=****");
-    t.wait_mode("NAV");
+    t.wait_mode("VIEW");
     t.send("QQ");
     other.shell("echo other$((1+1))");
     assert!(!t.text().contains("other2"));
@@ -260,7 +260,7 @@ fn golden(name: &str, t: &Term) {
     t.wait(&path, |s| words(&rows(s)) == want);
 }
 
-/// The verbs that need no row do the same in a pane of this kind, which is in NAV mode.
+/// The verbs that need no row do the same in a pane of this kind, which is in VIEW mode.
 fn verbs(house: &House, t: &Term) {
     // Tall enough for the longest action menu.
     t.resize(100, 120);
@@ -272,7 +272,7 @@ fn verbs(house: &House, t: &Term) {
         (":", "INPUT"),
         ("/", "INPUT"),
     ] {
-        t.wait_mode("NAV");
+        t.wait_mode("VIEW");
         t.send(keys);
         t.wait_text(shown);
         t.send("\x1b");

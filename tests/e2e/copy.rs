@@ -24,7 +24,7 @@ fn copies(t: &Term, keys: &str) -> String {
     let from = t.bytes();
     t.send(keys);
     let text = clipboard(t, from);
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     text
 }
 

@@ -56,7 +56,7 @@ fn unlock_first_leaves_every_key_but_one_to_the_program() {
     t.wait_text("fullscreen");
     t.send("r");
     house.wait_panes("a pane at the right", |l| l.len() == 2);
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.send("echo pr\x7f\x7fother$((1+1))\r");
     t.wait_text("other2");
     t.send("\x07h");

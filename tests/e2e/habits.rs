@@ -146,7 +146,7 @@ fn copied_text_can_be_pasted() {
     );
     term.shell("echo anchor");
     term.send("\x02[kk0 e\r");
-    term.wait_mode("RAW");
+    term.wait_mode("TERMINAL");
     term.send("\x02]");
     term.wait_text("$ anchor");
     term.send("\x02=");

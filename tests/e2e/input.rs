@@ -229,7 +229,7 @@ fn copy_mode_searches_selects_and_copies() {
     t.send("wv$y");
     // "123 of many"
     t.wait_wire(from, b"\x1b]52;c;MTIzIG9mIG1hbnk=");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.wait_text("all2");
     t.leader("[");
     t.wait_mode("COPY");
@@ -252,12 +252,12 @@ fn copy_mode_searches_selects_and_copies() {
     t.send("/nowhere-to-be-found\r");
     t.wait_text("no match");
     t.send("q");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     house.ok(&["action", "search", "row 77 "]);
     t.wait_text("row 77 of many");
     t.wait_mode("COPY");
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.line("echo live$((1+1))");
     t.wait_text("live2");
 }
@@ -293,7 +293,7 @@ fn a_locked_session_leaves_every_key_to_the_program() {
     expect(&t, "\0p", "^@p");
     expect(&t, "d", "d");
     t.send("\0\0");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.leader("d");
     t.wait_text("detached");
 }
@@ -318,7 +318,7 @@ fn the_keys_of_zellij() {
     t.send("\x07");
     t.wait_mode("LOCK");
     t.send("\x07");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.send("\x0fd");
     assert_eq!(t.wait_end(), 0);
     house.ok(&["action", "list-panes"]);
@@ -348,7 +348,7 @@ fn the_keys_of_tmux() {
     t.send("\x02[");
     t.wait_mode("COPY");
     t.send("q");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.send("\x02d");
     assert_eq!(t.wait_end(), 0);
 }

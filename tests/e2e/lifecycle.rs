@@ -271,5 +271,5 @@ fn a_slow_client_holds_nobody_up_and_sees_the_end() {
     std::fs::write(&stop, "").expect("a file");
     t.wait_text("flood is over");
     slow.wait_text("flood is over");
-    slow.wait_text("exit 0");
+    slow.wait_text("\u{2713} exit 0");
 }

@@ -124,7 +124,7 @@ fn a_filter_is_counted_while_it_is_typed_and_each_narrows() {
     let house = House::new().env("TZ", "UTC");
     let t = open(&house, &entries(0, 300), &[], 120, 30);
     t.wait_text("entry 299");
-    t.wait_text("NAV");
+    t.wait_text("VIEW");
     t.send("/level:>=warn");
     t.wait_text("30 of 300 lines match");
     t.wait_text("INPUT");
@@ -132,7 +132,7 @@ fn a_filter_is_counted_while_it_is_typed_and_each_narrows() {
     assert!(t.text().contains("level=info"), "{}", t.text());
     t.send("\r");
     t.wait_text("30/300");
-    t.wait_text("NAV");
+    t.wait_text("VIEW");
     t.send("/svc:api");
     t.wait_text("150 of 300 lines match, 30 of 30 remain");
     t.send("\r");

@@ -68,7 +68,7 @@ fn the_tour_and_messages_cover_no_content() {
     });
     t.leader(":");
     t.send(format!("{}\r", "no-such-command".repeat(6)));
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.wait("the error beside the output", |screen| {
         is_whole(screen) && screen.contents().contains("no-such-command")
     });

@@ -94,7 +94,7 @@ fn resize_mode_moves_borders_until_it_is_left() {
     t.send("=");
     house.wait_panes("equal", |l| l[0]["columns"] == 48 && l[1]["columns"] == 48);
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.shell("stty size");
     t.wait_text("26 48");
 }
@@ -297,7 +297,7 @@ fn a_storm_of_sizes_ends_with_the_right_one() {
     house.wait_panes("the last size", |l| l[0]["columns"] == 43 && l[0]["rows"] == 16);
     t.shell("stty size");
     t.wait_text("16 43");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn a_thousand_sizes_with_twenty_panes_and_floods() {
         t.wait("the bars at their places", |s| {
             s.rows(0, 160)
                 .last()
-                .is_some_and(|l| l.contains("RAW") || l.contains("Enter"))
+                .is_some_and(|l| l.contains("TERMINAL") || l.contains("Enter"))
         });
         t.wait_agreement();
     }

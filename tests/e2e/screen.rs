@@ -60,7 +60,7 @@ fn two_panes_on_80x24() {
     t.send("w");
     golden("window-menu", &t);
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.leader("[");
     golden("copy", &t);
     t.send("q");
@@ -118,24 +118,24 @@ fn overlays_on_80x24() {
     let all = house.list("list-commands").len() - 1 + templates;
     t.wait_text(&format!("{all}/{all}"));
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.leader("?");
     golden("help", &t);
     t.send("q");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.leader(":");
     t.send("new-p");
     golden("command-line", &t);
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.leader("np");
     golden("kinds", &t);
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.leader("T");
     golden("themes", &t);
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.leader("b");
     golden("panes", &t);
 }
@@ -155,7 +155,7 @@ fn without_colour_no_colour_is_sent() {
     t.leader("p");
     golden("no-colour-palette", &t);
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     golden("no-colour", &t);
     let wire = String::from_utf8_lossy(&t.wire(0)).into_owned();
     for sgr in wire.split("\x1b[").filter_map(|s| s.split_once('m')).map(|(p, _)| p) {
@@ -189,12 +189,12 @@ fn ascii_is_all_that_is_sent_when_asked() {
     t.send("p");
     golden("ascii-palette", &t);
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     for (keys, name) in [("?", "ascii-help"), ("T", "ascii-themes"), (":", "ascii-command-line")] {
         t.leader(keys);
         golden(name, &t);
         t.send("\x1b");
-        t.wait_mode("RAW");
+        t.wait_mode("TERMINAL");
     }
     house.ok(&["run", "--direction", "down", "--", "sh", "-c", "exit 3"]);
     golden("ascii-held", &t);
@@ -238,7 +238,7 @@ fn small_screens_break_nothing() {
     t.leader("p");
     golden("small-40x10-palette", &t);
     t.send(ESC);
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.resize(20, 5);
     golden("small-20x5", &t);
     t.leader("p");
@@ -256,7 +256,7 @@ fn small_screens_break_nothing() {
         }
     }
     t.resize(80, 24);
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.line("echo sane$((1+1))");
     t.wait_text("sane2");
     golden("grown-again", &t);

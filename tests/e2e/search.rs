@@ -37,7 +37,7 @@ fn open(house: &House, cols: u16, rows: u16) -> Term {
 
 /// Waits until the results of the whole query have the focus and this summary.
 fn wait_list(t: &Term, numbers: &str) {
-    t.wait_mode("NAV");
+    t.wait_mode("VIEW");
     t.wait(&format!("the list: {numbers}"), |s| {
         let text = s.contents();
         text.contains(numbers) && !text.contains("previous query")
@@ -197,9 +197,9 @@ fn a_match_is_opened_in_the_editor_and_sent_to_a_shell() {
     house.wait_panes("an editor", |l| l.len() == 3);
     t.send("\x04");
     house.wait_panes("it is closed", |l| l.len() == 2);
-    t.wait_mode("NAV");
+    t.wait_mode("VIEW");
     t.send("sp");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     // Enter is not sent, so the user can type in front of the path.
     t.wait_text("src/main.rs");
     t.send("\x01echo got \r");
@@ -302,7 +302,7 @@ fn everything_is_searched_from_the_menu() {
             .is_some_and(|l| l.contains("the-haystack"))
     });
     t.send("q");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     // The log: its tab, its line.
     t.leader("/");
     t.wait_text("search everything");
@@ -317,7 +317,7 @@ fn everything_is_searched_from_the_menu() {
     t.send("make the-hay");
     t.wait_text("1 match in 1 of");
     t.send("\r");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.wait_text("$ make the-haystack");
     t.send("\x15");
     // The leader closes the picker.
@@ -326,13 +326,13 @@ fn everything_is_searched_from_the_menu() {
     t.leader("[");
     t.wait_mode("COPY");
     t.send("q");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     // So does Esc.
     t.leader("/");
     t.wait_text("search everything");
     t.send("\x1b");
     t.wait_gone("search everything");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
 }
 
 #[test]

@@ -43,9 +43,9 @@ fn clients_look_where_they_want_and_do_not_disturb_each_other() {
     small.leader("p");
     small.wait_mode("INPUT");
     large.shell("echo typed$((1+1))");
-    large.wait_mode("RAW");
+    large.wait_mode("TERMINAL");
     small.send("\x1b");
-    small.wait_mode("RAW");
+    small.wait_mode("TERMINAL");
     let tabs: Vec<_> = house.list("list-clients").iter().map(|c| c["tab_id"].clone()).collect();
     assert_eq!(tabs, [1, 2, 2], "who watches went with the last key: {tabs:?}");
 }
@@ -463,7 +463,7 @@ fn a_session_nests_in_another_but_not_in_itself() {
     t.line(&format!("{} --nested attach main", qd()));
     t.wait_text("inside itself");
     t.line(&format!("clear; {} --nested attach -c inner", qd()));
-    t.wait("two hint bars", |s| s.contents().matches(" RAW ").count() == 2);
+    t.wait("two hint bars", |s| s.contents().matches(" TERMINAL ").count() == 2);
     // The leader, pressed twice, is the inner session's.
     t.leader("\0tn");
     until("the inner session has a second tab", || {

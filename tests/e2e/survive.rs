@@ -82,7 +82,7 @@ fn a_shell_and_its_screen_outlive_the_server() {
     t.send("gg");
     t.wait_text("seq 1 200");
     t.send("q");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.line("exit");
     until("its socket is gone", || (!house.socket("main").exists()).then_some(()));
     until("the holder is gone", || {

@@ -87,7 +87,7 @@ fn a_log_pane_keeps_its_filter() {
     term.wait_text("apple");
     term.send("/banana\r");
     term.wait_gone("apple");
-    term.wait_mode("NAV");
+    term.wait_mode("VIEW");
     house.ok(&["upgrade"]);
     until("the filtered log", || {
         Some(house.act("dump-screen")).filter(|text| text.contains("banana split") && !text.contains("apple"))

@@ -36,7 +36,7 @@ pub(crate) fn demo(house: &House) -> Option<Term> {
 fn a_guest_runs_commands_crashes_and_restarts() {
     let house = House::new();
     let Some(t) = demo(&house) else { return };
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     for (line, answer) in [
         ("help", "a triple fault"),
         ("ticks", "ticks of 10 ms"),
@@ -55,16 +55,16 @@ fn a_guest_runs_commands_crashes_and_restarts() {
     // The leader is the only key that the guest does not get.
     t.leader("a");
     t.wait_text("press Ctrl-Alt-Del");
-    t.wait_mode("NAV");
+    t.wait_mode("VIEW");
     t.send("d");
     t.wait_text("to the first byte");
     t.send("l");
     t.wait_text("[api]");
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.send("crash\r");
     t.wait_text("triple fault");
-    t.wait_mode("NAV");
+    t.wait_mode("VIEW");
     t.send("r");
     // The guest clears its serial FIFO while it boots.
     t.wait("the new prompt", |s| {
@@ -72,7 +72,7 @@ fn a_guest_runs_commands_crashes_and_restarts() {
             .split_once("restarted")
             .is_some_and(|(_, after)| after.contains("demo> "))
     });
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.send("echo again\r");
     t.wait_text("\u{2502}again");
     // Killing needs the name.
@@ -83,7 +83,7 @@ fn a_guest_runs_commands_crashes_and_restarts() {
     t.send("no\r");
     t.wait_text("the name does not match demo");
     t.send("\x1b");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     assert!(house.ok(&["vm", "ls"]).contains("running"));
     t.leader("a");
     t.wait_text("press Ctrl-Alt-Del");
@@ -160,7 +160,7 @@ fn a_snapshot_becomes_another_machine() {
     t.wait_text("demo-s1");
     t.send("\r");
     t.wait_text("restored from a snapshot");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.send("echo from the copy\r");
     t.wait_text("\u{2502}from the copy");
     let list = house.ok(&["vm", "ls"]);
@@ -172,11 +172,11 @@ fn a_snapshot_becomes_another_machine() {
     t.wait_text("demo-2-s1");
     t.send("halt\r");
     t.wait_text("powered off");
-    t.wait_mode("NAV");
+    t.wait_mode("VIEW");
     t.send("x=");
     t.wait_text("changed since demo-s1: memory");
     t.send("u");
-    t.wait_mode("RAW");
+    t.wait_mode("TERMINAL");
     t.send("blk\r");
     t.wait_text("restoring it: ok");
     // The command line writes a snapshot to any directory, but never overwrites one.

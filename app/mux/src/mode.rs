@@ -54,7 +54,7 @@ impl Mode {
         Self::Lock,
     ];
 
-    /// Returns the on-screen label: `RAW`, `LEADER`, ….
+    /// Returns the name in capitals: `RAW`, `LEADER`, ….
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -123,10 +123,11 @@ impl fmt::Display for Mode {
 impl FromStr for Mode {
     type Err = ParseWordError;
 
-    /// Parses a mode's name, or zellij's name for it.
+    /// Parses a mode's name, its word on the screen, or zellij's name for it.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         let s = match s.to_ascii_lowercase().as_str() {
-            "normal" => "raw",
+            "normal" | "terminal" => "raw",
+            "view" => "nav",
             "locked" => "lock",
             "pane" => "window",
             "scroll" | "search" => "copy",

@@ -263,7 +263,10 @@ impl Session {
             } else {
                 format!("  ({})", route.join(" "))
             };
-            push(format!("{}{way}", mode.word()), Role::PaneTitle);
+            push(
+                format!("{}{way}", qd_ui::bars::mode_label(mode.word())),
+                Role::PaneTitle,
+            );
             for (chord, b) in bindings {
                 let names: Vec<String> = b.actions.iter().map(|a| a.words().join(" ")).collect();
                 // A menu's label is more useful than the description of `switch-mode`.

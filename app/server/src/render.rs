@@ -499,7 +499,10 @@ fn draw_pane(
         cursor = None;
     }
     if p.framed {
-        let state = match (s.crashed.is_some() || s.pane.is_dead(), s.bell, p.focused) {
+        let exit = s.pane.terminal().and_then(|terminal| terminal.exit());
+        let has_succeeded = s.crashed.is_none() && exit.is_some_and(|it| it.code == Some(0) && it.signal.is_none());
+        let has_failed = s.crashed.is_some() || (s.pane.is_dead() && !has_succeeded);
+        let state = match (has_failed, s.bell, p.focused) {
             (true, _, true) => FrameState::DeadFocused,
             (true, ..) => FrameState::Dead,
             (false, true, false) => FrameState::Alert,
@@ -508,6 +511,7 @@ fn draw_pane(
         };
         let status = match &s.crashed {
             Some(_) => "crashed \u{b7} r restarts".to_owned(),
+            None if has_succeeded => format!("{} {}", theme.marks().done, s.pane.status()),
             None => s.pane.status(),
         };
         // When space is short, the last part is dropped first.

@@ -60,7 +60,7 @@ impl Session {
                     .iter()
                     .map(|item| columns(&item.text))
                     .fold(0, u16::saturating_add);
-                let row = qd_kit::indent(bar, columns(mode) + 1);
+                let row = qd_kit::indent(bar, columns(qd_ui::bars::mode_label(mode)) + 1);
                 // The status items stay if they take no space from the text.
                 let beside_status = Rect {
                     w: row.w.saturating_sub(status_columns),

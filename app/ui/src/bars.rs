@@ -6,7 +6,7 @@ use qd_tty::{Attrs, Rect};
 
 use crate::{
     canvas::{Pen, fit, width, width16},
-    theme::{ResolvedTheme, Role},
+    theme::{Glyphs, ResolvedTheme, Role},
 };
 
 /// A clickable element of a bar.
@@ -287,10 +287,20 @@ pub struct StatusItem {
     pub role: Role,
 }
 
+/// Returns the word that the screen shows for a mode's name in capitals.
+#[must_use]
+pub fn mode_label(mode: &str) -> &str {
+    match mode {
+        "RAW" => "TERMINAL",
+        "NAV" => "VIEW",
+        other => other,
+    }
+}
+
 /// The hint bar.
 #[derive(Debug, Clone, Copy)]
 pub struct HintBar<'a> {
-    /// The mode's name.
+    /// The mode's name, which is shown as its [`mode_label`].
     pub mode: &'a str,
     /// The mode's role; see [`Role::for_mode`].
     pub mode_role: Role,
@@ -313,10 +323,11 @@ impl HintBar<'_> {
         let area = Rect { h: 1, ..area };
         frame.fill(area, theme.blank(Role::BarBackground));
         let mut pen = Pen::new(frame, theme, area, area.y);
-        let word = if usize::from(area.w) >= width(self.mode) + 2 {
-            format!(" {} ", self.mode)
+        let mode = mode_label(self.mode);
+        let word = if usize::from(area.w) >= width(mode) + 2 {
+            format!(" {mode} ")
         } else {
-            self.mode.into()
+            mode.into()
         };
         let rect = pen.put(&word, theme.style(self.mode_role));
         hits.push(Hit { rect, id: HitId::Mode });
@@ -348,15 +359,17 @@ impl HintBar<'_> {
     }
 
     fn draw_hints(&self, pen: &mut Pen<'_>, mut room: usize, theme: &ResolvedTheme, hits: &mut Vec<Hit>) {
-        let more = format!("{}?", theme.marks().ellipsis);
         for (i, hint) in self.hints.iter().enumerate() {
             let cols = hint_cols(hint, theme);
-            let rest = if i + 1 < self.hints.len() { width(&more) + 2 } else { 0 };
-            let rest_fits = self.hints.iter().skip(i).map(|h| hint_cols(h, theme)).sum::<usize>() <= room;
-            if cols + rest > room && !rest_fits {
-                if width(&more) < room {
-                    pen.put(" ", theme.style(Role::BarBackground));
-                    let rect = pen.put(&more, theme.style(Role::HintKey));
+            let (remaining, later) = (&self.hints[i..], &self.hints[i + 1..]);
+            let rest_fits = remaining.iter().map(|h| hint_cols(h, theme)).sum::<usize>() <= room;
+            // A narrow bar shows its first hint rather than the key for the others.
+            let mark = more_mark(if i == 0 { &[] } else { later }, theme);
+            if cols + width(mark) + 2 > room && !rest_fits {
+                let marks = [more_mark(remaining, theme), more_mark(&[], theme)];
+                if let Some(mark) = marks.into_iter().find(|mark| width(mark) + 2 <= room) {
+                    pen.put("  ", theme.style(Role::BarBackground));
+                    let rect = pen.put(mark, theme.style(Role::HintKey));
                     hits.push(Hit {
                         rect,
                         id: HitId::MoreHints,
@@ -385,6 +398,17 @@ impl HintBar<'_> {
                 });
             }
         }
+    }
+}
+
+/// Returns the mark for hints that do not fit. It names `?` only where that key lists them.
+fn more_mark(hidden: &[Hint], theme: &ResolvedTheme) -> &'static str {
+    if hidden.iter().any(|hint| hint.key == "?") {
+        "? more"
+    } else if theme.glyphs() == Glyphs::Ascii {
+        "..."
+    } else {
+        theme.marks().ellipsis
     }
 }
 

@@ -214,6 +214,7 @@ fn modes_read_back_their_names() {
         assert_eq!(mode.name().parse(), Ok(mode));
         assert_eq!(mode.word(), mode.name().to_uppercase());
     }
+    assert_eq!(("terminal".parse(), "view".parse()), (Ok(Mode::Raw), Ok(Mode::Nav)));
     assert_eq!("Locked".parse(), Ok(Mode::Lock), "zellij has it so");
     assert!("vi".parse::<Mode>().unwrap_err().to_string().contains("raw, nav"));
 }

@@ -86,7 +86,7 @@ impl EventWatcher {
             ExitSource::Thread(method, watcher) => {
                 watcher.complete(sample, &self.processes);
                 if *method == ExitMethod::Pidfd {
-                    let notice = "The proc connector is unavailable, so crashes within 20 ms of a start can be missed.";
+                    let notice = "Programs that crash within 20 ms of their start can be missed.";
                     sample.notices.push(notice.to_owned());
                 }
                 if !watcher.is_running() {
@@ -95,8 +95,8 @@ impl EventWatcher {
             }
             ExitSource::Samples => {
                 sample.exits = replaced::find(sample, &self.processes, &vanished);
-                let notice = "Exit statuses are unknown and short crashes are missed without the proc connector, \
-                              which needs root outside a container.";
+                let notice = "Exit statuses are unknown and short crashes are missed, because the kernel reports \
+                              exits only to root outside a container.";
                 sample.notices.push(notice.to_owned());
             }
         }
