@@ -114,6 +114,8 @@ impl House {
             ("XDG_CONFIG_HOME".into(), p("config")),
             ("XDG_STATE_HOME".into(), p("state")),
             ("HOME".into(), p("home")),
+            // Discovery ignores the servers of this machine and of other tests.
+            ("QD_TEST_MACHINE".into(), self.path().to_string_lossy().into_owned()),
             ("SHELL".into(), p("shell")),
             ("TERM".into(), "xterm-256color".into()),
             ("LANG".into(), "C.UTF-8".into()),

@@ -154,6 +154,8 @@ fn the_default_layout_has_a_store_to_break_and_repair() {
     let t = house.term(&[], 80, 24);
     t.wait_prompt();
     t.leader("3");
+    t.wait_text("choose a store");
+    t.send("\r");
     t.wait_text("3/3 up");
     t.wait_text("leader");
     t.wait_text("p99 latency");

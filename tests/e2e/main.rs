@@ -79,6 +79,7 @@ mod secrets;
 mod sessions;
 mod ssh;
 mod survive;
+mod tabs;
 mod term;
 mod upgrade;
 mod vm;

@@ -194,6 +194,8 @@ def check_guide(guide: str) -> None:
     if guide == "vm":
         # The built-in guest stands in for the reader's kernel, except in `qd vm linux`.
         reader.terminals[0].keys("C-Space", "4")
+        reader.terminals[0].wait("sample +built in")
+        reader.terminals[0].keys("Enter")
         reader.terminals[0].wait("demo> ")
         config = json.loads(session.qd("vm", "api", "GET", "/vm/config"))
         shutil.copyfile(config["boot-source"]["kernel_image_path"], "demo")

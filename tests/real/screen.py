@@ -16,18 +16,25 @@ def start(directory: Path, command: str) -> Session:
     return terminal
 
 
+def start_sample(terminal: Session, tab: str) -> None:
+    """Goes to a tab of the default layout and chooses its sample."""
+    terminal.keys("C-Space", tab)
+    terminal.wait("sample +built in")
+    terminal.keys("Enter")
+
+
 def check_default_layout(terminal: Session) -> None:
     """Uses each tab once: a shell command, a proxied request, an elected leader, and the guest's prompt where KVM works."""
     terminal.wait("1 console.*2 traffic.*3 cluster")
     terminal.type("echo $((6 * 7)) typed")
     terminal.wait("42 typed")
     terminal.wait("1 Findings")
-    terminal.keys("C-Space", "2")
+    start_sample(terminal, "2")
     terminal.wait(r"/metrics +200 +GET")
-    terminal.keys("C-Space", "3")
+    start_sample(terminal, "3")
     terminal.wait("leader")
     if platform.machine() == "x86_64":
-        terminal.keys("C-Space", "4")
+        start_sample(terminal, "4")
         terminal.wait("demo> " if os.access("/dev/kvm", os.W_OK) else "/dev/kvm")
     terminal.keys("C-Space", "1")
     terminal.wait("42 typed")

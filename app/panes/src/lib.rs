@@ -29,6 +29,7 @@
 mod access;
 #[cfg(feature = "build")]
 mod build;
+mod choice;
 mod compat;
 #[cfg(feature = "container")]
 mod container;
@@ -49,6 +50,7 @@ mod kube;
 mod kv;
 #[cfg(feature = "logs")]
 mod logs;
+mod machine;
 mod pane;
 #[cfg(feature = "logs")]
 mod pipeline;
@@ -71,6 +73,7 @@ mod timeline;
 #[cfg(all(feature = "vm", target_arch = "x86_64"))]
 mod vm;
 
+pub use choice::{CHOOSE, ChoicePane, SAMPLE};
 #[allow(deprecated)]
 pub use compat::{Keeper, Still, Surroundings, copied_words, moment, put_wrapped};
 pub use copy::copied_message;
@@ -79,6 +82,7 @@ pub use idle::IdlePane;
 pub use kind::{Console, Page, PaneContext, PaneKind, PaneTemplate, TimeMode};
 #[cfg(feature = "logs")]
 pub use logs::log_options;
+pub use machine::detect_options;
 pub(crate) use pane::part_id;
 pub use pane::{Export, Pane};
 pub use qd_kit::{Cursor, Focus, PaneEvent, Refused, TimeCursor, editor_at};

@@ -140,7 +140,9 @@ impl Session {
             i.target.pane = r.from_pane.map(PaneId).filter(|p| self.slots.contains_key(p));
         }
         self.plugins.caller = Some(client);
+        let start = self.before_script(&i);
         let (reply, pane) = self.run_requested(&mut i, r);
+        self.after_script(&i, start);
         self.plugins.caller = None;
         // Save before replying, so that an acknowledged change survives a crash.
         self.save_state();

@@ -1,26 +1,41 @@
 //! Panes that open later: lazy ones when they are first shown or addressed, and others when a hung mount responds.
+//! A lazy pane with `choose` first shows a user a choice. Scripts never see that: they get the pane as configured.
 
 use std::{
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
+    sync::mpsc,
 };
 
 use qd_core::inlet::InletKind;
-use qd_mux::{PaneId, PaneSpec, PaneState};
+use qd_mux::{Invocation, Model, PaneId, PaneSpec, PaneState, TabId, Target};
 use qd_os::blocking::{BlockingCall, await_file_system, remote_mount};
-use qd_panes::IdlePane;
+use qd_panes::{CHOOSE, ChoicePane, IdlePane, SAMPLE};
 
-use crate::{env, session::Session};
+use crate::{client::Client, env, session::Session};
 
 /// The option of an engine pane that makes it lazy.
 pub(crate) const LAZY: &str = "lazy";
+
+/// Returns whether a pane's boolean option is true.
+pub(crate) fn is_set(spec: &PaneSpec, option: &str) -> bool {
+    spec.args.get(option).is_some_and(|value| value == "true")
+}
 
 /// The reason why a pane has not been opened yet.
 pub(crate) enum Deferred {
     /// It has not been shown or addressed.
     Lazy,
+    /// It shows a choice, which sends the spec to open.
+    Choosing(mpsc::Receiver<PaneSpec>),
     /// The file system of one of its paths does not respond.
     Blocked(BlockingCall<Result<(), String>>),
+}
+
+/// The state before a script's action, to tell afterwards whether it went to a tab.
+pub(crate) struct ScriptStart {
+    tab: Option<TabId>,
+    lazy: Vec<PaneId>,
 }
 
 /// The reason why a pane's paths cannot be used now.
@@ -115,10 +130,123 @@ impl Session {
         }
     }
 
-    /// Opens a pane if it is lazy and has not been opened yet.
+    /// Opens a pane as configured if it is lazy and has not been opened yet.
     pub(crate) fn start_if_lazy(&mut self, id: PaneId) {
         if self.slots.get(&id).is_some_and(|slot| slot.is_lazy()) {
             self.respawn(id);
+        }
+    }
+
+    /// Opens a lazy pane for a user, or else its choice.
+    pub(crate) fn show_if_lazy(&mut self, id: PaneId) {
+        let Some(slot) = self
+            .slots
+            .get(&id)
+            .filter(|slot| matches!(slot.deferred, Some(Deferred::Lazy)))
+        else {
+            return;
+        };
+        let Some(kind) = self
+            .factories
+            .kind(&slot.spec.kind)
+            .filter(|_| is_set(&slot.spec, CHOOSE))
+        else {
+            return self.respawn(id);
+        };
+        let cwd = env::with_expanded_paths(self, &slot.spec).cwd.map(PathBuf::from);
+        let cwd = cwd
+            .or_else(|| std::env::current_dir().ok())
+            .unwrap_or_else(|| "/".into());
+        let shell = self.last_shell.and_then(|shell| self.slots.get(&shell)?.pane.pid());
+        let (time, wake) = (self.factories.time().clone(), self.reactor.waker());
+        let choice = ChoicePane::new(
+            kind,
+            slot.spec.clone(),
+            cwd,
+            shell.and_then(qd_panes::process_cwd),
+            time,
+            wake,
+        );
+        if let Some(slot) = self.slots.get_mut(&id) {
+            (slot.pane, slot.deferred) = (choice.pane, Some(Deferred::Choosing(choice.chosen)));
+        }
+        self.touch(id);
+        self.after_pane(id);
+    }
+
+    /// Opens what the user has chosen in a pane, if anything. If that fails, the choice returns.
+    pub(crate) fn start_if_chosen(&mut self, id: PaneId) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let Some(Deferred::Choosing(choice)) = &slot.deferred else {
+            return;
+        };
+        let Ok(chosen) = choice.try_recv() else { return };
+        if chosen == slot.spec {
+            return self.respawn(id);
+        }
+        let mut args = chosen.args.clone();
+        let original = std::mem::replace(&mut slot.spec, chosen);
+        self.respawn(id);
+        if self.slots.get(&id).is_some_and(|slot| slot.pane.is_dead()) {
+            self.spawn(id, original);
+            self.show_if_lazy(id);
+        } else if let Some(spec) = self.model.pane(id).map(|info| info.spec.clone()) {
+            // A dump or a saved session keeps the choice, but connects only when the pane is shown.
+            args.insert(LAZY.to_owned(), "true".to_owned());
+            self.model.describe(id, PaneSpec { args, ..spec });
+        }
+    }
+
+    /// Removes the choice from the panes of `model` that have been opened, so that a restored session skips it.
+    pub(crate) fn skip_finished_choices(&self, model: &mut Model) {
+        for (id, _) in self.slots.iter().filter(|(_, slot)| !slot.is_lazy()) {
+            if let Some(mut spec) = model.pane(*id).map(|info| info.spec.clone())
+                && spec.args.remove(CHOOSE).is_some()
+            {
+                model.describe(*id, spec);
+            }
+        }
+    }
+
+    /// Appends the label of a running sample to its title.
+    pub(crate) fn label_sample(&self, id: PaneId, title: String) -> String {
+        match self.slots.get(&id) {
+            Some(slot) if slot.deferred.is_none() && is_set(&slot.spec, SAMPLE) => format!("{title} (sample)"),
+            _ => title,
+        }
+    }
+
+    /// Opens the focused pane if a script's action needs its engine.
+    pub(crate) fn before_script(&mut self, invocation: &Invocation) -> ScriptStart {
+        let needs_engine = match invocation.action.name() {
+            "write" | "write-chars" | "send-keys" | "paste" | "filter" => true,
+            // Reading the screen must not take the choice away from a user.
+            "dump-screen" => !self.clients.values().any(Client::is_interactive),
+            _ => false,
+        };
+        if let Some(id) = self
+            .model
+            .focused()
+            .filter(|_| needs_engine && invocation.target == Target::default())
+        {
+            self.start_if_lazy(id);
+        }
+        let lazy = self.slots.iter().filter(|(_, slot)| slot.is_lazy());
+        ScriptStart {
+            tab: self.model.active_tab().map(|tab| tab.id),
+            lazy: lazy.map(|(id, _)| *id).collect(),
+        }
+    }
+
+    /// Opens the lazy panes of the tab that a script's action went to.
+    pub(crate) fn after_script(&mut self, invocation: &Invocation, start: ScriptStart) {
+        let (tab, name) = (self.model.active_tab().map(|tab| tab.id), invocation.action.name());
+        if tab != start.tab || name.starts_with("go-to-tab") || name == "focus-pane-id" {
+            for id in start.lazy {
+                if self.model.pane_tab(id) == tab {
+                    self.start_if_lazy(id);
+                }
+            }
         }
     }
 
@@ -145,18 +273,16 @@ impl Session {
         Some(PaneId(*id))
     }
 
-    /// Opens the deferred panes that are now shown, or whose paths respond.
+    /// Opens the deferred panes that are now shown or chosen, or whose paths respond.
     pub(crate) fn start_deferred(&mut self) {
-        let is_ready = |id: PaneId, reason: &Deferred| match reason {
-            Deferred::Lazy => self.is_shown(self.model.pane_tab(id)),
-            Deferred::Blocked(call) => call.try_take().is_some(),
-        };
-        let ready = self
-            .slots
-            .iter()
-            .filter(|(id, slot)| slot.deferred.as_ref().is_some_and(|reason| is_ready(**id, reason)));
-        for id in Vec::from_iter(ready.map(|(id, _)| *id)) {
-            self.respawn(id);
+        let deferred = self.slots.iter().filter(|(_, slot)| slot.deferred.is_some());
+        for id in Vec::from_iter(deferred.map(|(id, _)| *id)) {
+            match self.slots.get(&id).and_then(|slot| slot.deferred.as_ref()) {
+                Some(Deferred::Lazy) if self.is_shown(self.model.pane_tab(id)) => self.show_if_lazy(id),
+                Some(Deferred::Choosing(_)) => self.start_if_chosen(id),
+                Some(Deferred::Blocked(call)) if call.try_take().is_some() => self.respawn(id),
+                _ => {}
+            }
         }
     }
 }

@@ -253,6 +253,7 @@ impl Session {
         self.emit("client-attached", |s| s.client_json(id));
         self.fit_to_clients();
         self.open_layout();
+        self.detect_tabs();
         self.fit_to_clients();
         self.touch_chrome();
     }

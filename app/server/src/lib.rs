@@ -10,6 +10,7 @@ mod compat;
 mod confirm;
 mod console;
 mod deferred;
+mod detected_tabs;
 mod direct;
 mod discovery;
 mod env;

@@ -129,7 +129,8 @@ impl Session {
             }
             LayoutSource::Text(text) => crate::settings::parse_layout(text, "layout", &self.plugin_config),
         };
-        let (layout, warnings) = found?;
+        let (mut layout, warnings) = found?;
+        self.hold_detected_tabs(&mut layout);
         self.report_warnings("the layout", warnings);
         Ok(layout)
     }

@@ -10,7 +10,8 @@ impl Session {
     pub(crate) fn on_pane_event(&mut self, id: PaneId, e: PaneEvent) {
         match e {
             PaneEvent::Title(t) => {
-                self.model.set_title(id, t);
+                let title = self.label_sample(id, t);
+                self.model.set_title(id, title);
                 self.emit_pane("pane-title", id, json!({}));
                 self.touch_chrome();
             }

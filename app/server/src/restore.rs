@@ -192,6 +192,7 @@ impl Session {
     /// Returns the session's current state for the archive.
     fn past(&mut self, ended: bool) -> SavedSession {
         let mut model = self.model.clone();
+        self.skip_finished_choices(&mut model);
         let mut texts = std::collections::BTreeMap::new();
         let redactor = self.archive_redactor();
         let lines = u64::from(self.config.serialize_lines);

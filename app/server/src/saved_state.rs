@@ -45,6 +45,8 @@ struct SavedState {
     names: BTreeMap<u32, String>,
     #[serde(default)]
     views: BTreeMap<String, qd_mux::View>,
+    #[serde(default)]
+    pending_tabs: Vec<qd_mux::TabSpec>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -171,6 +173,7 @@ impl Session {
             env: self.env.client_vars(),
             names: self.ops.names.clone(),
             views: self.client_views(),
+            pending_tabs: self.detected.pending.clone(),
         };
         let Some(state_file) = &mut self.state_file else { return };
         state_file.chrome = chrome;
@@ -226,6 +229,7 @@ impl Session {
                 self.env.restore(saved.env);
                 self.ops.names = saved.names;
                 self.previous_views = saved.views;
+                self.detected.pending = saved.pending_tabs;
                 self.sync_rules();
                 saved.slots
             }

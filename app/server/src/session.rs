@@ -135,6 +135,7 @@ pub(crate) struct Session {
     pub(crate) chrome: u64,
     pub(crate) state: RunState,
     pub(crate) opened: bool,
+    pub(crate) detected: crate::detected_tabs::DetectedTabs,
     pub(crate) mouse: crate::mouse::MouseState,
     pub(crate) frecency: HashMap<String, u32>,
     pub(crate) last_picker: Option<qd_mux::Action>,
@@ -265,6 +266,7 @@ impl Session {
             chrome: 1,
             state: RunState::Running,
             opened: false,
+            detected: crate::detected_tabs::DetectedTabs::default(),
             mouse: crate::mouse::MouseState::default(),
             frecency: HashMap::new(),
             last_picker: None,
@@ -522,8 +524,9 @@ impl Session {
             .clone()
             .or_else(|| self.config.default_layout.clone());
         let spec = match crate::settings::find_layout(name.as_deref(), &self.layout_dir(), &self.plugin_config) {
-            Ok((spec, warnings)) => {
+            Ok((mut spec, warnings)) => {
                 self.report_warnings("the layout", warnings);
+                self.hold_detected_tabs(&mut spec);
                 spec
             }
             Err(text) => {

@@ -7,13 +7,13 @@ use std::{
 
 use qd_config::Config;
 use qd_mux::{PaneId, PaneSpec, PaneState};
-use qd_panes::{IdlePane, Pane, ProcessOwner, TerminalPane};
+use qd_panes::{CHOOSE, IdlePane, Pane, ProcessOwner, TerminalPane};
 use qd_terminal::ReadStatus;
 use qd_tty::Size;
 use tracing::warn;
 
 use crate::{
-    deferred::{Deferred, LAZY, PathProblem},
+    deferred::{Deferred, LAZY, PathProblem, is_set},
     messages::Level,
     reactor::{Interest, Ready, Token},
     session::Session,
@@ -85,6 +85,7 @@ impl Session {
         if let Some(mut s) = self.slots.remove(&id) {
             s.spec.args.remove(PaneSpec::SUSPENDED);
             s.spec.args.remove(LAZY);
+            s.spec.args.remove(CHOOSE);
             self.spawn(id, s.spec);
             self.relayout();
         }
@@ -100,7 +101,7 @@ impl Session {
             let idle = IdlePane::waiting(&spec.kind, &default_title(&spec, &self.config));
             return self.install(id, spec, Box::new(idle), PaneState::Exited);
         }
-        if spec.args.get(LAZY).is_some_and(|v| v == "true") && self.factories.kind(&spec.kind).is_some() {
+        if (is_set(&spec, LAZY) || is_set(&spec, CHOOSE)) && self.factories.kind(&spec.kind).is_some() {
             return self.defer(id, spec, "Starts when it is first shown or addressed.", Deferred::Lazy);
         }
         spec.args.remove(LAZY);
@@ -300,7 +301,7 @@ impl Session {
 
     /// Sends input to a pane under the crash guard. Returns whether it was used.
     pub(crate) fn input_to(&mut self, id: PaneId, event: &qd_tty::InputEvent) -> bool {
-        self.start_if_lazy(id);
+        self.show_if_lazy(id);
         let Some(s) = self.slots.get_mut(&id).filter(|s| s.crashed.is_none()) else {
             return true;
         };
@@ -316,6 +317,8 @@ impl Session {
         }
         s.generation += u64::from(s.pane.fd().is_none() || matches!(event, qd_tty::InputEvent::Mouse(_)));
         self.after_pane(id);
+        // Keys that were typed ahead belong to the chosen pane.
+        self.start_if_chosen(id);
         used
     }
 
@@ -504,9 +507,9 @@ impl Slot {
         }
     }
 
-    /// Returns whether it waits to be shown or addressed.
+    /// Returns whether it waits to be shown, chosen or addressed.
     pub(crate) fn is_lazy(&self) -> bool {
-        matches!(self.deferred, Some(Deferred::Lazy))
+        matches!(self.deferred, Some(Deferred::Lazy | Deferred::Choosing(_)))
     }
 }
 

@@ -172,7 +172,8 @@ fn built_in_layouts_read_clean_and_have_a_shell() {
     // Engine panes may be unavailable, but the shell always exists and has the focus.
     let default = read(builtin_layout("default").unwrap());
     let names: Vec<_> = default.tabs.iter().map(|t| t.name.as_deref().unwrap()).collect();
-    assert_eq!(names, ["console", "traffic", "cluster", "vm", "search"]);
+    assert_eq!(names[..5], ["console", "traffic", "cluster", "vm", "search"]);
+    assert_eq!(names[5..], ["containers", "kube", "etcd"]);
     assert!(default.tabs[0].focus);
     let Node::Split { children, .. } = &default.tabs[0].root else {
         unreachable!()
@@ -580,8 +581,18 @@ fn the_default_layout_without_some_engines_has_no_trace_of_them() {
     };
     assert_eq!(without(&[]), read(builtin_layout("default").unwrap()));
     let no_vm = without(&["vm"]);
-    assert_eq!((no_vm.tabs.len(), no_vm.rules.len()), (4, 3));
-    let bare = without(&["host", "kv", "logs", "pipeline", "proxy", "search", "vm"]);
+    assert_eq!((no_vm.tabs.len(), no_vm.rules.len()), (7, 3));
+    let bare = without(&[
+        "container",
+        "host",
+        "kube",
+        "kv",
+        "logs",
+        "pipeline",
+        "proxy",
+        "search",
+        "vm",
+    ]);
     assert_eq!(
         bare,
         read("layout { tab name=\"console\" focus=#true { pane focus=#true; }; }")

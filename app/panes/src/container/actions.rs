@@ -90,7 +90,7 @@ fn open_logs(name: &str, containers: &[Arc<Container>], cx: &mut Context) -> Res
 }
 
 /// Returns a path that runs qd, even after an upgrade has replaced its file.
-fn executable() -> String {
+pub(crate) fn executable() -> String {
     let path = std::env::current_exe()
         .ok()
         .and_then(|path| path.into_os_string().into_string().ok());

@@ -25,6 +25,7 @@ use crate::{
     resource::SessionHooks,
 };
 use actions::Action;
+pub(crate) use actions::executable;
 
 pub(crate) const KIND: PaneKind = PaneKind {
     templates: &[PaneTemplate {

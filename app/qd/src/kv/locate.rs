@@ -71,7 +71,7 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
     let mut first_failure = None;
     loop {
         let address = control::list_panes(&sockets, session).and_then(|panes| {
-            let is_lazy = |pane: &&Value| pane["kind"] == "kv" && pane["lazy"] == true;
+            let is_lazy = |pane: &&Value| pane["kind"] == "kv" && pane["lazy"] == true && pane["attached_to"].is_null();
             // It may be older than a running store, and must then be chosen.
             match panes.iter().find(is_lazy) {
                 Some(pane) => control::start_pane(&sockets, session, pane).and(Err("it is starting".to_owned())),

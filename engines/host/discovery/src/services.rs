@@ -100,6 +100,15 @@ impl Service {
         ports
     }
 
+    /// Returns one address for each TCP port that this network namespace can reach, preferring IPv4.
+    #[must_use]
+    pub fn tcp_addresses(&self) -> Vec<SocketAddr> {
+        let mut addresses: Vec<SocketAddr> = reachable(&self.listeners).collect();
+        addresses.sort_by_key(|address| (address.port(), address.ip()));
+        addresses.dedup_by_key(|address| address.port());
+        addresses
+    }
+
     /// Returns the addresses of its listeners, such as `0.0.0.0:80`, `[::]:53/udp` and `/run/docker.sock`.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
@@ -135,7 +144,12 @@ pub fn services(sample: &Sample) -> Vec<Service> {
     let mut services: Vec<Service> = sample
         .processes
         .iter()
-        .filter_map(|process| service(process, owned.remove(&process.id).unwrap_or_default()))
+        .filter_map(|process| {
+            let listeners = owned
+                .remove(&process.id)
+                .or_else(|| claim_etcd_port(process, &mut unowned));
+            service(process, listeners.unwrap_or_default())
+        })
         .collect();
     services.extend(unowned.into_values().map(|listeners| Service {
         listeners,
@@ -143,6 +157,19 @@ pub fn services(sample: &Sample) -> Vec<Service> {
     }));
     services.sort_by_cached_key(|service| (service.kind, service.ports().first().copied(), service.process));
     services
+}
+
+/// Takes the listeners on etcd's standard port for an etcd of the same user whose flags name no address.
+///
+/// Packages configure etcd through its environment. Only root can read that, or see which process has a socket.
+fn claim_etcd_port(process: &Process, unowned: &mut BTreeMap<(Option<u64>, u16), Vec<Socket>>) -> Option<Vec<Socket>> {
+    let (key, info) = ((None, ETCD_PORT), &process.info);
+    if info.name != "etcd" || flag(info.command.as_deref()?, "listen-client-urls").is_some() {
+        return None;
+    }
+    let uid = info.uid?;
+    let is_same_user = unowned.get(&key)?.iter().all(|socket| socket.uid == Some(uid));
+    is_same_user.then(|| unowned.remove(&key)).flatten()
 }
 
 fn is_listener(socket: &Socket) -> bool {

@@ -190,3 +190,44 @@ fn ports_without_a_known_owner_are_grouped_by_number() {
     );
     assert_eq!(found[0].addresses(), ["0.0.0.0:22", "[::]:22"]);
 }
+
+#[test]
+fn each_reachable_tcp_port_has_one_address() {
+    let sockets = ["[::]:80", "0.0.0.0:80", "[::1]:81", "0.0.0.0:53/udp", "/run/a.sock"].map(listener);
+    let addresses = discover("nginx", sockets.into())[0].tcp_addresses();
+    let texts = Vec::from_iter(addresses.iter().map(ToString::to_string));
+    assert_eq!(texts, ["127.0.0.1:80", "[::1]:81"]);
+}
+
+#[test]
+fn an_etcd_with_hidden_sockets_gets_the_standard_port_of_its_user() {
+    let endpoint = |command: &str, socket_uid| {
+        let info = Arc::new(ProcessInfo {
+            name: "etcd".to_owned(),
+            command: Some(command.split(' ').map(str::to_owned).collect()),
+            uid: Some(110),
+            ..ProcessInfo::default()
+        });
+        let socket = Socket {
+            owner: None,
+            uid: Some(socket_uid),
+            ..listener("127.0.0.1:2379")
+        };
+        let process = Process {
+            id: ID,
+            info,
+            state: 'S',
+            ..Process::default()
+        };
+        let found = services(&Sample {
+            processes: vec![Arc::new(process)],
+            sockets: Arc::new(vec![socket]),
+            ..Sample::default()
+        });
+        (found[0].endpoint.clone().unwrap_or_default(), found.len())
+    };
+    assert_eq!(endpoint("etcd", 110), ("http://127.0.0.1:2379".to_owned(), 1));
+    assert_eq!(endpoint("etcd", 0), (String::new(), 2));
+    let named = endpoint("etcd --listen-client-urls=http://127.0.0.1:4001", 110);
+    assert_eq!(named, ("http://127.0.0.1:4001".to_owned(), 2));
+}
