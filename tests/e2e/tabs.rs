@@ -12,7 +12,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    harness::{House, PATIENCE, until},
+    harness::{House, PATIENCE, installed, until},
     term::Term,
 };
 
@@ -136,6 +136,9 @@ fn choose(terminal: &Term, text: &str) {
 
 #[test]
 fn tabs_appear_for_what_is_there_and_connect_only_when_shown() {
+    if !installed("python3") {
+        return;
+    }
     let house = default_house();
     let docker = UnixListener::bind(house.path().join("run/docker.sock")).unwrap();
     docker.set_nonblocking(true).unwrap();
@@ -167,6 +170,9 @@ fn tabs_appear_for_what_is_there_and_connect_only_when_shown() {
 
 #[test]
 fn tabs_are_appended_at_an_attach_and_only_once() {
+    if !installed("python3") {
+        return;
+    }
     let house = default_house();
     let api = Server::start(&house, "apiserver");
     write_kubeconfig(&house, "etc/rancher/k3s/k3s.yaml", &api.address);
@@ -189,6 +195,9 @@ fn tabs_are_appended_at_an_attach_and_only_once() {
 
 #[test]
 fn a_chosen_listener_is_proxied_and_saved() {
+    if !installed("python3") {
+        return;
+    }
     let house = default_house();
     let nginx = Server::start(&house, "nginx");
     let terminal = attach(&house);
@@ -216,6 +225,9 @@ fn a_chosen_listener_is_proxied_and_saved() {
 
 #[test]
 fn a_chosen_etcd_leaves_the_sessions_store_to_scripts_and_pipes() {
+    if !installed("python3") {
+        return;
+    }
     let house = default_house();
     let etcd = Server::start(&house, "etcd");
     let terminal = attach(&house);
@@ -236,6 +248,9 @@ fn a_chosen_etcd_leaves_the_sessions_store_to_scripts_and_pipes() {
 
 #[test]
 fn an_etcd_with_tls_asks_for_certificates_and_a_bad_one_returns_to_the_choice() {
+    if !installed("python3") {
+        return;
+    }
     let house = default_house();
     let etcd = Server::start(&house, "etcd --cert-file=server.pem");
     let terminal = attach(&house);
