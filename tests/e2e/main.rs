@@ -68,6 +68,7 @@ mod programs;
 mod protocol;
 mod proxy;
 mod proxy_cache;
+mod proxy_paths;
 mod proxy_worker;
 mod resting;
 mod robustness;

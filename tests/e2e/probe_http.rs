@@ -9,6 +9,7 @@ use std::{
 use crate::{
     harness::{House, installed, qd, until},
     proxy::{ask, copied, get, json},
+    proxy_paths::{wait_for_agreeing_rates, wait_rows},
     term::Term,
 };
 
@@ -17,6 +18,8 @@ import http.server, sys
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.path.startswith("/drop"):
+            return
         if self.path == "/hang":
             return self.rfile.read(1)
         body = b'{"password": "hunter2", "odd": "\\u001b]0;x", "greeting": "hello"}'
@@ -100,7 +103,7 @@ fn requests_are_listed_filtered_and_exported_without_secrets() {
     assert_eq!(ask(server.at, "POST", "/form?token=abc123&id=ACME-4711", "x=1").0, 200);
     t.wait_text("/broken");
     t.wait_text("/form?token=[redacted]");
-    t.wait_text("2 requests, 0 lost \u{b7} 1 with status 5xx");
+    t.wait_text("2 requests, 0 lost \u{b7} 1 error");
     assert!(!t.text().contains("Endpoints"), "{}", t.text());
 
     t.send("2");
@@ -131,6 +134,29 @@ fn requests_are_listed_filtered_and_exported_without_secrets() {
     for secret in ["abc123", "ACME-4711", "hunter2", "hidden=1", "\x1b]0;x"] {
         assert!(!everything.contains(secret), "{secret}");
     }
+}
+
+#[test]
+fn requests_without_a_response_are_errors_and_rank_first() {
+    let house = House::new();
+    let Some(server) = Server::start(&house) else { return };
+    let t = server.open_pane(&house);
+    for n in 1..=3 {
+        assert_eq!(get(server.at, &format!("/orders/{n}")), 200);
+        assert_eq!(get(server.at, &format!("/drop/{n}")), 0);
+    }
+    t.wait_text("6 requests, 0 lost \u{b7} 3 errors");
+    t.wait_text("all: method GET \u{b7} role server");
+    t.send("2");
+    t.wait_text("3 errors: no-response \u{d7}3");
+    t.send("3");
+    wait_rows(&t, &["GET /drop/{id} 3 3 ", "GET /orders/{id} 0 3 "]);
+    t.send("gg\r");
+    t.wait_text("GET /drop/{id}: 3 requests");
+    t.send("\x1b");
+    t.wait_text("[3 Paths]");
+    t.send("1");
+    wait_for_agreeing_rates(&t, || _ = get(server.at, "/drop/1"));
 }
 
 #[test]

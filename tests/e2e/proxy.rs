@@ -243,7 +243,7 @@ fn flows_are_seen_filtered_and_opened() {
     assert_eq!(long.join().expect("it ends"), 200);
     shows("200");
     t.send("G");
-    for chart in ["requests/s", "5xx/s", "p99 latency"] {
+    for chart in ["requests/s", "errors/s", "p99 latency"] {
         t.wait_text(chart);
     }
     // Routes, connections, errors.
@@ -522,6 +522,9 @@ fn one_slow_and_one_failing_endpoint_get_less() {
     t.wait_text("all");
     t.send("\r");
     t.wait_text("[route:");
+    t.send("\x1b");
+    t.wait_text("[2 Routes]");
+    t.wait_gone("[route:");
     // A changed file is applied, unless it is invalid.
     let path = house.path().join("proxy.yaml");
     let text = std::fs::read_to_string(&path).expect("it is there");

@@ -4,7 +4,8 @@ use std::process::{Command, Stdio};
 
 use crate::{
     harness::{House, qd, until},
-    proxy::{Origin, address, ask, get, open, to},
+    proxy::{Origin, address, ask, get, json, open, to},
+    proxy_paths::wait_rows,
 };
 
 const WORKER: &str = "export default { fetch(request) {
@@ -36,7 +37,7 @@ fn a_handler_is_edited_applied_and_removed() {
     t.wait_text("handler on route default: active");
     let (status, response) = ask(at, "GET", "/cart", "");
     assert!(status == 200 && response.contains("degraded"), "{response}");
-    t.wait_text("/cart (fetch)");
+    t.wait_text("/cart (fetch failed)");
     assert!(
         response.to_lowercase().contains("cache-control: no-store"),
         "{response}"
@@ -54,6 +55,73 @@ fn a_handler_is_edited_applied_and_removed() {
     t.send("y");
     t.wait_text("removed the handler");
     assert_eq!(get(at, "/cart"), 500);
+}
+
+#[test]
+fn an_injected_fault_rehearses_the_fallback_in_one_row() {
+    let origin = Origin::new(200, 0);
+    let house = House::new();
+    let editor = house.script("editor", "shift $(($# - 1)); sed -i 's,^    // ,    ,' \"$1\"");
+    let house = house.env("EDITOR", &editor.display().to_string());
+    let (t, at) = open(&house, &to(&[&origin]), 110, 36);
+    assert_eq!(get(at, "/before"), 200);
+    t.wait_text("/before");
+    t.send("E");
+    t.wait_text("handler on route default: active");
+    for (number, fault) in (1..).zip(["abort 503", "reset"]) {
+        t.send(format!("i\x15{fault} for 1h route:default path:/cart/{number}\r"));
+        t.wait_text(&format!("fault {number}: {fault}"));
+        let (status, response) = ask(at, "GET", &format!("/cart/{number}"), "");
+        assert!(status == 200 && response.contains("degraded"), "{response}");
+    }
+    assert_eq!((ask(at, "POST", "/cart/1", "a=1").0, origin.served()), (503, 1));
+    assert_eq!(get(at, "/after"), 200);
+    wait_rows(
+        &t,
+        &[
+            "/before 200 ",
+            "/cart/1 (fetch failed) 200 ",
+            "/cart/2 (fetch failed) 200 ",
+            "/cart/1 503 ",
+            "/after 200 ",
+        ],
+    );
+    t.wait_text(" 5 \u{25cf}follow");
+    t.send("5");
+    t.wait_text("1 error: injected \u{d7}1 \u{b7} covered by a Worker: injected \u{d7}2");
+    t.send("gg\r");
+    t.wait_text("fetch 503 injected GET http://localhost/cart/1");
+}
+
+#[test]
+fn the_fetches_of_a_configured_worker_are_part_of_its_row() {
+    let origin = Origin::new(200, 0);
+    let house = House::new();
+    house.file(
+        "shop.js",
+        "export default { async fetch(request) {
+           for (const path of ['/price', '/stock']) await (await fetch(new URL(path, request.url))).text();
+           return new Response('page');
+         } };",
+    );
+    let clusters = format!(
+        "shop.js, origin: app}}]\nclusters: [{{name: app, endpoints: ['{}']}}]",
+        origin.at
+    );
+    house.file("p.yaml", &CONFIG.replace("shop.js}]", &clusters));
+    let (t, at) = open(&house, "config \"p.yaml\"", 110, 50);
+    assert_eq!(get(at, "/page"), 200);
+    t.wait_text("/page");
+    t.wait_text(" 1 \u{25cf}follow");
+    t.send(format!("/endpoint:\"{}\"\r", origin.at));
+    t.wait_text("\"] 1/1");
+    t.send("\r");
+    t.wait_text("fetch 200 GET http://localhost/price");
+    t.wait_text("fetch 200 GET http://localhost/stock");
+    t.send("\x1b[D\x1b[D");
+    t.wait_text("\"line\": \"GET /price HTTP/1.1\"");
+    let har = json(&house.ok(&["proxy", "har"]));
+    assert_eq!(har["log"]["entries"].as_array().map(Vec::len), Some(3));
 }
 
 #[test]

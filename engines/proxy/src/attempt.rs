@@ -103,7 +103,7 @@ impl AttemptRunner<'_> {
         if let Ok(conn) = &mut link
             && let crate::io::Io::Memory(worker) = &mut conn.side.conn.io
         {
-            worker.set_caller(self.cx);
+            worker.set_caller(self.cx, sum);
         }
         let upgrade = self.options.upgrade.as_deref();
         if let (Some(protocol), Ok(_)) = (upgrade, &link) {

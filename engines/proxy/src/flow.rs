@@ -149,6 +149,13 @@ pub struct FlowOutcome {
     pub response_body: Body,
 }
 
+impl FlowOutcome {
+    /// Returns whether the request failed, or the proxy rejected or interrupted it.
+    pub fn is_error(&self) -> bool {
+        self.failed || self.fault.is_some()
+    }
+}
+
 /// A request and its response.
 pub struct Flow {
     /// An increasing ID.
@@ -175,6 +182,10 @@ pub struct Flow {
     pub(crate) cache: OnceLock<crate::cache::CacheResult>,
     /// The bytes from the client and from the server so far, while an upgraded connection is open.
     pub(crate) tunnel: OnceLock<Box<parking_lot::Mutex<[Body; 2]>>>,
+    /// The flows of the `fetch` calls that a Worker made for this request.
+    pub(crate) fetches: OnceLock<Box<parking_lot::Mutex<Vec<Arc<Flow>>>>>,
+    /// The ID of the flow that has this one among its `fetches`, or 0.
+    pub(crate) parent: AtomicU64,
     /// Body bytes charged to the shared capture budget.
     weight: AtomicUsize,
     stage: AtomicU8,
@@ -241,6 +252,8 @@ impl Flow {
             end: OnceLock::new(),
             cache: OnceLock::new(),
             tunnel: OnceLock::new(),
+            fetches: OnceLock::new(),
+            parent: AtomicU64::new(0),
             weight: AtomicUsize::new(0),
             at: OnceLock::new(),
             stage: AtomicU8::new(0),
@@ -302,7 +315,7 @@ impl Flow {
         head
     }
 
-    /// Returns the approximate memory use in bytes.
+    /// Returns the approximate memory use in bytes, without that of [`Flow::fetches`].
     pub fn size(&self) -> usize {
         let bodies = |e: &FlowOutcome| e.request_body.data.capacity() + e.response_body.data.capacity();
         let answer = self.answer.get().map_or(0, |(_, text)| text.capacity());

@@ -10,7 +10,19 @@ use qd_proxy_telemetry::{
 };
 use qd_proxy_wire::Fields;
 
-use crate::flow::{Body, Flow};
+use crate::flow::{Body, Flow, redacted_value};
+
+/// The redacted parts of a request by which flows are grouped.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct RequestTarget {
+    /// The method.
+    pub method: String,
+    /// The requested host, with its port.
+    pub host: String,
+    /// The path without its query.
+    pub path: String,
+}
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
@@ -78,6 +90,16 @@ impl Flow {
             "retry" => Some(ValueRef::Uint(end.attempts.saturating_sub(1).into())),
             _ => return None,
         })
+    }
+
+    /// Returns the method, host and path. It costs less than [`Flow::request`], which redacts every header.
+    pub fn target(&self) -> RequestTarget {
+        let (head, rules) = (self.secret(), self.rules());
+        RequestTarget {
+            method: text(head.method()),
+            host: text(&redacted_value(b"host", head.host().unwrap_or_default(), &rules)),
+            path: text(&redacted_value(b"", head.path(), &rules)),
+        }
     }
 
     /// Returns the wall-clock start time.

@@ -29,7 +29,7 @@ use crate::{
     grpc_web, hold, inject,
     plan::{Action, Forward},
     replay::ReplayContext,
-    retries::attempts,
+    retries::{attempts, needs_bypass},
     route_state::{Client, RouteState},
     router,
     shared::{ListenerState, Shared, Slot},
@@ -132,6 +132,8 @@ pub(crate) struct RequestSummary {
     pub(crate) cache: Option<CacheResult>,
     /// The cache's state during the attempts.
     pub(crate) forwarded: Option<Box<Forwarded>>,
+    /// Set if injected faults apply to a Worker's requests to its origin, instead of this one.
+    pub(crate) deferred_faults: Option<Arc<inject::DeferredFaults>>,
 }
 
 /// Serves the request whose head is in `scratch`.
@@ -366,7 +368,13 @@ async fn route(
     sum.counted = Some(counted);
     route_state.limit(&client, &cx.shared.clock)?;
     if cx.shared.any_fault.load(Ordering::Acquire) {
-        inject::apply(&cx.shared, cx.worker, &route_state.route.name, head, client.address).await?;
+        let name = &route_state.route.name;
+        let is_bypassed = route_state.bypass.is_some() && needs_bypass(head, &options);
+        if route_state.is_worker_before_origin() && !is_bypassed {
+            sum.deferred_faults = Some(Arc::new(inject::DeferredFaults::new(name, head)));
+        } else {
+            inject::apply(&cx.shared, cx.worker, name, head, client.address).await?;
+        }
     }
     let held = hold(cx, &route_state.route.name, scratch, down, framing, sum).await?;
     let head = &mut scratch.head;

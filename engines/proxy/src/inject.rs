@@ -1,12 +1,12 @@
 //! Applies injected faults to requests.
 
-use std::net::IpAddr;
+use std::{future::poll_fn, net::IpAddr, sync::Arc, time::Duration};
 
 use qd_core::{Fields, ValueRef};
 use qd_proxy_policy::FaultAction;
 use qd_proxy_wire::{RequestHead, ResponseHead};
 
-use crate::{fault::Fault, router, shared::Shared};
+use crate::{exchange::Down, fault::Fault, forward::ConnCx, router, shared::Shared};
 
 /// A request, and optionally its response, as filter input.
 pub(crate) struct FilterInput<'a> {
@@ -62,6 +62,40 @@ impl Fields for FilterInput<'_> {
             .chain(values)
             .filter_map(|b| std::str::from_utf8(b).ok())
             .any(found)
+    }
+}
+
+/// A client's request whose faults hit the origin behind its Worker, so that the Worker can react to them.
+///
+/// Faults match the request as the client sent it, whatever the route's filters and the Worker change.
+pub(crate) struct DeferredFaults {
+    route: Arc<str>,
+    head: RequestHead,
+}
+
+impl DeferredFaults {
+    pub(crate) fn new(route: &Arc<str>, head: &RequestHead) -> DeferredFaults {
+        DeferredFaults {
+            route: Arc::clone(route),
+            head: head.clone(),
+        }
+    }
+
+    /// Applies the matching fault to one `fetch`. Like a slow origin, a delay ends at `timeout` or when the Worker
+    /// aborts the request.
+    pub(crate) async fn apply(&self, cx: &ConnCx, down: &mut Down<'_>, timeout: Duration) -> Result<(), Fault> {
+        let fault = apply(
+            &cx.shared,
+            cx.worker,
+            &self.route,
+            &self.head,
+            cx.peer.map(|peer| peer.ip()),
+        );
+        tokio::select! {
+            biased;
+            result = tokio::time::timeout(timeout, fault) => result.unwrap_or(Err(Fault::Timeout)),
+            () = poll_fn(|task| down.poll_gone(task)) => Err(Fault::ClientGone),
+        }
     }
 }
 

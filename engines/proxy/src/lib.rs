@@ -78,6 +78,7 @@ pub use compat::{AnswerEdit, Ended, Figures, Going, Held, Spoken, Unserved};
 pub use conns::{ConnProtocol, ConnView};
 pub use engine::ProxyEngine;
 pub use flow::{Attempt, Body, Flow, FlowOutcome, Stage, Timings};
+pub use flow_record::RequestTarget;
 pub use from_config::{UnsupportedConfig, plan as plan_of};
 pub use handover::SessionOptions;
 pub use hold::{

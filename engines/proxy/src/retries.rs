@@ -209,7 +209,7 @@ fn total(route_state: &RouteState, head: &mut RequestHead, begun: Instant) -> Op
 }
 
 /// Returns whether a request needs a tunnel or trailers, which a handler lacks. An offer of h2c can be ignored.
-fn needs_bypass(head: &RequestHead, options: &HopOptions) -> bool {
+pub(crate) fn needs_bypass(head: &RequestHead, options: &HopOptions) -> bool {
     let is_tunnel = options
         .upgrade
         .as_ref()

@@ -205,6 +205,19 @@ impl RouteState {
         }
     }
 
+    /// Returns whether every backend is a Worker in front of an origin, as a handler is.
+    pub(crate) fn is_worker_before_origin(&self) -> bool {
+        let has_origin = |lane: &RouteBackend| {
+            let worker = lane
+                .cluster
+                .members
+                .first()
+                .and_then(|member| member.endpoint.worker.load_full());
+            worker.is_some_and(|worker| worker.has_origin())
+        };
+        !self.lanes.is_empty() && self.lanes.iter().all(has_origin)
+    }
+
     /// Returns the head of a response that the route creates itself, with its filters applied.
     pub(crate) fn local_response(&self, mut response: ResponseHead, request: &RequestHead) -> ResponseHead {
         self.filter_response(request, &mut response.fields);

@@ -41,11 +41,18 @@ impl Default for TapRequest {
     }
 }
 
+/// The flows that did not fit a tap's queue.
+#[derive(Debug, Default)]
+struct Losses {
+    flows: AtomicU64,
+    errors: AtomicU64,
+}
+
 /// A reader of flows.
 #[derive(Debug)]
 pub struct Tap {
     flows: stream::Receiver<Arc<Flow>>,
-    lost: Arc<AtomicU64>,
+    lost: Arc<Losses>,
     taps: Arc<Taps>,
 }
 
@@ -81,7 +88,12 @@ impl Tap {
 
     /// Flows that were dropped because the queue was full.
     pub fn dropped(&self) -> u64 {
-        self.lost.load(Ordering::Relaxed)
+        self.lost.flows.load(Ordering::Relaxed)
+    }
+
+    /// Dropped flows that were [errors](FlowOutcome::is_error) and had no [parent](Flow::parent).
+    pub fn dropped_errors(&self) -> u64 {
+        self.lost.errors.load(Ordering::Relaxed)
     }
 
     /// Flows that came into the queue.
@@ -117,7 +129,7 @@ impl Drop for Tap {
 #[derive(Debug)]
 struct Reader {
     flows: stream::Sender<Arc<Flow>>,
-    lost: Arc<AtomicU64>,
+    lost: Arc<Losses>,
     body: usize,
 }
 
@@ -161,7 +173,7 @@ impl Taps {
 
     pub(crate) fn add(self: &Arc<Taps>, request: TapRequest) -> Tap {
         let (sender, receiver) = stream::channel(request.queue, Overflow::DropNewest);
-        let lost = Arc::new(AtomicU64::new(0));
+        let lost = Arc::new(Losses::default());
         let reader = Arc::new(Reader {
             flows: sender,
             lost: Arc::clone(&lost),
@@ -268,7 +280,10 @@ impl Taps {
     fn offer(&self, flow: &Arc<Flow>) {
         for reader in self.readers.load().iter() {
             if let Err(stream::SendError::Full(_)) = reader.flows.offer(Arc::clone(flow)) {
-                reader.lost.fetch_add(1, Ordering::Relaxed);
+                reader.lost.flows.fetch_add(1, Ordering::Relaxed);
+                if flow.parent().is_none() && flow.end().is_some_and(FlowOutcome::is_error) {
+                    reader.lost.errors.fetch_add(1, Ordering::Relaxed);
+                }
             }
         }
     }

@@ -367,9 +367,10 @@ impl View for KvView {
         ))
     }
 
-    fn metrics(&self, _: &Context<Self>) -> Vec<String> {
+    fn metrics(&self, cx: &Context<Self>) -> Vec<String> {
         let status = self.cluster.picture();
-        let writes = overview::total_load(&status, |load| load.writes);
+        let writes = self.history.charted_writes().filter(|_| cx.main_tab() == CLUSTER);
+        let writes = writes.or_else(|| overview::total_load(&status, |load| load.writes));
         let writes = writes.map(|rate| format!("{} writes/s", format::rate(rate)));
         writes.into_iter().chain([nodes_up(&status)]).collect()
     }

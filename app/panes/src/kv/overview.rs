@@ -59,6 +59,11 @@ impl LoadHistory {
         }
     }
 
+    /// Returns the rate of writes that the chart shows beside its title.
+    pub(super) fn charted_writes(&self) -> Option<f64> {
+        self.writes.latest(1).pop().flatten()
+    }
+
     pub(super) fn charts(&self, backend: Backend) -> Vec<Chart> {
         let writes = Chart::new("writes/s", Unit::Number, Role::TextInfo, &self.writes);
         let reads = Chart::new("reads/s", Unit::Number, Role::TextOk, &self.reads);

@@ -26,7 +26,6 @@ pub(super) enum Action {
     // These apply to the selected row.
     Replay,
     OpenEditor,
-    ShowFlows,
     Resume,
     /// Kills a held flow, drains or undrains an endpoint, or closes a connection.
     Disconnect,
@@ -97,9 +96,10 @@ impl ProxyView {
         all.extend(FlowBrowser::content_actions(cx));
         all.extend(self.worker_actions(cx));
         all.extend([
-            spec("Enter", "show the row's flows", Action::ShowFlows)
+            spec("Enter", "show the row's flows", Action::Flow(FlowAction::ShowFlows))
                 .hint("flows")
                 .require(has_flows, "select a route, endpoint or connection"),
+            FlowBrowser::path_action(cx),
             drain.require(matches!(item, Some(Item::Endpoint(_))), "select an endpoint (3)"),
             spec("D", "close the connection", Action::Disconnect)
                 .hint("close")
@@ -132,7 +132,8 @@ impl ProxyView {
         // These two replace the kit's actions where those do not apply.
         if self.flows.list(cx.tab()).is_none() {
             all.push(spec("f", "follow new flows", Action::Follow));
-        } else {
+        }
+        if self.flows.is_filtered(cx.tab()) {
             all.extend(self.flows.invert_action());
         }
         all
@@ -181,7 +182,10 @@ impl ProxyView {
                 cx.info("reloading the configuration");
             }
             Action::Worker(action) => self.run_worker_action(action, cx)?,
-            Action::Follow => follow_live(cx),
+            Action::Follow => {
+                cx.show_tab(LIVE);
+                cx.follow(LIVE);
+            }
             Action::ReplayFlow(flow) => self.replay(&flow, None, cx)?,
             Action::SendEdited(target, message) => self.send_edited(&target, &message, cx)?,
             Action::Kill(id) => self.release(id, Release::Kill)?,
@@ -209,11 +213,6 @@ impl ProxyView {
             }
             (Action::OpenEditor, Item::Flow(flow)) => replay::edit_flow(flow, cx)?,
             (Action::OpenEditor, Item::Held(held)) => replay::edit_held(&held, cx)?,
-            (Action::ShowFlows, item) => {
-                let filter = item.filter().ok_or("a local connection has no address to filter by")?;
-                self.flows.set_filter(&filter).map_err(|error| error.message)?;
-                follow_live(cx);
-            }
             (Action::Resume, Item::Held(held)) => self.release(held.view.id, Release::Resume)?,
             (Action::Disconnect, Item::Held(held)) => {
                 let question = format!("kill {}? Its client gets no response.", rows::held_request(&held));
@@ -301,9 +300,4 @@ impl ProxyView {
         self.flows.store.load(flows);
         Ok(message)
     }
-}
-
-fn follow_live(cx: &mut Context) {
-    cx.show_tab(LIVE);
-    cx.follow(LIVE);
 }

@@ -4,18 +4,22 @@ use std::{path::PathBuf, sync::Arc};
 
 use qd_core::Timestamp;
 use qd_kit::{
-    ActionSpec, Choice, Context, Detail, FilterPrompt, InputError, Prompt, View,
+    ActionSpec, Choice, Context, Detail, FilterPrompt, InputError, Line, Prompt, Row, Tab, View,
     format::{self, count, plural},
+    line,
 };
 use qd_proxy::{
+    ErrorView,
     export::{har_entry, har_file},
     telemetry::tilde::is_tilde,
 };
+use qd_ui::Role;
 
 use super::{
-    detail, diff,
+    detail, diff, errors,
     export::{self, CopyFormat},
     flow_list::{FlowList, FlowLists, RowFormat},
+    paths::PathTable,
     rows::{Item, LIVE},
     store::{FlowRecord, FlowStore, StoredFlow},
 };
@@ -34,6 +38,8 @@ pub(crate) enum FlowAction {
     Diff,
     Save,
     InvertTildeFilter,
+    /// Lists the flows of the selected path, route, endpoint or connection.
+    ShowFlows,
 }
 
 /// A view whose first tab lists flows.
@@ -48,12 +54,24 @@ pub(crate) fn selected_flow<V: FlowView>(cx: &Context<V>) -> Option<&Arc<StoredF
     }
 }
 
-/// The state behind a pane's Live and Errors tabs.
+/// The tab and the filter to which Esc returns from the flows of a row.
+struct ReturnPoint {
+    tab: usize,
+    filter: String,
+}
+
+/// The state behind a pane's Live, Errors and Paths tabs.
 pub(crate) struct FlowBrowser {
     pub(super) store: FlowStore,
     pub(super) lists: FlowLists,
     pub(super) marks: Vec<Arc<StoredFlow>>,
+    paths: PathTable,
     errors_tab: usize,
+    paths_tab: usize,
+    return_point: Option<ReturnPoint>,
+    /// The number of rebuilds of the lists when their columns were last reset.
+    columns_rebuilds: u64,
+    have_columns_changed: bool,
     /// The detail section whose body format the user chose, and that format.
     body_format: Option<(usize, qd_proxy_content::Kind)>,
     detail_version: u64,
@@ -64,18 +82,23 @@ impl FlowBrowser {
     pub(crate) const FILTER_HELP: &str =
         "status:>=500 path:/api/* header.x:y -word \u{b7} ~m POST & ~c 500 \u{b7} Tab completes";
 
-    /// Creates the lists of `store`. `formats` build the rows of Live and Errors.
+    /// Creates the lists of `store`. `formats` are those of Live and Errors.
     pub(crate) fn new(
         store: FlowStore,
         runtime: &tokio::runtime::Handle,
-        errors_tab: usize,
+        [errors_tab, paths_tab]: [usize; 2],
         formats: [RowFormat; 2],
     ) -> Self {
         Self {
             lists: FlowLists::new(store.clone(), runtime.clone(), formats),
             store,
             marks: Vec::new(),
+            paths: PathTable::default(),
             errors_tab,
+            paths_tab,
+            return_point: None,
+            columns_rebuilds: 0,
+            have_columns_changed: true,
             body_format: None,
             detail_version: 0,
             runtime: runtime.clone(),
@@ -95,6 +118,99 @@ impl FlowBrowser {
             _ if tab == self.errors_tab => Some(&self.lists.errors),
             _ => None,
         }
+    }
+
+    /// Returns whether the flow filter applies to a tab.
+    pub(super) fn is_filtered(&self, tab: usize) -> bool {
+        tab == self.paths_tab || self.list(tab).is_some()
+    }
+
+    pub(crate) fn path_rows(&self) -> Vec<Row<Item>> {
+        self.paths.rows()
+    }
+
+    pub(crate) fn paths_version(&self) -> u64 {
+        self.paths.version
+    }
+
+    /// Hides and shows the columns of the lists in `tabs`, to suit the rows that will be drawn.
+    pub(crate) fn fit_columns<V: FlowView>(&mut self, tabs: &mut [Tab], has_cache: bool, cx: &Context<V>) {
+        let (rebuilds, _) = self.lists.version();
+        // Each key in the filter prompt rebuilds the lists.
+        let is_reset = !cx.has_dialog() && std::mem::replace(&mut self.columns_rebuilds, rebuilds) != rebuilds;
+        let have_changed = std::mem::take(&mut self.have_columns_changed) || is_reset;
+        for (tab, list) in [(LIVE, &mut self.lists.live), (self.errors_tab, &mut self.lists.errors)] {
+            if is_reset {
+                list.columns.reset();
+            }
+            let selected = cx.selected_row().filter(|_| tab == cx.tab() && !cx.is_following(tab));
+            let is_new = tab == cx.main_tab() && list.observe_columns(selected.map(|row| row.key.as_str()));
+            if let Some(tab) = tabs.get_mut(tab).filter(|_| is_new || have_changed) {
+                tab.set_columns(list.columns.columns(has_cache));
+            }
+        }
+    }
+
+    /// Makes the next [`FlowBrowser::fit_columns`] set all columns, after the tabs were replaced.
+    pub(super) fn invalidate_columns(&mut self) {
+        self.have_columns_changed = true;
+    }
+
+    /// Returns the line below a list, which has the values of its hidden columns.
+    pub(crate) fn overview(&self, tab: usize) -> Vec<Line> {
+        let list = self.list(tab).filter(|list| !list.finished.is_empty());
+        Vec::from_iter(list.and_then(|list| list.columns.constants()))
+    }
+
+    /// Returns the status line of Paths, of Errors, or of the flows of one path. `engine` has the proxy's own errors.
+    pub(crate) fn summary(&self, tab: usize, engine: &[ErrorView]) -> Option<Line> {
+        let text = if tab == self.paths_tab {
+            self.paths.summary()?
+        } else if let Some(path) = &self.lists.path {
+            let noun = if tab == LIVE { "request" } else { "row" };
+            let listed = plural(self.list(tab)?.finished.len() as u64, noun);
+            format!("{path}: {listed} \u{b7} Esc returns to Paths")
+        } else if tab == self.errors_tab {
+            self.store
+                .read(|state| errors::summary(&state.causes, &state.covered_causes, engine))?
+        } else {
+            return None;
+        };
+        Some(line(text, Role::TextDim))
+    }
+
+    fn show_flows<V: FlowView>(&mut self, cx: &mut Context<V>) -> Result<(), String> {
+        let (tab, filter) = (cx.main_tab(), self.filter().to_owned());
+        match cx.selected().ok_or("no row is selected")? {
+            Item::Path(path) => self.lists.set_path(Some(path.key.clone())),
+            item => {
+                let filter = item.filter().ok_or("a local connection has no address to filter by")?;
+                self.set_filter(&filter).map_err(|error| error.message)?;
+            }
+        }
+        self.return_point = Some(ReturnPoint { tab, filter });
+        cx.show_tab(LIVE);
+        cx.follow(LIVE);
+        Ok(())
+    }
+
+    /// Returns from the flows of a row to that row. Returns false if the list was not opened from one.
+    pub(crate) fn back<V: FlowView>(&mut self, cx: &mut Context<V>) -> bool {
+        let Some(ReturnPoint { tab, filter }) = self.return_point.take() else {
+            return false;
+        };
+        self.lists.set_path(None);
+        if filter != self.filter() {
+            // It was valid before.
+            drop(self.set_filter(&filter));
+        }
+        cx.show_tab(tab);
+        true
+    }
+
+    fn forget_return_point(&mut self) {
+        self.return_point = None;
+        self.lists.set_path(None);
     }
 
     pub(crate) fn filter(&self) -> &str {
@@ -118,9 +234,10 @@ impl FlowBrowser {
     }
 
     pub(crate) fn update<V: FlowView>(&mut self, cx: &mut Context<V>) {
-        let list = self.list(cx.tab());
         // The dialog may be the filter prompt, whose first key should not wait for the records.
-        let is_filtering = !self.lists.filter_text.is_empty() || list.is_some() && cx.has_dialog();
+        let is_filtering = !self.lists.filter_text.is_empty()
+            || self.lists.path.is_some()
+            || self.is_filtered(cx.tab()) && cx.has_dialog();
         self.store.set_eager(&self.runtime, is_filtering);
         if let Some(seq) = self.lists.update(selected_flow(cx).filter(|_| !cx.is_following(LIVE))) {
             cx.select(seq.to_string());
@@ -132,6 +249,12 @@ impl FlowBrowser {
         if is_evicted && cx.is_detail_open() {
             cx.close_detail();
             cx.error("the flow is no longer stored");
+        }
+        if cx.main_tab() == self.paths_tab {
+            let (flows, version) = (&self.lists.live.finished, self.lists.version());
+            if let Some(delay) = self.paths.update(flows, version, &self.runtime) {
+                cx.redraw_in(delay);
+            }
         }
     }
 
@@ -159,7 +282,12 @@ impl FlowBrowser {
     }
 
     pub(crate) fn selection_changed<V: FlowView>(&mut self, cx: &mut Context<V>) {
-        if !cx.is_detail_open() {
+        if self.list(cx.main_tab()).is_none() {
+            self.forget_return_point();
+        }
+        let is_missing =
+            cx.detail.section == detail::FETCHES && selected_flow(cx).is_none_or(|flow| flow.fetches().is_empty());
+        if !cx.is_detail_open() || is_missing {
             cx.detail.section = detail::RESPONSE;
         }
         self.body_format
@@ -167,18 +295,25 @@ impl FlowBrowser {
     }
 
     pub(crate) fn detail<V: FlowView>(&self, width: u16, cx: &Context<V>) -> Option<Detail> {
+        if let Item::Path(path) = cx.selected()? {
+            return Some(path.detail());
+        }
         let format = self.body_format.map(|(_, kind)| kind);
         Some(detail::build(selected_flow(cx)?, cx.detail.section, format, width))
     }
 
     pub(crate) fn detail_version<V: FlowView>(&self, cx: &Context<V>) -> Option<u64> {
-        Some(self.detail_version + selected_flow(cx)?.running().map_or(0, |_| self.lists.running_version))
+        let flow = selected_flow(cx)?;
+        // A fetch may outlast its request.
+        let running = flow.fetches().iter().filter(|fetch| fetch.running().is_some()).count() as u64;
+        Some((running << 48) + self.detail_version + flow.running().map_or(0, |_| self.lists.running_version))
     }
 
     /// Returns the text for the pane's frame. `lost` is inserted after the number of flows.
     pub(crate) fn frame_status<V: FlowView>(&self, lost: &str, cx: &Context<V>) -> String {
         let total = self.store.total();
-        let flows = match self.filter() {
+        let path = self.lists.path.as_ref().map(ToString::to_string).unwrap_or_default();
+        let flows = match format!("{path} {}", self.filter()).trim() {
             "" => count(total),
             filter => format::filter_status(filter, self.lists.live.finished.len() as u64, total),
         };
@@ -195,11 +330,19 @@ impl FlowBrowser {
         format!("{flows}{lost} {mode}")
     }
 
-    /// Returns the text of a flow list that the filter has emptied.
-    pub(crate) fn filtered_out_text(&self, tab: usize) -> Option<String> {
-        self.list(tab).filter(|_| !self.filter().is_empty())?;
+    /// Returns the text of an empty tab, if a filter, a path or an unfinished ranking is the reason.
+    pub(crate) fn empty_text(&self, tab: usize) -> Option<String> {
+        if tab == self.paths_tab && self.paths.is_pending() && !self.lists.live.finished.is_empty() {
+            return Some("ranking the requests\u{2026}".to_owned());
+        }
+        if self.list(tab).is_some() && self.lists.path.is_some() {
+            return Some("no stored request of this path matches \u{b7} Esc returns to Paths".to_owned());
+        }
+        if !self.is_filtered(tab) || self.filter().is_empty() {
+            return None;
+        }
         let stored = self.store.read(|state| {
-            if tab == LIVE {
+            if tab != self.errors_tab {
                 state.flows.len()
             } else {
                 state.errors.len()
@@ -244,6 +387,17 @@ impl FlowBrowser {
         ]
     }
 
+    /// Returns the action that lists the requests of the selected path.
+    pub(crate) fn path_action<V: FlowView>(cx: &Context<V>) -> ActionSpec<V::Action> {
+        ActionSpec::new(
+            "Enter",
+            "show the path's requests",
+            V::Action::from(FlowAction::ShowFlows),
+        )
+        .hint("requests")
+        .require(matches!(cx.selected(), Some(Item::Path(_))), "select a row of Paths")
+    }
+
     /// Returns a replacement for the kit's action, which cannot invert a filter in mitmproxy's syntax.
     pub(crate) fn invert_action<A: From<FlowAction>>(&self) -> Option<ActionSpec<A>> {
         is_tilde(self.filter()).then(|| ActionSpec::new("!", "invert the filter", FlowAction::InvertTildeFilter.into()))
@@ -268,6 +422,7 @@ impl FlowBrowser {
                 action.into(),
             ),
             FlowAction::InvertTildeFilter => cx.set_filter(format!("!({})", self.filter())),
+            FlowAction::ShowFlows => self.show_flows(cx)?,
             FlowAction::Mark => self.toggle_mark(&*selected?)?,
             FlowAction::Comment => {
                 let flow = selected?;
@@ -340,7 +495,8 @@ impl FlowBrowser {
         if path.exists() {
             return Err(failure(&"the file already exists"));
         }
-        let file = har_file(flows.iter().map(|flow| har_entry(flow.record()))).map_err(|error| failure(&error))?;
+        let records = flows.iter().flat_map(|flow| flow.records());
+        let file = har_file(records.map(|record| har_entry(&record))).map_err(|error| failure(&error))?;
         qd_os::private::write(&path, file.value).map_err(|error| failure(&error))?;
         let (redacted, flows) = (qd_redact::summary(file.count), plural(flows.len() as u64, "flow"));
         Ok(format!("{redacted}; wrote {flows} to {}", path.display()))
@@ -352,6 +508,7 @@ impl FlowBrowser {
         matches: impl Fn(&StoredFlow) -> bool,
         cx: &mut Context<V>,
     ) -> Option<Arc<StoredFlow>> {
+        self.forget_return_point();
         self.lists.set_filter("").ok()?;
         let find = |tab| Some((tab, self.list(tab)?.finished.iter().find(|flow| matches(flow))?));
         let (tab, flow) = find(LIVE).or_else(|| find(self.errors_tab))?;
@@ -365,17 +522,19 @@ impl FlowBrowser {
     /// Opens the flow of a record on the bus. The time is needed because IDs start again when an engine restarts.
     pub(crate) fn reveal<V: FlowView>(&mut self, id: u64, end: Timestamp, cx: &mut Context<V>) -> Result<(), Refused> {
         let missing = || Refused("the flow is no longer stored; only its record remains".to_owned());
-        let matches = |flow: &StoredFlow| flow.engine_id() == Some(id) && flow.end_time() == end;
+        let is_same = |flow: &StoredFlow| flow.engine_id() == Some(id) && flow.end_time() == end;
+        let matches = |flow: &StoredFlow| is_same(flow) || flow.fetches().iter().any(is_same);
         self.open_flow(matches, cx).map(drop).ok_or_else(missing)
     }
 
-    /// Offers each flow as the redacted text of its request and response, which the search threads build.
+    /// Offers each flow as the redacted text of its request, response and fetches, which the search threads build.
     #[cfg(feature = "search")]
     pub(crate) fn search_source(&self, pane: qd_mux::PaneId) -> Arc<dyn qd_search_live::Source> {
         use qd_search_live::{Kind, Text, Texts};
         let text = |flow: Arc<StoredFlow>| {
             Text::later(crate::part_id(pane, search_part(&flow)), flow.title(), move || {
-                let lines = [detail::request_text(&flow), detail::response_text(&flow)].concat();
+                let fetches = detail::plain(detail::fetches(&flow));
+                let lines = [detail::request_text(&flow), detail::response_text(&flow), fetches].concat();
                 (
                     (lines.join("\n") + "\n").into_bytes(),
                     (1..=lines.len() as u64).collect(),
@@ -399,8 +558,14 @@ impl FlowBrowser {
         let flow = flow.ok_or_else(|| Refused("the flow is no longer stored".to_owned()))?;
         let line = usize::try_from(line.saturating_sub(1)).unwrap_or(0);
         let in_response = line.checked_sub(detail::request_text(&flow).len());
-        cx.detail.section = in_response.map_or(detail::REQUEST, |_| detail::RESPONSE);
-        cx.detail.scroll_to_line(in_response.unwrap_or(line));
+        let in_fetches = in_response.and_then(|line| line.checked_sub(detail::response_text(&flow).len()));
+        let (section, line) = match (in_fetches, in_response) {
+            (Some(line), _) => (detail::FETCHES, line),
+            (_, Some(line)) => (detail::RESPONSE, line),
+            _ => (detail::REQUEST, line),
+        };
+        cx.detail.section = section;
+        cx.detail.scroll_to_line(line);
         cx.focus_detail();
         Ok(())
     }

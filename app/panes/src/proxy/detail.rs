@@ -14,10 +14,14 @@ use qd_ui::Role;
 
 use super::{export, rows::status_role, store::StoredFlow};
 
-const SECTIONS: &[&str] = &["request", "response", "timing", "raw"];
+/// Only a flow with fetches has the last one.
+const SECTIONS: &[&str] = &["request", "response", "timing", "raw", "fetches"];
 pub(super) const REQUEST: usize = 0;
 pub(super) const RESPONSE: usize = 1;
 const TIMING: usize = 2;
+pub(super) const FETCHES: usize = 4;
+/// The number of fetches that the response section names.
+const MAX_NAMED_FETCHES: usize = 3;
 
 const BODY_LIMITS: Limits = Limits {
     decoded: 4 << 20,
@@ -32,10 +36,16 @@ pub(super) fn build(flow: &StoredFlow, section: usize, format: Option<Kind>, wid
         RESPONSE => response(flow, format),
         TIMING if let Some(origin) = &flow.origin => origin.timing(flow.record()),
         TIMING => timing(flow, width),
+        FETCHES => fetches(flow),
         _ => raw(flow),
     };
+    let sections = if flow.fetches().is_empty() {
+        &SECTIONS[..FETCHES]
+    } else {
+        SECTIONS
+    };
     Detail {
-        sections: SECTIONS,
+        sections,
         ..Detail::new(flow.title(), lines)
     }
 }
@@ -69,6 +79,51 @@ pub(super) fn request_text(flow: &StoredFlow) -> Vec<String> {
 
 pub(super) fn response_text(flow: &StoredFlow) -> Vec<String> {
     plain(response(flow, None))
+}
+
+/// Returns the status and the request of a fetch.
+fn fetch_heading(fetch: &StoredFlow) -> Line {
+    let status = fetch.record().status;
+    let cause = fetch.outcome().and_then(|end| end.fault.as_ref());
+    vec![
+        ("fetch ".to_owned(), Role::TextDim),
+        (
+            status.map_or_else(|| "-".to_owned(), |status| status.to_string()),
+            status_role(status),
+        ),
+        (
+            cause.map(|(cause, _)| format!(" {cause}")).unwrap_or_default(),
+            Role::TextWarn,
+        ),
+        (format!(" {}", fetch.title()), Role::Text),
+    ]
+}
+
+/// Returns each request that a Worker made for a flow, with its response.
+pub(super) fn fetches(flow: &StoredFlow) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for fetch in flow.fetches() {
+        let record = fetch.record();
+        lines.push(fetch_heading(&fetch));
+        lines.push(field(
+            "duration",
+            record.duration.map_or_else(|| "not finished".to_owned(), duration),
+        ));
+        if !record.endpoint.is_empty() {
+            let attempts = qd_kit::format::plural(fetch.attempts().into(), "attempt");
+            lines.push(field("endpoint", format!("{}, {attempts}", escape(&record.endpoint))));
+        }
+        for section in [response(&fetch, None), request(&fetch, None)] {
+            lines.push(Vec::new());
+            lines.extend(
+                section
+                    .into_iter()
+                    .map(|spans| [line("  ", Role::Text), spans].concat()),
+            );
+        }
+        lines.push(Vec::new());
+    }
+    lines
 }
 
 /// Returns header lines with their secrets redacted.
@@ -149,7 +204,14 @@ fn request(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
 }
 
 fn response(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
-    let (record, mut lines) = (flow.record(), Vec::new());
+    let (record, fetches) = (flow.record(), flow.fetches());
+    let mut lines = Vec::from_iter(fetches.iter().take(MAX_NAMED_FETCHES).map(fetch_heading));
+    if fetches.len() > MAX_NAMED_FETCHES {
+        lines.push(line(
+            format!("and {} more", fetches.len() - MAX_NAMED_FETCHES),
+            Role::TextDim,
+        ));
+    }
     if !record.error.is_empty() {
         lines.push(line(
             escape(&format!("{}: {}", record.error, flow.error_detail())),

@@ -12,29 +12,53 @@ use qd_kit::{InputError, Row, RowSource};
 use qd_proxy::telemetry::{self, tilde::is_tilde};
 
 use super::{
+    columns::{ColumnSpec, FlowColumns},
+    paths::{ListVersion, PathKey},
     rows::Item,
     store::{FlowStore, StoredFlow, find_mut},
 };
 
 const RUNNING_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of rows on each side of the selection that may be on the screen.
+const NEARBY_ROWS: usize = 100;
 
-/// Builds the row of a flow.
-pub(super) type RowFormat = fn(&Arc<StoredFlow>) -> Row<Item>;
+/// The columns of a list, and the function that builds its rows.
+pub(super) type RowFormat = (&'static [ColumnSpec], BuildRow);
+type BuildRow = fn(&Arc<StoredFlow>) -> Row<Item>;
 
 /// Finished flows followed by running ones, in ascending sequence numbers. A row's key is its sequence number.
 pub(crate) struct FlowList {
     pub(super) finished: VecDeque<Arc<StoredFlow>>,
     pub(super) running: Vec<Arc<StoredFlow>>,
-    format: RowFormat,
+    pub(super) columns: FlowColumns,
+    format: BuildRow,
 }
 
 impl FlowList {
-    fn new(format: RowFormat) -> Self {
+    fn new((columns, format): RowFormat) -> Self {
         Self {
             finished: VecDeque::new(),
             running: Vec::new(),
+            columns: FlowColumns::new(columns),
             format,
         }
+    }
+
+    fn get(&self, index: usize) -> Option<&Arc<StoredFlow>> {
+        self.finished
+            .get(index)
+            .or_else(|| self.running.get(index - self.finished.len()))
+    }
+
+    /// Compares the rows around the one with this key, or else the newest. Returns whether the columns have changed.
+    pub(super) fn observe_columns(&mut self, key: Option<&str>) -> bool {
+        let index = key.and_then(|key| self.position(key)).unwrap_or(self.newest());
+        let mut has_changed = false;
+        for index in index.saturating_sub(NEARBY_ROWS)..=index + NEARBY_ROWS {
+            let Some(flow) = self.get(index).cloned() else { break };
+            has_changed |= self.columns.observe(&flow);
+        }
+        has_changed
     }
 
     /// Returns whether a finished flow is older than all that are listed.
@@ -49,11 +73,7 @@ impl RowSource<Item> for FlowList {
     }
 
     fn row(&self, index: usize) -> Option<Cow<'_, Row<Item>>> {
-        let flow = self
-            .finished
-            .get(index)
-            .or_else(|| self.running.get(index - self.finished.len()))?;
-        Some(Cow::Owned((self.format)(flow)))
+        Some(Cow::Owned((self.format)(self.get(index)?)))
     }
 
     /// A flow that is no longer listed resolves to the next one.
@@ -78,6 +98,9 @@ pub(super) struct FlowLists {
     /// The fields that a filter may name.
     pub(super) schema: Schema,
     filter: Option<Filter>,
+    /// Limits the lists to one row of the Paths tab.
+    pub(super) path: Option<PathKey>,
+    rebuilds: u64,
     /// The sequence number of the last flow that was matched.
     last_seq: u64,
     polled_at: Option<Instant>,
@@ -94,6 +117,8 @@ impl FlowLists {
             running_version: 0,
             schema: telemetry::schema(),
             filter: None,
+            path: None,
+            rebuilds: 0,
             last_seq: 0,
             polled_at: None,
             store,
@@ -109,11 +134,26 @@ impl FlowLists {
             _ => Some(Filter::checked(text, &self.schema, &qd_kit::now())?),
         };
         text.trim().clone_into(&mut self.filter_text);
+        self.rebuild();
+        Ok(())
+    }
+
+    pub(super) fn set_path(&mut self, path: Option<PathKey>) {
+        if self.path != path {
+            self.path = path;
+            self.rebuild();
+        }
+    }
+
+    fn rebuild(&mut self) {
         self.live.finished.clear();
         self.errors.finished.clear();
-        (self.last_seq, self.polled_at) = (0, None);
+        (self.last_seq, self.polled_at, self.rebuilds) = (0, None, self.rebuilds + 1);
         self.update(None);
-        Ok(())
+    }
+
+    pub(super) fn version(&self) -> ListVersion {
+        (self.rebuilds, self.last_seq)
     }
 
     /// Adds new flows and removes evicted ones.
@@ -121,7 +161,10 @@ impl FlowLists {
     /// If `selected` is a running flow, it stays listed until its finished version is, whose sequence number is then
     /// returned.
     pub(super) fn update(&mut self, selected: Option<&Arc<StoredFlow>>) -> Option<u64> {
-        let matches = |flow: &Arc<StoredFlow>| self.filter.as_ref().is_none_or(|filter| filter.matches(&&**flow));
+        let matches = |flow: &Arc<StoredFlow>| {
+            self.path.as_ref().is_none_or(|path| path.matches(flow))
+                && self.filter.as_ref().is_none_or(|filter| flow.matches(filter))
+        };
         let changes = |flows: &VecDeque<Arc<StoredFlow>>| {
             let new = flows.range(flows.partition_point(|flow| flow.seq <= self.last_seq)..);
             (
@@ -183,11 +226,7 @@ mod tests {
     #[tokio::test]
     async fn one_filter_applies_to_both_lists_and_to_new_flows() {
         let store = FlowStore::new(Arc::new(|| ()));
-        let mut lists = FlowLists::new(
-            store.clone(),
-            tokio::runtime::Handle::current(),
-            [rows::live_row, rows::error_row],
-        );
+        let mut lists = FlowLists::new(store.clone(), tokio::runtime::Handle::current(), rows::FLOW_FORMATS);
         store.load(vec![record("/a", 200, 0), record("/b", 500, 0), record("/a", 500, 0)]);
         lists.set_filter("path:/a").unwrap();
         assert!(lists.set_filter("status:abc").is_err());

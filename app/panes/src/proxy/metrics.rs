@@ -1,22 +1,37 @@
 //! The history behind the charts. It is recorded on the engine's threads, also while the pane is hidden.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use qd_core::{EngineHandle, Handle, Wake, WakeGuard};
-use qd_kit::{Chart, Series, Unit};
+use qd_kit::{Chart, Series, Unit, format};
 use qd_proxy::{BUCKETS, ProxyEngine, Snapshot, Totals};
 use qd_ui::Role;
+
+use super::store::FlowStore;
 
 /// The width of an endpoint's sparkline, at one character per second.
 pub(super) const SPARKLINE_SECONDS: u16 = 8;
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-const RATE_SECONDS: u16 = 3;
+
+/// Returns the value that a chart shows beside its title.
+fn latest(series: &Series) -> Option<f64> {
+    series.latest(1).pop().flatten()
+}
+
+/// Returns the figures for the tab bar, which repeat those of the charts.
+pub(crate) fn rates(requests: &Series, errors: &Series) -> Vec<String> {
+    let requests = format!("{} req/s", format::rate(latest(requests).unwrap_or(0.0)));
+    let errors = latest(errors).map(format::rate).filter(|rate| rate != "0");
+    std::iter::once(requests)
+        .chain(errors.map(|rate| format!("{rate} errors/s")))
+        .collect()
+}
 
 #[derive(Default)]
 pub(super) struct Metrics {
     pub(super) requests: Series,
-    server_errors: Series,
+    errors: Series,
     latency: Series,
     endpoints: Mutex<BTreeMap<u64, Series>>,
     previous: Mutex<Arc<Snapshot>>,
@@ -24,26 +39,32 @@ pub(super) struct Metrics {
 
 impl Metrics {
     /// Records every snapshot of an engine, and calls `wake` after each of its changes.
-    pub(super) fn subscribe(handle: &EngineHandle<ProxyEngine>, wake: Wake) -> (Arc<Self>, WakeGuard) {
+    pub(super) fn subscribe(
+        handle: &EngineHandle<ProxyEngine>,
+        store: FlowStore,
+        wake: Wake,
+    ) -> (Arc<Self>, WakeGuard) {
         let metrics = Arc::new(Self::default());
-        metrics.record(handle);
+        metrics.record(handle, &store);
         let (shared, engine) = (Arc::clone(&metrics), handle.clone());
         let guard = handle.on_change(Arc::new(move || {
-            shared.record(&engine);
+            shared.record(&engine, &store);
             wake();
         }));
         (metrics, guard)
     }
 
-    fn record(&self, handle: &EngineHandle<ProxyEngine>) {
+    fn record(&self, handle: &EngineHandle<ProxyEngine>, store: &FlowStore) {
         // The snapshot is loaded under the lock, so that concurrent callbacks record in order.
         let mut previous = self.previous.lock();
         let snapshot = handle.snapshot();
         if Arc::ptr_eq(&previous, &snapshot) {
             return;
         }
-        self.requests.record_total(snapshot.totals.requests);
-        self.server_errors.record_total(snapshot.totals.classes[5]);
+        // The snapshot's total is of another instant, so errors could outnumber its requests.
+        let counts = store.counts();
+        self.requests.record_total(counts.requests);
+        self.errors.record_total(counts.errors);
         if let Some(seconds) = p99_between(&previous.totals, &snapshot.totals) {
             self.latency.record(seconds);
         }
@@ -57,16 +78,18 @@ impl Metrics {
         *previous = snapshot;
     }
 
-    /// Returns the recent number of requests per second.
-    pub(super) fn rate(&self) -> f64 {
-        self.requests.latest(RATE_SECONDS).into_iter().flatten().sum::<f64>() / f64::from(RATE_SECONDS)
+    pub(super) fn headline(&self) -> Vec<String> {
+        let p99 = latest(&self.latency).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let mut figures = rates(&self.requests, &self.errors);
+        figures.extend(p99.map(|p99| format!("p99 <{}", format::duration(p99))));
+        figures
     }
 
     pub(super) fn charts(&self) -> Vec<Chart> {
         vec![
             Chart::new("requests/s", Unit::Number, Role::TextInfo, &self.requests),
             Chart::new("p99 latency", Unit::SecondsBound, Role::TextWarn, &self.latency),
-            Chart::new("5xx/s", Unit::Number, Role::Http5xx, &self.server_errors),
+            Chart::new("errors/s", Unit::Number, Role::Http5xx, &self.errors),
         ]
     }
 

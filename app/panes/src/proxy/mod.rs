@@ -4,19 +4,23 @@ mod actions;
 mod browser;
 mod cache;
 mod client;
+mod columns;
 mod console;
 mod detail;
 mod diff;
+mod errors;
 mod export;
 mod flow_list;
 mod hooks;
 mod metrics;
 mod options;
+mod paths;
 mod replay;
 mod rows;
 mod rules;
 mod status;
 mod store;
+mod stored_flow;
 mod view;
 mod worker;
 
@@ -50,8 +54,12 @@ use store::FlowStore;
 pub(crate) mod shared {
     pub(crate) use super::{
         browser::{FlowAction, FlowBrowser, selected_flow},
+        columns::ColumnSpec,
+        metrics::rates,
+        paths::PATHS_TAB,
         rows::{Item, endpoint_name, flow_row},
-        store::{FlowOrigin, FlowRecord, FlowStore, StoredFlow},
+        store::{FlowRecord, FlowStore, StoredFlow},
+        stored_flow::FlowOrigin,
     };
 }
 
@@ -170,7 +178,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         );
     }
     tasks.extend(probe.map(|path| context.runtime.spawn(client::probe(handle.clone(), path))));
-    let (metrics, guard) = Metrics::subscribe(&handle, Arc::clone(&context.wake));
+    let (metrics, guard) = Metrics::subscribe(&handle, store.clone(), Arc::clone(&context.wake));
     let sockets = context.session.sockets.as_ref().map(|dir| dir.join("proxy"));
     let mut view = ProxyView {
         _control: sockets.and_then(|dir| listen_for_control(context, &dir, name, &handle, &store)),
@@ -182,7 +190,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         source,
         subject,
         tabs: rows::tabs(false),
-        flows: FlowBrowser::new(store, context.runtime, rows::ERRORS, [rows::live_row, rows::error_row]),
+        flows: FlowBrowser::new(store, context.runtime, [rows::ERRORS, rows::PATHS], rows::FLOW_FORMATS),
         workers,
         metrics,
         caches: Vec::new(),

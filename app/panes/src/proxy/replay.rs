@@ -209,7 +209,7 @@ impl ProxyView {
             Some(format!("only {captured} of the body's {size} bytes were captured"))
         } else if matches!(record.spoken, FlowProtocol::Tcp | FlowProtocol::WebSocket) || record.method == "CONNECT" {
             Some("tunnels and WebSocket flows cannot be replayed".to_owned())
-        } else if record.route.starts_with(qd_proxy::workers::FETCH_ROUTE_PREFIX) {
+        } else if flow.is_fetch() {
             Some("a Worker's own request cannot be replayed; replay the client's".to_owned())
         } else if flow.source.is_none() {
             self.first_listener().err()

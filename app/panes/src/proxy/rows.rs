@@ -2,13 +2,18 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use qd_core::filter::FieldType::{self, Bytes, Duration as Elapsed, Keyword, Number, Text};
+use qd_core::filter::FieldType::{Bytes, Duration as Elapsed, Keyword, Number, Text};
 use qd_kit::{Column, Row, Tab, format};
-use qd_proxy::workers::{FETCH_ROUTE_PREFIX, WorkerEvent, WorkerView};
+use qd_proxy::workers::{WorkerEvent, WorkerView};
 use qd_proxy::{CacheView, ConnProtocol, ConnView, EndpointView, HeldFlow, RouteView, Stage};
 use qd_ui::Role;
 
-use super::store::StoredFlow;
+use super::{
+    columns::ColumnSpec,
+    flow_list::RowFormat,
+    paths::{PATHS_TAB, PathStats},
+    store::StoredFlow,
+};
 
 pub(super) const LIVE: usize = 0;
 pub(super) const ROUTES: usize = 1;
@@ -18,12 +23,12 @@ pub(super) const ERRORS: usize = 4;
 pub(super) const HELD: usize = 5;
 pub(super) const WORKERS: usize = 6;
 pub(super) const WORKER_LOG: usize = 7;
+pub(super) const PATHS: usize = 8;
 
 /// The name under which the engine counts requests that matched no route.
 pub(super) const NO_ROUTE: &str = "-";
 
-/// A column's header, width, type and description.
-pub(super) type ColumnSpec = (&'static str, u16, FieldType, &'static str);
+pub(super) const FLOW_FORMATS: [RowFormat; 2] = [(LIVE_COLUMNS, live_row), (ERROR_COLUMNS, error_row)];
 
 const LIVE_COLUMNS: &[ColumnSpec] = &[
     ("path", 24, Text, ""),
@@ -125,7 +130,7 @@ pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
     let column = |&(name, width, kind, doc): &ColumnSpec| {
         let column = Column::new(name, width, kind, doc);
         match name {
-            "cache" | "hits" | "cached" if !has_cache => column.from_table_width(u16::MAX),
+            "hits" | "cached" if !has_cache => column.from_table_width(u16::MAX),
             "req/s" => column.alias("rps"),
             "busy/idle" => column.alias("connections"),
             "client" => column.alias("src"),
@@ -141,6 +146,7 @@ pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
         Tab::custom("held flows").panel(),
         Tab::custom("Workers").panel(),
         Tab::custom("Worker log").panel().following(),
+        PATHS_TAB,
     ];
     for (tab, specs) in tabs.iter_mut().zip(COLUMNS) {
         tab.set_columns(specs.iter().map(column).collect());
@@ -151,6 +157,7 @@ pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
 #[derive(Clone)]
 pub(crate) enum Item {
     Flow(Arc<StoredFlow>),
+    Path(Arc<PathStats>),
     Route(Arc<str>),
     Endpoint(Box<EndpointView>),
     Connection { id: u64, peer: Option<SocketAddr> },
@@ -172,7 +179,7 @@ impl Item {
                 let status = flow.record().status.map(|status| format!(" status:{status}"));
                 format!("path:{path}{}", status.unwrap_or_default())
             }
-            Self::Held(_) | Self::Worker(_) | Self::WorkerEvent(_) => return None,
+            Self::Path(_) | Self::Held(_) | Self::Worker(_) | Self::WorkerEvent(_) => return None,
         })
     }
 }
@@ -234,12 +241,15 @@ pub(crate) fn flow_row(flow: &Arc<StoredFlow>) -> Row<Item> {
     let role = match flow.running() {
         _ if flow.is_failed => Role::TextError,
         Some(_) => Role::TextDim,
+        None if flow.is_covered() => Role::TextWarn,
         None => Role::Text,
     };
     let origin = if record.notes.replay {
         " (replayed)"
-    } else if record.route.starts_with(FETCH_ROUTE_PREFIX) {
+    } else if flow.is_fetch() {
         " (fetch)"
+    } else if flow.is_covered() {
+        " (fetch failed)"
     } else {
         ""
     };
@@ -254,7 +264,7 @@ pub(crate) fn flow_row(flow: &Arc<StoredFlow>) -> Row<Item> {
         .text(format::clock(record.started))
 }
 
-pub(super) fn live_row(flow: &Arc<StoredFlow>) -> Row<Item> {
+fn live_row(flow: &Arc<StoredFlow>) -> Row<Item> {
     let record = flow.record();
     flow_row(flow)
         .text(record.cache().unwrap_or("-"))
@@ -267,14 +277,10 @@ pub(super) fn live_row(flow: &Arc<StoredFlow>) -> Row<Item> {
         .text(record.src.map(|src| src.to_string()).unwrap_or_default())
 }
 
-pub(super) fn error_row(flow: &Arc<StoredFlow>) -> Row<Item> {
+fn error_row(flow: &Arc<StoredFlow>) -> Row<Item> {
     let record = flow.record();
     flow_row(flow)
-        .text(if record.error.is_empty() {
-            "error response"
-        } else {
-            &record.error
-        })
+        .text(flow.cause())
         .duration(record.duration)
         .text(endpoint_name(&record.endpoint))
         .count(u64::from(flow.attempts()))

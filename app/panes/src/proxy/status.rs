@@ -1,10 +1,8 @@
 //! The texts around the tables: the status line, banners, and explanations of empty tabs.
 
-use std::time::Duration;
-
 use qd_kit::{
     Line,
-    format::{self, count, plural},
+    format::{count, plural},
     line,
 };
 use qd_proxy::{EndpointView, Snapshot};
@@ -12,22 +10,13 @@ use qd_ui::Role;
 
 use super::{
     Context, ProxyView,
-    rows::{CONNECTIONS, ENDPOINTS, ERRORS, Item, LIVE, ROUTES, WORKER_LOG, WORKERS, endpoint_name},
+    rows::{CONNECTIONS, ENDPOINTS, ERRORS, Item, LIVE, PATHS, ROUTES, WORKER_LOG, WORKERS, endpoint_name},
 };
 
 const SEPARATOR: &str = " \u{b7} ";
 
 pub(super) fn addresses(snapshot: &Snapshot) -> String {
     Vec::from_iter(snapshot.listeners.iter().map(|listener| listener.address.as_str())).join(", ")
-}
-
-/// Formats a latency quantile of all requests since the engine started.
-pub(super) fn quantile(snapshot: &Snapshot, share: f64) -> String {
-    match snapshot.totals.quantile(share) {
-        Some(u64::MAX) => ">60s".to_owned(),
-        Some(micros) => format!("<{}", format::duration(Duration::from_micros(micros))),
-        None => "-".to_owned(),
-    }
 }
 
 /// Returns one line for each injected fault, and one for all hold rules.
@@ -111,15 +100,8 @@ impl ProxyView {
         if let Some(Item::Endpoint(endpoint)) = cx.selected() {
             return line(endpoint_summary(endpoint), Role::TextDim);
         }
-        if cx.tab() == ERRORS && !snapshot.errors.is_empty() {
-            let causes = snapshot
-                .errors
-                .iter()
-                .map(|error| format!("{} {}", error.cause, count(error.count)));
-            return line(
-                format!("by cause: {}", Vec::from_iter(causes).join(SEPARATOR)),
-                Role::TextDim,
-            );
+        if let Some(summary) = self.flows.summary(cx.tab(), &snapshot.errors) {
+            return summary;
         }
         let (total, stored, dropped) = self
             .flows
@@ -131,14 +113,18 @@ impl ProxyView {
             .filter(|endpoint| endpoint.breaker != "closed")
             .count() as u64;
         let requests = plural(snapshot.totals.requests, "request");
-        let connections = plural(snapshot.connection_count as u64, "connection");
-        let mut text = format!("{}: {requests}, {connections}", addresses(&snapshot));
+        let connections = plural(snapshot.connection_count as u64, "open connection");
+        let errors = match self.flows.store.counts().errors {
+            0 => String::new(),
+            errors => format!(", {}", plural(errors, "error")),
+        };
+        let mut text = format!("{}: {requests}{errors}, {connections}", addresses(&snapshot));
         if let Some(summary) = super::cache::summary(&self.caches) {
             text += &format!("{SEPARATOR}{summary}");
         }
+        let ejected_label = format!("of {} endpoints ejected", snapshot.endpoints.len());
         let counts = [
-            (snapshot.totals.classes[5], "with status 5xx"),
-            (ejected, &format!("of {} endpoints ejected", snapshot.endpoints.len())),
+            (ejected, ejected_label.as_str()),
             (
                 snapshot.listeners.iter().map(|listener| listener.refused).sum(),
                 "connections refused",
@@ -173,11 +159,11 @@ impl ProxyView {
     pub(super) fn empty_reason(&self, tab: usize) -> String {
         let snapshot = self.handle.snapshot();
         let address = snapshot.listeners.first().map_or("", |listener| &listener.address);
-        if let Some(text) = self.flows.filtered_out_text(tab) {
+        if let Some(text) = self.flows.empty_text(tab) {
             return text;
         }
         match tab {
-            LIVE => match address.strip_prefix("unix:") {
+            LIVE | PATHS => match address.strip_prefix("unix:") {
                 Some(path) => format!("no request yet \u{b7} try: curl --unix-socket {path} http://x/"),
                 None => format!("no request yet \u{b7} try: curl http://{address}/"),
             },

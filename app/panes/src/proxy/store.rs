@@ -3,21 +3,22 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use qd_core::{EngineHandle, EngineState, Fields, Timestamp, ValueRef, Wake, input_priority::yielding};
+use qd_core::{EngineHandle, EngineState, Wake, input_priority::yielding};
 pub(crate) use qd_proxy::telemetry::Flow as FlowRecord;
 use qd_proxy::{
-    Flow, FlowOutcome, ProxyEngine, RunningFlows, TapRequest,
+    ProxyEngine, RunningFlows, TapRequest,
     engine::{Command, Reply},
-    policy::Class,
-    telemetry::{Message, flow::FlowProtocol},
 };
+
+use super::errors::{CauseCounts, NOT_CAPTURED};
+pub(crate) use super::stored_flow::StoredFlow;
 
 const MAX_FLOWS: usize = 10_000;
 /// Applies to each of the two lists.
@@ -31,150 +32,15 @@ const TAP_QUEUE: usize = 8192;
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause before the tap is requested again from an engine that is not running.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Added to a running flow's ID to form its sequence number, which sorts it after all finished flows.
-const RUNNING_SEQ_BASE: u64 = 1 << 62;
 /// Younger running flows are not listed, since most finish before they could be read.
 const MIN_RUNNING_AGE: Duration = Duration::from_millis(250);
 const MAX_RUNNING: usize = 200;
 
-/// The facts about a flow that was observed outside the proxy.
-pub(crate) trait FlowOrigin: std::fmt::Debug + Send + Sync {
-    /// Returns a filter field, which may differ from the record's own.
-    fn field<'a>(&self, record: &'a FlowRecord, name: &str) -> Option<ValueRef<'a>>;
-
-    fn http_version(&self) -> &'static str;
-
-    /// Explains the record's `error`.
-    fn error_detail(&self) -> &'static str;
-
-    /// Returns the timing section of the details.
-    fn timing(&self, record: &FlowRecord) -> Vec<qd_kit::Line>;
-}
-
-/// A stored flow. Its record is built on first use, since most flows of a busy proxy are never displayed.
-#[derive(Debug, Clone)]
-pub(crate) struct StoredFlow {
-    /// The position in the order of arrival.
-    pub(super) seq: u64,
-    /// The engine's flow, or `None` for one that was loaded from a file or has an `origin`.
-    pub(super) source: Option<Arc<Flow>>,
-    pub(super) origin: Option<Arc<dyn FlowOrigin>>,
-    /// Whether it was classified as a failure, or the proxy generated the response.
-    pub(super) is_failed: bool,
-    /// The approximate memory use in bytes.
-    size: usize,
-    record: OnceLock<Box<FlowRecord>>,
-}
-
-impl StoredFlow {
-    fn new(flow: Arc<Flow>) -> Self {
-        Self {
-            seq: 0,
-            is_failed: flow.end().is_some_and(|end| end.failed || end.fault.is_some()),
-            // The record is a second copy.
-            size: 2 * flow.size() + size_of::<FlowRecord>(),
-            source: Some(flow),
-            origin: None,
-            record: OnceLock::new(),
-        }
-    }
-
-    fn from_record(record: FlowRecord) -> Self {
-        let message_size = |message: &Message| {
-            let fields = message.headers.iter().chain(&message.trailers);
-            message.body.len() + fields.map(|(name, value)| name.len() + value.len() + 48).sum::<usize>()
-        };
-        let messages = message_size(&record.request) + message_size(&record.response);
-        Self {
-            seq: 0,
-            source: None,
-            origin: None,
-            is_failed: record.class == Some(Class::Failure) || !record.error.is_empty(),
-            size: size_of::<Self>() + record.path.len() + record.host.len() + messages,
-            record: OnceLock::from(Box::new(record)),
-        }
-    }
-
-    /// Returns the flow as filters and exports see it.
-    pub(crate) fn record(&self) -> &FlowRecord {
-        self.record
-            .get_or_init(|| Box::new(self.source.as_deref().map(Flow::to_record).unwrap_or_default()))
-    }
-
-    /// Returns the engine's flow if this is a snapshot of one that had not finished.
-    pub(super) fn running(&self) -> Option<&Flow> {
-        self.source.as_deref().filter(|_| self.seq >= RUNNING_SEQ_BASE)
-    }
-
-    pub(super) fn outcome(&self) -> Option<&FlowOutcome> {
-        self.source.as_ref()?.end()
-    }
-
-    pub(super) fn attempts(&self) -> u32 {
-        self.source
-            .as_ref()
-            .map_or(1, |flow| flow.end().map_or(0, |end| end.attempts))
-    }
-
-    /// Returns why no endpoint responded, or an empty text.
-    pub(super) fn error_detail(&self) -> &str {
-        if let Some(origin) = &self.origin {
-            return origin.error_detail();
-        }
-        self.outcome()
-            .and_then(|end| end.fault.as_ref())
-            .map_or("", |(_, detail)| detail)
-    }
-
-    pub(super) fn http_version(&self) -> &'static str {
-        match &self.source {
-            Some(flow) => flow.version,
-            None if let Some(origin) = &self.origin => origin.http_version(),
-            None if self.record().spoken == FlowProtocol::Http2 => "HTTP/2.0",
-            None if self.record().spoken == FlowProtocol::Http3 => "HTTP/3.0",
-            None => "HTTP/1.1",
-        }
-    }
-
-    /// Returns the time of its record on the bus: its end, or its start while it is running.
-    pub(super) fn end_time(&self) -> Timestamp {
-        let duration = match self.origin {
-            Some(_) => self.record().duration,
-            None => self.outcome().map(|end| end.timings.end),
-        };
-        self.record().started.after(duration.unwrap_or_default())
-    }
-
-    /// Returns the ID that its record on the bus has.
-    pub(super) fn engine_id(&self) -> Option<u64> {
-        let observed = || self.origin.as_ref().map(|_| self.record().id);
-        self.source.as_ref().map(|flow| flow.id).or_else(observed)
-    }
-
-    /// Returns the method and the URL.
-    pub(super) fn title(&self) -> String {
-        qd_proxy_content::escape(&format!("{} {}", self.record().method, self.record().url()))
-    }
-}
-
-impl Fields for &StoredFlow {
-    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
-        if let Some(origin) = &self.origin {
-            return origin.field(self.record(), name);
-        }
-        // Simple fields need no record. An existing record takes precedence, since it may have been annotated.
-        let direct = || {
-            self.source
-                .as_deref()
-                .filter(|_| self.record.get().is_none())?
-                .field(name)
-        };
-        direct().unwrap_or_else(|| self.record().field(name))
-    }
-
-    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
-        self.record().search(found)
-    }
+/// Totals of the proxy's traffic, including missed flows.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct RequestCounts {
+    pub(super) requests: u64,
+    pub(super) errors: u64,
 }
 
 /// The contents of a [`FlowStore`]. Both lists are ordered by sequence number.
@@ -188,6 +54,10 @@ pub(super) struct StoreState {
     pub(super) total: u64,
     /// The number of flows that were missed because the tap's queue was full.
     pub(super) dropped: u64,
+    counts: RequestCounts,
+    /// All errors, and the failed fetches of requests that a Worker answered nevertheless.
+    pub(super) causes: CauseCounts,
+    pub(super) covered_causes: CauseCounts,
 }
 
 impl StoreState {
@@ -205,9 +75,18 @@ impl StoreState {
             }
         };
         append(&mut self.flows, &mut self.bytes, MAX_FLOWS);
-        if flow.is_failed {
-            append(&mut self.errors, &mut self.error_bytes, MAX_ERRORS);
+        if let Some(source) = &flow.source {
+            self.counts.requests += u64::from(source.version != "TCP" && !flow.is_fetch());
+            self.counts.errors += u64::from(flow.is_failed);
         }
+        if flow.is_failed {
+            self.causes.add(flow.cause(), 1);
+        } else if flow.is_covered() {
+            self.covered_causes.add(flow.cause(), 1);
+        } else {
+            return;
+        }
+        append(&mut self.errors, &mut self.error_bytes, MAX_ERRORS);
     }
 }
 
@@ -266,16 +145,18 @@ impl FlowStore {
                 continue;
             };
             *self.0.running.lock() = Some(tap.going());
-            let (mut batch, mut counted) = (Vec::new(), 0);
+            let (mut batch, mut counted) = (Vec::new(), (0, 0));
             loop {
                 tokio::select! {
                     flow = tap.next() => {
                         let Some(flow) = flow else { break };
                         batch.push(flow);
                         tap.drain(&mut batch, TAP_QUEUE);
-                        let dropped = tap.dropped();
-                        self.insert(batch.drain(..).map(StoredFlow::new), dropped - counted);
+                        let dropped = (tap.dropped(), tap.dropped_errors());
+                        self.count_dropped(dropped.0 - counted.0, dropped.1 - counted.1);
                         counted = dropped;
+                        // A fetch is part of its parent's row.
+                        self.insert(batch.drain(..).filter(|flow| flow.parent().is_none()).map(StoredFlow::new));
                         tokio::time::sleep(BATCH_INTERVAL).await;
                     }
                     // A restarted engine needs a new tap.
@@ -289,14 +170,21 @@ impl FlowStore {
         }
     }
 
-    fn insert(&self, flows: impl Iterator<Item = StoredFlow>, dropped: u64) {
+    fn count_dropped(&self, flows: u64, errors: u64) {
+        let mut state = self.0.state.lock();
+        state.dropped += flows;
+        state.counts.requests += flows;
+        state.counts.errors += errors;
+        state.causes.add(NOT_CAPTURED, errors);
+    }
+
+    fn insert(&self, flows: impl Iterator<Item = StoredFlow>) {
         // Flows are built and freed outside the lock, which drawing needs.
         let flows: Vec<StoredFlow> = yielding(flows).collect();
         if self.0.is_eager.load(Ordering::Relaxed) {
-            yielding(&flows).for_each(|flow| _ = flow.record());
+            yielding(&flows).for_each(|flow| _ = (flow.record(), flow.target()));
         }
         let (mut state, mut evicted) = (self.0.state.lock(), Vec::new());
-        state.dropped += dropped;
         flows.into_iter().for_each(|flow| state.push(flow, &mut evicted));
         drop(state);
         yielding(evicted).for_each(drop);
@@ -307,18 +195,17 @@ impl FlowStore {
 
     /// Stores flows that were loaded from a file.
     pub(super) fn load(&self, records: Vec<FlowRecord>) {
-        self.insert(records.into_iter().map(StoredFlow::from_record), 0);
+        self.insert(records.into_iter().map(|record| StoredFlow::from_record(record, None)));
     }
 
-    /// Stores flows that were observed outside the proxy.
+    /// Stores a flow that was observed outside the proxy.
     #[cfg(feature = "probe")]
-    pub(crate) fn add_observed(&self, flows: impl Iterator<Item = (FlowRecord, Arc<dyn FlowOrigin>)>) {
-        let stored = |(record, origin): (FlowRecord, _)| StoredFlow {
-            is_failed: record.class == Some(Class::Failure),
-            origin: Some(origin),
-            ..StoredFlow::from_record(record)
-        };
-        self.insert(flows.map(stored), 0);
+    pub(crate) fn add_observed(&self, record: FlowRecord, origin: Arc<dyn super::stored_flow::FlowOrigin>) {
+        self.insert(std::iter::once(StoredFlow::from_record(record, Some(origin))));
+    }
+
+    pub(super) fn counts(&self) -> RequestCounts {
+        self.0.state.lock().counts
     }
 
     /// Returns the number of flows that are stored now.
@@ -338,18 +225,15 @@ impl FlowStore {
         let flows = running
             .map(|running| running.list(MIN_RUNNING_AGE, MAX_RUNNING))
             .unwrap_or_default();
-        let snapshot = |flow: Arc<Flow>| StoredFlow {
-            seq: RUNNING_SEQ_BASE + flow.id,
-            ..StoredFlow::new(flow)
-        };
-        flows.into_iter().map(snapshot).map(Arc::new).collect()
+        let flows = flows.into_iter().filter(|flow| flow.parent().is_none());
+        flows.map(StoredFlow::from_running).map(Arc::new).collect()
     }
 
     /// Sets whether records are built in the background, so that a filter does not build them on the session's thread.
     pub(super) fn set_eager(&self, runtime: &tokio::runtime::Handle, is_eager: bool) {
         if !self.0.is_eager.swap(is_eager, Ordering::Relaxed) && is_eager {
             let flows = self.flows();
-            runtime.spawn_blocking(move || flows.iter().for_each(|flow| _ = flow.record()));
+            runtime.spawn_blocking(move || flows.iter().for_each(|flow| _ = (flow.record(), flow.target())));
         }
     }
 
@@ -370,12 +254,7 @@ impl FlowStore {
         let mut record = old.record().clone();
         change(&mut record);
         record.changed();
-        let new = Arc::new(StoredFlow {
-            record: OnceLock::from(Box::new(record)),
-            source: old.source.clone(),
-            origin: old.origin.clone(),
-            ..*old
-        });
+        let new = Arc::new(old.with_record(record));
         entries.into_iter().for_each(|entry| *entry = Arc::clone(&new));
         Some(new)
     }
@@ -385,9 +264,9 @@ impl FlowStore {
         self.0.state.lock().flows.iter().cloned().collect()
     }
 
-    /// Returns all records, oldest first. They are built outside the lock.
+    /// Returns all records, including those of fetches. They are built outside the lock.
     pub(super) fn records(&self) -> Vec<FlowRecord> {
-        self.flows().iter().map(|flow| flow.record().clone()).collect()
+        self.flows().iter().flat_map(|flow| flow.records()).collect()
     }
 }
 

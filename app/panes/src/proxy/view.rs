@@ -4,19 +4,21 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_core::{Handle, Timestamp};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, field, format,
+    ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, field, line,
 };
 use qd_proxy::{
     CacheCommand, Snapshot,
     engine::{Command, Reply},
 };
+use qd_tty::Size;
+use qd_ui::Role;
 
 use super::{
     Context, ProxyView,
     actions::Action,
     browser::{FlowAction, FlowBrowser},
     metrics::SPARKLINE_SECONDS,
-    rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, LIVE, NO_ROUTE, ROUTES, WORKER_LOG, WORKERS},
+    rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, LIVE, NO_ROUTE, PATHS, ROUTES, WORKER_LOG, WORKERS},
     status,
     worker::{self, WorkerAction},
 };
@@ -47,6 +49,7 @@ impl ProxyView {
                 Some(Ok(Reply::Caches(caches))) => {
                     if caches.is_empty() != self.caches.is_empty() {
                         self.tabs = rows::tabs(!caches.is_empty());
+                        self.flows.invalidate_columns();
                     }
                     self.caches = caches;
                 }
@@ -138,6 +141,7 @@ impl View for ProxyView {
         self.flows.update(cx);
         self.reports.try_iter().for_each(|result| cx.report(result));
         self.receive_replies(cx);
+        self.flows.fit_columns(&mut self.tabs, !self.caches.is_empty(), cx);
         self.update_held(&snapshot, cx);
         let is_current = self
             .caches_requested
@@ -168,6 +172,10 @@ impl View for ProxyView {
         self.flows.time_changed(at, cx);
     }
 
+    fn back(&mut self, cx: &mut Context) -> bool {
+        self.flows.back(cx)
+    }
+
     fn rows(&self, tab: usize) -> Vec<Row<Item>> {
         let snapshot = self.handle.snapshot();
         match tab {
@@ -189,6 +197,7 @@ impl View for ProxyView {
                     .collect()
             }
             CONNECTIONS => snapshot.connections.iter().map(rows::connection_row).collect(),
+            PATHS => self.flows.path_rows(),
             WORKERS | WORKER_LOG => self.workers.rows(tab),
             HELD => {
                 let seconds_left = |id| Some(snapshot.held.iter().find(|view| view.id == id)?.left);
@@ -202,7 +211,11 @@ impl View for ProxyView {
     }
 
     fn rows_version(&self, tab: usize) -> Option<u64> {
-        (tab == WORKER_LOG).then(|| self.workers.log_version())
+        match tab {
+            WORKER_LOG => Some(self.workers.log_version()),
+            PATHS => Some(self.flows.paths_version()),
+            _ => None,
+        }
     }
 
     fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
@@ -211,6 +224,7 @@ impl View for ProxyView {
 
     fn selection_changed(&mut self, cx: &mut Context) {
         self.flows.selection_changed(cx);
+        self.flows.fit_columns(&mut self.tabs, !self.caches.is_empty(), cx);
     }
 
     fn empty_text(&self, tab: usize) -> String {
@@ -235,7 +249,7 @@ impl View for ProxyView {
     }
 
     fn filter(&self, tab: usize) -> Option<String> {
-        self.flows.list(tab).map(|_| self.flows.filter().to_owned())
+        self.flows.is_filtered(tab).then(|| self.flows.filter().to_owned())
     }
 
     fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
@@ -248,7 +262,7 @@ impl View for ProxyView {
 
     fn filter_help(&self, tab: usize) -> &'static str {
         match tab {
-            LIVE | ERRORS => FlowBrowser::FILTER_HELP,
+            LIVE | ERRORS | PATHS => FlowBrowser::FILTER_HELP,
             _ => FilterPrompt::HELP,
         }
     }
@@ -266,12 +280,19 @@ impl View for ProxyView {
     }
 
     fn metrics(&self, _: &Context) -> Vec<String> {
-        let snapshot = self.handle.snapshot();
-        vec![
-            format!("{}/s", format::rate(self.metrics.rate())),
-            format!("p99 {}", status::quantile(&snapshot, 0.99)),
-            format!("p50 {}", status::quantile(&snapshot, 0.5)),
-        ]
+        self.metrics.headline()
+    }
+
+    fn overview(&self, _: Size, cx: &Context) -> Vec<Line> {
+        match cx.main_tab() {
+            ROUTES | ENDPOINTS if !cx.rows().is_empty() => {
+                vec![line(
+                    " req/s, success and percentiles cover the last minute",
+                    Role::TextDim,
+                )]
+            }
+            tab => self.flows.overview(tab),
+        }
     }
 
     fn banners(&self) -> Vec<Line> {

@@ -5,8 +5,9 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::BytesMut;
@@ -26,11 +27,12 @@ use super::{
     codec::{self, LIMITS, Parser, Serializer},
 };
 use crate::{
-    answer,
+    Flow, answer,
     conns::Conns,
     exchange::Down,
     fault::Fault,
     forward::{self, ConnCx, ConnTimes, HopOptions, RequestScratch, RequestSummary},
+    inject::DeferredFaults,
     io::{Conn, Io},
     plan::UpstreamProtocol,
     retries::attempts,
@@ -38,6 +40,7 @@ use crate::{
     shared::{Shared, Slot},
     side::H1,
     stats::Outcome,
+    task::boxed,
     tls::Connector,
 };
 
@@ -50,14 +53,19 @@ pub(super) struct Caller {
     slot: Arc<Slot>,
     peer: Option<SocketAddr>,
     pub(super) tls: bool,
+    /// The flow of the client's request, if it is captured.
+    flow: Option<Weak<Flow>>,
+    faults: Option<Arc<DeferredFaults>>,
 }
 
 impl Caller {
-    pub(super) fn new(cx: &ConnCx) -> Caller {
+    pub(super) fn new(cx: &ConnCx, sum: &RequestSummary) -> Caller {
         Caller {
             slot: Arc::clone(&cx.slot),
             peer: cx.peer,
             tls: cx.tls,
+            flow: sum.capture.as_ref().map(|capture| Arc::downgrade(&capture.flow)),
+            faults: sum.deferred_faults.clone(),
         }
     }
 }
@@ -117,7 +125,13 @@ fn stopped() -> NetworkError {
 
 impl Outbound for Fetcher {
     fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
-        let fetcher = self.clone();
+        let mut fetcher = self.clone();
+        // Readers charge a finished flow for its memory once, so it gets no further fetches.
+        if let Some(caller) = &mut fetcher.caller {
+            caller
+                .flow
+                .take_if(|flow| flow.upgrade().is_none_or(|flow| flow.end().is_some()));
+        }
         Box::pin(async move {
             let subrequests = Arc::clone(&fetcher.subrequests);
             let is_own_origin = split_url(&request.url).is_some_and(|(to, ..)| fetcher.is_own_origin(&to));
@@ -296,8 +310,26 @@ impl Fetcher {
             web: None,
             keep: false,
         };
-        let result = attempts(cx, &state, route, scratch, down, framing, begun, &options, &mut sum).await;
-        let fault = result.err();
+        let caller = self.caller.as_ref();
+        if let Some(capture) = &sum.capture
+            && let Some(parent) = caller.and_then(|caller| caller.flow.as_ref()?.upgrade())
+        {
+            parent.link_fetch(&capture.flow);
+        }
+        let mut fault = None;
+        if let Some(faults) = caller
+            .and_then(|caller| caller.faults.as_ref())
+            .filter(|_| is_own_origin)
+        {
+            let idle = route.route.idle_timeout.unwrap_or(state.plan.bounds.idle_timeout);
+            let timeouts = [route.route.timeout, route.route.attempt_timeout];
+            let timeout = timeouts.into_iter().flatten().fold(idle, Duration::min);
+            fault = boxed(|| faults.apply(cx, down, timeout)).await.err();
+        }
+        if fault.is_none() {
+            let result = attempts(cx, &state, route, scratch, down, framing, begun, &options, &mut sum).await;
+            fault = result.err();
+        }
         if let Some(fault) = fault.as_ref().filter(|_| !sum.started) {
             sum.status = fault.status();
             // As on Cloudflare, a failed origin is an error response rather than an exception.

@@ -21,7 +21,10 @@ use super::{
     codec::{self, LIMITS, Parser, Serializer},
     fetch::{Caller, Fetcher},
 };
-use crate::{cluster::Endpoint, forward::ConnCx};
+use crate::{
+    cluster::Endpoint,
+    forward::{ConnCx, RequestSummary},
+};
 
 /// An in-memory HTTP/1 connection to a Worker. Dropping it cancels the request in flight.
 ///
@@ -161,8 +164,8 @@ fn url(head: &RequestHead, is_tls: bool) -> (String, usize) {
 }
 
 impl MemoryIo for WorkerIo {
-    fn set_caller(&mut self, cx: &ConnCx) {
-        self.caller = Some(Caller::new(cx));
+    fn set_caller(&mut self, cx: &ConnCx, sum: &RequestSummary) {
+        self.caller = Some(Caller::new(cx, sum));
         // A Worker that another one calls adds to the caller's subrequests.
         self.subrequests = Some(cx.subrequests.clone().unwrap_or_default());
     }

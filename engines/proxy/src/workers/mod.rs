@@ -53,7 +53,7 @@ pub(crate) use subrequests::{SubrequestEvent, Subrequests};
 /// An HTTP/1 stream whose other end is a Worker.
 pub(crate) trait MemoryIo: AsyncRead + AsyncWrite + Send + Unpin {
     /// Names the client of the next request that is written.
-    fn set_caller(&mut self, _: &crate::forward::ConnCx) {}
+    fn set_caller(&mut self, _: &crate::forward::ConnCx, _: &crate::forward::RequestSummary) {}
 
     /// Returns the subrequests that the Worker has made for the current request.
     fn subrequests(&self) -> Option<&Subrequests> {

@@ -60,6 +60,10 @@ impl std::fmt::Debug for Backend {
 }
 
 impl Backend {
+    pub(crate) fn has_origin(&self) -> bool {
+        self.origin.is_some()
+    }
+
     pub(super) fn log_error(&self, message: String) {
         (self.running.console)(LogEntry {
             level: LogLevel::Error,

@@ -1,10 +1,17 @@
-//! Tracks how a Worker's `fetch` calls ended, so that the cache does not store what it built from a failure.
+//! Tracks a Worker's `fetch` calls: their flows, and how they ended.
 //!
-//! A Worker frames its response anew and may catch any error, so the response itself does not show this.
+//! The cache must not store what a Worker built from a failure. A Worker frames its response anew and may catch any
+//! error, so the response itself does not show this.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU8, Ordering},
+};
 
-use crate::{exchange::Up, io::Io};
+use crate::{Flow, exchange::Up, io::Io};
+
+/// Further fetches of one request have no parent.
+const MAX_LINKED_FETCHES: usize = 32;
 
 /// An outcome of one subrequest. The value is its bit in [`Subrequests`].
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +50,27 @@ impl Subrequests {
     /// Returns whether the origin failed and no other server answered, so that the Worker can only have a placeholder.
     pub(crate) fn is_outage(&self) -> bool {
         self.has(SubrequestEvent::OriginFailed) && !self.has(SubrequestEvent::Answered)
+    }
+}
+
+impl Flow {
+    /// Returns the flows of the first 32 `fetch` calls that a Worker made before this request ended. They may still be
+    /// in flight, and taps receive them like any other flow.
+    pub fn fetches(&self) -> Vec<Arc<Flow>> {
+        self.fetches.get().map(|list| list.lock().clone()).unwrap_or_default()
+    }
+
+    /// Returns the ID of the flow that has this one among its [`Flow::fetches`].
+    pub fn parent(&self) -> Option<u64> {
+        Some(self.parent.load(Ordering::Relaxed)).filter(|id| *id > 0)
+    }
+
+    pub(super) fn link_fetch(&self, fetch: &Arc<Flow>) {
+        let mut list = self.fetches.get_or_init(Box::default).lock();
+        if list.len() < MAX_LINKED_FETCHES {
+            fetch.parent.store(self.id, Ordering::Relaxed);
+            list.push(Arc::clone(fetch));
+        }
     }
 }
 

@@ -486,6 +486,39 @@ fn a_handler_passes_redirects_on_and_covers_a_closed_connection() {
 }
 
 #[test]
+fn an_injected_delay_times_out_behind_a_handler_and_is_a_fetch_of_the_request() {
+    let (project, origin) = (Project::new(""), Origin::new());
+    let config = format!(
+        "listeners: [{{name: in, address: 0}}]\nclusters: [{{name: app, endpoints: ['{}']}}]\n\
+         routes: [{{name: api, rules: [{{backendRefs: [app], timeouts: {{request: 50ms}}}}]}}]",
+        origin.address
+    );
+    let front = start(&project.read(&config).unwrap());
+    let code = script("return new Response(`fallback ${(await fetch(url.origin + '/other')).status}`);");
+    front.proxy.workers().set_handler("in", "api", &code).unwrap();
+    let now = qd_core::TimeContext::utc(qd_core::Timestamp(0));
+    let fault = qd_proxy::policy::Fault {
+        action: qd_proxy::policy::FaultAction::Delay(Duration::from_secs(600)),
+        percent: 100.0,
+        route: Some("api".into()),
+        filter: qd_proxy::telemetry::filter("path:/cart", &now).unwrap(),
+        life: Duration::from_secs(600),
+    };
+    front.proxy.inject(fault).unwrap();
+    let mut tap = front.proxy.tap(TapRequest::default());
+    assert_eq!(get(&front, "/cart").1, "fallback 504");
+    assert!(!origin.was_asked());
+    let mut flows = Vec::new();
+    eventually("both flows have ended", || {
+        flows.extend(tap.try_next());
+        flows.len() == 2
+    });
+    flows.sort_by_key(|flow| flow.id);
+    assert_eq!((flows[0].parent(), flows[1].parent()), (None, Some(flows[0].id)));
+    assert_eq!(flows[0].fetches()[0].target().path, "/other");
+}
+
+#[test]
 fn a_worker_can_be_a_mirror() {
     let project = Project::new("console.log('mirrored', await request.text()); return new Response();");
     let origin = Origin::new();

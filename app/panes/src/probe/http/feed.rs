@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use qd_core::{Bytes, Clock, Instant, Record, Severity, SourceId};
 use qd_kit::Series;
 use qd_probe_http::{Incomplete, ObservedFlow, Stats};
-use qd_proxy::telemetry::Flow;
+use qd_proxy::{policy::Class, telemetry::Flow};
 use qd_proxy_content::{Rules, escape};
 use qd_redact::Redactor;
 use serde::Deserialize;
@@ -33,8 +33,10 @@ pub(super) struct Counter {
 
 impl Counter {
     fn add(&self, count: u64) {
-        self.series
-            .record_total(self.total.fetch_add(count, Ordering::Relaxed) + count);
+        let before = self.total.fetch_add(count, Ordering::Relaxed);
+        // With one sample, the increase would be spread over the time since the previous request.
+        self.series.record_total(before);
+        self.series.record_total(before + count);
     }
 
     pub(super) fn total(&self) -> u64 {
@@ -47,7 +49,7 @@ pub(super) struct Feed {
     /// The totals of the child's current run, once it has reported them.
     pub(super) stats: Mutex<Option<Stats>>,
     pub(super) requests: Counter,
-    pub(super) server_errors: Counter,
+    pub(super) errors: Counter,
     /// The longest duration in each second.
     pub(super) latency: Series,
     source: SourceId,
@@ -61,13 +63,13 @@ impl Feed {
             store: FlowStore::new(Arc::new(|| ())),
             stats: Mutex::default(),
             requests: Counter::default(),
-            server_errors: Counter::default(),
+            errors: Counter::default(),
             latency: Series::default(),
             source,
             clock,
         };
         feed.requests.add(0);
-        feed.server_errors.add(0);
+        feed.errors.add(0);
         feed
     }
 
@@ -85,14 +87,13 @@ impl Feed {
         };
         redact(&mut observed.flow);
         self.requests.add(1);
-        self.server_errors
-            .add(matches!(observed.flow.status, Some(500..600)).into());
+        self.errors.add((observed.flow.class == Some(Class::Failure)).into());
         if let Some(duration) = observed.flow.duration {
             self.latency.record(duration.as_secs_f64());
         }
         let record = self.record(&observed);
         let origin: Arc<dyn FlowOrigin> = Arc::new(observed.observation);
-        self.store.add_observed(std::iter::once((observed.flow, origin)));
+        self.store.add_observed(observed.flow, origin);
         Some(record)
     }
 

@@ -7,27 +7,29 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::{Handle, Record, Timestamp, Value};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Context, Detail, InputError, Line, RowSource, Tab, Unit, View,
-    format::{self, count, plural},
+    ActionSpec, Chart, Choice, Context, Detail, InputError, Line, Row, RowSource, Tab, Unit, View,
+    format::{count, plural},
     line,
 };
 use qd_mux::PaneSpec;
 use qd_probe::Phase;
 use qd_probe_http::Stats;
+use qd_tty::Size;
 use qd_ui::Role;
 
 use super::child::{ChildAction, ProbeChild};
 use crate::{
     Export, Pane, Refused,
     kind::{OpenContext, option},
-    proxy::shared::{FlowAction, FlowBrowser, Item, selected_flow},
+    proxy::shared::{FlowAction, FlowBrowser, Item, rates, selected_flow},
     resource::SessionHooks,
 };
 use feed::Feed;
-use rows::ERRORS;
+use rows::{ERRORS, PATHS};
 
 const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
-const RATE_SECONDS: u16 = 3;
+/// The time until a request has left the rate in the tab bar.
+const RATE_SECONDS: u16 = 4;
 /// A request that has been pending for this long gets a banner.
 const SLOW_REQUEST_AGE: Duration = Duration::from_secs(2);
 
@@ -47,6 +49,7 @@ struct HttpView {
     child: ProbeChild,
     feed: Arc<Feed>,
     flows: FlowBrowser,
+    tabs: Vec<Tab>,
     has_tls: bool,
 }
 
@@ -69,9 +72,15 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
     let receiver = Arc::clone(&feed);
     let view = HttpView {
         child: ProbeChild::start(context, spec, "http", arguments, move |line| receiver.receive(line))?,
-        flows: FlowBrowser::new(feed.store.clone(), context.runtime, ERRORS, [rows::row; 2])
-            .with_schema(qd_probe_http::schema()),
+        flows: FlowBrowser::new(
+            feed.store.clone(),
+            context.runtime,
+            [ERRORS, PATHS],
+            [(rows::COLUMNS, rows::row), (rows::COLUMNS, rows::row)],
+        )
+        .with_schema(qd_probe_http::schema()),
         feed,
+        tabs: rows::tabs(),
         has_tls,
     };
     let mut pane = context.pane(view, spec)?;
@@ -108,7 +117,7 @@ impl View for HttpView {
     }
 
     fn tabs(&self) -> &[Tab] {
-        rows::TABS
+        &self.tabs
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
@@ -118,6 +127,7 @@ impl View for HttpView {
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
         let mut all = self.flows.list_actions(cx);
         all.extend(FlowBrowser::content_actions(cx));
+        all.push(FlowBrowser::path_action(cx));
         all.extend(self.flows.invert_action());
         all.extend(self.child.actions(Action::Child));
         all
@@ -151,7 +161,8 @@ impl View for HttpView {
 
     fn update(&mut self, cx: &mut Context<Self>) {
         self.flows.update(cx);
-        if self.is_attached() && self.stats().pending > 0 || self.feed.requests.series.is_active(RATE_SECONDS + 1) {
+        self.flows.fit_columns(&mut self.tabs, false, cx);
+        if self.is_attached() && self.stats().pending > 0 || self.feed.requests.series.is_active(RATE_SECONDS) {
             cx.redraw_in(REDRAW_INTERVAL);
         }
     }
@@ -160,12 +171,25 @@ impl View for HttpView {
         self.flows.time_changed(at, cx);
     }
 
+    fn back(&mut self, cx: &mut Context<Self>) -> bool {
+        self.flows.back(cx)
+    }
+
+    fn rows(&self, _: usize) -> Vec<Row<Item>> {
+        self.flows.path_rows()
+    }
+
+    fn rows_version(&self, _: usize) -> Option<u64> {
+        Some(self.flows.paths_version())
+    }
+
     fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
         Some(self.flows.list(tab)?)
     }
 
     fn selection_changed(&mut self, cx: &mut Context<Self>) {
         self.flows.selection_changed(cx);
+        self.flows.fit_columns(&mut self.tabs, false, cx);
     }
 
     fn empty_text(&self, tab: usize) -> String {
@@ -175,8 +199,15 @@ impl View for HttpView {
                 .child
                 .empty_text(&format!("No request yet. {unseen}. {}", self.tls_text()));
         }
-        let text = self.flows.filtered_out_text(tab);
-        text.unwrap_or_else(|| "no failed requests".to_owned())
+        let text = self.flows.empty_text(tab);
+        text.unwrap_or_else(|| {
+            if tab == ERRORS {
+                "no failed requests"
+            } else {
+                "no requests"
+            }
+            .to_owned()
+        })
     }
 
     fn detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
@@ -215,14 +246,18 @@ impl View for HttpView {
         }
     }
 
-    fn summary(&self, _: &Context<Self>) -> Option<Line> {
+    fn summary(&self, cx: &Context<Self>) -> Option<Line> {
+        if let Some(summary) = self.flows.summary(cx.tab(), &[]) {
+            return Some(summary);
+        }
         let Some(stats) = self.feed.stats.lock().clone() else {
             return Some(Vec::new());
         };
         let (total, stored) = (self.feed.requests.total(), self.feed.store.stored());
         let mut text = format!("{}, {} lost", plural(total, "request"), count(stats.lost_requests));
+        let errors = self.feed.errors.total();
         let counts = [
-            (self.feed.server_errors.total(), "with status 5xx"),
+            (errors, if errors == 1 { "error" } else { "errors" }),
             (stats.pending, "pending"),
             (if total > stored { stored } else { 0 }, "newest stored"),
         ];
@@ -240,18 +275,14 @@ impl View for HttpView {
     }
 
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {
-        let recent: f64 = self
-            .feed
-            .requests
-            .series
-            .latest(RATE_SECONDS)
-            .into_iter()
-            .flatten()
-            .sum();
-        Vec::from_iter(
-            self.is_attached()
-                .then(|| format!("{}/s", format::rate(recent / f64::from(RATE_SECONDS)))),
-        )
+        if !self.is_attached() {
+            return Vec::new();
+        }
+        rates(&self.feed.requests.series, &self.feed.errors.series)
+    }
+
+    fn overview(&self, _: Size, cx: &Context<Self>) -> Vec<Line> {
+        self.flows.overview(cx.main_tab())
     }
 
     fn banners(&self) -> Vec<Line> {
@@ -275,14 +306,14 @@ impl View for HttpView {
         lines
     }
 
-    fn charts(&self, _: &Context<Self>) -> Vec<Chart> {
-        if self.feed.requests.total() == 0 {
+    fn charts(&self, cx: &Context<Self>) -> Vec<Chart> {
+        if self.feed.requests.total() == 0 || cx.main_tab() == PATHS {
             return Vec::new();
         }
         vec![
             Chart::new("requests/s", Unit::Number, Role::TextInfo, &self.feed.requests.series),
             Chart::new("slowest", Unit::Seconds, Role::TextWarn, &self.feed.latency),
-            Chart::new("5xx/s", Unit::Number, Role::Http5xx, &self.feed.server_errors.series),
+            Chart::new("errors/s", Unit::Number, Role::Http5xx, &self.feed.errors.series),
         ]
     }
 }

@@ -9,29 +9,37 @@ use qd_core::{
 use qd_kit::{Column, Line, Row, Tab, field, format};
 use qd_probe_http::{Incomplete, Observation, Role};
 
-use crate::proxy::shared::{FlowOrigin, FlowRecord, Item, StoredFlow, endpoint_name, flow_row};
+use crate::proxy::shared::{ColumnSpec, FlowOrigin, FlowRecord, Item, PATHS_TAB, StoredFlow, endpoint_name, flow_row};
 
 pub(super) const ERRORS: usize = 1;
+pub(super) const PATHS: usize = 2;
 
-const COLUMNS: &[Column] = &[
-    Column::new("path", 20, Text, ""),
-    Column::new("status", 7, Keyword, ""),
-    Column::new("method", 8, Keyword, ""),
-    Column::new("time", 9, Text, ""),
-    Column::new("duration", 9, Duration, ""),
-    Column::new("size", 8, FieldType::Bytes, ""),
-    Column::new("role", 7, Keyword, ""),
-    Column::new("error", 12, Keyword, ""),
-    Column::new("endpoint", 22, Text, ""),
-    Column::new("client", 22, Text, ""),
-    Column::new("pid", 8, Number, ""),
-    Column::new("host", 22, Text, ""),
+pub(super) const COLUMNS: &[ColumnSpec] = &[
+    ("path", 20, Text, ""),
+    ("status", 7, Keyword, ""),
+    ("method", 8, Keyword, ""),
+    ("time", 9, Text, ""),
+    ("duration", 9, Duration, ""),
+    ("size", 8, FieldType::Bytes, ""),
+    ("role", 7, Keyword, ""),
+    ("error", 12, Keyword, ""),
+    ("endpoint", 22, Text, ""),
+    ("client", 22, Text, ""),
+    ("pid", 8, Number, ""),
+    ("host", 22, Text, ""),
 ];
 
-pub(super) const TABS: &[Tab] = &[
-    Tab::table("Live", COLUMNS).following(),
-    Tab::table("Errors", COLUMNS).following(),
-];
+pub(super) fn tabs() -> Vec<Tab> {
+    let list = |name| {
+        let mut tab = Tab::custom(name).following();
+        let columns = COLUMNS
+            .iter()
+            .map(|&(name, width, kind, doc)| Column::new(name, width, kind, doc));
+        tab.set_columns(columns.collect());
+        tab
+    };
+    vec![list("Live"), list("Errors"), PATHS_TAB]
+}
 
 pub(super) fn row(flow: &Arc<StoredFlow>) -> Row<Item> {
     let (record, fields) = (flow.record(), &**flow);
@@ -58,6 +66,10 @@ impl FlowOrigin for Observation {
 
     fn http_version(&self) -> &'static str {
         if self.is_http10 { "HTTP/1.0" } else { "HTTP/1.1" }
+    }
+
+    fn is_outbound(&self) -> bool {
+        self.role == Role::Client
     }
 
     fn error_detail(&self) -> &'static str {

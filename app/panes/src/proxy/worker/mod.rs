@@ -17,7 +17,8 @@ use qd_ui::Role;
 use super::{
     Context, ProxyView,
     actions::Action,
-    rows::{ColumnSpec, Item, WORKER_LOG, WORKERS},
+    columns::ColumnSpec,
+    rows::{Item, WORKER_LOG, WORKERS},
 };
 use handler::{Draft, RouteKey};
 
