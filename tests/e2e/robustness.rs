@@ -318,7 +318,7 @@ fn a_command_that_is_not_there_is_told() {
     let house = House::new();
     let t = house.term(&[], 100, 30);
     t.wait_prompt();
-    house.ok(&["run", "--", "/no/such/program", "-x"]);
+    house.fails(&["run", "--", "/no/such/program", "-x"], 127);
     t.wait("its name and that it failed", |s| {
         let text = s.contents();
         text.contains("/no/such/program") && (text.contains("not started") || text.contains("exit 127"))

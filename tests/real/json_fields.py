@@ -125,6 +125,8 @@ def session() -> None:
     for action in ("current-tab-info", "list-clients", "list-commands", "list-panes", "list-tabs"):
         sample(f"action {action}")
     sample("ls")
+    sample("doctor", statuses=(0, 1))
+    sample("subscribe", "--list")
     sample("vm ls")
     run(QD, "action", "note", "sample")
     wait_for("the note", lambda: run(QD, "records", "sample", check=False).stdout)

@@ -17,7 +17,8 @@ pub fn file_argument(path: &str) -> String {
 }
 
 /// Returns the command that opens a file at a line and column, in the syntax of the given editor.
-fn editor_command(editor: &str, path: &str, line: u64, column: u64) -> Vec<String> {
+#[must_use]
+pub fn editor_command(editor: &str, path: &str, line: u64, column: u64) -> Vec<String> {
     let mut argv: Vec<String> = editor.split_whitespace().map(str::to_owned).collect();
     let name = argv
         .first()

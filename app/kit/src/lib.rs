@@ -31,7 +31,7 @@ pub use chart::{Chart, Series, Unit};
 pub use confirm::Confirm;
 pub use context::Context;
 pub use detail::{Detail, DetailView};
-pub use editor::{Edited, ExternalEditor, editor_at, file_argument};
+pub use editor::{Edited, ExternalEditor, editor_at, editor_command, file_argument};
 pub use event::{Cursor, Focus, Outcome, PaneEvent, Refused, Scroll};
 pub use filter::FilterPrompt;
 pub use form::{Field, FieldKind, Form};

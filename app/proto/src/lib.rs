@@ -3,11 +3,12 @@
 //!
 //! Each side first writes a [`Hello`] in a fixed layout (magic `QDCK`, protocol version as u16 LE, length of the
 //! build's name as u8, the name). After that every frame is a u32 LE length (at most [`MAX_FRAME`]) and that many bytes
-//! of `postcard`.
+//! of `postcard`: a message, and optionally a trailer, which a reader that does not know it skips.
 
 mod compat;
 mod control;
 pub mod decode;
+mod environment;
 pub mod loan;
 mod message;
 mod wire;
@@ -15,6 +16,7 @@ mod wire;
 #[allow(deprecated)]
 pub use compat::Make;
 pub use control::Control;
+pub use environment::CallerEnvironment;
 pub use message::{
     ActionReply, ActionRequest, Attach, AttachMode, Capabilities, ClientMsg, CreateMode, Purpose, ServerMsg,
     SessionInfo, Subscribe, Tty,
@@ -45,7 +47,7 @@ pub mod fuzz {
         let _ = super::read_hello(&mut &data[..]);
         let mut c = super::FrameBuf::new();
         c.push(data);
-        while let Ok(Some(_)) = c.take_msg::<super::ClientMsg>() {}
+        while let Ok(Some(_)) = c.take_msg_with_trailer::<super::ClientMsg, super::CallerEnvironment>() {}
         let mut s = super::FrameBuf::new();
         s.push(data);
         while let Ok(Some(_)) = s.take_msg::<super::ServerMsg>() {}

@@ -221,6 +221,17 @@ impl FrameBuf {
     /// # Errors
     /// Fails on an invalid message or a frame over [`MAX_FRAME`]. The stream is unusable afterwards.
     pub fn take_msg<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ProtoError> {
+        Ok(self.take_msg_with_trailer::<T, ()>()?.map(|(msg, _)| msg))
+    }
+
+    /// Like [`FrameBuf::take_msg`], and also returns the frame's trailer, if it has a valid one. A sender adds a trailer
+    /// by encoding the pair of message and trailer. That extends a message without a new [`PROTOCOL`].
+    ///
+    /// # Errors
+    /// Fails like [`FrameBuf::take_msg`].
+    pub fn take_msg_with_trailer<T: DeserializeOwned, X: DeserializeOwned>(
+        &mut self,
+    ) -> Result<Option<(T, Option<X>)>, ProtoError> {
         let rest = self.rest();
         let Some(head) = rest.first_chunk::<4>() else {
             return Ok(None);
@@ -232,9 +243,10 @@ impl FrameBuf {
         let Some(body) = rest.get(4..4 + len) else {
             return Ok(None);
         };
-        let msg = postcard::from_bytes(body)?;
+        let (msg, rest) = postcard::take_from_bytes(body)?;
+        let trailer = postcard::from_bytes(rest).ok();
         self.skip(4 + len);
-        Ok(Some(msg))
+        Ok(Some((msg, trailer)))
     }
 }
 

@@ -8,6 +8,8 @@ use clap::{
 };
 use qd_core::{UnitError, parse_duration};
 
+use crate::{filter::FilterArgs, time::TimeArgs};
+
 /// An operations console for the terminal: shells and engines in a session that outlives the connection.
 ///
 /// Without a command, qd attaches to the session `main` (or the one named with --session), creating it if needed.
@@ -142,7 +144,7 @@ pub(crate) enum Command {
     Subscribe(SubscribeArgs),
     /// Send a message, or each line of standard input, to `qd subscribe` clients, hooks and plugins
     Pipe(PipeArgs),
-    /// Run a command in a new pane.
+    /// Run a command in a new pane, with your PATH and variables; exits with 127 if it cannot be started
     #[command(alias = "r")]
     Run(RunArgs),
     /// Open a file in your editor, in a new pane; the same as `qd action edit`.
@@ -247,7 +249,7 @@ pub(crate) enum Command {
         at: Option<String>,
     },
     /// Check this host and terminal, and suggest fixes
-    Doctor,
+    Doctor(crate::doctor::DoctorArgs),
     /// Print a session's recorded events of the last 24 hours, including those from before a restart
     Records(crate::records::RecordsArgs),
     /// Run and manage microVMs, using Firecracker's configuration format.
@@ -314,6 +316,10 @@ pub(crate) struct LsArgs {
     /// Accepted for compatibility with zellij; the list is never coloured
     #[arg(short, long, hide = true)]
     pub(crate) no_formatting: bool,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -337,6 +343,11 @@ pub(crate) struct SubscribeArgs {
     /// List the event types and their fields
     #[arg(long)]
     pub(crate) list: bool,
+    /// Print the list as JSON; events always are
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
 }
 
 /// Send a message to `qd subscribe` clients, hooks and plugins

@@ -7,11 +7,11 @@ use std::{
 };
 
 use qd_config::Paths;
-use qd_proto::{ActionRequest, AttachMode, CreateMode, Purpose, ServerMsg, SessionInfo};
+use qd_proto::{AttachMode, CreateMode, Purpose, ServerMsg, SessionInfo};
 use qd_server::{SessionLog, SocketDir, SocketError};
 
 use crate::{
-    Failure,
+    Failure, action,
     attach::{Attachment, SessionLocation},
     cli::{AttachArgs, Cli, KillArgs, LsArgs, RunArgs, ServerArgs},
     output, print, print_stderr,
@@ -95,7 +95,7 @@ pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
         && current_session()
             .is_some_and(|current| !cli.nested && cli.session.as_ref().is_none_or(|name| *name == current))
     {
-        return action(cli, vec!["new-tab".to_owned(), format!("--layout={layout}")]);
+        return action::run(cli, vec!["new-tab".to_owned(), format!("--layout={layout}")]);
     }
     let name = cli.session.clone().unwrap_or_else(|| DEFAULT_SESSION.to_owned());
     let args = AttachArgs {
@@ -360,25 +360,23 @@ fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
 
 pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
     let dir = sockets()?;
-    let mut list = infos(&dir)?;
+    let to_json = |i: &SessionInfo| {
+        serde_json::json!({
+            "name": i.name, "pid": i.pid, "created": i.created, "clients": i.clients, "tabs": i.tabs,
+            "panes": i.panes, "build": i.build,
+        })
+    };
+    let (filter, all) = (l.filter.within(&l.time)?, infos(&dir)?);
+    if all.is_empty() && !l.short && !l.json {
+        print_stderr("no session is running; run qd to start one");
+    }
+    let mut list = filter.select_timed(all, to_json, |i| Some(crate::time::from_unix_seconds(i.created)))?;
     if l.reverse {
         list.reverse();
     }
     if l.json {
-        let rows: Vec<_> = list
-            .iter()
-            .map(|i| {
-                serde_json::json!({
-                    "name": i.name, "pid": i.pid, "created": i.created, "clients": i.clients, "tabs": i.tabs,
-                    "panes": i.panes, "build": i.build,
-                })
-            })
-            .collect();
-        output::print_json(&serde_json::Value::Array(rows));
+        output::print_json(&serde_json::Value::from_iter(list.iter().map(to_json)));
         return Ok(());
-    }
-    if list.is_empty() && !l.short {
-        print_stderr("no session is running; run qd to start one");
     }
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
@@ -456,48 +454,5 @@ pub(crate) fn run(cli: &Cli, r: RunArgs) -> Result<(), Failure> {
     words.extend(enabled.map(|(flag, _)| format!("--{flag}")));
     words.push("--".to_owned());
     words.extend(r.command);
-    action(cli, words)
-}
-
-pub(crate) fn action(cli: &Cli, words: Vec<String>) -> Result<(), Failure> {
-    let mut flags = words.iter().skip(1).take_while(|word| *word != "--");
-    if let Some(command) = words.first().and_then(|name| qd_mux::command(name))
-        && flags.any(|word| word == "--help" || word == "-h")
-        && qd_mux::Invocation::parse(&words).is_err()
-    {
-        print(&command.help());
-        return Ok(());
-    }
-    // Report an invalid action even if no session is running.
-    qd_mux::Invocation::parse(&words).map_err(|e| Failure::usage(e.to_string()))?;
-    // A screen dump contains escape sequences only if --ansi requested them.
-    let is_screen_dump = words.first().is_some_and(|word| word == "dump-screen");
-    send_action(cli, words, if is_screen_dump { print } else { output::print_data })
-}
-
-/// Performs an action in the session, and passes its output to `print`.
-pub(crate) fn send_action(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failure> {
-    let dir = sockets()?;
-    let name = session_of(cli, &dir)?;
-    let request = ActionRequest {
-        words,
-        cwd: std::env::current_dir().ok().map(|p| p.to_string_lossy().into_owned()),
-        from_pane: std::env::var("QD_PANE_ID").ok().and_then(|s| s.parse().ok()),
-    };
-    match dir
-        .ask(&name, Purpose::Action(request))
-        .map_err(|e| Failure::from_error(&e))?
-    {
-        ServerMsg::Action(reply) => {
-            print(&reply.output);
-            match reply.status {
-                0 => Ok(()),
-                status => Err(Failure::new(status, reply.error)),
-            }
-        }
-        ServerMsg::Refused { reason } => Err(Failure::failed(reason)),
-        other => Err(Failure::failed(format!(
-            "unexpected response from session {name}: {other:?}"
-        ))),
-    }
+    action::run(cli, words)
 }

@@ -57,10 +57,15 @@ fn run_action(dir: &SocketDir, session: &str, words: &[&str]) -> Result<String, 
     }
 }
 
+/// Returns the rows that an action such as `list-tabs` prints with `--json`.
+pub(crate) fn list(dir: &SocketDir, session: &str, action: &str) -> Result<Vec<Value>, String> {
+    let output = run_action(dir, session, &[action, "--json"])?;
+    serde_json::from_str(&output).map_err(|e| format!("invalid response to {action}: {e}"))
+}
+
 /// Returns a session's panes, as `list-panes --json` prints them.
 pub(crate) fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, String> {
-    let output = run_action(dir, session, &["list-panes", "--json"])?;
-    serde_json::from_str(&output).map_err(|e| format!("invalid pane list: {e}"))
+    list(dir, session, "list-panes")
 }
 
 /// Starts a lazy pane of [`list_panes`]. Any action that addresses it does that.

@@ -31,6 +31,17 @@ pub(crate) struct DiagnosticsArgs {
     headless: bool,
 }
 
+/// Replaces a name by its path in the caller's PATH, because the session has its own.
+fn pin_program(name: &str) -> String {
+    let path = std::env::var_os("PATH").filter(|_| name != "off" && !name.contains('/'));
+    let mut candidates = path.iter().flat_map(std::env::split_paths).map(|dir| dir.join(name));
+    let is_program = |path: &PathBuf| path.is_file() && rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok();
+    let found = candidates
+        .find(is_program)
+        .and_then(|path| std::path::absolute(path).ok());
+    found.map_or_else(|| name.to_owned(), |path| path.display().to_string())
+}
+
 pub(crate) fn run(cli: &Cli, args: &DiagnosticsArgs) -> Result<(), Failure> {
     let root = args.directory.join(".").canonicalize();
     let root = root.map_err(|error| Failure::usage(format!("cannot check {}: {error}", args.directory.display())))?;
@@ -40,7 +51,11 @@ pub(crate) fn run(cli: &Cli, args: &DiagnosticsArgs) -> Result<(), Failure> {
             root.display().to_string(),
             (!filter.is_empty()).then(|| filter.to_string()),
         );
-        let settings = [("path", Some(path)), ("ruff", args.ruff.clone()), ("filter", filter)];
+        let settings = [
+            ("path", Some(path)),
+            ("ruff", args.ruff.as_deref().map(pin_program)),
+            ("filter", filter),
+        ];
         return pane::open(cli, "diagnostics", &settings, None, None);
     } else if args.ruff.as_deref() == Some("off") {
         return Err(Failure::usage("`--ruff off` needs a pane: run it in a session"));

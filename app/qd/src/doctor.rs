@@ -4,12 +4,23 @@
 use std::path::Path;
 
 use qd_core::Bytes;
+use qd_server::TableLayout;
 use rustix::fs::Access;
+use serde_json::{Value, json};
 
-use crate::{Failure, cli::Cli, connect, print};
+use crate::{Failure, cli::Cli, connect, filter::FilterArgs, output, print};
 
 /// Open files needed for 200 panes.
 const MIN_OPEN_FILES: u64 = 1024;
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct DoctorArgs {
+    /// Print a JSON array with each check's name, status (ok, warn or fail) and message
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    filter: FilterArgs,
+}
 
 enum CheckResult {
     Passed(String),
@@ -138,7 +149,7 @@ fn logout() -> CheckResult {
     }
 }
 
-pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
+pub(crate) fn run(cli: &Cli, args: &DoctorArgs) -> Result<(), Failure> {
     let paths = connect::paths()?;
     let file = cli.config.clone().unwrap_or_else(|| paths.config_file());
     let loaded = qd_config::load(&file);
@@ -203,13 +214,23 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         ("oci", oci_runtime()),
         ("logout", logout()),
     ];
-    for (what, finding) in &findings {
-        let (word, text) = match finding {
+    let rows = findings.iter().map(|(check, finding)| {
+        let (status, message) = match finding {
             Passed(text) => ("ok", text),
             Warning(text) => ("warn", text),
-            Failed(text) => ("FAIL", text),
+            Failed(text) => ("fail", text),
         };
-        print(&format!("{word:<5} {what:<9} {text}\n"));
+        json!({"check": check, "status": status, "message": message})
+    });
+    let rows = args.filter.select_json(&Value::from_iter(rows))?;
+    if args.json {
+        output::print_json(&Value::from(rows));
+    } else {
+        let layout = TableLayout::fixed([4, 8]);
+        for row in &rows {
+            let [status, check, message] = ["status", "check", "message"].map(|field| output::cell(&row[field]));
+            print(&(layout.line(&[status.replace("fail", "FAIL"), check, message]) + "\n"));
+        }
     }
     if findings.iter().any(|(_, finding)| matches!(finding, Failed(_))) {
         return Err(Failure::failed(

@@ -4,20 +4,40 @@ use std::io::BufRead;
 
 use qd_proto::{ClientMsg, Purpose, ServerMsg, Subscribe};
 use qd_server::SocketError;
+use serde_json::{Value, json};
 
 use crate::{
     Failure,
     cli::{Cli, PipeArgs, SubscribeArgs},
-    connect, output, print,
+    connect,
+    filter::JsonFields,
+    output, print,
+    rows::StreamFilter,
 };
+
+fn list_events(args: &SubscribeArgs) -> Result<(), Failure> {
+    let all = qd_config::EVENTS
+        .iter()
+        .map(|(name, fields)| json!({"event": name, "fields": fields}));
+    let events = args.filter.select_json(&Value::from_iter(all))?;
+    if args.json {
+        output::print_json(&Value::from(events));
+        return Ok(());
+    }
+    for event in &events {
+        print(&output::labelled(
+            &output::cell(&event["event"]),
+            15,
+            &output::cell(&event["fields"]),
+        ));
+    }
+    Ok(())
+}
 
 /// Runs `qd subscribe`. Reconnects when the session's server restarts.
 pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
     if a.list {
-        for (name, fields) in qd_config::EVENTS {
-            print(&format!("{name:<16} {fields}\n"));
-        }
-        return Ok(());
+        return list_events(a);
     }
     for event in &a.events {
         if !qd_config::EVENTS.iter().any(|(name, _)| name == event) {
@@ -26,6 +46,7 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
             )));
         }
     }
+    let mut filter = StreamFilter::new(&a.filter, &qd_core::Schema::empty().open())?;
     let dir = connect::sockets()?;
     let name = connect::session_of(cli, &dir)?;
     let mut before = false;
@@ -48,7 +69,13 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
         before = true;
         while let Ok(Some(msg)) = qd_proto::read_msg::<ServerMsg>(&mut stream) {
             match msg {
-                ServerMsg::Event(line) if output::write_json(&line).is_err() => return Ok(()),
+                ServerMsg::Event(line) => {
+                    let event: Value = serde_json::from_str(&line).unwrap_or_default();
+                    let is_closed = filter.accepts(&JsonFields(&event)) && output::write_json(&line).is_err();
+                    if is_closed || filter.is_done() {
+                        return Ok(());
+                    }
+                }
                 ServerMsg::Refused { reason } => return Err(Failure::failed(reason)),
                 _ => {}
             }
@@ -70,7 +97,7 @@ fn pipe_to_plugin(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
             .into_iter()
             .filter_map(|(flag, value)| Some(format!("--{flag}={}", value?))),
     );
-    let send = |payload| connect::action(cli, [words.clone(), vec!["--".to_owned(), payload]].concat());
+    let send = |payload| crate::action::run(cli, [words.clone(), vec!["--".to_owned(), payload]].concat());
     match a.payload {
         Some(payload) => send(payload),
         None => std::io::stdin()

@@ -2,8 +2,9 @@
 
 use clap::Args;
 use qd_core::{Clock as _, Fields, Filter, RealClock, Schema, TimeContext, ValueRef, filter::Diagnostic};
+use serde_json::Value;
 
-use crate::{Failure, connect};
+use crate::{Failure, connect, time::TimeArgs};
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct FilterArgs {
@@ -13,9 +14,20 @@ pub(crate) struct FilterArgs {
     /// Apply a filter that was saved with :save-view in a session
     #[arg(long, value_name = "NAME")]
     pub(crate) view: Option<String>,
+    /// `--since` and `--until`, as the text of a filter.
+    #[arg(skip)]
+    pub(crate) bounds: Option<String>,
 }
 
 impl FilterArgs {
+    /// Returns these filters with the bounds of `--since` and `--until`.
+    pub(crate) fn within(&self, time: &TimeArgs) -> Result<Self, Failure> {
+        Ok(Self {
+            bounds: time.to_filter()?,
+            ..self.clone()
+        })
+    }
+
     /// Returns the text of each filter and of the view.
     pub(crate) fn texts(&self) -> Result<Vec<String>, Failure> {
         let mut all = self.filter.clone();
@@ -25,17 +37,18 @@ impl FilterArgs {
         Ok(all)
     }
 
-    /// Returns the conjunction of all filters and the view.
+    /// Returns the conjunction of all filters, the view and the time bounds.
     pub(crate) fn text(&self) -> Result<String, Failure> {
         let all = self.texts()?;
         let part = |text: &String| {
-            if all.len() > 1 && text.contains(" OR ") {
+            // `|` is the OR of mitmproxy's filters.
+            if all.len() > 1 && (text.contains(" OR ") || text.contains(" | ")) {
                 format!("({text})")
             } else {
                 text.clone()
             }
         };
-        Ok(Vec::from_iter(all.iter().map(part)).join(" "))
+        Ok(Vec::from_iter(all.iter().map(part).chain(self.bounds.clone())).join(" "))
     }
 
     /// Compiles the filters. Pass a result with [`Filter::warnings`] to [`refuse_doubtful`] if nothing matches.
@@ -64,19 +77,24 @@ pub(crate) fn refuse_doubtful(filter: &Filter) -> Result<(), Failure> {
     })
 }
 
-/// A JSON row as filter input. Nested fields have dotted names.
-pub(crate) struct JsonFields<'a>(pub(crate) &'a serde_json::Value);
+/// Returns a field of a JSON row. Nested fields have dotted names.
+pub(crate) fn json_field<'a>(row: &'a Value, name: &str) -> Option<ValueRef<'a>> {
+    let value = name.split('.').try_fold(row, |value, part| value.get(part))?;
+    let number = value
+        .as_i64()
+        .map(ValueRef::Int)
+        .or(value.as_f64().map(ValueRef::Float));
+    number
+        .or(value.as_str().map(ValueRef::Str))
+        .or(value.as_bool().map(ValueRef::Bool))
+}
+
+/// A JSON row as filter input.
+pub(crate) struct JsonFields<'a>(pub(crate) &'a Value);
 
 impl Fields for JsonFields<'_> {
     fn field(&self, name: &str) -> Option<ValueRef<'_>> {
-        let value = name.split('.').try_fold(self.0, |value, part| value.get(part))?;
-        let number = value
-            .as_i64()
-            .map(ValueRef::Int)
-            .or(value.as_f64().map(ValueRef::Float));
-        number
-            .or(value.as_str().map(ValueRef::Str))
-            .or(value.as_bool().map(ValueRef::Bool))
+        json_field(self.0, name)
     }
 
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {

@@ -15,7 +15,9 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use crate::{
     Failure,
     cli::Cli,
+    filter::FilterArgs,
     output::{print_data, print_json, print_stderr, table},
+    time::{TimeArgs, from_unix_seconds},
 };
 
 const REFERENCE_HELP: &str =
@@ -29,15 +31,25 @@ pub(crate) struct ImageArgs {
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+struct ListArgs {
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
 }
 
 #[derive(Debug, Clone, clap::Subcommand)]
 enum ImageCommand {
     /// Download and verify an image, or update a stored one
     Pull(SourceArgs),
-    /// List the stored images (the default)
+    /// List the stored images (the default); --since and --until select by when they were pulled
     #[command(alias = "list")]
-    Ls,
+    Ls(ListArgs),
     /// Remove images, and the layers that no other image needs
     #[command(alias = "remove")]
     Rm {
@@ -73,12 +85,20 @@ struct SourceArgs {
 }
 
 pub(crate) fn run(_: &Cli, args: &ImageArgs) -> Result<(), Failure> {
-    match args.command.as_ref().unwrap_or(&ImageCommand::Ls) {
+    let Some(command) = &args.command else {
+        return list(&open_store()?, &args.list, args.json);
+    };
+    if args.list.time.is_set() || !args.list.filter.texts()?.is_empty() {
+        return Err(Failure::usage(
+            "--filter, --view, --since and --until apply only to the list: write them after `qd image ls`",
+        ));
+    }
+    match command {
         ImageCommand::Pull(source) => {
             print_image(&source.get(PullPolicy::Always)?, args.json);
             Ok(())
         }
-        ImageCommand::Ls => list(&open_store()?, args.json),
+        ImageCommand::Ls(own) => list(&open_store()?, own, args.json),
         ImageCommand::Rm { images } => remove(&open_store()?, images, args.json),
         ImageCommand::Unpack { source, dir, pull } => {
             let (image, cancelled) = (source.get(*pull)?, Arc::new(AtomicBool::new(false)));
@@ -140,23 +160,30 @@ fn print_image(image: &Image, as_json: bool) {
     }
 }
 
-fn list(store: &Store, as_json: bool) -> Result<(), Failure> {
+fn list(store: &Store, args: &ListArgs, as_json: bool) -> Result<(), Failure> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let (mut objects, mut rows) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
     for image in store.list().map_err(failure)? {
         let platform = image.platform.as_ref().map(ToString::to_string);
-        rows.push(vec![
+        let row = vec![
             escape_line(&image.name),
             image.digest.trim_start_matches("sha256:").chars().take(12).collect(),
             escape_line(platform.as_deref().unwrap_or("-")),
             Bytes(image.size).to_string(),
             format!("{} ago", qd_server::age(now.saturating_sub(image.pulled))),
-        ]);
+        ];
         let (name, digest) = (image.name, image.digest);
-        objects.push(
-            json!({"name": name, "digest": digest, "platform": platform, "size": image.size, "pulled": image.pulled}),
-        );
+        let object =
+            json!({"name": name, "digest": digest, "platform": platform, "size": image.size, "pulled": image.pulled});
+        all.push((object, row));
     }
+    let is_empty = all.is_empty();
+    let selected = args.filter.within(&args.time)?.select_timed(
+        all,
+        |(object, _)| object.clone(),
+        |(object, _)| object["pulled"].as_u64().map(from_unix_seconds),
+    )?;
+    let (objects, rows): (Vec<_>, Vec<_>) = selected.into_iter().unzip();
     for path in store.damaged_names().map_err(failure)? {
         print_stderr(&format!(
             "cannot read the image name in {}; pull the image again or delete the file",
@@ -165,7 +192,7 @@ fn list(store: &Store, as_json: bool) -> Result<(), Failure> {
     }
     if as_json {
         print_json(&json!(objects));
-    } else if rows.is_empty() {
+    } else if is_empty {
         print_stderr("no images; get one with `qd image pull IMAGE`");
     } else {
         print_data(&table(&["NAME", "DIGEST", "PLATFORM", "SIZE", "PULLED"], &rows, 3..4));

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use qd_core::{Bytes, Clock, RealClock, TimeContext};
 use qd_kernel::{Entry, KernelStatus, LogReader, Module, ReadState, Source};
 
-use crate::{Failure, cli::Cli, control, filter::FilterArgs, output, pane};
+use crate::{Failure, cli::Cli, control, filter::FilterArgs, output, pane, time::TimeArgs};
 
 #[derive(Debug, Clone, Args)]
 #[command(
@@ -68,6 +68,8 @@ struct LogArgs {
     original: bool,
     #[command(flatten)]
     filter: FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
 }
 
 impl SourceArgs {
@@ -116,7 +118,7 @@ pub(crate) fn run(cli: &Cli, args: &KernelArgs) -> Result<(), Failure> {
 }
 
 fn open_pane(cli: &Cli, args: &LogArgs) -> Result<(), Failure> {
-    let filter = args.filter.compile(&Entry::schema())?;
+    let filter = args.filter.within(&args.time)?.compile(&Entry::schema())?;
     let file = args.source.file.as_ref().map(std::path::absolute).transpose();
     let settings = [
         (
@@ -148,7 +150,7 @@ fn read_log(
 }
 
 fn print_log(args: &LogArgs, source: &Source, only_reports: bool) -> Result<(), Failure> {
-    let filter = args.filter.compile(&Entry::schema())?;
+    let filter = args.filter.within(&args.time)?.compile(&Entry::schema())?;
     if !filter.sort().is_empty() {
         return Err(Failure::usage(
             "invalid filter: sort: is unsupported, since a log is printed as it is read",
@@ -249,7 +251,7 @@ fn print_status(args: &SourceArgs) -> Result<(), Failure> {
         output::print_json(&status.to_json());
     } else {
         for (label, value) in status.details() {
-            output::print_data(&format!("{label:<13} {value}\n"));
+            output::print(&output::labelled(label, 12, &value));
         }
     }
     if source == Source::Host && status.rust_symbols.is_none() {

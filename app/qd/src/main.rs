@@ -24,10 +24,12 @@
     )
 )]
 
+mod action;
 mod attach;
 #[cfg(feature = "build")]
 mod build;
 mod cli;
+mod complete;
 mod connect;
 #[cfg(feature = "container")]
 mod container;
@@ -66,12 +68,14 @@ mod probe;
 mod proxy;
 mod records;
 mod remote;
+mod rows;
 #[cfg(feature = "search")]
 mod search;
 mod serve;
 mod sessions;
 mod setup;
 mod short_flags;
+mod time;
 mod upgrade;
 #[cfg(all(feature = "vm", target_arch = "x86_64"))]
 mod vm;
@@ -220,6 +224,9 @@ fn main() -> ExitCode {
     if let Some(result) = pod::run_early() {
         return exit_code(result);
     }
+    if let Some(status) = complete::run_early() {
+        return status;
+    }
     let mut cli = match parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -249,12 +256,12 @@ fn main() -> ExitCode {
         Some(Command::Options { words }) => sessions::start_with_options(&cli, &words),
         Some(Command::Upgrade(u)) => upgrade::run(&u),
         Some(Command::Run(r)) => connect::run(&cli, r),
-        Some(Command::Edit { words }) => connect::action(&cli, [vec!["edit".to_owned()], words].concat()),
+        Some(Command::Edit { words }) => action::run(&cli, [vec!["edit".to_owned()], words].concat()),
         // zellij has `pipe` as an action too; it reads standard input, so it cannot run in the server.
         Some(Command::Action { words }) if words.first().is_some_and(|w| w == "pipe") => {
             events::pipe(&cli, cli::PipeArgs::parse_from(words))
         }
-        Some(Command::Action { words }) => connect::action(&cli, words),
+        Some(Command::Action { words }) => action::run(&cli, words),
         #[cfg(feature = "host")]
         Some(Command::Host(a)) => host::run(&cli, &a),
         #[cfg(feature = "host")]
@@ -288,7 +295,7 @@ fn main() -> ExitCode {
         #[cfg(feature = "lint")]
         Some(Command::Lint { .. }) => Err(Failure::usage("`lint` must be the first argument: qd lint check")),
         Some(Command::Replay { file, at }) => connect::replay(&cli, &file, at),
-        Some(Command::Doctor) => doctor::run(&cli),
+        Some(Command::Doctor(a)) => doctor::run(&cli, &a),
         Some(Command::Records(r)) => records::run(&cli, &r),
         #[cfg(all(feature = "vm", target_arch = "x86_64"))]
         Some(Command::Vm(c)) => vm::run(&cli, c),

@@ -9,8 +9,17 @@ use std::{
 };
 
 use qd_os::text::{escape_controls, escape_json_controls, escape_line};
+use qd_server::TableLayout;
 use rustix::io::Errno;
 use serde_json::Value;
+
+/// The `--json` of a command that prints nothing else.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct AlwaysJsonArgs {
+    /// Print JSON, which this command always does
+    #[arg(id = "json", long = "json", hide = true)]
+    _json: bool,
+}
 
 /// A wider cell overflows its column instead of widening it.
 const MAX_COLUMN_WIDTH: usize = 80;
@@ -85,39 +94,17 @@ pub(crate) fn cell(value: &Value) -> String {
     }
 }
 
-/// Formats one line of a table. The columns in `right` are right-aligned.
-pub(crate) fn table_row(cells: &[impl AsRef<str>], widths: &[usize], right: &Range<usize>) -> String {
-    let mut line = String::new();
-    for (column, (cell, width)) in cells.iter().map(|cell| cell.as_ref()).zip(widths).enumerate() {
-        let padding = " ".repeat(width.saturating_sub(qd_ui::width(cell)));
-        let padded: [&str; 2] = if right.contains(&column) {
-            [&padding, cell]
-        } else {
-            [cell, &padding]
-        };
-        line.extend(padded.into_iter().chain(["  "]));
-    }
-    format!("{}\n", line.trim_end())
+/// Formats a line that starts with a label in a column of this width.
+pub(crate) fn labelled(label: &str, width: usize, value: &str) -> String {
+    TableLayout::fixed([width]).line(&[label, value]) + "\n"
 }
 
-/// Formats rows under a header, without escaping them. The columns in `right` are right-aligned.
+/// Formats rows under a header. The columns in `right` are right-aligned.
 pub(crate) fn table(header: &[impl AsRef<str>], rows: &[Vec<String>], right: Range<usize>) -> String {
-    let width = |(column, title): (usize, &str)| {
-        let cells = rows
-            .iter()
-            .filter_map(|row| row.get(column))
-            .map(|cell| qd_ui::width(cell));
-        cells.fold(qd_ui::width(title), usize::max).min(MAX_COLUMN_WIDTH)
-    };
-    let widths: Vec<usize> = header
-        .iter()
-        .map(|title| title.as_ref())
-        .enumerate()
-        .map(width)
-        .collect();
-    let mut text = table_row(header, &widths, &right);
-    text.extend(rows.iter().map(|row| table_row(row, &widths, &right)));
-    text
+    let header = Vec::from_iter(header.iter().map(|title| title.as_ref().to_owned()));
+    let lines = || std::iter::once(&header).chain(rows);
+    let layout = TableLayout::fitted(lines(), MAX_COLUMN_WIDTH).with_right_aligned(|column| right.contains(&column));
+    lines().map(|row| layout.line(row) + "\n").collect()
 }
 
 /// Prints a left-aligned table.
@@ -136,5 +123,11 @@ mod tests {
             table(&["ID", "N", "STATE"], &rows, 1..2),
             "ID      N  STATE\n日本    7  up\na     100\n"
         );
+    }
+
+    #[test]
+    fn control_characters_are_escaped_before_padding() {
+        let rows = [vec!["a\x1b\n".to_owned(), "b".to_owned()]];
+        assert_eq!(table(&["X", "Y"], &rows, 0..0), "X        Y\na\\x1b\\n  b\n");
     }
 }

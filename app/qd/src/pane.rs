@@ -79,7 +79,7 @@ pub(crate) fn open(
     if is_outside {
         connect::ensure(&cli, &session)?;
     }
-    connect::action(&cli, open_action(&session, kind, settings, name, direction))?;
+    crate::action::run(&cli, open_action(&session, kind, settings, name, direction))?;
     if is_outside {
         connect::attach(&cli, &AttachArgs::default())?;
     }

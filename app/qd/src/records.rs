@@ -15,7 +15,7 @@ use qd_core::{
 use qd_recorder::{Query, Reader, RecordRedactor, Redaction, Search, SearchOrder, bundle};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::{Failure, cli::Cli, connect, output, print};
+use crate::{Failure, cli::Cli, connect, output, print, time::TimeArgs};
 
 /// A search that ends sooner shows no progress.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
@@ -35,8 +35,10 @@ pub(crate) struct RecordsArgs {
     words: Vec<String>,
     #[command(flatten)]
     only: crate::filter::FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
     /// Print a file stored in a bundle (config.kdl, layout.kdl), or `about` for its versions and time range
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["words", "filter", "view", "since", "until", "json"])]
     show: Option<String>,
     /// Print only the newest COUNT records (0 prints all)
     #[arg(short = 'n', long, default_value_t = 1000, value_name = "COUNT")]
@@ -47,8 +49,8 @@ pub(crate) struct RecordsArgs {
     /// Recording or bundle to read (default: the session's recording)
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Export the range from --from to --to as a bundle, which --file can read on any host
-    #[arg(long, value_name = "FILE")]
+    /// Export the range from --since (default: 1h) to --until as a bundle, which --file can read on any host
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["words", "filter", "view", "json", "show"])]
     bundle: Option<PathBuf>,
     /// Start of the bundle, such as 15m (ago), 12:30 or 2026-11-23T12:30
     #[arg(
@@ -56,6 +58,7 @@ pub(crate) struct RecordsArgs {
         value_name = "TIME",
         default_value = "1h",
         requires = "bundle",
+        conflicts_with = "since",
         allow_hyphen_values = true
     )]
     from: String,
@@ -65,6 +68,7 @@ pub(crate) struct RecordsArgs {
         value_name = "TIME",
         default_value = "now",
         requires = "bundle",
+        conflicts_with = "until",
         allow_hyphen_values = true
     )]
     to: String,
@@ -118,10 +122,14 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
     let mut redactor = RecordRedactor::default();
     let now = TimeContext::local(RealClock::new().now().wall);
     if let Some(out) = &args.bundle {
-        let (from, to) = (
-            parse_time(&args.from, &now)?.start(now.at),
-            parse_time(&args.to, &now)?.end(now.at),
-        );
+        let range = args.time.range(now.at)?;
+        let from = range.since.unwrap_or(parse_time(&args.from, &now)?.start(now.at));
+        let to = range.until.unwrap_or(parse_time(&args.to, &now)?.end(now.at));
+        if from > to {
+            return Err(Failure::usage(format!(
+                "invalid time range: the bundle would start ({from}) after its end ({to}); set --since"
+            )));
+        }
         let extra = bundle::Attachments::default();
         let count = bundle::write_with_streams(reader, from, to, &extra, qd_server::HISTORY_STREAMS, rules, out)
             .map_err(failure)?;
@@ -131,7 +139,7 @@ fn read(reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Fa
     if let Some(name) = &args.show {
         return show(reader, name);
     }
-    let mut only = args.only.clone();
+    let mut only = args.only.within(&args.time)?;
     only.filter
         .extend((!args.words.is_empty()).then(|| args.words.join(" ")));
     let schema = qd_bus::schema();
@@ -323,7 +331,7 @@ fn show(reader: &Reader, name: &str) -> Result<(), Failure> {
             .about()
             .map_err(failure)?
             .iter()
-            .map(|(name, value)| format!("{name:<8} {value}"))
+            .map(|(name, value)| qd_server::TableLayout::fixed([7]).line(&[name, value]))
             .collect(),
         None => return Err(Failure::failed(format!("file {name} not found in the recording"))),
     };

@@ -1,7 +1,5 @@
 //! `qd setup`: checks or prints the configuration, and generates completions and the man page.
 
-use clap::CommandFactory;
-
 use crate::{
     Failure,
     cli::{Cli, SetupArgs, Shell},
@@ -25,15 +23,7 @@ pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
         })?;
         print(text);
     } else if let Some(shell) = s.generate_completion {
-        let shell = match shell {
-            Shell::Bash => clap_complete::Shell::Bash,
-            Shell::Zsh => clap_complete::Shell::Zsh,
-            Shell::Fish => clap_complete::Shell::Fish,
-            Shell::Elvish => clap_complete::Shell::Elvish,
-        };
-        let mut out = Vec::new();
-        clap_complete::generate(shell, &mut Cli::command(), "qd", &mut out);
-        print(&String::from_utf8_lossy(&out));
+        print(&crate::complete::script(shell));
     } else if let Some(shell) = s.shell_integration {
         print(match shell {
             Shell::Bash => include_str!("../../../assets/shell/marks.bash"),
@@ -64,14 +54,18 @@ fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<
     } else {
         " (not found; using defaults)"
     };
-    print(&format!("version    {}\n", env!("CARGO_PKG_VERSION")));
-    print(&format!("config     {}{there}\n", file.display()));
-    print(&format!("layouts    {}\n", layouts.display()));
-    print(&format!("themes     {}\n", qd_server::theme_dir(config).display()));
-    print(&format!("state      {}\n", paths.state_dir.display()));
-    print(&format!("sockets    {}\n", crate::connect::sockets()?.path().display()));
-    print(&format!("theme      {}\n", loaded.config.theme));
-    print(&format!("keys       {}\n", loaded.config.preset));
+    for (label, value) in [
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("config", format!("{}{there}", file.display())),
+        ("layouts", layouts.display().to_string()),
+        ("themes", qd_server::theme_dir(config).display().to_string()),
+        ("state", paths.state_dir.display().to_string()),
+        ("sockets", connect::sockets()?.path().display().to_string()),
+        ("theme", config.theme.clone()),
+        ("keys", config.preset.to_string()),
+    ] {
+        print(&crate::output::labelled(label, 9, &value));
+    }
     let mut findings = vec![loaded.render()];
     let mut has_errors = loaded.has_errors();
     for name in [

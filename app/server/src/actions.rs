@@ -141,7 +141,9 @@ impl Session {
         }
         self.plugins.caller = Some(client);
         let start = self.before_script(&i);
-        let (reply, pane) = self.run_requested(&mut i, r);
+        self.begin_request();
+        let (mut reply, pane) = self.run_requested(&mut i, r);
+        self.end_request(&mut reply);
         self.after_script(&i, start);
         self.plugins.caller = None;
         // Save before replying, so that an acknowledged change survives a crash.

@@ -13,11 +13,12 @@ use qd_tty::Size;
 
 use crate::{
     agent::{AGENT_VARIABLE, AgentLink},
+    caller::CallerState,
     session::{Options, Session},
 };
 
 /// Variables of an outer multiplexer or terminal that would mislead the programs inside.
-const REMOVED: &[&str] = &[
+pub(crate) const REMOVED: &[&str] = &[
     crate::settings::OPTIONS_VARIABLE,
     "TMUX",
     "TMUX_PANE",
@@ -40,6 +41,7 @@ const REMOVED: &[&str] = &[
 pub(crate) struct SessionEnv {
     vars: BTreeMap<String, Option<String>>,
     pub(crate) agent: AgentLink,
+    pub(crate) callers: CallerState,
     session: String,
     updates: Vec<String>,
 }
@@ -49,9 +51,15 @@ impl SessionEnv {
         Self {
             vars: BTreeMap::new(),
             agent: AgentLink::new(options),
+            callers: CallerState::default(),
             session: options.name.clone(),
             updates: config.update_environment.clone(),
         }
+    }
+
+    /// Returns the value of `QD_SESSION` in panes.
+    pub(crate) fn session_name(&self) -> &str {
+        &self.session
     }
 
     pub(crate) fn set_updates(&mut self, names: Vec<String>) {
@@ -163,9 +171,13 @@ pub(crate) fn shell_of(config: &Config) -> String {
 pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: Size) -> SpawnSpec {
     let config = &session.config;
     let spec = with_expanded_paths(session, spec);
+    let caller = session.env.callers.for_program(id);
     let edited = spec.args.get(PaneSpec::EDIT).map(|file| {
         let line = spec.args.get(PaneSpec::LINE).and_then(|l| l.parse().ok());
-        qd_panes::editor_at(file, line.unwrap_or(1), 1)
+        match caller.and_then(|caller| caller.editor.as_deref()) {
+            Some(editor) => qd_kit::editor_command(editor, file, line.unwrap_or(1), 1),
+            None => qd_panes::editor_at(file, line.unwrap_or(1), 1),
+        }
     });
     let command = spec.command.clone().or(edited);
     let command = command.unwrap_or_else(|| vec![shell_of(config)]);
@@ -176,6 +188,10 @@ pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: S
             Some(v) => env.push((k, v)),
             None => env_remove.push(k),
         }
+    }
+    if let Some(caller) = caller {
+        env.extend_from_slice(&caller.set);
+        env_remove.extend_from_slice(&caller.unset);
     }
     env.push(("QD_SESSION".to_owned(), session.env.session.clone()));
     env.push(("QD_PANE_ID".to_owned(), id.0.to_string()));

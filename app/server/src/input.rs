@@ -56,10 +56,16 @@ impl Session {
                     Err(e) => Err(e),
                 },
                 Stage::Closing => return,
-                _ => c.input.take_msg::<ClientMsg>(),
+                _ => c
+                    .input
+                    .take_msg_with_trailer::<ClientMsg, qd_proto::CallerEnvironment>(),
             };
             match msg {
-                Ok(Some(msg)) => self.on_message(id, msg),
+                Ok(Some((msg, environment))) => {
+                    self.env.callers.received = environment;
+                    self.on_message(id, msg);
+                    self.env.callers.received = None;
+                }
                 Ok(None) => return,
                 Err(e) => {
                     self.bad_client(id, &e);

@@ -1,9 +1,33 @@
 //! Lists panes, tabs, clients and commands, as columns or JSON.
 
-use qd_mux::Format;
+use qd_mux::{Action, Format};
 use serde_json::json;
 
-use crate::session::Session;
+use crate::{session::Session, table::TableLayout};
+
+const PANE_COLUMNS: &[&str] = &[
+    "id",
+    "tab_position",
+    "kind",
+    "focused",
+    "pid",
+    "columns",
+    "rows",
+    "title",
+];
+const TAB_COLUMNS: &[&str] = &["id", "position", "active", "panes", "name"];
+const CLIENT_COLUMNS: &[&str] = &[
+    "id",
+    "pid",
+    "tty",
+    "columns",
+    "rows",
+    "read_only",
+    "direct",
+    "tab_id",
+    "pane_id",
+];
+const COMMAND_COLUMNS: &[&str] = &["name", "category", "doc"];
 
 impl Session {
     pub(crate) fn list_panes(&self, f: Format) -> String {
@@ -44,20 +68,7 @@ impl Session {
                 }));
             }
         }
-        table(
-            f,
-            &rows,
-            &[
-                "id",
-                "tab_position",
-                "kind",
-                "focused",
-                "pid",
-                "columns",
-                "rows",
-                "title",
-            ],
-        )
+        table(f, &rows, PANE_COLUMNS)
     }
 
     pub(crate) fn tab_rows(&self) -> Vec<serde_json::Value> {
@@ -77,7 +88,7 @@ impl Session {
     }
 
     pub(crate) fn list_tabs(&self, f: Format) -> String {
-        table(f, &self.tab_rows(), &["id", "position", "active", "panes", "name"])
+        table(f, &self.tab_rows(), TAB_COLUMNS)
     }
 
     pub(crate) fn list_clients(&self, f: Format) -> String {
@@ -87,21 +98,7 @@ impl Session {
             .filter(|c| c.is_attached())
             .map(|c| self.client_json(c.id))
             .collect();
-        table(
-            f,
-            &rows,
-            &[
-                "id",
-                "pid",
-                "tty",
-                "columns",
-                "rows",
-                "read_only",
-                "direct",
-                "tab_id",
-                "pane_id",
-            ],
-        )
+        table(f, &rows, CLIENT_COLUMNS)
     }
 
     pub(crate) fn client_json(&self, id: u32) -> serde_json::Value {
@@ -122,7 +119,19 @@ pub(crate) fn list_commands(f: Format) -> String {
         .iter()
         .map(|c| json!({ "name": c.name, "category": c.category.title(), "usage": c.usage(), "doc": c.doc }))
         .collect();
-    table(f, &rows, &["name", "category", "doc"])
+    table(f, &rows, COMMAND_COLUMNS)
+}
+
+/// Formats JSON rows as an action such as `list-panes` prints them. The rows of any other action stay JSON.
+#[must_use]
+pub fn format_list(action: &Action, rows: &[serde_json::Value]) -> String {
+    match action {
+        Action::ListPanes(f) => table(*f, rows, PANE_COLUMNS),
+        Action::ListTabs(f) => table(*f, rows, TAB_COLUMNS),
+        Action::ListClients(f) => table(*f, rows, CLIENT_COLUMNS),
+        Action::ListCommands(f) => table(*f, rows, COMMAND_COLUMNS),
+        _ => table(Format::Json, rows, &[]),
+    }
 }
 
 /// Formats a duration in its largest one or two units.
@@ -157,14 +166,6 @@ fn table(f: Format, rows: &[serde_json::Value], columns: &[&str]) -> String {
     };
     let mut lines = vec![columns.iter().map(|c| c.to_uppercase()).collect::<Vec<_>>()];
     lines.extend(rows.iter().map(|r| columns.iter().map(|c| text(&r[*c])).collect()));
-    let widths: Vec<usize> = (0..columns.len())
-        .map(|i| lines.iter().map(|l| l[i].chars().count()).max().unwrap_or(0))
-        .collect();
-    let mut out = String::new();
-    for l in lines {
-        let row: Vec<String> = l.iter().zip(&widths).map(|(c, w)| format!("{c:<w$}")).collect();
-        out.push_str(row.join("  ").trim_end());
-        out.push('\n');
-    }
-    out
+    let layout = TableLayout::fitted(&lines, usize::MAX);
+    lines.iter().map(|line| layout.line(line) + "\n").collect()
 }

@@ -206,13 +206,21 @@ impl Session {
         let s = self.slots.get_mut(&id).ok_or_else(|| format!("pane {id} not found"))?;
         let none = "only a terminal pane's output can be piped";
         let terminal = s.pane.terminal().ok_or(none)?;
+        let caller = self.env.callers.for_pipe(id, s.pipe != command);
         s.pipe.clone_from(&command);
         let Some(line) = command else {
             s.pane.terminal().into_iter().for_each(|t| t.set_tap(None));
             return Ok(());
         };
         let (give, take) = sync_channel::<Vec<u8>>(PIPE_QUEUE_CHUNKS);
-        let mut child = Command::new("/bin/sh")
+        let mut shell = Command::new("/bin/sh");
+        if let Some(caller) = caller {
+            shell.envs(caller.set.iter().cloned());
+            for name in &caller.unset {
+                shell.env_remove(name);
+            }
+        }
+        let mut child = shell
             .args(["-c", &line])
             .env("QD_PANE_ID", id.to_string())
             .stdin(Stdio::piped())
@@ -309,6 +317,15 @@ impl Session {
         let file = self.slots.get(&id).and_then(|s| s.spec.args.get(PaneSpec::EDIT));
         if let Some(file) = file.map(PathBuf::from).filter(|f| f.starts_with(self.scrollback_dir())) {
             let _ = std::fs::remove_file(file);
+        }
+    }
+
+    /// Replies to the requests that waited for a program that could not be started.
+    pub(crate) fn fail_waiting(&mut self, id: PaneId, status: u8, error: &str) {
+        for w in Vec::from_iter(self.waiting.extract_if(.., |w| w.pane == id)) {
+            let (output, error) = (format!("{id}\n"), error.to_owned());
+            self.answer(w.client, &ServerMsg::Action(ActionReply { status, output, error }));
+            self.after_client(w.client, false);
         }
     }
 

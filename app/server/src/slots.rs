@@ -93,6 +93,7 @@ impl Session {
 
     /// Opens a pane that the model has added. One that cannot be opened shows the error.
     pub(crate) fn spawn(&mut self, id: PaneId, mut spec: PaneSpec) {
+        self.env.callers.assign(id, &spec);
         if self.options.replay.is_some() {
             crate::ops::disarm(&mut spec);
         }
@@ -120,6 +121,7 @@ impl Session {
             Ok(pane) => self.install(id, spec, pane, PaneState::Running),
             Err(error) => {
                 self.report(Level::Error, &error);
+                self.report_failed_start(id, &spec, &error);
                 let idle = IdlePane::failed(&spec.kind, &error);
                 self.install(id, spec, Box::new(idle), PaneState::Exited);
             }
@@ -221,6 +223,7 @@ impl Session {
     pub(crate) fn close(&mut self, id: PaneId) {
         self.unwatch(id);
         self.pane_closed(id);
+        self.env.callers.forget(id);
         self.resume_pipes(id);
         self.disconnect(id);
         self.orphans_due = Some(Instant::now() + HANGUP_GRACE);

@@ -459,9 +459,23 @@ impl SocketDir {
     /// Sends one request to a session and waits for the response. Fails when it cannot be reached, closes the
     /// connection first, or has another protocol version.
     pub fn ask(&self, name: &str, purpose: Purpose) -> Result<ServerMsg, SocketError> {
+        self.exchange(name, &ClientMsg::Open(purpose))
+    }
+
+    /// Runs an action whose programs get the caller's variables. An older server runs it without them.
+    pub fn request_with_environment(
+        &self,
+        name: &str,
+        request: qd_proto::ActionRequest,
+        environment: &qd_proto::CallerEnvironment,
+    ) -> Result<ServerMsg, SocketError> {
+        self.exchange(name, &(ClientMsg::Open(Purpose::Action(request)), environment))
+    }
+
+    fn exchange(&self, name: &str, frame: &impl serde::Serialize) -> Result<ServerMsg, SocketError> {
         let mut stream = self.connect(name)?;
         greet(&mut stream)?;
-        qd_proto::write_msg(&mut stream, &ClientMsg::Open(purpose))?;
+        qd_proto::write_msg(&mut stream, frame)?;
         qd_proto::read_msg(&mut stream)?.ok_or_else(|| SocketError::Missing(name.to_owned()))
     }
 }

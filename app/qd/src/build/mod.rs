@@ -165,7 +165,7 @@ fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Fail
             if action.first().is_some_and(|name| name == "new-pane") {
                 action.push("--no-focus".to_owned());
             }
-            connect::send_action(cli, action, |_pane_id| {})?;
+            crate::action::send(cli, action, |_pane_id| {})?;
         }
         while stream.is_err() && started.elapsed() < PANE_TIMEOUT {
             std::thread::sleep(POLL_INTERVAL);

@@ -182,7 +182,7 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
         let mut words = pane::placement(&session, "container", Some(&container.name), None);
         words.push("--".into());
         words.extend(store.attached_command(&container.id)?);
-        connect::action(cli, words).inspect_err(|_| drop(store.remove(&container.id, false)))
+        crate::action::run(cli, words).inspect_err(|_| drop(store.remove(&container.id, false)))
     } else {
         run_attached(&store, &container.id)
     }

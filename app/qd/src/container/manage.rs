@@ -4,11 +4,22 @@ use std::{io::ErrorKind, time::Duration};
 
 use clap::{Args, Subcommand};
 use qd_container::{ClientSet, ContainerRow, Error, LogLine, LogOptions, Operation};
-use qd_core::{Bytes, Filter};
+use qd_core::{
+    Bytes, Fields, Filter, Schema, ValueRef,
+    filter::{FieldType, TextSearch},
+};
 use qd_os::text::escape_line;
 
 use super::shell::{self, ExecArgs, ShellArgs};
-use crate::{Failure, cli::Cli, filter::FilterArgs, output, pane};
+use crate::{
+    Failure,
+    cli::Cli,
+    filter::FilterArgs,
+    output::{self, AlwaysJsonArgs},
+    pane,
+    rows::StreamFilter,
+    time::TimeArgs,
+};
 
 const MAX_QUEUED_LINES: usize = 128;
 
@@ -38,6 +49,8 @@ pub(super) struct ListArgs {
     all: bool,
     #[command(flatten)]
     filter: FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -67,7 +80,7 @@ pub(super) struct LogsArgs {
     /// Keep printing new lines, also across restarts, until the container is removed
     #[arg(short, long)]
     follow: bool,
-    /// Start with the last N lines (default: all)
+    /// Start with the last N lines, before any filter applies (default: all)
     #[arg(short = 'n', long, value_name = "N")]
     tail: Option<u64>,
     /// Print the time before each line
@@ -76,11 +89,15 @@ pub(super) struct LogsArgs {
     /// Print one JSON object per line, with its time and stream
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
 }
 
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum ManageCommand {
-    /// List all containers, also stopped ones
+    /// List all containers, also stopped ones; --since and --until select by the last change of state
     #[command(visible_alias = "ps")]
     Ls(ListArgs),
     /// Print a container's output and error output, both to standard output
@@ -90,11 +107,13 @@ pub(super) enum ManageCommand {
         #[command(flatten)]
         targets: Targets,
         /// Print the command that creates a similar container instead
-        #[arg(long)]
+        #[arg(long, conflicts_with = "json")]
         run_command: bool,
         /// Do not mask environment values and other secrets
         #[arg(long)]
         show_secrets: bool,
+        #[command(flatten)]
+        _json: AlwaysJsonArgs,
     },
     /// Start stopped containers
     Start(Targets),
@@ -170,7 +189,7 @@ pub(super) fn open_or_list(cli: &Cli, args: &ListArgs, is_headless: bool) -> Res
     if !pane::should_open(is_headless || args.json || args.quiet) {
         return block_on(list(args));
     }
-    let filter = compile(&args.filter)?;
+    let filter = compile(args)?;
     let settings = [
         // The session may have been started with other variables than this shell's.
         (
@@ -194,6 +213,7 @@ pub(super) fn run(command: &ManageCommand) -> Result<(), Failure> {
                 targets,
                 run_command,
                 show_secrets,
+                ..
             } => return inspect(targets, *run_command, *show_secrets).await,
             ManageCommand::Start(targets) => (targets, Operation::Start),
             ManageCommand::Stop(args) => (&args.targets, Operation::Stop(args.timeout)),
@@ -207,14 +227,15 @@ pub(super) fn run(command: &ManageCommand) -> Result<(), Failure> {
     })
 }
 
-fn compile(args: &FilterArgs) -> Result<Filter, Failure> {
-    let texts = args.texts()?;
+fn compile(args: &ListArgs) -> Result<Filter, Failure> {
+    let mut texts = args.filter.texts()?;
+    texts.extend(args.time.to_filter()?);
     let filter = ContainerRow::compile_filter(&texts, &crate::filter::now());
     filter.map_err(|errors| crate::filter::invalid(&texts.join(" "), &errors))
 }
 
 async fn list(args: &ListArgs) -> Result<(), Failure> {
-    let filter = compile(&args.filter)?;
+    let filter = compile(args)?;
     let has_usage = args.stats || ContainerRow::filter_needs_usage(&filter.to_string());
     let clients = ClientSet::connect_reachable(args.endpoint.endpoint.clone()).await?;
     (clients.errors.iter()).for_each(|error| output::print_stderr(&error.to_string()));
@@ -277,6 +298,34 @@ fn print_table(rows: &[ContainerRow], has_usage: bool) {
     output::print_data(&output::table(&header.concat(), &rows, 4..5 + usage_columns));
 }
 
+struct LineFields<'a>(&'a LogLine);
+
+impl LineFields<'_> {
+    fn schema() -> Schema {
+        Schema::empty()
+            .with("time", FieldType::Time, "when it was logged")
+            .with("stream", FieldType::Keyword, "stdout or stderr")
+            .with_values("stream", ["stdout", "stderr"])
+            .with("message", FieldType::Text, "the line")
+            .with_text_search(TextSearch::UnknownNames)
+    }
+}
+
+impl Fields for LineFields<'_> {
+    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        Some(match name {
+            "time" => ValueRef::Time(self.0.time),
+            "stream" => ValueRef::Str(self.0.stream),
+            "message" => str::from_utf8(&self.0.text).map_or(ValueRef::Blob(&self.0.text), ValueRef::Str),
+            _ => return None,
+        })
+    }
+
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        found(&String::from_utf8_lossy(&self.0.text))
+    }
+}
+
 fn format_line(line: LogLine, args: &LogsArgs, out: &mut Vec<u8>) {
     if args.json {
         let message = String::from_utf8_lossy(&line.text);
@@ -291,20 +340,30 @@ fn format_line(line: LogLine, args: &LogsArgs, out: &mut Vec<u8>) {
 }
 
 async fn logs(args: &LogsArgs) -> Result<(), Failure> {
+    let mut filter = StreamFilter::new(&args.filter.within(&args.time)?, &LineFields::schema())?;
+    let time_left = filter.until().map(|until| until.since(crate::filter::now().at));
     let clients = args.endpoint.connect().await?;
     let found = clients.find(&args.container).await;
     let (client, container) = found.map_err(|error| Failure::failed(lookup_error(&clients, &error)))?;
     let (sender, mut receiver) = tokio::sync::mpsc::channel(MAX_QUEUED_LINES);
     let print = async move {
         let (mut lines, mut bytes) = (Vec::new(), Vec::new());
-        while receiver.recv_many(&mut lines, MAX_QUEUED_LINES).await > 0 {
-            lines.drain(..).for_each(|line| format_line(line, args, &mut bytes));
+        while !filter.is_done() && receiver.recv_many(&mut lines, MAX_QUEUED_LINES).await > 0 {
+            let accepted = lines.drain(..).filter(|line| filter.accepts(&LineFields(line)));
+            accepted.for_each(|line| format_line(line, args, &mut bytes));
             output::write_data(&std::mem::take(&mut bytes))?;
         }
         std::io::Result::Ok(())
     };
-    let (tail, follow) = (args.tail, args.follow);
-    let (sent, printed) = tokio::join!(client.send_logs(&container, LogOptions { tail, follow }, sender), print);
+    let (tail, follow) = (args.tail, args.follow && time_left != Some(Duration::ZERO));
+    let send = async {
+        let sending = client.send_logs(&container, LogOptions { tail, follow }, sender);
+        match time_left.filter(|_| follow) {
+            Some(time_left) => tokio::time::timeout(time_left, sending).await.unwrap_or(Ok(())),
+            None => sending.await,
+        }
+    };
+    let (sent, printed) = tokio::join!(send, print);
     sent.map_err(|error| Failure::failed(format!("cannot read the log of {}: {error}", container.name)))?;
     match printed {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {

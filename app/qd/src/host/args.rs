@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use qd_host_tables::TableKind;
 
-use crate::filter::FilterArgs;
+use crate::{filter::FilterArgs, time::TimeArgs};
 
 /// A shorter interval would make the kernel's 10 ms ticks the main part of every rate.
 const MIN_DURATION: Duration = Duration::from_millis(100);
@@ -13,7 +13,7 @@ const MIN_DURATION: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Without a command, this opens the host pane in a session. Elsewhere it prints the findings, a summary \
-                  and the top processes, to which --filter, --sort and --tree then apply."
+                  and the top processes, to which --filter, --since, --until, --sort and --tree then apply."
 )]
 pub(crate) struct HostArgs {
     #[command(subcommand)]
@@ -23,6 +23,8 @@ pub(crate) struct HostArgs {
     pub(super) headless: bool,
     #[command(flatten)]
     pub(super) table: TableArgs,
+    #[command(flatten)]
+    pub(super) time: TimeArgs,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -51,11 +53,20 @@ impl TableArgs {
             filter: FilterArgs {
                 filter: [&outer.filter.filter[..], &self.filter.filter].concat(),
                 view: self.filter.view.clone().or_else(|| outer.filter.view.clone()),
+                bounds: None,
             },
             sort: [&outer.sort[..], &self.sort].concat(),
             tree: self.tree || outer.tree,
             duration: self.duration.or(outer.duration),
         }
+    }
+
+    /// Returns the arguments with time bounds in their filter.
+    pub(super) fn within(&self, time: &TimeArgs) -> Result<Self, crate::Failure> {
+        Ok(Self {
+            filter: self.filter.within(time)?,
+            ..self.clone()
+        })
     }
 
     /// Returns whether a flag is set that has no meaning for a pane.
@@ -76,9 +87,8 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
 pub(super) struct ChangesArgs {
     #[command(flatten)]
     pub(super) table: TableArgs,
-    /// Print the changes from this time on, such as 15m (ago), 7d, 12:30 or 2026-11-23T12:30
-    #[arg(long, value_name = "TIME", default_value = "24h", allow_hyphen_values = true)]
-    pub(super) since: String,
+    #[command(flatten)]
+    pub(super) time: TimeArgs,
     /// Bundle or recording to read, at its last sample (default: this machine)
     #[arg(short, long, value_name = "FILE", conflicts_with = "duration")]
     pub(super) file: Option<PathBuf>,
@@ -101,7 +111,7 @@ pub(super) struct ReportArgs {
 pub(super) enum HostCommand {
     #[command(flatten)]
     Table(TableCommand),
-    /// Print what changed recently: packages, files under /etc, starts, restarts, boots and logins
+    /// Print what changed in the last 24 hours or --since a time: packages, files under /etc, starts, restarts, boots and logins
     Changes(ChangesArgs),
     /// Print a redacted Markdown page for a ticket: findings, changes, and what could not be seen
     Report(ReportArgs),
@@ -114,13 +124,20 @@ pub(super) enum TableCommand {
     Findings {
         #[command(flatten)]
         table: TableArgs,
+        #[command(flatten)]
+        time: TimeArgs,
         /// Print findings as they begin and end, until interrupted or --duration has passed; JSON is one per line
         #[arg(short, long)]
         follow: bool,
     },
-    /// Print the processes, by CPU use
+    /// Print the processes, by CPU use; --since and --until select by start time
     #[command(visible_alias = "ps", aliases = ["top", "procs"])]
-    Processes(TableArgs),
+    Processes {
+        #[command(flatten)]
+        table: TableArgs,
+        #[command(flatten)]
+        time: TimeArgs,
+    },
     /// Print CPU, load, memory, swap, pressure and TCP figures
     #[command(aliases = ["cpu", "memory", "pressure", "free"])]
     System(TableArgs),
@@ -148,7 +165,7 @@ impl TableCommand {
     pub(super) fn kind(&self) -> TableKind {
         match self {
             Self::Findings { .. } => TableKind::Findings,
-            Self::Processes(_) => TableKind::Processes,
+            Self::Processes { .. } => TableKind::Processes,
             Self::System(_) => TableKind::System,
             Self::Disks(_) => TableKind::Disks,
             Self::Filesystems(_) => TableKind::Filesystems,
@@ -160,10 +177,18 @@ impl TableCommand {
         }
     }
 
+    /// Returns `--since` and `--until`, if the rows have a time.
+    pub(super) fn time(&self) -> Option<&TimeArgs> {
+        match self {
+            Self::Findings { time, .. } | Self::Processes { time, .. } => Some(time),
+            _ => None,
+        }
+    }
+
     pub(super) fn args(&self) -> &TableArgs {
         match self {
             Self::Findings { table, .. }
-            | Self::Processes(table)
+            | Self::Processes { table, .. }
             | Self::System(table)
             | Self::Disks(table)
             | Self::Filesystems(table)

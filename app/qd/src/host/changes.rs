@@ -1,6 +1,6 @@
 //! `qd host changes` and `qd host report`, on this machine or on a recording.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_core::{
     Fields, Schema, TimeContext, TimeSpec, Timestamp, ValueRef,
@@ -19,10 +19,12 @@ use super::{
     args::{ChangesArgs, ReportArgs, TableArgs},
     sampling, text,
 };
-use crate::{Failure, cli::Cli, connect, filter, output};
+use crate::{Failure, cli::Cli, connect, filter, output, time::TimeArgs};
 
 /// The most changes of each kind. It exceeds the pane's limit, since these are not stored.
 const MAX_CHANGES: usize = 20_000;
+/// The period that is listed without `--since`.
+const DEFAULT_PERIOD: Duration = Duration::from_secs(24 * 3600);
 const FIELDS: [&str; 4] = ["time", "kind", "subject", "summary"];
 
 struct ChangeFields<'a>(&'a Change);
@@ -100,7 +102,7 @@ fn load(path: &Path, at: Option<&str>) -> Result<(Arc<HostState>, Arc<[Change]>)
     Ok((state, changes))
 }
 
-pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs) -> Result<(), Failure> {
+pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeArgs) -> Result<(), Failure> {
     let table = args.table.merged(outer);
     if table.tree {
         return Err(Failure::usage(
@@ -130,7 +132,9 @@ pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs) -> Result<(),
     let now = stored
         .as_ref()
         .map_or_else(|| filter::now().at, |(state, _)| state.sample.time);
-    let since = parse_time("--since", &args.since, now)?.start(now);
+    let range = time.range(now)?;
+    let since = (range.since.or(filter.at(now).window().0))
+        .unwrap_or_else(|| range.until.unwrap_or(now).before(DEFAULT_PERIOD));
     let (state, all) = stored.unwrap_or_else(|| {
         let (mut config, duration) = (ChangeConfig::default(), table.duration.unwrap_or(RATE_INTERVAL));
         // The period moves on while the machine is sampled.
@@ -139,7 +143,10 @@ pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs) -> Result<(),
         sampling::observe_changes(duration, config)
     });
 
-    let mut changes = Vec::from_iter(all.iter().filter(|change| change.time >= since));
+    let mut changes = Vec::from_iter(
+        all.iter()
+            .filter(|change| change.time >= since && range.contains(change.time)),
+    );
     let (total, matcher) = (changes.len(), filter.at(state.sample.time));
     changes.retain(|change| matcher.matches(&ChangeFields(change)));
     for &(field, is_descending) in order.iter().rev() {

@@ -15,7 +15,7 @@ use qd_host_tables::{Item, Query, Row, Sort, Table, TableKind, edge_json};
 use sampling::{Sampling, print_notices};
 use serde_json::json;
 
-use crate::{Failure, cli::Cli, output, pane};
+use crate::{Failure, cli::Cli, output, pane, time::TimeArgs};
 
 /// The default time between the two samples that give a table its rates.
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,12 +25,37 @@ const OVERVIEW_WIDTH: usize = 160;
 
 pub(crate) fn run(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
     match &args.command {
-        Some(HostCommand::Changes(own)) => changes::print_changes(own, &args.table),
+        Some(HostCommand::Changes(own)) => changes::print_changes(own, &args.table, &own.time.or(&args.time)),
+        Some(HostCommand::Report(_)) if args.time.is_set() => Err(Failure::usage(
+            "--since and --until are unsupported for a report; --at selects a time in a --file",
+        )),
         Some(HostCommand::Report(own)) => changes::print_report(cli, own, &args.table),
-        Some(HostCommand::Table(TableCommand::Findings { table, follow: true })) => follow(&table.merged(&args.table)),
-        Some(HostCommand::Table(command)) => print_table(command.kind(), &command.args().merged(&args.table)),
+        Some(HostCommand::Table(command)) => run_table(command, args),
         None if pane::should_open(args.headless || args.table.needs_output()) => open_pane(cli, args),
-        None => print_overview(&args.table),
+        None => print_overview(&args.table.within(&args.time)?),
+    }
+}
+
+fn run_table(command: &TableCommand, outer: &HostArgs) -> Result<(), Failure> {
+    let time = match command.time() {
+        Some(own) => own.or(&outer.time),
+        None if outer.time.is_set() => {
+            return Err(Failure::usage(format!(
+                "--since and --until are unsupported for {}: its rows have no time",
+                command.kind().as_str()
+            )));
+        }
+        None => TimeArgs::default(),
+    };
+    let table = command.args().merged(&outer.table).within(&time)?;
+    if command.kind() == TableKind::Findings && time.is_set() {
+        output::print_stderr(
+            "only current findings are listed, by when they began; qd records 'rule:*' has a session's earlier ones",
+        );
+    }
+    match command {
+        TableCommand::Findings { follow: true, .. } => follow(&table),
+        _ => print_table(command.kind(), &table),
     }
 }
 
@@ -53,7 +78,7 @@ fn query(kind: TableKind, args: &TableArgs) -> Result<Query, Failure> {
 }
 
 fn open_pane(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
-    let filter = query(TableKind::Processes, &args.table)?.filter;
+    let filter = query(TableKind::Processes, &args.table.within(&args.time)?)?.filter;
     let filter = (!filter.is_empty()).then(|| filter.to_string());
     let settings = [
         ("view", filter.as_ref().map(|_| "processes".to_owned())),

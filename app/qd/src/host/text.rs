@@ -7,6 +7,7 @@ use qd_host::checked_areas;
 use qd_host_model::{Change, Edge, HostState};
 use qd_host_tables::{Column, Item, Query, Row, Sort, Table, TableKind, Visibility, edge_text};
 use qd_os::text::escape_line;
+use qd_server::TableLayout;
 use qd_ui::{fit, width, wrap};
 
 /// A narrower terminal gets only the main columns.
@@ -44,23 +45,15 @@ pub(super) fn table(table: &Table, order: &[Sort], pipe_width: Option<usize>) ->
     {
         columns.insert(1, sort.column);
     }
-    let cells = |row: Row<'_>| Vec::from_iter(columns.iter().map(|column| escape_line(&row.text(column))));
+    let cells = |row: Row<'_>| Vec::from_iter(columns.iter().map(|column| row.text(column)));
     let header = Vec::from_iter(columns.iter().map(|column| column.label.to_uppercase()));
     let rows: Vec<_> = [header].into_iter().chain(table.rows().map(cells)).collect();
-    let widest = |index: usize| rows.iter().map(|row| width(&row[index])).max().unwrap_or(0);
-    let widths = Vec::from_iter((0..columns.len()).map(|index| widest(index).min(MAX_COLUMN_WIDTH)));
-    let line = |row: &Vec<String>| {
-        let mut line = String::new();
-        for ((cell, column), room) in row.iter().zip(&columns).zip(&widths) {
-            let padding = " ".repeat(room.saturating_sub(width(cell)));
-            line.extend(match column.format.field_type() {
-                FieldType::Number | FieldType::Bytes | FieldType::Duration => [&padding, cell, "  "],
-                _ => [cell, &padding, "  "],
-            });
-        }
-        finish_line(&line, limit)
+    let is_amount = |index: usize| {
+        let kind = columns[index].format.field_type();
+        matches!(kind, FieldType::Number | FieldType::Bytes | FieldType::Duration)
     };
-    rows.iter().map(line).collect()
+    let layout = TableLayout::fitted(&rows, MAX_COLUMN_WIDTH).with_right_aligned(is_amount);
+    rows.iter().map(|row| finish_line(&layout.line(row), limit)).collect()
 }
 
 /// Formats a finding: one line with the problem, culprit and start, and below it the evidence and advice.
@@ -146,7 +139,12 @@ pub(super) fn changes(changes: &[&Change], total: usize, since: Timestamp) -> St
     } else if changes.is_empty() {
         return format!("0 of {total} changes match the filter.\n");
     }
-    let line = |time: &str, kind: &str, text: &str| paragraph(&format!("{time:<19.19}  {kind:<7}  "), text);
+    let layout = TableLayout::fixed([19, 7]);
+    let line = |time: &str, kind: &str, text: &str| {
+        // The text wraps below itself, so it follows the padded columns.
+        let columns = layout.line(&[format!("{time:.19}").as_str(), kind, "-"]);
+        paragraph(columns.strip_suffix('-').unwrap_or(&columns), text)
+    };
     let rows = changes.iter().map(|change| {
         line(
             &change.time.date_time(&zone),

@@ -8,7 +8,7 @@ use qd_kube_client::{Client, ClientConfig};
 use qd_os::text::escape_line;
 use serde_json::{Map, Value, json};
 
-use crate::{Failure, cli::Cli, filter::FilterArgs, output, pane};
+use crate::{Failure, cli::Cli, filter::FilterArgs, output, pane, time::TimeArgs};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "In a session, this opens the Kubernetes pane. Elsewhere it prints the table of `kubectl get`.")]
@@ -48,9 +48,15 @@ pub(crate) struct KubeArgs {
     headless: bool,
     #[command(flatten)]
     filter: FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
 }
 
 pub(crate) fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
+    let args = &KubeArgs {
+        filter: args.filter.within(&args.time)?,
+        ..args.clone()
+    };
     let namespace = if args.all_namespaces {
         Some("all")
     } else {

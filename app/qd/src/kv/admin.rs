@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use qd_core::Timestamp;
 use qd_kv_client::{Client, ClientError};
-use qd_kv_model::{Space, hex, unhex};
+use qd_kv_model::{Space, Ts, hex, unhex};
 use qd_kv_serve::{AdminCommand, Status};
 use qd_kv_wire::rest::{RestError, fetch};
 use serde_json::{Value, json};
 use tonic::transport::Channel;
 
-use super::args::{CheckArgs, ClusterArgs, KeyspaceArgs, MvccArgs, NodeAction, NodeArgs, SplitArgs};
+use super::args::{CheckArgs, ClusterArgs, KeyspaceArgs, ListArgs, MvccArgs, NodeAction, NodeArgs, SplitArgs};
 use crate::{
     Failure,
     output::{print_data, print_json, print_table},
@@ -66,27 +67,47 @@ pub(super) fn run_command(at: &ClusterArgs, order: &AdminCommand) -> Result<(), 
     Ok(())
 }
 
+/// A row of a list, in both of its forms.
+struct Row {
+    json: Value,
+    cells: Vec<String>,
+}
+
+/// Prints JSON lines or a table.
+fn print_rows(at: &ClusterArgs, header: &[&str], rows: Vec<Row>) {
+    if at.json {
+        rows.iter().for_each(|row| print_json(&row.json));
+    } else {
+        print_table(header, &Vec::from_iter(rows.into_iter().map(|row| row.cells)));
+    }
+}
+
 pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
     let kind = KeyspaceArgs { raw: false, hex: a.hex };
-    let key = kind.read(&a.key)?;
+    let (key, filter) = (kind.read(&a.key)?, a.only.within(&a.time)?);
     let mut rows = Vec::new();
     for line in request(&a.at, "/order", Some(&AdminCommand::Mvcc { key: hex(&key) }))?.lines() {
         let mut v: Value = serde_json::from_str(line).map_err(Failure::failed)?;
         let value = v["value"].as_str().and_then(|digits| unhex(digits).ok());
-        if a.at.json {
-            v["value"] = kind.json(&key, value.as_deref())["value"].take();
-            print_json(&v);
-        }
-        rows.push(vec![
+        v["value"] = kind.json(&key, value.as_deref())["value"].take();
+        let cells = vec![
             v["commit_ts"].to_string(),
             v["start_ts"].to_string(),
             v["kind"].as_str().unwrap_or_default().to_owned(),
             kind.cell(&value.unwrap_or_default()),
-        ]);
+        ];
+        rows.push(Row { json: v, cells });
     }
-    if !a.at.json {
-        print_table(&["COMMIT TS", "START TS", "KIND", "VALUE"], &rows);
-    }
+    let time = |row: &Row| {
+        // A lock has no commit timestamp.
+        let ts = row.json["commit_ts"]
+            .as_u64()
+            .filter(|ts| *ts > 0)
+            .or(row.json["start_ts"].as_u64())?;
+        Some(Timestamp(0).after(Duration::from_millis(Ts(ts).physical_ms())))
+    };
+    let rows = filter.select_timed(rows, |row| row.json.clone(), time)?;
+    print_rows(&a.at, &["COMMIT TS", "START TS", "KIND", "VALUE"], rows);
     Ok(())
 }
 
@@ -192,49 +213,41 @@ pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn members(at: &ClusterArgs) -> Result<(), Failure> {
-    let all = with(at, async |c| c.stores().await)?;
-    if at.json {
-        for s in &all {
-            print_json(&json!({"node": s.id, "address": s.address, "up": s.is_up(), "version": s.version}));
-        }
-        return Ok(());
-    }
+pub(super) fn members(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for s in all {
+    for s in with(at, async |c| c.stores().await)? {
         let state = [if s.is_up() { "up" } else { "down" }, "offline", "gone"]
             .get(s.state as usize)
             .copied()
             .unwrap_or("?");
-        rows.push(vec![s.id.to_string(), s.address, state.to_owned(), s.version]);
+        let json = json!({"node": s.id, "address": s.address, "up": s.is_up(), "state": state, "version": s.version});
+        let cells = vec![s.id.to_string(), s.address, state.to_owned(), s.version];
+        rows.push(Row { json, cells });
     }
-    print_table(&["NODE", "ADDRESS", "STATE", "VERSION"], &rows);
+    let rows = only.select(rows, |row| row.json.clone())?;
+    print_rows(at, &["NODE", "ADDRESS", "STATE", "VERSION"], rows);
     Ok(())
 }
 
-pub(super) fn regions(at: &ClusterArgs) -> Result<(), Failure> {
-    let all = with(at, async |c| c.regions().await)?;
+pub(super) fn regions(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for r in all {
+    for r in with(at, async |c| c.regions().await)? {
         let Some(region) = r.region else { continue };
         let leader = r.leader.map(|l| l.store_id);
         let nodes: Vec<u64> = region.peers.iter().map(|p| p.store_id).collect();
         let (start, end) = (hex(&region.start_key), hex(&region.end_key));
-        if at.json {
-            print_json(&json!({"region": region.id, "start": start, "end": end, "leader": leader, "nodes": nodes}));
-            continue;
-        }
-        rows.push(vec![
+        let json = json!({"region": region.id, "start": start, "end": end, "leader": leader, "nodes": nodes});
+        let cells = vec![
             region.id.to_string(),
             key(&start),
             key(&end),
             leader.map_or_else(|| "none".to_owned(), |n| n.to_string()),
             nodes.iter().map(u64::to_string).collect::<Vec<_>>().join(","),
-        ]);
+        ];
+        rows.push(Row { json, cells });
     }
-    if !at.json {
-        print_table(&["REGION", "START KEY", "END KEY", "LEADER", "PEERS"], &rows);
-    }
+    let rows = only.select(rows, |row| row.json.clone())?;
+    print_rows(at, &["REGION", "START KEY", "END KEY", "LEADER", "PEERS"], rows);
     Ok(())
 }
 

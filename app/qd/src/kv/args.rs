@@ -4,6 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::{
+    filter::FilterArgs,
+    time::{TimeArg, TimeArgs},
+};
+
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum KvCommand {
     /// Run a cluster in this process, with one directory per node.
@@ -42,9 +47,9 @@ pub(crate) enum KvCommand {
     Status(ClusterArgs),
     /// List the nodes.
     #[command(visible_alias = "stores")]
-    Members(ClusterArgs),
+    Members(ListArgs),
     /// List the regions with their leaders.
-    Regions(ClusterArgs),
+    Regions(ListArgs),
     /// Transfer a region's leadership to another node
     TransferLeader(RegionArgs),
     /// Add a non-voting replica of a region to a node
@@ -85,6 +90,31 @@ pub(crate) struct ClusterArgs {
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+/// The point after which `watch` starts.
+#[derive(Debug, Clone)]
+pub(crate) enum WatchStart {
+    /// A commit timestamp, or an etcd revision.
+    Version(u64),
+    Time(TimeArg),
+}
+
+fn parse_watch_start(text: &str) -> Result<WatchStart, String> {
+    let time = |_| {
+        TimeArg::parse(text)
+            .map(WatchStart::Time)
+            .map_err(|error| error.message)
+    };
+    text.parse::<u64>().map(WatchStart::Version).or_else(time)
 }
 
 /// TLS options. Any of them enables TLS.
@@ -218,7 +248,7 @@ pub(crate) struct ScanArgs {
     #[arg(long)]
     pub(crate) keys_only: bool,
     #[command(flatten)]
-    pub(crate) only: crate::filter::FilterArgs,
+    pub(crate) only: FilterArgs,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
     #[command(flatten)]
@@ -232,11 +262,12 @@ pub(crate) struct WatchArgs {
     /// Watch only keys with this prefix
     #[arg(default_value = "")]
     pub(crate) prefix: String,
-    /// Also print changes committed after this timestamp or etcd revision (default: only new changes)
-    #[arg(long, value_name = "TIMESTAMP", conflicts_with = "raw")]
-    pub(crate) since: Option<u64>,
+    /// Also print changes committed after this time (such as 5m or 12:30), commit timestamp or etcd revision (default:
+    /// only new changes)
+    #[arg(long, value_name = "TIME", conflicts_with = "raw", value_parser = parse_watch_start, allow_hyphen_values = true)]
+    pub(crate) since: Option<WatchStart>,
     #[command(flatten)]
-    pub(crate) only: crate::filter::FilterArgs,
+    pub(crate) only: FilterArgs,
     #[command(flatten)]
     pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
@@ -385,6 +416,8 @@ pub(crate) struct ExportArgs {
     #[arg(default_value = "")]
     pub(crate) prefix: String,
     #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
     pub(crate) kind: KeyspaceArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
@@ -405,6 +438,10 @@ pub(crate) struct MvccArgs {
     /// Read the key and print values in hexadecimal
     #[arg(long)]
     pub(crate) hex: bool,
+    #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
     #[command(flatten)]
     pub(crate) at: ClusterArgs,
 }

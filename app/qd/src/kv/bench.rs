@@ -121,7 +121,8 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
         Ok::<_, Failure>(all)
     })?;
     // Rows are printed as they are measured, so the widths are fixed.
-    let print_row = |cells: &[String]| output::print(&output::table_row(cells, &[8, 9, 8, 8, 8, 8, 11, 11], &(0..8)));
+    let layout = qd_server::TableLayout::fixed([8, 9, 8, 8, 8, 8, 11, 11]).with_right_aligned(|_| true);
+    let print_row = |cells: &[String]| output::print(&(layout.line(cells) + "\n"));
     if !a.store.at.json {
         let header = [
             "CLIENTS",

@@ -39,6 +39,7 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
 }
 
 pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
+    let mut filter = crate::rows::StreamFilter::new(&a.only, &super::data::filter_schema())?;
     let prefix = a.kind.read(&a.prefix)?;
     a.store.with(a.kind.space(), async |store| {
         let how = ReadArgs {
@@ -53,13 +54,19 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
             size.observe(page.iter().map(|(_, value)| value.len()));
             next = page.get(limit - 1).map(|(key, _)| after(key));
             for (key, value) in page {
+                let pair = a.kind.json(&key, Some(&value));
+                if filter.is_done() {
+                    return Ok(());
+                } else if !filter.accepts(&crate::filter::JsonFields(&pair)) {
+                    continue;
+                }
                 if !a.kind.hex && (str::from_utf8(&key).is_err() || str::from_utf8(&value).is_err()) {
                     return Err(Failure::failed(format!(
                         "key {} or its value is not UTF-8; export and import with --hex",
                         key.escape_ascii()
                     )));
                 }
-                output::write_data(format!("{}\n", a.kind.json(&key, Some(&value))).as_bytes())
+                output::write_data(format!("{pair}\n").as_bytes())
                     .map_err(|e| Failure::failed(format!("cannot write to standard output: {e}")))?;
             }
         }

@@ -1,13 +1,13 @@
 //! `qd kv watch`.
 
-use qd_core::Filter;
-use qd_kv_model::{hex, unhex};
+use qd_core::{Filter, Timestamp};
+use qd_kv_model::{Ts, hex, unhex};
 use qd_kv_view::prefix_end;
 use qd_kv_wire::rest;
 use serde_json::{Value, json};
 
 use super::admin::try_endpoints;
-use super::args::WatchArgs;
+use super::args::{WatchArgs, WatchStart};
 use crate::{
     Failure,
     output::{print_data, print_json},
@@ -53,11 +53,24 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
     for warning in filter.warnings() {
         crate::print_stderr(&format!("searching for text: {warning}"));
     }
+    let since = match &a.since {
+        None => None,
+        Some(WatchStart::Version(version)) => Some(*version),
+        Some(WatchStart::Time(_)) if !a.store.etcd.is_empty() => {
+            return Err(Failure::usage(
+                "invalid --since: expected a revision, because etcd does not store the time of a change",
+            ));
+        }
+        Some(WatchStart::Time(time)) => {
+            let unix_time = time.resolve(crate::filter::now().at).since(Timestamp(0));
+            Some(Ts::compose(unix_time.as_millis() as u64, 0).0)
+        }
+    };
     super::runtime(1)?.block_on(async {
         if let Some(etcd) = a.store.etcd(a.kind.space())? {
             let changed = |key: &[u8], value: Option<&[u8]>, at| changed(a, &filter, key, value, at);
             return Err(etcd
-                .watch_with_notices(&prefix, a.since, changed, crate::print_stderr)
+                .watch_with_notices(&prefix, since, changed, crate::print_stderr)
                 .await
                 .into());
         }
@@ -67,7 +80,7 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
             u8::from(a.kind.raw),
             hex(&prefix),
             hex(&prefix_end(&prefix)),
-            a.since.map_or(0, |ts| ts.max(1))
+            since.map_or(0, |ts| ts.max(1))
         );
         let mut body = try_endpoints(&a.store.at, async |channel| rest::open(channel, &path, None).await).await?;
         let mut line = Vec::new();

@@ -4,7 +4,12 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::cli::{parse_millis, parse_seconds};
+use crate::{
+    cli::{parse_millis, parse_seconds},
+    filter::FilterArgs,
+    output::AlwaysJsonArgs,
+    time::{TimeArg, TimeArgs, TimeParser},
+};
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum LogsCommand {
@@ -106,6 +111,10 @@ pub(crate) struct TapArgs {
     /// Do not report the number of skipped events
     #[arg(short, long)]
     pub(crate) quiet: bool,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
+    #[command(flatten)]
+    _json: AlwaysJsonArgs,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -122,6 +131,8 @@ pub(crate) struct TopArgs {
     /// Print one snapshot and exit
     #[arg(long)]
     pub(crate) once: bool,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -216,9 +227,11 @@ pub(crate) struct ViewArgs {
     /// Files, directories, `-`, `container://name`, `docker://name`, `kube://namespace/pod[/container]`,
     /// `journal://[unit]` or `ssh://host/path` (default: this host's logs)
     pub(crate) paths: Vec<String>,
-    /// Show only entries that match this filter
-    #[arg(short, long, value_name = "FILTER")]
-    pub(crate) filter: Option<String>,
+    /// Show only entries that match this filter; repeatable
+    #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
+    pub(crate) filter: Vec<String>,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
     /// Apply a saved view
     #[arg(long, value_name = "NAME")]
     pub(crate) view: Option<String>,
@@ -245,7 +258,7 @@ pub(crate) struct InputArgs {
     #[arg(required = true)]
     pub(crate) paths: Vec<String>,
     /// Keep only entries that match this filter, or a VRL condition after `vrl:`; repeatable
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
     pub(crate) filter: Vec<String>,
     /// Exclude entries that match this filter; repeatable
     #[arg(short = 'F', long, value_name = "FILTER")]
@@ -254,6 +267,8 @@ pub(crate) struct InputArgs {
     // The help omits a flag whose letter and position equal another's, here those of the global `--layout`.
     #[arg(short, long, value_name = "LEVEL", display_order = 3)]
     pub(crate) level: Option<String>,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -262,8 +277,8 @@ pub(crate) struct PatternsArgs {
     pub(crate) input: InputArgs,
     /// Mark patterns that are new or rising since this time, such as 15m or 12:30 (default: the last quarter of the
     /// entries' time span, at most an hour)
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    pub(crate) new_since: Option<String>,
+    #[arg(long, value_name = "TIME", value_parser = TimeParser, allow_hyphen_values = true)]
+    pub(crate) new_since: Option<TimeArg>,
     /// Print only new and rising patterns
     #[arg(long)]
     pub(crate) changed: bool,
@@ -297,8 +312,11 @@ pub(crate) struct QueryArgs {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 0)]
     pub(crate) limit: usize,
     /// Output format
-    #[arg(short, long, value_enum, default_value_t = OutputFormat::Text)]
+    #[arg(short, long, value_enum, default_value_t = OutputFormat::Text, default_value_if("json", "true", "json"))]
     pub(crate) output: OutputFormat,
+    /// Print one JSON object per line, as --output json does
+    #[arg(long)]
+    pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) reading: ReadingArgs,
 }

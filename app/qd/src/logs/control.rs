@@ -6,6 +6,7 @@
 
 use std::{io::IsTerminal, os::unix::net::UnixStream, time::Duration};
 
+use qd_core::{Schema, filter::FieldType};
 use qd_logs::{Pipeline, TapRequest};
 use qd_logs_view::plain;
 use serde_json::{Value, json};
@@ -15,7 +16,7 @@ use tokio::{
 };
 
 use super::args::{TapArgs, TopArgs};
-use crate::{Failure, control::ControlSockets, output, print};
+use crate::{Failure, control::ControlSockets, filter::JsonFields, output, print, rows::StreamFilter};
 
 const MAX_REQUEST_BYTES: u64 = 64 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -128,6 +129,8 @@ async fn serve_client(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()
 }
 
 pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
+    let schema = Schema::empty().with("level", FieldType::Severity, "").open();
+    let mut filter = StreamFilter::new(&a.filter, &schema)?;
     let mut outputs: Vec<&String> = a.patterns.iter().chain(&a.outputs_of).collect();
     let all = "*".to_owned();
     if outputs.is_empty() && a.inputs_of.is_empty() {
@@ -141,7 +144,9 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
         if let Some(n) = v["missed"].as_u64().filter(|n| *n > 0 && !a.quiet) {
             crate::print_stderr(&format!("{n} events were skipped"));
         }
-        if output::write_json(if a.meta { &v } else { &v["event"] }).is_err() {
+        let shown = if a.meta { &v } else { &v["event"] };
+        let is_closed = filter.accepts(&JsonFields(&v["event"])) && output::write_json(shown).is_err();
+        if is_closed || filter.is_done() {
             break;
         }
     }
@@ -152,7 +157,10 @@ pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
     let is_live = std::io::stdout().is_terminal() && !a.once;
     let request = json!({"ask": "snapshots", "every_ms": a.interval});
     let mut responses = PIPELINES.request(a.name.as_deref(), &request, 1)?;
-    while let Some(snapshot) = responses.next()? {
+    while let Some(mut snapshot) = responses.next()? {
+        if let Some(components) = snapshot.get_mut("components") {
+            *components = a.filter.select_json(components)?.into();
+        }
         let is_done = if a.json {
             output::write_json(&snapshot).is_err() || a.once
         } else {

@@ -67,6 +67,11 @@ impl<'a> Input<'a> {
                 view.add_filter(kind, text, predicate, true).map_err(Failure::usage)?;
             }
         }
+        if let Some(text) = args.time.to_filter()? {
+            let predicate = qd_logs_condition::predicate(&text, &now()).map_err(Failure::usage)?;
+            view.add_filter(FilterKind::In, &text, predicate, true)
+                .map_err(Failure::usage)?;
+        }
         if let Some(level) = &args.level {
             view.set_level(Some(level.parse::<Severity>().map_err(Failure::usage)?));
         }
@@ -85,7 +90,10 @@ impl<'a> Input<'a> {
         let has_bounds = |text: &String| {
             qd_core::filter::parse(text).is_ok_and(|query| query.since.is_some() || query.until.is_some())
         };
-        if needs_times || self.args.filter.iter().chain(&self.args.filter_out).any(has_bounds) {
+        if needs_times
+            || self.args.time.is_set()
+            || self.args.filter.iter().chain(&self.args.filter_out).any(has_bounds)
+        {
             let without_times = snapshot
                 .sources
                 .iter()

@@ -1,6 +1,6 @@
 //! `qd logs patterns`: groups the entries of logs into templates.
 
-use qd_core::{TimeContext, TimeSpec, Timestamp};
+use qd_core::{TimeContext, Timestamp};
 use qd_logs_patterns::{Change, MAX_PATTERNS, PatternCounter, PatternSummary};
 use qd_logs_view::plain;
 use serde_json::json;
@@ -13,11 +13,7 @@ use crate::{Failure, cli::Cli, output};
 
 pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
     let now = now();
-    let parse = |text: &str| {
-        TimeSpec::parse(text, &now).map_err(|error| Failure::usage(format!("invalid --new-since `{text}`: {error}")))
-    };
-    let since = args.new_since.as_deref().map(parse).transpose()?;
-    let since = since.map(|time| time.start(now.at));
+    let since = args.new_since.as_ref().map(|time| time.resolve(now.at));
     let (input, mut counter) = (Input::open(cli, &args.input, &args.reading)?, PatternCounter::default());
     let read = input.view.each(&|| false, &mut |row| {
         counter.add(row);

@@ -12,6 +12,9 @@ use super::{
 use crate::{Failure, cli::Cli, output};
 
 pub(crate) fn run(cli: &Cli, a: &QueryArgs) -> Result<(), Failure> {
+    if a.json && a.output != OutputFormat::Json {
+        return Err(Failure::usage("--json cannot be used with another --output format"));
+    }
     let input = Input::open(cli, &a.input, &a.reading)?;
     let table = query(&input.view, a)?.unwrap_or_default();
     input.finish(a.bucket.is_some(), table.warning, table.note)

@@ -9,12 +9,13 @@ use std::{
 };
 
 use super::args::ViewArgs;
-use crate::{Failure, cli::Cli, connect, pane};
+use crate::{Failure, cli::Cli, connect, filter::FilterArgs, pane};
 
 const SPOOL_LIMIT: u64 = 4 << 30;
 
 pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
     qd_server::log_options(&qd_config::LogConfig::default(), |key| a.reading.get(key)).map_err(Failure::usage)?;
+    let filter = filter_setting(a)?;
     let mut paths = Vec::new();
     let mut copying = None;
     for p in &a.paths {
@@ -30,7 +31,7 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
     }
     let mut settings = vec![
         ("path", pane::list_setting(&paths, "\n")),
-        ("filter", a.filter.clone()),
+        ("filter", filter),
         ("view", a.view.clone()),
     ];
     for key in qd_logs_view::SourceRule::KEYS {
@@ -42,6 +43,21 @@ pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
         let _panicked = copying.join();
     }
     Ok(())
+}
+
+/// Joins the filters and the time bounds into the pane's one filter.
+fn filter_setting(args: &ViewArgs) -> Result<Option<String>, Failure> {
+    let has_vrl = args.filter.iter().any(|text| text.trim_start().starts_with("vrl:"));
+    if has_vrl && (args.filter.len() > 1 || args.time.is_set()) {
+        return Err(Failure::usage(
+            "a VRL condition cannot be combined with --filter, --since or --until here; add them in the pane with /",
+        ));
+    }
+    let filters = FilterArgs {
+        filter: args.filter.clone(),
+        ..FilterArgs::default()
+    };
+    Ok(Some(filters.within(&args.time)?.text()?).filter(|text| !text.is_empty()))
 }
 
 /// Adds the daemon or cluster that this shell selects to a location, because the session has its own environment.

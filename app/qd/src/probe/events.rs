@@ -7,6 +7,7 @@ use qd_core::{Clock, HumanDuration, RealClock, Record, TimeContext, filter::Fiel
 use qd_os::text::escape_line;
 use qd_probe::{EventField, EventKind, EventSource, Histograms, object, object::ObjectFile, xdp};
 use qd_probe_loader::{LoadError, Target};
+use qd_server::TableLayout;
 
 use super::common::{CommonArgs, OutputArgs, POLL_INTERVAL, Run};
 use crate::{Failure, cli::Cli, output};
@@ -112,6 +113,7 @@ fn print_events(run: Run, kind: EventKind, is_json: bool, mut source: Box<dyn Ev
     let mut printer = Printer {
         run,
         kind,
+        layout: layout(kind),
         is_json,
         local_time: TimeContext::local(RealClock::new().now().wall),
         histograms: Histograms::default(),
@@ -139,9 +141,25 @@ fn print_events(run: Run, kind: EventKind, is_json: bool, mut source: Box<dyn Ev
     printer.run.finish(source.as_ref())
 }
 
+/// Returns the columns of a probe's events, after that of the time. Their widths are fixed, since later rows are unknown.
+fn layout(kind: EventKind) -> TableLayout {
+    let (mut widths, mut is_amount) = (vec![TIME_WIDTH], vec![false]);
+    for column in kind.columns() {
+        widths.push(usize::from(column.width));
+        is_amount.push(matches!(
+            column.kind,
+            FieldType::Number | FieldType::Duration | FieldType::Bytes
+        ));
+    }
+    TableLayout::fixed(widths)
+        .with_gap(1)
+        .with_right_aligned(|index| is_amount[index])
+}
+
 struct Printer {
     run: Run,
     kind: EventKind,
+    layout: TableLayout,
     is_json: bool,
     local_time: TimeContext,
     /// The sum of the printed lines of `block`.
@@ -163,31 +181,23 @@ impl Printer {
         self.histograms.add(record);
     }
 
-    /// Formats a line with fixed widths, since later rows are unknown.
     fn line(&self, time: &str, cell: impl Fn(&EventField) -> String) -> String {
-        let mut line = format!("{time:TIME_WIDTH$}");
+        let mut cells = vec![time.to_owned()];
         for column in self.kind.columns() {
-            let (text, width) = (cell(column), usize::from(column.width));
-            line += &match column.kind {
-                FieldType::Number | FieldType::Duration | FieldType::Bytes => format!(" {text:>width$}"),
-                _ => format!(" {text:width$}"),
-            };
+            cells.push(cell(column));
         }
-        line.trim_end().to_owned()
+        self.layout.line(&cells)
     }
 
     fn print_histograms(&mut self) {
+        let layout = TableLayout::fixed([10, 9]).with_gap(1).with_right_aligned(|_| true);
         for (disk, histogram) in self.histograms.iter() {
             self.run
                 .write(&format!("\n{}: {} requests\n", escape_line(disk), histogram.count()));
             for row in histogram.rows(BAR_WIDTH) {
-                let line = format!(
-                    "{:>10} {:>9} {}",
-                    format!("< {}", HumanDuration(row.bound)),
-                    row.count,
-                    "#".repeat(row.bar)
-                );
-                self.run.write(&format!("{}\n", line.trim_end()));
+                let bound = format!("< {}", HumanDuration(row.bound));
+                let line = layout.line(&[bound, row.count.to_string(), "#".repeat(row.bar)]);
+                self.run.write(&(line + "\n"));
             }
         }
     }

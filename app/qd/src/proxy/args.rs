@@ -4,7 +4,18 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::cli::{parse_millis, parse_seconds};
+use crate::{
+    cli::{parse_millis, parse_seconds},
+    filter::FilterArgs,
+    output::AlwaysJsonArgs,
+    time::TimeArgs,
+};
+
+/// Adapts the shared `--filter` to requests.
+fn request_filter(arg: clap::Arg) -> clap::Arg {
+    arg.short('f')
+        .help("Select only matching requests, such as status:>=500 path:/api/*, or mitmproxy's ~c 500; repeatable")
+}
 
 #[derive(Debug, Clone, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -77,9 +88,9 @@ pub(crate) enum ProxyCommand {
     /// Show live metrics for the endpoints of a running proxy
     Top(TopArgs),
     /// List the routes of a running proxy, with success rate and latency
-    Routes(TargetArgs),
+    Routes(ListArgs),
     /// List the endpoints of a running proxy; their latency is a moving average (EWMA)
-    Endpoints(TargetArgs),
+    Endpoints(ListArgs),
     /// Export flows as a HAR file: those stored by the proxy's pane, or new ones with --count or --for
     Har(HarArgs),
     /// Remove responses from the cache of a running proxy
@@ -120,6 +131,14 @@ pub(crate) struct TargetArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    pub(crate) which: TargetArgs,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
 pub(crate) struct PurgeArgs {
     /// URL to purge, with its query; a path such as /a?b=1 matches every host
     #[arg(value_name = "URL", required_unless_present_any = ["route", "all"])]
@@ -142,12 +161,12 @@ pub(crate) struct PurgeArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("filter", request_filter))]
 pub(crate) struct TapArgs {
     #[command(flatten)]
     pub(crate) which: TargetArgs,
-    /// Print only matching requests, such as status:>=500 path:/api/*, or mitmproxy's ~c 500
-    #[arg(short, long, default_value = "")]
-    pub(crate) filter: String,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
     /// Exit after N requests (default: no limit)
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,
@@ -157,6 +176,8 @@ pub(crate) struct TapArgs {
 pub(crate) struct TopArgs {
     #[command(flatten)]
     pub(crate) which: TargetArgs,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
     /// Refresh interval, in milliseconds or with a unit
     #[arg(short, long, value_name = "MS", default_value_t = 1000, value_parser = parse_millis)]
     pub(crate) interval: u64,
@@ -166,13 +187,15 @@ pub(crate) struct TopArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("filter", request_filter))]
 pub(crate) struct HarArgs {
     /// Proxy name, from --name or its pane (default: the only running proxy)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Export only requests that match this filter
-    #[arg(short, long, default_value = "")]
-    pub(crate) filter: String,
+    #[command(flatten)]
+    pub(crate) filter: FilterArgs,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
     /// Capture new requests until there are N in total
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<usize>,
@@ -182,7 +205,6 @@ pub(crate) struct HarArgs {
     /// Output file (default: standard output)
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     pub(crate) output: Option<PathBuf>,
-    /// Accepted for consistency; a HAR file is always JSON
-    #[arg(long, hide = true)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    _json: AlwaysJsonArgs,
 }

@@ -10,10 +10,11 @@ use qd_proxy::{control, control::ControlRequest, export, telemetry::har};
 use qd_proxy_content::escape;
 use serde_json::{Value, json};
 
-use super::args::{HarArgs, PurgeArgs, TapArgs, TargetArgs, TopArgs};
+use super::args::{HarArgs, ListArgs, PurgeArgs, TapArgs, TargetArgs, TopArgs};
 use crate::{
     Failure,
     control::{ControlSockets, Responses},
+    filter::FilterArgs,
     output::{cell, print, print_json, table},
 };
 
@@ -142,17 +143,36 @@ pub(super) fn purge(a: &PurgeArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+fn endpoint_state(endpoint: &Value) -> String {
+    match (endpoint["draining"].as_bool(), endpoint["breaker"].as_str()) {
+        (Some(true), _) => "draining".to_owned(),
+        (_, Some("closed")) => "ready".to_owned(),
+        _ => cell(&endpoint["breaker"]),
+    }
+}
+
+/// Removes the endpoints that do not match from a snapshot. The filter also has the table's `state`.
+fn select_endpoints(snapshot: &mut Value, filter: &FilterArgs) -> Result<(), Failure> {
+    let with_state = |endpoint: &Value| {
+        let mut fields = endpoint.as_object().cloned().unwrap_or_default();
+        fields.insert("state".to_owned(), endpoint_state(endpoint).into());
+        Value::Object(fields)
+    };
+    if let Some(Value::Array(endpoints)) = snapshot.get_mut("endpoints") {
+        *endpoints = filter.select(std::mem::take(endpoints), with_state)?;
+    }
+    Ok(())
+}
+
 fn endpoint_rows(s: &Value) -> String {
     let rows: Vec<Vec<String>> = s["endpoints"]
         .as_array()
         .into_iter()
         .flatten()
         .map(|e| {
-            let state = match (e["draining"].as_bool(), e["breaker"].as_str()) {
-                (Some(true), _) => "draining".to_owned(),
-                (_, Some("closed")) => "ready".to_owned(),
-                (_, Some("open")) => format!("open {}s", number(&e["next_probe"], 0)),
-                _ => cell(&e["breaker"]),
+            let state = match endpoint_state(e).as_str() {
+                "open" => format!("open {}s", number(&e["next_probe"], 0)),
+                state => state.to_owned(),
             };
             vec![
                 cell(&e["address"]),
@@ -181,9 +201,10 @@ fn endpoint_rows(s: &Value) -> String {
     table(&head, &rows, 1..head.len())
 }
 
-pub(super) fn endpoints(a: &TargetArgs) -> Result<(), Failure> {
-    let s = snapshot(a)?;
-    if a.json {
+pub(super) fn endpoints(a: &ListArgs) -> Result<(), Failure> {
+    let mut s = snapshot(&a.which)?;
+    select_endpoints(&mut s, &a.filter)?;
+    if a.which.json {
         print_json(&s["endpoints"]);
     } else {
         print(&endpoint_rows(&s));
@@ -211,8 +232,9 @@ pub(super) fn top(a: &TopArgs) -> Result<(), Failure> {
     let mut before: Option<(Instant, u64)> = None;
     let mut left = a.count;
     while left != Some(0)
-        && let Some(s) = next()?
+        && let Some(mut s) = next()?
     {
+        select_endpoints(&mut s, &a.filter)?;
         let requests = s["totals"]["requests"].as_u64().unwrap_or(0);
         let now = Instant::now();
         let rate = before.map_or(0.0, |(at, n)| {
@@ -241,7 +263,7 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
         ));
     }
     let request = ControlRequest::Tap {
-        filter: a.filter.clone(),
+        filter: a.filter.text()?,
     };
     let mut responses = send(a.which.name.as_deref(), &request)?;
     let mut left = a.count;
@@ -280,16 +302,14 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn routes(a: &TargetArgs) -> Result<(), Failure> {
-    let s = snapshot(a)?;
-    if a.json {
-        print_json(&s["routes"]);
+pub(super) fn routes(a: &ListArgs) -> Result<(), Failure> {
+    let routes = a.filter.select_json(&snapshot(&a.which)?["routes"])?;
+    if a.which.json {
+        print_json(&Value::from(routes));
         return Ok(());
     }
-    let rows: Vec<Vec<String>> = s["routes"]
-        .as_array()
-        .into_iter()
-        .flatten()
+    let rows: Vec<Vec<String>> = routes
+        .iter()
         .map(|r| {
             let e = &r["effective"];
             let success = e["success"]
@@ -319,9 +339,11 @@ pub(super) fn routes(a: &TargetArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn har(a: &HarArgs) -> Result<(), Failure> {
+    let now = crate::filter::now();
+    let range = a.time.range(now.at)?;
     let follow = a.count.is_some() || a.duration.is_some();
     let request = ControlRequest::Har {
-        filter: a.filter.clone(),
+        filter: a.filter.text()?,
         follow,
     };
     let mut responses = send(a.name.as_deref(), &request)?;
@@ -330,6 +352,13 @@ pub(super) fn har(a: &HarArgs) -> Result<(), Failure> {
     while a.count.is_none_or(|n| entries.len() < n)
         && let Some(v) = responses.next()?
     {
+        // The bounds are not sent, because a filter in mitmproxy's syntax cannot hold them.
+        let started = v["startedDateTime"]
+            .as_str()
+            .map(|text| qd_core::TimeSpec::parse(text, &now));
+        if matches!(started, Some(Ok(time)) if !range.contains(time.start(now.at))) {
+            continue;
+        }
         if v["_redacted"].is_u64() {
             entries.push(serde_json::from_value(v).map_err(|e| Failure::from_error(&e))?);
         } else if v["request"].is_object() {

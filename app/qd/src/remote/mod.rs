@@ -155,6 +155,8 @@ impl Host {
     fn ssh_to_host(&self, options: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
         ssh.args(["-T", "-e", "none", "-o", "ConnectTimeout=15"]);
+        // ssh refuses a command for a host that has one configured. scp overrides it in the same way.
+        ssh.args(["-o", "RemoteCommand=none"]);
         ssh.args(options).args(["--", &self.address]);
         ssh
     }

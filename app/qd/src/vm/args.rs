@@ -46,7 +46,12 @@ pub(crate) enum VmCommand {
     /// Run a snapshot on temporary copies of its drives, in a pane or, outside a session, on this terminal
     Restore(RestoreArgs),
     /// Print a VM's metrics as JSON
-    Metrics(TargetArgs),
+    Metrics {
+        #[command(flatten)]
+        target: TargetArgs,
+        #[command(flatten)]
+        _json: crate::output::AlwaysJsonArgs,
+    },
     /// Send a request to a VM's API, such as `qd vm api GET /vm/config`; without arguments, print the socket path
     Api(ApiArgs),
 }

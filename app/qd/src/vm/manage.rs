@@ -13,6 +13,7 @@ use super::{
 use crate::{
     Failure,
     control::ControlSockets,
+    filter::JsonFields,
     output::{cell, print_data, print_json, table},
 };
 
@@ -83,18 +84,22 @@ pub(super) fn list(as_json: bool, only: &crate::filter::FilterArgs) -> Result<()
             Some(json!({"id": name, "state": "unresponsive", "reason": reason}))
         })
     }));
-    let all: Vec<Value> = requests
+    let states = requests
         .into_iter()
-        .filter_map(|request| runtime.block_on(request).ok().flatten())
-        .filter(|machine| {
-            // The table's heading for the ID is NAME.
-            let mut fields = machine.clone();
-            if let Some(object) = fields.as_object_mut() {
-                object.insert("name".to_owned(), machine["id"].clone());
-            }
-            filter.matches(&crate::filter::JsonFields(&fields))
-        })
-        .collect();
+        .filter_map(|request| runtime.block_on(request).ok().flatten());
+    let with_fields = |machine: Value| {
+        // The table's heading for the ID is NAME.
+        let mut fields = machine.clone();
+        if let Some(object) = fields.as_object_mut() {
+            object.insert("name".to_owned(), machine["id"].clone());
+        }
+        (fields, machine)
+    };
+    let mut all = Vec::from_iter(states.map(with_fields));
+    all.retain(|(fields, _)| filter.matches(&JsonFields(fields)));
+    all.sort_by(|(a, _), (b, _)| filter.compare(&JsonFields(a), &JsonFields(b)));
+    all.truncate(crate::rows::row_limit(&filter));
+    let all = Vec::from_iter(all.into_iter().map(|(_, machine)| machine));
     if as_json {
         print_json(&Value::Array(all));
         return Ok(());

@@ -36,7 +36,7 @@ pub(crate) fn run(cli: &Cli, c: VmCommand) -> Result<(), Failure> {
         VmCommand::Restart(w) => manage::send_command(&w, "restart"),
         VmCommand::Snapshot(a) => manage::snapshot(&a),
         VmCommand::Restore(a) => run::restore(cli, &a),
-        VmCommand::Metrics(w) => manage::metrics(&w),
+        VmCommand::Metrics { target, .. } => manage::metrics(&target),
         VmCommand::Api(a) => manage::api(&a),
     }
 }

@@ -100,7 +100,7 @@ fn command_spec(location: &str) -> Result<CommandSpec> {
             };
             // ssh cannot prompt here, so it needs a key or an agent.
             let mut argv = words(&["ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=15"]);
-            argv.extend(words(&["-o", "ServerAliveInterval=5"]));
+            argv.extend(words(&["-o", "ServerAliveInterval=5", "-o", "RemoteCommand=none"]));
             if let Some(port) = port {
                 argv.extend(words(&["-p", port]));
             }

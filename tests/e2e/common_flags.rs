@@ -1,0 +1,240 @@
+//! `--since`, `--until`, `--filter` and `--json` on every command.
+
+use serde_json::Value;
+
+use crate::harness::{House, until};
+
+const ALL: &str = "--since --until --filter --json";
+const NO_TIME: &str = "--since --until";
+const NO_ROWS: &str = "--since --until --filter";
+
+/// Commands whose arguments are not qd's own: those of ripgrep, ruff, runc, turbo, an action or the configuration.
+const FOREIGN: &str = "search, lint, oci, build, action, edit, options";
+
+/// The flags that make no sense for a command, by reason. Every other command must take all four.
+const EXCEPTIONS: &[(&str, &str)] = &[
+    // They only group other commands.
+    (
+        ALL,
+        "logs, kv, kv snapshot, pod, probe, vm, worker, worker d1, worker d1 migrations",
+    ),
+    // They are interactive, or run a program or a server.
+    (
+        ALL,
+        "attach, watch, welcome, replay, run, container run, container exec, container shell, logs run, logs vrl, \
+         kv serve, proxy, vm run, vm demo, vm linux, vm jail, vm restore, vm console",
+    ),
+    ("--json", "logs view"),
+    // They change or check something, and the exit status is their result.
+    (
+        ALL,
+        "kill, kill-all-sessions, delete-session, delete-all-sessions, upgrade, pipe, container start, container stop, \
+         container restart, container kill, container pause, container unpause, container rm, logs validate, \
+         logs replay, logs test, kv unsafe-recover, proxy check, vm pause, vm resume, vm stop, vm kill, vm restart, \
+         vm snapshot",
+    ),
+    // They print a document in a format of its own.
+    (ALL, "setup, host report, logs graph, vm api"),
+    // They print one result.
+    (
+        NO_ROWS,
+        "container inspect, image pull, image rm, image unpack, kernel status, proxy stat, proxy purge, vm metrics, \
+         worker check, kv get, kv put, kv delete, kv cas, kv txn, kv import, kv compact, kv status, kv bench, \
+         kv snapshot save, kv snapshot restore, kv transfer-leader, kv add-learner, kv add-peer, kv move-peer, \
+         kv remove-node, kv promote, kv remove-peer, kv split, kv merge, kv check, kv node",
+    ),
+    // They print a program's output, or have wrangler's flags.
+    (
+        NO_ROWS,
+        "pod run, pod node, worker dev, worker d1 execute, worker d1 migrations list, worker d1 migrations apply",
+    ),
+    // Their rows describe the present.
+    (
+        NO_TIME,
+        "doctor, diagnostics, host system, host disks, host filesystems, host interfaces, host sockets, host cgroups, \
+         host units, host services, kernel modules, logs top, proxy top, proxy routes, proxy endpoints, kv scan, \
+         kv export, kv members, kv regions, vm ls",
+    ),
+    // They stream what happens from now on.
+    (
+        NO_TIME,
+        "subscribe, logs tap, proxy tap, probe exec, probe open, probe tcp, probe signal, probe block, probe profile, \
+         probe http, probe xdp, probe object",
+    ),
+    ("--until", "kv watch"),
+];
+
+fn has(list: &str, command: &str) -> bool {
+    list.split(", ").any(|name| name == command)
+}
+
+/// Returns every command below `parent` that `--help` lists.
+fn commands(house: &House, parent: &str) -> Vec<String> {
+    let help = house.ok(&Vec::from_iter(parent.split_whitespace().chain(["--help"])));
+    let section = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let names = section
+        .take_while(|line| !line.is_empty())
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+        .filter(|name| !["", "help"].contains(name));
+    let mut all = Vec::new();
+    for path in names.map(|name| format!("{parent} {name}").trim().to_owned()) {
+        if !has(FOREIGN, &path) {
+            all.extend(commands(house, &path));
+            all.push(path);
+        }
+    }
+    all
+}
+
+#[test]
+fn every_command_takes_the_common_flags_unless_it_is_an_exception() {
+    let house = House::new();
+    let (all, mut wrong) = (commands(&house, ""), Vec::new());
+    for command in &all {
+        // `--help` ends the command once the flags before it are parsed.
+        let run = |flag: &str| {
+            let words = command.split(' ').chain(flag.split(' ')).chain(["--help"]);
+            house.run(&Vec::from_iter(words))
+        };
+        for (flag, value) in [
+            ("--since", " -2h"),
+            ("--until", " 12:30"),
+            ("--filter", " -x"),
+            ("--json", ""),
+        ] {
+            let is_exception = (EXCEPTIONS.iter()).any(|(flags, list)| flags.contains(flag) && has(list, command));
+            let is_accepted = run(&format!("{flag}{value}")).status.success();
+            if is_accepted == is_exception {
+                wrong.push(format!("qd {command} {flag}: accepted is {is_accepted}"));
+            } else if is_accepted && NO_TIME.contains(flag) {
+                let error = String::from_utf8(run(&format!("{flag}=soon")).stderr).unwrap();
+                assert!(
+                    error.contains("expected a time such as 15m"),
+                    "qd {command} {flag}: {error}"
+                );
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    for name in EXCEPTIONS.iter().flat_map(|(_, list)| list.split(", ")) {
+        assert!(all.iter().any(|command| command == name), "qd {name} does not exist");
+    }
+}
+
+fn json(house: &House, args: &[&str]) -> Value {
+    serde_json::from_str(&house.ok(args)).unwrap()
+}
+
+#[test]
+fn a_log_is_cut_by_every_spelling_of_a_time() {
+    let house = House::new().env("TZ", "UTC");
+    let log = "2020-01-01T10:00:00Z INFO one\n2020-01-01T11:00:00Z WARN two\n2020-01-01T12:00:00Z INFO three\n";
+    house.file("app.log", log);
+    for (flags, expected) in [
+        (&["--since", "2020-01-01T11:00"][..], "two three"),
+        (&["--since", "2020-01-01 11:00:01"], "three"),
+        (&["--since", "2020-01-01T12:30:00+02:00"], "two three"),
+        (&["--since", "1577876400", "--until", "@1577876400"], "two"),
+        (&["--until", "2020-01-01T11:00"], "one two"),
+        (&["--until", "2 weeks ago"], "one two three"),
+        (&["--since", "10 min ago"], ""),
+        (&["--since", "2020-01-01T10:30", "-f", "one OR three"], "three"),
+        (&["--until", "now", "--filter", "-two"], "one three"),
+    ] {
+        let text = house.ok(&[&["logs", "query", "app.log"], flags].concat());
+        let words = Vec::from_iter(text.lines().filter_map(|line| line.rsplit(' ').next()));
+        assert_eq!(words.join(" "), expected, "{flags:?}");
+    }
+    let query = |flags: &'static [&'static str]| [&["logs", "query", "app.log"], flags].concat();
+    assert_eq!(house.ok(&query(&["--json"])), house.ok(&query(&["-o", "json"])));
+    house.fails(&query(&["--json", "-o", "csv"]), 2);
+    let reversed = house.fails(&query(&["--since", "1h", "--until", "2h"]), 2);
+    assert!(reversed.contains("is after --until"), "{reversed}");
+    let pattern = json(
+        &house,
+        &["logs", "patterns", "app.log", "--json", "--since", "2020-01-01T11:30"],
+    );
+    assert_eq!(pattern["count"], 1);
+}
+
+#[test]
+fn records_and_bundles_are_cut_by_time() {
+    let house = House::new();
+    house.ok(&["attach", "-b", "main"]);
+    house.act("note marker");
+    let has_note = |flags: &[&str]| house.ok(&[&["records", "marker"], flags].concat()).contains("marker");
+    until("the note", || {
+        let found = house.run(&["records", "marker"]);
+        (!found.stdout.is_empty()).then_some(())
+    });
+    assert!(has_note(&["--since", "1h"]));
+    assert!(!has_note(&["--until", "1h"]));
+    house.ok(&["records", "--bundle", "new.qd", "--since", "1h"]);
+    house.ok(&["records", "--bundle", "old.qd", "--since", "2h", "--until", "1h"]);
+    assert!(has_note(&["--file", "new.qd"]));
+    assert!(!has_note(&["--file", "old.qd"]));
+    // A bundle is not filtered.
+    house.fails(&["records", "--bundle", "all.qd", "--filter", "marker"], 2);
+}
+
+#[test]
+fn lists_are_filtered_by_their_json_fields() {
+    let house = House::new();
+    for name in ["db", "web"] {
+        house.ok(&["attach", "-b", name]);
+    }
+    assert_eq!(house.ok(&["ls", "-q", "--filter", "name:w*"]), "web\n");
+    assert_eq!(house.ok(&["ls", "-q", "--filter", "sort:-name limit:1"]), "web\n");
+    assert_eq!(house.ok(&["ls", "-q", "--since", "1h"]), "db\nweb\n");
+    assert_eq!(house.ok(&["ls", "-q", "--until", "1h"]), "");
+    assert!(house.fails(&["ls", "--filter", "nmae:db"], 2).contains("unknown field"));
+
+    house.ok(&["-s", "db", "run", "--name", "日本", "--", "cat"]);
+    let list = ["-s", "db", "action", "list-panes", "--filter", "title:日本"];
+    assert_eq!(house.ok(&list).lines().count(), 2);
+    assert_eq!(json(&house, &[&list[..], &["--json"]].concat())[0]["command"][0], "cat");
+
+    let checks = house.run(&["doctor", "--json", "--filter", "check:config"]).stdout;
+    let checks: Value = serde_json::from_slice(&checks).unwrap();
+    assert_eq!(checks.as_array().unwrap().len(), 1);
+    assert_eq!(checks[0]["status"], "ok");
+    let events = json(&house, &["subscribe", "--list", "--json", "--filter", "event:bell"]);
+    assert_eq!(
+        events,
+        serde_json::json!([{"event": "bell", "fields": "pane title tab"}])
+    );
+}
+
+#[test]
+fn time_bounds_are_refused_where_rows_have_no_time() {
+    let house = House::new();
+    for line in [
+        "host --since 1h disks",
+        "host --until 1h report",
+        "doctor --filter since:1h",
+        "image --since 1h rm x",
+    ] {
+        let error = house.fails(&Vec::from_iter(line.split(' ')), 2);
+        assert!(error.contains("since"), "{line}: {error}");
+    }
+}
+
+#[test]
+fn kv_lists_are_filtered() {
+    let house = House::new();
+    house.file("store.kdl", "layout { tab { pane kind=\"kv\"; }; }");
+    house.ok(&["--layout", "./store.kdl", "attach", "-b", "main"]);
+    let kv = |line: &str| house.ok(&Vec::from_iter(["-s", "main", "kv"].into_iter().chain(line.split(' '))));
+    for pair in ["zz/a 1", "zz/a 2", "zz/b 3"] {
+        kv(&format!("put {pair}"));
+    }
+    assert_eq!(kv("mvcc zz/a --json --since 1h").lines().count(), 2);
+    assert_eq!(kv("mvcc zz/a --json --filter value:1").lines().count(), 1);
+    assert_eq!(kv("mvcc zz/a --json --until 1h"), "");
+    assert_eq!(
+        kv("export zz/ --filter value:3"),
+        "{\"key\":\"zz/b\",\"value\":\"3\"}\n"
+    );
+    assert_eq!(kv("members --json --filter node:2").lines().count(), 1);
+    assert_eq!(kv("regions --json --filter region:>100000"), "");
+}
