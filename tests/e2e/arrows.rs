@@ -70,6 +70,7 @@ const ENGINES: &[&str] = &[
     "qd-recorder",
     "qd-core",
     "qd-os",
+    "qd-root",
     "qd-terminal",
     "qd-tty",
     "qd-build",

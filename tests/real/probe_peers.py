@@ -302,7 +302,7 @@ def check_pid_namespace() -> None:
 
 
 def check_unprivileged_pane() -> None:
-    """The pane names the capabilities, and runs sudo only on request. A script stands in for sudo, and refuses."""
+    """The pane names the capabilities, never advises root to use sudo, and runs it only on request. A script stands in for sudo, and refuses."""
     Path("bin").mkdir()
     Path("bin/sudo").write_text(f'#!/bin/sh\necho sudo "$@" >>{os.getcwd()}/sudo.log\necho "sudo: a password is required" >&2\nexit 1\n')
     Path("bin/sudo").chmod(0o755)
@@ -317,7 +317,7 @@ def check_unprivileged_pane() -> None:
         terminal = spawn(["script", "-qc", f"stty cols 200 rows 40; {QD} attach main", "/dev/null"],
                          stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0, env={**os.environ, "TERM": "xterm-256color"})
         session.qd("action", "new-pane", "--kind", "probe", "--arg", "probe=open", "--arg", f"uid={UID}")
-        assert until(lambda: shows("needs CAP_BPF and CAP_PERFMON")) and shows(f"probe open --uid={UID}")
+        assert until(lambda: shows("needs CAP_BPF and CAP_PERFMON")) and not shows("sudo")
         assert terminal.stdin and not Path("sudo.log").exists()
         terminal.stdin.write(b"R")
         assert until(lambda: shows("a password is required"))

@@ -54,6 +54,8 @@ SUITES = [
     Suite("host-systemd", f"{REAL}/host_systemd.py", programs=("systemctl",), needs_root=True),
     isolated("outages", ("nginx", "pg_ctlcluster", "redis-server", "node", "sshd", "ssh", "nft", "ip", "openssl", "curl")),
     Suite("readme-incident", f"{REAL}/readme_incident.py", programs=("nginx", "tmux", "curl", "ip"), needs_root=True),
+    Suite("root-view", f"{REAL}/root_view.py", programs=("sudo", "doas", "tmux", "zstd", "openssl", "ip", "ss", "ps"), needs_root=True,
+          is_slow=True),
     Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True, needs_idle_machine=True),
     Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True, needs_idle_machine=True),
     Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True),

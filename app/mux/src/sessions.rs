@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::action::{Action, ArgWriter};
+use crate::{
+    action::{Action, ArgWriter},
+    extension::Extension,
+};
 
 /// An action on sessions or paste buffers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,7 +14,7 @@ pub enum SessionOp {
     Rename(String),
     /// Prompt for a new session name.
     RenamePrompt,
-    /// Switch to the named session, creating it if needed.
+    /// Switch to the named session, creating it if needed. Reserved names carry an [`Extension`].
     Switch(String),
     /// Paste a paste buffer; 0 is the newest.
     PasteBuffer(usize),
@@ -25,6 +28,9 @@ impl SessionOp {
     /// The action's name.
     #[must_use]
     pub const fn name(&self) -> &'static str {
+        if let Some(extension) = Extension::from_session_op(self) {
+            return extension.name();
+        }
         match self {
             Self::Rename(_) => "rename-session",
             Self::RenamePrompt => "rename-session-prompt",
@@ -37,6 +43,7 @@ impl SessionOp {
 
     pub(crate) fn write_args(&self, out: &mut ArgWriter) {
         match self {
+            _ if Extension::from_session_op(self).is_some() => {}
             Self::Rename(name) | Self::Switch(name) => out.text(name),
             Self::RenamePrompt | Self::PasteBuffer(0) | Self::BufferPicker | Self::ListBuffers => {}
             Self::PasteBuffer(index) => out.word(index),

@@ -100,6 +100,16 @@ pub trait Pane {
     /// Restarts the pane's process or engine. Fails when it cannot be started.
     fn restart(&mut self) -> Result<(), Refused>;
 
+    /// Returns whether the root view would show more in this pane.
+    fn is_restricted(&self) -> bool {
+        false
+    }
+
+    /// Adapts to the start or the end of the root view. Fails when the pane's sources cannot be opened again.
+    fn root_view_changed(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
     /// Returns what an upgrade of the server would lose in this pane. The upgrade is then refused unless it is forced.
     fn upgrade_blocker(&self) -> Option<String> {
         None

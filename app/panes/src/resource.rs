@@ -60,6 +60,14 @@ pub(crate) trait SessionHooks: View {
         None
     }
 
+    fn is_restricted(&self) -> bool {
+        false
+    }
+
+    fn root_view_changed(&mut self, cx: &mut Context<Self>) -> Result<(), Refused> {
+        Ok(())
+    }
+
     fn upgrade_blocker(&self) -> Option<String> {
         None
     }
@@ -185,6 +193,14 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn restart(&mut self) -> Result<(), Refused> {
         with_update(self, |pane| pane.view.restart(&mut pane.cx).map_err(Refused))
+    }
+
+    fn is_restricted(&self) -> bool {
+        self.view.is_restricted()
+    }
+
+    fn root_view_changed(&mut self) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.root_view_changed(&mut pane.cx))
     }
 
     fn upgrade_blocker(&self) -> Option<String> {

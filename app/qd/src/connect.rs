@@ -52,7 +52,10 @@ pub(crate) fn sockets() -> Result<SocketDir, Failure> {
 }
 
 pub(crate) fn current_session() -> Option<String> {
-    std::env::var("QD_SESSION").ok().filter(|s| !s.is_empty())
+    // `sudo -E` keeps the variable, but the session is not root's.
+    std::env::var("QD_SESSION")
+        .ok()
+        .filter(|s| !s.is_empty() && !crate::root::is_under_sudo_in_pane())
 }
 
 /// Returns the only running session. Fails if there are none or several.
@@ -69,6 +72,7 @@ fn only_session(dir: &SocketDir) -> Result<String, Failure> {
 }
 
 fn check_not_nested(cli: &Cli, name: &str) -> Result<(), Failure> {
+    crate::root::check_not_nested(cli)?;
     match current_session() {
         Some(s) if !cli.nested => Err(Failure::usage(format!(
             "this terminal is inside the session {s}; use qd action switch-session, or --nested to attach to {name} anyway"
@@ -266,6 +270,7 @@ pub(crate) fn session_of(cli: &Cli, dir: &SocketDir) -> Result<String, Failure> 
 
 /// Creates a session in the background unless it is running.
 pub(crate) fn ensure(cli: &Cli, name: &str) -> Result<(), Failure> {
+    crate::root::check_not_nested(cli)?;
     qd_server::check_name(name).map_err(|e| Failure::usage(e.to_string()))?;
     let dir = sockets()?;
     match dir.connect(name) {

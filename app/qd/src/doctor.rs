@@ -99,6 +99,10 @@ fn logs() -> CheckResult {
         .count()
     {
         0 => Passed(format!("{} files in /var/log are readable", files.len())),
+        closed if qd_root::is_root() => Warning(format!(
+            "{closed} of {} files in /var/log are not readable",
+            files.len()
+        )),
         closed => Warning(format!(
             "{closed} of {} files in /var/log are not readable: sudo usermod -aG adm,systemd-journal $USER, and log in again",
             files.len()
@@ -129,7 +133,7 @@ fn probes() -> CheckResult {
     use qd_probe_loader::{Capability, LoadError};
     match qd_probe_loader::kernel_btf().and_then(|_| qd_probe_loader::require(&Capability::TRACING)) {
         Ok(()) => Passed("eBPF probes can run".to_owned()),
-        Err(e @ LoadError::Capabilities(_)) => Warning(format!("{e}: use sudo qd probe")),
+        Err(e @ LoadError::Capabilities(_)) if !qd_root::is_root() => Warning(format!("{e}: use sudo qd probe")),
         Err(e) => Warning(e.to_string()),
     }
 }

@@ -68,6 +68,7 @@ mod probe;
 mod proxy;
 mod records;
 mod remote;
+mod root;
 mod rows;
 #[cfg(feature = "search")]
 mod search;
@@ -216,6 +217,9 @@ fn main() -> ExitCode {
     }
     // A process that is started through /proc/self/exe would be named `exe`. Discovery also relies on this name.
     let _unchanged = rustix::thread::set_name(c"qd");
+    if let Some(result) = root::run_early() {
+        return exit_code(result);
+    }
     #[cfg(feature = "build")]
     if let Some(status) = qd_build::run_early().or_else(|| build::run_early().map(exit_code)) {
         return status;

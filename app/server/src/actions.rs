@@ -148,7 +148,7 @@ impl Session {
         self.plugins.caller = None;
         // Save before replying, so that an acknowledged change survives a crash.
         self.save_state();
-        if self.finish_action(Some(client)) || self.await_plugins(client) {
+        if self.finish_action(Some(client)) || self.await_plugins(client) || self.awaits_root(client) {
             return None;
         }
         match (until, pane) {
@@ -356,7 +356,10 @@ impl Session {
                         .for_each(|id| self.detach_client(id, "detached from the command line"));
                 }
             },
-            Action::Session(op) => return self.session_op(client, op, target),
+            Action::Session(op) => match qd_mux::Extension::from_action(a) {
+                Some(extension) => self.root_action(client, extension)?,
+                None => return self.session_op(client, op, target),
+            },
             Action::Quit => self.state = RunState::Ending("the session was ended".to_owned()),
             Action::ReloadConfig => self.reload(),
             Action::SetTheme(name) => {

@@ -4,8 +4,9 @@
 use std::{fmt::Write as _, sync::mpsc};
 
 use qd_core::Wake;
-use qd_mux::Format;
+use qd_mux::{Format, PaneId, TabId};
 use qd_panes::{Console, Page};
+use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::session::Session;
@@ -46,17 +47,46 @@ fn process() -> (f64, u64) {
     ((number(11) + number(12)) as f64 / TICKS, rss.unwrap_or(0u64) * 1024)
 }
 
+fn as_id(number: &Value) -> Option<u32> {
+    number.as_u64()?.try_into().ok()
+}
+
 impl Session {
     pub(crate) fn serve_pages(&mut self) {
         while let Ok((page, reply)) = self.page_requests.try_recv() {
             let text = match page {
                 Page::Metrics => self.metrics(),
                 Page::Session => self.session_json(),
-                Page::Panes => self.list_panes(Format::Json),
+                Page::Panes => format!("{}\n", self.public_panes()),
             };
             // The HTTP client may have disconnected.
             let _gone = reply.send(text);
         }
+    }
+
+    /// Returns the panes without the titles and names that the root view may have revealed.
+    fn public_panes(&self) -> Value {
+        let mut panes: Vec<Value> = serde_json::from_str(&self.list_panes(Format::Json)).unwrap_or_default();
+        for pane in &mut panes {
+            pane["tab_name"] = self.public_name_of(&pane["tab_id"]).into();
+            if let Some(id) = as_id(&pane["id"]).map(PaneId).filter(|id| self.shows_root_data(*id)) {
+                pane["title"] = self.public_title(id).into();
+                pane["command"] = Value::Null;
+            }
+        }
+        panes.into()
+    }
+
+    fn public_tabs(&self) -> Value {
+        let mut tabs = self.tab_rows();
+        for tab in &mut tabs {
+            tab["name"] = self.public_name_of(&tab["id"]).into();
+        }
+        tabs.into()
+    }
+
+    fn public_name_of(&self, tab: &Value) -> Option<String> {
+        Some(self.public_tab_name(self.model.tab(TabId(as_id(tab)?))?))
     }
 
     fn session_json(&self) -> String {
@@ -67,7 +97,7 @@ impl Session {
             "name": self.name, "version": env!("CARGO_PKG_VERSION"), "pid": std::process::id(),
             "created": created.as_secs(), "uptime_seconds": self.started.elapsed().as_secs(),
             "cpu_seconds": cpu, "resident_bytes": rss, "panes": self.slots.len(),
-            "tabs": list(self.list_tabs(Format::Json)), "clients": list(self.list_clients(Format::Json)),
+            "tabs": self.public_tabs(), "clients": list(self.list_clients(Format::Json)),
         });
         format!("{value}\n")
     }

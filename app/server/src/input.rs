@@ -303,7 +303,9 @@ impl Session {
 
     pub(crate) fn on_key(&mut self, client: u32, k: &KeyEvent) {
         qd_core::courtesy::key_pressed();
-        self.note_key_for_plugins();
+        if !self.overlays.iter().any(crate::root::is_password_prompt) {
+            self.note_key_for_plugins();
+        }
         if let [only] = self.overlays.as_slice()
             && closes_on_leader(&*only.overlay)
             && k.kind != KeyKind::Release
@@ -415,6 +417,9 @@ impl Session {
                 }
             }
             None => {
+                if dead && self.root_key(client, id, k) {
+                    return;
+                }
                 for id in self.input_targets(id) {
                     self.input_to(id, &InputEvent::Key(*k));
                 }

@@ -39,6 +39,7 @@ mod reactor;
 mod render;
 mod resident;
 mod restore;
+mod root;
 mod saved_state;
 #[cfg(feature = "search")]
 mod searching;

@@ -58,7 +58,10 @@ pub(crate) struct OpenOverlay {
 
 impl Session {
     pub(crate) fn open_overlay(&mut self, overlay: Box<dyn Overlay>, purpose: Purpose) {
-        self.overlays.push(OpenOverlay { overlay, purpose });
+        // A script or plugin must not put an overlay over the password prompt, where it would receive the password.
+        let prompt = self.overlays.iter().position(crate::root::is_password_prompt);
+        let position = prompt.unwrap_or(self.overlays.len());
+        self.overlays.insert(position, OpenOverlay { overlay, purpose });
         self.touch_chrome();
     }
 

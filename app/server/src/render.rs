@@ -360,6 +360,7 @@ impl Session {
             return own.collect();
         }
         let (mode, history_hints) = (self.model.mode(), self.history_hints());
+        let root_hint = self.root_hint();
         let mut out = Vec::new();
         let mut add = |actions: Vec<qd_mux::Action>, key: String, label: String| {
             out.push(Hint::new(key, label, self.mouse.hint_actions.len()));
@@ -381,10 +382,14 @@ impl Session {
             add(vec![qd_mux::Action::RerunPane], "Enter".into(), "rerun".into());
             add(vec![qd_mux::Action::ClosePane], "Ctrl-c".into(), "close".into());
         }
+        if let Some((key, label)) = root_hint.clone().filter(|_| mode == qd_mux::Mode::Raw) {
+            add(vec![qd_mux::Extension::RootView.into()], key, label);
+        }
         if mode == qd_mux::Mode::Nav {
             let own = self.model.focused().and_then(|id| self.slots.get(&id));
             let mut own = own.map(|s| s.pane.hints()).unwrap_or_default();
             own.splice(own.len().min(1)..own.len().min(1), history_hints);
+            own.splice(own.len().min(1)..own.len().min(1), root_hint);
             for (key, label) in own {
                 add(Vec::new(), key, label);
             }
@@ -470,6 +475,7 @@ impl Session {
         }
         out.extend(self.storage.item(c.size.cols));
         out.extend(self.time_status(c.size.cols));
+        out.extend(self.root_status());
         out
     }
 }

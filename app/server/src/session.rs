@@ -129,6 +129,7 @@ pub(crate) struct Session {
     pub(crate) ops: crate::ops::Ops,
     pub(crate) plugins: crate::plugins::PluginState,
     pub(crate) plugin_config: qd_config::PluginConfig,
+    pub(crate) root: crate::root::RootState,
     /// Pending requests of the session's HTTP service.
     pub(crate) page_requests: crate::console::PageRequests,
     /// The generation of everything outside the panes' content.
@@ -189,6 +190,7 @@ pub(crate) struct Session {
 /// loop cannot be set up or fails.
 pub fn serve(options: Options, claim: Claim, resources: Option<HolderResources>) -> Result<(), ServeError> {
     qd_os::memory::limit_retention();
+    qd_root::offer();
     let link = resources.as_ref().map(|h| h.link.clone());
     let mut session = Session::new(options, claim, resources)?;
     let served = session.run();
@@ -262,6 +264,7 @@ impl Session {
             plugins: crate::plugins::PluginState::default(),
             plugin_config: crate::settings::plugin_config(&loaded, options.cwd.clone()),
             factories,
+            root: crate::root::RootState::default(),
             page_requests,
             chrome: 1,
             state: RunState::Running,
@@ -349,6 +352,7 @@ impl Session {
                     }
                     Token::Wake => {
                         self.reactor.clear_wake();
+                        self.poll_root();
                         self.serve_pages();
                         self.poll_engines();
                     }
@@ -762,6 +766,7 @@ impl Session {
         };
         info!(session = %self.name, %reason, "ending");
         self.emit("session-ended", |_| serde_json::json!({ "reason": reason }));
+        qd_root::end();
         self.archive_end();
         for c in self.clients.values_mut() {
             let attached = c.is_attached();

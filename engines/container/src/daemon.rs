@@ -88,13 +88,36 @@ fn explain(socket: &Path, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => format!("socket not found; check the path, or run `{start}`"),
         io::ErrorKind::ConnectionRefused => format!("connection refused; start the daemon, for example with `{start}`"),
-        io::ErrorKind::PermissionDenied if start.contains("podman") => {
-            "permission denied; run qd as the socket's owner, or use your own Podman socket".to_owned()
-        }
         io::ErrorKind::PermissionDenied => {
-            "permission denied; run qd as root, or run `sudo usermod -aG docker $USER` and log in again".to_owned()
+            let remedy = if qd_root::is_root() || qd_root::Daemon::from_socket(socket).is_some() {
+                qd_root::remedy(qd_root::Capability::DacOverride)
+            } else {
+                "run qd as root".to_owned()
+            };
+            let alternative = if qd_root::is_root() {
+                ""
+            } else if start.contains("podman") {
+                ", or use your own Podman socket"
+            } else {
+                ", or run `sudo usermod -aG docker $USER` and log in again"
+            };
+            format!("permission denied; {remedy}{alternative}")
         }
         _ => error.to_string(),
+    }
+}
+
+/// Connects to a socket. If a standard one is denied while the root view is on, the helper relays the request.
+async fn connect_unix(socket: &Path) -> io::Result<UnixStream> {
+    let connected = UnixStream::connect(socket).await;
+    let is_denied = (connected.as_ref()).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
+    match qd_root::current().zip(qd_root::Daemon::from_socket(socket)) {
+        Some((helper, daemon)) if is_denied => {
+            let stream = tokio::task::spawn_blocking(move || helper.daemon(daemon)).await??;
+            stream.set_nonblocking(true)?;
+            UnixStream::from_std(stream)
+        }
+        _ => connected,
     }
 }
 
@@ -102,7 +125,7 @@ impl Transport {
     async fn open(&self) -> Result<Connection, String> {
         let handshake = match &self.endpoint {
             Endpoint::Unix(path) | Endpoint::Local(path) => {
-                let stream = UnixStream::connect(path).await.map_err(|error| explain(path, &error))?;
+                let stream = connect_unix(path).await.map_err(|error| explain(path, &error))?;
                 qd_http::client::connect(stream).await
             }
             Endpoint::Tcp { address, .. } => {

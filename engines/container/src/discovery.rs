@@ -57,14 +57,24 @@ pub(crate) fn select(setting: Option<&str>) -> Result<Selection, Error> {
 }
 
 /// Returns the command that starts the daemon which usually listens on `socket`.
-pub(crate) fn start_command(socket: &Path) -> &'static str {
+pub(crate) fn start_command(socket: &Path) -> String {
     let is_podman = socket.file_name().is_some_and(|name| name == "podman.sock");
-    match (is_podman, is_user_socket(socket)) {
-        (true, true) => "systemctl --user enable --now podman.socket",
-        (true, false) => "sudo systemctl enable --now podman.socket",
-        (false, true) => "systemctl --user start docker",
-        (false, false) => "sudo systemctl start docker",
+    let action = if is_podman {
+        "enable --now podman.socket"
+    } else {
+        "start docker"
+    };
+    if is_user_socket(socket) {
+        format!("systemctl --user {action}")
+    } else {
+        format!("{}systemctl {action}", qd_root::sudo_prefix())
     }
+}
+
+/// Returns whether the root view reaches a daemon at a standard socket.
+fn is_reachable_as_root(socket: &Path) -> bool {
+    let request = qd_root::current().zip(qd_root::Daemon::from_socket(socket));
+    request.is_some_and(|(helper, daemon)| qd_root::needs_helper(socket) && helper.daemon(daemon).is_ok())
 }
 
 /// Returns whether a socket is in a user's runtime directory, as that of a rootless daemon is.
@@ -187,6 +197,9 @@ impl Environment<'_> {
             if identity.is_some() && !seen.contains(&identity) {
                 seen.push(identity);
                 selection.endpoints.push(Endpoint::Unix(path.clone()));
+            } else if identity.is_none() && !path.is_symlink() && is_reachable_as_root(path) {
+                // Only root can search the directory of Podman's socket.
+                selection.endpoints.push(Endpoint::Unix(path.clone()));
             }
         }
         let is_root = self.uid == 0;
@@ -197,8 +210,9 @@ impl Environment<'_> {
             ));
         }
         if self.is_installed("dockerd") && !docker.iter().any(|path| path.exists()) {
-            let advice = "Docker is not running; start it with `sudo systemctl start docker`";
-            selection.notices.push(advice.to_owned());
+            let sudo = if is_root { "" } else { "sudo " };
+            let advice = format!("Docker is not running; start it with `{sudo}systemctl start docker`");
+            selection.notices.push(advice);
         }
     }
 }

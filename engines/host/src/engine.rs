@@ -10,14 +10,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_core::{Context, Engine, Schema};
+use qd_core::{Clock, Context, Engine, Mono, Schema};
 use qd_host_model::{Change, HostSnapshot};
+use qd_root::Connection;
 
-use crate::{Inspector, Monitor, Update, finding_record, finding_schema};
+use crate::{
+    Inspector, Monitor, Update, finding_record, finding_schema,
+    root::{self, RootUpdate},
+};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval after a sample without rates, so that they appear at once.
 const FIRST_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest wait for the helper before the thread checks whether the engine has stopped.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A function that receives each update on the sampling thread, before it is published. It must not block.
 /// Its result becomes the snapshot's notice.
@@ -58,21 +64,14 @@ impl Engine for HostEngine {
         // Dropping the sender ends the thread's sleep. It is not joined, since a sample may be stuck in the kernel.
         let (_running, stopped) = mpsc::channel::<Infallible>();
         cx.thread("qd-host", move |stop| {
-            let (mut inspector, mut monitor) = (Inspector::default(), Monitor::default());
-            inspector.diagnose(crate::Tracing::OnSymptoms);
-            let mut due = Instant::now();
-            while stopped.recv_timeout(due.saturating_duration_since(Instant::now())) == Err(RecvTimeoutError::Timeout)
-            {
-                let (started, mono) = (Instant::now(), clock.mono());
-                let (sample, evidence) = inspector.inspect();
+            let publish = |monitor: &Monitor, update: &Update, changes: &Arc<[Change]>, mono: Mono| {
                 if stop.is_set() {
                     return;
                 }
-                let update = monitor.update_with_evidence(sample, &evidence, mono);
                 if let Some(observer) = &config.change_observer {
-                    observer(inspector.changes());
+                    observer(changes);
                 }
-                let notice = config.observer.as_ref().and_then(|observer| observer(&update));
+                let notice = config.observer.as_ref().and_then(|observer| observer(update));
                 snapshots.publish(HostSnapshot {
                     notice,
                     ..monitor.snapshot()
@@ -81,17 +80,96 @@ impl Engine for HostEngine {
                 for event in &update.events {
                     records.offer(finding_record(&source, qd_core::Instant { wall, mono }, event));
                 }
-                let interval = match update.state.previous {
-                    Some(_) => SAMPLE_INTERVAL,
-                    None => FIRST_INTERVAL,
-                };
-                due = next_due(due, interval, started, Instant::now());
-            }
+            };
+            let mut sampling = SamplingLoop {
+                monitor: Monitor::default(),
+                clock,
+                stopped,
+                publish: &publish,
+            };
+            sampling.run();
         })
         .map_err(|error| io::Error::new(error.kind(), format!("cannot start the sampling thread: {error}")))?;
         cx.next().await;
         Ok(())
     }
+}
+
+/// A function that publishes an update, with the recent changes and the monotonic time of its sample.
+type Publish<'a> = &'a dyn Fn(&Monitor, &Update, &Arc<[Change]>, Mono);
+
+/// The engine's thread. It takes the samples itself, or receives them from the helper while the root view is on.
+struct SamplingLoop<'a> {
+    monitor: Monitor,
+    clock: Arc<dyn Clock>,
+    stopped: mpsc::Receiver<Infallible>,
+    publish: Publish<'a>,
+}
+
+impl SamplingLoop<'_> {
+    fn run(&mut self) {
+        let mut failure = None;
+        while self.sleep_until(Instant::now()) {
+            match qd_root::current() {
+                Some(helper) if failure.is_none() => failure = self.receive(&helper).err().map(|error| (helper, error)),
+                _ => self.sample(failure.take().as_ref()),
+            }
+            self.monitor.reset();
+        }
+    }
+
+    /// Returns false if the engine has stopped.
+    fn sleep_until(&self, due: Instant) -> bool {
+        self.stopped.recv_timeout(due.saturating_duration_since(Instant::now())) == Err(RecvTimeoutError::Timeout)
+    }
+
+    /// Samples until a root view starts. The helper of a `failure` is not used again.
+    fn sample(&mut self, failure: Option<&(Arc<Connection>, io::Error)>) {
+        let is_failed = |helper: &Arc<Connection>| failure.is_some_and(|(old, _)| Arc::ptr_eq(old, helper));
+        let mut inspector = Inspector::default();
+        inspector.diagnose(crate::Tracing::OnSymptoms);
+        let mut due = Instant::now();
+        while self.sleep_until(due) {
+            let helper = qd_root::current();
+            if helper.as_ref().is_some_and(|helper| !is_failed(helper)) {
+                return self.monitor.carry_findings();
+            }
+            let (started, mono) = (Instant::now(), self.clock.mono());
+            let (mut sample, evidence) = inspector.inspect();
+            if let (Some((_, error)), Some(_)) = (failure, helper) {
+                sample
+                    .notices
+                    .insert(0, format!("The root helper sends no samples: {error}."));
+            }
+            let update = self.monitor.update_with_evidence(sample, &evidence, mono);
+            (self.publish)(&self.monitor, &update, inspector.changes(), mono);
+            due = next_sample(due, &update, started);
+        }
+    }
+
+    /// Publishes the helper's updates until the engine stops or the helper fails.
+    fn receive(&mut self, helper: &Connection) -> io::Result<()> {
+        let (channel, mut changes) = (root::watch(helper)?, Arc::<[Change]>::default());
+        while self.sleep_until(Instant::now()) {
+            if channel.wait(STOP_CHECK_INTERVAL) {
+                let mut received: RootUpdate = channel.receive()?;
+                changes = received.take_changes().unwrap_or(changes);
+                let mono = self.clock.mono();
+                let update = self.monitor.update_from_root(received, mono);
+                (self.publish)(&self.monitor, &update, &changes, mono);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns when the sample after `update` is due. That one was `due`, and began at `started`.
+pub(crate) fn next_sample(due: Instant, update: &Update, started: Instant) -> Instant {
+    let interval = match update.state.previous {
+        Some(_) => SAMPLE_INTERVAL,
+        None => FIRST_INTERVAL,
+    };
+    next_due(due, interval, started, Instant::now())
 }
 
 /// Returns when the next sample is due. Missed samples are skipped, and a slow one is followed by a pause.

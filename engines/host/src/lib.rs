@@ -6,6 +6,7 @@ mod inspector;
 mod monitor;
 mod record;
 mod report;
+mod root;
 
 pub use engine::{ChangeObserver, HostConfig, HostEngine, Observer};
 pub use inspector::Inspector;
@@ -13,3 +14,4 @@ pub use monitor::{Monitor, TREND_PERIOD, Update};
 pub use qd_host_evidence::Tracing;
 pub use record::{finding_record, finding_schema};
 pub use report::{checked_areas, is_problem, report};
+pub use root::serve_root_request;

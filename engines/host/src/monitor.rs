@@ -4,8 +4,10 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use qd_core::Mono;
 use qd_host_discovery::ContainerNames;
-use qd_host_model::{FindingEvent, HostSnapshot, HostState, Sample, TrendPoint, evidence::Evidence};
+use qd_host_model::{Finding, FindingEvent, HostSnapshot, HostState, Sample, TrendPoint, evidence::Evidence};
 use qd_host_rules::Detector;
+
+use crate::root::RootUpdate;
 
 /// The length of a snapshot's trend.
 pub const TREND_PERIOD: Duration = Duration::from_secs(300);
@@ -15,6 +17,8 @@ pub(crate) const MAX_TREND_POINTS: usize = 600;
 pub(crate) const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// How far the time since boot may run ahead of the monotonic clock before that counts as a suspend.
 const SUSPEND_THRESHOLD: Duration = Duration::from_secs(2);
+/// How long the findings from before the root view stay listed if the helper does not report them.
+const CARRY_PERIOD: Duration = Duration::from_secs(15);
 
 /// The result of one sample.
 #[derive(Debug, Clone)]
@@ -33,6 +37,9 @@ pub struct Monitor {
     /// The last state, and the monotonic time of its sample.
     last: Option<(Arc<HostState>, Mono)>,
     trend: VecDeque<TrendPoint>,
+    /// The findings from before the root view, and the time since boot at which they are dropped.
+    carried: Vec<Arc<Finding>>,
+    carried_until: Duration,
 }
 
 impl Monitor {
@@ -44,19 +51,58 @@ impl Monitor {
     /// Adds a sample as [`Monitor::update`] does, with the evidence that was collected beside it.
     pub fn update_with_evidence(&mut self, sample: Sample, evidence: &Evidence, at: Mono) -> Update {
         let sample = Arc::new(sample);
+        self.containers.update(&sample);
+        let events = self
+            .detector
+            .update_with_evidence(&sample, evidence, &|id| self.containers.get(id));
+        let findings = self.detector.findings();
+        self.push(sample, findings, events, at)
+    }
+
+    /// Adds a sample whose rules the root helper has applied.
+    pub(crate) fn update_from_root(&mut self, mut received: RootUpdate, at: Mono) -> Update {
+        let events = received.take_events();
+        let (sample, mut findings) = (received.sample, received.findings);
+        let is_same = |a: &Finding, b: &Finding| a.rule == b.rule && a.subject == b.subject;
+        let is_expired = sample.uptime > self.carried_until;
+        self.carried
+            .retain(|old| !is_expired && !findings.iter().any(|new| is_same(old, new)));
+        let active = findings.iter().take_while(|finding| finding.ended.is_none()).count();
+        findings.splice(active..active, self.carried.iter().cloned());
+        findings[..active + self.carried.len()].sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+        self.push(sample, findings, events, at)
+    }
+
+    /// Keeps the active findings listed while the root helper's rules are still collecting their first samples.
+    pub(crate) fn carry_findings(&mut self) {
+        if let Some((state, _)) = &self.last {
+            let active = state.findings.iter().filter(|finding| finding.ended.is_none());
+            self.carried = active.cloned().collect();
+            self.carried_until = state.sample.uptime + CARRY_PERIOD;
+        }
+    }
+
+    /// Prepares for samples from another sampler, which sees other counters. Only the trend continues.
+    pub(crate) fn reset(&mut self) {
+        (self.detector, self.last) = (Detector::default(), None);
+    }
+
+    fn push(
+        &mut self,
+        sample: Arc<Sample>,
+        findings: Vec<Arc<Finding>>,
+        events: Vec<FindingEvent>,
+        at: Mono,
+    ) -> Update {
         let previous = self.last.take().and_then(|(last, last_at)| {
             let elapsed = sample.uptime.checked_sub(last.sample.uptime)?;
             let is_continuous = elapsed <= MAX_INTERVAL && elapsed <= at.since(last_at) + SUSPEND_THRESHOLD;
             is_continuous.then(|| Arc::clone(&last.sample))
         });
-        self.containers.update(&sample);
-        let events = self
-            .detector
-            .update_with_evidence(&sample, evidence, &|id| self.containers.get(id));
         let state = Arc::new(HostState {
             sample,
             previous,
-            findings: self.detector.findings(),
+            findings,
         });
         let point = state.interval().trend_point();
         // Later points exist after the clock was set back.

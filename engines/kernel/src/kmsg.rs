@@ -17,14 +17,23 @@ const MAX_RECORD_BYTES: usize = 8192;
 #[derive(Debug, thiserror::Error)]
 pub enum KmsgError {
     /// The process lacks `CAP_SYSLOG`, or a container denies the device.
-    #[error("cannot open /dev/kmsg: permission denied; run as root or with CAP_SYSLOG, or set kernel.dmesg_restrict=0")]
+    #[error("cannot open /dev/kmsg: permission denied; {}", denial_remedy())]
     PermissionDenied,
     /// The device does not exist, as in most containers.
-    #[error("cannot open /dev/kmsg: not found; a container needs `--device /dev/kmsg --cap-add SYSLOG`")]
+    #[error("cannot open /dev/kmsg: not found; a container needs `--device /dev/kmsg`")]
     NotFound,
     /// Any other failure.
     #[error("cannot read /dev/kmsg: {0}")]
     Io(#[from] io::Error),
+}
+
+fn denial_remedy() -> String {
+    let remedy = qd_root::remedy(qd_root::Capability::Syslog);
+    if qd_root::is_root() {
+        remedy
+    } else {
+        format!("{remedy}, or set kernel.dmesg_restrict=0")
+    }
 }
 
 /// One record of the log buffer.
@@ -128,13 +137,17 @@ pub struct KmsgReader {
 }
 
 impl KmsgReader {
-    /// Opens the log at its oldest record.
+    /// Opens the log at its oldest record. If that is denied while the root view is on, the helper opens it.
     pub fn open() -> Result<KmsgReader, KmsgError> {
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
-        let fd = rustix::fs::open(PATH, flags, Mode::empty()).map_err(|errno| match errno {
-            Errno::PERM | Errno::ACCESS => KmsgError::PermissionDenied,
-            Errno::NOENT | Errno::NXIO => KmsgError::NotFound,
-            other => KmsgError::Io(other.into()),
+        let opened = match (rustix::fs::open(PATH, flags, Mode::empty()), qd_root::current()) {
+            (Err(Errno::PERM | Errno::ACCESS), Some(helper)) => helper.kernel_log(),
+            (opened, _) => opened.map_err(io::Error::from),
+        };
+        let fd = opened.map_err(|error| match Errno::from_io_error(&error) {
+            Some(Errno::PERM | Errno::ACCESS) => KmsgError::PermissionDenied,
+            Some(Errno::NOENT | Errno::NXIO) => KmsgError::NotFound,
+            _ => KmsgError::Io(error),
         })?;
         // Some containers link the name to a console or to /dev/null.
         let device = rustix::fs::fstat(&fd).map_err(io::Error::from)?.st_rdev;

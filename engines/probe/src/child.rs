@@ -1,14 +1,11 @@
 //! The child process of the engine, and the threads that read its output.
 
 use std::{
-    env, fs,
+    fs::File,
     io::{self, BufRead, BufReader, Read},
-    os::{
-        fd::OwnedFd,
-        unix::{fs::MetadataExt, process::CommandExt},
-    },
-    path::{Path, PathBuf},
-    process::{ChildStdin, Command, ExitStatus, Stdio},
+    os::{fd::OwnedFd, unix::process::CommandExt},
+    path::PathBuf,
+    process::{Command, ExitStatus, Stdio},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -16,6 +13,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_core::{Clock, Context, Hub, Record, Severity, SourceId};
 use qd_os::text::shell_quote;
+use qd_root::ProbeRequest;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::sync::Notify;
 
@@ -34,10 +32,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a path by which another process can run this build, even after an upgrade has replaced the file.
 pub fn executable() -> PathBuf {
-    let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
-    let is_running = |path: &PathBuf| identity(path) == identity(Path::new(RUNNING_EXECUTABLE));
-    let installed = env::current_exe().ok().filter(is_running);
-    installed.unwrap_or_else(|| format!("/proc/{}/exe", std::process::id()).into())
+    qd_root::executable()
 }
 
 /// Returns the command line, for display, that runs qd as root with these arguments.
@@ -67,7 +62,7 @@ impl SharedState {
 /// A run of `qd probe`. Dropping it closes the child's standard input, which stops it.
 pub(crate) struct Child {
     pub(crate) shared: Arc<SharedState>,
-    input: Option<ChildStdin>,
+    input: Option<File>,
     pidfd: Option<OwnedFd>,
 }
 
@@ -87,7 +82,7 @@ impl Child {
         child
             .shared
             .update(|state| (state.uses_sudo, state.started) = (uses_sudo, started));
-        if let Err(error) = child.spawn(config, command(config, uses_sudo, started), cx) {
+        if let Err(error) = child.spawn(config, uses_sudo, started, cx) {
             let program = if uses_sudo { "sudo" } else { "qd probe" };
             child.input = None;
             child.shared.update(|state| {
@@ -100,15 +95,40 @@ impl Child {
         child
     }
 
-    fn spawn(&mut self, config: &ProbeConfig, mut command: Command, cx: &Context<ProbeEngine>) -> io::Result<()> {
-        let mut process = command.spawn()?;
-        self.input = process.stdin.take();
+    /// Starts the process, through the helper while the root view is on.
+    fn spawn(
+        &mut self,
+        config: &ProbeConfig,
+        uses_sudo: bool,
+        started: Option<u64>,
+        cx: &Context<ProbeEngine>,
+    ) -> io::Result<()> {
+        let arguments = arguments(config, started);
+        if let Some((helper, request)) = qd_root::current().zip(ProbeRequest::from_arguments(&arguments)) {
+            let (process, pipes) = helper.probe(request)?;
+            return self.read(config, pipes, move || process.wait(), cx);
+        }
+        let mut process = command(&arguments, uses_sudo).spawn()?;
         self.pidfd = pidfd_open(Pid::from_child(&process), PidfdFlags::empty()).ok();
-        let (output, errors) = process
-            .stdout
-            .take()
-            .zip(process.stderr.take())
-            .ok_or(io::ErrorKind::BrokenPipe)?;
+        match (process.stdin.take(), process.stdout.take(), process.stderr.take()) {
+            (Some(input), Some(output), Some(errors)) => {
+                let pipes = [input.into(), output.into(), errors.into()];
+                self.read(config, pipes, move || process.wait(), cx)
+            }
+            _ => Err(io::ErrorKind::BrokenPipe.into()),
+        }
+    }
+
+    /// Starts the threads that read a process's standard output and error, and then `wait` for it.
+    fn read(
+        &mut self,
+        config: &ProbeConfig,
+        pipes: [OwnedFd; 3],
+        wait: impl FnOnce() -> io::Result<ExitStatus> + Send + 'static,
+        cx: &Context<ProbeEngine>,
+    ) -> io::Result<()> {
+        let [input, output, errors] = pipes.map(File::from);
+        self.input = Some(input);
         let (shared, handler, limiter) = (
             Arc::clone(&self.shared),
             Arc::clone(&config.handler),
@@ -119,7 +139,7 @@ impl Child {
         cx.thread("probe-status", move |_| {
             let (reason, error) = read_status(errors, &shared);
             let _panic_is_reported = reader.join();
-            let status = process.wait();
+            let status = wait();
             shared.update(|state| state.phase = final_phase(status, reason, error, state));
         })?;
         Ok(())
@@ -140,19 +160,26 @@ impl Child {
     }
 }
 
-fn command(config: &ProbeConfig, uses_sudo: bool, started: Option<u64>) -> Command {
+/// Returns the arguments after `qd probe`, with the start time of an earlier run's target.
+fn arguments(config: &ProbeConfig, started: Option<u64>) -> Vec<String> {
+    let (name, options) = config.arguments.split_at(config.arguments.len().min(1));
+    let has_started = options.iter().any(|option| option.starts_with("--started"));
+    let started = started
+        .filter(|_| !has_started)
+        .map(|ticks| format!("--started={ticks}"));
+    [name, started.as_slice(), options].concat()
+}
+
+fn command(arguments: &[String], uses_sudo: bool) -> Command {
     let mut command = Command::new(if uses_sudo { "sudo" } else { RUNNING_EXECUTABLE });
     if uses_sudo {
         command.args(["-n", "--"]).arg(executable());
     } else {
         command.arg0("qd");
     }
-    let (name, options) = config.arguments.split_at(config.arguments.len().min(1));
+    let (name, options) = arguments.split_at(arguments.len().min(1));
     command.arg("probe").args(name).arg("--json");
     command.arg(format!("{SUPERVISED_FLAG}={}", std::process::id()));
-    if !options.iter().any(|option| option.starts_with("--started")) {
-        command.args(started.map(|ticks| format!("--started={ticks}")));
-    }
     command
         .args(options)
         .stdin(Stdio::piped())
@@ -166,6 +193,7 @@ fn final_phase(status: io::Result<ExitStatus>, reason: Option<String>, error: St
     let has_sudo_refused = state.uses_sudo && state.target.is_none() && error.starts_with("sudo");
     let message = match status {
         Ok(status) if status.success() => return Phase::Ended(reason.unwrap_or_else(|| "stopped".to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotConnected => return Phase::Ended(error.to_string()),
         _ if !error.is_empty() => error,
         Ok(status) => format!("the probe's process ended unexpectedly ({status})"),
         Err(error) => format!("cannot wait for the probe's process: {error}"),

@@ -67,14 +67,17 @@ pub(crate) fn memory(machine: &MachineConfig) -> Result<Memory, VmError> {
         )));
     }
     let (backing, hint) = match machine.huge_pages {
-        HugePages::None => (Backing::Pages, ""),
-        HugePages::Transparent => (Backing::Transparent, ""),
+        HugePages::None => (Backing::Pages, String::new()),
+        HugePages::Transparent => (Backing::Transparent, String::new()),
         HugePages::TwoMiB => (
             Backing::Huge,
-            "; reserve 2 MiB huge pages with `sudo sysctl vm.nr_hugepages=N`",
+            format!(
+                "; reserve 2 MiB huge pages with `{}sysctl vm.nr_hugepages=N`",
+                qd_root::sudo_prefix()
+            ),
         ),
     };
-    allocate_on(bytes, backing).map_err(|e| failed(e + hint))
+    allocate_on(bytes, backing).map_err(|e| failed(e + hint.as_str()))
 }
 
 /// Registers guest memory with KVM.

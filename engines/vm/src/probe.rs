@@ -17,9 +17,7 @@ pub enum ProbeError {
     )]
     Device,
     /// Access to `/dev/kvm` is denied.
-    #[error(
-        "cannot open /dev/kvm: permission denied; add yourself to its group (`sudo usermod -aG kvm $USER`) and log in again"
-    )]
+    #[error("cannot open /dev/kvm: permission denied; {}", denial_remedy())]
     Permission,
     /// `/dev/kvm` cannot be opened for another reason.
     #[error("cannot open /dev/kvm: {0}")]
@@ -30,6 +28,14 @@ pub enum ProbeError {
     /// A required capability is missing.
     #[error("this host's KVM lacks {0}: use Linux 5.10 or later")]
     Capability(&'static str),
+}
+
+fn denial_remedy() -> &'static str {
+    if qd_root::is_root() {
+        "a container needs `--device /dev/kvm`"
+    } else {
+        "add yourself to its group (`sudo usermod -aG kvm $USER`) and log in again"
+    }
 }
 
 /// A usable KVM handle.

@@ -37,6 +37,7 @@ pub(super) const TABLE: Table = Table {
             row("A", "alert", &[&["go-to-alert"]]),
             row("N", "note", &[&["note-prompt"]]),
             row("|", "pipes", &[&["pipes"]]),
+            row("#", "root view", &[&["root-view"]]),
             row("-", "back", &[&["go-back"]]),
             row("Enter", "tour", &[&["tour-next"]]),
             row("x", "end tour", &[&["tour-skip"]]),

@@ -63,6 +63,7 @@ pub(super) const TABLE: Table = Table {
             row("A", "alert", &[&["go-to-alert"]]),
             row("J", "note", &[&["note-prompt"]]),
             row("|", "pipes", &[&["pipes"]]),
+            row("#", "root view", &[&["root-view"]]),
             row("R", "resize", &[&["switch-mode", "resize"]]),
             row("M", "move", &[&["switch-mode", "move"]]),
             row("T", "themes", &[&["theme-picker"]]),

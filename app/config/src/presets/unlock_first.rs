@@ -22,6 +22,7 @@ pub(super) const TABLE: Table = Table {
             row("A", "alert", &[&["go-to-alert"]]),
             row("N", "note", &[&["note-prompt"]]),
             row("|", "pipes", &[&["pipes"]]),
+            row("#", "root view", &[&["root-view"]]),
             row("Space", "palette", &[&["palette"]]),
             row("n Alt-n", "new pane", &[&["new-pane"]]),
             row("h Left Alt-h Alt-Left", "focus left", &[&["move-focus-or-tab", "left"]]),

@@ -39,6 +39,7 @@ pub(super) const TABLE: Table = Table {
             row("A", "alert", &[&["go-to-alert"]]),
             row("N", "note", &[&["note-prompt"]]),
             row("|", "pipes", &[&["pipes"]]),
+            row("#", "root view", &[&["root-view"]]),
             row("b", "panes", &[&["pane-picker"]]),
             row("n", "new", &[&["switch-mode", "new"]]),
             row("w", "window", &[&["switch-mode", "window"]]),

@@ -4,7 +4,7 @@ use super::{
     Arg, ArgKind, Category, Command,
     table::{optional_arg, plain, required_arg, with},
 };
-use crate::{action::Action, parse::ParsedArgs, sessions::SessionOp};
+use crate::{action::Action, extension::Extension, parse::ParsedArgs, sessions::SessionOp};
 
 const SESSION: Arg = required_arg("name", ArgKind::Text, "The session's name.");
 const BUFFER: Arg = optional_arg(
@@ -17,7 +17,13 @@ pub(super) fn sessions() -> Vec<Command> {
     let rename = |g: &mut ParsedArgs<'_>| Ok(Action::Session(SessionOp::Rename(g.text())));
     let switch = |g: &mut ParsedArgs<'_>| Ok(Action::Session(SessionOp::Switch(g.text())));
     let paste = |g: &mut ParsedArgs<'_>| Ok(SessionOp::PasteBuffer(g.optional(0, "index")?.unwrap_or(0)).into());
+    let extension = |extension: Extension, doc| plain(Category::Session, extension.name(), extension.into(), doc);
     vec![
+        extension(
+            Extension::RootView,
+            "Show what only root can see, through sudo or doas.",
+        ),
+        extension(Extension::EndRootView, "End the root view and stop its helper."),
         with(Category::Input, "paste-buffer", &[BUFFER], paste, "Paste copied text."),
         plain(
             Category::Pickers,

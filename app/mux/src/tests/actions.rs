@@ -308,7 +308,8 @@ fn every_command_has_exactly_one_action() {
         let (n, of) = number(&action);
         last = of;
         assert!(
-            seen.insert(n)
+            crate::Extension::from_action(&action).is_some()
+                || seen.insert(n)
                 || matches!(
                     action,
                     Action::Copy(_) | Action::Op(_) | Action::Arrange(_) | Action::Console(_) | Action::Plugin(_)

@@ -227,7 +227,15 @@ impl ContainerView {
     }
 
     fn open_shell(&self, container: &Container, flag: Option<&str>, cx: &mut Context) {
-        let mut command = vec![executable(), "container".to_owned(), "shell".to_owned()];
+        // The root helper runs no command, so a shell in one of root's containers needs sudo itself.
+        let needs_root =
+            matches!(&container.endpoint, qd_container::Endpoint::Unix(path) if qd_root::needs_helper(path));
+        let mut command = Vec::from_iter(
+            qd_root::current()
+                .filter(|_| needs_root)
+                .map(|helper| helper.program().to_owned()),
+        );
+        command.extend([executable(), "container".to_owned(), "shell".to_owned()]);
         command.extend([
             container.short_id().to_owned(),
             format!("--endpoint={}", container.endpoint),

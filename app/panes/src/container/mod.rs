@@ -340,6 +340,15 @@ impl View for ContainerView {
 }
 
 impl SessionHooks for ContainerView {
+    fn is_restricted(&self) -> bool {
+        self.snapshot.rows.is_empty() || (self.snapshot.errors.iter()).any(|error| error.contains("permission denied"))
+    }
+
+    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
+        self.handle.restart();
+        Ok(())
+    }
+
     fn resize(&mut self, size: Size) {
         self.height = size.rows;
     }

@@ -50,6 +50,10 @@ impl SessionHooks for HostView {
         self.finish_calls(cx);
     }
 
+    fn is_restricted(&self) -> bool {
+        self.source.engine().is_some()
+    }
+
     fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
         let (Some(rule), Some(subject)) = (record.get("rule"), record.get("subject")) else {
             return Ok(());

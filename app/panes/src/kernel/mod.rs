@@ -365,6 +365,23 @@ impl View for KernelView {
 }
 
 impl SessionHooks for KernelView {
+    fn is_restricted(&self) -> bool {
+        let mut problems = self.snapshot.error.iter().chain(&self.snapshot.notice);
+        problems.any(|problem| problem.to_lowercase().contains("permission denied"))
+    }
+
+    fn root_view_changed(&mut self, _: &mut Context<Self>) -> Result<(), Refused> {
+        let is_affected = match &self.source {
+            Source::Host => true,
+            Source::File(path) => self.is_restricted() || qd_root::files::was_opened_as_root(path),
+            _ => false,
+        };
+        if is_affected {
+            self.handle.restart();
+        }
+        Ok(())
+    }
+
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         let reports = self.snapshot.reports.entries().iter();
         let is_same =

@@ -20,6 +20,7 @@ mod patterns;
 mod pod_runs;
 mod prompt;
 mod publish;
+mod root;
 mod saved_views;
 mod scrollbar;
 mod selection;

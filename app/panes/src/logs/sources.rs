@@ -73,7 +73,7 @@ pub(super) fn locations(spec: &PaneSpec) -> Vec<String> {
         .collect()
 }
 
-/// Returns the journal if the user may read the system's, or else `/var/log`.
+/// Returns the journal if the user or the root view may read the system's, or else `/var/log`.
 pub(super) fn system_logs() -> &'static str {
     let machines = ["/run/log/journal", "/var/log/journal"]
         .into_iter()
@@ -82,7 +82,7 @@ pub(super) fn system_logs() -> &'static str {
     let readable = machines
         .flatten()
         .any(|dir| std::fs::File::open(dir.path().join("system.journal")).is_ok());
-    if readable && Path::new("/run/systemd/journal").exists() {
+    if (readable || qd_root::is_active()) && Path::new("/run/systemd/journal").exists() {
         "journal://"
     } else {
         "/var/log"
@@ -115,6 +115,7 @@ pub(super) fn open_all(locations: &[String], options: &Options, runtime: &Handle
 /// Opens a path or URL and returns the number of new sources. `pane://NAME` is the channel of the engine pane, or of
 /// a pipeline's `pane` sink, with that name.
 fn open_one(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<usize> {
+    let location = &*super::root::effective_location(location);
     if let Some((id, label)) = containers::open(view, location, feeds)? {
         feeds.labels.lock().insert(id, label);
         return Ok(1);

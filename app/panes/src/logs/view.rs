@@ -349,6 +349,14 @@ impl SessionHooks for LogView {
         }
     }
 
+    fn is_restricted(&self) -> bool {
+        self.has_restricted_sources()
+    }
+
+    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
+        self.follow_root_view(cx).map_err(refused)
+    }
+
     fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
         Some(pane.view.filter_text())
     }

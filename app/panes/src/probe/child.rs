@@ -25,6 +25,7 @@ pub(crate) enum ChildAction {
     Stop,
     ShowMessages,
     CopySudoCommand,
+    StartRootView,
 }
 
 /// A running `qd probe`. Dropping it stops the child.
@@ -34,6 +35,8 @@ pub(crate) struct ProbeChild {
     /// The target as the pane's options give it, until the child describes it.
     requested_target: String,
     sudo_command: String,
+    /// Whether the root helper offers this probe.
+    is_built_in: bool,
     /// The child's lines per second.
     pub(crate) rate: Series,
 }
@@ -62,6 +65,7 @@ impl ProbeChild {
         words.extend(arguments);
         let shown = words.iter().filter(|word| !word.starts_with("--started=")).cloned();
         let sudo_command = qd_probe::sudo_command(["probe".to_owned()].into_iter().chain(shown));
+        let is_built_in = qd_root::ProbeRequest::from_arguments(&words).is_some();
         let config = ProbeConfig {
             arguments: words,
             handler: Arc::new(handler),
@@ -87,6 +91,7 @@ impl ProbeChild {
             _guard: guard,
             requested_target: targets.join(", "),
             sudo_command,
+            is_built_in,
             rate,
         })
     }
@@ -132,13 +137,31 @@ impl ProbeChild {
             Phase::Failed {
                 message,
                 needs_privileges: true,
-            } => format!(
-                "{}. Press R to run the probe through sudo, if that needs no password. Or run in a shell: {}",
-                message.replace('\n', " "),
-                self.sudo_command
-            ),
+            } => format!("{}. {}", message.replace('\n', " "), self.denial_advice()),
             Phase::Failed { message, .. } => message.clone(),
         }
+    }
+
+    fn denial_advice(&self) -> String {
+        if qd_root::is_root() {
+            "In a container, add the missing capabilities.".to_owned()
+        } else if self.is_built_in && !qd_root::is_active() {
+            format!("Press # for the root view. Or run in a shell: {}", self.sudo_command)
+        } else {
+            format!(
+                "Press R to run the probe through sudo, if that needs no password. Or run in a shell: {}",
+                self.sudo_command
+            )
+        }
+    }
+
+    /// Starts a denied probe again when the root view has started. One that the helper runs ends with it.
+    pub(crate) fn root_view_changed(&self) -> Result<(), Refused> {
+        if self.is_built_in && qd_root::is_active() && is_denied(&self.state()) {
+            let started = self.handle.call(ProbeCommand::Start { uses_sudo: false });
+            drop(started.map_err(|error| Refused(error.to_string()))?);
+        }
+        Ok(())
     }
 
     /// Returns the end of the probe and its latest notice. An error that `empty_text` shows is not repeated.
@@ -153,27 +176,22 @@ impl ProbeChild {
         end.into_iter().chain(notice).collect()
     }
 
-    /// Returns the actions with the keys `r`, `R`, `P` and `M`.
+    /// Returns the actions with the keys `#`, `r`, `R`, `P` and `M`.
     pub(crate) fn actions<A>(&self, wrap: impl Fn(ChildAction) -> A) -> Vec<ActionSpec<A>> {
         let state = self.state();
-        let is_denied = matches!(
-            state.phase,
-            Phase::Failed {
-                needs_privileges: true,
-                ..
-            }
-        );
+        let is_denied = is_denied(&state);
         let uses_sudo = state.uses_sudo && !is_denied;
         let mut restart = ActionSpec::new("r", "restart the probe", ChildAction::Start { uses_sudo });
         restart.hint = (!state.phase.is_active()).then_some("restart");
+        let offers_root_view = is_denied && self.is_built_in && qd_root::is_offered();
+        let root_view = offers_root_view.then(|| {
+            ActionSpec::new("#", "run the probe in the root view", ChildAction::StartRootView).hint("root view")
+        });
+        let label = "run the probe as root, through sudo -n";
+        let mut sudo = ActionSpec::new("R", label, ChildAction::Start { uses_sudo: true });
+        sudo.hint = (!offers_root_view && !qd_root::is_root()).then_some("sudo");
         let actions = [
-            ActionSpec::new(
-                "R",
-                "run the probe as root, through sudo -n",
-                ChildAction::Start { uses_sudo: true },
-            )
-            .hint("sudo")
-            .require(is_denied, "no capability is missing"),
+            sudo.require(is_denied, "no capability is missing"),
             restart,
             ActionSpec::new("P", "stop the probe and keep its data", ChildAction::Stop)
                 .hint("stop")
@@ -182,7 +200,11 @@ impl ProbeChild {
                 .require(!messages(&state).is_empty(), "there are none"),
             ActionSpec::new("", "copy the sudo command", ChildAction::CopySudoCommand),
         ];
-        actions.into_iter().map(|action| action.map(&wrap)).collect()
+        root_view
+            .into_iter()
+            .chain(actions)
+            .map(|action| action.map(&wrap))
+            .collect()
     }
 
     pub(crate) fn perform<V: View>(&self, action: ChildAction, cx: &mut Context<V>) -> Result<(), String> {
@@ -191,6 +213,7 @@ impl ProbeChild {
             ChildAction::Start { uses_sudo } => send(ProbeCommand::Start { uses_sudo })?,
             ChildAction::Stop => send(ProbeCommand::Stop)?,
             ChildAction::ShowMessages => cx.show_page("probe messages", messages(&self.state())),
+            ChildAction::StartRootView => cx.emit(PaneEvent::Do(Box::new(qd_mux::Extension::RootView.into()))),
             ChildAction::CopySudoCommand => {
                 cx.emit(PaneEvent::Clipboard(self.sudo_command.clone().into_bytes()));
                 cx.info("copied");
@@ -205,6 +228,16 @@ impl Drop for ProbeChild {
         // Dropping the future does not cancel the shutdown.
         drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
     }
+}
+
+fn is_denied(state: &ProbeState) -> bool {
+    matches!(
+        state.phase,
+        Phase::Failed {
+            needs_privileges: true,
+            ..
+        }
+    )
 }
 
 fn messages(state: &ProbeState) -> Vec<Line> {

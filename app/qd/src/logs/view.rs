@@ -108,7 +108,11 @@ fn pin_cluster(kubeconfig: &mut Option<PathBuf>, context: &mut Option<String>) -
 /// Returns an absolute path, because the session has its own working directory.
 fn absolute(path: &str) -> Result<String, Failure> {
     let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{path}: {e}")))?;
-    if !full.exists() {
+    // The root view may open a path that is denied here.
+    if !full
+        .try_exists()
+        .unwrap_or_else(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+    {
         return Err(Failure::failed(format!("cannot open {}: not found", full.display())));
     }
     if full.to_string_lossy().contains('\n') {

@@ -160,8 +160,8 @@ impl From<LoadError> for Failure {
             .skip(1)
             .map(|word| word.to_string_lossy().into_owned())
             .collect();
-        // A pane shows a command of its own.
-        if arguments.iter().any(|word| word.starts_with(SUPERVISED_FLAG)) {
+        // sudo cannot help root, and a pane shows advice of its own.
+        if qd_root::is_root() || arguments.iter().any(|word| word.starts_with(SUPERVISED_FLAG)) {
             return Self::new(EXIT_NO_PERMISSION, error);
         }
         Self::new(

@@ -131,7 +131,12 @@ fn sample(args: &ProfileArgs) -> Result<(), Failure> {
     let file = args.output_file.as_deref().map(open).transpose()?;
     run.attached(&args.common)?;
     if !profiler.has_kernel_symbols() {
-        run.notice("kernel frames have no names: they need CAP_SYSLOG and kernel.kptr_restrict below 2");
+        let has_syslog = rustix::thread::capabilities(None)
+            .is_ok_and(|sets| sets.effective.contains(rustix::thread::CapabilitySet::SYSLOG));
+        let capability = if has_syslog { "" } else { "CAP_SYSLOG and " };
+        run.notice(format!(
+            "kernel frames have no names: they need {capability}kernel.kptr_restrict below 2"
+        ));
     }
 
     let (mut profile, mut samples, mut batches) = (Profile::default(), 0, 0);

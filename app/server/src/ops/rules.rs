@@ -222,6 +222,7 @@ impl Session {
             "pipes": self.ops.rules.pipes.iter().enumerate().map(pipe).collect::<Vec<_>>(),
             "alerts": self.factories.bus().alerts(|all, _| all.iter().map(alert).collect::<Vec<_>>()),
             "recorder": recorder,
+            "root_view": qd_root::is_active(),
         })
     }
 

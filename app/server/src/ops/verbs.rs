@@ -70,7 +70,7 @@ impl Session {
 
     /// Handles a key that a pane in NAV mode did not use.
     pub(crate) fn shared_verb(&mut self, client: u32, pane: PaneId, k: &KeyEvent) {
-        if self.has_history(pane) && self.history_key(client, k) {
+        if self.has_history(pane) && self.history_key(client, k) || self.root_key(client, pane, k) {
             return;
         }
         let Some(verb) = Verb::of(&k.chord()) else { return };

@@ -6,8 +6,8 @@ use std::{
 };
 
 use qd_mux::{
-    Action, Arrange, Coordinates, FocusPolicy, Invocation, OpenRequest, PaneId, PanePosition, PaneSpec, SessionOp,
-    Target,
+    Action, Arrange, Category, Coordinates, Extension, FocusPolicy, Invocation, OpenRequest, PaneId, PaneOp,
+    PanePosition, PaneSpec, SessionOp, Target,
 };
 use qd_plugin::{Command, InputMode, PaneContent, Placement, Response};
 
@@ -108,7 +108,24 @@ impl Session {
         Ok(Response::default())
     }
 
+    /// Refuses an action that would start or end the root view, or read or type into a pane that shows it.
+    fn check_root_view(&self, invocation: &Invocation) -> Result<(), String> {
+        let (action, target) = (&invocation.action, invocation.target);
+        let of_tab = || Some(self.model.tab(target.tab?)?.focused);
+        let pane = target.pane.or_else(of_tab).or_else(|| self.model.focused());
+        let category = qd_mux::command(action.name()).map(|command| command.category);
+        let uses_contents = matches!(category, Some(Category::Input | Category::Copy | Category::Console))
+            || matches!(action, Action::DumpScreen { .. } | Action::Op(PaneOp::EditScrollback));
+        if Extension::from_action(action).is_some()
+            || uses_contents && pane.is_some_and(|pane| self.shows_root_data(pane))
+        {
+            return Err("permission denied: the root view is not offered to plugins".to_owned());
+        }
+        Ok(())
+    }
+
     fn perform_for_plugin(&mut self, client: Option<u32>, invocation: &Invocation) -> Result<Response, String> {
+        self.check_root_view(invocation)?;
         let result = self.perform(client, invocation);
         self.finish_action(None);
         // Most plugins ignore the result, and a name that is invalid or taken needs an explanation.

@@ -173,13 +173,14 @@ impl Session {
             let placement = placements.iter().find(|placement| placement.pane == pane);
             PaneInfo {
                 id: pane.0,
-                title: self
-                    .model
-                    .pane(pane)
-                    .map(|info| info.label().to_owned())
-                    .unwrap_or_default(),
+                title: self.public_title(pane),
                 plugin: slot.spec.plugin_location().map(str::to_owned),
-                command: slot.spec.command.as_ref().map(|words| words.join(" ")),
+                command: slot
+                    .spec
+                    .command
+                    .as_ref()
+                    .filter(|_| !self.shows_root_data(pane))
+                    .map(|words| words.join(" ")),
                 is_focused: tab.latest(tab.is_floating(pane)) == Some(pane),
                 is_floating: tab.is_floating(pane),
                 is_hidden: placement.is_none(),
@@ -192,7 +193,7 @@ impl Session {
         });
         TabInfo {
             id: tab.id.0,
-            name: tab.name.clone(),
+            name: self.public_tab_name(tab),
             is_active,
             is_fullscreen: tab.fullscreen,
             is_synced: tab.synced,

@@ -149,9 +149,15 @@ pub(crate) fn unshare(flags: UnshareFlags) -> rustix::io::Result<()> {
 /// Creates a mount namespace that follows the host's mounts and keeps its own private.
 pub(crate) fn create_mount_namespace() -> Result<(), Error> {
     let downstream = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
+    let has_sys_admin = rustix::thread::capabilities(None)
+        .is_ok_and(|sets| sets.effective.contains(rustix::thread::CapabilitySet::SYS_ADMIN));
     unshare(UnshareFlags::NEWNS)
         .and_then(|()| rustix::mount::mount_change("/", downstream))
-        .context("create a mount namespace (it needs CAP_SYS_ADMIN or unrestricted user namespaces)")
+        .context(if has_sys_admin {
+            "create a mount namespace (a security module, such as a restriction of user namespaces, may forbid it)"
+        } else {
+            "create a mount namespace (it needs CAP_SYS_ADMIN or unrestricted user namespaces)"
+        })
 }
 
 /// Creates a user namespace whose root is the current user. The caller must have one thread.
@@ -163,9 +169,10 @@ pub(crate) fn create_user_namespace() -> Result<(), Error> {
         fs::write("/proc/self/uid_map", format!("0 {uid} 1"))?;
         fs::write("/proc/self/gid_map", format!("0 {gid} 1"))
     };
+    let check = if uid == 0 { "Check" } else { "Run as root, or check" };
     create().map_err(|error| {
         Error::run(format!(
-            "cannot create a user namespace: {error}. Run as root, or check the sysctls user.max_user_namespaces, \
+            "cannot create a user namespace: {error}. {check} the sysctls user.max_user_namespaces, \
              kernel.unprivileged_userns_clone and kernel.apparmor_restrict_unprivileged_userns"
         ))
     })

@@ -3,17 +3,18 @@
 use std::{fs, io, os::unix::fs::MetadataExt, time::Duration};
 
 use qd_host_model::ProcessId;
+use qd_root::{Capability, HostRequest};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Statx, StatxFlags};
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::process::{Error, ProcessDir, Stat, numbered_entries};
+use crate::process::{Error, ProcessDir, Stat, as_root, numbered_entries};
 
 const MAX_FILES: usize = 5000;
 const MAX_THREADS: usize = 2000;
 const NAMESPACES: [&str; 8] = ["cgroup", "ipc", "mnt", "net", "pid", "time", "user", "uts"];
 
 /// A resource limit. `None` means unlimited.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Limit {
     /// The kernel's description without "Max", such as `open files`.
     pub name: String,
@@ -26,7 +27,7 @@ pub struct Limit {
 }
 
 /// The type of an open file.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FileKind {
     /// A regular file.
@@ -60,7 +61,7 @@ impl FileKind {
 }
 
 /// An open descriptor.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct OpenFile {
     /// Its number.
     pub fd: u32,
@@ -79,7 +80,7 @@ pub struct OpenFile {
 }
 
 /// A thread.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Thread {
     /// The thread ID.
     pub tid: u32,
@@ -104,8 +105,23 @@ pub struct Namespace {
     pub is_shared: bool,
 }
 
+impl<'de> Deserialize<'de> for Namespace {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Fields {
+            kind: String,
+            inode: u64,
+            is_shared: bool,
+        }
+        let Fields { kind, inode, is_shared } = Fields::deserialize(deserializer)?;
+        let known = NAMESPACES.into_iter().find(|known| *known == kind);
+        let kind = known.ok_or_else(|| <D::Error as de::Error>::unknown_variant(&kind, &NAMESPACES))?;
+        Ok(Self { kind, inode, is_shared })
+    }
+}
+
 /// The result of [`inspect`].
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProcessDetails {
     /// The path of the executable. It ends with ` (deleted)` if the file has been removed or replaced.
     pub exe: Option<String>,
@@ -133,6 +149,9 @@ pub struct ProcessDetails {
 /// When the process has exited or is hidden entirely.
 pub fn inspect(id: ProcessId) -> Result<ProcessDetails, Error> {
     const OPERATION: &str = "inspect";
+    if let Some(response) = as_root(HostRequest::Inspect(id.pid, id.start_ticks), OPERATION, id.pid) {
+        return response;
+    }
     let dir = ProcessDir::open(id, OPERATION)?;
     let number = |name: &str| dir.text(name).ok()?.trim().parse().ok();
     let mut details = ProcessDetails {
@@ -156,9 +175,9 @@ pub fn inspect(id: ProcessId) -> Result<ProcessDetails, Error> {
     match open_files(&dir, MAX_FILES).map_err(|error| Error::new("list the open files of", id.pid, error)) {
         Ok(files) => details.files = Some(files),
         Err(Error::Denied { .. }) => {
-            details
-                .notices
-                .push("Its executable, directory and open files are hidden; run qd with sudo to see them.".to_owned());
+            let remedy = qd_root::remedy(Capability::SysPtrace);
+            let notice = format!("Its executable, directory and open files are hidden; {remedy}.");
+            details.notices.push(notice);
         }
         Err(error) => return Err(error),
     }

@@ -2,6 +2,7 @@
 //!
 //! [`services`] only examines a sample. The other functions read /proc and can block while a mount hangs, so call them
 //! on a worker thread. Only [`ContainerNames`] opens a connection, to a Docker daemon that is already running.
+//! While the root view is on, [`inspect`], [`log_sources`] and [`signal`] run in its helper.
 
 mod changes;
 mod containers;

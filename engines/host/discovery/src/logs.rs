@@ -3,13 +3,14 @@
 use std::{collections::HashSet, fs::File, io::Read, path::Path};
 
 use qd_host_model::{ProcessId, container_id, short_container_id};
-use serde::Serialize;
+use qd_root::HostRequest;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     FileKind, OpenFile,
     containers::kubelet_log,
     details::{cached_attributes, open_files},
-    process::{Error, ProcessDir, numbered_entries},
+    process::{Error, ProcessDir, as_root, numbered_entries},
 };
 
 const MAX_SOURCES: usize = 32;
@@ -21,7 +22,7 @@ const BINARY_SUFFIXES: [&str; 12] = [
 ];
 
 /// The way in which a process writes to a log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogKind {
     /// A log file that it has open.
@@ -35,7 +36,7 @@ pub enum LogKind {
 }
 
 /// A log of a process.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LogSource {
     /// The way in which it is written.
     pub kind: LogKind,
@@ -57,6 +58,9 @@ pub struct LogSource {
 /// When the process has exited, or its open files are hidden and it has no log elsewhere.
 pub fn log_sources(id: ProcessId) -> Result<Vec<LogSource>, Error> {
     const OPERATION: &str = "list the log files of";
+    if let Some(response) = as_root(HostRequest::FindLogs(id.pid, id.start_ticks), OPERATION, id.pid) {
+        return response;
+    }
     let dir = ProcessDir::open(id, OPERATION)?;
     let files = open_files(&dir, MAX_EXAMINED_FILES);
     let own_files = files.as_deref().unwrap_or_default();
@@ -133,21 +137,12 @@ fn is_output(file: &OpenFile) -> bool {
 #[must_use]
 pub fn is_log_name(path: &str) -> bool {
     let path = path.to_ascii_lowercase();
-    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
-    let is_log_word = |word: &str| {
-        matches!(
-            word,
-            "log" | "logs" | "syslog" | "stdout" | "stderr" | "jsonl" | "ndjson"
-        )
-    };
+    let (_, name) = path.rsplit_once('/').unwrap_or_default();
     // LevelDB and RocksDB name their write-ahead logs like `000012.log`.
     let is_numbered = name
         .strip_suffix(".log")
         .is_some_and(|stem| stem.len() >= 6 && stem.starts_with("00") && stem.parse::<u64>().is_ok());
-    let has_log_name = name.split(|c: char| !c.is_ascii_alphabetic()).any(is_log_word)
-        || name.ends_with(".out")
-        || name.ends_with(".err");
-    (has_log_name || directory.split('/').any(is_log_word))
+    qd_root::has_log_name(&path)
         && !is_numbered
         && !path.starts_with("/memfd:")
         && !BINARY_SUFFIXES

@@ -7,11 +7,15 @@ use std::{
 };
 
 use qd_host_model::ProcessId;
+use qd_root::{Capability, HostRequest};
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
     process::{Signal, pidfd_send_signal},
 };
+use serde::de::DeserializeOwned;
+
+const SIGNAL_OPERATION: &str = "signal";
 
 /// A failure to access a process.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +25,7 @@ pub enum Error {
     #[error("process {0} has exited")]
     Exited(u32),
     /// The process belongs to another user, or is protected.
-    #[error("cannot {operation} process {pid}: permission denied; run qd as its user or with sudo")]
+    #[error("cannot {operation} process {pid}: permission denied; {}", denial_remedy(.operation))]
     Denied {
         /// The verb phrase for what was attempted.
         operation: &'static str,
@@ -48,6 +52,34 @@ impl Error {
             _ => Self::Io { operation, pid, source },
         }
     }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Exited(_) => Errno::SRCH.into(),
+            Error::Denied { .. } => Errno::PERM.into(),
+            Error::Io { source, .. } => source,
+        }
+    }
+}
+
+fn denial_remedy(operation: &str) -> String {
+    qd_root::remedy(if operation == SIGNAL_OPERATION {
+        Capability::Kill
+    } else {
+        Capability::SysPtrace
+    })
+}
+
+/// Returns the root helper's response to a request about a process, or `None` while the root view is off.
+pub(crate) fn as_root<T: DeserializeOwned>(
+    request: HostRequest,
+    operation: &'static str,
+    pid: u32,
+) -> Option<Result<T, Error>> {
+    let response = qd_root::current()?.host(request).and_then(|channel| channel.receive());
+    Some(response.map_err(|error| Error::new(operation, pid, error)))
 }
 
 /// The fields of a `stat` file of a process or thread.
@@ -140,12 +172,15 @@ pub(crate) fn numbered_entries(path: &Path) -> io::Result<impl Iterator<Item = u
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok()))
 }
 
-/// Sends a signal through a pidfd, after checking the process's start time.
+/// Sends a signal through a pidfd, after checking the process's start time. In the root view, the helper sends it.
 ///
 /// # Errors
 /// When the process has exited, or may not be signalled by this user.
 pub fn signal(id: ProcessId, signal: Signal) -> Result<(), Error> {
-    const OPERATION: &str = "signal";
-    let dir = ProcessDir::open(id, OPERATION)?;
-    pidfd_send_signal(&dir.fd, signal).map_err(|error| Error::new(OPERATION, id.pid, error.into()))
+    let request = HostRequest::Signal(id.pid, id.start_ticks, signal.as_raw());
+    if let Some(response) = as_root(request, SIGNAL_OPERATION, id.pid) {
+        return response;
+    }
+    let dir = ProcessDir::open(id, SIGNAL_OPERATION)?;
+    pidfd_send_signal(&dir.fd, signal).map_err(|error| Error::new(SIGNAL_OPERATION, id.pid, error.into()))
 }

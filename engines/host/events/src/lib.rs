@@ -97,7 +97,11 @@ impl EventWatcher {
                 sample.exits = replaced::find(sample, &self.processes, &vanished);
                 let notice = "Exit statuses are unknown and short crashes are missed, because the kernel reports \
                               exits only to root outside a container.";
-                sample.notices.push(notice.to_owned());
+                sample.notices.push(if qd_root::is_offered() {
+                    format!("{notice} Press # for the root view.")
+                } else {
+                    notice.to_owned()
+                });
             }
         }
         oom.complete(sample, &vanished);

@@ -179,9 +179,9 @@ impl Sampler {
             self.cgroups.set_mounts(cx, self.mounts.mounts());
         }
         if self.mounts.hides_processes(cx) {
-            let notice =
-                "/proc is mounted with hidepid, which hides other users' processes; run qd with sudo to see them.";
-            sample.notices.push(notice.to_owned());
+            let remedy = qd_root::remedy(qd_root::Capability::SysPtrace);
+            let notice = format!("/proc is mounted with hidepid, which hides other users' processes; {remedy}.");
+            sample.notices.push(notice);
         }
         self.filesystems
             .start_checks(cx, &self.mounts, &self.processes, sample.uptime);

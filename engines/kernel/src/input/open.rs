@@ -73,7 +73,7 @@ impl Source {
 #[non_exhaustive]
 pub enum SourceError {
     /// Neither `/dev/kmsg` nor a fallback is readable.
-    #[error("{0}; the journal and /var/log/kern.log are not readable either (group adm gives access)")]
+    #[error("{0}; the journal and /var/log/kern.log are not readable either{advice}", advice = group_advice())]
     NoHostLog(KmsgError),
     /// Reading `/dev/kmsg` failed.
     #[error(transparent)]
@@ -89,6 +89,14 @@ pub enum SourceError {
         /// The cause.
         error: io::Error,
     },
+}
+
+fn group_advice() -> &'static str {
+    if qd_root::is_root() {
+        ""
+    } else {
+        " (group adm gives access)"
+    }
 }
 
 /// A child process that is killed when it is dropped.
@@ -159,7 +167,8 @@ fn open_host(follow: bool) -> Result<(Input, Option<String>), SourceError> {
 pub(super) fn open_file(path: &Path) -> io::Result<Input> {
     // Without NONBLOCK, opening a named pipe waits for a writer.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
-    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let opened = rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from);
+    let file = qd_root::files::or_open_as_root(opened.map(File::from), path)?;
     let metadata = file.metadata()?;
     if metadata.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());

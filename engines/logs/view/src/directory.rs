@@ -1,13 +1,13 @@
 //! Finds the log files in a directory and watches for new ones.
 
 use std::collections::HashSet;
-use std::fs::{File, Metadata};
 use std::io::Read;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
+
+use qd_root::files::{self, FileInfo};
 
 use crate::error::{Error, Result};
 use crate::rotation::{is_compressed, without_compression};
@@ -79,15 +79,14 @@ fn list(path: &Path, view: &Shared) -> Result<Listing> {
         error,
     };
     let (mut listing, mut found) = (Listing::default(), Vec::new());
-    for item in std::fs::read_dir(path).map_err(failed)? {
-        let item = item.map_err(failed)?;
-        let (path, name) = (item.path(), item.file_name().to_string_lossy().into_owned());
-        let reason = match std::fs::metadata(&path) {
+    for name in files::list(path).map_err(failed)? {
+        let (path, name) = (path.join(&name), name.to_string_lossy().into_owned());
+        let reason = match files::metadata(&path) {
             _ if name.starts_with('.') => continue,
             Err(error) => error.to_string(),
-            Ok(meta) if meta.is_dir() => "is a directory".to_owned(),
-            Ok(meta) if !meta.is_file() => "not a regular file".to_owned(),
-            Ok(meta) if meta.len() == 0 => {
+            Ok(meta) if meta.is_dir => "is a directory".to_owned(),
+            Ok(meta) if !meta.is_file => "not a regular file".to_owned(),
+            Ok(meta) if meta.len == 0 => {
                 listing
                     .empty_files
                     .extend((listing.empty_files.len() < limit).then_some(path));
@@ -95,7 +94,7 @@ fn list(path: &Path, view: &Shared) -> Result<Listing> {
             }
             Ok(meta) => match is_log(&path, &name) {
                 Ok(true) => {
-                    found.push((meta.modified().ok(), path));
+                    found.push((meta.modified, path));
                     continue;
                 }
                 Ok(false) => "binary file".to_owned(),
@@ -133,7 +132,7 @@ fn list(path: &Path, view: &Shared) -> Result<Listing> {
 /// Whether a file is a log, by its name or its first bytes. Fails if it cannot be read.
 fn is_log(path: &Path, name: &str) -> std::io::Result<bool> {
     let mut head = [0; 512];
-    let got = File::open(path)?.read(&mut head)?;
+    let got = files::open(path)?.read(&mut head)?;
     Ok(stem(name).ends_with(".log")
         || name.contains(".log.")
         || is_compressed(name)
@@ -184,7 +183,7 @@ impl Directory {
     }
 
     fn new(path: PathBuf, listing: &Listing) -> Directory {
-        let with_identity = |file: &PathBuf| Some((file.clone(), identity(&std::fs::metadata(file).ok()?)));
+        let with_identity = |file: &PathBuf| Some((file.clone(), identity(&files::metadata(file).ok()?)));
         Directory {
             path,
             seen: listing.files.iter().filter_map(with_identity).collect(),
@@ -203,7 +202,7 @@ impl Directory {
             return false;
         }
         self.next_empty_check = now + EMPTY_FILE_INTERVAL;
-        let filled = |(path, len): &(PathBuf, u64)| std::fs::metadata(path).is_ok_and(|meta| meta.len() != *len);
+        let filled = |(path, len): &(PathBuf, u64)| files::metadata(path).is_ok_and(|meta| meta.len != *len);
         self.undecided.iter().any(filled)
     }
 
@@ -214,7 +213,7 @@ impl Directory {
             return;
         }
         // A missing or unreadable directory may come back.
-        let Ok(changed) = std::fs::metadata(&self.path).and_then(|meta| meta.modified()) else {
+        let Some(changed) = files::metadata(&self.path).ok().and_then(|meta| meta.modified) else {
             return;
         };
         if self.changed == Some(changed) && !self.is_filled(now) {
@@ -244,7 +243,7 @@ impl Directory {
         let in_place = sources.iter().filter(|source| source.is_in_place());
         let open: HashSet<Identity> = in_place.map(|source| source.identity()).collect();
         for path in listing.files {
-            let Ok(meta) = std::fs::metadata(&path) else { continue };
+            let Ok(meta) = files::metadata(&path) else { continue };
             let is_archive = is_compressed(&path.to_string_lossy());
             // An open file under a new name was rotated. A new file under a known name is left to rotation handling.
             let item = (path.clone(), identity(&meta));
@@ -252,7 +251,7 @@ impl Directory {
                 continue;
             }
             if view.has_lines_of(&path) {
-                self.undecided.push((path, meta.len()));
+                self.undecided.push((path, meta.len));
                 continue;
             }
             self.seen.insert(item);
@@ -275,10 +274,10 @@ fn skipped(path: &Path, error: &Error) -> String {
     }
 }
 
-fn identity(meta: &Metadata) -> Identity {
+fn identity(meta: &FileInfo) -> Identity {
     Identity {
-        device: meta.dev(),
-        inode: meta.ino(),
+        device: meta.device,
+        inode: meta.inode,
     }
 }
 

@@ -84,10 +84,11 @@ fn command_spec(location: &str) -> Result<CommandSpec> {
                 filter: ReplayFilter::default(),
             }))
         }
-        "journal" => Ok(CommandSpec::Command(Position::Journal {
-            unit: rest.to_owned(),
-            cursor: None,
-        })),
+        "journal" => {
+            let mut request = qd_root::JournalRequest::default();
+            rest.clone_into(&mut request.unit);
+            Ok(CommandSpec::Command(Position::Journal(request)))
+        }
         "ssh" => {
             let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
             if authority.is_empty() || path.is_empty() {

@@ -2,11 +2,12 @@
 //!
 //! A renamed file is recognised by its inode, and a copy by its name and its first bytes.
 
-use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use qd_root::files;
 
 use crate::shared::Shared;
 use crate::source::{Kind, Source};
@@ -48,7 +49,7 @@ pub(crate) fn is_rotation_of(path: &str, log: &str) -> bool {
 /// Returns the first bytes of a file's text, or as many as a file that is still being compressed has.
 pub(crate) fn read_head(path: &Path) -> Vec<u8> {
     let mut head = Vec::new();
-    if let Ok(text) = File::open(path).and_then(|file| crate::decode::open(Box::new(file), None)) {
+    if let Ok(text) = files::open(path).and_then(|file| crate::decode::open(Box::new(file), None)) {
         let _incomplete = text.take(HEAD_BYTES as u64).read_to_end(&mut head);
     }
     head
@@ -61,7 +62,7 @@ fn is_same_head(a: &[u8], b: &[u8]) -> bool {
 
 /// Returns whether the last bytes of an uncompressed file are in `source` too, at the same offset.
 fn has_end_of(source: &Source, path: &Path) -> bool {
-    let (Kind::File(store), Ok(file)) = (&source.kind, File::open(path)) else {
+    let (Kind::File(store), Ok(file)) = (&source.kind, files::open(path)) else {
         return false;
     };
     let (store, len) = (store.load(), file.metadata().map_or(0, |meta| meta.len()));
@@ -76,11 +77,11 @@ impl Shared {
     /// Returns whether a source has the lines of the file at `path`, or had them until it was closed.
     pub(crate) fn has_lines_of(&self, path: &Path) -> bool {
         let (sources, name) = (self.sources(), path.to_string_lossy());
-        if let Ok(meta) = std::fs::metadata(path) {
+        if let Ok(meta) = files::metadata(path) {
             // Only an open file keeps its inode from being reused.
             let is_open = |source: &Arc<Source>| {
                 let identity = source.identity();
-                source.is_in_place() && (identity.device, identity.inode) == (meta.dev(), meta.ino())
+                source.is_in_place() && (identity.device, identity.inode) == (meta.device, meta.inode)
             };
             if sources.iter().any(is_open) {
                 return true;
@@ -120,13 +121,13 @@ impl Shared {
     pub(crate) fn follow_truncation(self: &Arc<Self>, source: &Source, head: &[u8], len: u64) {
         let Some(log) = source.path() else { return };
         let directory = log.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let entries = std::fs::read_dir(directory.unwrap_or(Path::new(".")))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let mut copies: Vec<PathBuf> = entries.map(|entry| log.with_file_name(entry.file_name())).collect();
-        copies.retain(|path| is_rotation_of(&path.to_string_lossy(), &log.to_string_lossy()) && path.is_file());
-        copies.sort_by_cached_key(|path| std::cmp::Reverse(path.metadata().and_then(|meta| meta.modified()).ok()));
+        let names = files::list(directory.unwrap_or(Path::new("."))).unwrap_or_default();
+        let mut copies: Vec<PathBuf> = names.into_iter().map(|name| log.with_file_name(name)).collect();
+        copies.retain(|path| {
+            is_rotation_of(&path.to_string_lossy(), &log.to_string_lossy())
+                && files::metadata(path).is_ok_and(|meta| meta.is_file)
+        });
+        copies.sort_by_cached_key(|path| std::cmp::Reverse(files::metadata(path).ok().and_then(|meta| meta.modified)));
         copies.truncate(MAX_CANDIDATES);
         // A file is incomplete while the one from which it is compressed exists.
         copies.sort_by_key(|path| is_compressed(&path.to_string_lossy()));

@@ -93,7 +93,7 @@ fn modified(meta: &std::fs::Metadata) -> i64 {
 impl Store {
     /// Opens a file, in place if it is uncompressed text with line feeds.
     pub(crate) fn open(path: &Path, unpacking: UnpackOptions<'_>) -> Result<Arc<Store>> {
-        let file = File::open(path).map_err(io_error(path))?;
+        let file = qd_root::files::open(path).map_err(io_error(path))?;
         let meta = file.metadata().map_err(io_error(path))?;
         if !meta.is_file() {
             // A pipe or a device: it can only be read once.
@@ -220,10 +220,8 @@ impl Store {
             .metadata()
             .inspect(|meta| self.modified.store(modified(meta), Ordering::Relaxed));
         let len = meta.map_or(0, |meta| meta.len());
-        let moved = match std::fs::metadata(&self.path) {
-            Ok(meta) => meta.ino() != self.identity.inode || meta.dev() != self.identity.device,
-            Err(_) => false,
-        };
+        let own = (self.identity.device, self.identity.inode);
+        let moved = qd_root::files::identity(&self.path).is_some_and(|identity| identity != own);
         FileStatus { len, moved }
     }
 

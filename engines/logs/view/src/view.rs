@@ -215,7 +215,7 @@ impl View {
         if path == Path::new("-") {
             return Ok(vec![self.add_reader("-", Box::new(std::io::stdin()))?]);
         }
-        if !path.is_dir() {
+        if !qd_root::files::metadata(path).is_ok_and(|info| info.is_dir) {
             let source = self.shared().open_source(path, None, path.display().to_string())?;
             return Ok(vec![self.shared().add(source)?]);
         }

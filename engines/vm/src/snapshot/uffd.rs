@@ -73,9 +73,12 @@ pub(super) fn open(path: &str, bytes: u64, pages: HugePages) -> Result<(Memory, 
     };
     let memory = allocate_on(bytes, backing).map_err(no)?;
     let fd = make().map_err(|e| {
-        no(format!(
-            "cannot create a userfaultfd: {e}; allow it with `sudo setfacl -m u:$USER:rw /dev/userfaultfd`"
-        ))
+        let remedy = if qd_root::is_root() {
+            "a container needs `--device /dev/userfaultfd`"
+        } else {
+            "allow it with `sudo setfacl -m u:$USER:rw /dev/userfaultfd`"
+        };
+        no(format!("cannot create a userfaultfd: {e}; {remedy}"))
     })?;
     let io_error = |e: io::Error| no(e.to_string());
     uffd_ioctl(&fd, UFFDIO_API, &mut [UFFD_API, EVENT_REMOVE, 0]).map_err(io_error)?;

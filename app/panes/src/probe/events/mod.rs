@@ -267,6 +267,10 @@ impl View for EventView {
 }
 
 impl SessionHooks for EventView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child.root_view_changed()
+    }
+
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         let at = record.wall();
         let event = self.rows.events.iter().find(|event| event.record.wall() == at);

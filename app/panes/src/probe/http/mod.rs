@@ -319,6 +319,10 @@ impl View for HttpView {
 }
 
 impl SessionHooks for HttpView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child.root_view_changed()
+    }
+
     #[cfg(feature = "search")]
     fn source(&mut self, pane: qd_mux::PaneId, _: &str) -> Option<Arc<dyn qd_search_live::Source>> {
         Some(self.flows.search_source(pane))

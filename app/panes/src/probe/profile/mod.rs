@@ -498,6 +498,10 @@ impl View for ProfileView {
 }
 
 impl SessionHooks for ProfileView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child().map_or(Ok(()), ProbeChild::root_view_changed)
+    }
+
     fn resize(&mut self, size: Size) {
         self.tab_bar_rows = u16::from(size.rows >= MIN_TAB_BAR_HEIGHT);
     }

@@ -81,9 +81,10 @@ impl Collector for InventoryCollector {
                 .extend(facts.replaced.clone().map(|path| (id.pid, path)));
         }
         if self.servers.values().any(|(_, facts)| facts.is_denied) {
-            notices.push(
-                "Some certificates or configuration files are unreadable; run qd with sudo to check them.".to_owned(),
-            );
+            notices.push(format!(
+                "Some certificates or configuration files are unreadable; {}.",
+                qd_root::remedy(qd_root::Capability::DacOverride)
+            ));
         }
         Arc::new(inventory)
     }

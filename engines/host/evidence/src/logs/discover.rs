@@ -103,9 +103,10 @@ impl Discovery {
             notices.push("Logs on network and FUSE mounts are not checked.".to_owned());
         }
         if self.examined.values().any(|it| it.is_hidden) && !rustix::process::geteuid().is_root() {
-            notices.push(
-                "Other users' logs and failed system calls are hidden; run qd with sudo to check them.".to_owned(),
-            );
+            let remedy = qd_root::remedy(qd_root::Capability::SysPtrace);
+            notices.push(format!(
+                "Other users' logs and failed system calls are hidden; {remedy}."
+            ));
         }
     }
 

@@ -67,7 +67,8 @@ impl Collector for LogCollector {
             LogFile::is_trimmed,
             "Some logs have too many different errors to count them all",
         );
-        report(|file| file.is_denied, "Some logs are unreadable without sudo");
+        let remedy = qd_root::remedy(qd_root::Capability::DacOverride);
+        report(|file| file.is_denied, &format!("Some logs are unreadable ({remedy})"));
         self.tick += 1;
         logs
     }

@@ -176,14 +176,11 @@ impl ProcessTable {
         if cx.is_turn(IDLE_INFO_PERIOD, 0) {
             self.cgroup_paths.retain(|path| Arc::strong_count(path) > 1);
         }
-        if self.entries.iter().any(|entry| entry.is_denied) && !rustix::process::geteuid().is_root() {
-            let notice = "The I/O, open files and socket ownership of other users' processes are hidden; \
-                          run qd with sudo to see them.";
-            sample.notices.push(notice.to_owned());
-        } else if self.entries.iter().any(|entry| entry.is_denied) {
-            let notice = "The kernel denies access to the I/O and open files of some processes; \
-                          in a container, add CAP_SYS_PTRACE.";
-            sample.notices.push(notice.to_owned());
+        if self.entries.iter().any(|entry| entry.is_denied) {
+            let whose = if qd_root::is_root() { "some" } else { "other users'" };
+            let remedy = qd_root::remedy(qd_root::Capability::SysPtrace);
+            let notice = format!("The I/O, open files and socket ownership of {whose} processes are hidden; {remedy}.");
+            sample.notices.push(notice);
         }
     }
 

@@ -79,9 +79,9 @@ impl ForeignListeners {
             }
         }
         if self.namespaces.values().any(|namespace| namespace.is_denied) {
-            let notice =
-                "The listeners of other network namespaces are hidden; run qd with sudo (CAP_SYS_ADMIN) to see them.";
-            sample.notices.push(notice.to_owned());
+            let remedy = qd_root::remedy(qd_root::Capability::SysAdmin);
+            let notice = format!("The listeners of other network namespaces are hidden; {remedy}.");
+            sample.notices.push(notice);
         }
         if current.len() > MAX_NAMESPACES || self.namespaces.values().any(|namespace| namespace.is_cut) {
             sample.notices.push(format!(

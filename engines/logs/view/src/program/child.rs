@@ -1,6 +1,7 @@
 //! One run of a program that reads a log.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -30,10 +31,16 @@ pub(super) enum ProgramError {
     Io(#[from] io::Error),
 }
 
+/// A process that this one or the root helper has started.
+pub(super) enum Process {
+    Own(std::process::Child),
+    Root(qd_root::RootChild),
+}
+
 /// A child in its own process group. Dropping it kills the group.
 pub(super) struct Child {
     program: String,
-    process: std::process::Child,
+    process: Process,
     state: Arc<PipeState>,
     pub(super) stdin: Sender,
     pub(super) stdout: BufReader<Receiver>,
@@ -62,10 +69,6 @@ impl Child {
         } else {
             its_stderr
         };
-        let stdin = Sender::from_owned_fd(stdin.into())?;
-        let stdout = BufReader::with_capacity(1 << 16, Receiver::from_owned_fd(stdout.into())?);
-        let mut stderr = BufReader::new(Receiver::from_owned_fd(stderr.into())?);
-        state.stderr_lines.lock().clear();
         let process = Command::new(&program)
             .args(argv.iter().skip(1))
             .stdin(Stdio::from(its_stdin))
@@ -75,6 +78,22 @@ impl Child {
             .spawn()
             .map_err(|error| io::Error::other(format!("cannot start {program}: {error}")))?;
         *state.group.lock() = Some(Pid::from_child(&process));
+        let pipes = [stdin.into(), stdout.into(), stderr.into()];
+        Child::new(program, Process::Own(process), pipes, state)
+    }
+
+    /// Takes over a started process, with the pipes of its standard input, output and error.
+    pub(super) fn new(
+        program: String,
+        process: Process,
+        pipes: [OwnedFd; 3],
+        state: &Arc<PipeState>,
+    ) -> io::Result<Child> {
+        let [stdin, stdout, stderr] = pipes;
+        let stdin = Sender::from_owned_fd(stdin)?;
+        let stdout = BufReader::with_capacity(1 << 16, Receiver::from_owned_fd(stdout)?);
+        let mut stderr = BufReader::new(Receiver::from_owned_fd(stderr)?);
+        state.stderr_lines.lock().clear();
         let notes = Arc::clone(state);
         let collect = async move {
             let mut line = Vec::new();
@@ -88,22 +107,29 @@ impl Child {
             state: Arc::clone(state),
             stdin,
             stdout,
-            stderr: (!merges_stderr).then(|| tokio::spawn(collect)),
+            stderr: Some(tokio::spawn(collect)),
         })
     }
 
     /// Kills what remains of the group. That comes first, because reaping frees the ID for other processes.
     fn reap(&mut self) -> io::Result<ExitStatus> {
         self.state.kill_group();
-        self.process.wait()
+        match &mut self.process {
+            Process::Own(child) => child.wait(),
+            Process::Root(child) => child.wait(),
+        }
     }
 
     /// Waits for the exit, after the output has ended. Every exit is returned as [`ProgramError::Exited`].
     pub(super) async fn exit(&mut self) -> ProgramError {
-        let (pid, stderr) = (Pid::from_child(&self.process), self.stderr.take());
+        let pid = match &self.process {
+            Process::Own(child) => Some(Pid::from_child(child)),
+            Process::Root(_) => None,
+        };
+        let stderr = self.stderr.take();
         let exited = async move {
             let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-            while matches!(rustix::process::waitid(WaitId::Pid(pid), options), Ok(None)) {
+            while pid.is_some_and(|pid| matches!(rustix::process::waitid(WaitId::Pid(pid), options), Ok(None))) {
                 sleep(EXIT_POLL_INTERVAL).await;
             }
             if let Some(stderr) = stderr {
@@ -131,6 +157,9 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        let _already_reaped = self.reap();
+        // The helper terminates and reaps its own child.
+        if matches!(self.process, Process::Own(_)) {
+            let _already_reaped = self.reap();
+        }
     }
 }

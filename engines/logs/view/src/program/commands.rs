@@ -5,9 +5,10 @@ use std::sync::Arc;
 use qd_core::Timestamp;
 use qd_core::follow::{FollowStatus, LogSource, ReadEnd, ReplayFilter, join_docker_chunks};
 use qd_core::retry::Retry;
+use qd_root::JournalRequest;
 use tokio::io::AsyncWriteExt;
 
-use super::child::{Child, ProgramError, is_cut, read_line};
+use super::child::{Child, Process, ProgramError, is_cut, read_line};
 use super::{Output, words};
 
 /// The length at which Docker splits a line.
@@ -17,7 +18,7 @@ const DOCKER_CHUNK_BYTES: usize = 16 << 10;
 #[derive(Debug)]
 pub(super) enum Position {
     Docker { container: String, filter: ReplayFilter },
-    Journal { unit: String, cursor: Option<String> },
+    Journal(JournalRequest),
 }
 
 impl Position {
@@ -29,16 +30,7 @@ impl Position {
                 argv.push(container.clone());
                 argv
             }
-            Position::Journal { unit, cursor } => {
-                // The whole journal of a machine may be gigabytes.
-                let is_limited = follows && unit.is_empty() && cursor.is_none();
-                let history = if is_limited { "--lines=10000" } else { "--no-tail" };
-                let mut argv = words(&["journalctl", history, "--all", "--output=json"]);
-                argv.extend(follows.then(|| "--follow".to_owned()));
-                argv.extend(cursor.as_ref().map(|cursor| format!("--after-cursor={cursor}")));
-                argv.extend((!unit.is_empty()).then(|| format!("--unit={unit}")));
-                argv
-            }
+            Position::Journal(request) => [words(&["journalctl"]), request.arguments(follows)].concat(),
         }
     }
 }
@@ -80,9 +72,9 @@ impl CommandLog {
                 Some((_, start)) => text.extend_from_slice(&line[start..]),
                 None => return self.output.state.push_stderr(line),
             },
-            Position::Journal { cursor, .. } => {
+            Position::Journal(request) => {
                 if let Some(found) = crate::journal::convert(line, text) {
-                    *cursor = Some(found);
+                    request.cursor = Some(found);
                 }
             }
         }
@@ -115,7 +107,13 @@ impl LogSource for CommandLog {
     async fn read(&mut self, status: &FollowStatus) -> Result<ReadEnd, ProgramError> {
         let (state, follows) = (Arc::clone(&self.output.state), self.output.follows);
         let is_docker = matches!(self.position, Position::Docker { .. });
-        let child = Child::spawn(&self.position.argv(follows), is_docker, &state)?;
+        let child = match (&self.position, qd_root::current()) {
+            (Position::Journal(request), Some(helper)) if follows => {
+                let (child, pipes) = helper.journal(request.clone())?;
+                Child::new("journalctl".to_owned(), Process::Root(child), pipes, &state)?
+            }
+            (position, _) => Child::spawn(&position.argv(follows), is_docker, &state)?,
+        };
         if let Position::Docker { filter, .. } = &mut self.position {
             filter.rewind();
         }
@@ -141,7 +139,7 @@ impl LogSource for CommandLog {
             Position::Docker { .. } => {
                 self.has_opened || !error.to_string().to_lowercase().contains("no such container")
             }
-            Position::Journal { cursor, .. } => cursor.is_some() || self.lines == 0 && !is_refusal,
+            Position::Journal(request) => request.cursor.is_some() || self.lines == 0 && !is_refusal,
         };
         Retry::when(self.output.follows && can_resume)
     }

@@ -28,7 +28,8 @@ pub const HEADER: usize = 12;
 pub enum TapError {
     /// The tap does not exist.
     #[error(
-        "the tap {0} does not exist: create it with `sudo ip tuntap add {0} mode tap user $USER && sudo ip link set {0} up`"
+        "the tap {0} does not exist: create it with `{sudo}ip tuntap add {0} mode tap user $USER && {sudo}ip link set {0} up`",
+        sudo = qd_root::sudo_prefix()
     )]
     Missing(String),
     /// Another process has it open.
@@ -36,14 +37,15 @@ pub enum TapError {
     Busy(String),
     /// It belongs to another user.
     #[error(
-        "cannot open tap {0}: permission denied; create it for your user (`sudo ip tuntap add {0} mode tap user $USER`)"
+        "cannot open tap {0}: permission denied; create it for your user (`{sudo}ip tuntap add {0} mode tap user $USER`)",
+        sudo = qd_root::sudo_prefix()
     )]
     Permission(String),
     /// The interface is not a single-queue tap.
     #[error("cannot open tap {0}: not a single-queue tap device")]
     Kind(String),
     /// `/dev/net/tun` is unavailable.
-    #[error("cannot open /dev/net/tun: {0}; load the kernel module (`sudo modprobe tun`)")]
+    #[error("cannot open /dev/net/tun: {0}; load the kernel module (`{sudo}modprobe tun`)", sudo = qd_root::sudo_prefix())]
     NoTun(io::Error),
     /// Anything else.
     #[error("cannot open tap {0}: {1}")]

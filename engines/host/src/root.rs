@@ -1,0 +1,115 @@
+//! The host engine in the root view. The helper samples and applies the rules, and the session receives the results.
+
+use std::{io, sync::Arc, time::Instant};
+
+use qd_core::{Clock, RealClock, Timestamp};
+use qd_host_discovery as discovery;
+use qd_host_model::{Change, ChangeKind, Finding, FindingEvent, ProcessId, Sample};
+use qd_root::{Channel, Connection, HostRequest};
+use serde::{Deserialize, Serialize};
+
+use crate::{Inspector, Monitor, Tracing, Update, engine::next_sample};
+
+/// The result of one sample in the helper.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RootUpdate {
+    pub(crate) sample: Arc<Sample>,
+    pub(crate) findings: Vec<Arc<Finding>>,
+    events: Vec<WireEvent>,
+    /// The recent changes, if they differ from those that were last sent.
+    changes: Option<Vec<WireChange>>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum WireEvent {
+    Began(Arc<Finding>),
+    Ended(Arc<Finding>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireChange {
+    time: Timestamp,
+    kind: String,
+    subject: String,
+    summary: String,
+}
+
+impl RootUpdate {
+    fn new(update: &Update, changes: Option<&[Change]>) -> Self {
+        let event = |event: &FindingEvent| match event {
+            FindingEvent::Began(finding) => WireEvent::Began(Arc::clone(finding)),
+            FindingEvent::Ended(finding) => WireEvent::Ended(Arc::clone(finding)),
+        };
+        let change = |change: &Change| WireChange {
+            time: change.time,
+            kind: change.kind.as_str().to_owned(),
+            subject: change.subject.clone(),
+            summary: change.summary.clone(),
+        };
+        Self {
+            sample: Arc::clone(&update.state.sample),
+            findings: update.state.findings.clone(),
+            events: update.events.iter().map(event).collect(),
+            changes: changes.map(|changes| changes.iter().map(change).collect()),
+        }
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<FindingEvent> {
+        let event = |event| match event {
+            WireEvent::Began(finding) => FindingEvent::Began(finding),
+            WireEvent::Ended(finding) => FindingEvent::Ended(finding),
+        };
+        self.events.drain(..).map(event).collect()
+    }
+
+    pub(crate) fn take_changes(&mut self) -> Option<Arc<[Change]>> {
+        let change = |change: WireChange| {
+            let kind = ChangeKind::ALL.iter().find(|kind| kind.as_str() == change.kind)?;
+            Some(Change::new(change.time, *kind, change.subject, change.summary))
+        };
+        Some(self.changes.take()?.into_iter().filter_map(change).collect())
+    }
+}
+
+/// Requests the helper's updates. `QD_HOST_TRACE=off` is passed on, since the helper ignores the environment.
+pub(crate) fn watch(helper: &Connection) -> io::Result<Channel> {
+    let may_trace = matches!(std::env::var("QD_HOST_TRACE").as_deref(), Err(_) | Ok("" | "always"));
+    helper.host(HostRequest::Watch { may_trace })
+}
+
+/// Serves a session's request inside the root helper. Fails when the request does, or the session closes the channel.
+pub fn serve_root_request(request: HostRequest, channel: &Channel) -> io::Result<()> {
+    let id = |pid, start_ticks| ProcessId { pid, start_ticks };
+    match request {
+        HostRequest::Watch { may_trace } => {
+            let tracing = if may_trace { Tracing::OnSymptoms } else { Tracing::Off };
+            stream_updates(tracing, channel)
+        }
+        HostRequest::Inspect(pid, ticks) => channel.respond(Ok(discovery::inspect(id(pid, ticks))?)),
+        HostRequest::FindLogs(pid, ticks) => channel.respond(Ok(discovery::log_sources(id(pid, ticks))?)),
+        HostRequest::Signal(pid, ticks, number) => {
+            let signal = discovery::Signal::from_named_raw(number).ok_or(io::ErrorKind::InvalidInput)?;
+            discovery::signal(id(pid, ticks), signal)?;
+            channel.respond(Ok(()))
+        }
+        _ => Err(io::ErrorKind::Unsupported.into()),
+    }
+}
+
+fn stream_updates(tracing: Tracing, channel: &Channel) -> io::Result<()> {
+    let (mut inspector, mut monitor, clock) = (Inspector::default(), Monitor::default(), RealClock::new());
+    inspector.diagnose(tracing);
+    let (mut due, mut sent_changes) = (Instant::now(), None::<Arc<[Change]>>);
+    loop {
+        let (started, mono) = (Instant::now(), clock.mono());
+        let (sample, evidence) = inspector.inspect();
+        let update = monitor.update_with_evidence(sample, &evidence, mono);
+        let changes = inspector.changes();
+        let is_sent = (sent_changes.replace(Arc::clone(changes))).is_some_and(|sent| Arc::ptr_eq(&sent, changes));
+        channel.respond(Ok(RootUpdate::new(&update, (!is_sent).then_some(&changes[..]))))?;
+        due = next_sample(due, &update, started);
+        if channel.wait(due.saturating_duration_since(Instant::now())) {
+            return Ok(());
+        }
+    }
+}
