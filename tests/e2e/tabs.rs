@@ -10,6 +10,7 @@ use std::{
 };
 
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 
 use crate::{
     harness::{House, PATIENCE, installed, until},
@@ -322,4 +323,43 @@ fn a_restored_session_repeats_only_the_open_choices() {
     terminal.wait_text("choose a listener");
     terminal.leader("3");
     terminal.wait_text("3 nodes in this session (sample)");
+}
+
+#[test]
+fn a_stored_image_is_offered_after_a_rescan_and_runs_over_the_choice() {
+    let house = default_house();
+    let terminal = attach(&house);
+    terminal.leader("4");
+    terminal.wait_text("No image is stored");
+    assert!(!house.path().join("home/.local/share").exists());
+
+    let blob = |kind: &str, text: &str| {
+        let hex = String::from_iter(Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")));
+        house.file(&format!("shop/blobs/sha256/{hex}"), text);
+        let (media_type, digest) = (format!("application/vnd.oci.image.{kind}"), format!("sha256:{hex}"));
+        serde_json::json!({"mediaType": media_type, "digest": digest, "size": text.len()})
+    };
+    let layer = blob("layer.v1.tar", &"\0".repeat(1024));
+    let config = serde_json::json!({"os": "linux", "architecture": "amd64", "rootfs": {"diff_ids": [layer["digest"]]}});
+    let config = blob("config.v1+json", &config.to_string());
+    let manifest = serde_json::json!({"schemaVersion": 2, "config": config, "layers": [layer]});
+    let mut manifest = blob("manifest.v1+json", &manifest.to_string());
+    manifest["annotations"] = serde_json::json!({"org.opencontainers.image.ref.name": "v1"});
+    let index = serde_json::json!({"schemaVersion": 2, "manifests": [manifest]});
+    house.file("shop/index.json", &index.to_string());
+    house.file("shop/oci-layout", r#"{"imageLayoutVersion": "1.0.0"}"#);
+    let image = format!("oci:{}/shop:v1", house.path().display());
+    house.ok(&["image", "pull", &image]);
+
+    terminal.send("r");
+    choose(&terminal, "shop:v1");
+    // The image has no command, so nothing boots even with KVM.
+    let panes = house.wait_panes("the command's exit", |panes| {
+        panes.iter().any(|pane| pane["exited"] == true)
+    });
+    let command = panes.iter().find(|pane| pane["exited"] == true).unwrap()["command"].to_string();
+    assert!(command.contains(&format!("--image={image}")), "{command}");
+    terminal.wait_text("Enter reruns");
+    terminal.send("\x03");
+    terminal.wait_text("choose a guest");
 }

@@ -116,9 +116,9 @@ fn etcd_options() -> Option<Vec<(String, String)>> {
     Some(options)
 }
 
-/// Returns the name and size of each stored image that this machine can boot.
+/// Returns the name of each stored image that this machine can boot.
 #[cfg(feature = "container")]
-pub(crate) fn images() -> Vec<(String, u64)> {
+pub(crate) fn images() -> Vec<String> {
     use qd_image::{Platform, Store};
 
     // Opening a store would create it.
@@ -127,5 +127,5 @@ pub(crate) fn images() -> Vec<(String, u64)> {
     let host = Platform::host();
     let images = images.into_iter().flatten();
     let native = images.filter(|image| image.platform.as_ref().is_some_and(|platform| host.matches(platform)));
-    native.map(|image| (image.name, image.size)).collect()
+    native.map(|image| image.name).collect()
 }

@@ -136,7 +136,7 @@ impl ChoiceView {
         match launch {
             Launch::Configured => self.send(self.spec.clone())?,
             Launch::Options(args) => self.start_with(args, cx)?,
-            Launch::Command(command) => cover(PaneSpec::command(command), cx),
+            Launch::Command(spec) => cover(*spec, cx),
             Launch::Form(name, values) => {
                 let template = self.templates.iter().find(|template| template.name == name);
                 let template = template.ok_or_else(|| format!("form `{name}` not found"))?;
@@ -244,7 +244,7 @@ impl View for ChoiceView {
         let text = match self.discovery {
             Discovery::Due | Discovery::Running(_) => "Scanning this machine\u{2026}",
             Discovery::Finished if self.found.is_empty() => self.wording.none_found,
-            Discovery::Finished => "Found on this machine. Nothing is opened until you choose it.",
+            Discovery::Finished => "Nothing on this machine is opened until you choose it.",
         };
         Some(line(text, Role::TextDim))
     }

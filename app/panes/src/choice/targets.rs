@@ -22,7 +22,7 @@ pub(super) enum Launch {
     /// Opens the form of the template with this name, with some fields filled in.
     Form(&'static str, BTreeMap<String, String>),
     /// Runs a command in the pane's place.
-    Command(Vec<String>),
+    Command(Box<PaneSpec>),
 }
 
 /// Something that a pane can be used on.
@@ -71,7 +71,7 @@ impl Wording {
             "proxy" => Self {
                 subject: "a listener",
                 none_found: "No listener was found on this machine.",
-                notes: &["The proxy takes a free local port and shows the requests sent to that port."],
+                notes: &["The proxy takes a free local port and shows what you send to that port."],
                 sample: "proxy this session's metrics",
                 forms: &[("other address\u{2026}", "proxy")],
             },
@@ -140,10 +140,7 @@ pub(super) fn discover(kind: &str, shell_dir: Option<PathBuf>) -> Vec<Target> {
         #[cfg(feature = "host")]
         "kv" => crate::machine::services().iter().filter_map(cluster).collect(),
         #[cfg(feature = "container")]
-        "vm" => crate::machine::images()
-            .iter()
-            .map(|(name, size)| image(name, *size))
-            .collect(),
+        "vm" => crate::machine::images().iter().map(|name| image(name)).collect(),
         "search" => directories(shell_dir),
         _ => Vec::new(),
     }
@@ -172,11 +169,11 @@ fn directories(shell_dir: Option<PathBuf>) -> Vec<Target> {
 #[cfg(feature = "host")]
 fn listeners(service: &Service) -> Vec<Target> {
     /// The ports of TLS and of common databases. Without root, a port may be all that is known of a service.
-    const NON_HTTP_PORTS: [u16; 9] = [443, 2379, 2380, 3306, 5432, 6379, 8443, 11211, 27017];
+    const NON_HTTP_PORTS: [u16; 7] = [443, 3306, 5432, 6379, 8443, 11211, 27017];
     let is_wanted = |port: u16| match service.kind {
         ServiceKind::Http | ServiceKind::Database => true,
-        // This leaves out SSH, DNS, mail and the like.
-        ServiceKind::Other => port >= 1024 || [80, 443].contains(&port),
+        // This leaves out SSH, DNS, mail and the like, and the client and peer ports of an etcd.
+        ServiceKind::Other => port >= 1024 && ![2379, 2380].contains(&port) || [80, 443].contains(&port),
         _ => false,
     };
     let target = |address: std::net::SocketAddr| {
@@ -227,21 +224,14 @@ fn store(template: &'static str, option: &str, endpoint: &str) -> Target {
 }
 
 #[cfg(feature = "container")]
-fn image(reference: &str, size: u64) -> Target {
-    let words = [
-        "vm",
-        "run",
-        "--headless",
-        "--pull=never",
-        &format!("--image={reference}"),
-    ]
-    .map(str::to_owned);
-    let command = std::iter::once(crate::container::executable()).chain(words).collect();
-    let name = format!("image, {}", qd_core::Bytes(size));
-    Target::new(
-        &name,
-        reference,
-        "boot it with this host's kernel",
-        Launch::Command(command),
-    )
+fn image(reference: &str) -> Target {
+    let name = reference.rsplit('/').next().unwrap_or(reference);
+    let image = format!("--image={reference}");
+    let words = ["vm", "run", "--headless", "--pull=never", &image].map(str::to_owned);
+    let spec = PaneSpec {
+        name: Some(format!("vm \u{25b8} {name}")),
+        ..PaneSpec::command(std::iter::once(crate::container::executable()).chain(words).collect())
+    };
+    let launch = Launch::Command(Box::new(spec));
+    Target::new(name, reference, "boot it with this host's kernel", launch)
 }
