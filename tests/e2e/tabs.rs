@@ -237,6 +237,11 @@ fn a_chosen_etcd_leaves_the_sessions_store_to_scripts_and_pipes() {
     etcd.assert_not_contacted();
     choose(&terminal, &etcd.address);
     etcd.wait_contacted();
+    terminal.wait_gone("choose a store");
+    terminal.send("\x1b");
+    terminal.wait_text("choose a store");
+    terminal.send("\r");
+    terminal.wait_gone("choose a store");
 
     house.ok(&["--session", "main", "kv", "put", "ship", "Ada"]);
     until("the piped record", || {

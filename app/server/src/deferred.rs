@@ -8,9 +8,10 @@ use std::{
 };
 
 use qd_core::inlet::InletKind;
-use qd_mux::{Invocation, Model, PaneId, PaneSpec, PaneState, TabId, Target};
+use qd_mux::{Action, Invocation, Model, PaneId, PaneSpec, PaneState, TabId, Target};
 use qd_os::blocking::{BlockingCall, await_file_system, remote_mount};
 use qd_panes::{CHOOSE, ChoicePane, IdlePane, SAMPLE};
+use qd_tty::{Key, KeyEvent, KeyKind};
 
 use crate::{client::Client, env, session::Session};
 
@@ -195,6 +196,18 @@ impl Session {
             args.insert(LAZY.to_owned(), "true".to_owned());
             self.model.describe(id, PaneSpec { args, ..spec });
         }
+    }
+
+    /// Closes the focused pane on Esc if it was opened over a choice. Returns whether it was.
+    pub(crate) fn return_to_choice(&mut self, client: u32, id: PaneId, key: &KeyEvent) -> bool {
+        let covered = self.model.pane(id).and_then(|info| self.slots.get(&info.covers?));
+        let is_return = key.key == Key::Esc
+            && key.kind == KeyKind::Press
+            && covered.is_some_and(|slot| matches!(slot.deferred, Some(Deferred::Choosing(_))));
+        if is_return {
+            self.run_actions(client, &[Action::ClosePane]);
+        }
+        is_return
     }
 
     /// Removes the choice from the panes of `model` that have been opened, so that a restored session skips it.

@@ -412,7 +412,7 @@ impl Session {
         match action {
             Some(a) => self.run_actions(client, &[a]),
             None if self.navigates(id) && !s.pane.prompts() => {
-                if !self.input_to(id, &InputEvent::Key(*k)) {
+                if !self.input_to(id, &InputEvent::Key(*k)) && !self.return_to_choice(client, id, k) {
                     self.shared_verb(client, id, k);
                 }
             }
