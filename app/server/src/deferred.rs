@@ -23,6 +23,11 @@ pub(crate) fn is_set(spec: &PaneSpec, option: &str) -> bool {
     spec.args.get(option).is_some_and(|value| value == "true")
 }
 
+/// Returns the endpoints of the external store that a KV pane attaches to.
+pub(crate) fn attached_store(spec: &PaneSpec) -> Option<&String> {
+    spec.args.get("etcd").or(spec.args.get("pd"))
+}
+
 /// The reason why a pane has not been opened yet.
 pub(crate) enum Deferred {
     /// It has not been shown or addressed.
@@ -198,14 +203,25 @@ impl Session {
         }
     }
 
-    /// Closes the focused pane on Esc if it was opened over a choice. Returns whether it was.
+    /// Closes the view of an external store on Esc, if it was opened over a choice. Returns whether it was.
     pub(crate) fn return_to_choice(&mut self, client: u32, id: PaneId, key: &KeyEvent) -> bool {
         let covered = self.model.pane(id).and_then(|info| self.slots.get(&info.covers?));
         let is_return = key.key == Key::Esc
+            && self
+                .slots
+                .get(&id)
+                .is_some_and(|slot| attached_store(&slot.spec).is_some())
             && key.kind == KeyKind::Press
             && covered.is_some_and(|slot| matches!(slot.deferred, Some(Deferred::Choosing(_))));
         if is_return {
-            self.run_actions(client, &[Action::ClosePane]);
+            let (action, target) = (
+                Action::ClosePane,
+                Target {
+                    pane: Some(id),
+                    tab: None,
+                },
+            );
+            self.run_invocation(client, &Invocation { action, target });
         }
         is_return
     }

@@ -61,7 +61,7 @@ impl Session {
                     "floating": p.floating, "pinned": tab.is_pinned(p.pane), "folded": p.folded, "waiting": waits,
                     "lazy": s.is_lazy(),
                     "marked": self.model.group().contains(&pane),
-                    "attached_to": s.spec.args.get("etcd").or(s.spec.args.get("pd")),
+                    "attached_to": crate::deferred::attached_store(&s.spec),
                     "store_address": s.pane.store_address().and_then(Result::ok),
                     "store_error": s.pane.store_address().and_then(Result::err),
                     "command": info.spec.command, "cwd": s.pane.pid().and_then(qd_panes::process_cwd),
