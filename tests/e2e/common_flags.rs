@@ -206,6 +206,21 @@ fn lists_are_filtered_by_their_json_fields() {
 }
 
 #[test]
+fn a_subscription_ends_at_its_limit() {
+    let house = House::new();
+    house.ok(&["attach", "-b", "main"]);
+    std::thread::scope(|scope| {
+        let events = scope.spawn(|| house.ok(&["subscribe", "--json", "--filter", "payload:wanted limit:1"]));
+        until("the subscriber", || {
+            house.run(&["pipe", "other"]).status.success().then_some(())
+        });
+        house.ok(&["pipe", "wanted"]);
+        let event: Value = serde_json::from_str(&events.join().unwrap()).unwrap();
+        assert_eq!(event["payload"], "wanted");
+    });
+}
+
+#[test]
 fn time_bounds_are_refused_where_rows_have_no_time() {
     let house = House::new();
     for line in [

@@ -93,4 +93,10 @@ fn a_pane_is_addressed_by_a_unique_name() {
     let error = house.fails(&["action", "close-pane", "--pane-id", "db"], 2);
     assert!(error.contains("several panes are named"), "{error}");
     assert_eq!(house.list("list-panes").len(), 3);
+
+    // An engine adds its subject to the title.
+    house.file("app.log", "line\n");
+    house.ok(&["logs", "view", "app.log"]);
+    house.act("close-pane --pane-id logs");
+    assert_eq!(house.list("list-panes").len(), 3);
 }

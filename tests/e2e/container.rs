@@ -82,6 +82,15 @@ fn commands_act_on_each_container_and_report_failures() {
         house.ok(&["container", "logs", "-tn1", "web"]),
         "2026-01-31T12:00:01Z oops\n"
     );
+    for (flags, expected) in [
+        ("--since 2026-01-31T12:00:01Z", "oops\n"),
+        ("--follow --until 2026-01-31T12:00:00Z", "ready\n"),
+        ("--filter stream:stderr", "oops\n"),
+        ("--follow --filter limit:1", "ready\n"),
+    ] {
+        let args = Vec::from_iter(["container", "logs", "web"].into_iter().chain(flags.split(' ')));
+        assert_eq!(house.ok(&args), expected, "{flags}");
+    }
 
     assert!(
         house

@@ -94,6 +94,11 @@ pub(crate) fn next_argument(words: &[String]) -> Option<(&'static str, ArgKind)>
     pending.or_else(|| operands.next().map(|arg| (arg.name, arg.kind)))
 }
 
+/// Returns the name in a pane's title, which an engine follows with its subject: `logs ▸ app.log`.
+pub(crate) fn pane_name(title: &str) -> &str {
+    title.split_once(" \u{25b8} ").map_or(title, |(name, _)| name)
+}
+
 /// Replaces the names of panes by their IDs, wherever the action takes an ID. Other words are left for the parser.
 fn resolve_pane_names(cli: &Cli, words: &mut [String]) -> Result<(), Failure> {
     let list_panes = || {
@@ -111,7 +116,9 @@ fn resolve_pane_names(cli: &Cli, words: &mut [String]) -> Result<(), Failure> {
             continue;
         }
         let panes = list_panes().unwrap_or_default();
-        let named = panes.iter().filter(|pane| pane["title"] == name);
+        let named = panes
+            .iter()
+            .filter(|pane| pane["title"].as_str().map(pane_name) == Some(name));
         match Vec::from_iter(named.map(|pane| pane["id"].to_string())).as_slice() {
             [] => {}
             [id] => words[index] = format!("{flag}{id}"),

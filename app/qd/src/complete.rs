@@ -208,9 +208,12 @@ impl Position {
     /// Returns the IDs of the panes, and the names that only one pane has.
     fn panes(&self) -> Vec<Candidate> {
         let mut all = self.ids("list-panes", "title");
-        let is_unique = |pane: &&Candidate| all.iter().filter(|it| it.description == pane.description).count() == 1;
-        let by_name = |pane: &Candidate| candidate(pane.description.as_str(), format!("pane {}", pane.value));
-        let names = Vec::from_iter(all.iter().filter(is_unique).map(by_name));
+        let named = || {
+            all.iter()
+                .map(|pane| (action::pane_name(&pane.description), &pane.value))
+        };
+        let unique = named().filter(|(name, _)| named().filter(|(other, _)| other == name).count() == 1);
+        let names = Vec::from_iter(unique.map(|(name, id)| candidate(name, format!("pane {id}"))));
         all.extend(names);
         all
     }

@@ -180,7 +180,15 @@ pub(crate) fn spawn_spec(session: &Session, id: PaneId, spec: &PaneSpec, size: S
         }
     });
     let command = spec.command.clone().or(edited);
-    let command = command.unwrap_or_else(|| vec![shell_of(config)]);
+    let mut command = command.unwrap_or_else(|| vec![shell_of(config)]);
+    // portable-pty would search PATH for a relative path such as `venv/bin/pytest`.
+    let is_searched = |program: &str| !["/", "./", "../"].iter().any(|start| program.starts_with(start));
+    if let Some(path) = command
+        .first_mut()
+        .filter(|word| word.contains('/') && is_searched(word))
+    {
+        path.insert_str(0, "./");
+    }
     let mut env: Vec<(String, String)> = config.env.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
     let mut env_remove: Vec<String> = REMOVED.iter().map(|s| (*s).to_owned()).collect();
     for (k, v) in session.env.client_vars() {

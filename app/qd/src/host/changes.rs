@@ -169,7 +169,7 @@ pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeAr
     if table.json {
         output::print_json(&serde_json::Value::from_iter(changes.into_iter().map(to_json)));
     } else {
-        output::print_data(&text::changes(&changes, total, since));
+        output::print_data(&text::changes(&changes, total, since, range.until));
     }
     sampling::print_notices(&state.sample, true);
     Ok(())

@@ -132,10 +132,11 @@ pub(super) fn edges(edges: &[Edge]) -> String {
 }
 
 /// Formats the changes that match a filter, out of `total` since a time.
-pub(super) fn changes(changes: &[&Change], total: usize, since: Timestamp) -> String {
+pub(super) fn changes(changes: &[&Change], total: usize, since: Timestamp, until: Option<Timestamp>) -> String {
     let zone = TimeContext::local(since).zone;
     if total == 0 {
-        return format!("No changes found since {:.19}.\n", since.date_time(&zone));
+        let end = until.map_or_else(String::new, |until| format!(" until {:.19}", until.date_time(&zone)));
+        return format!("No changes found since {:.19}{end}.\n", since.date_time(&zone));
     } else if changes.is_empty() {
         return format!("0 of {total} changes match the filter.\n");
     }

@@ -28,7 +28,7 @@ pub(super) struct ObjectArgs {
     /// Object file from `clang -target bpf` or aya
     file: PathBuf,
     /// List the programs and maps without loading them; needs no privileges
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["filter", "view"])]
     list: bool,
     /// Network interface for the object's XDP program
     #[arg(long, value_name = "NAME")]

@@ -22,6 +22,7 @@ pub(crate) enum VmCommand {
     #[command(hide = true)]
     Jailed(Box<JailArgs>),
     /// List running VMs
+    #[command(visible_alias = "ps", alias = "list")]
     Ls {
         #[command(flatten)]
         only: crate::filter::FilterArgs,
