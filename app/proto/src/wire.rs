@@ -224,8 +224,8 @@ impl FrameBuf {
         Ok(self.take_msg_with_trailer::<T, ()>()?.map(|(msg, _)| msg))
     }
 
-    /// Like [`FrameBuf::take_msg`], and also returns the frame's trailer, if it has a valid one. A sender adds a trailer
-    /// by encoding the pair of message and trailer. That extends a message without a new [`PROTOCOL`].
+    /// Like [`FrameBuf::take_msg`], and also returns the frame's trailer, if it has a valid one. A sender adds a
+    /// trailer by encoding the pair of message and trailer. That extends a message without a new [`PROTOCOL`].
     ///
     /// # Errors
     /// Fails like [`FrameBuf::take_msg`].

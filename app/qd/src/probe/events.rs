@@ -141,7 +141,7 @@ fn print_events(run: Run, kind: EventKind, is_json: bool, mut source: Box<dyn Ev
     printer.run.finish(source.as_ref())
 }
 
-/// Returns the columns of a probe's events, after that of the time. Their widths are fixed, since later rows are unknown.
+/// Returns the columns of a probe's events, starting with the time. Widths are fixed, since later rows are unknown.
 fn layout(kind: EventKind) -> TableLayout {
     let (mut widths, mut is_amount) = (vec![TIME_WIDTH], vec![false]);
     for column in kind.columns() {
