@@ -31,35 +31,38 @@ HOME = Path("/srv/home")
 # Ordinary words, so that redaction cannot hide a leak. The second one is typed into a shell, and must be found.
 PASSWORD, CONTROL = "marmalade", "gooseberry"
 ENVIRONMENT = {"HOME": str(HOME), "XDG_RUNTIME_DIR": "/run/oncall", "PATH": "/run/bin:/usr/bin:/bin", "SHELL": "/bin/sh", "PS1": "host> ",
-               "LANG": "C.UTF-8", "TERM": "xterm-256color"}
+               "LANG": "C.UTF-8", "TERM": "xterm-256color", "EDITOR": "tail -f"}
 AS_USER = ["setpriv", f"--reuid={UID}", f"--regid={UID}", "--clear-groups", "env", "-i", *(f"{k}={v}" for k, v in ENVIRONMENT.items())]
 PROMPT = r"password for oncall:|\(oncall@.*\) password:"
-CONTAINER = {"Id": "c0ffee" * 10 + "abcd", "Names": ["/vault"], "Image": "vault:1", "State": "running", "Status": "Up", "Created": 1}
+CONTAINER = {"Id": "c0ffee" * 10 + "abcd", "Name": "/vault", "Config": {"Image": "vault:1"}, "State": {"Status": "running"}}
 LEDGER = """import time
 while True:
     print(time.strftime("%F %T"), "ERROR cannot write the ledger: Read-only file system", flush=True)
     print(time.strftime("%F %T"), "INFO only root reads this line", flush=True)
     time.sleep(0.2)
 """
-# Requests ReadApplicationState, subscribes to PaneUpdate, and copies each event to the session's log.
+# Requests ReadApplicationState and ChangeApplicationState, subscribes to PaneUpdate, and copies each event to its log.
+# For a message it sends EditScrollback.
 PLUGIN = r"""(module
     (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
     (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
     (import "zellij" "host_run_plugin_command" (func $run))
     (memory (export "memory") 1)
-    (data (i32.const 100) "[8,66,178,2,3,10,1,0]\n") (data (i32.const 200) "[8,0,18,5,10,3,10,1,2]\n")
+    (data (i32.const 100) "[8,66,178,2,4,10,2,0,1]\n") (data (i32.const 200) "[8,0,18,5,10,3,10,1,2]\n")
+    (data (i32.const 250) "[8,30]\n")
     (func $print (param i32 i32 i32)
         (i32.store (i32.const 0) (local.get 1)) (i32.store (i32.const 4) (local.get 2))
         (drop (call $write (local.get 0) (i32.const 0) (i32.const 1) (i32.const 8))))
     (func (export "_start"))
     (func (export "load")
-        (call $print (i32.const 1) (i32.const 100) (i32.const 22)) (call $run)
+        (call $print (i32.const 1) (i32.const 100) (i32.const 24)) (call $run)
         (call $print (i32.const 1) (i32.const 200) (i32.const 23)) (call $run))
     (func (export "update") (result i32)
         (i32.store (i32.const 0) (i32.const 300)) (i32.store (i32.const 4) (i32.const 60000))
         (drop (call $read (i32.const 0) (i32.const 0) (i32.const 1) (i32.const 16)))
         (call $print (i32.const 2) (i32.const 300) (i32.load (i32.const 16)))
         (i32.const 0))
+    (func (export "pipe") (result i32) (call $print (i32.const 1) (i32.const 250) (i32.const 7)) (call $run) (i32.const 0))
     (func (export "render") (param i32 i32)))"""
 
 
@@ -280,8 +283,8 @@ def check_containers() -> None:
             if path.endswith("/events"):
                 self.rfile.read()
             else:
-                body = {"ApiVersion": "1.41"} if path == "/version" else [CONTAINER] if path.endswith("/containers/json") else CONTAINER
-                self.wfile.write(json.dumps(body).encode())
+                body = {"ApiVersion": "1.41"} if path == "/version" else CONTAINER
+                self.wfile.write(json.dumps([{**body, "State": "running"}] if path.endswith("/containers/json") else body).encode())
 
         do_POST = do_GET
 
@@ -298,7 +301,7 @@ def check_containers() -> None:
         authenticate(terminal)
         terminal.wait("vault:1")
         terminal.keys("X")
-        terminal.wait(r"Stop .*vault")
+        terminal.wait(r"stop vault\?")
         assert not any(request.startswith("POST") for request in requests)
         terminal.keys("y")
         assert until(lambda: any(re.match(rf"POST /v1.41/containers/{CONTAINER['Id']}/stop", request) for request in requests)), requests
@@ -307,12 +310,12 @@ def check_containers() -> None:
 
 
 def check_http_service_and_plugins() -> None:
-    """Neither receives the title of a pane that shows root's data."""
+    """Neither receives the title of a pane that shows root's data, and a plugin cannot export its text."""
     Path("private/payroll.log").write_text("salaries\n")
     Path("plugin.wasm").write_text(PLUGIN)
 
     def plugin_events() -> bytes:
-        log = "".join(path.read_text(errors="replace") for path in HOME.glob(".local/state/quarterdeck/**/*.log"))
+        log = qd("records", "--json").stdout
         return b"".join(bytes(map(int, event.split(","))) for event in re.findall(r"\[(\d+(?:,\d+)+)", log))
 
     with console("--layout", "single") as terminal:
@@ -333,6 +336,14 @@ def check_http_service_and_plugins() -> None:
         fetch = "import urllib.request as u; print(*(u.urlopen(f'http://127.0.0.1:8080/api/{p}').read() for p in ('panes', 'session')))"
         pages = subprocess.check_output([*AS_USER, "python3", "-c", fetch], text=True)
         assert "sentinel" in pages and "payroll" not in pages, pages
+
+        def editors_after_message() -> int:
+            qd("action", "pipe", "--name", "edit", "--", "now")
+            return sum(pane["waiting"] for pane in json.loads(qd("action", "list-panes", "--json").stdout))
+
+        assert editors_after_message() == 0
+        qd("action", "focus-pane-id", "1")
+        assert editors_after_message() == 1
 
 
 def check_prompt() -> None:
