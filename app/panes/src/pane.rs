@@ -105,7 +105,7 @@ pub trait Pane {
         false
     }
 
-    /// Adapts to the start or the end of the root view. Fails when the pane's sources cannot be opened again.
+    /// Adapts to the start or the end of the root view. After a failure, the session opens the pane anew.
     fn root_view_changed(&mut self) -> Result<(), Refused> {
         Ok(())
     }

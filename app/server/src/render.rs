@@ -360,7 +360,7 @@ impl Session {
             return own.collect();
         }
         let (mode, history_hints) = (self.model.mode(), self.history_hints());
-        let root_hint = self.root_hint();
+        let (root_hint, is_tab_restricted) = (self.root_hint(), self.is_tab_restricted());
         let mut out = Vec::new();
         let mut add = |actions: Vec<qd_mux::Action>, key: String, label: String| {
             out.push(Hint::new(key, label, self.mouse.hint_actions.len()));
@@ -417,7 +417,8 @@ impl Session {
                     qd_mux::Action::Detach,
                     qd_mux::Action::Help,
                 ];
-                for a in wanted {
+                let root_view = (is_tab_restricted && !dead).then(|| qd_mux::Extension::RootView.into());
+                for a in root_view.into_iter().chain(wanted) {
                     let found = self
                         .keymap
                         .bindings(qd_mux::Mode::Leader)

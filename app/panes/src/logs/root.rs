@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Context, Fallible, LogView};
+use super::{Context, Fallible, LogView, show_error};
 
 /// Returns whether a location is read through a program or daemon that gives root more.
 fn depends_on_user(location: &str) -> bool {
@@ -26,12 +26,16 @@ impl LogView {
         self.locations.iter().any(|location| depends_on_user(location)) || self.snapshot().skipped.iter().any(is_denied)
     }
 
-    /// Opens the sources again if the start or the end of the root view affects them.
+    /// Opens the sources again if the start or the end of the root view affects them. Fails if they cannot be
+    /// read without it, since the pane must not keep root's descriptors.
     pub(super) fn follow_root_view(&mut self, cx: &mut Context) -> Fallible {
         let snapshot = self.snapshot();
         let mut paths = snapshot.sources.iter().map(|source| Path::new(&source.name));
         if self.has_restricted_sources() || paths.any(qd_root::files::was_opened_as_root) {
-            self.reopen(cx)?;
+            match self.reopen(cx) {
+                Err(error) if !qd_root::is_active() => return Err(error),
+                reopened => show_error(reopened, cx),
+            }
             // Files that were skipped before are not reported again.
             self.reported_problems.clone_from(&self.snapshot().skipped);
         }

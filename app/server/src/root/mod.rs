@@ -163,8 +163,7 @@ impl Session {
             let must_reopen = if self.slots.get(&id).is_some_and(has_failed_to_open) {
                 is_on
             } else {
-                // A pane that cannot continue as the user must not keep its descriptors.
-                matches!(self.update_pane(id, |pane| pane.root_view_changed()), Ok(Err(_))) && !is_on
+                matches!(self.update_pane(id, |pane| pane.root_view_changed()), Ok(Err(_)))
             };
             if must_reopen {
                 self.respawn(id);
@@ -185,7 +184,13 @@ impl Session {
     pub(crate) fn root_hint(&self) -> Option<(String, String)> {
         let slot = self.slots.get(&self.model.focused()?)?;
         let is_useful = qd_root::is_offered() && (slot.pane.is_restricted() || has_failed_to_open(slot));
-        is_useful.then(|| (KEY.to_string(), "root view".to_owned()))
+        (is_useful && !slot.pane.prompts()).then(|| (KEY.to_string(), "root view".to_owned()))
+    }
+
+    /// Returns whether the root view would show more in a pane of the active tab.
+    pub(crate) fn is_tab_restricted(&self) -> bool {
+        let is_restricted = |pane: &PaneId| self.slots.get(pane).is_some_and(|slot| slot.pane.is_restricted());
+        qd_root::is_offered() && (self.model.active_tab()).is_some_and(|tab| tab.panes().iter().any(is_restricted))
     }
 
     /// Returns whether a pane may show what the root view has revealed.

@@ -13,7 +13,7 @@ use qd_ui::{
     wrap,
 };
 
-const MAX_WIDTH: u16 = 76;
+const MAX_WIDTH: u16 = 64;
 const INTRODUCTION: &str = "Shows other users' processes, logs and containers, the kernel's log and probes, \
                             until the session ends or you press # again.";
 
