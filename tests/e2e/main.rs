@@ -31,6 +31,7 @@ mod diagnostics;
 mod direct;
 mod direct_input;
 mod exhaustion;
+mod first_screen;
 mod firsts;
 mod habits;
 mod harness;

@@ -54,6 +54,13 @@ def outage(home: Path, front: int, back: int) -> Iterator[None]:
         yield
 
 
+def evidence(screen: str) -> str:
+    """Returns the column of evidence beside the findings as one line."""
+    rows = screen.splitlines()
+    start = next((row.index("evidence ·") for row in rows if "evidence ·" in row), 0)
+    return " ".join(" ".join(row[start:].rstrip("│ ") for row in rows).split())
+
+
 def main() -> None:
     home, front, back = Path(enter_home()), free_port(), free_port()
     summary = rf"cannot load /etc/shop/shop\.json.*; nothing listens on 127\.0\.0\.1:{back}; nginx answers 502"
@@ -62,11 +69,19 @@ def main() -> None:
         try:
             terminal.wait("1 Findings")
             terminal.tmux("resize-window", "-x", "240", "-y", "70")
-            # The zoom and the filters leave out what other tests cause.
-            terminal.keys("C-Space", "Down", "C-Space", "z", "/")
+            # The filters leave out what other tests cause.
+            terminal.keys("C-Space", "Down", "/")
             terminal.type("name:shop rule:crash-loop")
-            terminal.wait(summary)
+            terminal.wait(r"logs ▸ shop ▸ /srv/log/shop\.log")
+            terminal.wait(r"ERROR cannot load /etc/shop/shop\.json")
+            terminal.keys("C-Space", "z")
+            assert until(lambda: re.search(summary, evidence(terminal.screen()))), terminal.screen()
             terminal.wait(r"Related change.* /etc/shop/")
+            terminal.keys("l")
+            terminal.wait("Esc back")
+            terminal.wait(r"ERROR cannot load /etc/shop/shop\.json")
+            terminal.keys("Escape")
+            terminal.wait("1 Findings")
             terminal.keys("8")
             terminal.wait(rf"nginx\[\d+\] → 127\.0\.0\.1:{back}.*refused")
             terminal.keys("9", "/")

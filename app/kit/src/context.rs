@@ -240,6 +240,11 @@ impl<V: View> Context<V> {
         self.status.show(text, Role::TextError);
     }
 
+    /// Removes the message or error.
+    pub fn clear_message(&mut self) {
+        self.status.clear();
+    }
+
     /// Shows a result's message or error.
     pub fn report(&mut self, result: Result<String, String>) {
         match result {

@@ -42,4 +42,4 @@ pub use row::{Column, Row, RowSource};
 pub use status::StatusLine;
 pub use table::Table;
 pub use time::{TimeCursor, now};
-pub use view::{Tab, View};
+pub use view::{Tab, TableAreas, View};

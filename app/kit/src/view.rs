@@ -95,6 +95,24 @@ impl Tab {
     }
 }
 
+/// The areas that [`View::draw_around_table`] leaves to the kit. An empty one is not drawn.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct TableAreas {
+    /// The area of the table.
+    pub table: Rect,
+    /// The area of the details, while they are open.
+    pub detail: Rect,
+}
+
+impl TableAreas {
+    /// Creates the areas.
+    #[must_use]
+    pub const fn new(table: Rect, detail: Rect) -> Self {
+        Self { table, detail }
+    }
+}
+
 /// The contents and actions of a [`ResourcePane`](crate::ResourcePane).
 ///
 /// A table pane needs `title`, `tabs`, `rows`, `actions` and `perform`. All methods run on the session's thread and
@@ -261,6 +279,12 @@ pub trait View: Sized {
     /// Returns warnings to show above the status line.
     fn banners(&self) -> Vec<Line> {
         Vec::new()
+    }
+
+    /// Draws a table tab's own layout on a cleared area, in place of the overview and the charts. With `None`, or
+    /// while a panel is open, the kit arranges the tab.
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context<Self>) -> Option<TableAreas> {
+        None
     }
 
     /// Returns lines for the space below a table, which has this size.

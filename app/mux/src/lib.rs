@@ -39,7 +39,7 @@ pub use keymap::{Binding, Keymap};
 pub use layout::Border;
 pub use mode::Mode;
 pub use model::{Edge, Effect, Frames, KeyOutcome, Model, PaneInfo, PaneState, Part, Placement, Tab, View};
-pub use place::{Coordinates, FocusPolicy, Measure, PanePosition, PaneStyle, Rgb, WaitCondition};
+pub use place::{Coordinates, FocusPolicy, Measure, PanePosition, PaneStyle, Rgb, WaitCondition, side_for_view};
 pub use plugin::{LaunchMode, PluginMessage, PluginOp};
 pub use registry::{Arg, ArgForm, ArgKind, Category, Command, Danger, Required, closest, command, registry};
 pub use sessions::SessionOp;

@@ -18,6 +18,7 @@ use crate::{
 mod actions;
 mod arrange;
 mod bars;
+pub(crate) mod breakpoints;
 mod check;
 mod floating;
 mod keys;
@@ -81,6 +82,12 @@ pub struct Model {
     /// Plugins that run in the background.
     #[serde(default)]
     hidden: Vec<PaneId>,
+    /// The swap layouts that depend on the screen size.
+    #[serde(default)]
+    breakpoints: Vec<SwapLayout<Node>>,
+    /// For each pane that a key in another pane opened, that other pane.
+    #[serde(default)]
+    openers: BTreeMap<PaneId, PaneId>,
 }
 
 /// State captured before a change, from which its effects are derived.
@@ -114,6 +121,8 @@ impl Model {
             swap_floating: Vec::new(),
             rules: Vec::new(),
             hidden: Vec::new(),
+            breakpoints: Vec::new(),
+            openers: BTreeMap::new(),
         }
     }
 
@@ -261,6 +270,19 @@ impl Model {
         }
     }
 
+    /// Records that a key in `opener` opened `pane`.
+    pub fn set_opener(&mut self, pane: PaneId, opener: PaneId) {
+        if self.panes.contains_key(&pane) {
+            self.openers.insert(pane, opener);
+        }
+    }
+
+    /// Returns the pane in which a key opened `pane`. It may have been closed since.
+    #[must_use]
+    pub fn opener(&self, pane: PaneId) -> Option<PaneId> {
+        self.openers.get(&pane).copied()
+    }
+
     /// Records whether a pane's program is running.
     pub fn set_pane_state(&mut self, pane: PaneId, state: PaneState) {
         if let Some(p) = self.panes.get_mut(&pane) {
@@ -347,7 +369,7 @@ impl Model {
         LayoutSpec {
             tabs: self.tabs.iter().map(dump).collect(),
             new_tab: self.new_tab.clone(),
-            swap_tiled: self.swap_tiled.clone(),
+            swap_tiled: [&self.swap_tiled[..], &self.breakpoints[..]].concat(),
             swap_floating: self.swap_floating.clone(),
             rules: self.rules.clone(),
         }
@@ -488,6 +510,7 @@ impl Model {
         let first = made.iter().find(takes_input).or(made.first()).copied();
         let focused = focused.or(first).unwrap_or(PaneId(0));
         let tab = self.make_tab(spec.name.as_deref(), focused, layout);
+        self.apply_breakpoints(tab);
         let mut shown = None;
         for float in &spec.floats {
             let id = self.make_pane(&float.spec);
@@ -559,6 +582,7 @@ impl Model {
         self.panes.remove(&pane);
         self.group.retain(|p| *p != pane);
         self.hidden.retain(|p| *p != pane);
+        self.openers.remove(&pane);
         effects.push(Effect::Close { pane });
     }
 

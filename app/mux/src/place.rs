@@ -3,7 +3,7 @@
 
 use std::{fmt, str::FromStr};
 
-use qd_tty::Rect;
+use qd_tty::{Rect, Size};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Direction, ParseWordError};
@@ -135,6 +135,23 @@ pub enum PanePosition {
     },
     /// On the focused pane's stack.
     Stacked,
+}
+
+/// The smallest content area in which an engine's view is usable.
+const MIN_VIEW_SIZE: Size = Size::new(60, 12);
+
+/// Returns the side on which a pane with this content size has room for an engine's view beside itself. With `None`,
+/// the view needs a tab of its own.
+#[must_use]
+pub fn side_for_view(size: Size) -> Option<Direction> {
+    // A split adds two sides of frames.
+    let half = |length: u16| length.saturating_sub(2) / 2;
+    let fits = |cols, rows| cols >= MIN_VIEW_SIZE.cols && rows >= MIN_VIEW_SIZE.rows;
+    if fits(half(size.cols), size.rows) {
+        Some(Direction::Right)
+    } else {
+        fits(size.cols, half(size.rows)).then_some(Direction::Down)
+    }
 }
 
 /// Whether the focus goes to a new pane.

@@ -1,12 +1,21 @@
 //! Removes panes of given kinds from a layout.
 
-use crate::{LayoutSpec, Node};
+use crate::{LayoutSpec, Node, arrangement, model::breakpoints};
 
 impl LayoutSpec {
     /// Removes the tiled panes whose kind `is_removed`, the tabs that become empty, and the pipes and alerts that name
     /// such a kind as a pane.
     pub fn remove_kinds(&mut self, is_removed: &dyn Fn(&str) -> bool) {
         self.tabs.retain_mut(|tab| prune(&mut tab.root, is_removed));
+        self.swap_tiled.retain_mut(|swap| {
+            if breakpoints::parse_name(&swap.name).is_none() {
+                return true;
+            }
+            // A single pane has nothing to switch between.
+            swap.forms
+                .retain_mut(|(_, form)| prune(form, is_removed) && arrangement::places(form).len() > 1);
+            !swap.forms.is_empty()
+        });
         let names_removed = |value: &String| {
             let mut sources = value.split_whitespace().filter_map(|term| term.strip_prefix("source:"));
             is_removed(value) || sources.any(is_removed)

@@ -35,6 +35,8 @@ mod compat;
 mod container;
 mod copy;
 mod crash_test;
+#[cfg(any(feature = "host", feature = "logs"))]
+mod culprit_log;
 #[cfg(any(feature = "build", feature = "lint"))]
 mod diagnostics;
 mod history;
@@ -60,6 +62,8 @@ mod plugin;
 mod pod;
 #[cfg(feature = "probe")]
 mod probe;
+#[cfg(feature = "host")]
+mod process_logs;
 #[cfg(feature = "proxy")]
 mod proxy;
 mod registry;

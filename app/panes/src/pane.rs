@@ -71,6 +71,11 @@ pub trait Pane {
         None
     }
 
+    /// Returns the ID of the process that the selected row names.
+    fn selected_pid(&self) -> Option<u32> {
+        None
+    }
+
     /// Returns the filter in the shared language, which may be empty, or `None` if the pane has no rows to filter.
     fn current_filter(&self) -> Option<String> {
         None

@@ -176,6 +176,29 @@ impl Factories {
         self.open(spec, size, outlet, Some(recording))
     }
 
+    /// Returns the action that opens the logs of a running process in a new tab. `started` is its start time in ticks,
+    /// if that is known. Fails if it has exited, its logs are hidden, it has none, or this build cannot show them.
+    pub fn process_logs(&self, pid: u32, started: Option<u64>) -> Result<qd_mux::Action, Refused> {
+        #[cfg(all(feature = "host", feature = "logs"))]
+        {
+            let query = crate::process_logs::LogQuery::from_pid(pid, started).map_err(Refused)?;
+            let call = query.clone().start(Arc::clone(&self.wake)).map_err(Refused)?;
+            let timeout = || Err(format!("reading /proc/{pid} timed out"));
+            let spec = call.wait(&[]).unwrap_or_else(timeout).map_err(Refused)?;
+            Ok(qd_mux::Action::NewTab {
+                name: Some(format!("logs {}", query.name)),
+                cwd: None,
+                spec: Some(spec.ok_or_else(|| Refused(query.not_found_message()))?),
+            })
+        }
+        #[cfg(not(all(feature = "host", feature = "logs")))]
+        {
+            let _ = (pid, started);
+            let error = ["host", "logs"].into_iter().find_map(crate::missing_engine_error);
+            Err(Refused(error.unwrap_or_default()))
+        }
+    }
+
     /// Returns whether a pane is loading a past state from its history.
     #[must_use]
     pub fn is_loading_history(&self) -> bool {

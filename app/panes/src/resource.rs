@@ -19,6 +19,9 @@ use crate::{Cursor, Export, Focus, Pane, PaneEvent, Refused, Screen, pane::unsup
 pub(crate) trait SessionHooks: View {
     fn resize(&mut self, size: Size) {}
 
+    /// Reacts to the pane gaining or losing the session's focus.
+    fn focus_changed(&mut self, focus: Focus) {}
+
     /// Handles an action before the kit does, which only knows scrolling.
     fn act(&mut self, action: &Action, cx: &mut Context<Self>) -> Option<Result<(), Refused>> {
         None
@@ -124,6 +127,11 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
     }
 
     fn input(&mut self, event: &InputEvent) -> bool {
+        match event {
+            InputEvent::FocusGained => self.view.focus_changed(Focus::Focused),
+            InputEvent::FocusLost => self.view.focus_changed(Focus::Unfocused),
+            _ => {}
+        }
         ResourcePane::input(self, event)
     }
 
@@ -160,6 +168,10 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn selected_time(&self) -> Option<Timestamp> {
         self.view.selected_time(&self.cx)
+    }
+
+    fn selected_pid(&self) -> Option<u32> {
+        self.selected_cell("pid")?.trim().parse().ok()
     }
 
     fn current_filter(&self) -> Option<String> {

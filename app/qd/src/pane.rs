@@ -2,14 +2,14 @@
 
 use std::io::IsTerminal;
 
+use qd_mux::{Direction, side_for_view};
+use qd_tty::Size;
+
 use crate::{
     Failure,
     cli::{AttachArgs, Cli},
     connect, control,
 };
-
-/// Half of a lower pane is too small for an engine's view.
-const MIN_SPLIT_ROWS: u64 = 14;
 
 /// Returns true if a command was run on a session's terminal without `--headless`.
 pub(crate) fn should_open(headless: bool) -> bool {
@@ -21,19 +21,28 @@ pub(crate) fn list_setting(values: &[String], separator: &str) -> Option<String>
     Some(values.join(separator)).filter(|text| !text.is_empty())
 }
 
-/// Returns whether a user's pane should get its own tab, because the focused pane is low. Scripts always get a split.
-fn needs_tab(session: &str) -> bool {
-    let is_low = |pane: &serde_json::Value| {
-        pane["focused"] == true && pane["rows"].as_u64().is_some_and(|rows| rows < MIN_SPLIT_ROWS)
-    };
-    let panes = || control::list_panes(&connect::sockets().ok()?, session).ok();
-    std::io::stdout().is_terminal() && panes().is_some_and(|panes| panes.iter().any(is_low))
+/// Returns the size of the focused pane if a user would split it. Scripts always get a split, of any size.
+fn size_to_split(session: &str) -> Option<Size> {
+    if !std::io::stdout().is_terminal() {
+        return None;
+    }
+    let panes = control::list_panes(&connect::sockets().ok()?, session).ok()?;
+    let pane = panes.iter().find(|pane| pane["focused"] == true)?;
+    let length = |name: &str| u16::try_from(pane[name].as_u64()?).ok();
+    Some(Size::new(length("columns")?, length("rows")?))
 }
 
 /// Returns the start of the action that opens a pane: a split, or a tab that is called `name` or else `kind`.
 pub(crate) fn placement(session: &str, kind: &str, name: Option<&str>, direction: Option<&str>) -> Vec<String> {
     let mut words = Vec::new();
-    if direction.is_none() && needs_tab(session) {
+    let side = direction
+        .is_none()
+        .then(|| size_to_split(session))
+        .flatten()
+        .map(side_for_view);
+    // Without a direction, a wide pane is split to the right and the tab keeps its arrangement.
+    let direction = direction.or((side == Some(Some(Direction::Down))).then_some("down"));
+    if side == Some(None) {
         words.extend(["new-tab".to_owned(), format!("--name={}", name.unwrap_or(kind))]);
         words.extend(name.map(|name| format!("--pane-name={name}")));
     } else {

@@ -411,6 +411,9 @@ impl Session {
         };
         match action {
             Some(a) => self.run_actions(client, &[a]),
+            None if (dead || crashed) && k.key == Key::Esc && self.model.opener(id).is_some() => {
+                self.leave_view(client, id);
+            }
             None if self.navigates(id) && !s.pane.prompts() => {
                 if !self.input_to(id, &InputEvent::Key(*k)) && !self.return_to_choice(client, id, k) {
                     self.shared_verb(client, id, k);

@@ -36,6 +36,7 @@ mod pane_events;
 mod plugins;
 mod probe;
 mod reactor;
+mod related;
 mod render;
 mod resident;
 mod restore;

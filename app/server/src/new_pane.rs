@@ -204,7 +204,7 @@ impl Session {
         }
         self.check_paths(&spec).map_err(PathProblem::into_message)?;
         let before = self.model.clone();
-        let action = Action::NewPane { spec, direction: None };
+        let action = self.place_view(spec);
         let mut other_effects = Vec::new();
         for effect in self.model.apply(&action.into()).map_err(|e| e.to_string())? {
             let Effect::Spawn { pane: id, spec } = effect else {
@@ -226,6 +226,24 @@ impl Session {
         }
         self.run_effects(other_effects);
         Ok(())
+    }
+
+    /// Returns the action that opens a view beside the focused pane, or in a new tab if it would be too small there.
+    fn place_view(&self, spec: PaneSpec) -> Action {
+        let is_floating = self.model.active_tab().is_none_or(qd_mux::Tab::shows_floating);
+        let focused = self.model.focused().filter(|_| !is_floating);
+        let direction = match focused.map(|pane| qd_mux::side_for_view(self.size_of(pane))) {
+            Some(None) => {
+                return Action::NewTab {
+                    name: Some(spec.name.clone().unwrap_or_else(|| spec.kind.clone())),
+                    cwd: None,
+                    spec: Some(spec),
+                };
+            }
+            // Without a direction, a wide pane is split to the right and the tab keeps its arrangement.
+            side => side.flatten().filter(|side| *side == qd_mux::Direction::Down),
+        };
+        Action::NewPane { spec, direction }
     }
 
     /// Returns the focused pane's working directory, or else the session's.

@@ -58,10 +58,7 @@ impl Session {
                 self.model.set_pane_state(id, qd_mux::PaneState::Exited);
                 self.touch_chrome();
             }
-            PaneEvent::Do(action) => match self.perform(None, &(*action).into()) {
-                Ok(done) => self.inherit_root_data(id, done.created_pane, done.created_tab),
-                Err(why) => self.report(Level::Warn, &why),
-            },
+            PaneEvent::Do(action) => self.perform_for_pane(id, *action),
             PaneEvent::Go { pane, part, line } => self.go_to(pane, part, line),
             PaneEvent::Recorded { session, at } => {
                 if let Err(why) = self.open_recorded(&session, at) {

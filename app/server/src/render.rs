@@ -388,6 +388,10 @@ impl Session {
         if mode == qd_mux::Mode::Nav {
             let own = self.model.focused().and_then(|id| self.slots.get(&id));
             let mut own = own.map(|s| s.pane.hints()).unwrap_or_default();
+            let has_opener = self.model.focused().is_some_and(|id| self.model.opener(id).is_some());
+            if has_opener && own.iter().all(|(key, _)| key != "Esc") {
+                own.insert(own.len().min(1), ("Esc".to_owned(), "back".to_owned()));
+            }
             own.splice(own.len().min(1)..own.len().min(1), history_hints);
             own.splice(own.len().min(1)..own.len().min(1), root_hint);
             for (key, label) in own {

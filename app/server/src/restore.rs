@@ -235,6 +235,9 @@ impl Session {
         model
             .rules_mut()
             .retain(|rule| !begins(rule, "to", "exec:") && !begins(rule, "from", "terminal-"));
+        // Restored panes are numbered in the layout's order, which must not depend on the size of the terminal.
+        model.resize(qd_tty::Size::new(0, 0));
+        self.model.tabs().iter().for_each(|tab| model.apply_breakpoints(tab.id));
         let layout = qd_config::write_layout(&model.dump_layout());
         SavedSession {
             saved: now(),

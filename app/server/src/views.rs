@@ -204,7 +204,7 @@ impl Session {
             return;
         }
         self.tab_sizes = sizes.into_iter().collect();
-        self.take_tab_size();
+        self.for_each_tab(|session, tab| session.model.apply_breakpoints(tab));
         self.relayout();
         for c in self.clients.values_mut() {
             c.redraw();

@@ -161,6 +161,17 @@ impl<V: View> ResourcePane<V> {
         let (main_tab, panel) = (self.cx.main_tab, self.cx.panel);
         let has_detail = self.is_detail_visible();
         let is_second_focused = self.cx.is_detail_focused() || panel.is_some();
+        if panel.is_none()
+            && let Some(areas) = self.view.draw_around_table(canvas, area, &self.cx)
+        {
+            // An unfocused pane marks its selection without a highlight, which would draw the eye from the prompt.
+            let is_focused = focus == Focus::Focused && !is_second_focused;
+            self.draw_table(canvas, areas.table, main_tab, is_focused.into());
+            if has_detail && !areas.detail.is_empty() {
+                self.draw_detail(canvas, areas.detail);
+            }
+            return None;
+        }
         let tab = &self.view.tabs()[main_tab];
         let (is_table, is_fixed, is_table_first) = (tab.is_table(), tab.has_fixed_detail, tab.is_table_first);
         let [first, second] = if !has_detail && panel.is_none() {

@@ -221,6 +221,13 @@ impl<V: View> ResourcePane<V> {
         Ok(())
     }
 
+    /// Returns the selected row's text in the column with this name.
+    #[must_use]
+    pub fn selected_cell(&self, column: &str) -> Option<&str> {
+        let index = self.tab().columns.iter().position(|other| other.name == column)?;
+        Some(self.cx.selected_row()?.cell_text(index))
+    }
+
     /// Returns the text at the right end of the pane's frame.
     #[must_use]
     pub fn status(&self) -> String {

@@ -275,8 +275,12 @@ impl Model {
                 self.rules.push(rule.clone());
             }
         }
-        if !layout.swap_tiled.is_empty() {
-            self.swap_tiled.clone_from(&layout.swap_tiled);
+        let swaps = layout.swap_tiled.iter().cloned();
+        let (breakpoints, swaps): (Vec<_>, Vec<_>) =
+            swaps.partition(|swap| super::breakpoints::parse_name(&swap.name).is_some());
+        self.adopt_breakpoints(breakpoints);
+        if !swaps.is_empty() {
+            self.swap_tiled = swaps;
         }
         if !layout.swap_floating.is_empty() {
             self.swap_floating.clone_from(&layout.swap_floating);

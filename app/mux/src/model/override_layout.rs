@@ -124,6 +124,7 @@ impl Model {
             self.forget_with_covered(pane, fx);
         }
         self.set_bars(index, bars, fx);
+        self.apply_breakpoints(self.tabs[index].id);
         fx.extend(new.into_iter().filter_map(|p| self.spawn(p)));
     }
 

@@ -10,7 +10,7 @@ use qd_os::text::escape_line;
 use qd_ui::Role;
 
 use super::{
-    Context, DEVICES, DISKS, FINDINGS, HostView, INTERFACES, NETWORK, PROCESSES, SERVICES, Selection, UNITS,
+    Context, DEVICES, DISKS, FINDINGS, HostView, INTERFACES, NETWORK, PROCESSES, SERVICES, Selection,
     links::{self, process_label, process_of},
     live::{self, Signal},
     rows::{Origin, edge_role, shown_columns},
@@ -33,7 +33,7 @@ pub(super) enum Action {
     /// Lists the processes of a cgroup or unit, which the text names.
     ShowMembers(Scope, String),
     ShowSockets(Arc<Process>),
-    OpenLogs(Arc<Process>),
+    OpenLogs(Item),
     /// Opens a pane in a new tab with this name.
     OpenPane(String, Box<PaneSpec>),
     ChooseSignal(Arc<Process>),
@@ -75,13 +75,9 @@ impl HostView {
         if let Some(Item::Service(service)) = selected_item(cx) {
             all.extend(self.service_actions(service));
         }
+        all.push(self.logs_action(cx));
         if matches!(tab, FINDINGS | PROCESSES | NETWORK | SERVICES) {
             all.extend(self.process_actions(cx));
-        } else if tab == UNITS {
-            all.push(
-                self.journal_action(cx)
-                    .unwrap_or_else(|| spec_or_reason("l", links::JOURNAL, Err(NO_ROW))),
-            );
         }
         all.extend(self.machine_actions(cx));
         let list = self.lists.get(tab);
@@ -150,12 +146,7 @@ impl HostView {
             is_running.then_some(process).ok_or("the process is not running")
         });
         let live = self.live_blocker().map_or_else(|| running.clone(), Err);
-        let logs = match (&live, self.journal_action(cx)) {
-            (Err(_), Some(journal)) => journal,
-            _ => spec_or_reason("l", "open its logs", live.clone().map(Action::OpenLogs)).hint("logs"),
-        };
-        let mut all = vec![logs.disabled(crate::missing_engine_error("logs"))];
-        all.push(spec_or_reason("C", "show its sockets", running.map(Action::ShowSockets)).hint("sockets"));
+        let mut all = vec![spec_or_reason("C", "show its sockets", running.map(Action::ShowSockets)).hint("sockets")];
         all.extend(links::probe_actions(&live));
         let terminate = live
             .clone()
@@ -232,7 +223,7 @@ impl HostView {
                 self.jump(NETWORK, Some(scope), format!("sockets of {label}"), cx);
                 self.request_details(&process);
             }
-            Action::OpenLogs(process) => self.request_logs(process)?,
+            Action::OpenLogs(item) => self.request_logs(&item)?,
             Action::OpenPane(name, spec) => links::open_in_tab(&name, *spec, cx),
             Action::ChooseSignal(process) => live::choose_signal(process, cx),
             Action::ConfirmSignal(process, signal) => self.confirm_signal(process, signal, cx),

@@ -70,11 +70,7 @@ impl DetailLines<'_> {
         Format::Time.text(&at.into(), self.state.sample.time)
     }
 
-    fn finding(&mut self, finding: &Finding, is_culprit_running: bool) {
-        // The header has the summary too, but cuts a long one.
-        if qd_ui::width(&finding.summary) + 10 > usize::from(self.width) {
-            self.styled(finding_noun(finding), &finding.summary, severity_role(finding.severity));
-        }
+    fn culprit(&mut self, finding: &Finding, is_culprit_running: bool) {
         match &finding.culprit {
             culprit if finding.severity < Severity::Warn => self.list("process", culprit.iter().map(culprit_label), 1),
             Some(culprit) if culprit.process.is_some() && !is_culprit_running => {
@@ -87,16 +83,17 @@ impl DetailLines<'_> {
             Some(culprit) => self.styled("culprit", &culprit_label(culprit), Role::TextWarn),
             None => self.styled("culprit", "none identified", Role::TextDim),
         }
-        self.list("unit", &finding.unit, 1);
-        let lasted = finding.ended.unwrap_or(self.state.sample.time).since(finding.since);
-        let lasted = HumanDuration(Duration::from_secs(lasted.as_secs()));
-        let start = self.time(finding.since) + if finding.began_earlier { " or earlier" } else { "" };
-        let since = match finding.ended {
-            Some(ended) => format!("{start}; ended at {} after {lasted}", self.time(ended)),
-            None if finding.began_earlier => format!("{start}, for at least {lasted}"),
-            None => format!("{start}, for {lasted}"),
-        };
-        self.field("since", since);
+    }
+
+    /// Returns whether the header would cut a finding's summary.
+    fn is_summary_long(&self, finding: &Finding) -> bool {
+        qd_ui::width(&finding.summary) + 10 > usize::from(self.width)
+    }
+
+    fn evidence(&mut self, finding: &Finding) {
+        if self.is_summary_long(finding) {
+            self.styled(finding_noun(finding), &finding.summary, severity_role(finding.severity));
+        }
         for (index, sentence) in finding.evidence.iter().enumerate() {
             // A bullet marks where each sentence starts, since they may wrap.
             self.field(
@@ -107,6 +104,19 @@ impl DetailLines<'_> {
         if let Some(advice) = &finding.advice {
             self.styled("advice", advice, Role::TextInfo);
         }
+    }
+
+    fn circumstances(&mut self, finding: &Finding) {
+        self.list("unit", &finding.unit, 1);
+        let lasted = finding.ended.unwrap_or(self.state.sample.time).since(finding.since);
+        let lasted = HumanDuration(Duration::from_secs(lasted.as_secs()));
+        let start = self.time(finding.since) + if finding.began_earlier { " or earlier" } else { "" };
+        let since = match finding.ended {
+            Some(ended) => format!("{start}; ended at {} after {lasted}", self.time(ended)),
+            None if finding.began_earlier => format!("{start}, for at least {lasted}"),
+            None => format!("{start}, for {lasted}"),
+        };
+        self.field("since", since);
         let rule = format!("{} ({}) on {}", finding.rule, finding.severity, finding.subject);
         self.styled("rule", &rule, Role::TextDim);
     }
@@ -338,7 +348,20 @@ impl HostView {
         let is_running = process.is_some_and(|process| self.is_running(process));
         let mut title = Row::new(kind, state, item).text(&kind.columns()[0]);
         match item {
-            Item::Finding(finding) => out.finding(finding, is_running),
+            Item::Finding(finding) => {
+                if out.is_summary_long(finding) {
+                    title.clone_from(&finding.rule);
+                }
+                // The details of a small pane cover the list, which names the culprit.
+                if self.is_small() {
+                    out.culprit(finding, is_running);
+                    out.evidence(finding);
+                } else {
+                    out.evidence(finding);
+                    out.culprit(finding, is_running);
+                }
+                out.circumstances(finding);
+            }
             Item::Process(process) => {
                 title = process_label(process);
                 let is_culprit = |finding: &&Arc<Finding>| {

@@ -48,10 +48,16 @@ impl SessionHooks for HostView {
 
     fn poll_events(&mut self, cx: &mut Context) {
         self.finish_calls(cx);
+        self.finish_log_lookups(cx);
     }
 
     fn is_restricted(&self) -> bool {
         self.source.engine().is_some()
+    }
+
+    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
+        self.logs.reset();
+        Ok(())
     }
 
     fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use qd_host_discovery::{LogSource, Service, ServiceKind};
+use qd_host_discovery::{Service, ServiceKind};
 use qd_host_model::{HostState, Process, Protocol, container_id, short_container_id};
 use qd_host_tables::Item;
 use qd_kit::{ActionSpec, PaneEvent};
@@ -59,7 +59,7 @@ fn pane_spec(kind: &str, options: &[(&str, &str)]) -> PaneSpec {
 }
 
 /// Returns the action that opens a pane, or the reason why this build cannot.
-fn open(name: String, kind: &str, options: &[(&str, &str)]) -> Result<Action, String> {
+pub(super) fn open(name: String, kind: &str, options: &[(&str, &str)]) -> Result<Action, String> {
     match crate::missing_engine_error(kind) {
         Some(error) => Err(error),
         None => Ok(Action::OpenPane(name, Box::new(pane_spec(kind, options)))),
@@ -73,24 +73,6 @@ pub(super) fn open_in_tab(name: &str, spec: PaneSpec, cx: &mut Context) {
         cwd: None,
         spec: Some(spec),
     })));
-}
-
-/// Returns a logs pane for the sources. A filter applies to a whole pane, so a source that needs one is opened alone.
-pub(super) fn logs_spec(sources: &[LogSource]) -> Option<PaneSpec> {
-    // The option has one location per line, so a file's name could otherwise add a location of its choice.
-    let usable = sources
-        .iter()
-        .filter(|source| !source.location.contains(char::is_control));
-    let (unfiltered, filtered): (Vec<_>, Vec<_>) = usable.partition(|source| source.filter.is_none());
-    if unfiltered.is_empty() {
-        let source = filtered.first()?;
-        return Some(pane_spec(
-            "logs",
-            &[("path", &source.location), ("filter", source.filter.as_ref()?)],
-        ));
-    }
-    let paths = Vec::from_iter(unfiltered.iter().map(|source| source.location.as_str()));
-    Some(pane_spec("logs", &[("path", &paths.join("\n"))]))
 }
 
 fn open_probe(probe: &str, process: &Process) -> Result<Action, String> {
@@ -128,15 +110,12 @@ fn tcp_address(service: &Service) -> Option<String> {
 }
 
 impl HostView {
-    /// Opens the journal of the selection's unit, which outlives its processes.
+    /// Opens the journal of the selected unit, which outlives its processes.
     pub(super) fn journal_action(&self, cx: &Context) -> Option<ActionSpec<Action>> {
-        let item = selected_item(cx)?;
-        let of_process = || process_of(item, self.state()?)?.info.unit.as_ref();
-        let unit = match item {
-            Item::Unit(unit) => &unit.name,
-            Item::Finding(finding) => finding.unit.as_ref().or_else(of_process)?,
-            _ => of_process()?,
+        let Item::Unit(unit) = selected_item(cx)? else {
+            return None;
         };
+        let unit = &unit.name;
         let location = format!("journal://{unit}");
         let spec = spec_or_reason("l", JOURNAL, open(unit.clone(), "logs", &[("path", &location)]));
         let spec = spec.require(!unit.contains(char::is_control), "invalid unit name");
@@ -205,7 +184,8 @@ impl HostView {
             )
         });
         let logs = process.map(|process| {
-            let action = crate::missing_engine_error("logs").map_or(Ok(Action::OpenLogs(Arc::clone(process))), Err);
+            let action = crate::missing_engine_error("logs")
+                .map_or(Ok(Action::OpenLogs(Item::Process(Arc::clone(process)))), Err);
             ("open the service's logs".to_owned(), action)
         });
         let address = endpoint.map(str::to_owned).or_else(|| tcp_address(service));

@@ -1,4 +1,4 @@
-//! Requests to the running machine: a process's details, its logs, and signals. They run on threads, since reading
+//! Requests to the running machine: a process's details and signals. They run on threads, since reading
 //! /proc can block while a mount hangs.
 
 use std::{
@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_host_discovery::{self as discovery, FileKind, LogSource, ProcessDetails};
+use qd_host_discovery::{self as discovery, FileKind, ProcessDetails};
 use qd_host_model::{Process, ProcessId};
 use qd_host_tables::Scope;
 use qd_kit::{Choice, Confirm, InputError, Prompt};
@@ -15,7 +15,7 @@ use qd_os::blocking::BlockingCall;
 use super::{
     Context, HostView, NETWORK,
     actions::Action,
-    links::{logs_spec, open_in_tab, process_label, process_of},
+    links::{process_label, process_of},
     selected_item,
 };
 
@@ -53,14 +53,12 @@ const SIGNALS: [Signal; 9] = [
 #[derive(Clone)]
 enum Response {
     Details(Arc<ProcessDetails>),
-    Logs(Vec<LogSource>),
     Signalled(Signal),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Details,
-    Logs,
     Signal,
 }
 
@@ -153,12 +151,6 @@ impl HostView {
         }
     }
 
-    pub(super) fn request_logs(&mut self, process: Arc<Process>) -> Result<(), String> {
-        self.start_call(Purpose::Logs, process, |id| {
-            discovery::log_sources(id).map(Response::Logs)
-        })
-    }
-
     pub(super) fn send_signal(&mut self, process: Arc<Process>, signal: Signal) -> Result<(), String> {
         let send = move |id| discovery::signal(id, signal.number).map(|()| Response::Signalled(signal));
         self.start_call(Purpose::Signal, process, send)
@@ -226,10 +218,6 @@ impl HostView {
             let label = process_label(&process);
             match result {
                 Ok(Response::Details(details)) => self.store_details(process.id, Ok(details)),
-                Ok(Response::Logs(sources)) => match logs_spec(&sources) {
-                    Some(spec) => open_in_tab(&format!("logs {}", process.info.name), spec, cx),
-                    None => cx.error(format!("no logs found: {label} has no log file open and no journal")),
-                },
                 Ok(Response::Signalled(signal)) => cx.info(format!("sent SIG{} to {label}", signal.name)),
                 Err(error) if purpose == Purpose::Details => self.store_details(process.id, Err(error)),
                 Err(error) => cx.error(error),

@@ -4,14 +4,17 @@
 mod actions;
 mod changes;
 mod charts;
+mod dashboard;
 mod detail;
 mod hooks;
 mod links;
 mod live;
+mod logs;
 mod overview;
 mod rows;
 mod source;
 mod view;
+mod vitals;
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -24,6 +27,7 @@ use qd_tty::Size;
 
 use crate::{
     Pane, PaneKind, PaneTemplate, Refused, TimeMode,
+    culprit_log::CulpritLog,
     kind::{OpenContext, option},
 };
 use rows::List;
@@ -77,7 +81,7 @@ const CHANGES: usize = 10;
 
 /// The tabs and panels. Their columns are set when their rows are known.
 const TABS: [(Tab, TableKind); 10] = [
-    (Tab::table("Findings", &[]).table_first(), TableKind::Findings),
+    (Tab::table("Findings", &[]), TableKind::Findings),
     (Tab::table("Processes", &[]).short("Proc"), TableKind::Processes),
     (Tab::table("System", &[]).short("Sys"), TableKind::System),
     (Tab::table("Disks", &[]).short("Disk"), TableKind::Filesystems),
@@ -123,7 +127,9 @@ struct HostView {
     /// Increases with every change of the snapshot, a query or the live details.
     version: u64,
     overview: RefCell<overview::OverviewCache>,
+    dashboard: dashboard::DashboardCache,
     requests: live::Requests,
+    logs: logs::LogLookups,
     /// The finding to select once the state at its time is loaded.
     revealed: Option<hooks::FindingRecord>,
 }
@@ -162,7 +168,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         wake: Arc::clone(&context.wake),
         version: 0,
         overview: RefCell::default(),
+        dashboard: dashboard::DashboardCache::default(),
         requests: live::Requests::default(),
+        logs: logs::LogLookups::new(CulpritLog::shared(context)?),
         revealed: None,
     };
     let mut pane = context.pane(view, &options)?;
@@ -197,6 +205,7 @@ impl HostView {
     /// Returns a tab's list for changing its query. The selection returns to the first row.
     fn change_list(&mut self, tab: usize, cx: &mut Context) -> &mut List {
         self.version += 1;
+        self.logs.switched = None;
         cx.follow(tab);
         let list = &mut self.lists[tab];
         list.kept = None;

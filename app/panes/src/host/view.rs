@@ -6,9 +6,10 @@ use qd_core::{Filter, Handle, HumanDuration, TimeContext, Timestamp};
 use qd_host::is_problem;
 use qd_host_tables::{Item, Query, Row as TableRow, Table};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format, line,
+    ActionSpec, Canvas, Chart, Choice, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, TableAreas, View,
+    format, line,
 };
-use qd_tty::Size;
+use qd_tty::{Rect, Size};
 use qd_ui::Role;
 
 use super::{
@@ -126,6 +127,8 @@ impl View for HostView {
         self.take_snapshot(cx);
         self.select_revealed(cx);
         self.poll_requests(cx);
+        self.finish_log_lookups(cx);
+        self.update_followers(cx);
         for tab in [cx.main_tab(), cx.tab()] {
             if tab == CHANGES {
                 self.tabs[tab] = changes::tab(&self.changes, self.sample_time());
@@ -138,6 +141,10 @@ impl View for HostView {
         if self.live_blocker().is_none() {
             cx.redraw_in(STALE_AGE);
         }
+    }
+
+    fn selection_changed(&mut self, cx: &mut Context) {
+        self.update_followers(cx);
     }
 
     fn present(&self) -> TimeContext {
@@ -276,8 +283,11 @@ impl View for HostView {
         (!parts.is_empty()).then(|| line(parts.join(" \u{b7} "), Role::TextDim))
     }
 
-    fn metrics(&self, _: &Context) -> Vec<String> {
-        let Some(state) = self.state() else { return Vec::new() };
+    fn metrics(&self, cx: &Context) -> Vec<String> {
+        // The Findings tab has the vitals.
+        let Some(state) = self.state().filter(|_| cx.main_tab() != FINDINGS) else {
+            return Vec::new();
+        };
         let (sample, cpu) = (&state.sample, self.snapshot.trend.last().and_then(|point| point.cpu));
         let available = sample.memory.map(|memory| qd_core::Bytes(memory.available));
         let metrics = [
@@ -296,6 +306,10 @@ impl View for HostView {
             line(format!("stale: the last sample is {age} old"), Role::TextWarn)
         };
         age.filter(|age| *age >= STALE_AGE).map(banner).into_iter().collect()
+    }
+
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        (cx.main_tab() == FINDINGS).then(|| self.draw_dashboard(canvas, area, cx))
     }
 
     fn overview(&self, size: Size, cx: &Context) -> Vec<Line> {

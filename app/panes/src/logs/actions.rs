@@ -340,6 +340,7 @@ impl LogView {
                 Some(Item::Filter { id, .. }) => self.change(|view| view.logs.remove_filter(id))?,
                 Some(Item::Source(id)) => {
                     self.logs.remove(id)?;
+                    self.follower = None;
                     self.invalidate();
                 }
                 Some(Item::SavedView(name)) => cx.confirm(

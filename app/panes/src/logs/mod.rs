@@ -5,6 +5,7 @@
 
 mod actions;
 mod containers;
+mod culprit;
 mod draw;
 mod follow_state;
 #[cfg(feature = "search")]
@@ -80,6 +81,8 @@ struct LogView {
     locations: Vec<String>,
     options: Options,
     feeds: sources::Feeds,
+    /// The link to the host pane's selection, until the user chooses a source.
+    follower: Option<culprit::Follower>,
     publisher: publish::Publisher,
     runtime: tokio::runtime::Handle,
     wake: Wake,
@@ -123,10 +126,17 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let options = log_options(&context.session.logs, |key| spec.args.get(key).map(String::as_str)).map_err(Refused)?;
     let mut locations = sources::locations(spec);
     let is_default = locations.is_empty();
-    if is_default {
+    let follows_findings = culprit::is_requested(spec)?;
+    if is_default && follows_findings {
+        locations = culprit::system_locations();
+    } else if is_default {
         locations.push(sources::system_logs().to_owned());
     }
-    let mut opened = sources::open_all(&locations, &options, context.runtime);
+    let mut opened = match locations[..] {
+        [] => Err("the machine has no current logs".into()),
+        _ => sources::open_all(&locations, &options, context.runtime),
+    };
+    let has_system_log = opened.is_ok();
     // The session has no log file while its state directory is not writable.
     let session_log = context.session.log.iter().map(|path| path.display().to_string());
     for fallback in session_log.chain(["pane://session".to_owned()]) {
@@ -136,7 +146,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         }
     }
     let (logs, feeds) = opened.map_err(refused)?;
+    let follower = follows_findings.then(|| culprit::Follower::new(context, spec, &locations, has_system_log));
     let view = LogView {
+        follower: follower.transpose()?,
         locations,
         options,
         feeds,
@@ -175,6 +187,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         logs,
     };
     let mut pane = ResourcePane::new(view, context.time.clone(), Arc::clone(&context.wake));
+    // It shares its tab with other panes, so most lines would be cut before their message.
+    pane.view.layout.is_wrapped |= follows_findings;
     pane.view.load_marks(&mut pane.cx);
     if let Some(text) = option(spec, "filter") {
         let added = view_state::add_filter(&pane.view.logs, FilterKind::In, text, true);

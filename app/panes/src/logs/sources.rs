@@ -155,6 +155,7 @@ impl LogView {
         }
         let count = open_one(&self.logs, &location, &mut self.feeds)?;
         self.nav.is_indexed = false;
+        self.follower = None;
         if !self.locations.contains(&location) {
             self.locations.push(location);
         }

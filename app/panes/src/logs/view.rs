@@ -51,7 +51,12 @@ impl View for LogView {
             format!("  [{filter}]")
         };
         let state = self.follow_summary().map(|state| format!(" \u{b7} {state}"));
-        plain(&format!("logs \u{25b8} {subject}{filter}{}", state.unwrap_or_default()))
+        let owner = self
+            .follower
+            .as_ref()
+            .map(|follower| format!("{} \u{25b8} ", follower.owner));
+        let (owner, state) = (owner.unwrap_or_default(), state.unwrap_or_default());
+        plain(&format!("logs \u{25b8} {owner}{subject}{filter}{state}"))
     }
 
     fn tabs(&self) -> &[Tab] {
@@ -294,6 +299,7 @@ impl View for LogView {
 impl LogView {
     /// Shows the results of jobs and new problems of the sources.
     fn poll(&mut self, cx: &mut Context) {
+        self.follow_culprit(cx);
         show_error(self.marks.take_error(), cx);
         show_error(self.poll_job(cx), cx);
         self.report_exits(cx);
@@ -331,6 +337,12 @@ impl SessionHooks for LogView {
         (self.body_size, self.nav.height) = (size, size.rows.saturating_sub(1 + self.body_top));
     }
 
+    fn focus_changed(&mut self, focus: Focus) {
+        if let Some(follower) = &mut self.follower {
+            follower.is_focused = focus == Focus::Focused;
+        }
+    }
+
     fn act(&mut self, action: &qd_mux::Action, cx: &mut Context) -> Option<Result<(), Refused>> {
         match action {
             qd_mux::Action::GoToLine(line) => Some(self.go_to(None, *line, cx)),
@@ -351,9 +363,16 @@ impl SessionHooks for LogView {
 
     fn is_restricted(&self) -> bool {
         self.has_restricted_sources()
+            || self
+                .follower
+                .as_ref()
+                .is_some_and(super::culprit::Follower::is_restricted)
     }
 
     fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
+        if let Some(follower) = &mut self.follower {
+            follower.reset();
+        }
         self.follow_root_view(cx).map_err(refused)
     }
 

@@ -75,6 +75,7 @@ impl Session {
         }
         let Some(verb) = Verb::of(&k.chord()) else { return };
         match (verb.action, verb.key) {
+            (_, "l") if self.open_process_logs(pane) => {}
             (Some(action), _) => self.run_named(client, action),
             (None, "a") => self.open_pane_menu(),
             (None, "/") => {
@@ -82,7 +83,8 @@ impl Session {
                     self.toast(Level::Warn, &why);
                 }
             }
-            (None, "Esc" | "Enter" | "Tab") => {}
+            (None, "Esc") => self.leave_view(client, pane),
+            (None, "Enter" | "Tab") => {}
             (None, key) => self.toast(Level::Info, &format!("{key} ({}): not here", verb.name)),
         }
     }

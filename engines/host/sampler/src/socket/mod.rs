@@ -70,7 +70,7 @@ impl Query {
     fn noun(self) -> &'static str {
         match self {
             Self::TcpListeners => "TCP listeners",
-            Self::TcpConnections => "TCP connections",
+            Self::TcpConnections => "TCP connections, open or recently closed,",
             Self::Udp => "UDP sockets",
             Self::UnixListeners => "unix listeners",
         }

@@ -40,7 +40,7 @@ fn duration(finding: &Finding, interval: &Interval<'_>) -> Duration {
 fn since(item: &Item, interval: &Interval<'_>) -> Option<String> {
     let Item::Finding(finding) = item else { return None };
     let time = || Format::Time.text(&finding.since.into(), interval.current.time);
-    finding.began_earlier.then(|| format!("<{}", time()))
+    finding.began_earlier.then(|| format!("before {}", time()))
 }
 
 fn duration_text(item: &Item, interval: &Interval<'_>) -> Option<String> {
@@ -48,7 +48,7 @@ fn duration_text(item: &Item, interval: &Interval<'_>) -> Option<String> {
     if finding.ended.is_some() {
         return Some("ended".to_owned());
     }
-    let text = || format!(">{}", HumanDuration(duration(finding, interval)));
+    let text = || format!("{}+", HumanDuration(duration(finding, interval)));
     finding.began_earlier.then(text)
 }
 
