@@ -24,6 +24,10 @@ use super::{
 
 /// From this width, the vitals are tiles and the other parts are in two columns.
 const TWO_COLUMN_WIDTH: u16 = 108;
+/// From this width, the evidence is beside the findings however high the pane is.
+const WIDE_WIDTH: u16 = 180;
+/// The height below the vitals that has room for the findings with the evidence below them.
+const MIN_STACKED_HEIGHT: u16 = 18;
 const MIN_TILES_HEIGHT: u16 = 11;
 /// The height from which a narrow pane has a row for each of the vitals.
 const MIN_VITAL_ROWS_HEIGHT: u16 = 15;
@@ -347,8 +351,10 @@ impl HostView {
             out.add(&mut area, None, vec![verdict]);
         }
         let since = || selected_item(cx).map(|item| Row::new(TableKind::Findings, state, item).named_text("since"));
+        // Half of a medium width cuts most summaries, so the list keeps all of it if the evidence fits below.
+        let is_beside = area.w >= WIDE_WIDTH || is_wide && area.h < MIN_STACKED_HEIGHT;
         match finding {
-            _ if cx.is_detail_open() && !is_wide => {
+            _ if cx.is_detail_open() && !is_beside => {
                 // A low pane shows only the part that has the focus.
                 let rows = match (self.is_small(), cx.is_detail_focused()) {
                     (true, true) => 0,
@@ -357,7 +363,7 @@ impl HostView {
                 };
                 (out.table, out.detail) = (take_rows(&mut area, rows), area);
             }
-            _ if is_wide && (cx.is_detail_open() || finding.is_some()) => {
+            _ if is_beside && (cx.is_detail_open() || finding.is_some()) => {
                 let (mut left, mut right) = two_columns(area, 45);
                 out.table = take_rows(&mut left, table_height);
                 take_rows(&mut left, 1);
