@@ -364,7 +364,7 @@ impl HostView {
                 (out.table, out.detail) = (take_rows(&mut area, rows), area);
             }
             _ if is_beside && (cx.is_detail_open() || finding.is_some()) => {
-                let (mut left, mut right) = two_columns(area, 45);
+                let (mut left, mut right) = two_columns(area, if area.w >= WIDE_WIDTH { 50 } else { 45 });
                 out.table = take_rows(&mut left, table_height);
                 take_rows(&mut left, 1);
                 match finding.filter(|_| !cx.is_detail_open()) {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use qd_core::Severity;
-use qd_host_model::{HostState, Process, ProcessId, container_id};
+use qd_host_model::{Finding, HostState, Process, ProcessId, container_id};
 use qd_host_tables::{Item, Query, Scope, Table, TableKind};
 use qd_kit::ActionSpec;
 use qd_os::blocking::BlockingCall;
@@ -32,8 +32,8 @@ const MAX_SERVICES_TRIED: usize = 8;
 /// The subject of the followers' log. It omits the culprit's pid, which changes with every restart.
 #[derive(PartialEq)]
 enum Subject {
-    /// The finding's key and its culprit's name.
-    Finding(String, Option<String>),
+    /// The finding's key and the name of the program whose logs it has.
+    Finding(String, String),
     Services(Vec<ProcessId>),
 }
 
@@ -99,10 +99,20 @@ fn oldest_member<'a>(cgroup: &Arc<str>, state: &'a Arc<HostState>) -> Option<&'a
     state.sample.process(ids.min_by_key(|id| id.start_ticks)?)
 }
 
+/// Returns the first running process that a sentence of evidence starts with, as in `nginx[812] logged …`.
+fn witness<'a>(finding: &Finding, state: &'a HostState) -> Option<&'a Arc<Process>> {
+    finding.evidence.iter().find_map(|sentence| {
+        let (name, pid) = sentence.split_once("] ")?.0.rsplit_once('[')?;
+        let process = state.sample.process_by_pid(pid.parse().ok()?)?;
+        (process.info.name == name).then_some(process)
+    })
+}
+
 /// Returns where the logs of an item's process, culprit or owner are. A cgroup has those of its oldest process.
 fn item_query(item: &Item, state: &Arc<HostState>) -> LogQuery {
     let process = match item {
         Item::Cgroup(cgroup) => oldest_member(&cgroup.path, state),
+        Item::Finding(finding) if finding.culprit.is_none() => witness(finding, state),
         _ => process_of(item, state),
     };
     let mut query = process.map(|process| process_query(process, state)).unwrap_or_default();
@@ -227,11 +237,10 @@ impl HostView {
         let selected = selected_item(cx)
             .filter(|item| matches!(item, Item::Finding(it) if it.severity >= Severity::Warn || !is_automatic))
             .cloned();
-        let subject = match &selected {
-            Some(item @ Item::Finding(finding)) => {
-                Subject::Finding(item.key(), finding.culprit.as_ref().map(|culprit| culprit.name.clone()))
-            }
-            _ => Subject::Services(self.service_candidates(&state)),
+        let culprit = selected.as_ref().map(|item| item_query(item, &state));
+        let subject = match selected.zip(culprit.as_ref()) {
+            Some((item, query)) => Subject::Finding(item.key(), query.name.clone()),
+            None => Subject::Services(self.service_candidates(&state)),
         };
         let lookups = &mut self.logs;
         if lookups.subject.as_ref() != Some(&subject) {
@@ -245,7 +254,6 @@ impl HostView {
             Some(due) if due > now => return cx.redraw_in(due - now),
             Some(_) => lookups.due = None,
         }
-        let culprit = selected.map(|item| item_query(&item, &state));
         let services = match &lookups.subject {
             Some(Subject::Services(ids)) => ids.as_slice(),
             _ => &[],
