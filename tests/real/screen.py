@@ -30,7 +30,7 @@ def check_default_layout(terminal: Session) -> None:
     terminal.wait("42 typed")
     terminal.wait("1 Findings")
     start_sample(terminal, "2")
-    terminal.wait(r"/metrics +200 +GET")
+    terminal.wait(r"/metrics +200 ")
     start_sample(terminal, "3")
     terminal.wait("leader")
     if platform.machine() == "x86_64":

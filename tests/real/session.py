@@ -14,7 +14,8 @@ def enter_home():
     os.makedirs("xdg/quarterdeck")
     open("xdg/quarterdeck/greeted", "w").close()
     os.environ.update(HOME=home, XDG_RUNTIME_DIR=f"{home}/run", XDG_CONFIG_HOME=f"{home}/xdg", XDG_STATE_HOME=f"{home}/xdg",
-                      QD_TEST_MACHINE=home, SHELL="/bin/sh", PS1="host> ", LANG="C.UTF-8", PATH=f"{os.path.dirname(QD)}:{os.environ['PATH']}")
+                      QD_TEST_MACHINE=home, SHELL="/bin/sh", PS1="host> ", LANG="C.UTF-8",
+                      PATH=f"{os.path.dirname(QD)}:{os.environ['PATH']}")
     return home
 
 
