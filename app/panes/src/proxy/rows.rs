@@ -58,7 +58,7 @@ const ERROR_COLUMNS: &[ColumnSpec] = &[
 const ROUTE_COLUMNS: &[ColumnSpec] = &[
     ("route", 14, Keyword, "route name"),
     ("success", 8, Number, "percent of requests that succeeded"),
-    ("req/s", 6, Number, "requests per second"),
+    ("avg/s", 6, Number, "requests per second over the last minute"),
     ("p50", 7, Elapsed, "median latency"),
     ("p95", 7, Elapsed, "95th percentile latency"),
     ("p99", 7, Elapsed, "99th percentile latency"),
@@ -75,7 +75,7 @@ const ENDPOINT_COLUMNS: &[ColumnSpec] = &[
     ("endpoint", 17, Keyword, "address"),
     ("state", 11, Keyword, "ready, draining, open, probing, unhealthy"),
     ("traffic", 9, Text, "requests in the last 8 seconds"),
-    ("req/s", 6, Number, "requests per second"),
+    ("avg/s", 6, Number, "requests per second over the last minute"),
     (
         "ewma",
         8,
@@ -131,7 +131,7 @@ pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
         let column = Column::new(name, width, kind, doc);
         match name {
             "hits" | "cached" if !has_cache => column.from_table_width(u16::MAX),
-            "req/s" => column.alias("rps"),
+            "avg/s" => column.alias("rps"),
             "busy/idle" => column.alias("connections"),
             "client" => column.alias("src"),
             _ => column,
@@ -292,12 +292,11 @@ pub(super) fn route_row(route: &RouteView, caches: &[CacheView]) -> Row<Item> {
         .iter()
         .find(|cache| cache.route == route.name && cache.listener == route.listener);
     let recent = &route.effective;
-    // Without requests in the last minute, the lifetime rate is shown.
-    let lifetime = 1.0 - route.failures.min(route.requests) as f64 / route.requests.max(1) as f64;
-    let success = recent.success.unwrap_or(lifetime) * 100.0;
+    let success = recent.success.map(|share| share * 100.0);
     let accent = match success {
-        ..95.0 => Role::TextError,
-        ..99.9 => Role::TextWarn,
+        None => Role::Text,
+        Some(..95.0) => Role::TextError,
+        Some(..99.9) => Role::TextWarn,
         _ => Role::TextOk,
     };
     Row::new(
@@ -305,7 +304,7 @@ pub(super) fn route_row(route: &RouteView, caches: &[CacheView]) -> Row<Item> {
         Item::Route(Arc::clone(&route.name)),
     )
     .cell(&*route.name, Some(&*route.name).filter(|name| *name != NO_ROUTE))
-    .cell(percent(success), success)
+    .value(success, percent)
     .accent(accent)
     .rate(recent.rps)
     .duration(millis(recent.p50_ms))

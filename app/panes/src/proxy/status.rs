@@ -112,9 +112,10 @@ impl ProxyView {
             .iter()
             .filter(|endpoint| endpoint.breaker != "closed")
             .count() as u64;
-        let requests = plural(snapshot.totals.requests, "request");
+        let totals = self.flows.store.counts();
+        let requests = plural(totals.requests, "request");
         let connections = plural(snapshot.connection_count as u64, "open connection");
-        let errors = match self.flows.store.counts().errors {
+        let errors = match totals.errors {
             0 => String::new(),
             errors => format!(", {}", plural(errors, "error")),
         };

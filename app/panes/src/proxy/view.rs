@@ -287,7 +287,7 @@ impl View for ProxyView {
         match cx.main_tab() {
             ROUTES | ENDPOINTS if !cx.rows().is_empty() => {
                 vec![line(
-                    " req/s, success and percentiles cover the last minute",
+                    " avg/s, success and percentiles cover the last minute",
                     Role::TextDim,
                 )]
             }
