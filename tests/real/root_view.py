@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The root view, as a user whose sudo or doas needs a password.
 
-Usage: QD=PATH tests/real/root_view.py [CHECK...]   (as root; Debian: sudo opendoas tmux zstd openssl iproute2)
+Usage: QD=PATH tests/real/root_view.py [CHECK...]   (as root; Debian: sudo opendoas tmux zstd openssl iproute2 curl)
 
 It runs in mount, network and pid namespaces of its own. The account and the rules exist only in an overlay of /etc.
 The container daemon and journalctl are stand-ins that only root can use.
@@ -173,7 +173,7 @@ def check_culprit_log() -> None:
         host, shell_pane = (next(pane["id"] for pane in panes if pane["kind"] == kind) for kind in ("host", "terminal"))
         qd("action", "filter", f"--pane-id={host}", "name:ledger")
         terminal.keys("C-Space", "Down")
-        terminal.wait(rf"ledger.*{culprit.pid}")
+        terminal.wait(rf"(?s)Errors in the log: cannot write.*ledger\W+{culprit.pid}")
         terminal.keys("l")
         terminal.wait(r"(?s)logs ledger.*only root reads this line")
 
@@ -333,8 +333,8 @@ def check_http_service_and_plugins() -> None:
         qd("action", "rename-pane", "--pane-id=1", "sentinel")
         assert until(lambda: b"sentinel" in plugin_events()), plugin_events()
         assert b"payroll" not in plugin_events()
-        fetch = "import urllib.request as u; print(*(u.urlopen(f'http://127.0.0.1:8080/api/{p}').read() for p in ('panes', 'session')))"
-        pages = subprocess.check_output([*AS_USER, "python3", "-c", fetch], text=True)
+        urls = [f"http://127.0.0.1:8080/api/{page}" for page in ("panes", "session")]
+        pages = subprocess.check_output([*AS_USER, "curl", "-sSf", *urls], text=True)
         assert "sentinel" in pages and "payroll" not in pages, pages
 
         def editors_after_message() -> int:
