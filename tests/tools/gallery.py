@@ -1,0 +1,156 @@
+#!/usr/bin/env python3
+"""Retakes the README's screenshot and the pictures in assets/gallery from the binary that QD names.
+
+Usage: QD=target/release/qd tests/tools/gallery.py [SCENE…]
+Needs root, tmux, nginx, curl, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in namespaces of its own.
+Without /dev/kvm, the VM runs in the emulated machine that `tests/run --all` prepares.
+"""
+
+import contextlib
+import http.client
+import http.server
+import os
+import random
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from emulator import emulator
+from terminal_image import render
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path.append(str(ROOT / "tests/real"))
+from readme_incident import outage  # noqa: E402
+from screen import shell, start  # noqa: E402
+from session import QD, Session, enter_home, qd  # noqa: E402
+
+# Columns and rows.
+LAYOUT_SIZE, PANE_SIZE = (140, 42), (100, 24)
+FRONT_PORT, BACK_PORT = 8000, 8080
+
+
+@contextlib.contextmanager
+def console(pane: str | None) -> Iterator[Session]:
+    """Shows the default layout, or one pane given as KDL, and prints the screen with its colours at the end."""
+    layout, (columns, rows) = "", PANE_SIZE if pane else LAYOUT_SIZE
+    if pane:
+        Path("layout.kdl").write_text(f'layout {{ tab name="console" {{ {pane}; }}; }}\n')
+        layout = "--layout ./layout.kdl"
+    terminal = start(Path.cwd(), f"sleep 1; COLORTERM=truecolor {QD} {layout}")
+    try:
+        terminal.tmux("resize-window", "-x", str(columns), "-y", str(rows))
+        terminal.wait("1 console")
+        yield terminal
+        print(terminal.tmux("capture-pane", "-p", "-e", "-N"), end="")
+    finally:
+        subprocess.run([QD, "kill", "--all"], check=False, capture_output=True)
+        terminal.tmux("kill-server")
+
+
+def incident() -> None:
+    with outage(Path.cwd(), FRONT_PORT, BACK_PORT), console(None) as terminal:
+        terminal.wait("nginx answers 502")
+        time.sleep(20)
+
+
+class Shop(http.server.BaseHTTPRequestHandler):
+    """A service whose payments are slow and often fail."""
+
+    def do_GET(self) -> None:
+        is_payment = self.path.endswith("/payment")
+        time.sleep(random.uniform(0.1, 0.4) if is_payment else random.uniform(0, 0.02))
+        self.send_response(503 if is_payment and random.random() < 0.4 else 200)
+        self.send_header("Content-Length", "2")
+        self.end_headers()
+        self.wfile.write(b"{}")
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+def shop_path() -> str:
+    number = random.randrange(1000, 99999)
+    return random.choice([f"/orders/{number}", f"/orders/{number}/payment", f"/products/{number}", f"/products/{number}/reviews",
+                          f"/users/{number}/cart", "/search", "/health", "/static/app.js"])
+
+
+def proxy() -> None:
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", BACK_PORT), Shop)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    with console(f'pane kind="proxy" {{ listen "127.0.0.1:{FRONT_PORT}"; to "127.0.0.1:{BACK_PORT}"; view "paths"; }}') as terminal:
+        terminal.wait(f"127.0.0.1:{FRONT_PORT}")
+        for _ in range(500):
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", FRONT_PORT)) as client:
+                client.request("GET", shop_path())
+                client.getresponse().read()
+        terminal.wait("in 500 requests")
+
+
+def kv() -> None:
+    with console('pane kind="kv" { listen "127.0.0.1:0"; }') as terminal:
+        terminal.wait("leader")
+        for number in range(120):
+            qd("kv", "put", "--session", "main", f"orders/{number}", '{"state": "paid"}')
+
+
+def vm() -> None:
+    with console('pane kind="vm" { autostart #true; }') as terminal:
+        terminal.wait("demo> ")
+        terminal.type("help")
+        terminal.wait("(?s)demo> help.*demo> ")
+
+
+def logs() -> None:
+    began = datetime.now() - timedelta(hours=1)
+    shell("mount -t tmpfs none /var/log")
+    with open("/var/log/shop.log", "w") as log:
+        for second in range(3600):
+            is_failing = second > 3000 and random.random() < 0.3
+            entry = ("ERROR cannot charge the card: connect to 127.0.0.1:9443: connection refused" if is_failing else
+                     "WARN  slow query on orders took 1.2s" if random.random() < 0.05 else
+                     f"INFO  GET {shop_path()} 200 in {random.randrange(2, 90)}ms")
+            print(f"{began + timedelta(seconds=second):%Y-%m-%d %H:%M:%S} {entry}", file=log)
+    with console('pane kind="logs" { path "/var/log/shop.log"; }') as terminal:
+        terminal.wait("cannot charge")
+        time.sleep(2)
+
+
+def search() -> None:
+    with console('pane kind="search" { path "/etc/nginx"; query "server"; }') as terminal:
+        terminal.wait("default_server")
+        time.sleep(2)
+
+
+SCENES: dict[str, Callable[[], None]] = {scene.__name__: scene for scene in (incident, proxy, kv, vm, logs, search)}
+
+
+def take(name: str) -> None:
+    tools = Path(os.environ.get("CARGO_TARGET_DIR", "target"), "tools").resolve()
+    isolate = ["unshare", "--mount", "--net", "--uts", "--pid", "--fork", "--mount-proc"]
+    command = [*(emulator(tools) if name == "vm" else []), *isolate, sys.executable, "-B", __file__, "--capture", name]
+    screen = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, env={**os.environ, "QD": QD}).stdout
+    path = ROOT / ("assets/screenshot.png" if name == "incident" else f"assets/gallery/{name}.png")
+    path.parent.mkdir(exist_ok=True)
+    render(screen, *(LAYOUT_SIZE if name == "incident" else PANE_SIZE)).save(path, optimize=True)
+    print(path.relative_to(ROOT))
+
+
+def main(arguments: list[str]) -> None:
+    if arguments[:1] == ["--capture"]:
+        shell("hostname web1 && ip link set lo up")
+        enter_home()
+        random.seed(1)
+        SCENES[arguments[1]]()
+    elif unknown := [name for name in arguments if name not in SCENES]:
+        sys.exit(f"invalid scene `{unknown[0]}`: expected {', '.join(SCENES)}")
+    else:
+        for name in arguments or SCENES:
+            take(name)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

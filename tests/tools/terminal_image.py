@@ -1,0 +1,30 @@
+"""Draws a terminal's screen as a picture."""
+
+import pyte
+from PIL import Image, ImageColor, ImageDraw, ImageFont
+
+CELL_WIDTH, CELL_HEIGHT = 9, 18
+FOREGROUND, BACKGROUND = "#cdd6f4", "#1e1e2e"
+
+
+def color(name: str, default: str) -> str:
+    """Converts pyte's name of a colour, or its six hexadecimal digits."""
+    name = name.removeprefix("bright")
+    return default if name == "default" else name if name in ImageColor.colormap else f"#{name}"
+
+
+def render(text: str, columns: int, rows: int) -> Image.Image:
+    """Returns the picture of the output of `tmux capture-pane -e`, with a palette of 256 colours."""
+    screen = pyte.Screen(columns, rows)
+    pyte.Stream(screen).feed("\r\n".join(text.splitlines()[:rows]))
+    fonts = [ImageFont.truetype(name, 15) for name in ("DejaVuSansMono.ttf", "DejaVuSansMono-Bold.ttf")]
+    image = Image.new("RGB", (columns * CELL_WIDTH, rows * CELL_HEIGHT))
+    draw = ImageDraw.Draw(image)
+    for row in range(rows):
+        for column in range(columns):
+            cell, x, y = screen.buffer[row][column], column * CELL_WIDTH, row * CELL_HEIGHT
+            colors = [color(cell.fg, FOREGROUND), color(cell.bg, BACKGROUND)]
+            ink, paper = reversed(colors) if cell.reverse else colors
+            draw.rectangle((x, y, x + CELL_WIDTH, y + CELL_HEIGHT), fill=paper)
+            draw.text((x, y), cell.data, font=fonts[cell.bold], fill=ink)
+    return image.quantize(256)
