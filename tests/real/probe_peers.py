@@ -302,7 +302,10 @@ def check_pid_namespace() -> None:
 
 
 def check_unprivileged_pane() -> None:
-    """The pane names the capabilities, never advises root to use sudo, and runs it only on request. A script stands in for sudo, and refuses."""
+    """The pane names the capabilities, never advises root to use sudo, and runs it only on request.
+
+    A script stands in for sudo, and refuses.
+    """
     Path("bin").mkdir()
     Path("bin/sudo").write_text(f'#!/bin/sh\necho sudo "$@" >>{os.getcwd()}/sudo.log\necho "sudo: a password is required" >&2\nexit 1\n')
     Path("bin/sudo").chmod(0o755)
