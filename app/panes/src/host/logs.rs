@@ -136,6 +136,16 @@ fn culprit_target(query: LogQuery) -> LogTarget {
     }
 }
 
+/// Returns a service's logs without its access logs, which would keep the session of a healthy machine busy.
+fn service_target(query: LogQuery) -> Option<LogTarget> {
+    let mut spec = query.run().ok()??;
+    let paths = spec.args.get_mut("path")?;
+    let is_access_log = |path: &str| path.rsplit('/').next().is_some_and(|name| name.contains("access"));
+    *paths = Vec::from_iter(paths.lines().filter(|path| !is_access_log(path))).join("\n");
+    let has_paths = !paths.is_empty();
+    has_paths.then_some(LogTarget::Service(query.name, spec))
+}
+
 impl HostView {
     /// Returns the action of `l`, which every tab has.
     pub(super) fn logs_action(&self, cx: &Context) -> ActionSpec<Action> {
@@ -261,10 +271,9 @@ impl HostView {
         let services = services.iter().filter_map(|id| state.sample.process(*id));
         let services = Vec::from_iter(services.map(|process| process_query(process, &state)));
         let find = move || {
-            let found = |query: LogQuery| query.run().ok()?.map(|spec| LogTarget::Service(query.name, spec));
             let target = culprit.map(culprit_target);
             target
-                .or_else(|| services.into_iter().find_map(found))
+                .or_else(|| services.into_iter().find_map(service_target))
                 .unwrap_or_default()
         };
         let wake = Arc::clone(&self.wake);
