@@ -156,7 +156,7 @@ impl HostView {
                 return journal.unwrap_or_else(|| spec_or_reason("l", links::JOURNAL, Err(NO_ROW)));
             }
             (SYSTEM | DISKS | DEVICES | INTERFACES, _) => (
-                "show the kernel's messages",
+                "show the kernel's log",
                 links::open("kernel".to_owned(), "kernel", &[("view", "log")]),
             ),
             (CHANGES, _) | (FINDINGS, None) => ("open the machine's logs", links::open("logs".to_owned(), "logs", &[])),
