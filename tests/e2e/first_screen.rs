@@ -1,7 +1,10 @@
 //! The default layout's first tab at several sizes, the log that follows the findings, and the ways into and out of
 //! other views.
 
-use std::process::{Child, Command, Stdio};
+use std::{
+    io::Write,
+    process::{Child, Command, Stdio},
+};
 
 use serde_json::Value;
 
@@ -189,6 +192,29 @@ fn the_log_follows_the_selected_culprit_until_a_source_is_chosen() {
     t.wait_text("alpha is stuck");
     let screen = house.act("dump-screen --pane-id 3");
     assert!(screen.contains("my own line") && !screen.contains("alpha"), "{screen}");
+}
+
+#[test]
+fn a_flooding_log_is_followed_only_while_its_pane_has_the_focus() {
+    let (house, t) = default_session(200, 50);
+    let culprit = Culprit::start(&house, "flood");
+    filter_findings(&house, &culprit.filter());
+    t.wait_text("flood is stuck");
+    let log = std::fs::File::options()
+        .append(true)
+        .open(house.path().join("flood.log"));
+    let (mut log, chunk) = (log.unwrap(), "a line of the flood\n".repeat(2000));
+    until("the excerpt", || {
+        if log.metadata().unwrap().len() < 128 << 20 {
+            log.write_all(chunk.as_bytes()).unwrap();
+        }
+        t.text().contains("last lines at").then_some(())
+    });
+    t.wait_text("a line of the flood");
+    log.write_all(b"after the flood\n").unwrap();
+    house.act("focus-pane-id 3");
+    t.wait_text("after the flood");
+    t.wait_gone("last lines at");
 }
 
 fn host_session(house: &House, culprit: &Culprit) -> Term {

@@ -183,6 +183,13 @@ impl LogView {
         }
     }
 
+    /// Returns whether the pane has opened the shown log by itself, and no user has turned to it.
+    pub(super) fn shows_unattended_culprit(&self, cx: &Context) -> bool {
+        (self.follower.as_ref()).is_some_and(|follower| {
+            self.locations != follower.home && !follower.is_focused && !self.is_in_use(follower, cx)
+        })
+    }
+
     fn is_in_use(&self, follower: &Follower, cx: &Context) -> bool {
         let filter = self.filter_text();
         let is_narrowed = self.search.is_some() || !filter.is_empty() && filter != follower.filter;

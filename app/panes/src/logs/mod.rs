@@ -7,6 +7,7 @@ mod actions;
 mod containers;
 mod culprit;
 mod draw;
+mod excerpt;
 mod follow_state;
 #[cfg(feature = "search")]
 mod haystack;
@@ -83,6 +84,7 @@ struct LogView {
     feeds: sources::Feeds,
     /// The link to the host pane's selection, until the user chooses a source.
     follower: Option<culprit::Follower>,
+    excerpt: excerpt::ExcerptState,
     publisher: publish::Publisher,
     runtime: tokio::runtime::Handle,
     wake: Wake,
@@ -149,6 +151,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let follower = follows_findings.then(|| culprit::Follower::new(context, spec, &locations, has_system_log));
     let view = LogView {
         follower: follower.transpose()?,
+        excerpt: Default::default(),
         locations,
         options,
         feeds,

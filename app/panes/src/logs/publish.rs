@@ -80,10 +80,14 @@ impl Publisher {
             task: task.abort_handle(),
         }
     }
+
+    pub(super) fn stop(&self) {
+        self.task.abort();
+    }
 }
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        self.task.abort();
+        self.stop();
     }
 }

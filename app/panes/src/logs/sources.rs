@@ -166,8 +166,13 @@ impl LogView {
     /// Opens all sources again, with the same filters, level and search.
     pub(super) fn reopen(&mut self, cx: &mut Context) -> Fallible {
         self.check_not_exporting()?;
-        let before = self.snapshot();
         let (logs, feeds) = open_all(&self.locations, &self.options, &self.runtime)?;
+        self.replace_logs(logs, feeds, cx)
+    }
+
+    /// Shows another view, with the same filters, level and search.
+    pub(super) fn replace_logs(&mut self, logs: View, feeds: Feeds, cx: &mut Context) -> Fallible {
+        let before = self.snapshot();
         self.wake_guard = logs.published().on_change(Arc::clone(&self.wake));
         self.publisher = Publisher::start(&logs, &self.publisher.outlet, &self.runtime);
         (self.job, self.logs, self.feeds) = (None, logs, feeds);
@@ -178,6 +183,7 @@ impl LogView {
             self.undo,
             self.marked,
             self.ticks,
+            self.excerpt,
         ) = Default::default();
         self.patterns.reset();
         self.histogram.iter_mut().for_each(|histogram| histogram.invalidate());

@@ -159,6 +159,9 @@ impl View for LogView {
     }
 
     fn status(&self, _: &Context) -> String {
+        if let Some(time) = self.excerpt.taken {
+            return format!("last lines at {}", qd_kit::format::clock(time));
+        }
         let snapshot = self.snapshot();
         let is_filtered = snapshot.filters.iter().any(|filter| filter.enabled) || snapshot.level.is_some();
         let total = grouped(snapshot.lines);
@@ -194,6 +197,12 @@ impl View for LogView {
     fn summary(&self, cx: &Context) -> Option<Line> {
         if cx.tab() == PATTERNS {
             return Some(line(self.patterns.summary().unwrap_or_default(), Role::TextDim));
+        }
+        if self.excerpt.taken.is_some() {
+            return Some(line(
+                "A large or fast log. Go to this pane to follow it.",
+                Role::TextInfo,
+            ));
         }
         if let Some(job) = &self.job {
             return Some(line(
@@ -300,6 +309,7 @@ impl LogView {
     /// Shows the results of jobs and new problems of the sources.
     fn poll(&mut self, cx: &mut Context) {
         self.follow_culprit(cx);
+        show_error(self.limit_unattended_log(cx), cx);
         show_error(self.marks.take_error(), cx);
         show_error(self.poll_job(cx), cx);
         self.report_exits(cx);
