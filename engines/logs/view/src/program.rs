@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(argv("journal://nginx").last().unwrap(), "--unit=nginx");
         assert!(!argv("journal://").iter().any(|w| w.starts_with("--unit")));
         let ssh = argv("ssh://ops@web-3:2222/var/log/it's.log");
-        assert_eq!(ssh[8..], ["-p", "2222", "ops@web-3"]);
+        assert_eq!(ssh[8..], ["-o", "RemoteCommand=none", "-p", "2222", "ops@web-3"]);
     }
 
     #[test]
@@ -316,7 +316,7 @@ mod tests {
             ("ssh://[::1]:2222/x", "-p 2222 ::1"),
         ] {
             let ssh = argv(location);
-            assert_eq!(ssh[8..].join(" "), expected);
+            assert_eq!(ssh[10..].join(" "), expected);
         }
     }
 }
