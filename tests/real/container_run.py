@@ -258,12 +258,12 @@ def killed_starts(user: User) -> None:
 def pane(user: User) -> None:
     with Session(user.prefix) as session:
         session.type(f"qd container run -d --plain-http --name background {user.image} sleep 600")
-        session.tmux("resize-window", "-x", "200", "-y", "16")
+        session.tmux("resize-window", "-x", "110", "-y", "16")
         session.type("until [ $(stty size | cut -d' ' -f1) -lt 14 ]; do sleep 0.1; done; echo low$?")
         session.wait("low0")
         session.type(f"qd container run --rm --name shell -e TOKEN=hunter2 {user.image}")
         session.wait("/ #")
-        check("a low pane is not split", "2 shell" in session.screen(), session.screen())
+        check("a small pane is not split", "2 shell" in session.screen(), session.screen())
         session.type("echo pid=$$ size=$(stty size)")
         rows = int(session.wait(r"pid=1 size=(\d+) \d+").group(1))
         session.tmux("resize-window", "-x", "200", "-y", "100")

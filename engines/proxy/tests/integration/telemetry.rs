@@ -311,7 +311,7 @@ fn a_snapshot_has_what_panes_show_of_one_that_is_slow_and_one_that_fails() {
     let names = [&fast, &slow, &failing].map(|o| o.address.to_string());
     let front = start(&plan);
     let sick = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
-    for (origin, delay, fails) in [(fast, 0, false), (slow, 15, false), (failing, 0, true)] {
+    for (origin, delay, fails) in [(fast, 0, false), (slow, 100, false), (failing, 0, true)] {
         let sick = std::sync::Arc::clone(&sick);
         std::thread::spawn(move || {
             while let Some(mut wire) = origin.try_accept(TIMEOUT) {
@@ -360,15 +360,17 @@ fn a_snapshot_has_what_panes_show_of_one_that_is_slow_and_one_that_fails() {
     for _ in 0..60 {
         ask();
     }
-    let (fast, slow) = (endpoint(&names[0]), endpoint(&names[1]));
-    assert!(
-        fast.requests > 3 * slow.requests,
-        "{} fast, {} slow",
-        fast.requests,
-        slow.requests
-    );
-    assert!(slow.recent.p50_ms.unwrap() >= 15.0 && fast.recent.p50_ms < slow.recent.p50_ms);
-    assert!(slow.latency_ms > fast.latency_ms && slow.connections >= slow.idle && slow.idle >= 1);
+    // The estimate is a peak, so one stall of this machine makes the fast endpoint look slow until that has decayed.
+    eventually("the fast one is preferred, and both are measured", || {
+        ask();
+        let (fast, slow) = (endpoint(&names[0]), endpoint(&names[1]));
+        assert!(slow.connections >= slow.idle, "{slow:?}");
+        fast.requests > 3 * slow.requests
+            && slow.recent.p50_ms.is_some_and(|p50| p50 >= 100.0)
+            && fast.recent.p50_ms < slow.recent.p50_ms
+            && slow.latency_ms > fast.latency_ms
+            && slow.idle >= 1
+    });
     sick.store(false, std::sync::atomic::Ordering::SeqCst);
     eventually("it has recovered", || {
         ask();

@@ -435,7 +435,7 @@ fn toasts(frame: &mut Frame, look: &ResolvedTheme) {
     t.push(Level::Error, "config.kdl:12:5: there is no action \u{201c}new-pnae\u{201d}; did you mean \u{201c}new-pane\u{201d}? The rest of the file was taken.");
     let all = area(frame);
     let border = Rect::new(1, all.h.saturating_sub(2), all.w.saturating_sub(2), 1);
-    let bar = Rect::new(6, all.h.saturating_sub(1), all.w.saturating_sub(6), 1);
+    let bar = Rect::new(11, all.h.saturating_sub(1), all.w.saturating_sub(11), 1);
     frame.fill(bar, look.blank(Role::BarBackground));
     t.draw_in(&[border, bar], frame, look);
 }
