@@ -337,6 +337,8 @@ def drain(node: Node) -> None:
     equal("SIGTERM stops the node", node.end(signal.SIGTERM), 0)
     equal("which reports that", condition(node_object(), "Ready")["reason"], "NodeStopped")
     cluster.kubectl("delete", "deployment/web")
+    # Its pending pods would otherwise be scheduled on the next test's node.
+    wait_for("its pods to go", lambda: not any(it["metadata"]["name"].startswith("web-") for it in cluster.call("GET", PODS)["items"]))
     cluster.kubectl("uncordon", "qd")
 
 
