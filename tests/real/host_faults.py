@@ -169,7 +169,9 @@ class Console(Session):
         assert int(row[1]) in fault.culprits(), self.screen()
         self.keys("Enter")
         self.wait("Esc close", TIMEOUT)
-        self.wait(r"sleep 0\.2; exit 3" if fault.rule == "crash-loop" else re.escape(f"{WORKLOADS.name} {fault.workload}"), TIMEOUT)
+        command = "sleep 0.2; exit 3" if fault.rule == "crash-loop" else f"{WORKLOADS.name} {fault.workload}"
+        # The details are beside the list, and wrap between any two words.
+        self.wait("(?: | *│\n│.* )".join(map(re.escape, command.split())), TIMEOUT)
         self.keys("Escape")
         assert until(lambda: "Esc close" not in self.screen(), TIMEOUT), self.screen()
         print(f"ok  {place}: {fault.rule}")
