@@ -29,7 +29,7 @@ from screen import shell, start  # noqa: E402
 from session import QD, Session, enter_home, qd  # noqa: E402
 
 # Columns and rows.
-LAYOUT_SIZE, PANE_SIZE = (140, 42), (100, 24)
+LAYOUT_SIZE, PANE_SIZE = (120, 44), (100, 24)
 FRONT_PORT, BACK_PORT = 8000, 8080
 
 
@@ -121,7 +121,7 @@ def logs() -> None:
 
 def search() -> None:
     with console('pane kind="search" { path "/etc/nginx"; query "server"; }') as terminal:
-        terminal.wait("default_server")
+        terminal.wait("matches in")
         time.sleep(2)
 
 
