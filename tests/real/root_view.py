@@ -165,7 +165,8 @@ def files_with(word: str) -> list[str]:
 def check_culprit_log() -> None:
     """From `qd` to the log of root's culprit in five keys and one password, which is then in no file."""
     with ledger("private/out.txt") as culprit, console() as terminal:
-        terminal.wait("Findings")
+        # Other tests may cause a problem, which replaces the verdict.
+        terminal.wait(r"in what you may read; the root view|\d+ problems?")
         terminal.keys("C-Space", "#")
         authenticate(terminal)
         # The filter leaves out what other tests cause on this machine.

@@ -313,7 +313,12 @@ impl HostView {
             (_, true) => ("\u{2713} No problems found", Role::TextOk),
             (_, false) => ("\u{2713} No problems now", Role::TextOk),
         };
-        let mut facts = format!(" in {areas}");
+        // A small pane has no room for the notices, and the verdict must not claim more than was visible.
+        let mut facts = if qd_root::is_offered() && self.live_blocker().is_none() {
+            " in what you may read; the root view (#) checks more".to_owned()
+        } else {
+            format!(" in {areas}")
+        };
         let further = [
             format!("up {}", HumanDuration(Duration::from_secs(sample.uptime.as_secs()))),
             format!("{} processes", format::grouped(sample.processes.len() as u64)),
