@@ -256,8 +256,18 @@ fn golden(name: &str, t: &Term) {
             .filter(|word| !word.is_empty() && !is_measurement(word));
         all.map(str::to_owned).collect()
     };
-    let want = words(&std::fs::read_to_string(&path).expect("the golden screen"));
-    t.wait(&path, |s| words(&rows(s)) == want);
+    let want = std::fs::read_to_string(&path).expect("the golden screen");
+    t.wait(&path, |s| {
+        let shown = rows(s);
+        // On a slow machine the measured round trip displaces hints. Those before it must still match.
+        let slow_link = shown.lines().last().and_then(|bar| bar.split_once(" link "));
+        let Some((hints, _)) = slow_link else {
+            return words(&shown) == words(&want);
+        };
+        let above = |text: &str| words(&text[..text.trim_end().rfind('\n').unwrap_or(0)]);
+        let hints = hints.trim_end().trim_end_matches("? more").trim_end_matches('\u{2026}');
+        above(&shown) == above(&want) && want.lines().last().is_some_and(|bar| bar.starts_with(hints.trim_end()))
+    });
 }
 
 /// The verbs that need no row do the same in a pane of this kind, which is in VIEW mode.
