@@ -122,6 +122,7 @@ class Machine:
         client = http.client.HTTPConnection("localhost")
         with socket.socket(socket.AF_UNIX) as client.sock:
             until(lambda: client.sock.connect_ex(self.api_sock) == 0)
+            client.sock.settimeout(300)
             client.request(method, path, json.dumps(body) if body else None)
             answer = client.getresponse()
             return answer.status, json.loads(answer.read() or "null")

@@ -157,7 +157,7 @@ def run_suite(suite: Suite, command: str, timeout: int, group: str = "real") -> 
         lines = output.splitlines()
         # A script that waited for a screen prints it after the reason.
         marked = [line for line in lines if line.startswith(("FAILED", "no `", "timed out"))]
-        results.excerpts[name] = marked[:EXCERPT_LINES] + lines[-EXCERPT_LINES:]
+        results.excerpts[name] = marked[:EXCERPT_LINES] + lines[-EXCERPT_LINES:] + [f"({outcome})"]
     elif not reasons and not missed:
         results.passed += 1
     return results

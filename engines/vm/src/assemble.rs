@@ -217,6 +217,7 @@ impl Parts {
             console: self.console,
             shared: Arc::new(SharedState::new(options.watch)),
             control,
+            transition: Mutex::default(),
             threads: Mutex::new(Threads {
                 handles: Vec::new(),
                 ids,

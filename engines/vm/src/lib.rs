@@ -15,6 +15,7 @@ mod compat;
 mod console;
 mod cpu;
 mod error;
+mod gate;
 mod machine;
 mod metrics;
 mod output_file;

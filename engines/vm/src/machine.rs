@@ -17,11 +17,12 @@ use qd_vm_model::VmConfig;
 
 use crate::console::Console;
 use crate::error::system;
+use crate::gate::RunState;
 use crate::metrics::Latencies;
 use crate::seccomp::{self, Role};
 use crate::setup::{self, Kind};
 use crate::snapshot::DirtyPages;
-use crate::vcpu::{self, RunState, SharedState, StopReason};
+use crate::vcpu::{self, SharedState, StopReason};
 use crate::wiring::{Bus, IrqLine, Slot};
 use crate::{VmError, worker};
 
@@ -136,6 +137,8 @@ pub struct Machine {
     pub(crate) console: Arc<Console>,
     pub(crate) shared: Arc<SharedState>,
     pub(crate) control: Arc<worker::Control>,
+    /// Held during a pause or a resume, so that the vCPUs and the devices end in the same state.
+    pub(crate) transition: Mutex<()>,
     pub(crate) threads: Mutex<Threads>,
     pub(crate) config: VmConfig,
     /// The configuration, including updates made since the start.
@@ -206,13 +209,9 @@ impl Machine {
     /// Resumes the vCPUs. Fails if the machine has stopped.
     pub fn resume(&self) -> Result<(), VmError> {
         let start = Instant::now();
-        let mut wanted = self.shared.wanted.lock();
-        if *wanted == RunState::Stop {
-            return Err(VmError::Ended);
-        }
+        let _transition = self.transition.lock();
         self.control.want(RunState::Run);
-        *wanted = RunState::Run;
-        self.shared.changed.notify_all();
+        self.shared.gate.request(RunState::Run)?;
         Latencies::note(&self.latencies.resume, start);
         Ok(())
     }
@@ -220,24 +219,13 @@ impl Machine {
     /// Pauses the vCPUs and devices, and waits until they are idle. Fails if the machine has stopped.
     pub fn pause(&self) -> Result<(), VmError> {
         let start = Instant::now();
-        {
-            let mut wanted = self.shared.wanted.lock();
-            if *wanted == RunState::Stop {
-                return Err(VmError::Ended);
-            }
-            *wanted = RunState::Pause;
-        }
+        let _transition = self.transition.lock();
+        self.shared.gate.request(RunState::Pause)?;
         let ids = Arc::clone(&self.threads.lock().ids);
         kick(&ids);
-        let mut resting = self.shared.resting.lock();
-        while *resting < self.cpus.len() {
-            if *self.shared.wanted.lock() == RunState::Stop {
-                return Err(VmError::Ended);
-            }
-            // Wake periodically to detect a stop during the wait.
-            self.shared.rested.wait_for(&mut resting, Duration::from_millis(5));
+        if self.shared.gate.wait_until_parked(self.cpus.len()) == RunState::Stop {
+            return Err(VmError::Ended);
         }
-        drop(resting);
         self.control.want(RunState::Pause);
         Latencies::note(&self.latencies.pause, start);
         Ok(())
@@ -255,7 +243,7 @@ impl Machine {
         if let Some(end) = self.shared.end.lock().clone() {
             return State::Ended(end);
         }
-        match *self.shared.wanted.lock() {
+        match self.shared.gate.wanted() {
             RunState::Run => State::Running,
             RunState::Pause | RunState::Stop => State::Paused,
         }

@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use qd_vm_devices::Memory;
 use vm_memory::{Bytes, GuestAddress};
 
+use crate::gate::{Gate, RunState};
 use crate::wiring::Bus;
 
 /// The reason why a machine stopped.
@@ -69,13 +70,6 @@ impl std::fmt::Display for StopReason {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RunState {
-    Run,
-    Pause,
-    Stop,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct ExitCounts {
     pub(crate) io_in: AtomicU64,
@@ -87,11 +81,7 @@ pub(crate) struct ExitCounts {
 }
 
 pub(crate) struct SharedState {
-    pub(crate) wanted: Mutex<RunState>,
-    pub(crate) changed: Condvar,
-    /// The number of parked vCPUs.
-    pub(crate) resting: Mutex<usize>,
-    pub(crate) rested: Condvar,
+    pub(crate) gate: Gate,
     pub(crate) end: Mutex<Option<StopReason>>,
     pub(crate) ended: Condvar,
     pub(crate) exits: ExitCounts,
@@ -102,10 +92,7 @@ pub(crate) struct SharedState {
 impl SharedState {
     pub(crate) fn new(watch: crate::machine::Watch) -> SharedState {
         SharedState {
-            wanted: Mutex::new(RunState::Pause),
-            changed: Condvar::new(),
-            resting: Mutex::new(0),
-            rested: Condvar::new(),
+            gate: Gate::new(),
             end: Mutex::new(None),
             ended: Condvar::new(),
             exits: ExitCounts::default(),
@@ -117,8 +104,7 @@ impl SharedState {
     /// Stops the machine. The first reason wins.
     pub(crate) fn end(&self, how: StopReason) {
         self.end.lock().get_or_insert(how);
-        *self.wanted.lock() = RunState::Stop;
-        self.changed.notify_all();
+        let _already_stopped = self.gate.request(RunState::Stop);
         self.ended.notify_all();
         let then = self.on_end.lock().take();
         if let Some(then) = then {
@@ -184,21 +170,7 @@ impl Drop for RunAreaGuard {
 }
 
 pub(crate) fn run(cpu: &Mutex<VcpuFd>, bus: &Bus, memory: &Memory, shared: &Arc<SharedState>) {
-    loop {
-        {
-            let mut wanted = shared.wanted.lock();
-            if *wanted != RunState::Run {
-                *shared.resting.lock() += 1;
-                shared.rested.notify_all();
-                while *wanted == RunState::Pause {
-                    shared.changed.wait(&mut wanted);
-                }
-                *shared.resting.lock() -= 1;
-                if *wanted == RunState::Stop {
-                    return;
-                }
-            }
-        }
+    while shared.gate.pass() {
         let mut cpu = cpu.lock();
         let running = RunAreaGuard::set(&mut cpu);
         let how = enter(&mut cpu, bus, memory, shared);
@@ -217,7 +189,7 @@ fn enter(cpu: &mut VcpuFd, bus: &Bus, memory: &Memory, shared: &SharedState) -> 
     loop {
         // Clear the flag before reading the requested state, so that a later signal is not lost.
         cpu.set_kvm_immediate_exit(0);
-        let leaving = *shared.wanted.lock() != RunState::Run;
+        let leaving = shared.gate.wanted() != RunState::Run;
         if leaving {
             // Enter once more to complete any pending I/O, so that the registers are at an instruction boundary.
             cpu.set_kvm_immediate_exit(1);

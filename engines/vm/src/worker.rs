@@ -14,8 +14,8 @@ use vmm_sys_util::eventfd::EventFd;
 
 use crate::VmError;
 use crate::error::system;
+use crate::gate::RunState;
 use crate::output_file::OutputFile;
-use crate::vcpu::RunState;
 use crate::wiring::Bus;
 
 /// Epoll tokens for control requests and console output. Other tokens encode a device, a queue, and whether the event

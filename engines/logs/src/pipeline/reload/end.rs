@@ -158,9 +158,9 @@ pub(super) async fn restore(
     }
     for (id, made) in again {
         let run = core.next_run.fetch_add(1, Ordering::Relaxed);
+        let old_run = core.running.lock().sources.get(id).map(|s| s.run);
         {
             let mut graph = core.graph.write();
-            let old_run = core.running.lock().sources.get(id).map(|s| s.run);
             if let Some(mut entry) = old_run.and_then(|r| graph.sources.remove(&r)) {
                 for (port, meter) in entry.ports.iter_mut().zip(&made.ports) {
                     port.meter = meter.clone();
