@@ -8,17 +8,17 @@ use crate::{client::Client, messages::Level, session::Session};
 
 const HINT_DURATION: Duration = Duration::from_secs(12);
 
-/// `{action}` stands for that action's keys. With the default keys, each hint fits on one row of 80 columns.
+/// `{action}` stands for that action's keys. With the default keys, each hint fits beside the mode in 80 columns.
 const HINTS: [&str; 5] = [
-    "Welcome. {leader} opens the menu (1/5; {tour-skip} ends the tour)",
-    "{leader-picker} picks another menu key. In a table, ? lists keys (2/5)",
+    "Welcome. {leader} opens the menu (1/5; {tour-skip} skips)",
+    "In a table, ? lists keys. {leader-picker} sets the menu key (2/5)",
     if cfg!(feature = "search") {
-        "{search-everything} searches files, scrollback, logs, requests and keys (3/5)"
+        "{search-everything} searches files, scrollback, logs and more (3/5)"
     } else {
         "{palette} opens the palette of all commands (3/5)"
     },
-    "All panes are recorded on this machine. {timeline} rewinds (4/5)",
-    "{detach} detaches. Everything keeps running; qd reattaches (5/5)",
+    "Panes are recorded on this machine. {timeline} rewinds (4/5)",
+    "{detach} detaches. Programs keep running; qd returns (5/5)",
 ];
 
 pub(crate) struct Tour {
