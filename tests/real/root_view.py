@@ -370,6 +370,22 @@ def check_prompt() -> None:
         assert PASSWORD not in terminal.screen() + qd("action", "dump-screen", "--full").stdout
 
 
+def check_dropped_connection() -> None:
+    """Half a password is not kept for the next client."""
+    with console("--layout", "single") as terminal:
+        terminal.keys("C-Space", "#")
+        terminal.wait(PROMPT)
+        terminal.keys("-l", PASSWORD[:4])
+        # A second window keeps tmux running while the first one's terminal closes.
+        terminal.tmux("new-window", "-d", "cat")
+        terminal.tmux("kill-window")
+        wait_for_no_helper()
+        terminal.tmux("new-window", *AS_USER, QD)
+        assert "password" not in terminal.wait("host>").string
+        terminal.keys("C-Space", "#")
+        authenticate(terminal)
+
+
 def check_scripts_and_sudo_settings() -> None:
     with console("--layout", "single") as terminal:
         qd("action", "detach")

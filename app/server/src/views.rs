@@ -118,7 +118,11 @@ impl Session {
         if self.current_client == Some(id) {
             match other {
                 Some(other) => self.select_client(other),
-                None => self.current_client = None,
+                None => {
+                    self.current_client = None;
+                    // What has been typed of a password must not wait for the next client.
+                    self.close_password_prompts();
+                }
             }
             // A mirroring client has no view to swap in.
             if self.current_client == Some(id) {

@@ -139,7 +139,8 @@ impl Session {
         }
     }
 
-    fn close_password_prompts(&mut self) {
+    /// Closes every client's prompt, which cancels a launch that still waits.
+    pub(crate) fn close_password_prompts(&mut self) {
         let clients = self.clients.values_mut();
         let parked = clients.filter_map(|client| Some(&mut client.parked_view.as_mut()?.overlays));
         for overlays in parked.chain([&mut self.overlays]) {
