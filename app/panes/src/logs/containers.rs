@@ -12,6 +12,14 @@ use super::{Fallible, pod_runs::PodRuns, sources::Feeds};
 /// The reason that is shown when a log ends without an error.
 pub(super) const END_OF_LOG: &str = "end of log";
 
+/// Returns `container://NAME` for `docker://NAME` if this build can read it, and otherwise the location itself.
+pub(super) fn through_api(location: &str) -> String {
+    match location.strip_prefix("docker://") {
+        Some(name) if cfg!(feature = "container") => format!("container://{name}"),
+        _ => location.to_owned(),
+    }
+}
+
 /// Opens a location, unless it has none of these schemes. Returns the source's ID and label.
 pub(super) fn open(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<Option<(u32, String)>> {
     let Some((scheme, rest)) = location.split_once("://") else {

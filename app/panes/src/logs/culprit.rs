@@ -11,7 +11,7 @@ use std::{
 use qd_logs_view::is_location;
 use qd_mux::PaneSpec;
 
-use super::{Context, Fallible, LogView, panels::LINES, show_error, sources};
+use super::{Context, Fallible, LogView, containers, panels::LINES, show_error, sources};
 use crate::{
     Refused,
     culprit_log::{CulpritLog, LogTarget, Subscription},
@@ -166,7 +166,10 @@ impl LogView {
         let (owner, locations, filter) = match &*target {
             LogTarget::Service(..) if has_system_log => home.clone(),
             LogTarget::Culprit(name, spec) | LogTarget::Service(name, spec) => {
-                (name.as_str(), sources::locations(spec), option(spec, "filter"))
+                // `docker logs` would copy the whole history, and the daemon's API is asked only for its end.
+                let locations = sources::locations(spec);
+                let locations = locations.iter().map(|location| containers::through_api(location));
+                (name.as_str(), locations.collect(), option(spec, "filter"))
             }
             LogTarget::None | LogTarget::Hidden(_) => home.clone(),
         };

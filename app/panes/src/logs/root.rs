@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Context, Fallible, LogView, show_error};
+use super::{Context, Fallible, LogView, containers, show_error};
 
 /// Returns whether a location is read through a program or daemon that gives root more.
 fn depends_on_user(location: &str) -> bool {
@@ -13,9 +13,10 @@ fn depends_on_user(location: &str) -> bool {
 
 /// Returns the location to open. The helper does not run `docker`, so in the root view the daemon's API is used.
 pub(super) fn effective_location(location: &str) -> String {
-    match location.strip_prefix("docker://") {
-        Some(name) if cfg!(feature = "container") && qd_root::is_active() => format!("container://{name}"),
-        _ => location.to_owned(),
+    if qd_root::is_active() {
+        containers::through_api(location)
+    } else {
+        location.to_owned()
     }
 }
 
