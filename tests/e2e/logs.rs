@@ -302,8 +302,11 @@ fn logs_of_containers_the_journal_and_other_hosts_are_opened() {
     let t = open(&house, "", &[], 120, 30);
     t.wait_text("There are no lines yet");
     t.send("ojournal://nginx\r");
-    t.wait_text("it burns");
-    t.wait_text("web-3 nginx 7");
+    t.wait_text("08:00:00 nginx[7]: it burns");
+    t.send("d");
+    t.wait_text("web-3");
+    t.send("d");
+    t.wait_gone("web-3");
     let pid = |name: &str| {
         until("a process", || {
             let text = std::fs::read_to_string(house.path().join(name)).ok()?;

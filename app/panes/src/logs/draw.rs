@@ -16,7 +16,7 @@ use unicode_width::UnicodeWidthStr;
 use super::{
     Context, LogView,
     containers::cri_message,
-    histogram, show_error,
+    histogram, journal, show_error,
     sources::exit_message,
     text::{from_column, relative, split_at_matches, value_text},
     view_state::TimeDisplay,
@@ -84,6 +84,8 @@ struct Gutter {
     /// The style of each source colour. Empty with a single source.
     source_styles: Vec<Style>,
     has_marks: bool,
+    /// The IDs of the sources that are journals.
+    journals: Vec<u32>,
     /// The width of the containers' labels, or 0 with a single source.
     label_width: usize,
     ellipsis: &'static str,
@@ -205,7 +207,9 @@ impl LogView {
     }
 
     fn gutter(&self, screen: &Screen, theme: &ResolvedTheme) -> Gutter {
-        let has_sources = self.snapshot().sources.len() > 1;
+        let snapshot = self.snapshot();
+        let has_sources = snapshot.sources.len() > 1;
+        let journals = (snapshot.sources.iter()).filter(|source| source.name.starts_with("journal://"));
         let has_marks = self.marks.all.iter().next().is_some() || !self.marked.is_empty();
         let source_style = |index: &u8| match theme.style(Role::Text) {
             style if theme.depth() == ColorDepth::Mono => style,
@@ -222,6 +226,7 @@ impl LogView {
             label_width: label_width.min(usize::from(self.body_size.cols / 4)),
             source_styles: SOURCE_COLORS.iter().filter(|_| has_sources).map(source_style).collect(),
             has_marks,
+            journals: journals.map(|source| source.id).collect(),
             width: u16::from(has_sources)
                 + u16::from(has_marks)
                 + if self.layout.times == TimeDisplay::Hidden {
@@ -329,16 +334,23 @@ impl LogView {
         }
     }
 
-    /// Returns the prefix and the text to show. A container's line gets its label and time instead of the CRI prefix.
+    /// Returns the prefix and the text to show. A container's line gets its time and label instead of the CRI prefix,
+    /// and a journal's its time and program instead of the syslog header.
     fn line_parts<'t>(&self, row: &Row, text: &'t str, gutter: &Gutter) -> (String, &'t str) {
+        let clock = || {
+            let time = row.time.filter(|_| self.layout.times == TimeDisplay::Hidden);
+            time.map_or_else(String::new, |time| format!("{:.8} ", time.time_of_day(&gutter.zone)))
+        };
+        if gutter.journals.contains(&row.pos.source)
+            && let Some((origin, message)) = journal::short_parts(text).filter(|_| !row.continues)
+        {
+            return (clock() + &plain(&origin), message);
+        }
         let label = self.feeds.labels.lock().get(&row.pos.source).cloned();
         let Some((label, message)) = label.zip(cri_message(text)) else {
             return (String::new(), text);
         };
-        let mut prefix = String::new();
-        if let Some(time) = row.time.filter(|_| self.layout.times == TimeDisplay::Hidden) {
-            prefix = format!("{:.8} ", time.time_of_day(&gutter.zone));
-        }
+        let mut prefix = clock();
         if gutter.label_width > 0 {
             // The names of replicas differ at their ends.
             let mut label = plain(&label);

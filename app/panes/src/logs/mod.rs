@@ -13,6 +13,7 @@ mod follow_state;
 mod haystack;
 mod histogram;
 mod jobs;
+mod journal;
 mod marks;
 mod navigate;
 mod options;
