@@ -158,6 +158,57 @@ fn a_log_is_cut_by_every_spelling_of_a_time() {
 }
 
 #[test]
+fn sort_and_limit_in_a_filter_apply_or_are_refused() {
+    let house = House::new();
+    house.file("app.log", "INFO one\nWARN two words\nWARN three more words\n");
+    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    for (line, expected) in [
+        ("logs query app.log -f limit:1", "INFO one\n"),
+        ("logs query app.log -f limit:0", ""),
+        ("logs query app.log -f WARN -f limit:1 -n 2", "WARN two words\n"),
+        ("logs query app.log -f limit:2 -n 1", "INFO one\n"),
+    ] {
+        assert_eq!(house.ok(&words(line)), expected, "{line}");
+    }
+    for line in [
+        "logs patterns app.log --json -f limit:1",
+        "logs query app.log --json --by level -f limit:1",
+    ] {
+        assert_eq!(house.ok(&words(line)).lines().count(), 1, "{line}");
+    }
+    for (line, term) in [
+        ("logs query app.log -f sort:-time", "sort:"),
+        ("logs patterns app.log -f sort:level", "sort:"),
+        ("logs query app.log -F limit:1", "limit:"),
+        ("kv watch --filter sort:key", "sort:"),
+        ("kv scan --filter since:1h", "since:"),
+        ("probe exec --json --filter sort:pid", "sort:"),
+    ] {
+        let error = house.fails(&words(line), 2);
+        assert!(error.contains(&format!("invalid filter: {term}")), "{line}: {error}");
+    }
+}
+
+#[test]
+fn panes_that_keep_their_order_say_so() {
+    let house = House::new();
+    house.file("app.log", "INFO one\n");
+    house.file(
+        "panes.kdl",
+        "layout { tab { pane kind=\"logs\" { path \"app.log\"; }; pane kind=\"proxy\"; }; }",
+    );
+    let _term = house.term(&["--layout", "./panes.kdl"], 120, 50);
+    house.wait_panes("both panes", |panes| panes.len() == 2);
+    for pane in 1..=2 {
+        house.act(&format!("filter --pane-id {pane} limit:1"));
+        until("the notice", || {
+            let screen = house.act(&format!("dump-screen --pane-id {pane}"));
+            screen.contains("sort: and limit: have no effect here").then_some(())
+        });
+    }
+}
+
+#[test]
 fn records_and_bundles_are_cut_by_time() {
     let house = House::new();
     house.ok(&["attach", "-b", "main"]);
@@ -250,6 +301,10 @@ fn kv_lists_are_filtered() {
         kv("export zz/ --filter value:3"),
         "{\"key\":\"zz/b\",\"value\":\"3\"}\n"
     );
+    assert_eq!(kv("scan --prefix zz/ --filter limit:1"), "zz/a\t2\n");
+    assert_eq!(kv("scan --prefix zz/ --filter sort:-value"), "zz/b\t3\nzz/a\t2\n");
+    assert_eq!(kv("scan --prefix zz/ --filter sort:-key --limit 1"), "zz/b\t3\n");
+    assert_eq!(kv("watch zz/a --since 1m --filter limit:1"), "put\tzz/a\t1\n");
     assert_eq!(kv("members --json --filter node:2").lines().count(), 1);
     assert_eq!(kv("regions --json --filter region:>100000"), "");
 }

@@ -240,6 +240,13 @@ impl<V: View> Context<V> {
         self.status.show(text, Role::TextError);
     }
 
+    /// Shows a warning if a filter has `sort:` or `limit:`. It is for lists that cannot apply them.
+    pub fn warn_of_filter_order(&mut self, filter: &str) {
+        if let Some(notice) = FilterPrompt::order_notice(filter) {
+            self.error(notice);
+        }
+    }
+
     /// Removes the message or error.
     pub fn clear_message(&mut self) {
         self.status.clear();

@@ -31,6 +31,13 @@ impl FilterPrompt {
         }
     }
 
+    /// Returns the message for a filter with `sort:` or `limit:`, in a list that cannot apply them.
+    #[must_use]
+    pub fn order_notice(text: &str) -> Option<&'static str> {
+        let query = qd_core::filter::parse(text).ok()?;
+        (!query.sort.is_empty() || query.limit.is_some()).then_some("sort: and limit: have no effect here")
+    }
+
     /// Completes the end of a filter with the schema's fields, or with the values that the rows have.
     pub fn complete<F: Fields>(text: &str, schema: &Schema, rows: impl Iterator<Item = F> + Clone) -> Vec<Choice> {
         let values = |field: &str, prefix: &str| {

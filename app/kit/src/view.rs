@@ -238,6 +238,11 @@ pub trait View: Sized {
         Err("this pane has no rows to filter".into())
     }
 
+    /// Returns whether [`View::set_filter`] accepts `sort:` and `limit:` without applying them. The user is then warned.
+    fn ignores_filter_order(&self) -> bool {
+        false
+    }
+
     /// Completes the end of a filter that the view applies itself.
     fn complete_filter(&self, text: &str, cx: &Context<Self>) -> Vec<Choice> {
         Vec::new()

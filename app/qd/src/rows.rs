@@ -46,12 +46,22 @@ fn declare(schema: Schema, name: &str, value: &Value) -> Schema {
 }
 
 /// Fails if the filter has time bounds, for rows that have no time.
-fn refuse_time_bounds(filter: &Filter) -> Result<(), Failure> {
+pub(crate) fn refuse_time_bounds(filter: &Filter) -> Result<(), Failure> {
     if filter.window() == (None, None) {
         return Ok(());
     }
     Err(Failure::usage(
         "invalid filter: since: and until: are unsupported, since these rows have no time",
+    ))
+}
+
+/// Fails if the filter has `sort:`, for output that is printed as it arrives.
+pub(crate) fn refuse_sort(filter: &Filter) -> Result<(), Failure> {
+    if filter.sort().is_empty() {
+        return Ok(());
+    }
+    Err(Failure::usage(
+        "invalid filter: sort: is unsupported, since the output is printed as it arrives",
     ))
 }
 
@@ -110,11 +120,7 @@ impl StreamFilter {
     /// Compiles the filter. Time bounds need a field `time` in the schema.
     pub(crate) fn new(args: &FilterArgs, schema: &Schema) -> Result<Self, Failure> {
         let filter = args.compile(schema)?;
-        if !filter.sort().is_empty() {
-            return Err(Failure::usage(
-                "invalid filter: sort: is unsupported, since the output is printed as it arrives",
-            ));
-        }
+        refuse_sort(&filter)?;
         if schema.get("time").is_none() {
             refuse_time_bounds(&filter)?;
         }

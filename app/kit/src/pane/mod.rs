@@ -194,6 +194,9 @@ impl<V: View> ResourcePane<V> {
         if self.view.filter(self.cx.tab()).is_some() || !self.tab().is_table() {
             self.view.set_filter(text, &mut self.cx)?;
             self.cx.detail.rewind();
+            if self.view.ignores_filter_order() {
+                self.cx.warn_of_filter_order(text);
+            }
         } else {
             let (columns, rows) = (&self.tab().columns, self.view.rows(self.cx.tab()));
             let filter = Filter::checked(text, &Column::schema_with_rows(columns, &rows), &self.view.present())?;

@@ -288,6 +288,10 @@ impl View for KvView {
         (tab == KEYS).then(|| self.scan.as_ref().map(|scan| scan.text.clone()).unwrap_or_default())
     }
 
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
     fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
         self.scan = browse::KeyScan::from_filter(text)?;
         self.restart_scan();

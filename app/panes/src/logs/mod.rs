@@ -197,6 +197,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     if let Some(text) = option(spec, "filter") {
         let added = view_state::add_filter(&pane.view.logs, FilterKind::In, text, true);
         added.map_err(|error| Refused(format!("invalid `filter` option: {error}")))?;
+        pane.cx.warn_of_filter_order(text);
     }
     if let Some(name) = spec.args.get("view") {
         pane.view.apply_saved_view(name, &mut pane.cx).map_err(refused)?;

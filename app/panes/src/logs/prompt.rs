@@ -227,7 +227,7 @@ impl LogView {
             _ if text.is_empty() => {}
             Input::Filter(mode) => {
                 let result = match mode.kind() {
-                    Some(kind) => self.commit_filter(kind, text),
+                    Some(kind) => self.commit_filter(kind, text).map(|()| cx.warn_of_filter_order(text)),
                     None => self.start_search(text, cx),
                 };
                 self.logs.end_preview();

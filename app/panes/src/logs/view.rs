@@ -391,7 +391,9 @@ impl SessionHooks for LogView {
     }
 
     fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
-        pane.view.replace_filters(text).map_err(refused)
+        pane.view.replace_filters(text).map_err(refused)?;
+        pane.cx.warn_of_filter_order(text);
+        Ok(())
     }
 
     fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {

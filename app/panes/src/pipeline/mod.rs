@@ -324,6 +324,10 @@ impl View for PipelineView {
         Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
     }
 
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
     fn set_filter(&mut self, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
         let filter = Filter::checked(text, &schema(), &qd_kit::now())?;
         self.filter = (!text.trim().is_empty()).then(|| (text.to_owned(), filter));

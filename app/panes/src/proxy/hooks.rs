@@ -16,7 +16,12 @@ impl SessionHooks for ProxyView {
     }
 
     fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
-        pane.view.flows.set_filter(text).map_err(|error| Refused(error.message))
+        pane.view
+            .flows
+            .set_filter(text)
+            .map_err(|error| Refused(error.message))?;
+        pane.cx.warn_of_filter_order(text);
+        Ok(())
     }
 
     #[cfg(feature = "search")]

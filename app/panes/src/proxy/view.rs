@@ -252,6 +252,10 @@ impl View for ProxyView {
         self.flows.is_filtered(tab).then(|| self.flows.filter().to_owned())
     }
 
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
     fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
         self.flows.set_filter(text)
     }

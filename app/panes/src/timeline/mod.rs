@@ -317,7 +317,8 @@ impl Timeline {
             outcome => outcome,
         };
         if matches!(outcome, PromptOutcome::Changed | PromptOutcome::Submitted) {
-            prompt.error = self.set_filter(prompt.text()).err().map(|error| vec![error].into());
+            let error = self.set_filter(prompt.text()).err().map(|error| vec![error].into());
+            prompt.error = error.or_else(|| FilterPrompt::order_notice(prompt.text()).map(Into::into));
         }
         match outcome {
             PromptOutcome::Cancelled => drop(self.set_filter(&filter.previous)),

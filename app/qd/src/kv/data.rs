@@ -15,8 +15,12 @@ use serde_json::{Value, json};
 use super::args::{CasArgs, GetArgs, KeyArgs, KeyspaceArgs, PutArgs, ScanArgs, TxnArgs};
 use crate::{
     Failure,
+    filter::JsonFields,
     output::{print_data, print_json},
 };
+
+/// A key and its value.
+type Pair = (Vec<u8>, Vec<u8>);
 
 /// Keys per request while a filter is applied.
 const FILTERED_PAGE: usize = 1000;
@@ -31,8 +35,16 @@ pub(super) fn filter_schema() -> Schema {
 
 impl KeyspaceArgs {
     /// Applies a filter to the fields `key` and `value`, in their printed form.
-    pub(super) fn matches(&self, filter: &Filter, key: &[u8], value: Option<&[u8]>) -> bool {
-        filter.is_empty() || filter.matches(&crate::filter::JsonFields(&self.json(key, value)))
+    fn matches(&self, filter: &Filter, key: &[u8], value: &[u8]) -> bool {
+        filter.is_empty() || filter.matches(&JsonFields(&self.json(key, Some(value))))
+    }
+
+    /// Returns the pairs in the order of the filter's `sort:`.
+    fn sorted(&self, filter: &Filter, pairs: Vec<Pair>) -> Vec<Pair> {
+        let with_fields = |pair: Pair| (self.json(&pair.0, Some(&pair.1)), pair);
+        let mut rows = Vec::from_iter(pairs.into_iter().map(with_fields));
+        rows.sort_by(|(a, _), (b, _)| filter.compare(&JsonFields(a), &JsonFields(b)));
+        rows.into_iter().map(|(_, pair)| pair).collect()
     }
 
     pub(super) const fn space(&self) -> Space {
@@ -137,9 +149,12 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
         ),
     };
     let filter = a.only.compile(&filter_schema())?;
+    crate::rows::refuse_time_bounds(&filter)?;
+    let (wanted, is_sorted) = (crate::rows::row_limit(&filter), !filter.sort().is_empty());
+    // One extra key detects truncation.
+    let capacity = wanted.min(a.limit.saturating_add(1));
     let mut pairs = a.store.with(a.kind.space(), async |s| {
-        // Fetch one extra key to detect truncation.
-        let (mut read, mut page) = (a.read.clone(), a.limit.saturating_add(1));
+        let (mut read, mut page) = (a.read.clone(), capacity);
         if !filter.is_empty() {
             page = FILTERED_PAGE;
             // Read all pages at one timestamp.
@@ -148,10 +163,14 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
             }
         }
         let (mut from, mut found) = (start.clone(), Vec::new());
-        while found.len() <= a.limit {
+        while is_sorted || found.len() < capacity {
             let pairs = s.scan(&from, &end, page, &read).await?;
             let next = pairs.get(page - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
-            found.extend(pairs.into_iter().filter(|(k, v)| a.kind.matches(&filter, k, Some(v))));
+            found.extend(pairs.into_iter().filter(|(k, v)| a.kind.matches(&filter, k, v)));
+            if is_sorted {
+                found = a.kind.sorted(&filter, found);
+            }
+            found.truncate(capacity);
             let Some(next) = next else { break };
             from = next;
         }

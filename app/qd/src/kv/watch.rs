@@ -1,25 +1,28 @@
 //! `qd kv watch`.
 
-use qd_core::{Filter, Timestamp};
+use qd_core::Timestamp;
 use qd_kv_model::{Ts, hex, unhex};
 use qd_kv_view::prefix_end;
 use qd_kv_wire::rest;
 use serde_json::{Value, json};
+use tokio::sync::Notify;
 
 use super::admin::try_endpoints;
 use super::args::{WatchArgs, WatchStart};
 use crate::{
     Failure,
+    filter::JsonFields,
     output::{print_data, print_json},
+    rows::StreamFilter,
 };
 
-fn changed(a: &WatchArgs, filter: &Filter, key: &[u8], value: Option<&[u8]>, at: u64) {
-    if !a.kind.matches(filter, key, value) {
+fn changed(a: &WatchArgs, filter: &mut StreamFilter, key: &[u8], value: Option<&[u8]>, at: u64) {
+    let mut line = a.kind.json(key, value);
+    if !filter.accepts(&JsonFields(&line)) {
         return;
     }
     match value {
         _ if a.store.at.json => {
-            let mut line = a.kind.json(key, value);
             line["at"] = json!(at);
             print_json(&line);
         }
@@ -28,7 +31,7 @@ fn changed(a: &WatchArgs, filter: &Filter, key: &[u8], value: Option<&[u8]>, at:
     }
 }
 
-fn handle_event(a: &WatchArgs, filter: &Filter, line: &[u8]) -> Result<(), Failure> {
+fn handle_event(a: &WatchArgs, filter: &mut StreamFilter, line: &[u8]) -> Result<(), Failure> {
     let line: Value = serde_json::from_slice(line).map_err(Failure::failed)?;
     let bytes = |name: &str| unhex(line[name].as_str()?).ok();
     match (line["error"].as_str(), bytes("key")) {
@@ -49,9 +52,9 @@ fn handle_event(a: &WatchArgs, filter: &Filter, line: &[u8]) -> Result<(), Failu
 
 pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
     let prefix = a.kind.read(&a.prefix)?;
-    let filter = a.only.compile(&super::data::filter_schema())?;
-    for warning in filter.warnings() {
-        crate::print_stderr(&format!("searching for text: {warning}"));
+    let mut filter = StreamFilter::new(&a.only, &super::data::filter_schema())?;
+    if filter.is_done() {
+        return Ok(());
     }
     let since = match &a.since {
         None => None,
@@ -68,11 +71,18 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
     };
     super::runtime(1)?.block_on(async {
         if let Some(etcd) = a.store.etcd(a.kind.space())? {
-            let changed = |key: &[u8], value: Option<&[u8]>, at| changed(a, &filter, key, value, at);
-            return Err(etcd
-                .watch_with_notices(&prefix, since, changed, crate::print_stderr)
-                .await
-                .into());
+            let done = Notify::new();
+            let changed = |key: &[u8], value: Option<&[u8]>, at| {
+                changed(a, &mut filter, key, value, at);
+                if filter.is_done() {
+                    done.notify_one();
+                }
+            };
+            return tokio::select! {
+                biased;
+                () = done.notified() => Ok(()),
+                error = etcd.watch_with_notices(&prefix, since, changed, crate::print_stderr) => Err(error.into()),
+            };
         }
         // To the server, zero means from now on.
         let path = format!(
@@ -88,7 +98,10 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
             for part in chunk.split_inclusive(|b| *b == b'\n') {
                 line.extend_from_slice(part);
                 if part.ends_with(b"\n") {
-                    handle_event(a, &filter, &std::mem::take(&mut line))?;
+                    handle_event(a, &mut filter, &std::mem::take(&mut line))?;
+                    if filter.is_done() {
+                        return Ok(());
+                    }
                 }
             }
         }

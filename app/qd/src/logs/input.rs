@@ -37,6 +37,28 @@ fn log_config(cli: &Cli) -> qd_config::LogConfig {
     loaded.config.logs
 }
 
+impl InputArgs {
+    /// Returns the number of results that `--limit` (0 for all) and the filters' `limit:` allow. Fails if a filter has
+    /// `sort:`, or an exclusion has `limit:`.
+    pub(super) fn result_limit(&self, flag: usize) -> Result<Option<usize>, Failure> {
+        let parse = |text: &String| qd_core::filter::parse(text).ok();
+        let is_filter = |text: &&String| qd_logs_condition::program(text).is_none();
+        let [kept, excluded] = [&self.filter, &self.filter_out]
+            .map(|texts| Vec::from_iter(texts.iter().filter(is_filter).filter_map(parse)));
+        if kept.iter().chain(&excluded).any(|query| !query.sort.is_empty()) {
+            return Err(Failure::usage(
+                "invalid filter: sort: is unsupported in a log; use ORDER BY in qd logs query --sql",
+            ));
+        }
+        if excluded.iter().any(|query| query.limit.is_some()) {
+            return Err(Failure::usage("invalid filter: limit: is unsupported in --filter-out"));
+        }
+        let limits = kept.iter().filter_map(|query| query.limit);
+        let limits = limits.map(|limit| limit.try_into().unwrap_or(usize::MAX));
+        Ok(limits.chain((flag > 0).then_some(flag)).min())
+    }
+}
+
 pub(super) struct Input<'a> {
     pub(super) view: View,
     args: &'a InputArgs,

@@ -12,7 +12,7 @@ use super::{
 use crate::{Failure, cli::Cli, output};
 
 pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
-    let now = now();
+    let (now, limit) = (now(), args.input.result_limit(args.limit)?);
     let since = args.new_since.as_ref().map(|time| time.resolve(now.at));
     let (input, mut counter) = (Input::open(cli, &args.input, &args.reading)?, PatternCounter::default());
     let read = input.view.each(&|| false, &mut |row| {
@@ -25,7 +25,7 @@ pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
         .patterns
         .iter()
         .filter(|pattern| !args.changed || pattern.change.is_some());
-    let shown = shown.take(if args.limit == 0 { usize::MAX } else { args.limit });
+    let shown = shown.take(limit.unwrap_or(usize::MAX));
     if args.json {
         shown.for_each(|pattern| output::print_json(&to_json(pattern, report.since)));
     } else {

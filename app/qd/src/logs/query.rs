@@ -15,15 +15,16 @@ pub(crate) fn run(cli: &Cli, a: &QueryArgs) -> Result<(), Failure> {
     if a.json && a.output != OutputFormat::Json {
         return Err(Failure::usage("--json cannot be used with another --output format"));
     }
+    let limit = a.input.result_limit(a.limit)?;
     let input = Input::open(cli, &a.input, &a.reading)?;
-    let table = query(&input.view, a)?.unwrap_or_default();
+    let table = query(&input.view, a, limit)?.unwrap_or_default();
     input.finish(a.bucket.is_some(), table.warning, table.note)
 }
 
 /// Prints the result. Returns it too if it is a table.
-fn query(view: &View, a: &QueryArgs) -> Result<Option<Table>, Failure> {
+fn query(view: &View, a: &QueryArgs, limit: Option<usize>) -> Result<Option<Table>, Failure> {
     let fail = |e: qd_logs_view::Error| Failure::failed(e);
-    let printed = |table: Table| print(&table, a).map(|()| Some(table));
+    let printed = |table: Table| print(&table, a, limit.unwrap_or(usize::MAX)).map(|()| Some(table));
     let never = || false;
     if let Some(statement) = &a.sql {
         return printed(view.sql(statement, SqlLimits::default(), &never).map_err(fail)?);
@@ -36,7 +37,7 @@ fn query(view: &View, a: &QueryArgs) -> Result<Option<Table>, Failure> {
         let what = Aggregate {
             by: a.by.clone(),
             bucket,
-            limit: a.limit,
+            limit: limit.unwrap_or(0),
         };
         return printed(view.aggregate(&what, &never).map_err(fail)?);
     }
@@ -48,7 +49,7 @@ fn query(view: &View, a: &QueryArgs) -> Result<Option<Table>, Failure> {
     let out = LineLimitWriter {
         out: super::export::stdout(a.output),
         // The CSV header does not count towards the limit.
-        left: (a.limit > 0).then(|| a.limit + usize::from(a.output == OutputFormat::Csv)),
+        left: limit.map(|limit| limit.saturating_add(usize::from(a.output == OutputFormat::Csv))),
     };
     match view.export(Box::new(out), format).map_err(fail)?.wait() {
         Ok(_) => Ok(None),
@@ -93,9 +94,8 @@ impl Write for LineLimitWriter {
     }
 }
 
-fn print(table: &Table, a: &QueryArgs) -> Result<(), Failure> {
+fn print(table: &Table, a: &QueryArgs, limit: usize) -> Result<(), Failure> {
     let mut out = String::new();
-    let limit = if a.limit == 0 { usize::MAX } else { a.limit };
     match a.output {
         OutputFormat::Json => table
             .json()

@@ -191,6 +191,7 @@ impl Run {
     pub(super) fn new(args: &OutputArgs, schema: &Schema) -> Result<Self, Failure> {
         let filter = args.filter.compile(schema)?;
         crate::filter::refuse_doubtful(&filter)?;
+        crate::rows::refuse_sort(&filter)?;
         let is_interrupted = watch_interrupts(args.supervised.is_some())
             .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
         let now = Instant::now();

@@ -222,6 +222,10 @@ impl View for HttpView {
         Some(self.flows.filter().to_owned())
     }
 
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
     fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
         self.flows.set_filter(text)
     }

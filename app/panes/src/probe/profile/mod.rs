@@ -361,6 +361,10 @@ impl View for ProfileView {
         Some(self.search.text.clone())
     }
 
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
     fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
         (self.search, self.version) = (Search::new(text, self.tree())?, self.version + 1);
         Ok(())
