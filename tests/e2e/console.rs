@@ -230,6 +230,27 @@ fn keys_and_past_sessions_are_searched() {
     t.wait_text("yester42day");
 }
 
+#[test]
+fn enter_before_the_results_opens_a_match_of_the_whole_query() {
+    let house = House::new();
+    let editor = house.script("editor", "exec cat\n");
+    let house = house.env("EDITOR", &editor.to_string_lossy());
+    house.file("files/a.txt", "quince\n");
+    house.file("files/b.txt", "quinces\n");
+    let t = open(
+        &house,
+        &format!("pane cwd=\"{}/files\"", house.path().display()),
+        80,
+        24,
+    );
+    t.wait_prompt();
+    t.leader("/quince");
+    t.wait_text("a.txt");
+    t.send("s\r");
+    let panes = house.wait_panes("the editor", |panes| panes.len() == 2);
+    assert!(panes[1].to_string().contains("b.txt"), "{}", panes[1]);
+}
+
 /// Returns whether a word depends on timing: a number, a chart's bars or baseline, or the dash that stands for no value.
 fn is_measurement(word: &str) -> bool {
     matches!(word, "-" | "-)") || word.contains(|c| matches!(c, '0'..='9' | '\u{b7}' | '\u{2581}'..='\u{2588}'))

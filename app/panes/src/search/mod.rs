@@ -140,6 +140,8 @@ struct SearchView {
     is_picker: bool,
     /// Only the picker acts on it.
     wants_to_close: bool,
+    /// Whether Enter came in the picker before the query's first match.
+    opens_first_match: bool,
     root: PathBuf,
     store: SearchStore,
     saved: Vec<SavedSearch>,
@@ -177,6 +179,7 @@ impl SearchView {
             wake,
             is_picker: false,
             wants_to_close: false,
+            opens_first_match: false,
             root,
             store,
             saved: Vec::new(),
@@ -282,7 +285,7 @@ impl View for SearchView {
         if self.has_failed() {
             self.is_query_unsent = true;
         } else if self.is_query_unsent {
-            self.send_query();
+            self.try_to_send_query();
         }
         if let Some(reply) = self.reply.as_mut().and_then(PendingReply::try_take) {
             self.reply = None;
@@ -430,6 +433,7 @@ impl SessionHooks for SearchView {
         let state = |view: &Self| (view.list.search_number, view.list.selected.is_some(), view.body_hints());
         let before = state(self);
         self.update(cx);
+        self.open_awaited_match(cx);
         if state(self) != before {
             cx.emit(PaneEvent::Title(qd_os::text::escape_line(&self.title(cx))));
         }

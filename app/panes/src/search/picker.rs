@@ -6,11 +6,14 @@ use qd_core::{Supervisor, Wake};
 use qd_frame::Frame;
 use qd_kit::{ActionSpec, ResourcePane, TimeCursor};
 use qd_mux::{Action, Mode, PaneSpec};
-use qd_search_live::{Source, engine::Config};
+use qd_search_live::{
+    Source,
+    engine::{Config, State},
+};
 use qd_tty::{InputEvent, Key, KeyKind, Rect, Size};
 use qd_ui::ResolvedTheme;
 
-use super::SearchView;
+use super::{Context, SearchView};
 use crate::{Cursor, Focus, Pane, PaneEvent, Refused, kind::state_dir};
 
 /// A search over any sources, which closes after a match is opened.
@@ -38,6 +41,31 @@ impl SearchPane {
     #[must_use]
     pub const fn wants_to_leave(&self) -> bool {
         self.0.view.wants_to_close
+    }
+}
+
+impl SearchView {
+    /// Returns whether the typed query may still find its first match. The list is then empty, or an earlier query's.
+    pub(super) fn awaits_first_match(&self) -> bool {
+        let snapshot = self.snapshot();
+        let is_in_flight = self.is_query_unsent || self.reply.is_some();
+        let is_outdated = snapshot.query != self.query && snapshot.error.is_none();
+        let is_unsynced = snapshot.number != self.list.search_number;
+        let is_empty =
+            self.list.selected.is_none() && (snapshot.state == State::Running || snapshot.results.first().is_some());
+        let is_users_choice = self.list.has_moved || !self.list.marked.is_empty();
+        !self.query.text.is_empty() && !is_users_choice && (is_in_flight || is_outdated || is_unsynced || is_empty)
+    }
+
+    /// Carries out an Enter that came before the results, once they are there.
+    pub(super) fn open_awaited_match(&mut self, cx: &mut Context) {
+        if self.opens_first_match && !self.awaits_first_match() {
+            self.opens_first_match = false;
+            // After an invalid query, the list is still an earlier one's.
+            if self.snapshot().query == self.query {
+                self.open_matches(cx).unwrap_or_else(|error| cx.error(error));
+            }
+        }
     }
 }
 

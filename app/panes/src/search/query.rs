@@ -58,7 +58,10 @@ impl SearchView {
             (Key::Tab, Some(Field::Text)) => Some(Field::Types),
             (Key::Tab, Some(Field::Types)) => Some(Field::Globs),
             (Key::Tab | Key::Esc, Some(Field::Globs | Field::Types)) => Some(Field::Text),
-            (Key::Enter, _) if self.is_picker => return false,
+            (Key::Enter, _) if self.is_picker => {
+                self.opens_first_match = self.awaits_first_match();
+                return self.opens_first_match;
+            }
             (Key::Enter, _) => {
                 self.add_to_history();
                 None
@@ -87,8 +90,14 @@ impl SearchView {
         self.send_query();
     }
 
-    /// Starts a search. If the engine is busy or restarting, the next update tries again.
+    /// Starts a search.
     pub(super) fn send_query(&mut self) {
+        self.opens_first_match = false;
+        self.try_to_send_query();
+    }
+
+    /// Passes the query to the engine. If that is busy or restarting, the next update tries again.
+    pub(super) fn try_to_send_query(&mut self) {
         self.reply = self.handle.call(Command::Search(self.query.clone())).ok();
         self.is_query_unsent = self.reply.is_none();
     }

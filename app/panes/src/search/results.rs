@@ -19,7 +19,7 @@ pub(super) struct ResultList {
     pub(super) selected: Option<Position>,
     pub(super) top: Option<Position>,
     /// Until the user moves, the selection stays on the first match as earlier ones arrive.
-    has_moved: bool,
+    pub(super) has_moved: bool,
     folded: Arc<BTreeSet<u32>>,
     /// The number of lines before and after each match.
     pub(super) context: u8,
