@@ -209,6 +209,19 @@ fn panes_that_keep_their_order_say_so() {
 }
 
 #[test]
+fn the_recording_of_a_session_that_has_just_started_is_read() {
+    let house = House::new();
+    assert!(house.fails(&["records", "--since", "1h"], 1).contains("not found"));
+    house.ok(&["attach", "-b", "main"]);
+    assert!(
+        house
+            .ok(&["records", "--since", "1h", "--json"])
+            .lines()
+            .all(|line| line.starts_with('{'))
+    );
+}
+
+#[test]
 fn records_and_bundles_are_cut_by_time() {
     let house = House::new();
     house.ok(&["attach", "-b", "main"]);

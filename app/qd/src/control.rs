@@ -68,6 +68,15 @@ pub(crate) fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, S
     list(dir, session, "list-panes")
 }
 
+/// Returns whether a session runs, and has a recorder that reports no error.
+pub(crate) fn is_recording(session: &str) -> bool {
+    let status = || {
+        let output = run_action(&connect::sockets().ok()?, session, &["console-status"]).ok()?;
+        serde_json::from_str::<Value>(&output).ok()
+    };
+    status().is_some_and(|status| status["recorder"].is_object() && status["recorder"]["trouble"].is_null())
+}
+
 /// Starts a lazy pane of [`list_panes`]. Any action that addresses it does that.
 pub(crate) fn start_pane(dir: &SocketDir, session: &str, pane: &Value) -> Result<(), String> {
     run_action(dir, session, &["dump-screen", "--pane-id", &pane["id"].to_string()]).map(drop)

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     fmt::Write as _,
     io::{self, IsTerminal, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -15,8 +15,11 @@ use qd_core::{
 use qd_recorder::{Query, Reader, RecordRedactor, Redaction, Search, SearchOrder, bundle};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::{Failure, cli::Cli, connect, output, print, time::TimeArgs};
+use crate::{Failure, cli::Cli, connect, control, output, print, time::TimeArgs};
 
+/// How long a new session's recording is awaited, and how often it is tried.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A search that ends sooner shows no progress.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 /// The records from which values are suggested after an empty result.
@@ -78,21 +81,34 @@ fn parse_time(text: &str, now: &TimeContext) -> Result<TimeSpec, Failure> {
     TimeSpec::parse(text, now).map_err(|e| Failure::usage(format!("invalid time `{text}`: {}", e.message)))
 }
 
-pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
-    let path = match &args.file {
-        Some(file) => file.clone(),
-        None => {
-            let name = cli.session.clone().or_else(connect::current_session);
-            qd_recorder::recording_path(&connect::paths()?.state_dir, name.as_deref().unwrap_or("main"))
-        }
-    };
+fn open_file(path: &Path) -> Result<Reader, Failure> {
     if !path.exists() {
         return Err(Failure::failed(format!(
             "recording {} not found; a session writes one unless its recorder is off",
             path.display()
         )));
     }
-    let reader = Reader::open(&path).map_err(failure)?;
+    Reader::open(path).map_err(failure)
+}
+
+/// Opens a session's recording. A new session creates it with its first batch, so that is awaited.
+fn open_session(name: &str) -> Result<Reader, Failure> {
+    let path = qd_recorder::recording_path(&connect::paths()?.state_dir, name);
+    let deadline = Instant::now() + CREATION_TIMEOUT;
+    loop {
+        match open_file(&path) {
+            Err(_) if Instant::now() < deadline && control::is_recording(name) => std::thread::sleep(POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}
+
+pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
+    let session = cli.session.clone().or_else(connect::current_session);
+    let reader = match &args.file {
+        Some(file) => open_file(file)?,
+        None => open_session(session.as_deref().unwrap_or("main"))?,
+    };
     if args.bundle.is_none() {
         reader.verify().map_err(failure)?;
     }
