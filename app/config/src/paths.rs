@@ -3,14 +3,12 @@
 
 use std::path::PathBuf;
 
+use qd_os::xdg::{self, BaseDir};
+
 /// The directory's name below each XDG base directory.
 const NAME: &str = "quarterdeck";
 /// Stands in for a missing home directory. Not even root can create it.
 const NO_HOME: &str = "/proc/no-home";
-
-fn absolute(lookup: &dyn Fn(&str) -> Option<String>, variable: &str) -> Option<PathBuf> {
-    lookup(variable).map(PathBuf::from).filter(|path| path.is_absolute())
-}
 
 /// Returns this user's home directory according to `/etc/passwd`.
 #[must_use]
@@ -56,8 +54,9 @@ impl Paths {
     /// count as unset, as the XDG specification requires.
     /// Fails if the configuration or state directory cannot be determined.
     pub fn from_env(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, PathsError> {
-        for (variable, what) in [("XDG_CONFIG_HOME", "configuration"), ("XDG_STATE_HOME", "state")] {
-            if absolute(lookup, variable).is_none() && absolute(lookup, "HOME").is_none() {
+        for (base, what) in [(xdg::CONFIG, "configuration"), (xdg::STATE, "state")] {
+            if base.find_with(lookup).is_none() {
+                let variable = base.variable();
                 return Err(PathsError::NoHome { what, variable });
             }
         }
@@ -68,21 +67,13 @@ impl Paths {
     /// directory that cannot exist: a session then runs on the defaults and reports that it stores nothing.
     #[must_use]
     pub fn resolve(lookup: &dyn Fn(&str) -> Option<String>) -> Self {
-        let home = || {
-            absolute(lookup, "HOME")
-                .or_else(account_home)
-                .unwrap_or_else(|| NO_HOME.into())
-        };
-        let below = |variable, in_home| {
-            absolute(lookup, variable)
-                .unwrap_or_else(|| home().join(in_home))
-                .join(NAME)
-        };
+        let home = || account_home().unwrap_or_else(|| NO_HOME.into());
+        let below = |base: BaseDir| base.find_with(lookup).unwrap_or_else(|| base.below(home())).join(NAME);
         let temporary = || PathBuf::from(format!("/tmp/{NAME}-{}", rustix::process::getuid().as_raw()));
         Self {
-            config_dir: below("XDG_CONFIG_HOME", ".config"),
-            state_dir: below("XDG_STATE_HOME", ".local/state"),
-            runtime_dir: absolute(lookup, "XDG_RUNTIME_DIR").map_or_else(temporary, |base| base.join(NAME)),
+            config_dir: below(xdg::CONFIG),
+            state_dir: below(xdg::STATE),
+            runtime_dir: xdg::runtime_dir_with(lookup).map_or_else(temporary, |base| base.join(NAME)),
         }
     }
 

@@ -61,7 +61,7 @@ pub fn detect_options(spec: &PaneSpec) -> Option<Vec<(String, String)>> {
 fn has_containers() -> bool {
     use qd_container_local::Store;
 
-    let user_dir = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let user_dir = qd_os::xdg::runtime_dir();
     let dirs = [system_path("run"), system_path("var/run")].into_iter().chain(user_dir);
     let mut sockets = dirs.flat_map(|dir| [dir.join("docker.sock"), dir.join("podman/podman.sock")]);
     // The list starts with `auto` unless a variable or a Docker context names a daemon.

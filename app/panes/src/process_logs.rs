@@ -6,7 +6,10 @@ use qd_core::Wake;
 use qd_host_discovery::{self as discovery, LogSource};
 use qd_host_model::{ProcessId, short_container_id};
 use qd_mux::PaneSpec;
-use qd_os::blocking::BlockingCall;
+use qd_os::{
+    blocking::BlockingCall,
+    process::{Field, Stat},
+};
 
 /// A logs pane, `None` if there is no log, or the reason why the logs are hidden.
 pub(crate) type LookupResult = Result<Option<PaneSpec>, String>;
@@ -82,12 +85,9 @@ pub(crate) fn thread_error(error: io::Error) -> String {
 
 /// Returns the name and identity of the process that has this pid now, unless it is a zombie.
 fn identify(pid: u32) -> Option<(String, ProcessId)> {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
-    // The rest starts at field 3, the state. The start time is field 22.
-    let start_ticks = rest.split(' ').nth(19)?.parse().ok()?;
-    (!rest.starts_with('Z')).then(|| (name.to_owned(), ProcessId { pid, start_ticks }))
+    let stat = Stat::read(pid).filter(|stat| stat.state != 'Z')?;
+    let start_ticks = stat.get(Field::StartTime)?;
+    Some((stat.name.into_owned(), ProcessId { pid, start_ticks }))
 }
 
 fn is_running(id: ProcessId) -> bool {

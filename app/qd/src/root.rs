@@ -2,6 +2,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt};
 
+use qd_os::process::{Field, Stat};
 use qd_root::helper::{self, HostHandler};
 use signal_hook::consts::SIGHUP;
 
@@ -36,10 +37,7 @@ pub(crate) fn runs(pid: u32, subcommand: &str) -> bool {
 }
 
 fn parent_pid(pid: u32) -> Option<u32> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    // The name may contain anything. The state and the parent follow its last parenthesis.
-    let fields = stat.rsplit(|byte| *byte == b')').next()?;
-    str::from_utf8(fields).ok()?.split_whitespace().nth(1)?.parse().ok()
+    Stat::read(pid)?.get(Field::Parent)
 }
 
 /// Returns the parent of the shells and the server of the session that this command runs in. It is found among the

@@ -6,13 +6,12 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    fs, io,
     path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use qd_os::atomic::{self, Fsync};
 use serde::{Deserialize, Serialize};
 
 const MAX_GENERATIONS: usize = 5;
@@ -80,21 +79,11 @@ impl Archive {
     /// unchanged.
     pub fn write(&self, name: &str, past: &SavedSession) -> io::Result<()> {
         let dir = self.of(name);
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+        qd_os::private::create_dir_all(&dir)?;
         let files = self.files(name);
         let number = files.first().map_or(0, |(n, _)| *n) + 1;
-        let temporary = dir.join("new");
-        let mut options = fs::OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary)?;
-        file.write_all(&encode(past)?)?;
-        file.sync_all()?;
-        fs::rename(&temporary, dir.join(format!("{number:012}{SUFFIX}")))?;
-        File::open(&dir)?.sync_all()?;
+        let path = dir.join(format!("{number:012}{SUFFIX}"));
+        atomic::write(&path, dir.join("new"), &encode(past)?, Fsync::FileAndDirectory)?;
         for (_, old) in files.iter().skip(MAX_GENERATIONS - 1) {
             let _ = fs::remove_file(old);
         }

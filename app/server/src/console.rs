@@ -31,20 +31,12 @@ const TICKS: f64 = 100.0;
 /// Returns this process's CPU seconds and resident bytes.
 fn process() -> (f64, u64) {
     let read = |name: &str| std::fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
-    let stat = read("stat");
-    // The name may contain blanks and parentheses. Only numbers follow the last one.
-    let rest = stat.rsplit_once(')').map(|(_, r)| r).unwrap_or_default();
-    let number = |at: usize| {
-        rest.split_whitespace()
-            .nth(at)
-            .and_then(|w| w.parse::<u64>().ok())
-            .unwrap_or(0)
-    };
+    let ticks = qd_os::process::Stat::parse(read("stat").as_bytes()).and_then(|stat| stat.cpu_ticks());
     let status = read("status");
     let rss = status
         .lines()
         .find_map(|l| l.strip_prefix("VmRSS:")?.trim().strip_suffix("kB")?.trim().parse().ok());
-    ((number(11) + number(12)) as f64 / TICKS, rss.unwrap_or(0u64) * 1024)
+    (ticks.unwrap_or(0) as f64 / TICKS, rss.unwrap_or(0u64) * 1024)
 }
 
 fn as_id(number: &Value) -> Option<u32> {

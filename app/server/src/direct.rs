@@ -107,16 +107,7 @@ fn put(fd: &OwnedFd, bytes: &[u8]) -> Result<usize, Errno> {
 /// Returns whether a process exists and is not stopped. A stopped client's terminal belongs to its shell. The
 /// foreground process group would show that too, but only processes that the terminal controls can read it.
 pub(crate) fn runs(pid: i32) -> bool {
-    let Ok(stat) = std::fs::read(format!("/proc/{pid}/stat")) else {
-        return false;
-    };
-    // The name, in parentheses, may hold anything.
-    let state = stat
-        .iter()
-        .rposition(|b| *b == b')')
-        .and_then(|at| stat.get(at + 2))
-        .copied();
-    !matches!(state, None | Some(b'T' | b't' | b'Z' | b'X'))
+    qd_os::process::Stat::read(pid.cast_unsigned()).is_some_and(|stat| stat.is_active())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{
     time::Instant,
 };
 
+use qd_os::process::{Field, Stat};
 use qd_proto::{
     ClientMsg,
     loan::{ACCEPTED, MAX_READ, RETURNED, typed_events},
@@ -75,16 +76,10 @@ impl InputLoan {
 
 /// Parses the start of `/proc/PID/stat`.
 fn is_in_foreground(stat: &[u8]) -> bool {
-    // The name, in parentheses, may hold anything.
-    let mut fields = stat
-        .rsplit(|b| *b == b')')
-        .next()
-        .unwrap_or_default()
-        .split(|b| *b == b' ');
-    let (Some(state), Some(group), Some(foreground)) = (fields.nth(1), fields.nth(1), fields.nth(2)) else {
-        return false;
-    };
-    !matches!(state, b"T" | b"t" | b"Z" | b"X") && (foreground == group || foreground == b"-1")
+    Stat::parse(stat).is_some_and(|stat| {
+        let is_own = |foreground: i32| foreground == -1 || stat.get(Field::Group) == Some(foreground);
+        stat.is_active() && stat.get(Field::ForegroundGroup).is_some_and(is_own)
+    })
 }
 
 impl Session {

@@ -183,7 +183,7 @@ impl Environment<'_> {
     }
 
     fn find_sockets(&self, selection: &mut Selection) {
-        let user_dir = self.dir("XDG_RUNTIME_DIR");
+        let user_dir = qd_os::xdg::runtime_dir_with(|name| self.var(name));
         let user_dir = user_dir.unwrap_or_else(|| self.root.join(format!("run/user/{}", self.uid)));
         let podman = [
             self.root.join("run/podman/podman.sock"),

@@ -63,11 +63,7 @@ pub(crate) fn find_container(image_dir: &Path) -> Result<Option<String>> {
 }
 
 fn default_containers() -> Option<PathBuf> {
-    let state = std::env::var_os("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .filter(|dir| dir.is_absolute());
-    let state = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?;
-    Some(state.join("quarterdeck/containers"))
+    Some(qd_os::xdg::STATE.find_or_home()?.join("quarterdeck/containers"))
 }
 
 /// Searches the records in `containers`, because earlier releases created containers without pins.

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_os::{lock::LockGuard, private};
+use qd_os::{lock::LockGuard, private, xdg};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -55,14 +55,9 @@ impl Store {
     /// Returns `$QD_IMAGE_DIR`, or else `quarterdeck/images` in the XDG data directory.
     #[must_use]
     pub fn default_dir() -> PathBuf {
-        let variable = |name| {
-            std::env::var_os(name)
-                .filter(|value| !value.is_empty())
-                .map(PathBuf::from)
-        };
-        let data = variable("XDG_DATA_HOME").filter(|path| path.is_absolute());
-        let data = data.unwrap_or_else(|| std::env::home_dir().unwrap_or("/".into()).join(".local/share"));
-        variable("QD_IMAGE_DIR").unwrap_or(data.join("quarterdeck/images"))
+        let configured = std::env::var_os("QD_IMAGE_DIR").filter(|value| !value.is_empty());
+        let data = xdg::DATA.find_or_home().unwrap_or_else(|| xdg::DATA.below("/"));
+        configured.map_or(data.join("quarterdeck/images"), PathBuf::from)
     }
 
     /// Opens a store, creating it if needed. Its contents are closed to other users, because they include setuid files.

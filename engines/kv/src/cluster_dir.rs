@@ -1,9 +1,10 @@
 //! The cluster ID file in a cluster's data directory.
 
-use std::fs::File;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use qd_os::atomic::{self, Fsync};
 
 /// An error in reading or creating the cluster ID file.
 #[derive(Debug, thiserror::Error)]
@@ -52,15 +53,14 @@ pub fn load_cluster_id(root: &Path, wanted: Option<u64>) -> Result<u64, ClusterD
     // Some clients store the ID as a signed integer.
     let number = wanted.unwrap_or((hasher.finish() >> 1).max(1));
     qd_os::private::create_dir_all(root).map_err(err)?;
-    let new = root.join("cluster.new");
-    let write = || -> std::io::Result<()> {
-        let mut f = qd_os::private::create(&new)?;
-        writeln!(f, "{number}")?;
-        f.sync_all()?;
-        std::fs::rename(&new, &path)?;
-        File::open(root)?.sync_all()
-    };
-    write().map_err(err)?;
+    let text = format!("{number}\n");
+    atomic::write(
+        &path,
+        root.join("cluster.new"),
+        text.as_bytes(),
+        Fsync::FileAndDirectory,
+    )
+    .map_err(err)?;
     Ok(number)
 }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use qd_os::atomic::{self, Fsync};
 use qd_plugin_protocol::Permission::{self, *};
 use serde::{Deserialize, Serialize};
 
@@ -115,10 +116,8 @@ impl Grants {
         };
         let dir = self.file.parent().ok_or(io::ErrorKind::NotFound)?;
         qd_os::private::create_dir_all(dir)?;
-        let file = tempfile::NamedTempFile::new_in(dir)?;
-        serde_json::to_writer(&file, &content)?;
-        file.persist(&self.file)?;
-        Ok(())
+        let text = serde_json::to_vec(&content)?;
+        atomic::write(&self.file, atomic::unique_path(&self.file), &text, Fsync::Skip)
     }
 
     /// Returns whether the plugin could change the user's files by other means than `/host`.

@@ -10,12 +10,7 @@ const BUILT_IN: &str = "about compact-bar configuration layout-manager link mult
 
 /// Returns the directories in which plugins are searched, in order.
 fn plugin_dirs() -> Vec<PathBuf> {
-    let absolute = |name| Some(PathBuf::from(std::env::var_os(name)?)).filter(|path| path.is_absolute());
-    let base = |name, default| absolute(name).or_else(|| Some(absolute("HOME")?.join(default)));
-    let bases = [
-        base("XDG_DATA_HOME", ".local/share"),
-        base("XDG_CONFIG_HOME", ".config"),
-    ];
+    let bases = [qd_os::xdg::DATA.find(), qd_os::xdg::CONFIG.find()];
     let below = |dir| bases.iter().flatten().map(move |base| base.join(dir));
     let dirs = below("quarterdeck/plugins").chain(below("zellij/plugins"));
     dirs.chain(["/usr/share/zellij/plugins".into()]).collect()

@@ -20,7 +20,7 @@ struct GroupGuard(Option<Pid>);
 impl Drop for GroupGuard {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
-            let _already_gone = rustix::process::kill_process_group(group, Signal::KILL);
+            qd_os::process::signal_group(group, Signal::KILL);
         }
     }
 }
@@ -47,7 +47,7 @@ pub(crate) async fn run(command: &RunCommand, cwd: &Path, log: &Log) -> io::Resu
         .stderr(Stdio::piped())
         .process_group(0)
         .spawn()?;
-    let mut guard = GroupGuard(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+    let mut guard = GroupGuard(child.id().and_then(qd_os::process::to_pid));
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let (stdout, stderr) = tokio::try_join!(read(stdout, program, log), read(stderr, program, log))?;
     let status = child.wait().await;

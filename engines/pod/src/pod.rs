@@ -13,6 +13,7 @@ use k8s_openapi::{
 };
 use parking_lot::Mutex;
 use qd_core::{Severity, Timestamp};
+use qd_os::atomic::{self, Fsync};
 use tokio::{
     sync::{Notify, watch},
     time::{sleep, timeout},
@@ -178,8 +179,8 @@ impl PodRun {
             );
             let _api_status_is_used = blocking(move || {
                 let (_guard, snapshot) = (saving.lock(), Arc::clone(&state.lock()));
-                qd_os::private::write(path.with_extension("next"), serde_json::to_vec(&snapshot.status)?)?;
-                std::fs::rename(path.with_extension("next"), path)
+                let status = serde_json::to_vec(&snapshot.status)?;
+                atomic::write(&path, path.with_extension("next"), &status, Fsync::Skip)
             })
             .await;
         }

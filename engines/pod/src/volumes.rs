@@ -10,6 +10,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, ServiceAccountTokenProjection, Volume};
 use qd_core::{Bytes, Timestamp};
+use qd_os::atomic::{self, Fsync};
 
 use crate::{
     ResourceError, TokenRequest, environment,
@@ -197,11 +198,9 @@ fn write(dir: &Path, files: &Contents) -> io::Result<()> {
         }
         let path = dir.join(name);
         if fs::read(&path).ok().as_ref() != Some(content) {
-            // No volume's name has an underscore.
-            let temporary = dir.with_file_name("_next");
-            qd_os::private::write(&temporary, content)?;
             path.parent().map_or(Ok(()), qd_os::private::create_dir_all)?;
-            fs::rename(temporary, &path)?;
+            // No volume's name has an underscore.
+            atomic::write(&path, dir.with_file_name("_next"), content, Fsync::Skip)?;
         }
         wanted.insert(path);
     }

@@ -13,16 +13,13 @@ fn inode(line: &str, port: u16) -> Option<u64> {
 
 fn holder(inode: u64) -> Option<(u32, String)> {
     let want = format!("socket:[{inode}]");
-    for process in std::fs::read_dir("/proc").ok()?.filter_map(Result::ok) {
-        let Some(pid) = process.file_name().to_str().and_then(|n| n.parse::<u32>().ok()) else {
-            continue;
-        };
-        let Ok(fds) = std::fs::read_dir(process.path().join("fd")) else {
+    for pid in qd_os::process::pids() {
+        let Ok(fds) = std::fs::read_dir(format!("/proc/{pid}/fd")) else {
             continue;
         };
         let mut links = fds.filter_map(|f| std::fs::read_link(f.ok()?.path()).ok());
         if links.any(|l| l == Path::new(&want)) {
-            let name = std::fs::read_to_string(process.path().join("comm")).unwrap_or_default();
+            let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             return Some((pid, name.trim().to_owned()));
         }
     }

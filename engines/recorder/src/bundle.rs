@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use qd_core::Timestamp;
+use qd_os::atomic::{Fsync, StagedFile};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, params};
 
@@ -81,7 +82,7 @@ pub fn write_with_streams(
 ) -> Result<u64, RecorderError> {
     recording.verify()?;
     let new = path.with_added_extension("new");
-    let io = |source| RecorderError::Io {
+    let io = |path: &Path, source| RecorderError::Io {
         path: path.to_owned(),
         source,
     };
@@ -89,45 +90,40 @@ pub fn write_with_streams(
         path: path.to_owned(),
         source,
     };
-    match std::fs::remove_file(&new) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
-        _ => {}
-    }
-    let attempt = || {
-        store::create_private(&new)?;
-        let db = Connection::open(&new).map_err(failed)?;
-        db.execute_batch("PRAGMA page_size=8192; PRAGMA journal_mode=OFF; PRAGMA synchronous=FULL;")
-            .map_err(failed)?;
-        store::prepare(&db, &new)?;
-        db.execute_batch("BEGIN").map_err(failed)?;
-        let mut builder = Builder {
-            source: recording,
-            into: Changes { db: &db },
-            from,
-            to,
-            rules,
-            redacted: 0,
-            written: Ok(()),
-        };
-        // Read a consistent snapshot, since the recording may be growing.
-        let _snapshot = recording
-            .db()
-            .unchecked_transaction()
-            .map_err(|e| recording.failed(e))?;
-        // The small parts come first, so that a truncated bundle still has them.
-        builder.describe(extra).map_err(failed)?;
-        builder.copy_records()?;
-        recording
-            .tracks()?
-            .iter()
-            .try_for_each(|track| builder.copy_tape(track))?;
-        streams.iter().try_for_each(|format| builder.copy_stream(format))?;
-        let redacted = builder.finish().map_err(failed)?;
-        db.close().map_err(|(_, e)| failed(e))?;
-        std::fs::rename(&new, path).map_err(io)?;
-        Ok(redacted)
+    // Declared first and so closed last, because closing it releases SQLite's locks on the file.
+    let staged = StagedFile::create(new.clone()).map_err(|e| io(&new, e))?;
+    let db = Connection::open(&new).map_err(failed)?;
+    db.execute_batch("PRAGMA page_size=8192; PRAGMA journal_mode=OFF; PRAGMA synchronous=FULL;")
+        .map_err(failed)?;
+    store::prepare(&db, &new)?;
+    db.execute_batch("BEGIN").map_err(failed)?;
+    let mut builder = Builder {
+        source: recording,
+        into: Changes { db: &db },
+        from,
+        to,
+        rules,
+        redacted: 0,
+        written: Ok(()),
     };
-    attempt().inspect_err(|_| drop(std::fs::remove_file(&new)))
+    // Read a consistent snapshot, since the recording may be growing.
+    let _snapshot = recording
+        .db()
+        .unchecked_transaction()
+        .map_err(|e| recording.failed(e))?;
+    // The small parts come first, so that a truncated bundle still has them.
+    builder.describe(extra).map_err(failed)?;
+    builder.copy_records()?;
+    recording
+        .tracks()?
+        .iter()
+        .try_for_each(|track| builder.copy_tape(track))?;
+    streams.iter().try_for_each(|format| builder.copy_stream(format))?;
+    let redacted = builder.finish().map_err(failed)?;
+    db.close().map_err(|(_, e)| failed(e))?;
+    // SQLite has synced the file.
+    staged.commit(path, Fsync::Skip).map_err(|e| io(path, e))?;
+    Ok(redacted)
 }
 
 /// Copies the rows of a query into a table of another database.

@@ -184,7 +184,7 @@ pub(crate) fn files(path: &Path) -> [PathBuf; 3] {
 }
 
 /// Creates a file that only its owner can read, unless it exists.
-pub(crate) fn create_private(path: &Path) -> Result<(), RecorderError> {
+fn create_private(path: &Path) -> Result<(), RecorderError> {
     // Do not open an existing file: closing it would release SQLite's locks on it.
     match qd_os::private::options().write(true).create_new(true).open(path) {
         Err(source) if source.kind() != std::io::ErrorKind::AlreadyExists => Err(RecorderError::Io {

@@ -13,6 +13,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
+use qd_os::process::signal_group;
 use qd_tty::{KeyEvent, MouseEvent, Size};
 use rustix::{
     io::Errno,
@@ -596,9 +597,9 @@ impl Terminal {
     fn signal(&self, signal: Signal) {
         // An unreaped child keeps its PID, so this cannot signal an unrelated process.
         if let Some(pid) = self.pid {
-            let _ = rustix::process::kill_process_group(pid, signal);
+            signal_group(pid, signal);
             if let Some(front) = self.foreground().filter(|g| *g != pid) {
-                let _ = rustix::process::kill_process_group(front, signal);
+                signal_group(front, signal);
             }
         }
     }
@@ -690,6 +691,6 @@ pub fn reap_orphans() -> usize {
 /// Sends SIGKILL to children that outlived their terminal and ignored the hangup.
 pub fn kill_orphans() {
     for pid in ORPHANS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-        let _ = rustix::process::kill_process_group(*pid, Signal::KILL);
+        signal_group(*pid, Signal::KILL);
     }
 }

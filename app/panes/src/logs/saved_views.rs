@@ -2,12 +2,12 @@
 
 use std::{
     fs,
-    io::Write,
     path::{Path, PathBuf},
 };
 
 use qd_core::Severity;
 use qd_logs_view::FilterKind;
+use qd_os::atomic::{self, Fsync};
 use serde_json::{Value, json};
 
 use super::{
@@ -130,18 +130,10 @@ fn load(state: &Path) -> Result<Vec<SavedView>, String> {
 fn store(state: &Path, views: &[SavedView]) -> Result<(), String> {
     let path = file(state);
     let value = json!({ "version": 1, "views": views.iter().map(SavedView::to_json).collect::<Vec<_>>() });
-    let temporary = path.with_extension(format!("json.{}", std::process::id()));
-    let write = || {
-        qd_os::private::create_dir_all(state)?;
-        let mut out = qd_os::private::create(&temporary)?;
-        out.write_all(format!("{value:#}\n").as_bytes())?;
-        out.sync_all()?;
-        fs::rename(&temporary, &path)
-    };
-    write().map_err(|e| {
-        let _gone = fs::remove_file(&temporary);
-        format!("{}: {e}", path.display())
-    })
+    let text = format!("{value:#}\n");
+    qd_os::private::create_dir_all(state)
+        .and_then(|()| atomic::write(&path, atomic::unique_path(&path), text.as_bytes(), Fsync::File))
+        .map_err(|e| format!("{}: {e}", path.display()))
 }
 
 impl LogView {

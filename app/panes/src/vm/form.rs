@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use qd_kit::{Field, Form};
+use qd_os::atomic::{self, Fsync};
 use qd_vm_host::{QuickConfig, VmSpec};
 
 use super::options::{self, APPEND, CPUS, DRIVE, ID, INITRD, KERNEL, MEMORY, NET};
@@ -82,10 +83,9 @@ pub(super) fn parse(form: &Form, base_dir: &Path) -> Result<(VmSpec, QuickConfig
 pub(super) fn save(form: &Form, state_dir: &Path) -> std::io::Result<()> {
     let values = Vec::from_iter(form.values().map(|(_, value)| value));
     let path = state_dir.join(LAST_VALUES_FILE);
-    let temporary = path.with_extension("new");
+    let text = serde_json::json!(values).to_string();
     qd_os::private::create_dir_all(state_dir)?;
-    qd_os::private::write(&temporary, serde_json::json!(values).to_string())?;
-    std::fs::rename(&temporary, &path)
+    atomic::write(&path, path.with_extension("new"), text.as_bytes(), Fsync::Skip)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::{
 
 use qd_core::{Bytes, parse_duration};
 use qd_kv_model::Space;
+use qd_os::process::Stat;
 use serde_json::json;
 
 use super::args::{BenchArgs, ReadArgs};
@@ -89,11 +90,8 @@ fn resource_usage(pids: &[u32]) -> Result<(u64, u64), Failure> {
             std::fs::read_to_string(format!("/proc/{pid}/{what}"))
                 .map_err(|e| Failure::failed(format!("cannot read /proc/{pid}/{what}: {e}")))
         };
-        let stat = read("stat")?;
-        // The name, in parentheses, may have spaces.
-        let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or("").split_whitespace().collect();
-        let time = |i: usize| fields.get(i).and_then(|f| f.parse::<u64>().ok()).unwrap_or(0);
-        sum.0 += (time(11) + time(12)) * MICROS_PER_TICK;
+        let ticks = Stat::parse(read("stat")?.as_bytes()).and_then(|stat| stat.cpu_ticks());
+        sum.0 += ticks.unwrap_or(0) * MICROS_PER_TICK;
         let io = read("io")?;
         let written = io.lines().find_map(|l| l.strip_prefix("write_bytes: "));
         sum.1 += written.and_then(|n| n.parse::<u64>().ok()).unwrap_or(0);

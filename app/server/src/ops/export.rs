@@ -8,6 +8,7 @@ use std::{
 
 use qd_core::{Cursor, TimeSpec, Timestamp};
 use qd_mux::{Action, OnExit, PaneId, PaneSpec};
+use qd_os::atomic::{Fsync, StagedFile, unique_path};
 use qd_panes::HISTORY_STREAMS;
 use qd_recorder::{Query, Reader, Redaction, bundle, export};
 
@@ -17,19 +18,16 @@ use crate::session::Session;
 /// Writes a private file atomically.
 pub(super) fn write_whole<T>(
     path: &Path,
-    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<T>,
+    write: impl FnOnce(&mut BufWriter<&File>) -> io::Result<T>,
 ) -> Result<T, String> {
-    let new = path.with_added_extension(format!("{}.new", std::process::id()));
     let attempt = || {
-        let mut out = BufWriter::new(qd_os::private::options().write(true).create_new(true).open(&new)?);
+        let staged = StagedFile::create(unique_path(path))?;
+        let mut out = BufWriter::new(staged.file());
         let result = write(&mut out)?;
-        out.into_inner()?.sync_all()?;
-        std::fs::rename(&new, path).map(|()| result)
+        out.into_inner()?;
+        staged.commit(path, Fsync::File).map(|()| result)
     };
-    attempt().map_err(|e| {
-        let _ = std::fs::remove_file(&new);
-        format!("{}: {e}", path.display())
-    })
+    attempt().map_err(|e| format!("{}: {e}", path.display()))
 }
 
 /// The part of an exported HAR file that holds its count of redacted secrets.

@@ -159,7 +159,7 @@ fn run_child(
         while !reader.is_finished() && !cancel.load(Ordering::Relaxed) && !is_late() {
             thread::sleep(POLL_INTERVAL);
         }
-        let _ended = rustix::process::kill_process_group(Pid::from_child(&child), Signal::KILL);
+        qd_os::process::signal_group(Pid::from_child(&child), Signal::KILL);
     });
     let status = child.wait().map_err(failed)?;
     if let Some(result) = result {

@@ -2,12 +2,9 @@
 
 use std::{
     ffi::{OsStr, OsString},
-    fs::{self, DirBuilder, File},
+    fs::{self, File},
     io::{self, ErrorKind, Write},
-    os::unix::{
-        ffi::{OsStrExt, OsStringExt},
-        fs::DirBuilderExt,
-    },
+    os::unix::ffi::{OsStrExt, OsStringExt},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -129,10 +126,7 @@ pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
 /// Creates subdirectories that only their owner can read, in a directory that git ignores.
 pub(crate) fn create_private(directory: &Path, names: &[&str]) -> io::Result<()> {
     for name in names {
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory.join(name))?;
+        qd_os::private::create_dir_all(directory.join(name))?;
     }
     let rules = directory.join(".gitignore");
     if rules.metadata().is_ok_and(|metadata| metadata.len() > 0) {

@@ -10,9 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_os::process::{Field, Stat, pids, signal_group, to_pid};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid},
+    process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid},
 };
 
 use crate::{CancelToken, Command, disk::context};
@@ -154,7 +155,7 @@ fn supervise(pid: Pid, mut reader: io::PipeReader, cancel: &CancelToken, on_outp
 }
 
 fn signal_all(group: Pid, others: &[Pid], signal: Signal) {
-    let _ = kill_process_group(group, signal);
+    signal_group(group, signal);
     for &pid in others {
         let _ = kill_process(pid, signal);
     }
@@ -162,20 +163,12 @@ fn signal_all(group: Pid, others: &[Pid], signal: Signal) {
 
 /// Returns the descendants of a session leader that have left its process group.
 fn escaped_descendants(leader: Pid) -> Vec<Pid> {
-    let parse = |entry: fs::DirEntry| -> Option<[Pid; 4]> {
-        let number = |text: &str| Pid::from_raw(text.parse().ok().filter(|id| *id > 0)?);
-        let pid = number(entry.file_name().to_str()?)?;
-        let status = fs::read(entry.path().join("stat")).ok()?;
-        let status = String::from_utf8_lossy(&status);
-        let mut fields = status.rsplit_once(") ")?.1.split(' ').skip(1).map(number);
-        Some([pid, fields.next()??, fields.next()??, fields.next()??])
+    let parse = |pid: u32| -> Option<[Pid; 4]> {
+        let stat = Stat::read(pid)?;
+        let id = |field| to_pid(stat.get(field)?);
+        Some([to_pid(pid)?, id(Field::Parent)?, id(Field::Group)?, id(Field::Session)?])
     };
-    let mut others: Vec<_> = fs::read_dir("/proc")
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(parse)
-        .collect();
+    let mut others: Vec<_> = pids().filter_map(parse).collect();
     let (mut pending, mut escaped) = (vec![leader], Vec::new());
     while let Some(next) = pending.pop() {
         for [pid, _, group, _] in others.extract_if(.., |[_, parent, _, session]| *parent == next || *session == leader)

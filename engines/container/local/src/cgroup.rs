@@ -34,7 +34,7 @@ pub(crate) fn mount_unified_view() -> Result<(), Error> {
 
 /// Returns whether a systemd instance manages cgroups for this user.
 pub(crate) fn has_systemd(is_rootless: bool) -> bool {
-    let has_user_bus = || std::env::var_os("XDG_RUNTIME_DIR").is_some_and(|dir| Path::new(&dir).join("bus").exists());
+    let has_user_bus = || qd_os::xdg::runtime_dir().is_some_and(|dir| dir.join("bus").exists());
     is_unified() && Path::new("/run/systemd/system").is_dir() && (!is_rootless || has_user_bus())
 }
 

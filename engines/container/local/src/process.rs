@@ -7,6 +7,7 @@ use std::{
 };
 
 use qd_core::{Clock, RealClock, Timestamp};
+use qd_os::process::{Field, Stat, pids, to_pid};
 use rustix::{
     mount::MountPropagationFlags,
     process::{Pid, PidfdFlags, Signal},
@@ -79,11 +80,9 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn open(number: u32) -> Option<Self> {
-        let pid = Pid::from_raw(i32::try_from(number).ok()?)?;
+        let pid = to_pid(number)?;
         let pidfd = rustix::process::pidfd_open(pid, PidfdFlags::empty()).ok()?;
-        let stat = fs::read(format!("/proc/{number}/stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        let start_ticks = stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()?;
+        let start_ticks = Stat::read(number)?.get(Field::StartTime)?;
         Some(Self {
             pidfd,
             pid,
@@ -126,10 +125,9 @@ impl Process {
 /// Kills every process that sees a mount whose source is `label`, and returns whether there was one.
 pub(crate) fn kill_by_mount(label: &str) -> bool {
     let (source, mut found) = (format!(" {label} "), false);
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        if let Some(process) = pid.and_then(Process::open)
-            && let Ok(mounts) = fs::read(entry.path().join("mountinfo"))
+    for pid in pids() {
+        if let Some(process) = Process::open(pid)
+            && let Ok(mounts) = fs::read(format!("/proc/{pid}/mountinfo"))
             && String::from_utf8_lossy(&mounts).contains(&source)
         {
             found |= process.signal(libc::SIGKILL).is_ok();

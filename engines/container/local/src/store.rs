@@ -7,7 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_os::{lock::LockGuard, private};
+use qd_os::{
+    atomic::{self, Fsync},
+    lock::LockGuard,
+    private,
+};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 
 use crate::{
@@ -45,9 +49,7 @@ impl Store {
     /// Returns `$XDG_STATE_HOME/quarterdeck/containers`, or `None` if the user has no home directory.
     #[must_use]
     pub fn default_dir() -> Option<PathBuf> {
-        let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-        let in_home = || Some(std::env::home_dir()?.join(".local/state")).filter(|dir| dir.is_absolute());
-        let state = state.filter(|dir| dir.is_absolute()).or_else(in_home)?;
+        let state = qd_os::xdg::STATE.find_or_home().filter(|dir| dir.is_absolute())?;
         Some(state.join("quarterdeck/containers"))
     }
 
@@ -213,8 +215,8 @@ impl Store {
     pub(crate) fn write(&self, container: &Container) -> Result<(), Error> {
         let (path, temporary) = (self.record_path(&container.id), self.dir.join("record.tmp"));
         let operation = format!("write {}", path.display());
-        private::write(&temporary, serde_json::to_vec(container).context(&operation)?).context(&operation)?;
-        fs::rename(&temporary, &path).context(&operation)
+        let record = serde_json::to_vec(container).context(&operation)?;
+        atomic::write(&path, temporary, &record, Fsync::Skip).context(&operation)
     }
 
     /// Changes a record and returns the result.

@@ -8,6 +8,7 @@ use std::{
 };
 
 use qd_host_model::{Sample, container_id};
+use qd_os::xdg;
 use serde_json::Value;
 
 use crate::{ServiceKind, services};
@@ -155,13 +156,6 @@ pub fn kubelet_log(id: &str) -> Option<PathBuf> {
     kubelet_links(Path::new(KUBELET_LINKS)).find_map(|(other, _, path)| (other == id).then_some(path))
 }
 
-fn user_dir(variable: &str, default: &str) -> Option<PathBuf> {
-    let configured = std::env::var_os(variable)
-        .map(PathBuf::from)
-        .filter(|dir| dir.is_absolute());
-    configured.or_else(|| Some(std::env::home_dir()?.join(default)))
-}
-
 fn read_json(path: &Path) -> Option<Value> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
@@ -181,15 +175,13 @@ fn listed_names(list: &Value, id: &str, names: &str) -> Names {
 
 /// Reads Podman's default stores, which still have the name when conmon has exited.
 fn podman_names() -> impl Iterator<Item = (String, String)> {
-    let dirs = user_dir("XDG_DATA_HOME", ".local/share")
-        .into_iter()
-        .chain(["/var/lib".into()]);
+    let dirs = xdg::DATA.find_or_home().into_iter().chain(["/var/lib".into()]);
     dirs.filter_map(|dir| read_json(&dir.join("containers/storage/overlay-containers/containers.json")))
         .flat_map(|list| listed_names(&list, "id", "names"))
 }
 
 fn local_name(id: &str) -> Option<(String, String)> {
-    let dir = user_dir("XDG_STATE_HOME", ".local/state")?.join("quarterdeck/containers");
+    let dir = xdg::STATE.find_or_home()?.join("quarterdeck/containers");
     let record = read_json(&dir.join(format!("{id}.json")))?;
     Some((id.to_owned(), record["name"].as_str()?.to_owned()))
 }

@@ -3,11 +3,12 @@
 use std::{fs, io, os::unix::fs::MetadataExt, time::Duration};
 
 use qd_host_model::ProcessId;
+use qd_os::process::{Stat, numbered_entries};
 use qd_root::{Capability, HostRequest};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Statx, StatxFlags};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::process::{Error, ProcessDir, Stat, as_root, numbered_entries};
+use crate::process::{Error, ProcessDir, as_root};
 
 const MAX_FILES: usize = 5000;
 const MAX_THREADS: usize = 2000;
@@ -208,12 +209,13 @@ fn limit(line: &str) -> Option<Limit> {
 
 fn threads(dir: &ProcessDir) -> Vec<Thread> {
     let thread = |tid: u32| {
-        let stat = Stat::parse(&dir.text(&format!("task/{tid}/stat")).ok()?)?;
+        let text = dir.text(&format!("task/{tid}/stat")).ok()?;
+        let stat = Stat::parse(text.as_bytes())?;
         Some(Thread {
             tid,
-            name: stat.name,
+            name: stat.name.to_string(),
             state: stat.state,
-            cpu_time: Duration::from_millis(stat.cpu_ticks.saturating_mul(10)),
+            cpu_time: Duration::from_millis(stat.cpu_ticks()?.saturating_mul(10)),
             wait_channel: dir
                 .text(&format!("task/{tid}/wchan"))
                 .ok()

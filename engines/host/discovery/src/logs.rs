@@ -10,7 +10,7 @@ use crate::{
     FileKind, OpenFile,
     containers::kubelet_log,
     details::{cached_attributes, open_files},
-    process::{Error, ProcessDir, as_root, numbered_entries},
+    process::{Error, ProcessDir, as_root},
 };
 
 const MAX_SOURCES: usize = 32;
@@ -74,20 +74,17 @@ pub fn log_sources(id: ProcessId) -> Result<Vec<LogSource>, Error> {
     sources.extend(collected);
 
     if !has_own_files && files.is_ok() {
-        let others = numbered_entries(Path::new("/proc")).into_iter().flatten();
-        let others = others.filter_map(|pid| ProcessDir::from_pid(pid).ok());
-        let children = others.filter(|other| other.stat.ppid == id.pid).take(MAX_CHILDREN);
+        let others = qd_os::process::pids().filter_map(|pid| ProcessDir::from_pid(pid).ok());
+        let children = others.filter(|other| other.ppid == id.pid).take(MAX_CHILDREN);
         // The logs of init are unrelated to the processes that it has adopted.
-        let parent = ProcessDir::from_pid(dir.stat.ppid)
-            .ok()
-            .filter(|parent| parent.id.pid > 1);
+        let parent = ProcessDir::from_pid(dir.ppid).ok().filter(|parent| parent.id.pid > 1);
         for relative in children.chain(parent) {
             let files = open_files(&relative, MAX_EXAMINED_FILES).unwrap_or_default();
             sources.extend(
                 file_sources(&relative, &files, &mut seen)
                     .into_iter()
                     .map(|source| LogSource {
-                        label: format!("{} (of {} {})", source.label, relative.stat.name, relative.id.pid),
+                        label: format!("{} (of {} {})", source.label, relative.name, relative.id.pid),
                         ..source
                     }),
             );

@@ -3,10 +3,11 @@
 use std::{
     fs, io,
     os::fd::{AsRawFd, OwnedFd},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use qd_host_model::ProcessId;
+use qd_os::process::{Field, Stat};
 use qd_root::{Capability, HostRequest};
 use rustix::{
     fs::{Mode, OFlags},
@@ -82,36 +83,12 @@ pub(crate) fn as_root<T: DeserializeOwned>(
     Some(response.map_err(|error| Error::new(operation, pid, error)))
 }
 
-/// The fields of a `stat` file of a process or thread.
-pub(crate) struct Stat {
-    pub(crate) name: String,
-    pub(crate) state: char,
-    pub(crate) ppid: u32,
-    pub(crate) cpu_ticks: u64,
-    pub(crate) start_ticks: u64,
-}
-
-impl Stat {
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
-        let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-        // proc(5) numbers the fields from 1, and the state is the third.
-        let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-        Some(Self {
-            name: name.to_owned(),
-            state: fields.first()?.chars().next()?,
-            ppid: number(4)?.try_into().ok()?,
-            cpu_ticks: number(14)?.saturating_add(number(15)?),
-            start_ticks: number(22)?,
-        })
-    }
-}
-
 /// The open directory /proc/PID. The kernel keeps it bound to the process, and accepts it as a pidfd.
 pub(crate) struct ProcessDir {
     fd: OwnedFd,
     pub(crate) id: ProcessId,
-    pub(crate) stat: Stat,
+    pub(crate) name: String,
+    pub(crate) ppid: u32,
 }
 
 impl ProcessDir {
@@ -122,14 +99,14 @@ impl ProcessDir {
             OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
             Mode::empty(),
         )?;
-        let stat = Stat::parse(&read_text(&path_in(&fd, "stat"))?).ok_or(io::ErrorKind::InvalidData)?;
+        let bytes = fs::read(path_in(&fd, "stat"))?;
+        let stat = Stat::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
+        let start_ticks = stat.get(Field::StartTime).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Self {
             fd,
-            id: ProcessId {
-                pid,
-                start_ticks: stat.start_ticks,
-            },
-            stat,
+            id: ProcessId { pid, start_ticks },
+            ppid: stat.get(Field::Parent).ok_or(io::ErrorKind::InvalidData)?,
+            name: stat.name.into_owned(),
         })
     }
 
@@ -149,7 +126,7 @@ impl ProcessDir {
     }
 
     pub(crate) fn text(&self, name: &str) -> io::Result<String> {
-        read_text(&self.path(name))
+        Ok(String::from_utf8_lossy(&fs::read(self.path(name))?).into_owned())
     }
 
     pub(crate) fn link(&self, name: &str) -> Option<String> {
@@ -159,17 +136,6 @@ impl ProcessDir {
 
 fn path_in(dir: &OwnedFd, name: &str) -> PathBuf {
     format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()).into()
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
-}
-
-/// Returns the entries of a directory whose names are numbers, in the kernel's order.
-pub(crate) fn numbered_entries(path: &Path) -> io::Result<impl Iterator<Item = u32> + use<>> {
-    Ok(fs::read_dir(path)?
-        .map_while(Result::ok)
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok()))
 }
 
 /// Sends a signal through a pidfd, after checking the process's start time. In the root view, the helper sends it.

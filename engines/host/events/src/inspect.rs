@@ -3,6 +3,7 @@
 use std::{fs::File, io::Read, os::unix::fs::MetadataExt, sync::Arc};
 
 use qd_host_model::{Process, ProcessId, ProcessInfo};
+use qd_os::process::{Field, Stat};
 
 /// The most that is read of one file, and so of a command line.
 const MAX_FILE_BYTES: usize = 2048;
@@ -28,11 +29,8 @@ pub(crate) fn read<'a>(path: &str, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
 /// Reads the name, parent, command, user and cgroup. Reading a command line can block, so the sampler never calls this.
 pub(crate) fn inspect(pid: u32) -> Option<Inspection> {
     let mut buffer = [0; MAX_FILE_BYTES];
-    let stat = String::from_utf8_lossy(read(&format!("/proc/{pid}/stat"), &mut buffer)?).into_owned();
-    let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
-    let fields: Vec<_> = rest.split(' ').collect();
-    let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    let flags = number(9)?;
+    let stat = Stat::parse(read(&format!("/proc/{pid}/stat"), &mut buffer)?)?.into_owned();
+    let flags: u64 = stat.get(Field::Flags)?;
 
     let command = read(&format!("/proc/{pid}/cmdline"), &mut buffer).filter(|bytes| !bytes.is_empty());
     let command = command.map(|bytes| {
@@ -51,9 +49,9 @@ pub(crate) fn inspect(pid: u32) -> Option<Inspection> {
     // The directory of a process that has ended belongs to root, so the user counts only if it was still running after.
     let has_memory = || read(&format!("/proc/{pid}/statm"), &mut [0; 1]).is_some_and(|size| size != b"0");
     let uid = uid.filter(|uid| *uid != 0 || has_memory());
-    let is_in_transition = command.is_none() && !rest.starts_with('Z');
+    let is_in_transition = command.is_none() && stat.state != 'Z';
     let info = ProcessInfo {
-        name: name.to_owned(),
+        name: stat.name.to_string(),
         uid,
         command,
         unit: cgroup
@@ -66,9 +64,9 @@ pub(crate) fn inspect(pid: u32) -> Option<Inspection> {
     let process = Process {
         id: ProcessId {
             pid,
-            start_ticks: number(22)?,
+            start_ticks: stat.get(Field::StartTime)?,
         },
-        ppid: u32::try_from(number(4)?).ok()?,
+        ppid: stat.get(Field::Parent)?,
         info: Arc::new(info),
         state: 'Z',
         ..Process::default()

@@ -9,7 +9,7 @@ use std::{
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    process::{Pid, PidfdFlags, pidfd_open},
+    process::{PidfdFlags, pidfd_open},
 };
 
 use crate::{
@@ -131,7 +131,7 @@ fn run(mut last: u32, sender: &ExitSender) {
 
 /// Opens a pidfd, which fails for a thread, and reads the process.
 fn watch(pid: u32, siblings: &mut SiblingCounter) -> Option<Watched> {
-    let pidfd = pidfd_open(Pid::from_raw(i32::try_from(pid).ok()?)?, PidfdFlags::empty()).ok()?;
+    let pidfd = pidfd_open(qd_os::process::to_pid(pid)?, PidfdFlags::empty()).ok()?;
     let inspection = inspect(pid).filter(|inspection| !inspection.process.info.is_kernel_thread)?;
     let uptime = Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::Boottime)).ok()?;
     Some(Watched {

@@ -9,6 +9,7 @@ use std::{
 
 use qd_core::Timestamp;
 use qd_host_model::{Process, Sample};
+use qd_os::process::{Field, Stat};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 
 /// The descriptors of one process that are examined. Servers open their logs and locks early.
@@ -46,9 +47,8 @@ pub(crate) fn bracketed_inode(target: &str, kind: &str) -> Option<u64> {
 }
 
 pub(crate) fn has_terminal(pid: u32) -> bool {
-    let stat = proc_text(pid, "stat");
-    let terminal = stat.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(4));
-    terminal.is_some_and(|device| device != "0")
+    let terminal = Stat::read(pid).and_then(|stat| stat.get::<i64>(Field::Terminal));
+    terminal.is_some_and(|device| device != 0)
 }
 
 pub(crate) fn modified(info: &fs::Metadata) -> Timestamp {

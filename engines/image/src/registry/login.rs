@@ -6,6 +6,7 @@ use std::{
 };
 
 use docker_credential::{CredentialRetrievalError as LookupError, DockerCredential, get_credential_from_reader};
+use qd_os::xdg;
 
 use super::Credentials;
 use crate::reference::RemoteReference;
@@ -24,12 +25,12 @@ fn in_home(name: &str) -> PathBuf {
 }
 
 pub(super) fn config_home() -> PathBuf {
-    variable("XDG_CONFIG_HOME").unwrap_or_else(|| in_home(".config"))
+    xdg::CONFIG.find_or_home().unwrap_or_else(|| xdg::CONFIG.below("/"))
 }
 
 /// Searches Podman's files and then Docker's. A broken file or helper must not prevent anonymous pulls.
 pub(super) fn find_credentials(remote: &RemoteReference) -> (Option<Credentials>, String) {
-    let runtime_dir = variable("XDG_RUNTIME_DIR").map(|dir| dir.join("containers"));
+    let runtime_dir = xdg::runtime_dir().map(|dir| dir.join("containers"));
     let runtime_dir = runtime_dir.unwrap_or(format!("/run/containers/{}", rustix::process::getuid().as_raw()).into());
     let podman = [runtime_dir, config_home().join("containers")].map(|dir| dir.join("auth.json"));
     let docker = variable("DOCKER_CONFIG")

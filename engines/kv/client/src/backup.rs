@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use futures::future::try_join_all;
 use qd_kv_model::{Pair, Space, Ts, hex, unhex};
+use qd_os::atomic::{Fsync, StagedFile};
 use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufWriter};
 
@@ -46,16 +47,20 @@ fn checksum(before: Option<u64>, line: &str) -> u64 {
 /// Fails if the cluster is unreachable or the file cannot be written.
 pub async fn save(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
     let partial = path.with_added_extension("partial");
-    let saved = write(client, &partial).await;
-    match saved {
-        Ok(_) => tokio::fs::rename(&partial, path).await.map_err(failed(path))?,
-        Err(_) => drop(tokio::fs::remove_file(&partial).await),
-    }
-    saved
+    let staged = StagedFile::create(partial.clone()).map_err(failed(&partial))?;
+    let saved = write(client, staged.file(), &partial).await?;
+    let destination = path.to_owned();
+    let commit = tokio::task::spawn_blocking(move || staged.commit(&destination, Fsync::Skip));
+    commit
+        .await
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(failed(path))?;
+    Ok(saved)
 }
 
-async fn write(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
-    let file = qd_os::private::create(path).map_err(failed(path))?;
+/// Writes and syncs the backup. `path` names the file in errors.
+async fn write(client: &Client, file: &std::fs::File, path: &Path) -> Result<(u64, Ts), BackupError> {
+    let file = file.try_clone().map_err(failed(path))?;
     let mut out = BufWriter::new(tokio::fs::File::from_std(file));
     let txn = client.begin().await?;
     let mut text = format!(

@@ -1,6 +1,7 @@
 //! Safe defaults at the boundary to the operating system, shared by the engines and the application.
 
 pub mod access;
+pub mod atomic;
 pub mod blocking;
 pub mod descriptors;
 pub mod handover;
@@ -10,5 +11,7 @@ pub mod memory;
 pub mod path;
 mod peer;
 pub mod private;
+pub mod process;
 pub mod socket;
 pub mod text;
+pub mod xdg;

@@ -9,6 +9,7 @@ use std::{
     time::SystemTime,
 };
 
+use qd_os::atomic::{Fsync, StagedFile, unique_path};
 use wasmtime::{Engine, Module, Precompiled, component::Component};
 
 use crate::Program;
@@ -19,13 +20,7 @@ const SUFFIX: &str = ".cwasm";
 
 /// Returns `$XDG_CACHE_HOME/quarterdeck/wasm`, by default below `~/.cache`, or `None` without either variable.
 pub fn default_cache_dir() -> Option<PathBuf> {
-    let absolute = |name| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    let base = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")))?;
-    Some(base.join("quarterdeck/wasm"))
+    Some(qd_os::xdg::CACHE.find()?.join("quarterdeck/wasm"))
 }
 
 /// The cache entry of one program.
@@ -90,11 +85,14 @@ impl<'a> DiskEntry<'a> {
             Program::Component(component) => component.serialize(),
         };
         let artifact = artifact.map_err(|error| io::Error::other(error.to_string()))?;
+        let path = self.dir.join(&self.name);
         // With this suffix, the leftover of a killed process is evicted like any entry.
-        let mut file = tempfile::Builder::new().suffix(SUFFIX).tempfile_in(self.dir)?;
-        file.write_all(&artifact)?;
-        file.write_all(&self.checksum(&artifact))?;
-        file.persist(self.dir.join(&self.name))?;
+        let mut temporary = unique_path(&path);
+        temporary.as_mut_os_string().push(SUFFIX);
+        let staged = StagedFile::create(temporary)?;
+        staged.file().write_all(&artifact)?;
+        staged.file().write_all(&self.checksum(&artifact))?;
+        staged.commit(&path, Fsync::Skip)?;
         self.evict()
     }
 

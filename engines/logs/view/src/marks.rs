@@ -1,10 +1,10 @@
 //! Bookmarks, tags and comments on lines, keyed by file identity and offset and stored in one JSON file.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::{Path, PathBuf};
 
+use qd_os::atomic::{self, Fsync};
 use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
@@ -120,18 +120,8 @@ impl Marks {
         };
         let directory = self.path.parent().unwrap_or(Path::new("."));
         qd_os::private::create_dir_all(directory).map_err(write_error)?;
-        let temporary = self.path.with_extension(format!("json.{}", std::process::id()));
-        let write = || {
-            let mut file = qd_os::private::create(&temporary)?;
-            file.write_all(value.to_string().as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&temporary, &self.path)?;
-            File::open(directory)?.sync_all()
-        };
-        write().map_err(|error| {
-            let _ = fs::remove_file(&temporary);
-            write_error(error)
-        })
+        let (temporary, text) = (atomic::unique_path(&self.path), value.to_string());
+        atomic::write(&self.path, temporary, text.as_bytes(), Fsync::FileAndDirectory).map_err(write_error)
     }
 
     /// Returns a line's mark.

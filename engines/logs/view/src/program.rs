@@ -157,7 +157,7 @@ impl PipeState {
     fn kill_group(&self) {
         let mut group = self.group.lock();
         if let Some(pid) = group.take() {
-            let _gone = rustix::process::kill_process_group(pid, Signal::KILL);
+            qd_os::process::signal_group(pid, Signal::KILL);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fs, io::ErrorKind};
 
+use qd_os::process::{Field, Stat, numbered_entries};
 use qd_probe_loader::LoadError;
 
 const TCP_LISTEN: &str = "0A";
@@ -20,10 +21,8 @@ fn listening_sockets(table: &str, port: u16) -> Vec<String> {
 
 /// Returns a process's name and its parent.
 fn name_and_parent(pid: u32) -> Option<(String, u32)> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
-    Some((name.to_owned(), rest.split(' ').nth(1)?.parse().ok()?))
+    let stat = Stat::read(pid)?;
+    Some((stat.name.to_string(), stat.get(Field::Parent)?))
 }
 
 /// Returns the process that listens on a TCP port in this network namespace. Of several, it is the one that the others
@@ -36,11 +35,7 @@ pub fn listener_of(port: u16) -> Result<u32, LoadError> {
         return refuse("no process listens on it in this network namespace; for a container, give the pid");
     }
     let (mut holders, mut is_denied) = (BTreeMap::new(), false);
-    let processes = fs::read_dir("/proc").map_err(|error| LoadError::failed("read /proc", &error))?;
-    for pid in processes
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok())
-    {
+    for pid in numbered_entries("/proc".as_ref()).map_err(|error| LoadError::failed("read /proc", &error))? {
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd"));
         is_denied |= descriptors
             .as_ref()

@@ -8,6 +8,7 @@ use std::{
 };
 
 use aya::maps::MapData;
+use qd_os::process::{Field, Stat};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
@@ -51,34 +52,14 @@ impl fmt::Display for Target {
     }
 }
 
-struct Stat {
-    name: String,
-    parent: u32,
-    started: u64,
-}
-
-impl Stat {
-    fn read(pid: u32) -> Option<Self> {
-        let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let text = String::from_utf8_lossy(&bytes);
-        let (name, rest) = text.split_once('(')?.1.rsplit_once(") ")?;
-        let field = |number: usize| rest.split(' ').nth(number - 3);
-        Some(Self {
-            name: name.to_owned(),
-            parent: field(4)?.parse().ok()?,
-            started: field(22)?.parse().ok()?,
-        })
-    }
-}
-
 /// Returns a process's start time in clock ticks since boot.
 pub fn start_ticks(pid: u32) -> Option<u64> {
-    Stat::read(pid).map(|stat| stat.started)
+    Stat::read(pid)?.get(Field::StartTime)
 }
 
 /// Returns the ID of a process's parent, which is 0 for the first process of a pid namespace.
 pub fn parent_pid(pid: u32) -> Option<u32> {
-    Stat::read(pid).map(|stat| stat.parent)
+    Stat::read(pid)?.get(Field::Parent)
 }
 
 /// Returns the IDs of a process's children, by reading all of `/proc`.
@@ -87,7 +68,7 @@ pub fn child_pids(pid: u32) -> Vec<u32> {
 }
 
 fn to_pid(pid: u32) -> Result<Pid, Errno> {
-    i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(Errno::SRCH)
+    qd_os::process::to_pid(pid).ok_or(Errno::SRCH)
 }
 
 fn open_pidfd(pid: u32) -> Result<OwnedFd, Errno> {
@@ -195,10 +176,9 @@ impl ProcessTree {
 
 fn children_by_parent() -> HashMap<u32, Vec<u32>> {
     let mut children = HashMap::<u32, Vec<u32>>::new();
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
-        if let Some(stat) = Stat::read(pid) {
-            children.entry(stat.parent).or_default().push(pid);
+    for pid in qd_os::process::pids() {
+        if let Some(parent) = parent_pid(pid) {
+            children.entry(parent).or_default().push(pid);
         }
     }
     children

@@ -5,12 +5,13 @@
 //! interrupted build, and the next build removes them.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use qd_os::atomic::{Fsync, StagedFile};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 
@@ -37,11 +38,8 @@ impl IndexHome {
     /// `$XDG_STATE_HOME/quarterdeck/index`, or the same below `~/.local/state`.
     /// Fails with [`Error::NoHome`] when neither variable is an absolute path.
     pub fn from_env() -> Result<IndexHome, Error> {
-        let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
-        absolute("XDG_STATE_HOME")
-            .or_else(|| absolute("HOME").map(|home| home.join(".local/state")))
-            .map(|state| IndexHome(state.join("quarterdeck/index")))
-            .ok_or(Error::NoHome)
+        let state = qd_os::xdg::STATE.find().ok_or(Error::NoHome)?;
+        Ok(IndexHome(state.join("quarterdeck/index")))
     }
 
     /// Uses `dir` as the index directory.
@@ -174,10 +172,10 @@ impl Manifest {
         let mut bytes =
             postcard::to_stdvec(self).map_err(|_| Error::unsuitable(&path, "cannot encode the manifest"))?;
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-        let mut file = qd_os::private::create(&new).map_err(at(&new, "cannot create"))?;
-        file.write_all(&bytes).map_err(at(&new, "cannot write"))?;
-        file.sync_data().map_err(at(&new, "cannot write"))?;
-        fs::rename(&new, &path).map_err(at(&path, "cannot replace"))?;
+        let staged = StagedFile::create(new.clone()).map_err(at(&new, "cannot create"))?;
+        staged.file().write_all(&bytes).map_err(at(&new, "cannot write"))?;
+        staged.file().sync_data().map_err(at(&new, "cannot write"))?;
+        staged.commit(&path, Fsync::Skip).map_err(at(&path, "cannot replace"))?;
         File::open(dir)
             .and_then(|d| d.sync_all())
             .map_err(at(dir, "cannot write"))
@@ -375,9 +373,7 @@ pub fn update(
 
 /// Makes the directory of an index, which only its owner may enter.
 fn make_dir(dir: &Path) -> Result<(), Error> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o700);
-    builder.create(dir).map_err(at(dir, "cannot create"))?;
+    qd_os::private::create_dir_all(dir).map_err(at(dir, "cannot create"))?;
     let about = fs::symlink_metadata(dir).map_err(at(dir, "cannot stat"))?;
     if !about.is_dir() || about.uid() != rustix::process::geteuid().as_raw() || about.mode() & 0o077 != 0 {
         return Err(Error::unsuitable(

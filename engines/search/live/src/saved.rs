@@ -1,11 +1,11 @@
 //! Search history and saved searches, stored as two small files in a state directory.
 
 use std::{
-    fs,
-    io::{self, Write},
+    fs, io,
     path::{Path, PathBuf},
 };
 
+use qd_os::atomic::{self, Fsync};
 use serde::{Deserialize, Serialize};
 
 use crate::query::Query;
@@ -54,10 +54,8 @@ impl SearchStore {
     fn write<T: Serialize>(&self, name: &str, list: &[T]) -> io::Result<()> {
         qd_os::private::create_dir_all(&self.dir)?;
         let text = serde_json::to_vec_pretty(list).map_err(io::Error::other)?;
-        let mut f = tempfile::NamedTempFile::new_in(&self.dir)?;
-        f.write_all(&text)?;
-        f.persist(self.dir.join(name)).map_err(|e| e.error)?;
-        Ok(())
+        let path = self.dir.join(name);
+        atomic::write(&path, atomic::unique_path(&path), &text, Fsync::Skip)
     }
 
     /// Returns the search history, newest last.

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_os::descriptors::Reserve;
+use qd_os::{descriptors::Reserve, process::signal_group};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
@@ -388,7 +388,7 @@ impl Holder {
         let now = Instant::now();
         self.orphans.retain_mut(|(pid, due)| {
             if *due <= now {
-                let _ = rustix::process::kill_process_group(*pid, Signal::KILL);
+                signal_group(*pid, Signal::KILL);
                 *due = now + EXIT_TIMEOUT;
             }
             matches!(rustix::process::waitpid(Some(*pid), WaitOptions::NOHANG), Ok(None))
@@ -423,8 +423,8 @@ impl Holder {
         let due = Instant::now() + EXIT_TIMEOUT;
         for (_, h) in std::mem::take(&mut self.held) {
             if h.exit.is_none() {
-                let _ = rustix::process::kill_process_group(h.pid, Signal::HUP);
-                let _ = rustix::process::kill_process_group(h.pid, Signal::CONT);
+                signal_group(h.pid, Signal::HUP);
+                signal_group(h.pid, Signal::CONT);
             }
             self.orphans.push((h.pid, due));
         }

@@ -59,6 +59,6 @@ pub(crate) fn open(spec: &SpawnSpec) -> Result<(OwnedFd, Option<Pid>), TerminalE
         reason: e.root_cause().to_string(),
     })?;
     // Dropping the handle neither kills nor reaps the child. Only the PID is needed.
-    let pid = child.process_id().and_then(|p| Pid::from_raw(i32::try_from(p).ok()?));
+    let pid = child.process_id().and_then(qd_os::process::to_pid);
     Ok((master, pid))
 }

@@ -2,7 +2,7 @@
 //! connections was left by a killed process and is removed when found.
 
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
+use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
@@ -64,7 +64,7 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
 /// Listens under `id` in `dir`, appending the first free number if the name is in use.
 /// Fails if the directory or socket cannot be created.
 pub fn enter(dir: &Path, id: &str) -> io::Result<(String, PathBuf, UnixListener)> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    qd_os::private::create_dir_all(dir)?;
     let names = std::iter::once(id.to_owned()).chain((2..1000).map(|n| format!("{id}-{n}")));
     for name in names {
         let path = socket(dir, &name);

@@ -13,9 +13,9 @@ use std::{
 };
 
 use qd_image::{Entry, EntryKind, Image, MergedTree, RunConfig};
+use qd_os::atomic::{Fsync, StagedFile, unique_path};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use tempfile::NamedTempFile;
 
 use crate::{Error, Launch, cpio, launch::Account};
 
@@ -147,10 +147,9 @@ fn read_summary(path: &Path) -> io::Result<(File, u64, Summary)> {
 fn publish(dir: &Path, path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<(), Error> {
     let create = || {
         qd_os::private::create_dir_all(dir)?;
-        let temporary = NamedTempFile::new_in(dir)?;
-        write(temporary.as_file())?;
-        temporary.as_file().sync_data()?;
-        temporary.persist(path)?;
+        let staged = StagedFile::create(unique_path(path))?;
+        write(staged.file())?;
+        staged.commit(path, Fsync::File)?;
         evict(dir, path)
     };
     create().map_err(cache_error(dir))

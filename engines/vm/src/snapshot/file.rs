@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use qd_os::atomic::{Fsync, StagedFile};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::VmError;
@@ -83,60 +84,45 @@ pub(super) fn parse<T: DeserializeOwned>(all: &[u8]) -> Result<T, String> {
 /// A temporary file that is renamed to its target when complete. Targets that are not regular files are written in
 /// place.
 #[derive(Debug)]
-pub(super) struct PendingFile {
-    pub(super) file: File,
-    at: Option<PathBuf>,
-    path: PathBuf,
+pub(super) enum PendingFile {
+    Staged(StagedFile, PathBuf),
+    InPlace(File),
 }
 
 impl PendingFile {
     pub(super) fn create(path: &str) -> io::Result<PendingFile> {
         let path = Path::new(path);
         if std::fs::metadata(path).is_ok_and(|m| !m.is_file()) {
-            return Ok(PendingFile {
-                file: File::options().write(true).open(path)?,
-                at: None,
-                path: path.to_owned(),
-            });
+            return File::options().write(true).open(path).map(Self::InPlace);
         }
         let mut name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
         name.push(format!(".{}.new", std::process::id()));
-        let at = path.with_file_name(name);
-        // Overwrite any leftover from a killed process with the same PID.
-        let file = qd_os::private::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&at)?;
-        Ok(PendingFile {
-            file,
-            at: Some(at),
-            path: path.to_owned(),
-        })
+        Ok(Self::Staged(
+            StagedFile::create(path.with_file_name(name))?,
+            path.to_owned(),
+        ))
+    }
+
+    pub(super) fn file(&self) -> &File {
+        match self {
+            Self::Staged(staged, _) => staged.file(),
+            Self::InPlace(file) => file,
+        }
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all(bytes)?;
-        match self.at {
-            Some(_) => self.file.sync_all(),
-            None => Ok(()),
+        self.file().write_all(bytes)?;
+        match self {
+            Self::Staged(staged, _) => staged.file().sync_all(),
+            Self::InPlace(_) => Ok(()),
         }
     }
 
-    /// Renames the file to its target.
-    pub(super) fn finish(mut self) -> io::Result<()> {
-        match self.at.take() {
-            Some(at) => std::fs::rename(at, &self.path),
-            None => Ok(()),
-        }
-    }
-}
-
-impl Drop for PendingFile {
-    fn drop(&mut self) {
-        if let Some(at) = &self.at {
-            let _ = std::fs::remove_file(at);
+    /// Renames the file to its target. It was synced when it was written.
+    pub(super) fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Staged(staged, path) => staged.commit(&path, Fsync::Skip),
+            Self::InPlace(_) => Ok(()),
         }
     }
 }

@@ -131,10 +131,10 @@ pub(super) fn write(memory: &Memory, pages: Option<&DirtyPages>, path: &str) -> 
         && let Ok(old) = File::open(path)
         && old.metadata().is_ok_and(|m| m.is_file() && m.len() == size)
     {
-        copy_sparse(&old, &out.file)?;
+        copy_sparse(&old, out.file())?;
     }
-    write_to(memory, pages, &out.file)?;
-    out.file.sync_all()?;
+    write_to(memory, pages, out.file())?;
+    out.file().sync_all()?;
     Ok(out)
 }
 

@@ -345,7 +345,7 @@ impl ProcessTable {
     /// Reads the attributes. One that cannot be read, as during an exit, keeps its value.
     fn read_info(&mut self, dir: &Dir, stat: &Stat<'_>, process: &mut Process) {
         let mut info = ProcessInfo {
-            name: stat.name.to_owned(),
+            name: stat.name.to_string(),
             is_kernel_thread: stat.is_kernel_thread,
             ..(*process.info).clone()
         };

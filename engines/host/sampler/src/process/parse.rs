@@ -1,8 +1,9 @@
 //! The formats of the files in /proc/PID.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{borrow::Cow, cmp::Reverse, time::Duration};
 
 use qd_host_model::ProcessIo;
+use qd_os::process::Field;
 
 use crate::{
     cgroup::is_sampled_hierarchy,
@@ -16,7 +17,7 @@ pub(super) const MAX_COMMAND_SIZE: usize = 6 << 20;
 
 /// The fields of /proc/PID/stat.
 pub(super) struct Stat<'a> {
-    pub(super) name: &'a str,
+    pub(super) name: Cow<'a, str>,
     pub(super) state: char,
     pub(super) ppid: u32,
     pub(super) is_kernel_thread: bool,
@@ -34,29 +35,26 @@ pub(super) struct Stat<'a> {
 }
 
 pub(super) fn stat(text: &str) -> Option<Stat<'_>> {
-    // The name may contain anything, including parentheses and newlines.
-    let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
-    let mut words = rest.split_ascii_whitespace();
-    let fields = [(); 26].map(|()| words.next());
-    // proc(5) numbers the fields from 1, and the state is the third.
-    let field = |number: usize| fields.get(number - 3).copied().flatten();
-    let unsigned = |number: usize| field(number)?.parse::<u64>().ok();
-    let time = |number: usize| Some(Duration::from_millis(unsigned(number)?.saturating_mul(10)));
+    let stat = qd_os::process::Stat::parse(text.as_bytes())?;
+    let unsigned = |field| stat.get::<u64>(field);
+    let time = |field| Some(Duration::from_millis(unsigned(field)?.saturating_mul(10)));
+    let children = [Field::ChildrenUserTime, Field::ChildrenSystemTime];
+    let layout = [Field::CodeStart, Field::CodeEnd, Field::StackStart];
     Some(Stat {
-        name,
-        state: field(3)?.chars().next()?,
-        ppid: field(4)?.parse().ok()?,
-        is_kernel_thread: unsigned(9)? & PF_KTHREAD != 0,
-        major_faults: unsigned(12)?,
-        cpu_time: time(14)? + time(15)?,
-        system_time: time(15)?,
-        children_cpu_time: time(16).unwrap_or_default() + time(17).unwrap_or_default(),
-        nice: field(19)?.parse().ok()?,
-        threads: field(20)?.parse().ok()?,
-        start_ticks: unsigned(22)?,
-        virtual_size: unsigned(23)?,
-        rss: unsigned(24)?.saturating_mul(rustix::param::page_size() as u64),
-        image: (26..=28).filter_map(unsigned).fold(0, u64::wrapping_add),
+        state: stat.state,
+        ppid: stat.get(Field::Parent)?,
+        is_kernel_thread: unsigned(Field::Flags)? & PF_KTHREAD != 0,
+        major_faults: unsigned(Field::MajorFaults)?,
+        cpu_time: time(Field::UserTime)? + time(Field::SystemTime)?,
+        system_time: time(Field::SystemTime)?,
+        children_cpu_time: children.into_iter().filter_map(time).sum(),
+        nice: stat.get(Field::Nice)?,
+        threads: stat.get(Field::Threads)?,
+        start_ticks: unsigned(Field::StartTime)?,
+        virtual_size: unsigned(Field::VirtualSize)?,
+        rss: unsigned(Field::ResidentPages)?.saturating_mul(rustix::param::page_size() as u64),
+        image: layout.into_iter().filter_map(unsigned).fold(0, u64::wrapping_add),
+        name: stat.name,
     })
 }
 

@@ -11,7 +11,8 @@ use qd_logs_model::{
     BoxFuture, BuildError, ComponentError, Context, Entry, Origin, OutputPort, PipelineClosed, Shutdown, Source,
     SourceConfig, SourceOut, Value,
 };
-use rustix::process::{Pid, Signal, kill_process_group};
+use qd_os::process::{signal_group, to_pid};
+use rustix::process::Signal;
 use serde::Deserialize;
 use tokio::process::{Child, Command};
 use vrl::path::OwnedValuePath;
@@ -291,14 +292,13 @@ impl Exec {
 
     /// Terminates the process group if the program is still running.
     async fn end(&self, child: &mut Child, pid: Option<u32>) {
-        let group = pid.and_then(|p| i32::try_from(p).ok()).and_then(Pid::from_raw);
-        let Some(group) = group else { return };
+        let Some(group) = pid.and_then(to_pid) else { return };
         if matches!(child.try_wait(), Ok(Some(_))) {
             return;
         }
-        let _gone = kill_process_group(group, Signal::TERM);
+        signal_group(group, Signal::TERM);
         if tokio::time::timeout(KILL_TIMEOUT, child.wait()).await.is_err() {
-            let _gone = kill_process_group(group, Signal::KILL);
+            signal_group(group, Signal::KILL);
             let _waited = child.wait().await;
         }
     }

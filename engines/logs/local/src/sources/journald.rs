@@ -4,8 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
-    io::{self, Write},
+    fs, io,
     path::{Path, PathBuf},
     process::Stdio,
     sync::{
@@ -26,7 +25,8 @@ use qd_logs_model::{
     LogSchema, OutputPort, PipelineClosed, Shutdown, Source, SourceConfig, SourceOut, Token, Value,
     batch::MAX_BATCH_EVENTS,
 };
-use rustix::process::{Pid, Signal, kill_process};
+use qd_os::atomic::{self, Fsync};
+use rustix::process::{Signal, kill_process};
 use serde::Deserialize;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, BufReader},
@@ -264,11 +264,13 @@ impl Cursors {
             s.current.clone()
         };
         if let Some(cursor) = &current {
-            let temp = self.path.with_extension("new");
-            let mut file = qd_os::private::create(&temp)?;
-            writeln!(file, "{cursor}")?;
-            file.sync_all()?;
-            fs::rename(&temp, &self.path)?;
+            let line = format!("{cursor}\n");
+            atomic::write(
+                &self.path,
+                self.path.with_extension("new"),
+                line.as_bytes(),
+                Fsync::File,
+            )?;
         }
         self.state.lock().saved = current;
         Ok(())
@@ -324,7 +326,7 @@ impl Source for Journal {
 }
 
 async fn end(child: &mut Child) {
-    if let Some(pid) = child.id().and_then(|p| i32::try_from(p).ok()).and_then(Pid::from_raw) {
+    if let Some(pid) = child.id().and_then(qd_os::process::to_pid) {
         let _gone = kill_process(pid, Signal::TERM);
     }
     if tokio::time::timeout(BACKOFF, child.wait()).await.is_err() {

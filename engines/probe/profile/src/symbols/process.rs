@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_os::process::{Field, Stat};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{
@@ -177,9 +178,9 @@ fn read_maps(dir: &Path, id: ImageId) -> Option<Vec<Mapping>> {
     let mappings: Vec<_> = lines.filter_map(Mapping::parse).take(MAX_MAPPINGS).collect();
     // This is read second, so that it reveals an exec before or during the first read.
     let stat = std::fs::read(dir.join("stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let fields = stat.rsplit_once(") ")?.1.split(' ').skip(23).take(3);
-    let layout: Vec<u64> = fields.filter_map(|field| field.parse().ok()).collect();
+    let stat = Stat::parse(&stat)?;
+    let fields = [Field::CodeStart, Field::CodeEnd, Field::StackStart];
+    let layout: Vec<u64> = fields.into_iter().filter_map(|field| stat.get(field)).collect();
     // CAP_PERFMON can read another user's map, but the layout is then hidden. The end of the code still identifies it.
     let is_same = if layout == [1, 1, 0] {
         mappings

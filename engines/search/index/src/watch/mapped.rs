@@ -4,7 +4,6 @@
 //! same event, so any other search tool would flood the queue. Each request therefore scans `/proc/*/maps`, which takes
 //! about a microsecond per mapping.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
@@ -20,10 +19,8 @@ const MAX_MAPS_BYTES: u64 = 16 << 20;
 /// if the scan needs more CPU time than `budget`.
 pub(super) fn mapped(root: &Path, budget: Duration) -> Option<Vec<Vec<u8>>> {
     let until = thread_cpu_time() + budget;
-    let entries = std::fs::read_dir("/proc").ok()?;
-    let number = |name: &OsStr| name.to_str().and_then(|n| n.parse::<u32>().ok());
     let (mut found, mut maps) = (Vec::new(), Vec::new());
-    for process in entries.flatten().filter_map(|e| number(&e.file_name())) {
+    for process in qd_os::process::numbered_entries(Path::new("/proc")).ok()? {
         if thread_cpu_time() >= until {
             return None;
         }

@@ -5,11 +5,12 @@ use std::{
     ffi::OsString,
     fs::{self, File},
     io::{self, Write},
-    os::unix::{ffi::OsStringExt, fs::DirBuilderExt},
+    os::unix::ffi::OsStringExt,
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use qd_os::atomic::{self, Fsync};
 use serde::{Deserialize, Serialize};
 
 use super::ReplaceError;
@@ -78,22 +79,13 @@ pub(super) struct Journal {
     pub(super) entries: Vec<Entry>,
 }
 
-/// Writes a file atomically.
-fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let beside = path.with_extension("new");
-    let mut f = qd_os::private::create(&beside)?;
-    f.write_all(bytes)?;
-    f.sync_all()?;
-    fs::rename(&beside, path)
-}
-
 impl Journal {
     /// Creates a journal under `state` and removes all but the ten newest of its origin.
     pub(super) fn begin(state: &Path, origin: Option<&Path>) -> Result<Self, ReplaceError> {
         let all = state.join("replaced");
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let dir = all.join(format!("{:020}-{}", since.as_nanos(), std::process::id()));
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        let made = qd_os::private::create_dir_all(&dir);
         made.map_err(|error| ReplaceError::Journal {
             path: dir.clone(),
             error,
@@ -136,8 +128,8 @@ impl Journal {
     pub(super) fn seal(&self) -> Result<(), ReplaceError> {
         let write = || {
             let text = serde_json::to_vec(&self.entries).map_err(io::Error::other)?;
-            write_whole(&self.dir.join(LIST), &text)?;
-            File::open(&self.dir)?.sync_all()?;
+            let path = self.dir.join(LIST);
+            atomic::write(&path, path.with_extension("new"), &text, Fsync::FileAndDirectory)?;
             self.dir.parent().map_or(Ok(()), |p| File::open(p)?.sync_all())
         };
         write().map_err(|e| self.failed(e))

@@ -18,7 +18,10 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_logs_model::{Delivery, Token};
-use qd_os::lock::LockGuard;
+use qd_os::{
+    atomic::{Fsync, StagedFile},
+    lock::LockGuard,
+};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
@@ -348,15 +351,16 @@ impl Store {
         if lock.is_none() || !self.dir.exists() {
             *lock = Some(Store::lock_directory(&self.dir).map_err(io::Error::other)?);
         }
-        let (path, temp) = (self.dir.join(FILE), self.dir.join("file-checkpoints.new"));
-        let mut file = qd_os::private::create(&temp)?;
-        file.write_all(&serde_json::to_vec(saved).map_err(io::Error::other)?)?;
-        file.sync_all()?;
+        let path = self.dir.join(FILE);
+        let staged = StagedFile::create(self.dir.join("file-checkpoints.new"))?;
+        staged.file().write_all(&serde_json::to_vec(saved)?)?;
+        // The new file must be complete on disk before the old one is moved.
+        staged.file().sync_all()?;
         match fs::rename(&path, self.dir.join(PREVIOUS)) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
         }
-        fs::rename(&temp, &path)?;
+        staged.commit(&path, Fsync::Skip)?;
         File::open(&self.dir)?.sync_all()
     }
 

@@ -2,6 +2,8 @@
 
 use std::{collections::HashMap, path::Path};
 
+use qd_os::process::{Field, Stat};
+
 use super::{
     config::Filter,
     readings::{Outcome, Readings, column, page_bytes, read_text, seconds},
@@ -30,17 +32,15 @@ pub(super) fn read(procfs: &Path, names: &Filter, previous: &mut CpuUsage, out: 
         let Ok(stat) = read_text(&procfs.join(&pid).join("stat")) else {
             continue;
         };
-        let parts = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(')'));
-        let Some((name, rest)) = parts.filter(|(name, _)| names.selects(name)) else {
+        let Some(stat) = Stat::parse(stat.as_bytes()).filter(|stat| names.selects(&stat.name)) else {
             continue;
         };
-        // Numbered as in proc_pid_stat(5).
-        let field = |number: usize| column(rest, number - 3);
-        let (Some(user), Some(system), Some(start)) = (field(14), field(15), field(22)) else {
+        let field = |field| stat.get::<i64>(field).map(|number| number as f64);
+        let (Some(ticks), Some(start)) = (stat.cpu_ticks(), field(Field::StartTime)) else {
             continue;
         };
         let (cpu, age, key) = (
-            seconds(user + system),
+            seconds(ticks as f64),
             (uptime - seconds(start)).max(0.0),
             (pid.clone(), start as u64),
         );
@@ -53,14 +53,18 @@ pub(super) fn read(procfs: &Path, names: &Filter, previous: &mut CpuUsage, out: 
         let command = command[..command.floor_char_boundary(MAX_COMMAND_BYTES)]
             .trim_end_matches('\0')
             .replace('\0', " ");
-        let tags = [("pid", pid.as_str()), ("name", name), ("command", &command)];
+        let tags = [("pid", pid.as_str()), ("name", &stat.name), ("command", &command)];
         out.gauge(
             "process_cpu_usage",
             Some(if elapsed > 0.0 { 100.0 * used / elapsed } else { 0.0 }),
             &tags,
         );
-        out.gauge("process_memory_usage", field(24).map(page_bytes), &tags);
-        out.gauge("process_memory_virtual_usage", field(23), &tags);
+        out.gauge(
+            "process_memory_usage",
+            field(Field::ResidentPages).map(page_bytes),
+            &tags,
+        );
+        out.gauge("process_memory_virtual_usage", field(Field::VirtualSize), &tags);
         out.counter("process_runtime", Some(age.floor()), &tags);
     }
     *previous = CpuUsage { uptime, spent };
