@@ -6,13 +6,10 @@
 pub use crate::paging as look;
 #[doc(hidden)]
 pub use crate::saved as keep;
-use crate::{Case, Kind};
 #[deprecated(note = "renamed to `CompiledQuery`")]
 pub type Compiled = crate::CompiledQuery;
 #[deprecated(note = "renamed to `VisitResult`")]
 pub type Go = crate::VisitResult;
-#[deprecated(note = "renamed to `Position`")]
-pub type Place = crate::Position;
 #[deprecated(note = "renamed to `IndexUnavailable`")]
 pub type Silence = crate::IndexUnavailable;
 #[deprecated(note = "renamed to `SearchStore`")]
@@ -23,17 +20,3 @@ pub type Saved = crate::saved::SavedSearch;
 pub type Look = crate::paging::PageRequest;
 #[deprecated(note = "renamed to `Replacer`")]
 pub type Work = crate::replace::Replacer;
-
-impl Case {
-    #[deprecated(note = "renamed to `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
-}
-
-impl Kind {
-    #[deprecated(note = "renamed to `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
-}

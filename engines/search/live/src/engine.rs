@@ -20,13 +20,10 @@ use tokio::{sync::mpsc, task::JoinError, time::MissedTickBehavior};
 
 use self::state::EngineState;
 use crate::{
-    files::IndexUnavailable,
-    haystack::Source,
+    CompiledQuery, Fault, IndexUnavailable, Query, QueryError, Source,
     paging::{Page, PageRequest},
-    query::{CompiledQuery, Query, QueryError},
     replace::{Plan, Report},
     results::{Results, Totals},
-    work::Fault,
 };
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(33);
@@ -161,12 +158,6 @@ pub struct View {
     pub sources: Arc<Vec<Arc<dyn Source>>>,
     /// The compiled query.
     pub compiled: Option<CompiledQuery>,
-}
-
-impl fmt::Debug for dyn Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.kind().as_str())
-    }
 }
 
 /// A fatal engine error.

@@ -16,13 +16,7 @@ use ignore::{IncrementalIgnore, WalkBuilder, WalkState};
 use qd_search_index::IndexHome;
 use rustix::fs::{Mode, OFlags};
 
-use crate::{
-    haystack::{Haystack, Kind, Scope, Source},
-    index::TreeIndex,
-    query::Query,
-    token::Token,
-    work::{VisitResult, Work},
-};
+use crate::{Haystack, IndexUnavailable, Kind, Query, Scope, Source, Token, TreeIndex, VisitResult, Work};
 
 const MAX_THREADS: usize = 8;
 
@@ -37,17 +31,6 @@ pub trait Candidates: Send + Sync {
     /// # Errors
     /// The candidates are unknown, so all files are walked.
     fn candidates(&self, query: &Query, token: &Token) -> Result<Vec<Vec<u8>>, IndexUnavailable>;
-}
-
-/// The reason why an index was not used.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum IndexUnavailable {
-    /// The tree has no index.
-    #[error("this tree has no index; create one with `qd search index build`")]
-    Missing,
-    /// The index is unusable for this query or for the current state of the files.
-    #[error("{0}")]
-    Because(String),
 }
 
 /// Files below a directory.
@@ -253,11 +236,11 @@ impl Source for Files {
                 let done = self.search_candidates(&ids, &walker, work);
                 let why =
                     || IndexUnavailable::Because("the root or a parent directory has invalid ignore rules".to_owned());
-                work.index(done.then_some(ids.len()).ok_or_else(why));
+                work.report_index(done.then_some(ids.len()).ok_or_else(why));
                 done
             }
             Some(Err(silence)) => {
-                work.index(Err(silence));
+                work.report_index(Err(silence));
                 false
             }
             None => false,

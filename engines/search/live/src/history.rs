@@ -7,12 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{
-    files::open_regular,
-    haystack::{Haystack, Kind, Scope, Source},
-    text::{Text, Texts},
-    work::Work,
-};
+use crate::{Haystack, Kind, Scope, Source, Text, Texts, Work, files::open_regular};
 
 /// Only this many bytes at the end of a history file are read.
 const MAX_FILE_BYTES: u64 = 16 << 20;

@@ -4,11 +4,7 @@ use std::path::PathBuf;
 
 use qd_search_index::{CancelToken, DirectoryIndex, Error, IndexHome, QueryResult, Scope, Syntax, plan};
 
-use crate::{
-    files::{Candidates, IndexUnavailable},
-    query::{Case, Query},
-    token::Token,
-};
+use crate::{Candidates, Case, IndexUnavailable, Query, Token};
 
 /// The index that covers a directory. It is reopened for each query, because it may have been built, updated or
 /// dropped. If it is missing, corrupt or unusable for a query, all files are walked.

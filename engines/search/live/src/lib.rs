@@ -8,30 +8,24 @@
 mod compat;
 pub mod engine;
 mod files;
-mod haystack;
 mod history;
 mod index;
 pub mod paging;
-mod query;
 pub mod replace;
-pub mod results;
-pub mod run;
 pub mod saved;
-mod text;
-mod token;
 mod watcher;
-mod work;
 
-pub use files::{Candidates, Files, IndexUnavailable};
-pub use haystack::{Haystack, Kind, Scope, Source};
+pub use files::{Candidates, Files};
 pub use history::ShellHistory;
 pub use index::TreeIndex;
-pub use query::{Case, CompiledQuery, Field, Query, QueryError, shell_quote};
-pub use results::{Entry, Position, Results};
-pub use text::{Text, Texts};
-pub use token::{Generations, Token};
+pub use qd_search_source::{
+    Case, CompiledQuery, Entry, Fault, Field, Generations, Haystack, IndexUnavailable, Kind, Position, Progress, Query,
+    QueryError, Results, Scope, Source, Text, Texts, Token, VisitResult, Visitor, Work, results, run, shell_quote,
+};
 pub use watcher::{TreeChanges, TreeWatcher};
-pub use work::{Fault, Progress, VisitResult, Visitor, Work};
 
 #[allow(deprecated)]
-pub use compat::{Compiled, Go, Place, Silence, keep, look};
+pub use {
+    compat::{Compiled, Go, Silence, keep, look},
+    results::Place,
+};

@@ -9,11 +9,7 @@ use std::{
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use crate::{
-    haystack::{Haystack, Source},
-    query::CompiledQuery,
-    results::{Entry, Group, Position, Results},
-};
+use crate::{CompiledQuery, Entry, Haystack, Position, Results, Source, results::Group};
 
 #[allow(deprecated)]
 pub use crate::compat::Look;

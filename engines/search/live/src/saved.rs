@@ -8,7 +8,7 @@ use std::{
 use qd_os::atomic::{self, Fsync};
 use serde::{Deserialize, Serialize};
 
-use crate::query::Query;
+use crate::Query;
 
 #[allow(deprecated)]
 pub use crate::compat::{Keep, Saved};

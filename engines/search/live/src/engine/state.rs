@@ -14,14 +14,10 @@ use tokio::{
 
 use super::{Command, Config, MAX_RESULT_AGE, Replace, State, View};
 use crate::{
-    haystack::Source,
+    CompiledQuery, Generations, Progress, Query, QueryError, Results, Source, Token,
     paging::{Page, PageRequest, page},
-    query::{CompiledQuery, Query, QueryError},
     replace::{Plan, ReplaceError, Replacer},
-    results::Results,
     run,
-    token::{Generations, Token},
-    work::Progress,
 };
 
 /// A query that runs or has run.

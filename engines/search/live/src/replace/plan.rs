@@ -5,7 +5,7 @@ use std::{collections::HashSet, io::Read, path::PathBuf, sync::Arc};
 use grep_matcher::{Captures, Matcher};
 
 use super::{ReplaceError, Stamp};
-use crate::{files::open_regular, haystack::Source, query::CompiledQuery, results::Results};
+use crate::{CompiledQuery, Results, Source, files::open_regular};
 
 const MAX_HUNKS: usize = 200_000;
 /// Bytes of lines that may change in one plan.
@@ -239,7 +239,7 @@ impl FilePlan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::Query;
+    use crate::Query;
     use proptest::prelude::*;
 
     fn made(text: &str, pattern: &str, regex: bool, template: &str) -> Vec<Hunk> {

@@ -1,6 +1,7 @@
 //! Searchable inputs. A haystack is one named text, and a source is a set of haystacks.
 
 use std::{
+    fmt,
     io::{self, Read},
     path::PathBuf,
     sync::Arc,
@@ -94,5 +95,11 @@ pub trait Source: Send + Sync {
     /// Returns the haystack's path, if it is a file.
     fn path(&self, _id: &[u8]) -> Option<PathBuf> {
         None
+    }
+}
+
+impl fmt::Debug for dyn Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.kind().as_str())
     }
 }

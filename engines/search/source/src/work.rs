@@ -12,7 +12,6 @@ use grep_searcher::{BinaryDetection, Searcher, SearcherBuilder, Sink, SinkMatch}
 use parking_lot::Mutex;
 
 use crate::{
-    files::IndexUnavailable,
     haystack::Haystack,
     query::CompiledQuery,
     results::{BLOCK_LINES, Entry, Results},
@@ -47,6 +46,17 @@ pub struct Fault {
     pub what: String,
     /// A one-line message.
     pub why: String,
+}
+
+/// The reason why an index was not used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum IndexUnavailable {
+    /// The tree has no index.
+    #[error("this tree has no index; create one with `qd search index build`")]
+    Missing,
+    /// The index is unusable for this query or for the current state of the files.
+    #[error("{0}")]
+    Because(String),
 }
 
 /// A query's progress, readable while it runs.
@@ -159,8 +169,9 @@ impl<'a> Work<'a> {
         self.progress.fault(what, why);
     }
 
-    pub(crate) fn index(&self, said: Result<usize, IndexUnavailable>) {
-        *self.progress.index.lock() = Some(said);
+    /// Reports the number of candidates from the index, or why it was not used.
+    pub fn report_index(&self, candidates: Result<usize, IndexUnavailable>) {
+        *self.progress.index.lock() = Some(candidates);
     }
 
     /// Returns the cancellation token.

@@ -137,7 +137,7 @@ impl Query {
     }
 
     /// Returns whether the text asks for a carriage return. Otherwise one before a line feed belongs to the line end.
-    pub(crate) fn names_carriage_return(&self) -> bool {
+    pub fn names_carriage_return(&self) -> bool {
         let escapes = [r"\r", r"\x0d", r"\x0D"];
         self.text.contains('\r') || self.regex && escapes.iter().any(|escape| self.text.contains(escape))
     }
@@ -217,7 +217,8 @@ impl Query {
         })
     }
 
-    pub(crate) fn overrides(&self, root: &Path) -> Result<Override, QueryError> {
+    /// Compiles the globs for the files below `root`.
+    pub fn overrides(&self, root: &Path) -> Result<Override, QueryError> {
         let mut b = OverrideBuilder::new(root);
         for (span, w) in words(&self.globs) {
             b.add(w).map_err(|e| QueryError {
@@ -270,7 +271,8 @@ impl Query {
 }
 
 impl CompiledQuery {
-    pub(crate) const fn types(&self) -> &Types {
+    /// Returns the filter for file types.
+    pub const fn types(&self) -> &Types {
         &self.types
     }
 
