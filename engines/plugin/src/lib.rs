@@ -2,6 +2,7 @@
 //!
 //! A [`Plugin`] runs on a thread of its own, and none of its methods blocks. The session supplies a [`SessionState`],
 //! executes [`Request`]s and answers [`PermissionRequest`]s; the pane supplies input and draws the [`Picture`].
+//! Only starting a plugin needs the feature `host`, which links wasmtime.
 //!
 //! # Permissions
 //!
@@ -24,26 +25,19 @@
 //! `{"version":1,"path":"…","sha256":"…","permissions":["RunCommands"]}`. A file with another version or another
 //! `sha256` than the plugin's content grants nothing. Deleting it revokes the grants from the next run on.
 
-mod actions;
-mod commands;
-mod components;
-mod error;
-mod events;
-mod files;
-mod grants;
-mod guest;
-mod keys;
+#[cfg(feature = "host")]
+mod host;
+mod input;
 mod location;
-mod log;
+#[cfg_attr(not(feature = "host"), expect(dead_code, reason = "the host is its other user"))]
 mod mailbox;
 mod plugin;
-mod process;
-mod run;
 mod state;
 
-pub use components::{BACKGROUND, FOREGROUND, ORANGE, SELECTION};
-pub use grants::PermissionRequest;
+#[cfg(feature = "host")]
+pub use host::{BACKGROUND, FOREGROUND, ORANGE, PluginConfig, SELECTION};
 pub use location::{is_installed, plugin_name, same_location};
-pub use plugin::{Picture, Plugin, PluginConfig};
+pub use mailbox::PermissionRequest;
+pub use plugin::{Picture, Plugin};
 pub use qd_plugin_protocol::Permission;
 pub use state::*;

@@ -2,7 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::error::RunError;
+/// A location without a file.
+#[derive(Debug, thiserror::Error)]
+#[error("plugin `{name}` not found. {help}\nPlugin directories: {searched}")]
+pub(crate) struct NotFoundError {
+    name: String,
+    help: String,
+    searched: String,
+}
 
 /// The plugins that zellij embeds.
 const BUILT_IN: &str = "about compact-bar configuration layout-manager link multiple-select plugin-manager \
@@ -56,7 +63,7 @@ pub(crate) fn alias(location: &str) -> Option<(&'static str, &'static str, &'sta
 }
 
 /// Returns the canonical path of a plugin. Only a path can select a file in `cwd`.
-pub(crate) fn resolve(location: &str, cwd: &Path) -> Result<PathBuf, RunError> {
+pub(crate) fn resolve(location: &str, cwd: &Path) -> Result<PathBuf, NotFoundError> {
     let name = alias(location).map_or(plugin_name(location), |(name, ..)| name);
     let (dirs, path) = (plugin_dirs(), as_path(location));
     let file = path.clone().unwrap_or_else(|| format!("{name}.wasm").into());
@@ -74,7 +81,7 @@ pub(crate) fn resolve(location: &str, cwd: &Path) -> Result<PathBuf, RunError> {
     } else {
         format!("Copy {name}.wasm to a plugin directory, or use file:PATH.")
     };
-    Err(RunError::NotFound {
+    Err(NotFoundError {
         name: name.to_owned(),
         help,
         searched: Vec::from_iter(dirs.iter().map(|dir| dir.to_string_lossy())).join(", "),

@@ -1,6 +1,10 @@
 //! The state that the session's thread and a plugin's thread share.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    path::PathBuf,
+    sync::{Arc, Weak},
+};
 
 use parking_lot::Mutex;
 use qd_core::Wake;
@@ -8,12 +12,23 @@ use qd_plugin_protocol::{Event, EventType, Message};
 use qd_tty::Size;
 use tokio::sync::{Notify, oneshot};
 
-use crate::{Command, PermissionRequest, Picture, Request, Responder, Response, SessionState, error::CommandError};
+use crate::{Command, Permission, Picture, Request, Responder, Response, SessionState};
 
 /// The limit for input and pipe messages. The plugin's own timers and results may fill the queue twice as far.
 pub(crate) const MAX_QUEUED: usize = 2048;
 const MAX_QUEUED_BYTES: usize = 16 << 20;
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The plugins of this process that may be waiting for an answer.
+pub(crate) static WAITING: Mutex<Vec<Weak<Mailbox>>> = Mutex::new(Vec::new());
+
+/// A question for the user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PermissionRequest {
+    /// The canonical path of the plugin's file.
+    pub path: PathBuf,
+    /// The permissions that it does not have yet.
+    pub permissions: Vec<Permission>,
+}
 
 /// An encoded message that waits for the plugin.
 pub(crate) enum Delivery {
@@ -92,7 +107,7 @@ impl State {
         self.queue.len()
     }
 
-    fn request(&mut self, command: Command) -> oneshot::Receiver<Result<Response, String>> {
+    pub(crate) fn request(&mut self, command: Command) -> oneshot::Receiver<Result<Response, String>> {
         let (sender, receiver) = oneshot::channel();
         if self.requests.len() < 2 * MAX_QUEUED {
             let responder = Responder(sender);
@@ -128,14 +143,18 @@ impl Mailbox {
         fits
     }
 
-    /// Sends a command to the session and waits for its result, so that a plugin cannot outrun the session.
-    pub(crate) async fn request(&self, command: Command) -> Result<Response, CommandError> {
-        let response = self.state.lock().request(command);
-        (self.wake)();
-        match tokio::time::timeout(RESPONSE_TIMEOUT, response).await {
-            Ok(Ok(result)) => result.map_err(CommandError::Failed),
-            Ok(Err(_dropped)) => Ok(Response::default()),
-            Err(_) => Err(CommandError::Failed("the session timed out".to_owned())),
+    /// Answers the prompt and all equal ones.
+    pub(crate) fn answer_prompt(&self, is_granted: bool) {
+        let Some(own) = self.state.lock().prompt.take() else {
+            return;
+        };
+        let is_equal = |prompt: &mut Prompt| prompt.request == own.request && prompt.content_hash == own.content_hash;
+        let waiting = WAITING.lock().clone();
+        let others = waiting
+            .iter()
+            .filter_map(|other| other.upgrade()?.state.lock().prompt.take_if(is_equal));
+        for prompt in Vec::from_iter(others).into_iter().chain([own]) {
+            let _plugin_stopped = prompt.answer.send(is_granted);
         }
     }
 

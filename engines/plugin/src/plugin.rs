@@ -1,45 +1,18 @@
-//! The handle of a plugin, and the engine that owns its thread.
+//! The session's handle of a plugin.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
-use qd_core::{
-    Handle, Schema, Severity, SourceId, Wake,
-    filter::FieldType,
-    supervise::{Context, Engine, EngineHandle, Policy, Restart, Supervisor, SupervisorError},
-};
+use qd_core::Handle;
 use qd_plugin_protocol::{EventType, Message};
 use qd_tty::{Cell, InputEvent, Size};
 
 use crate::{
-    Notification, PermissionRequest, PipeMessage, PipeSource, Request, SessionState,
-    error::RunError,
-    events, grants, keys,
-    log::Log,
-    mailbox::{Delivery, Mailbox, State},
-    plugin_name, run,
+    Notification, PermissionRequest, PipeMessage, PipeSource, Request, SessionState, input,
+    mailbox::{Delivery, Mailbox},
 };
 
+const SYSTEM_CLIPBOARD: u32 = 2;
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The settings of one plugin.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct PluginConfig {
-    /// `file:PATH`, or `zellij:NAME`, a name or a URL, whose file must be in a plugin directory.
-    pub location: String,
-    /// The settings that the plugin receives.
-    pub configuration: BTreeMap<String, String>,
-    /// The directory that becomes `/host`.
-    pub cwd: PathBuf,
-    /// The directory for grants and for `/cache`. It must never come from a layout, which could then grant itself
-    /// permissions.
-    pub state_dir: PathBuf,
-    /// The directory for compiled code (default: the user's WebAssembly cache).
-    pub code_cache: Option<PathBuf>,
-    /// The initial size.
-    pub size: Size,
-}
 
 /// The output of a plugin's `render`. Theme colours are ANSI colours, which the pane replaces by its theme's.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,32 +25,15 @@ pub struct Picture {
 
 /// A running plugin. Dropping it stops the plugin and the commands that it runs.
 pub struct Plugin {
-    location: String,
-    mailbox: Arc<Mailbox>,
-    handle: EngineHandle<PluginEngine>,
+    pub(crate) location: String,
+    pub(crate) mailbox: Arc<Mailbox>,
+    pub(crate) handle: Box<dyn Handle>,
 }
 
 impl Plugin {
-    /// Starts loading a plugin. `wake` is called when it has a new picture, request, prompt or failure.
-    pub fn start(supervisor: &Supervisor, config: PluginConfig, wake: Wake) -> Result<Self, SupervisorError> {
-        let (state, changed) = (Mutex::<State>::default(), tokio::sync::Notify::new());
-        state.lock().size = config.size;
-        let (mailbox, location) = (Arc::new(Mailbox { state, changed, wake }), config.location.clone());
-        let policy = Policy {
-            restart: Restart::Never,
-            ..Policy::default()
-        };
-        let source = SourceId::new(plugin_name(&location));
-        Ok(Self {
-            handle: supervisor.start(source, (config, Arc::clone(&mailbox)), policy)?,
-            location,
-            mailbox,
-        })
-    }
-
     /// Returns the engine, whose records are the plugin's standard error and the host's warnings.
     pub fn engine(&self) -> &dyn Handle {
-        &self.handle
+        &*self.handle
     }
 
     /// Returns the location as it was given.
@@ -104,14 +60,14 @@ impl Plugin {
 
     /// Queues a key, a mouse event or pasted text. Returns false if plugins cannot receive it or it was dropped.
     pub fn input(&self, event: &InputEvent) -> bool {
-        keys::input_event(event).is_some_and(|delivery| self.mailbox.offer(delivery))
+        input::event(event).is_some_and(|delivery| self.mailbox.offer(delivery))
     }
 
     /// Queues a notification if the plugin has subscribed to it.
     pub fn notify(&self, notification: Notification) {
         let (kind, clipboard) = match notification {
             Notification::InputReceived => (EventType::InputReceived, None),
-            Notification::Copied => (EventType::CopyToClipboard, Some(events::SYSTEM_CLIPBOARD)),
+            Notification::Copied => (EventType::CopyToClipboard, Some(SYSTEM_CLIPBOARD)),
         };
         if self.mailbox.state.lock().is_subscribed(kind) {
             (self.mailbox).offer(Delivery::event(kind, |event| event.clipboard = clipboard));
@@ -124,7 +80,7 @@ impl Plugin {
             PipeSource::Cli(id) => Some(id.clone()),
             PipeSource::Keybind | PipeSource::Plugin(_) => None,
         };
-        (self.mailbox).offer(Delivery::Pipe(id, events::pipe(message).encode_to_vec()))
+        (self.mailbox).offer(Delivery::Pipe(id, input::pipe(message).encode_to_vec()))
     }
 
     /// Takes the commands for the session, in order. The plugin waits until each is answered or dropped.
@@ -140,7 +96,7 @@ impl Plugin {
     /// Answers the question, also for other panes that ask the same about the same file. A grant is stored; a denial
     /// lasts until the plugin is restarted.
     pub fn answer_permissions(&self, is_granted: bool) {
-        grants::answer(&self.mailbox, is_granted);
+        self.mailbox.answer_prompt(is_granted);
     }
 
     /// Returns whether the plugin reads [`SessionState::sessions`].
@@ -177,46 +133,5 @@ impl Drop for Plugin {
     fn drop(&mut self) {
         // Dropping the future does not cancel the shutdown.
         drop(self.handle.shutdown(STOP_TIMEOUT));
-    }
-}
-
-struct PluginEngine;
-
-impl Engine for PluginEngine {
-    type Config = (PluginConfig, Arc<Mailbox>);
-    type Command = ();
-    type Reply = ();
-    type Snapshot = ();
-    type Error = RunError;
-    const KIND: &'static str = "plugin";
-
-    fn schema() -> Schema {
-        Schema::default().with("plugin", FieldType::Keyword, "The plugin's name")
-    }
-
-    async fn run((config, mailbox): Self::Config, cx: Context<Self>) -> Result<(), RunError> {
-        let log = Arc::new(Log {
-            hub: cx.records(),
-            source: cx.source().clone(),
-            clock: cx.clock(),
-            plugin: plugin_name(&config.location).to_owned(),
-            limits: Mutex::default(),
-        });
-        mailbox.state.lock().failure = None;
-        cx.running();
-        let (sender, finished) = tokio::sync::oneshot::channel();
-        let (shared, thread_log, runtime) = (Arc::clone(&mailbox), Arc::clone(&log), cx.runtime().clone());
-        let work = move |stop| drop(sender.send(run::run(config, shared, thread_log, runtime, stop)));
-        // Unlike `Context::thread`, this reports a panic as the plugin's failure.
-        let stop = cx.stop_token();
-        let thread = std::thread::Builder::new().name("qd-plugin".to_owned());
-        let result = match thread.spawn(move || work(stop)) {
-            Ok(_) => (finished.await).unwrap_or_else(|_| Err(std::io::Error::other("its thread crashed").into())),
-            Err(error) => Err(error.into()),
-        };
-        let failure = result.as_ref().err().map(ToString::to_string);
-        failure.iter().for_each(|text| log.write(Severity::Error, text));
-        mailbox.finish(failure);
-        result
     }
 }

@@ -25,15 +25,6 @@ pub enum InputMode {
     Tmux,
 }
 
-impl InputMode {
-    /// All modes, indexed by their values.
-    #[rustfmt::skip]
-    pub(crate) const ALL: [Self; 14] = [
-        Self::Normal, Self::Locked, Self::Resize, Self::Pane, Self::Tab, Self::Scroll, Self::EnterSearch, Self::Search,
-        Self::RenameTab, Self::RenamePane, Self::Session, Self::Move, Self::Prompt, Self::Tmux,
-    ];
-}
-
 /// A key binding, from which bars derive their hints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyBinding {

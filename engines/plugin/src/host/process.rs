@@ -6,7 +6,7 @@ use qd_plugin_protocol::{CommandResult, RunCommand};
 use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::log::Log;
+use super::log::Log;
 
 /// The limit for each of standard output and standard error.
 const MAX_OUTPUT_BYTES: u64 = 4 << 20;

@@ -1,9 +1,8 @@
-//! Keys, mouse events and key bindings in zellij's encoding.
+//! Key bindings in zellij's encoding.
 
-use qd_plugin_protocol::{self as protocol, EventType, Launch, Message, ModeBindings, Number, single_field};
-use qd_tty::{Chord, InputEvent, Key, KeyKind, Mods, MouseButton, MouseKind};
+use qd_plugin_protocol::{self as protocol, Launch, Message, ModeBindings, Number, single_field};
 
-use crate::{KeyBinding, mailbox::Delivery};
+use crate::{KeyBinding, input::key};
 
 pub(crate) const DIRECTIONS: [&str; 4] = ["left", "right", "up", "down"];
 
@@ -20,73 +19,6 @@ const ACTIONS: &str = "Quit=0 Write=1 WriteChars=2 SwitchToMode=3 Resize=5 Focus
     Detach=49 LaunchOrFocusPlugin=53 SearchInput=60 Search=61 SearchToggleOption=62 ToggleMouseMode=63 \
     PreviousSwapLayout=64 NextSwapLayout=65 BreakPane=77 BreakPaneRight=78 BreakPaneLeft=79 MoveTab=83 \
     TogglePanePinned=85 TogglePaneInGroup=87 ToggleGroupMarking=88 NewStackedPane=89 FocusLastPane=104";
-
-fn key(chord: Chord) -> Option<protocol::Key> {
-    use Key::*;
-    let first = [
-        PageDown, PageUp, Left, Down, Up, Right, Home, End, Backspace, Delete, Insert,
-    ];
-    let (named, character) = match chord.key {
-        // Plugins keep only the low byte of a character.
-        Char(character) => (None, Some(u8::try_from(character).ok()?.into())),
-        F(number @ 1..=12) => (Some(10 + u32::from(number)), None),
-        Tab => (Some(23), None),
-        Esc => (Some(24), None),
-        Menu => (Some(30), None),
-        Enter => (Some(31), None),
-        other => (Some(first.iter().position(|key| *key == other)? as u32), None),
-    };
-    let modifiers = (0..).zip([Mods::CTRL, Mods::ALT, Mods::SHIFT, Mods::SUPER]);
-    let modifiers = modifiers.filter_map(|(value, held)| chord.mods.contains(held).then_some(value));
-    Some(protocol::Key {
-        named,
-        character,
-        modifiers: modifiers.collect(),
-    })
-}
-
-pub(crate) fn input_event(input: &InputEvent) -> Option<Delivery> {
-    let pasted = |text| {
-        Delivery::event(EventType::PastedText, |event| {
-            event.pasted = Some(protocol::Text { text })
-        })
-    };
-    Some(match input {
-        InputEvent::Key(press) if press.kind != KeyKind::Release => match (key(press.chord()), press.chord()) {
-            (Some(key), _) => Delivery::event(EventType::Key, |event| event.key = Some(key)),
-            (
-                None,
-                Chord {
-                    key: Key::Char(character),
-                    mods,
-                },
-            ) if mods.is_empty() => pasted(character.into()),
-            (None, _) => return None,
-        },
-        InputEvent::Paste(bytes) => pasted(String::from_utf8_lossy(bytes).into_owned()),
-        InputEvent::Mouse(mouse) => {
-            let name = match mouse.kind {
-                MouseKind::WheelUp => 0,
-                MouseKind::WheelDown => 1,
-                MouseKind::Press(MouseButton::Left) => 2,
-                MouseKind::Press(MouseButton::Right) => 3,
-                MouseKind::Drag(MouseButton::Left) => 4,
-                MouseKind::Release(MouseButton::Left) => 5,
-                MouseKind::Move => 6,
-                _ => return None,
-            };
-            let (line, column) = (mouse.row.into(), mouse.col.into());
-            let (lines, position) = (
-                (name < 2).then_some(3),
-                (name >= 2).then_some(protocol::Position { line, column }),
-            );
-            Delivery::event(EventType::Mouse, |event| {
-                event.mouse = Some(protocol::Mouse { name, lines, position })
-            })
-        }
-        _ => return None,
-    })
-}
 
 /// Encodes an action that is written as in zellij's configuration.
 fn action(text: &str) -> Option<Vec<u8>> {

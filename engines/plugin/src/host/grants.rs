@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Weak},
+    sync::Arc,
 };
 
 use parking_lot::Mutex;
@@ -12,24 +12,13 @@ use qd_os::atomic::{self, Fsync};
 use qd_plugin_protocol::Permission::{self, *};
 use serde::{Deserialize, Serialize};
 
+use super::run::Run;
 use crate::{
-    mailbox::{Mailbox, Prompt},
-    run::Run,
+    PermissionRequest,
+    mailbox::{Prompt, WAITING},
 };
 
 const FORMAT_VERSION: u32 = 1;
-
-/// The plugins of this process that may be waiting for an answer.
-static WAITING: Mutex<Vec<Weak<Mailbox>>> = Mutex::new(Vec::new());
-
-/// A question for the user.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PermissionRequest {
-    /// The canonical path of the plugin's file.
-    pub path: PathBuf,
-    /// The permissions that it does not have yet.
-    pub permissions: Vec<Permission>,
-}
 
 #[derive(Serialize, Deserialize)]
 struct GrantFile {
@@ -188,20 +177,5 @@ impl Run {
             (self.log).warn_once(format!("cannot write {}: {error}", grants.file.display()));
         }
         grants.decisions.lock().granted.extend(permissions);
-    }
-}
-
-/// Answers a plugin's prompt and all equal ones.
-pub(crate) fn answer(mailbox: &Mailbox, is_granted: bool) {
-    let Some(own) = mailbox.state.lock().prompt.take() else {
-        return;
-    };
-    let is_equal = |prompt: &mut Prompt| prompt.request == own.request && prompt.content_hash == own.content_hash;
-    let waiting = WAITING.lock().clone();
-    let others = waiting
-        .iter()
-        .filter_map(|other| other.upgrade()?.state.lock().prompt.take_if(is_equal));
-    for prompt in Vec::from_iter(others).into_iter().chain([own]) {
-        let _plugin_stopped = prompt.answer.send(is_granted);
     }
 }

@@ -7,7 +7,8 @@ use qd_plugin_protocol::{
 };
 use tokio::{sync::mpsc::error::TrySendError, task::JoinSet, time::Instant};
 
-use crate::{Response, actions, error::CommandError, events, mailbox::MAX_QUEUED, process, run::Run};
+use super::{actions, error::CommandError, events, process, run::Run};
+use crate::{Response, input, mailbox::MAX_QUEUED};
 
 /// The version of zellij whose interface the host implements.
 const ZELLIJ_VERSION: &str = "0.45.1";
@@ -303,7 +304,7 @@ impl Run {
             }
             GetSessionEnvironmentVariables => {
                 let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
-                let pairs = events::pairs(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
+                let pairs = input::pairs(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
                 return Ok(protocol::Pairs { pairs }.encode_to_vec());
             }
             GetZellijVersion => Some(ZELLIJ_VERSION.into()),

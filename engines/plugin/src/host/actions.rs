@@ -2,14 +2,22 @@
 
 use qd_plugin_protocol::{self as protocol, CommandName, CommandName::*, Envelope, PaneId};
 
-use crate::{
-    Command, InputMode, PaneContent, PipeMessage, PipeSource, Placement,
+use super::{
     error::CommandError,
     events::{self, WatchedPane},
     keys::DIRECTIONS,
     run::Run,
-    same_location,
 };
+use crate::{Command, InputMode, PaneContent, PipeMessage, PipeSource, Placement, same_location};
+
+impl InputMode {
+    /// All modes, indexed by their values.
+    #[rustfmt::skip]
+    const ALL: [Self; 14] = [
+        Self::Normal, Self::Locked, Self::Resize, Self::Pane, Self::Tab, Self::Scroll, Self::EnterSearch, Self::Search,
+        Self::RenameTab, Self::RenamePane, Self::Session, Self::Move, Self::Prompt, Self::Tmux,
+    ];
+}
 
 /// The session's commands for one of the plugin's.
 #[derive(Default)]

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use qd_plugin_protocol::{self as protocol, Event, EventType, Message, Pair, PaneId};
 
-use crate::{PaneInfo, PipeMessage, PipeSource, SessionInfo, SessionState, TabInfo, components, keys, run::Run};
-
-pub(crate) const SYSTEM_CLIPBOARD: u32 = 2;
+use super::{components, keys, run::Run};
+use crate::{PaneInfo, SessionInfo, SessionState, TabInfo};
 
 /// All clients of a session see the same picture, so plugins know only one.
 pub(crate) const CLIENT_ID: u32 = 1;
@@ -18,29 +17,8 @@ pub(crate) struct WatchedPane {
     pub(crate) has_exited: bool,
 }
 
-pub(crate) fn pairs(map: impl IntoIterator<Item = (String, String)>) -> Vec<Pair> {
-    map.into_iter().map(|(name, value)| Pair { name, value }).collect()
-}
-
 pub(crate) fn map(pairs: Vec<Pair>) -> BTreeMap<String, String> {
     pairs.into_iter().map(|pair| (pair.name, pair.value)).collect()
-}
-
-pub(crate) fn pipe(message: PipeMessage) -> protocol::Pipe {
-    let (source, cli_id, plugin_id) = match message.source {
-        PipeSource::Cli(id) => (0, Some(id), None),
-        PipeSource::Plugin(id) => (1, None, Some(id)),
-        PipeSource::Keybind => (2, None, None),
-    };
-    protocol::Pipe {
-        source,
-        cli_id,
-        plugin_id,
-        name: message.name,
-        payload: message.payload,
-        args: pairs(message.args),
-        is_private: message.is_private,
-    }
 }
 
 pub(crate) fn pane_id(pane: &PaneInfo) -> Option<PaneId> {

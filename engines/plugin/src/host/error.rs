@@ -5,12 +5,8 @@ use std::{io, path::PathBuf};
 /// An error that ends a plugin's run. The pane shows it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
-    #[error("plugin `{name}` not found. {help}\nPlugin directories: {searched}")]
-    NotFound {
-        name: String,
-        help: String,
-        searched: String,
-    },
+    #[error(transparent)]
+    NotFound(#[from] crate::location::NotFoundError),
     #[error("cannot load {0}: {1}")]
     Load(PathBuf, String),
     #[error("cannot start the plugin: {0}")]

@@ -10,7 +10,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_plugin_protocol::{Files, Metadata};
 
-use crate::log::Log;
+use super::log::Log;
 
 const MAX_SCANNED_ENTRIES: usize = 50_000;
 const SCRATCH_PREFIX: &str = "qd-plugin-";

@@ -17,7 +17,8 @@ use wasmtime_wasi::{
     p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult},
 };
 
-use crate::{Command, commands::CallState, error::RunError, log::Log, run::Run};
+use super::{commands::CallState, error::RunError, log::Log, run::Run};
+use crate::Command;
 
 const MAX_MEMORY_BYTES: u64 = 256 << 20;
 const MAX_OUTPUT_BYTES: usize = 8 << 20;

@@ -24,15 +24,17 @@ use tokio::{
 };
 use wasmtime::{Module, Val};
 
-use crate::{
-    Picture, PluginConfig, SessionState, components,
+use super::{
+    components,
     error::RunError,
     events::{self, WatchedPane},
     files::Dirs,
     grants::{Grants, sha256},
     guest::{Guest, limit_cpu},
-    location,
     log::Log,
+};
+use crate::{
+    Picture, PluginConfig, SessionState, input, location,
     mailbox::{Delivery, Mailbox},
 };
 
@@ -170,7 +172,7 @@ impl Run {
         let (mailbox, deadline) = (&self.mailbox, Instant::now() + FIRST_SYNC_TIMEOUT);
         while mailbox.state.lock().pane.is_none() && timeout_at(deadline, mailbox.changed.notified()).await.is_ok() {}
         let mut guest = Guest::start(self, module, CALL_CPU_LIMIT).await?;
-        let pairs = events::pairs(configuration);
+        let pairs = input::pairs(configuration);
         guest.call("load", &Pairs { pairs }.encode_to_vec(), &[]).await?;
         let (mut sent, mut seen) = (BTreeMap::new(), (Arc::<SessionState>::default(), 0, true));
         let mut rendered = None;
