@@ -4,7 +4,6 @@
 //! Accessors redact secrets; the originals stay inside for replay.
 
 use std::{
-    borrow::Cow,
     fmt,
     net::SocketAddr,
     sync::{
@@ -14,7 +13,8 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use qd_proxy_content::{Limits, REDACTION_MARKER, Rules, View};
+use qd_proxy_content::{Limits, Rules, View};
+use qd_proxy_telemetry::export::{redacted_target, redacted_value};
 use qd_proxy_wire::{Fields, KnownHeader, RequestHead, ResponseHead, Scheme, Version};
 use serde::Serialize;
 
@@ -441,40 +441,6 @@ pub(crate) fn redacted(fields: &Fields, rules: &Rules) -> Fields {
         shown.push(name, &redacted_value(name, value, rules));
     }
     shown
-}
-
-pub(crate) fn redacted_value<'v>(name: &[u8], value: &'v [u8], rules: &Rules) -> Cow<'v, [u8]> {
-    let is_secret = std::str::from_utf8(name).is_ok_and(|name| rules.is_header(name));
-    if is_secret {
-        return Cow::Owned(REDACTION_MARKER.as_bytes().to_vec());
-    }
-    match rules.find(value).as_slice() {
-        [] => Cow::Borrowed(value),
-        secrets => Cow::Owned(qd_redact::replace(value, secrets)),
-    }
-}
-
-/// Redacts secrets in a target, including query parameters with secret names.
-pub(crate) fn redacted_target(target: &[u8], rules: &Rules) -> Vec<u8> {
-    let target = redacted_value(b"", target, rules);
-    let Some(at) = target.iter().position(|b| *b == b'?') else {
-        return target.into_owned();
-    };
-    let (path, query) = target.split_at(at);
-    let mut out = path.to_vec();
-    for (i, pair) in query.get(1..).unwrap_or_default().split(|b| *b == b'&').enumerate() {
-        out.push(if i == 0 { b'?' } else { b'&' });
-        let end = pair.iter().position(|b| *b == b'=');
-        let name = String::from_utf8_lossy(pair.get(..end.unwrap_or(0)).unwrap_or_default());
-        match end {
-            Some(end) if rules.is_key(&name) => {
-                out.extend_from_slice(pair.get(..=end).unwrap_or_default());
-                out.extend_from_slice(REDACTION_MARKER.as_bytes());
-            }
-            _ => out.extend_from_slice(pair),
-        }
-    }
-    out
 }
 
 pub(crate) fn redacted_request(head: &RequestHead, rules: &Rules) -> RequestHead {

@@ -6,11 +6,12 @@ use qd_core::{Bytes, Timestamp, ValueRef};
 use qd_proxy_policy::Class;
 use qd_proxy_telemetry::{
     Flow as FlowRecord, Message,
+    export::redacted_value,
     flow::{FlowProtocol, Notes, Texts},
 };
 use qd_proxy_wire::Fields;
 
-use crate::flow::{Body, Flow, redacted_value};
+use crate::flow::{Body, Flow};
 
 /// The redacted parts of a request by which flows are grouped.
 #[derive(Debug, Clone)]

@@ -2,9 +2,10 @@
 //!
 //! [`metrics`] has counters with Linkerd's names, [`window`] the last minute's latencies, and [`trace`] the W3C trace
 //! context. A [`Flow`] can become a [`Record`](qd_core::Record) or a [`har`] entry, and can be filtered, also with
-//! mitmproxy's syntax ([`tilde`]).
+//! mitmproxy's syntax ([`tilde`]). [`export`] redacts it.
 
 mod compat;
+pub mod export;
 pub mod flow;
 pub mod har;
 pub mod histogram;

@@ -1,15 +1,16 @@
 //! Redacts flows before they leave the proxy as HAR, curl commands or raw bytes.
 
-use qd_proxy_content::{Body, Limits, Rules, StopReason, decode, redact_body, show_websocket};
-use qd_proxy_telemetry::{
+use std::borrow::Cow;
+
+use qd_proxy_content::{Body, Limits, REDACTION_MARKER, Rules, StopReason, decode, redact_body, show_websocket};
+use qd_redact::{Redactor, count_markers};
+use serde::{Deserialize, Serialize};
+
+use crate::{
     Flow, Message,
     flow::FlowProtocol,
     har::{Entry, Har},
 };
-use qd_redact::{Redactor, count_markers};
-use serde::{Deserialize, Serialize};
-
-use crate::flow::{redacted_target, redacted_value};
 
 /// The maximum size of an exported body after decoding.
 const MAX_DECODED: usize = 16 << 20;
@@ -49,6 +50,41 @@ pub fn redact_flow(flow: &Flow) -> Redacted<Flow> {
         + count_markers(flow.url().as_bytes())
         + count_markers(flow.notes.comment.as_bytes());
     Redacted { value: flow, count }
+}
+
+/// Redacts the value of the header `name`.
+pub fn redacted_value<'v>(name: &[u8], value: &'v [u8], rules: &Rules) -> Cow<'v, [u8]> {
+    let is_secret = std::str::from_utf8(name).is_ok_and(|name| rules.is_header(name));
+    if is_secret {
+        return Cow::Owned(REDACTION_MARKER.as_bytes().to_vec());
+    }
+    match rules.find(value).as_slice() {
+        [] => Cow::Borrowed(value),
+        secrets => Cow::Owned(qd_redact::replace(value, secrets)),
+    }
+}
+
+/// Redacts secrets in a target, including query parameters with secret names.
+pub fn redacted_target(target: &[u8], rules: &Rules) -> Vec<u8> {
+    let target = redacted_value(b"", target, rules);
+    let Some(at) = target.iter().position(|b| *b == b'?') else {
+        return target.into_owned();
+    };
+    let (path, query) = target.split_at(at);
+    let mut out = path.to_vec();
+    for (i, pair) in query.get(1..).unwrap_or_default().split(|b| *b == b'&').enumerate() {
+        out.push(if i == 0 { b'?' } else { b'&' });
+        let end = pair.iter().position(|b| *b == b'=');
+        let name = String::from_utf8_lossy(pair.get(..end.unwrap_or(0)).unwrap_or_default());
+        match end {
+            Some(end) if rules.is_key(&name) => {
+                out.extend_from_slice(pair.get(..=end).unwrap_or_default());
+                out.extend_from_slice(REDACTION_MARKER.as_bytes());
+            }
+            _ => out.extend_from_slice(pair),
+        }
+    }
+    out
 }
 
 fn redact_message(message: &mut Message, rules: &Rules) -> u64 {
