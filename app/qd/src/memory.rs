@@ -3,6 +3,10 @@
 //! musl starts every copy with `rep movs`, which is slow for the short strings of logs and headers, and compares one byte
 //! at a time. The linker takes these definitions in place of musl's. They are assembly because the compiler turns copying
 //! loops into calls to `memcpy`. They need only SSE2, which every x86-64 processor has.
+//!
+//! With musl's functions, the release archive's binary needs 44% more CPU time for a pipeline that parses JSON lines,
+//! 32% more for a search that prints many matches, and about 4% more for small requests through the proxy. These are
+//! medians of 9 to 15 alternating runs on a busy 2.0 GHz Xeon, against a copy with musl's code patched in.
 
 #![allow(unsafe_code)]
 
