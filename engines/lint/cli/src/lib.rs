@@ -1,10 +1,11 @@
 //! ruff's command line, with writes that cannot truncate a source file.
 //!
-//! ruff truncates a file and then writes its new text. `intercept` turns that into one call of `replace`, which leaves
+//! ruff truncates a file and then writes its new text. `rewrite` turns that into one call of `replace`, which leaves
 //! either text whole. The executable must be linked with `--wrap` for `write`, `close` and `open64` (`open` with musl).
 
 mod intercept;
 mod replace;
+mod rewrite;
 
 use std::{
     ffi::OsString,
@@ -24,7 +25,7 @@ use ruff::{ExitStatus, args::Args};
 /// on a usage error, and can overflow the stack on deeply nested code.
 pub fn run(name: &'static str, arguments: Vec<OsString>) -> ExitCode {
     match parse_and_run(name, arguments) {
-        _ if intercept::has_failed() => ExitStatus::Error.into(),
+        _ if rewrite::has_failed() => ExitStatus::Error.into(),
         Ok(status) => status.into(),
         Err(error) => report(&error),
     }
@@ -41,19 +42,19 @@ fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result
         .unwrap_or_else(|error| error.exit());
     let parsed = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
     if let Some(("check" | "format", options)) = matches.subcommand() {
-        intercept::enable(exceptions(options)).context("cannot protect the source files")?;
+        rewrite::enable(exceptions(options)).context("cannot protect the source files")?;
     }
     ruff::run(parsed)
 }
 
-fn exceptions(options: &ArgMatches) -> intercept::Exceptions {
+fn exceptions(options: &ArgMatches) -> rewrite::Exceptions {
     let is_watching = matches!(options.try_get_one("watch"), Ok(Some(&true)));
     let named = options
         .get_many::<PathBuf>("files")
         .into_iter()
         .flatten()
         .filter(|_| is_watching);
-    intercept::Exceptions {
+    rewrite::Exceptions {
         report: options.try_get_one::<PathBuf>("output_file").ok().flatten().cloned(),
         watched: named.filter_map(|path| path.canonicalize().ok()).collect(),
     }
