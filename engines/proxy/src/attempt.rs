@@ -2,24 +2,25 @@
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
+use qd_proxy_cache::Fill;
 use qd_proxy_policy::{GrpcCode, class, retry::AttemptOutcome};
-use qd_proxy_wire::{Fields, Framing, KnownHeader, RequestHead, Scan, Version, rules};
+use qd_proxy_wire::{Fields, Framing, KnownHeader, RequestHead, ResponseHead, Version, rules};
 use tokio::time::Instant;
 
 use crate::{
     cache::{self, BodyFilter, ResponseAction},
     cluster::{Cluster, Endpoint},
     connect::WantedProtocol,
-    exchange::{Down, Exchange, HeadKind, Outgoing, Times, Up, Watches, keeps},
+    exchange::{Down, Exchange, HeadKind, Outgoing, Times, Up, keeps},
     fault::Fault,
     flow::Stage,
     forward::{ConnAction, ConnCx, HopOptions, RequestScratch, RequestSummary, acquire},
     grpc_web, hold,
     plan::UpstreamProtocol,
-    retries::{Dispatched, RetryContext},
+    retries::Dispatched,
     route_state::{RouteBackend, RouteState},
     shared::ListenerState,
-    side::{Encoder, PumpState, Source, Watch},
+    side::{Encoder, PumpState, Replay, Source, Watch},
     switch,
     tap::Capture,
     task::{boxed, yield_to_batch},
@@ -49,6 +50,27 @@ pub(crate) struct AttemptRunner<'a> {
     pub(crate) tries: u32,
 }
 
+/// The state of an attempt from the final response head on.
+struct ResponseState {
+    /// The framing of the body that the client receives.
+    framing: Framing,
+    times: Times,
+    /// The progress of the request body, which may still be streaming.
+    request: PumpState,
+    request_done: bool,
+    write_failed: Option<Fault>,
+    upstream_keeps_alive: bool,
+    client_keeps_alive: bool,
+    is_grpc: bool,
+    is_grpc_web: bool,
+    /// Set if the connection becomes a tunnel.
+    switches: bool,
+    held_body: Option<Replay>,
+    /// The cache entry to fill, until it moves into `filter`.
+    fill: Option<Box<Fill>>,
+    filter: Option<Box<BodyFilter>>,
+}
+
 impl AttemptRunner<'_> {
     fn want(&self, head: &RequestHead) -> WantedProtocol {
         match (self.cluster.plan.protocol, head.version) {
@@ -64,6 +86,7 @@ impl AttemptRunner<'_> {
         }
     }
 
+    /// Sends the request to the endpoint and relays the response, unless that calls for a retry.
     pub(crate) async fn run(
         &self,
         scratch: &mut RequestScratch,
@@ -71,20 +94,66 @@ impl AttemptRunner<'_> {
         sum: &mut RequestSummary,
         dispatched: &mut Dispatched<'_>,
     ) -> Result<AttemptResult, Fault> {
-        let RequestScratch {
-            head,
-            answer,
-            replay,
-            alarm,
-            prefilled: _,
-            switch: _,
-        } = scratch;
-        let version = head.version;
-        let first = match (self.times.total, self.times.attempt) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
+        let mut up = self.send_request(&mut scratch.head, sum).await?;
+        if matches!(up, Up::H1(_)) {
+            yield_to_batch().await;
+        }
+        let mut response = match self.receive_head(scratch, down, &mut up, sum).await {
+            Ok(response) => response,
+            Err(fault) => return cancel(up, fault),
         };
-        let mut link = acquire(self.cx, self.cluster, self.endpoint, self.want(head), first).await?;
+        self.record_head(&scratch.answer, response.is_grpc, dispatched);
+        if let Some(wait) = self.retry_after_head(scratch, &response, sum, dispatched) {
+            up.cancel();
+            return Ok(AttemptResult::Retry(wait));
+        }
+        let RequestScratch { head, answer, .. } = scratch;
+        if let Err(fault) = self.adapt_head(head, answer, &mut response, &up) {
+            return cancel(up, fault);
+        }
+        if sum.forwarded.is_some() {
+            let subrequests = up.subrequests();
+            match cache::on_response(self.cx, self.route_state, sum, answer, response.framing, subrequests) {
+                ResponseAction::Forward(fill) => response.fill = fill,
+                ResponseAction::Discard => {
+                    let is_complete = response.request_done && response.write_failed.is_none();
+                    self.release(up, response.upstream_keeps_alive && is_complete);
+                    return Ok(AttemptResult::Done(ConnAction::Keep));
+                }
+            }
+        }
+        self.route_state.filter_response(head, &mut answer.fields);
+        if self.cx.shared.holds.any() && self.cx.again.is_none() && !response.switches {
+            let (route, framing) = (&self.route_state.route.name, response.framing);
+            let held = boxed(|| hold::answer(self.cx, route, head, answer, (down, &mut up), framing, sum));
+            if let Some((framing, body, took)) = held.await? {
+                response.framing = framing;
+                response.held_body = Some(body);
+                // The user may have edited the response.
+                response.fill = None;
+                response.times.total = response.times.total.map(|t| t + took);
+                response.times.now = Instant::now();
+            }
+        }
+        self.choose_encoding(head, answer, &mut response);
+        self.send_head(scratch, &mut response, down, sum)?;
+        if matches!(down, Down::H1(_)) {
+            yield_to_batch().await;
+        }
+        self.relay_bodies(scratch, &mut response, down, up, sum, dispatched)
+            .await
+    }
+
+    /// Returns the suffix of the content type if the request is translated from gRPC-Web.
+    fn grpc_web_kind(&self) -> Option<&[u8]> {
+        let is_http2 = self.cluster.plan.protocol == UpstreamProtocol::Http2;
+        self.options.web.as_deref().filter(|_| is_http2)
+    }
+
+    /// Acquires a connection or stream, and buffers the request head for it.
+    async fn send_request(&self, head: &mut RequestHead, sum: &mut RequestSummary) -> Result<Up, Fault> {
+        let deadline = self.times.total.into_iter().chain(self.times.attempt).min();
+        let mut link = acquire(self.cx, self.cluster, self.endpoint, self.want(head), deadline).await?;
         if let Some(capture) = &mut sum.capture {
             let opened = match &mut link {
                 Ok(conn) => conn.opened.take(),
@@ -109,253 +178,221 @@ impl AttemptRunner<'_> {
         if let (Some(protocol), Ok(_)) = (upgrade, &link) {
             switch::for_h1(head, protocol);
         }
-        let web = self
-            .options
-            .web
-            .as_ref()
-            .filter(|_| self.cluster.plan.protocol == UpstreamProtocol::Http2);
-        let framing = match web {
-            Some(kind) => grpc_web::request(head, kind, self.framing),
-            None => self.framing,
-        };
+        let web = self.grpc_web_kind();
+        let framing = web.map_or(self.framing, |kind| grpc_web::request(head, kind, self.framing));
         let wants_trailers = self.options.hop.trailers || web.is_some();
-        let mut up = Up::send_request(link, head, framing, upgrade, wants_trailers).await?;
+        let up = Up::send_request(link, head, framing, upgrade, wants_trailers).await?;
         sum.reused = up.is_reused();
-        if matches!(up, Up::H1(_)) {
-            yield_to_batch().await;
-        }
-        let mut taking = sum.capture.as_deref_mut().map(|capture| {
+        Ok(up)
+    }
+
+    /// Streams the request body and relays 1xx responses, until the final head is in `scratch.answer`.
+    async fn receive_head(
+        &self,
+        scratch: &mut RequestScratch,
+        down: &mut Down<'_>,
+        up: &mut Up,
+        sum: &mut RequestSummary,
+    ) -> Result<ResponseState, Fault> {
+        let RequestScratch { head, answer, .. } = scratch;
+        let mut observer = sum.capture.as_deref_mut().map(|capture| {
             capture.request.restart();
             capture.observers().0
         });
-        let request_watch = taking.as_mut().map(|taking| taking as &mut dyn Watch);
-        let mut exchange = Exchange {
-            down,
-            up: &mut up,
-            replay,
-            replay_most: self.route_state.route.retry.body,
-            alarm,
-            times: self.times,
-            watches: Watches {
-                request: request_watch,
-                response: None,
-            },
-            body_most: self.state.plan.bounds.body,
-            request: PumpState::default(),
-            response: PumpState::default(),
-            request_done: false,
-            write_failed: None,
-            scan: Scan::default(),
-            interims: 0,
-            kept: None,
-            web: None,
-            filter: None,
-        };
+        let mut exchange = Exchange::new(down, up, &mut scratch.replay, &mut scratch.alarm, self.times);
+        exchange.replay_most = self.route_state.route.retry.body;
+        exchange.body_most = self.state.plan.bounds.body;
+        exchange.watches.request = observer.as_mut().map(|observer| observer as &mut dyn Watch);
         exchange.arm(true);
         let framing = loop {
-            let kind = poll_fn(|cx| exchange.poll_head(cx, answer, head.method())).await;
-            match kind {
+            match poll_fn(|cx| exchange.poll_head(cx, answer, head.method())).await {
                 Ok((HeadKind::Final, framing)) => break framing,
                 Ok((HeadKind::Interim, _)) => {
                     rules::strip_response(&mut answer.fields);
-                    exchange.down.send_interim(answer, version);
+                    exchange.down.send_interim(answer, head.version);
                 }
                 Err(fault) => {
                     sum.request_bytes = exchange.request.bytes;
-                    up.cancel();
                     return Err(fault);
                 }
             }
         };
-        let exchange_request = (exchange.request, exchange.request_done);
-        let exchange_failed = exchange.write_failed.take();
-        let interims = exchange.interims;
-        let Exchange { mut times, .. } = exchange;
+        let (times, write_failed) = (exchange.times, exchange.write_failed);
+        let (request, request_done) = (exchange.request, exchange.request_done);
         if let Some(capture) = &mut sum.capture {
             capture.times.first_byte = Some(capture.since());
             capture.response.is_there = !up.front().is_empty();
         }
         let hop = rules::strip_response(&mut answer.fields);
-        let stays = keeps(answer, hop);
+        let content_type = answer.fields.first(KnownHeader::ContentType);
+        Ok(ResponseState {
+            framing,
+            times,
+            request,
+            request_done,
+            write_failed,
+            upstream_keeps_alive: keeps(answer, hop),
+            client_keeps_alive: false,
+            is_grpc: content_type.is_some_and(class::is_grpc),
+            is_grpc_web: false,
+            switches: false,
+            held_body: None,
+            fill: None,
+            filter: None,
+        })
+    }
+
+    /// Reports the response head to the breaker and the endpoint. A gRPC call's verdict waits for its status.
+    fn record_head(&self, answer: &ResponseHead, is_grpc: bool, dispatched: &mut Dispatched<'_>) {
         if matches!(answer.status, 429 | 503) {
             let wait = answer.fields.first(KnownHeader::RetryAfter).and_then(seconds);
             dispatched.sent.refused(wait);
         }
-        let is_grpc = answer
-            .fields
-            .first(KnownHeader::ContentType)
-            .is_some_and(class::is_grpc);
         if !is_grpc {
             dispatched.answered(answer.status, None);
         }
         if answer.status >= 500 {
             self.endpoint.failed();
         }
-        if self.route_state.route.retry.policy.attempts > 0 {
-            // Only a trailers-only response has its gRPC status in the head.
-            let code = grpc_status(answer.fields.first(KnownHeader::GrpcStatus)).filter(|_| framing == Framing::None);
-            let ended = match code {
-                Some(code) => AttemptOutcome::Grpc(GrpcCode(code)),
-                None => AttemptOutcome::Status(answer.status),
-            };
-            let retry = RetryContext {
-                cx: self.cx,
-                route_state: self.route_state,
-                total: self.times.total,
-                tries: self.tries,
-                begun: sum.started,
-            };
-            match retry.another(ended, head.method(), replay) {
-                Ok(wait) => {
-                    if is_grpc {
-                        dispatched.answered(answer.status, code);
-                    }
-                    sum.status = answer.status;
-                    sum.grpc = code;
-                    up.cancel();
-                    return Ok(AttemptResult::Retry(wait));
-                }
-                Err(why) => self.route_state.stats.not_again(why),
-            }
+    }
+
+    /// Returns the backoff if the route's policy retries this response, and then records it as the attempt's result.
+    fn retry_after_head(
+        &self,
+        scratch: &RequestScratch,
+        response: &ResponseState,
+        sum: &mut RequestSummary,
+        dispatched: &mut Dispatched<'_>,
+    ) -> Option<Duration> {
+        if self.route_state.route.retry.policy.attempts == 0 {
+            return None;
         }
-        let switches = match switch::switches(head, answer, upgrade, matches!(up, Up::H2(_))) {
-            Ok(switches) => switches,
-            Err(fault) => {
-                up.cancel();
-                return Err(fault);
-            }
+        let ResponseHead { status, ref fields, .. } = scratch.answer;
+        // Only a trailers-only response has its gRPC status in the head.
+        let code = grpc_status(fields.first(KnownHeader::GrpcStatus)).filter(|_| response.framing == Framing::None);
+        let ended = match code {
+            Some(code) => AttemptOutcome::Grpc(GrpcCode(code)),
+            None => AttemptOutcome::Status(status),
         };
-        let framing = match (switches, version) {
-            (false, _) => framing,
-            (true, Version::Http2) => Framing::UntilClose,
-            (true, _) => Framing::None,
-        };
+        let wait = self.retry_backoff(ended, scratch, sum)?;
+        if response.is_grpc {
+            dispatched.answered(status, code);
+        }
+        sum.status = status;
+        sum.grpc = code;
+        Some(wait)
+    }
+
+    /// Applies a protocol switch and the backend's header changes.
+    fn adapt_head(
+        &self,
+        head: &RequestHead,
+        answer: &mut ResponseHead,
+        response: &mut ResponseState,
+        up: &Up,
+    ) -> Result<(), Fault> {
+        response.switches = switch::switches(head, answer, self.options.upgrade.as_deref(), matches!(up, Up::H2(_)))?;
+        match (response.switches, head.version) {
+            (false, _) => {}
+            (true, Version::Http2) => response.framing = Framing::UntilClose,
+            (true, _) => response.framing = Framing::None,
+        }
         if !self.lane.response_headers.is_empty() {
             self.lane.response_headers.apply(&mut answer.fields);
         }
-        if let Some(subrequests) = self.cx.subrequests.as_ref().filter(|_| framing == Framing::UntilClose) {
+        if let (Some(subrequests), Framing::UntilClose) = (&self.cx.subrequests, response.framing) {
             subrequests.record(SubrequestEvent::CloseDelimited);
         }
-        let mut fill = None;
-        if sum.forwarded.is_some() {
-            match cache::on_response(self.cx, self.route_state, sum, answer, framing, up.subrequests()) {
-                ResponseAction::Forward(stored) => fill = stored,
-                ResponseAction::Discard => {
-                    self.release(up, stays && exchange_request.1 && exchange_failed.is_none());
-                    return Ok(AttemptResult::Done(ConnAction::Keep));
-                }
-            }
+        Ok(())
+    }
+
+    /// Sets up the translation to gRPC-Web, compression and storing of the response body.
+    fn choose_encoding(&self, head: &RequestHead, answer: &mut ResponseHead, response: &mut ResponseState) {
+        response.is_grpc_web = self.grpc_web_kind().is_some() && grpc_web::answer(answer);
+        if response.is_grpc_web && response.framing != Framing::None {
+            response.framing = Framing::Chunked;
         }
-        self.route_state.filter_response(head, &mut answer.fields);
-        let (mut framing, mut kept) = (framing, None);
-        if self.cx.shared.holds.any() && self.cx.again.is_none() && !switches {
-            let route = &self.route_state.route.name;
-            let held = boxed(|| hold::answer(self.cx, route, head, answer, (down, &mut up), framing, sum));
-            if let Some((then, body, took)) = held.await? {
-                framing = then;
-                kept = Some(body);
-                // The user may have edited the response.
-                fill = None;
-                times.total = times.total.map(|t| t + took);
-                times.now = Instant::now();
-            }
-        }
-        let is_web = web.is_some() && grpc_web::answer(answer);
-        if is_web && framing != Framing::None {
-            framing = Framing::Chunked;
-        }
-        let compression = self
-            .route_state
-            .compression
-            .as_ref()
-            .filter(|_| kept.is_none() && !switches);
-        let encoder = compression.and_then(|compression| compression.apply(head, answer, framing));
+        let may_compress = response.held_body.is_none() && !response.switches;
+        let compression = self.route_state.compression.as_ref().filter(|_| may_compress);
+        let encoder = compression.and_then(|compression| compression.apply(head, answer, response.framing));
         if encoder.is_some() {
-            framing = Framing::Chunked;
+            response.framing = Framing::Chunked;
         }
-        let filter =
-            (fill.is_some() || encoder.is_some()).then(|| BodyFilter::new(fill, encoder, &self.cx.shared.clock));
+        if response.fill.is_some() || encoder.is_some() {
+            response.filter = Some(BodyFilter::new(response.fill.take(), encoder, &self.cx.shared.clock));
+        }
+    }
+
+    /// Buffers the response head for the client. No retry is possible afterwards.
+    fn send_head(
+        &self,
+        RequestScratch { head, answer, .. }: &RequestScratch,
+        response: &mut ResponseState,
+        down: &mut Down<'_>,
+        sum: &mut RequestSummary,
+    ) -> Result<(), Fault> {
         // If the upstream responds early and closes, the unread body also ends the client's connection.
-        let request_completes = exchange_request.1 || stays || switches;
-        let keep = self.options.keep && request_completes && self.cx.may_keep_alive();
+        let request_completes = response.request_done || response.upstream_keeps_alive || response.switches;
+        response.client_keeps_alive = self.options.keep && request_completes && self.cx.may_keep_alive();
         let out = Outgoing {
-            framing,
-            version,
-            keep,
+            framing: response.framing,
+            version: head.version,
+            keep: response.client_keeps_alive,
             is_head: head.method() == b"HEAD",
-            upgrade: upgrade.filter(|_| switches),
+            upgrade: self.options.upgrade.as_deref().filter(|_| response.switches),
         };
         sum.status = answer.status;
         sum.started = true;
         if let Some(capture) = &mut sum.capture {
             capture.answered(answer);
-            if switches {
+            if response.switches {
                 capture.flow.open_tunnel();
             }
         }
-        down.send_head(answer, out)?;
-        if matches!(down, Down::H1(_)) {
-            yield_to_batch().await;
-        }
-        let in_headers = grpc_status(answer.fields.first(KnownHeader::GrpcStatus));
-        let status = answer.status;
-        let mut observers = sum.capture.as_deref_mut().map(Capture::observers);
-        let (request_watch, response_watch) = match &mut observers {
-            Some((request, response)) => (Some(request as &mut dyn Watch), Some(response as &mut dyn Watch)),
-            None => (None, None),
-        };
+        down.send_head(answer, out)
+    }
+
+    /// Streams the response body and the rest of the request, or a tunnel, and then releases the upstream.
+    async fn relay_bodies(
+        &self,
+        scratch: &mut RequestScratch,
+        response: &mut ResponseState,
+        down: &mut Down<'_>,
+        mut up: Up,
+        sum: &mut RequestSummary,
+        dispatched: &mut Dispatched<'_>,
+    ) -> Result<AttemptResult, Fault> {
+        let status = scratch.answer.status;
+        let (mut request_observer, mut response_observer) = sum.capture.as_deref_mut().map(Capture::observers).unzip();
         let mut watch = ResponseWatch {
             dispatched,
-            grpc: in_headers,
-            next: response_watch,
+            grpc: grpc_status(scratch.answer.fields.first(KnownHeader::GrpcStatus)),
+            next: response_observer.as_mut().map(|observer| observer as &mut dyn Watch),
         };
-        let mut exchange = Exchange {
-            down,
-            up: &mut up,
-            replay,
-            replay_most: match self.route_state.copies.is_empty() {
-                true => 0,
-                false => self.route_state.route.retry.body,
-            },
-            alarm,
-            times,
-            watches: Watches {
-                request: request_watch,
-                response: Some(&mut watch),
-            },
-            body_most: self.state.plan.bounds.body,
-            request: exchange_request.0,
-            response: PumpState::default(),
-            request_done: exchange_request.1,
-            write_failed: exchange_failed,
-            scan: Scan::default(),
-            interims,
-            kept,
-            web: is_web.then(grpc_web::Web::default),
-            filter,
-        };
-        // The retry buffer is no longer needed, except for its unsent part.
+        let mut exchange = Exchange::new(down, &mut up, &mut scratch.replay, &mut scratch.alarm, response.times);
+        // Only mirrors still need the retry buffer, except for its unsent part.
+        if !self.route_state.copies.is_empty() {
+            exchange.replay_most = self.route_state.route.retry.body;
+        }
+        exchange.body_most = self.state.plan.bounds.body;
+        exchange.watches.request = request_observer.as_mut().map(|observer| observer as &mut dyn Watch);
+        exchange.watches.response = Some(&mut watch);
+        exchange.request = response.request;
+        exchange.request_done = response.request_done;
+        exchange.write_failed = response.write_failed.take();
+        exchange.kept = response.held_body.take();
+        exchange.web = response.is_grpc_web.then(grpc_web::Web::default);
+        exchange.filter = response.filter.take();
         exchange.arm(false);
-        let result = match switches {
-            true => {
-                match exchange.down {
-                    Down::H1(side) => side.tunnel(),
-                    Down::H2(stream) => stream.body.receive(stream.later.take()),
-                    // HTTP/3 requests cannot ask for a switch.
-                    Down::H3(_) => {}
-                }
-                match exchange.up {
-                    Up::H1(conn) => conn.side.tunnel(),
-                    Up::H2(stream) => stream.body.send = stream.later.take(),
-                }
-                exchange.request_done = false;
-                exchange.request.ended = false;
-                self.cx.shared.meter.tunnel(self.cx.worker);
-                poll_fn(|cx| exchange.poll_tunnel(cx)).await
-            }
-            false => poll_fn(|cx| exchange.poll_bodies(cx)).await,
+        let result = if response.switches {
+            exchange.switch_to_tunnel();
+            self.cx.shared.meter.tunnel(self.cx.worker);
+            poll_fn(|cx| exchange.poll_tunnel(cx)).await
+        } else {
+            poll_fn(|cx| exchange.poll_bodies(cx)).await
         };
-        if result.is_ok() && !exchange.request_done && keep && stays && matches!(exchange.down, Down::H1(_)) {
+        let both_keep_alive = response.client_keeps_alive && response.upstream_keeps_alive;
+        if result.is_ok() && !exchange.request_done && both_keep_alive && matches!(exchange.down, Down::H1(_)) {
             // The upstream responded early but keeps reading, so both connections can be reused.
             let _ = tokio::time::timeout(REQUEST_TAIL_TIMEOUT, poll_fn(|cx| exchange.poll_rest(cx))).await;
         }
@@ -365,20 +402,19 @@ impl AttemptRunner<'_> {
         sum.request_bytes = exchange.request.bytes;
         sum.response_bytes = exchange.response.bytes;
         watch.grpc = of_web.or(watch.grpc);
-        if is_grpc && result.is_ok() {
+        if response.is_grpc && result.is_ok() {
             let code = watch.grpc.unwrap_or_else(|| GrpcCode::of_http(status).0);
             watch.dispatched.answered(status, Some(code));
             sum.grpc = Some(code);
         }
         if let Err(fault) = result {
-            up.cancel();
-            return Err(fault);
+            return cancel(up, fault);
         }
-        if switches {
+        if response.switches {
             return Ok(AttemptResult::Done(ConnAction::Close));
         }
-        self.release(up, stays && done && !failed);
-        let after = match (&*down, keep && done) {
+        self.release(up, response.upstream_keeps_alive && done && !failed);
+        let after = match (&*down, response.client_keeps_alive && done) {
             (Down::H1(side), true) if side.decoder.is_over() && side.encoder != Encoder::Raw => ConnAction::Keep,
             (Down::H2(_) | Down::H3(_), _) => ConnAction::Keep,
             _ => ConnAction::Close,
@@ -404,6 +440,12 @@ impl AttemptRunner<'_> {
             }
         }
     }
+}
+
+/// Abandons the upstream's side of a failed attempt.
+fn cancel(up: Up, fault: Fault) -> Result<AttemptResult, Fault> {
+    up.cancel();
+    Err(fault)
 }
 
 /// Observes a response body for its first data and its gRPC status.

@@ -491,8 +491,8 @@ pub(crate) struct Exchange<'x, 'd> {
     pub(crate) response: PumpState,
     pub(crate) request_done: bool,
     pub(crate) write_failed: Option<Fault>,
-    pub(crate) scan: Scan,
-    pub(crate) interims: u32,
+    scan: Scan,
+    interims: u32,
     /// Response body buffered during a hold.
     pub(crate) kept: Option<Replay>,
     /// Set if trailers become a gRPC-Web frame.
@@ -504,7 +504,36 @@ pub(crate) struct Exchange<'x, 'd> {
 /// Maximum number of 1xx responses.
 const MAX_INTERIM_RESPONSES: u32 = 32;
 
-impl Exchange<'_, '_> {
+impl<'x, 'd> Exchange<'x, 'd> {
+    /// Creates an exchange without limits on its bodies, observers or filters.
+    pub(crate) fn new(
+        down: &'x mut Down<'d>,
+        up: &'x mut Up,
+        replay: &'x mut Replay,
+        alarm: &'x mut Alarm,
+        times: Times,
+    ) -> Self {
+        Self {
+            down,
+            up,
+            replay,
+            replay_most: 0,
+            alarm,
+            times,
+            watches: Watches::default(),
+            body_most: None,
+            request: PumpState::default(),
+            response: PumpState::default(),
+            request_done: false,
+            write_failed: None,
+            scan: Scan::default(),
+            interims: 0,
+            kept: None,
+            web: None,
+            filter: None,
+        }
+    }
+
     /// Sets the alarm to the earliest deadline.
     pub(crate) fn arm(&mut self, with_attempt: bool) {
         let attempt = self.times.attempt.filter(|_| with_attempt);
@@ -641,6 +670,22 @@ impl Exchange<'_, '_> {
             true => Poll::Ready(()),
             false => self.poll_alarm(cx).map(|_| ()),
         }
+    }
+
+    /// Prepares both ends for `poll_tunnel` after a protocol switch.
+    pub(crate) fn switch_to_tunnel(&mut self) {
+        match self.down {
+            Down::H1(side) => side.tunnel(),
+            Down::H2(stream) => stream.body.receive(stream.later.take()),
+            // HTTP/3 requests cannot ask for a switch.
+            Down::H3(_) => {}
+        }
+        match self.up {
+            Up::H1(conn) => conn.side.tunnel(),
+            Up::H2(stream) => stream.body.send = stream.later.take(),
+        }
+        self.request_done = false;
+        self.request.ended = false;
     }
 
     /// Pumps both directions until both are closed.

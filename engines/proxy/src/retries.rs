@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_proxy_policy::{
-    Cause, Deadline, RetryRefusal, Timeouts,
+    Cause, Deadline, Timeouts,
     breaker::Verdict,
     class, deadline, ketama,
     queue::{Entry, Readiness},
@@ -26,7 +26,6 @@ use crate::{
     route_state::RouteState,
     router,
     shared::{ListenerState, Shared},
-    side::Replay,
 };
 
 /// Interval at which a queued request checks for a ready endpoint.
@@ -147,47 +146,40 @@ fn key(cx: &ConnCx, cluster: &Cluster, head: &RequestHead) -> Option<u32> {
     }
 }
 
-pub(crate) struct RetryContext<'a> {
-    pub(crate) cx: &'a ConnCx,
-    pub(crate) route_state: &'a RouteState,
-    /// The request's deadline.
-    pub(crate) total: Option<Instant>,
-    pub(crate) tries: u32,
-    pub(crate) begun: bool,
-}
-
-impl RetryContext<'_> {
-    /// Returns the backoff and charges the budget, or the reason not to retry.
-    pub(crate) fn another(
+impl AttemptRunner<'_> {
+    /// Returns the backoff and charges the budget, or counts the reason not to retry.
+    pub(crate) fn retry_backoff(
         &self,
         ended: AttemptOutcome,
-        method: &[u8],
-        replay: &Replay,
-    ) -> Result<Duration, RetryRefusal> {
+        scratch: &RequestScratch,
+        sum: &RequestSummary,
+    ) -> Option<Duration> {
         let policy = &self.route_state.route.retry.policy;
         let shared = &self.cx.shared;
         let now = shared.clock.mono();
         let timeouts = Timeouts {
-            request: self.total.map(|t| t.saturating_duration_since(Instant::now())),
+            request: self.times.total.map(|t| t.saturating_duration_since(Instant::now())),
             ..Timeouts::default()
         };
         let request = policy::Replay {
-            method: std::str::from_utf8(method).unwrap_or_default(),
+            method: std::str::from_utf8(scratch.head.method()).unwrap_or_default(),
             tries: self.tries,
-            body: match replay.is_possible() {
+            body: match scratch.replay.is_possible() {
                 true => policy::Body::Kept,
                 false => policy::Body::Gone,
             },
-            response: match self.begun {
+            response: match sum.started {
                 true => policy::Progress::Begun,
                 false => policy::Progress::Nothing,
             },
         };
         let deadline = Deadline::new(&timeouts, None, now);
         let mut budget = self.route_state.budget.lock();
-        shared.with_rng(self.cx.worker, |rng| {
+        let decision = shared.with_rng(self.cx.worker, |rng| {
             policy.decide(ended, &request, &deadline, &mut budget, now, rng)
-        })
+        });
+        drop(budget);
+        decision.map_err(|why| self.route_state.stats.not_again(why)).ok()
     }
 }
 
@@ -340,19 +332,9 @@ async fn tries(
                     true => AttemptOutcome::Unsent,
                     false => AttemptOutcome::NoAnswer,
                 };
-                let retry = RetryContext {
-                    cx,
-                    route_state,
-                    total,
-                    tries: sum.attempts - free,
-                    begun: sum.started,
-                };
-                match retry.another(ended, scratch.head.method(), &scratch.replay) {
-                    Ok(wait) => (Some(fault), wait),
-                    Err(why) => {
-                        route_state.stats.not_again(why);
-                        return Err(fault);
-                    }
+                match runner.retry_backoff(ended, scratch, sum) {
+                    Some(wait) => (Some(fault), wait),
+                    None => return Err(fault),
                 }
             }
         };

@@ -9,21 +9,21 @@ use std::{
 
 use bytes::BytesMut;
 use qd_proxy_policy::breaker::Verdict;
-use qd_proxy_wire::{Authority, Decoder, Framing, ResponseHead, Scan, Version};
+use qd_proxy_wire::{Authority, Decoder, Framing, ResponseHead, Version};
 use tokio::time::Instant;
 
 use crate::{
     alarm::Alarm,
     connect::WantedProtocol,
     destination,
-    exchange::{Down, Exchange, Outgoing, Times, Up, Watches},
+    exchange::{Down, Exchange, Outgoing, Times, Up},
     fault::Fault,
     flow::Stage,
     forward::{ConnAction, ConnCx, ConnTimes, RequestScratch, RequestSummary, acquire},
     io::{Conn, Io},
     retries::choose,
     shared::ListenerState,
-    side::{Filled, H1, PumpState, Replay, Source},
+    side::{Filled, H1, Replay, Source},
     tap::Capture,
 };
 
@@ -121,37 +121,17 @@ pub(crate) async fn pass(
 ) -> (Result<(), Fault>, u64, u64) {
     let mut replay = Replay::default();
     let mut observers = capture.map(Capture::observers);
-    let watches = match &mut observers {
-        Some((request, response)) => Watches {
-            request: Some(request),
-            response: Some(response),
-        },
-        None => Watches::default(),
+    let times = Times {
+        total: None,
+        attempt: None,
+        idle: state.plan.bounds.idle_timeout.max(Duration::from_secs(1)),
+        now: Instant::now(),
     };
-    let mut exchange = Exchange {
-        down,
-        up,
-        replay: &mut replay,
-        replay_most: 0,
-        alarm,
-        times: Times {
-            total: None,
-            attempt: None,
-            idle: state.plan.bounds.idle_timeout.max(Duration::from_secs(1)),
-            now: Instant::now(),
-        },
-        watches,
-        body_most: None,
-        request: PumpState::default(),
-        response: PumpState::default(),
-        request_done: false,
-        write_failed: None,
-        scan: Scan::default(),
-        interims: 0,
-        kept: None,
-        web: None,
-        filter: None,
-    };
+    let mut exchange = Exchange::new(down, up, &mut replay, alarm, times);
+    if let Some((request, response)) = &mut observers {
+        exchange.watches.request = Some(request);
+        exchange.watches.response = Some(response);
+    }
     exchange.arm(false);
     let result = poll_fn(|cx| exchange.poll_tunnel(cx)).await;
     (result, exchange.request.bytes, exchange.response.bytes)
