@@ -139,6 +139,11 @@ pub(crate) struct Graph {
 type Work = SmallVec<[(Edge, Batch); 8]>;
 
 impl Graph {
+    /// Returns the input of a sink's buffer.
+    pub(crate) fn sink_buffer(&self, id: &str) -> Option<Arc<BufferIn>> {
+        self.sinks.iter().find(|sink| *sink.id == *id)?.entry.clone()
+    }
+
     /// Takes a batch from a source through all transforms.
     pub(crate) fn enter(&self, run: u64, port: usize, batch: Batch) -> Traversal {
         let mut traversal = Traversal::default();

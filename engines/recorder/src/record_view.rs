@@ -114,19 +114,6 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Formats a number at the end of `buffer`.
-fn digits(mut number: u64, buffer: &mut [u8; 20]) -> &[u8] {
-    let mut start = buffer.len();
-    loop {
-        start -= 1;
-        buffer[start] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            return &buffer[start..];
-        }
-    }
-}
-
 impl<'a> RecordView<'a> {
     /// Points the view at an encoded record. Returns `None` if the record is invalid or its encoding is unknown.
     pub(crate) fn parse(&mut self, bytes: &'a [u8]) -> Option<&Self> {
@@ -184,8 +171,8 @@ impl<'a> RecordView<'a> {
                 RawValue::Text(text) => found(text),
                 RawValue::Other(value) => match value {
                     ValueRef::Int(_) | ValueRef::Uint(_) | ValueRef::Float(_) if numbers == Numbers::Skip => false,
-                    ValueRef::Uint(number) => found(digits(number, &mut [0; 20])),
-                    ValueRef::Int(number @ 0..) => found(digits(number.unsigned_abs(), &mut [0; 20])),
+                    ValueRef::Uint(number) => found(itoa::Buffer::new().format(number).as_bytes()),
+                    ValueRef::Int(number @ 0..) => found(itoa::Buffer::new().format(number).as_bytes()),
                     ValueRef::Int(_) | ValueRef::Float(_) | ValueRef::Bool(_) | ValueRef::Blob(_) => {
                         found(value.text().as_bytes())
                     }

@@ -19,7 +19,6 @@ use grep_searcher::{BinaryDetection, Searcher};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 use termcolor::WriteColor;
 
-use self::load::read_at;
 use self::total::Total;
 use self::worker::{ChunkWorker, Count};
 use crate::engine::Engine;
@@ -161,7 +160,7 @@ impl<'a> ChunkedSearch<'a> {
             return None;
         }
         let mut head = vec![0; HEAD];
-        let read = read_at(&file, &mut head, 0).ok()?;
+        let read = qd_os::input::fill_at(&file, &mut head, 0).ok()?;
         let head = &head[..read];
         let marked_as = |mark: &[u8]| matches!(low.encoding, Encoding::Auto) && head.starts_with(mark);
         if marked_as(b"\xEF\xBB\xBF") || marked_as(b"\xFF\xFE") || marked_as(b"\xFE\xFF") {

@@ -92,8 +92,8 @@ impl Write for MarkingWriter {
             NextWrite::Text => return self.text.write(bytes),
             NextWrite::LineNumber => self.lines.push((self.text.len(), number(bytes))),
             NextWrite::ByteNumber => {
-                let mut digits = [0; 20];
-                self.text.write_all(decimal(self.before + number(bytes), &mut digits))?;
+                self.text
+                    .write_all(itoa::Buffer::new().format(self.before + number(bytes)).as_bytes())?;
             }
         }
         Ok(bytes.len())
@@ -101,20 +101,6 @@ impl Write for MarkingWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         self.text.flush()
-    }
-}
-
-/// A number in decimal, which is written into `digits` from the end.
-fn decimal(mut number: u64, digits: &mut [u8; 20]) -> &[u8] {
-    let mut first = digits.len();
-    loop {
-        first -= 1;
-        // A decimal digit.
-        digits[first] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            return &digits[first..];
-        }
     }
 }
 
@@ -178,8 +164,8 @@ impl Text {
     }
 
     pub(crate) fn push_number(&mut self, number: u64) {
-        let mut digits = [0; 20];
-        self.bytes.extend_from_slice(decimal(number, &mut digits));
+        self.bytes
+            .extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
     }
 
     /// Adds a line number, counted from the beginning of the chunk.
@@ -201,8 +187,7 @@ impl Text {
         let mut start = 0;
         for &(at, line) in &self.lines {
             out.write_all(&self.bytes[start..at])?;
-            let mut digits = [0; 20];
-            out.write_all(decimal(before + line, &mut digits))?;
+            out.write_all(itoa::Buffer::new().format(before + line).as_bytes())?;
             start = at;
         }
         out.write_all(&self.bytes[start..])

@@ -166,7 +166,7 @@ impl<W: WriteColor> Worker<W> {
         let mut buffer = std::mem::take(&mut self.buffer);
         // The size is bounded above. Data appended from now on is not searched.
         buffer.grow(size as usize);
-        let read = fill(&mut file, &mut buffer[..size as usize]);
+        let read = qd_os::input::fill(&mut file, &mut buffer[..size as usize]);
         let outcome = read.and_then(|n| self.run(path, Source::Bytes(&buffer[..n])));
         if buffer.len() <= MAX_RETAINED_BUFFER {
             self.buffer = buffer;
@@ -211,20 +211,6 @@ impl Worker<Spool<'_>> {
         self.output().begin(0);
         Ok(())
     }
-}
-
-/// Reads until the buffer is full or there is no more.
-fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match reader.read(&mut buffer[filled..]) {
-            Ok(0) => break,
-            Ok(n) => filled += n,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(filled)
 }
 
 fn drive<M: Matcher, W: WriteColor>(

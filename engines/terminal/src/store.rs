@@ -14,8 +14,9 @@
 
 use std::{
     collections::VecDeque,
+    fs::File,
     io,
-    os::fd::{AsFd, OwnedFd},
+    os::{fd::OwnedFd, unix::fs::FileExt},
     ptr::NonNull,
     sync::atomic::{AtomicU64, Ordering},
 };
@@ -24,7 +25,6 @@ use crate::{Checkpoint, block_number, split_blocks};
 use qd_tty::Size;
 use rustix::{
     fs::{FallocateFlags, MemfdFlags, SealFlags},
-    io::Errno,
     mm::{MapFlags, ProtFlags},
 };
 
@@ -66,7 +66,7 @@ unsafe impl Send for Map {}
 
 impl Map {
     #[allow(unsafe_code)]
-    fn new(fd: &OwnedFd, len: usize) -> io::Result<Self> {
+    fn new(fd: &File, len: usize) -> io::Result<Self> {
         // SAFETY: a new mapping at an address chosen by the kernel overlaps no existing memory. The file is sealed
         // against shrinking, so its pages stay valid.
         let at = unsafe {
@@ -118,7 +118,7 @@ impl Drop for Map {
 
 /// A terminal's recent output and latest checkpoint.
 pub(crate) struct Store {
-    fd: OwnedFd,
+    fd: File,
     map: Map,
     /// Bytes ever read.
     head: u64,
@@ -188,6 +188,7 @@ fn number(n: u64) -> usize {
 
 impl Store {
     pub(crate) fn new(fd: OwnedFd, size: Size) -> io::Result<Self> {
+        let fd = File::from(fd);
         let map = Map::new(&fd, PAGE + number(RING))?;
         map.word(AT_CLEAN).store(RING, Ordering::Release);
         map.word(AT_MAGIC).store(MAGIC, Ordering::Release);
@@ -224,6 +225,7 @@ impl Store {
     /// Opens the store of a previous server and recovers its contents. Fails if the file cannot be mapped or is
     /// invalid.
     pub(crate) fn open(fd: OwnedFd) -> io::Result<(Self, RecoveredState)> {
+        let fd = File::from(fd);
         let map = Map::new(&fd, PAGE + number(RING))?;
         if map.word(AT_MAGIC).load(Ordering::Acquire) != MAGIC {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid terminal store"));
@@ -247,9 +249,9 @@ impl Store {
         let mut checkpoint = None;
         if let Some((h, slot)) = newest {
             let mut state = vec![0; number(h.len)];
-            read_exact_at(&store.fd, &mut state, slot + SLOT_HEAD)?;
+            store.fd.read_exact_at(&mut state, slot + SLOT_HEAD)?;
             let mut blocks = vec![0; number((h.blocks_end - h.blocks_from).min(BLOCKS_MAX))];
-            read_exact_at(&store.fd, &mut blocks, h.blocks_from)?;
+            store.fd.read_exact_at(&mut blocks, h.blocks_from)?;
             let mut at = h.blocks_from;
             for block in split_blocks(&blocks) {
                 store.blocks.extend(block_number(block).map(|n| (n, at)));
@@ -418,7 +420,7 @@ impl Store {
                 "the terminal state is too large to checkpoint",
             ));
         }
-        write_all_at(&self.fd, blocks, self.blocks_end)?;
+        self.fd.write_all_at(blocks, self.blocks_end)?;
         for b in &made.closed {
             self.blocks.push_back((b.number, self.blocks_end + b.at.start as u64));
         }
@@ -429,10 +431,10 @@ impl Store {
         let from = self.blocks.front().map_or(self.blocks_end, |(_, at)| *at);
         let next = self.number + 1;
         let slot = SLOTS[usize::from(next.is_multiple_of(2))];
-        write_all_at(&self.fd, state, slot + SLOT_HEAD)?;
+        self.fd.write_all_at(state, slot + SLOT_HEAD)?;
         let words = [state.len() as u64, self.head, next, from, self.blocks_end];
         let head: Vec<u8> = words.iter().flat_map(|w| w.to_le_bytes()).collect();
-        write_all_at(&self.fd, &head, slot)?;
+        self.fd.write_all_at(&head, slot)?;
         self.number = next;
         self.base = self.head;
         self.map.word(AT_SIZES).store(0, Ordering::Release);
@@ -464,9 +466,9 @@ struct SlotHead {
     blocks_end: u64,
 }
 
-fn slot_head(fd: &OwnedFd, slot: u64) -> Option<SlotHead> {
+fn slot_head(fd: &File, slot: u64) -> Option<SlotHead> {
     let mut words = [0; 40];
-    read_exact_at(fd, &mut words, slot).ok()?;
+    fd.read_exact_at(&mut words, slot).ok()?;
     let word = |i: usize| {
         let bytes = words.get(8 * i..8 * i + 8).and_then(|b| b.try_into().ok());
         bytes.map_or(0, u64::from_le_bytes)
@@ -480,35 +482,6 @@ fn slot_head(fd: &OwnedFd, slot: u64) -> Option<SlotHead> {
     };
     let sound = head.len <= SLOT_MAX && head.blocks_from <= head.blocks_end && head.blocks_from >= BLOCKS;
     (head.number > 0 && sound).then_some(head)
-}
-
-fn read_exact_at(fd: impl AsFd, mut buf: &mut [u8], mut at: u64) -> io::Result<()> {
-    while !buf.is_empty() {
-        match rustix::io::pread(&fd, &mut *buf, at) {
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(n) => {
-                at += n as u64;
-                buf = &mut buf[n..];
-            }
-            Err(Errno::INTR) => {}
-            Err(e) => return Err(e.into()),
-        }
-    }
-    Ok(())
-}
-
-fn write_all_at(fd: impl AsFd, mut buf: &[u8], mut at: u64) -> io::Result<()> {
-    while !buf.is_empty() {
-        match rustix::io::pwrite(&fd, buf, at) {
-            Ok(n) => {
-                at += n as u64;
-                buf = &buf[n..];
-            }
-            Err(Errno::INTR) => {}
-            Err(e) => return Err(e.into()),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -530,7 +503,7 @@ mod tests {
     }
 
     fn again(store: &Store) -> (Store, RecoveredState) {
-        Store::open(store.fd.try_clone().unwrap()).unwrap()
+        Store::open(store.fd.try_clone().unwrap().into()).unwrap()
     }
 
     /// Stores `bytes` as if read from a PTY, without a checkpoint. Returns how many fit.

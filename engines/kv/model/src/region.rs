@@ -132,6 +132,17 @@ impl Region {
         contains(&self.start, &self.end, key)
     }
 
+    /// Returns the part of a range of stored keys that lies in the region, if any. An empty end is unbounded.
+    pub fn clip(&self, start: &[u8], end: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+        let start = start.max(&self.start);
+        let end = match (end.is_empty(), self.end.is_empty()) {
+            (true, _) => &self.end,
+            (false, true) => end,
+            (false, false) => end.min(&self.end),
+        };
+        (end.is_empty() || start < end).then(|| (start.to_vec(), end.to_vec()))
+    }
+
     /// Whether the ranges have a key in common.
     pub fn overlaps(&self, other: Range<'_>) -> bool {
         (other.end.is_empty() || self.start.as_slice() < other.end)
@@ -367,6 +378,18 @@ mod tests {
                 })
                 .collect(),
         }
+    }
+
+    #[test]
+    fn a_range_is_clipped_to_the_region() {
+        let mut region = region(&[Role::Voter]);
+        let range = |start: &[u8], end: &[u8]| Some((start.to_vec(), end.to_vec()));
+        assert_eq!(region.clip(b"a", b"c"), range(b"b", b"c"));
+        assert_eq!(region.clip(b"c", b""), range(b"c", b"d"));
+        assert_eq!(region.clip(b"d", b"e"), None);
+        region.end.clear();
+        assert_eq!(region.clip(b"d", b"e"), range(b"d", b"e"));
+        assert_eq!(region.clip(b"d", b""), range(b"d", b""));
     }
 
     #[test]

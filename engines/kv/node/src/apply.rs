@@ -135,7 +135,7 @@ fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut ApplyResult) -> Resul
             for m in &all {
                 match m {
                     Modify::DeleteRange(cf, start, end) => {
-                        if let Some((start, end)) = within(region, start, end) {
+                        if let Some((start, end)) = region.clip(start, end) {
                             target.modify(&Modify::DeleteRange(*cf, start, end))?;
                         }
                     }
@@ -154,17 +154,6 @@ fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut ApplyResult) -> Resul
         Payload::Admin(Admin::RollbackMerge) => Ok(merge::set_target(&mut done.state, None)),
         Payload::Admin(Admin::CommitMerge(source)) => merge::commit(target, &source, done),
     }
-}
-
-/// Clips a range to a region.
-fn within(region: &Region, start: &[u8], end: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-    let start = start.max(&region.start);
-    let end = match (end.is_empty(), region.end.is_empty()) {
-        (true, _) => &region.end,
-        (false, true) => end,
-        (false, false) => end.min(&region.end),
-    };
-    (end.is_empty() || start < end).then(|| (start.to_vec(), end.to_vec()))
 }
 
 fn conf(e: &LogEntry, done: &mut ApplyResult) -> Result<Outcome, CodecError> {

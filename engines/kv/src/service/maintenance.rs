@@ -3,7 +3,7 @@
 use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, RegionId, Snapshot, Space, Ts, decode_bytes};
 use qd_kv_txn::TxnError;
 
-use super::{RegionRef, Service, ServiceError, cut};
+use super::{RegionRef, Service, ServiceError};
 use crate::View;
 use crate::placement::now_ms;
 
@@ -83,7 +83,7 @@ impl Service {
             self.lead(at, &[])?;
             let begin = from.clone();
             let work = move |view: &View, region: &Region| {
-                let Some((start, end)) = cut(&begin, b"", region) else {
+                let Some((start, end)) = region.clip(&begin, b"") else {
                     return Ok((Vec::new(), None));
                 };
                 let rows = view

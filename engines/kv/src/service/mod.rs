@@ -578,20 +578,9 @@ impl Service {
 /// A range's inclusive start and exclusive end.
 type Bounds = (Vec<u8>, Vec<u8>);
 
-/// Clips a stored range to a region.
-fn cut(start: &[u8], end: &[u8], region: &Region) -> Option<Bounds> {
-    let start = start.max(&region.start);
-    let end = match (end.is_empty(), region.end.is_empty()) {
-        (true, _) => &region.end,
-        (false, true) => end,
-        (false, false) => end.min(&region.end),
-    };
-    (end.is_empty() || start < end).then(|| (start.to_vec(), end.to_vec()))
-}
-
 /// Clips a stored range to a region and decodes it. The end is empty at the end of the transactional keys.
 fn shown(start: &[u8], end: &[u8], region: &Region) -> Result<Option<Bounds>, ServiceError> {
-    let Some((start, end)) = cut(start, end, region) else {
+    let Some((start, end)) = region.clip(start, end) else {
         return Ok(None);
     };
     let decode = |k: &[u8]| Space::Txn.user_key(k).unwrap_or_default();

@@ -4,7 +4,7 @@ use qd_kv_model::{Cf, Direction, Modify, Range, RawValue, Region, Snapshot, Spac
 use qd_kv_txn::TxnError;
 
 use super::uncancellable::Uncancellable;
-use super::{Access, RegionRef, Service, ServiceError, cut};
+use super::{Access, RegionRef, Service, ServiceError};
 use crate::View;
 use crate::placement::now_ms;
 
@@ -60,7 +60,7 @@ impl Service {
         self.read_index(at, &[]).await?;
         let (start, end) = (Space::Raw.stored(start), Space::Raw.stored_end(end));
         self.with_view(at, Vec::new(), move |view, region| {
-            let Some((mut start, mut end)) = cut(&start, &end, region) else {
+            let Some((mut start, mut end)) = region.clip(&start, &end) else {
                 return Ok(Vec::new());
             };
             let now = now_ms() / 1000;

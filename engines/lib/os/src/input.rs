@@ -1,8 +1,9 @@
-//! Bounded reading of text files that users edit.
+//! Bounded reading: text files that users edit, and buffers that may end early.
 
 use std::{
     fs::File,
     io::{self, ErrorKind, Read},
+    os::unix::fs::FileExt,
     path::Path,
 };
 
@@ -42,9 +43,52 @@ fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is not UTF-8 or valid UTF-16"))
 }
 
+/// Calls `read` with the unfilled rest of `buffer` and its offset, until the buffer is full or `read` returns 0.
+/// Returns the number of bytes read.
+///
+/// # Errors
+/// The first error of `read` other than an interruption.
+pub fn fill_with(buffer: &mut [u8], mut read: impl FnMut(&mut [u8], u64) -> io::Result<usize>) -> io::Result<usize> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match read(&mut buffer[filled..], filled as u64) {
+            Ok(0) => break,
+            Ok(count) => filled += count,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(filled)
+}
+
+/// Like [`fill_with`], from a reader.
+pub fn fill(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+    fill_with(buffer, |rest, _| reader.read(rest))
+}
+
+/// Like [`fill_with`], from an offset in a file.
+pub fn fill_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    fill_with(buffer, |rest, filled| file.read_at(rest, offset + filled))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filling_continues_after_short_and_interrupted_reads() {
+        let mut buffer = [0; 4];
+        assert_eq!(
+            fill(&mut b"ab".as_slice().chain(b"cde".as_slice()), &mut buffer).unwrap(),
+            4
+        );
+        assert_eq!(&buffer, b"abcd");
+        let file = crate::descriptors::memory_file(b"12345").unwrap();
+        assert_eq!(fill_at(&file, &mut buffer, 3).unwrap(), 2);
+        assert_eq!(&buffer, b"45cd");
+        let mut results = vec![Ok(0), Ok(1), Err(ErrorKind::Interrupted.into()), Ok(2)];
+        assert_eq!(fill_with(&mut buffer, |_, _| results.pop().unwrap()).unwrap(), 3);
+    }
 
     #[test]
     fn text_is_decoded_and_bounded() {

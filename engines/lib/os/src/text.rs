@@ -1,4 +1,5 @@
-//! Escaping that keeps data from being interpreted by a shell, a terminal or a spreadsheet.
+//! Escaping that keeps data from being interpreted by a shell, a terminal or a spreadsheet, and the decoding of
+//! URL escapes.
 
 use std::{borrow::Cow, fmt::Write};
 
@@ -109,9 +110,46 @@ pub fn spreadsheet_cell(cell: &str) -> Cow<'_, str> {
     }
 }
 
+/// Decodes `%XX` escapes. An invalid escape is kept.
+#[must_use]
+pub fn percent_decode(text: &[u8]) -> Cow<'_, [u8]> {
+    decode_escapes(text, b'+')
+}
+
+/// Like [`percent_decode`], for forms and query strings, where `+` is a space.
+#[must_use]
+pub fn form_decode(text: &[u8]) -> Cow<'_, [u8]> {
+    decode_escapes(text, b' ')
+}
+
+fn decode_escapes(text: &[u8], plus: u8) -> Cow<'_, [u8]> {
+    if !text.iter().any(|byte| matches!(byte, b'+' | b'%')) {
+        return Cow::Borrowed(text);
+    }
+    let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
+    let (mut plain, mut at) = (Vec::with_capacity(text.len()), 0);
+    while let Some(&byte) = text.get(at) {
+        let (byte, length) = match (byte, digit(at + 1), digit(at + 2)) {
+            (b'%', Some(high), Some(low)) => ((high * 16 + low) as u8, 3),
+            (b'+', ..) => (plus, 1),
+            _ => (byte, 1),
+        };
+        plain.push(byte);
+        at += length;
+    }
+    Cow::Owned(plain)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_forms_decode_a_plus_sign_and_invalid_escapes_stay() {
+        let text = b"a+%2B%ff%zz%4";
+        assert_eq!(*percent_decode(text), *b"a++\xff%zz%4");
+        assert_eq!(*form_decode(text), *b"a +\xff%zz%4");
+    }
 
     #[test]
     fn data_stays_text() {

@@ -11,6 +11,7 @@ pub mod confine;
 pub mod decode;
 pub mod encode;
 pub mod framing;
+pub mod keys;
 pub mod members;
 pub mod multiline;
 pub mod native;

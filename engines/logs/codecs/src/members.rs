@@ -7,10 +7,10 @@
 use std::{
     fs::File,
     io::{self, BufReader, Read, Seek, SeekFrom, Write},
-    os::unix::fs::FileExt,
 };
 
 use flate2::{Compression, GzBuilder};
+use qd_os::input::fill_at;
 
 use crate::StreamCompression;
 
@@ -62,19 +62,6 @@ pub fn valid_prefix(file: &File, compression: StreamCompression) -> io::Result<V
     }
 }
 
-fn read_at(file: &File, at: u64, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut have = 0;
-    while let Some(rest) = buffer.get_mut(have..).filter(|r| !r.is_empty()) {
-        match file.read_at(rest, at + have as u64) {
-            Ok(0) => break,
-            Ok(n) => have += n,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(have)
-}
-
 fn wrong_format(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
@@ -86,7 +73,7 @@ fn gzip_prefix(file: &File, end: u64) -> io::Result<ValidPrefix> {
     let mut at = 0;
     while at < end {
         let mut header = [0; HEADER_LEN];
-        let n = read_at(file, at, &mut header)?;
+        let n = fill_at(file, &mut header, at)?;
         let magic = [0x1f, 0x8b];
         let begins = header.get(..n.min(2)).is_some_and(|h| magic.starts_with(h));
         if !begins {
@@ -140,7 +127,7 @@ fn zstd_prefix(file: &File, end: u64) -> io::Result<ValidPrefix> {
             Some(next) => at = next,
             None if at == 0 => {
                 let mut magic = [0; 4];
-                let n = read_at(file, 0, &mut magic)?;
+                let n = fill_at(file, &mut magic, 0)?;
                 if !ZSTD_MAGIC.starts_with(magic.get(..n).unwrap_or_default()) {
                     return Err(wrong_format("zstd"));
                 }
@@ -159,7 +146,7 @@ const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 fn zstd_frame(file: &File, start: u64, end: u64) -> io::Result<Option<u64>> {
     let mut header = [0; 8];
-    let n = read_at(file, start, &mut header)?;
+    let n = fill_at(file, &mut header, start)?;
     let [m0, m1, m2, m3, l0, l1, l2, l3] = header;
     if n == 8 && (m0 & 0xf0, m1, m2, m3) == (0x50, 0x2a, 0x4d, 0x18) {
         let next = start + 8 + u64::from(u32::from_le_bytes([l0, l1, l2, l3]));
@@ -180,7 +167,7 @@ fn zstd_frame(file: &File, start: u64, end: u64) -> io::Result<Option<u64>> {
     let mut at = start + 5 + u64::from(!single) + dictionary + content;
     loop {
         let mut block = [0; 3];
-        if read_at(file, at, &mut block)? < 3 {
+        if fill_at(file, &mut block, at)? < 3 {
             return Ok(None);
         }
         let [a, b, c] = block;

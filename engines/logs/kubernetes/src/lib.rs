@@ -27,11 +27,7 @@ use crate::{
 
 /// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "kubernetes_logs",
-        about: "Follows the logs of a Kubernetes node's pods",
-        parse: |node| Ok(Box::new(qd_logs_config::decode::<KubernetesLogsConfig>(node)?)),
-    }
+    Entry::source::<KubernetesLogsConfig>("kubernetes_logs", "Follows the logs of a Kubernetes node's pods")
 }
 
 impl SourceConfig for KubernetesLogsConfig {

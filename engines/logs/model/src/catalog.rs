@@ -1,6 +1,7 @@
 //! The registry of component types, by `type` name.
 
-use qd_logs_config::{ConfigError, Node};
+use qd_logs_config::{ConfigError, Node, decode};
+use serde::de::DeserializeOwned;
 
 use crate::{SinkConfig, SourceConfig, TransformConfig};
 
@@ -16,6 +17,30 @@ pub struct Entry<T: ?Sized> {
     pub about: &'static str,
     /// Reads its configuration.
     pub parse: Parse<T>,
+}
+
+impl Entry<dyn SourceConfig> {
+    /// Returns the entry of a source whose table is decoded as `C`.
+    pub fn source<C: SourceConfig + DeserializeOwned + 'static>(name: &'static str, about: &'static str) -> Self {
+        let parse: Parse<dyn SourceConfig> = |node| Ok(Box::new(decode::<C>(node)?));
+        Entry { name, about, parse }
+    }
+}
+
+impl Entry<dyn TransformConfig> {
+    /// Returns the entry of a transform whose table is decoded as `C`.
+    pub fn transform<C: TransformConfig + DeserializeOwned + 'static>(name: &'static str, about: &'static str) -> Self {
+        let parse: Parse<dyn TransformConfig> = |node| Ok(Box::new(decode::<C>(node)?));
+        Entry { name, about, parse }
+    }
+}
+
+impl Entry<dyn SinkConfig> {
+    /// Returns the entry of a sink whose table is decoded as `C`.
+    pub fn sink<C: SinkConfig + DeserializeOwned + 'static>(name: &'static str, about: &'static str) -> Self {
+        let parse: Parse<dyn SinkConfig> = |node| Ok(Box::new(decode::<C>(node)?));
+        Entry { name, about, parse }
+    }
 }
 
 /// Every kind of component that is compiled in.

@@ -18,6 +18,7 @@ pub mod event;
 pub mod finalize;
 pub mod metric;
 pub mod telemetry;
+mod throttle;
 pub mod zone;
 
 pub use batch::{Batch, EventKind, Line, Lines, LogBatch, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Origin, Rows};
@@ -35,3 +36,4 @@ pub use event::{LogEvent, Metadata, Value};
 pub use finalize::{Delivery, Finalizers, Token};
 pub use metric::{Bucket, Metric, MetricBatch, MetricKind, MetricValue, Quantile, Sample, Statistic, TagValue, Tags};
 pub use telemetry::{Counter, Gauge, Histogram, InternalEvent, InternalLog, Labels, Telemetry};
+pub use throttle::LogThrottle;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_logs_config::{ComponentSpec, Config, ConfigError, Node, NodeValue, Role, Span, nearest};
+use qd_logs_config::{ComponentSpec, Config, ConfigError, Node, Role, Span, nearest};
 use qd_logs_model::{Catalog, Globals, LogSchema, ProxySettings};
 use vrl::path::OwnedValuePath;
 
@@ -171,11 +171,5 @@ pub fn hostname() -> Arc<str> {
 
 /// Returns whether two trees are equal, ignoring spans and key order.
 pub fn same(a: &Node, b: &Node) -> bool {
-    match (&a.value, &b.value) {
-        (NodeValue::Table(x), NodeValue::Table(y)) => {
-            x.len() == y.len() && x.iter().all(|(k, v)| b.get(&k.name).is_some_and(|w| same(v, w)))
-        }
-        (NodeValue::Array(x), NodeValue::Array(y)) => x.len() == y.len() && x.iter().zip(y).all(|(v, w)| same(v, w)),
-        (x, y) => x == y,
-    }
+    a.same(b)
 }

@@ -191,21 +191,10 @@ impl Store {
 
     /// Reads until `buf` is full or the bytes end.
     pub(crate) fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut got = 0;
-        while got < buf.len() {
-            let (rest, at) = (&mut buf[got..], offset + got as u64);
-            let read = match &self.backing {
-                Backing::File(file) => file.read_at(rest, at),
-                Backing::Spool(spool) => spool.read_at(rest, at),
-            };
-            match read {
-                Ok(0) => break,
-                Ok(n) => got += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(got)
+        qd_os::input::fill_with(buf, |rest, filled| match &self.backing {
+            Backing::File(file) => file.read_at(rest, offset + filled),
+            Backing::Spool(spool) => spool.read_at(rest, offset + filled),
+        })
     }
 
     /// Returns the file's current length, and whether its path now refers to another file.

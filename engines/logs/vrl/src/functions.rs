@@ -6,9 +6,9 @@ use crate::enrichment;
 
 pub(crate) fn all() -> Vec<Box<dyn Function>> {
     let mut all = vrl::stdlib::all();
-    all.push(Box::new(GetSecret));
-    all.push(Box::new(SetSecret));
-    all.push(Box::new(RemoveSecret));
+    all.push(Box::new(Secret::Get));
+    all.push(Box::new(Secret::Set));
+    all.push(Box::new(Secret::Remove));
     all.push(Box::new(SetSemanticMeaning));
     all.extend(enrichment::functions::all());
     all
@@ -77,16 +77,29 @@ impl FunctionExpression for OlderUnixTimestampCall {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-struct GetSecret;
+/// The functions for an event's secrets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Secret {
+    Get,
+    Set,
+    Remove,
+}
 
-impl Function for GetSecret {
+impl Function for Secret {
     fn identifier(&self) -> &'static str {
-        "get_secret"
+        match self {
+            Secret::Get => "get_secret",
+            Secret::Set => "set_secret",
+            Secret::Remove => "remove_secret",
+        }
     }
 
     fn usage(&self) -> &'static str {
-        "Returns the named secret of the event, or null."
+        match self {
+            Secret::Get => "Returns the named secret of the event, or null.",
+            Secret::Set => "Stores a secret in the event.",
+            Secret::Remove => "Removes a secret from the event.",
+        }
     }
 
     fn category(&self) -> &'static str {
@@ -94,59 +107,10 @@ impl Function for GetSecret {
     }
 
     fn return_kind(&self) -> u16 {
-        kind::BYTES | kind::NULL
-    }
-
-    fn parameters(&self) -> &'static [Parameter] {
-        const P: &[Parameter] = &[Parameter::required("key", kind::BYTES, "The secret's name.")];
-        P
-    }
-
-    fn examples(&self) -> &'static [Example] {
-        &[]
-    }
-
-    fn compile(&self, _: &TypeState, _: &mut FunctionCompileContext, arguments: ArgumentList) -> Compiled {
-        let key = arguments.required("key");
-        Ok(GetSecretCall { key }.as_expr())
-    }
-}
-
-#[derive(Debug, Clone)]
-struct GetSecretCall {
-    key: Box<dyn Expression>,
-}
-
-impl FunctionExpression for GetSecretCall {
-    fn resolve(&self, ctx: &mut Context<'_>) -> Resolved {
-        let key = self.key.resolve(ctx)?;
-        let key = key.try_bytes_utf8_lossy()?.into_owned();
-        Ok(ctx.target().get_secret(&key).map_or(Value::Null, Value::from))
-    }
-
-    fn type_def(&self, _: &TypeState) -> TypeDef {
-        TypeDef::bytes().add_null().infallible()
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-struct SetSecret;
-
-impl Function for SetSecret {
-    fn identifier(&self) -> &'static str {
-        "set_secret"
-    }
-
-    fn usage(&self) -> &'static str {
-        "Stores a secret in the event."
-    }
-
-    fn category(&self) -> &'static str {
-        "Event"
-    }
-
-    fn return_kind(&self) -> u16 {
-        kind::NULL
+        match self {
+            Secret::Get => kind::BYTES | kind::NULL,
+            Secret::Set | Secret::Remove => kind::NULL,
+        }
     }
 
     fn parameters(&self) -> &'static [Parameter] {
@@ -154,66 +118,7 @@ impl Function for SetSecret {
             Parameter::required("key", kind::BYTES, "The secret's name."),
             Parameter::required("secret", kind::BYTES, "The secret."),
         ];
-        P
-    }
-
-    fn examples(&self) -> &'static [Example] {
-        &[]
-    }
-
-    fn compile(&self, _: &TypeState, _: &mut FunctionCompileContext, arguments: ArgumentList) -> Compiled {
-        Ok(SetSecretCall {
-            key: arguments.required("key"),
-            secret: arguments.required("secret"),
-        }
-        .as_expr())
-    }
-}
-
-#[derive(Debug, Clone)]
-struct SetSecretCall {
-    key: Box<dyn Expression>,
-    secret: Box<dyn Expression>,
-}
-
-impl FunctionExpression for SetSecretCall {
-    fn resolve(&self, ctx: &mut Context<'_>) -> Resolved {
-        let key = self.key.resolve(ctx)?;
-        let secret = self.secret.resolve(ctx)?;
-        let key = key.try_bytes_utf8_lossy()?;
-        let secret = secret.try_bytes_utf8_lossy()?;
-        ctx.target_mut().insert_secret(&key, &secret);
-        Ok(Value::Null)
-    }
-
-    fn type_def(&self, _: &TypeState) -> TypeDef {
-        TypeDef::null().infallible().impure()
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-struct RemoveSecret;
-
-impl Function for RemoveSecret {
-    fn identifier(&self) -> &'static str {
-        "remove_secret"
-    }
-
-    fn usage(&self) -> &'static str {
-        "Removes a secret from the event."
-    }
-
-    fn category(&self) -> &'static str {
-        "Event"
-    }
-
-    fn return_kind(&self) -> u16 {
-        kind::NULL
-    }
-
-    fn parameters(&self) -> &'static [Parameter] {
-        const P: &[Parameter] = &[Parameter::required("key", kind::BYTES, "The secret's name.")];
-        P
+        if *self == Secret::Set { P } else { &P[..1] }
     }
 
     fn examples(&self) -> &'static [Example] {
@@ -222,25 +127,48 @@ impl Function for RemoveSecret {
 
     fn compile(&self, _: &TypeState, _: &mut FunctionCompileContext, arguments: ArgumentList) -> Compiled {
         let key = arguments.required("key");
-        Ok(RemoveSecretCall { key }.as_expr())
+        let call = match self {
+            Secret::Get => SecretCall::Get(key),
+            Secret::Set => SecretCall::Set(key, arguments.required("secret")),
+            Secret::Remove => SecretCall::Remove(key),
+        };
+        Ok(call.as_expr())
     }
 }
 
 #[derive(Debug, Clone)]
-struct RemoveSecretCall {
-    key: Box<dyn Expression>,
+enum SecretCall {
+    Get(Box<dyn Expression>),
+    Set(Box<dyn Expression>, Box<dyn Expression>),
+    Remove(Box<dyn Expression>),
 }
 
-impl FunctionExpression for RemoveSecretCall {
+impl FunctionExpression for SecretCall {
     fn resolve(&self, ctx: &mut Context<'_>) -> Resolved {
-        let key = self.key.resolve(ctx)?;
-        let key = key.try_bytes_utf8_lossy()?;
-        ctx.target_mut().remove_secret(&key);
+        match self {
+            SecretCall::Get(key) => {
+                let key = key.resolve(ctx)?;
+                let secret = ctx.target().get_secret(&key.try_bytes_utf8_lossy()?);
+                return Ok(secret.map_or(Value::Null, Value::from));
+            }
+            SecretCall::Set(key, secret) => {
+                let (key, secret) = (key.resolve(ctx)?, secret.resolve(ctx)?);
+                let (key, secret) = (key.try_bytes_utf8_lossy()?, secret.try_bytes_utf8_lossy()?);
+                ctx.target_mut().insert_secret(&key, &secret);
+            }
+            SecretCall::Remove(key) => {
+                let key = key.resolve(ctx)?;
+                ctx.target_mut().remove_secret(&key.try_bytes_utf8_lossy()?);
+            }
+        }
         Ok(Value::Null)
     }
 
     fn type_def(&self, _: &TypeState) -> TypeDef {
-        TypeDef::null().infallible().impure()
+        match self {
+            SecretCall::Get(_) => TypeDef::bytes().add_null().infallible(),
+            SecretCall::Set(..) | SecretCall::Remove(_) => TypeDef::null().infallible().impure(),
+        }
     }
 }
 

@@ -9,6 +9,8 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
+use qd_os::text::form_decode;
+
 use crate::load::Config;
 use crate::matches::{HttpMatch, Match, Matcher, PathMatch};
 use crate::names::{HeaderName, Hostname};
@@ -123,32 +125,9 @@ impl Entry {
 fn parameter<'q>(query: Option<&'q [u8]>, name: &str) -> Option<Cow<'q, [u8]>> {
     query?.split(|b| *b == b'&').find_map(|pair| {
         let at = pair.iter().position(|b| *b == b'=').unwrap_or(pair.len());
-        (*unescape(pair.get(..at).unwrap_or_default()) == *name.as_bytes())
-            .then(|| unescape(pair.get(at + 1..).unwrap_or_default()))
+        (*form_decode(pair.get(..at).unwrap_or_default()) == *name.as_bytes())
+            .then(|| form_decode(pair.get(at + 1..).unwrap_or_default()))
     })
-}
-
-/// Decodes form encoding. An invalid escape is kept.
-fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
-    if !text.iter().any(|b| matches!(b, b'+' | b'%')) {
-        return Cow::Borrowed(text);
-    }
-    let digit = |at: usize| text.get(at).and_then(|b| char::from(*b).to_digit(16));
-    let mut plain = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(&byte) = text.get(at) {
-        match (byte, digit(at + 1), digit(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                plain.push((high * 16 + low) as u8);
-                at += 3;
-                continue;
-            }
-            (b'+', ..) => plain.push(b' '),
-            _ => plain.push(byte),
-        }
-        at += 1;
-    }
-    Cow::Owned(plain)
 }
 
 #[derive(Debug, Clone, Default)]

@@ -5,22 +5,7 @@ use crate::redact::REDACTION_MARKER;
 
 /// Decodes form encoding. An invalid escape is kept.
 pub(crate) fn unescape(text: &[u8]) -> String {
-    let digit = |at: usize| text.get(at).and_then(|b| char::from(*b).to_digit(16));
-    let mut plain = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(&byte) = text.get(at) {
-        match (byte, digit(at + 1), digit(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                plain.push(u8::try_from(high * 16 + low).unwrap_or(b'?'));
-                at += 3;
-                continue;
-            }
-            (b'+', ..) => plain.push(b' '),
-            _ => plain.push(byte),
-        }
-        at += 1;
-    }
-    String::from_utf8_lossy(&plain).into_owned()
+    String::from_utf8_lossy(&qd_os::text::form_decode(text)).into_owned()
 }
 
 pub(crate) fn show(body: &[u8], out: &mut LineWriter<'_>) -> Result<(), Full> {

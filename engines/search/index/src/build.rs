@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use qd_core::PageBuffer;
+use qd_os::input::fill;
 use rustix::fs::{Mode, OFlags};
 
 use crate::error::{Error, at};
@@ -304,20 +305,6 @@ fn sort(pairs: &mut Vec<u64>, spare: &mut Vec<u64>) {
         }
         std::mem::swap(pairs, spare);
     }
-}
-
-/// Reads until `buffer` is full or there is no more.
-fn fill(from: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match from.read(&mut buffer[filled..]) {
-            Ok(0) => break,
-            Ok(n) => filled += n,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(filled)
 }
 
 /// A temporary directory for runs, removed on drop.

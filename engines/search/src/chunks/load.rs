@@ -1,9 +1,8 @@
 //! Loads one chunk and the surrounding lines that its context may need.
 
 use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 
 use qd_core::pages::{PAGE, PageBuffer};
 
@@ -132,7 +131,7 @@ impl RangeReader<'_> {
             return Ok(bytes > 0);
         }
         self.buffer.grow(self.filled + bytes);
-        let read = read_at(self.file, &mut self.buffer[self.filled..self.filled + bytes], at)?;
+        let read = qd_os::input::fill_at(self.file, &mut self.buffer[self.filled..self.filled + bytes], at)?;
         self.filled += read;
         Ok(read > 0)
     }
@@ -182,18 +181,4 @@ impl RangeReader<'_> {
         }
         Some((at, count))
     }
-}
-
-/// Reads until the buffer is full or the file ends.
-pub(super) fn read_at(file: &File, buffer: &mut [u8], at: u64) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match file.read_at(&mut buffer[filled..], at + filled as u64) {
-            Ok(0) => break,
-            Ok(n) => filled += n,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(filled)
 }

@@ -3,11 +3,11 @@
 
 use std::collections::VecDeque;
 
+use qd_os::text::percent_decode;
 use unicode_width::UnicodeWidthStr;
 
 use super::{
     core::Core,
-    osc::percent_decode,
     types::{Pos, Shape},
 };
 

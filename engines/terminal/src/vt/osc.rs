@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use alacritty_terminal::vte::ansi::{Color, Handler, Hyperlink};
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
+use qd_os::text::percent_decode;
 
 use super::{
     core::{Core, Mark, MarkKind},
@@ -37,25 +38,6 @@ fn split(data: &[u8]) -> (&[u8], Option<&[u8]>) {
         Some(i) => (&data[..i], Some(&data[i + 1..])),
         None => (data, None),
     }
-}
-
-pub(super) fn percent_decode(text: &[u8]) -> Vec<u8> {
-    let hex = |b: Option<&u8>| b.and_then(|b| char::from(*b).to_digit(16));
-    let mut out = Vec::with_capacity(text.len());
-    let mut i = 0;
-    while let Some(b) = text.get(i) {
-        match (b, hex(text.get(i + 1)), hex(text.get(i + 2))) {
-            (b'%', Some(hi), Some(lo)) => {
-                out.push((hi * 16 + lo) as u8);
-                i += 3;
-            }
-            _ => {
-                out.push(*b);
-                i += 1;
-            }
-        }
-    }
-    out
 }
 
 fn path_of(bytes: Vec<u8>) -> Option<PathBuf> {
@@ -104,7 +86,7 @@ impl Core {
                     Some(url) => memchr::memchr(b'/', url).map(|i| &url[i..]),
                     None => Some(body),
                 };
-                if let Some(path) = path.and_then(|p| path_of(percent_decode(p))) {
+                if let Some(path) = path.and_then(|p| path_of(percent_decode(p).into_owned())) {
                     self.event(VtEvent::Cwd(path));
                 }
             }

@@ -133,6 +133,14 @@ pub struct EncodingConfig {
 }
 
 impl EncodingConfig {
+    /// Warns about the keys that the codec ignores.
+    pub fn warn_ignored(&self, log: &qd_logs_model::InternalLog) {
+        for key in &self.ignored {
+            let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
+            log.emit(qd_core::Severity::Warn, message, Vec::new());
+        }
+    }
+
     /// A codec without transformations.
     pub fn new(codec: SerializerConfig) -> EncodingConfig {
         EncodingConfig {

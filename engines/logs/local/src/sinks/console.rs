@@ -13,7 +13,7 @@ use qd_logs_model::{
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use super::report::{Reporter, warn_ignored};
+use super::report::Reporter;
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -40,7 +40,7 @@ impl SinkConfig for ConsoleConfig {
 
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {
         Box::pin(async move {
-            warn_ignored(&cx, &self.encoding);
+            self.encoding.warn_ignored(&cx.log);
             let schema = &cx.globals.log_schema;
             let sink = Console {
                 target: self.target,

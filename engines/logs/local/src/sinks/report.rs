@@ -4,14 +4,12 @@ use std::time::{Duration, Instant};
 
 use qd_core::Severity;
 use qd_logs_codecs::EncodeReport;
-use qd_logs_model::{Batch, Context, Counter, Delivery, InternalLog, Telemetry, telemetry::Intent};
+use qd_logs_model::{Batch, Context, Counter, Delivery, InternalLog, LogThrottle, Telemetry, telemetry::Intent};
 
 use super::rejected::RejectedEvents;
 
 /// The retry interval while dead letter storage is full.
 const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// The minimum interval between log messages of one kind.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A sink's counters, log and dead letters.
 pub(super) struct Reporter {
@@ -20,7 +18,7 @@ pub(super) struct Reporter {
     pub(super) telemetry: Telemetry,
     pub(super) rejected: RejectedEvents,
     log: InternalLog,
-    throttles: Vec<(&'static str, Instant, u64)>,
+    throttle: LogThrottle,
 }
 
 impl Reporter {
@@ -31,7 +29,7 @@ impl Reporter {
             telemetry: cx.telemetry.clone(),
             rejected: RejectedEvents::new(cx),
             log: cx.log.clone(),
-            throttles: Vec::new(),
+            throttle: LogThrottle::default(),
         }
     }
 
@@ -44,28 +42,11 @@ impl Reporter {
         self.log.emit(severity, message, Vec::new());
     }
 
-    /// Logs a message, unless one of the same kind was logged within [`LOG_INTERVAL`].
+    /// Logs a message, unless one of the same kind was logged recently.
     pub(super) fn log_limited(&mut self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
-        let now = Instant::now();
-        let missed = match self.throttles.iter_mut().find(|s| s.0 == kind) {
-            Some(s) if now.duration_since(s.1) < LOG_INTERVAL => {
-                s.2 += 1;
-                return;
-            }
-            Some(s) => {
-                s.1 = now;
-                std::mem::take(&mut s.2)
-            }
-            None => {
-                self.throttles.push((kind, now, 0));
-                0
-            }
-        };
-        let mut text = message();
-        if missed > 0 {
-            text.push_str(&format!(" ({missed} similar messages suppressed)"));
+        if let Some(text) = self.throttle.admit(kind, Instant::now(), message) {
+            self.log.emit(severity, text, Vec::new());
         }
-        self.log.emit(severity, text, Vec::new());
     }
 
     /// Rejects the events that could not be encoded.
@@ -126,12 +107,5 @@ impl Reporter {
         self.telemetry.error(kind, "sending");
         self.telemetry.discarded(count as u64, Intent::Unintended);
         self.log_limited(kind, Severity::Error, why);
-    }
-}
-
-pub(super) fn warn_ignored(cx: &Context, encoding: &qd_logs_codecs::EncodingConfig) {
-    for key in &encoding.ignored {
-        let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
-        cx.log.emit(Severity::Warn, message, Vec::new());
     }
 }

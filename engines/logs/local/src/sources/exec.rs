@@ -88,11 +88,10 @@ struct Config {
 
 /// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "exec",
-        about: "Runs a program, on a schedule or continuously, and reads its output",
-        parse: |node| Ok(Box::new(qd_logs_config::decode::<Config>(node)?)),
-    }
+    Entry::source::<Config>(
+        "exec",
+        "Runs a program, on a schedule or continuously, and reads its output",
+    )
 }
 
 impl SourceConfig for Config {

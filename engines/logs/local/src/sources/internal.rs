@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use chrono::Utc;
 use qd_core::Severity;
-use qd_logs_config::Node;
 use qd_logs_model::{
     Batch, BoxFuture, Bucket, BuildError, ComponentError, Context, Entry, EventKind, InternalEvent, LogBatch, LogEvent,
     Metric, MetricBatch, MetricKind, MetricValue, OutputPort, Shutdown, Source, SourceConfig, SourceOut, TagValue,
@@ -37,11 +36,7 @@ struct LogsConfig {
 
 /// Returns the catalog entry of `internal_logs`.
 pub fn logs() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "internal_logs",
-        about: "Log messages of this pipeline's components",
-        parse: |node: &Node| Ok(Box::new(qd_logs_config::decode::<LogsConfig>(node)?)),
-    }
+    Entry::source::<LogsConfig>("internal_logs", "Log messages of this pipeline's components")
 }
 
 impl SourceConfig for LogsConfig {
@@ -182,11 +177,7 @@ struct MetricsConfig {
 
 /// Returns the catalog entry of `internal_metrics`.
 pub fn metrics() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "internal_metrics",
-        about: "Metrics of this pipeline's components",
-        parse: |node: &Node| Ok(Box::new(qd_logs_config::decode::<MetricsConfig>(node)?)),
-    }
+    Entry::source::<MetricsConfig>("internal_metrics", "Metrics of this pipeline's components")
 }
 
 const MIN_SCRAPE_INTERVAL: Duration = Duration::from_millis(10);

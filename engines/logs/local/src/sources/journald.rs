@@ -90,11 +90,7 @@ struct Config {
 
 /// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "journald",
-        about: "Follows the systemd journal",
-        parse: |node| Ok(Box::new(qd_logs_config::decode::<Config>(node)?)),
-    }
+    Entry::source::<Config>("journald", "Follows the systemd journal")
 }
 
 const UNIT_TYPES: &str = "service socket target device mount automount swap timer path slice scope";

@@ -2,7 +2,6 @@
 
 use chrono::{DateTime, Utc};
 use qd_core::{Overflow, Receiver, Record};
-use qd_logs_config::Node;
 use qd_logs_model::{
     Batch, BoxFuture, BuildError, ComponentError, Context, Entry, EventKind, LogBatch, LogEvent, OutputPort, Shutdown,
     Source, SourceConfig, SourceOut, Value, batch::MAX_BATCH_EVENTS,
@@ -29,11 +28,7 @@ struct PaneConfig {
 
 /// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "pane",
-        about: "Records from a pane of this session",
-        parse: |node: &Node| Ok(Box::new(qd_logs_config::decode::<PaneConfig>(node)?)),
-    }
+    Entry::source::<PaneConfig>("pane", "Records from a pane of this session")
 }
 
 impl SourceConfig for PaneConfig {

@@ -1,19 +1,12 @@
 //! The counters and the rate-limited log of a sink.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
 use qd_core::Severity;
-use qd_logs_model::{Batch, Context, Counter, DeadLetter, InternalLog, Telemetry, Value, telemetry::Intent};
-
-/// The minimum interval between log messages of one kind.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// A message kind, when it was last logged, and how many were suppressed since.
-type LogThrottle = (&'static str, Instant, u64);
+use qd_logs_model::{
+    Batch, Context, Counter, DeadLetter, InternalLog, LogThrottle, Telemetry, Value, telemetry::Intent,
+};
 
 /// A sink's counters and rate-limited log.
 #[derive(Clone)]
@@ -23,7 +16,7 @@ pub(crate) struct Report {
     bytes: Counter,
     pub(crate) telemetry: Telemetry,
     log: InternalLog,
-    throttles: Arc<Mutex<Vec<LogThrottle>>>,
+    throttle: Arc<Mutex<LogThrottle>>,
     /// Events of the current batch that failed before they were encoded.
     unencoded: Arc<Mutex<Vec<DeadLetter>>>,
 }
@@ -36,7 +29,7 @@ impl Report {
             bytes: cx.telemetry.counter("component_sent_bytes_total"),
             telemetry: cx.telemetry.clone(),
             log: cx.log.clone(),
-            throttles: Arc::default(),
+            throttle: Arc::default(),
             unencoded: Arc::default(),
         }
     }
@@ -48,31 +41,12 @@ impl Report {
         self.bytes.add(bytes as u64);
     }
 
-    /// Logs a message, unless one of the same kind was logged within [`LOG_INTERVAL`].
+    /// Logs a message, unless one of the same kind was logged recently.
     pub(crate) fn log_limited(&self, kind: &'static str, severity: Severity, message: impl FnOnce() -> String) {
-        let now = Instant::now();
-        let missed = {
-            let mut throttles = self.throttles.lock();
-            match throttles.iter_mut().find(|s| s.0 == kind) {
-                Some(s) if now.duration_since(s.1) < LOG_INTERVAL => {
-                    s.2 += 1;
-                    return;
-                }
-                Some(s) => {
-                    s.1 = now;
-                    std::mem::take(&mut s.2)
-                }
-                None => {
-                    throttles.push((kind, now, 0));
-                    0
-                }
-            }
-        };
-        let mut text = message();
-        if missed > 0 {
-            text.push_str(&format!(" ({missed} similar messages suppressed)"));
+        let admitted = self.throttle.lock().admit(kind, Instant::now(), message);
+        if let Some(text) = admitted {
+            self.log.emit(severity, text, Vec::new());
         }
-        self.log.emit(severity, text, Vec::new());
     }
 
     /// Counts and logs dropped events.

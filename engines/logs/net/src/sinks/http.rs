@@ -15,7 +15,7 @@ use reqwest::{Request, Url};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::{RequestSink, confined, warn_ignored};
+use super::{RequestSink, confined};
 use crate::{
     http::{Auth, Client, Protocol, RetryStrategy, endpoint},
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
@@ -110,7 +110,7 @@ impl HttpConfig {
     }
 
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
-        warn_ignored(cx, &self.encoding);
+        self.encoding.warn_ignored(&cx.log);
         let free = self.dangerously_allow_unconfined_template_resolution;
         let uri = confined(&self.uri, cx, free, "uri")?;
         if self.uri.source().is_empty() {

@@ -13,9 +13,7 @@ mod prometheus;
 mod protobuf;
 mod vector;
 
-use qd_core::Severity;
-use qd_logs_codecs::{EncodingConfig, Template};
-use qd_logs_config::{ConfigError, Node};
+use qd_logs_codecs::Template;
 use qd_logs_model::{
     BoxFuture, BuildError, ComponentError, Context, DeadLetter, Entry, Finalizers, Sink, SinkConfig, SinkInput,
 };
@@ -24,80 +22,39 @@ pub(crate) use vector::Version;
 
 use crate::request::{Driver, Intake, Service};
 
-/// Reads a sink's configuration as its type.
-fn read<T: SinkConfig + serde::de::DeserializeOwned + 'static>(
-    node: &Node,
-) -> Result<Box<dyn SinkConfig>, ConfigError> {
-    Ok(Box::new(qd_logs_config::decode::<T>(node)?))
-}
-
 pub(crate) fn entries() -> Vec<Entry<dyn SinkConfig>> {
     vec![
-        Entry {
-            name: "aws_s3",
-            about: "Stores events as objects in S3 or an S3-compatible service",
-            parse: read::<aws_s3::S3Config>,
-        },
+        Entry::sink::<aws_s3::S3Config>("aws_s3", "Stores events as objects in S3 or an S3-compatible service"),
         Entry {
             name: "axiom",
             about: "Sends events to an Axiom dataset",
             parse: hosted::axiom::parse,
         },
-        Entry {
-            name: "clickhouse",
-            about: "Inserts events into ClickHouse tables",
-            parse: read::<clickhouse::ClickhouseConfig>,
-        },
+        Entry::sink::<clickhouse::ClickhouseConfig>("clickhouse", "Inserts events into ClickHouse tables"),
         Entry {
             name: "datadog_logs",
             about: "Sends logs to Datadog",
             parse: hosted::datadog::parse,
         },
-        Entry {
-            name: "elasticsearch",
-            about: "Indexes events in Elasticsearch or OpenSearch",
-            parse: read::<elasticsearch::ElasticsearchConfig>,
-        },
-        Entry {
-            name: "http",
-            about: "Sends events to an HTTP server",
-            parse: read::<http::HttpConfig>,
-        },
-        Entry {
-            name: "kafka",
-            about: "Writes events to Kafka topics",
-            parse: read::<kafka::KafkaConfig>,
-        },
-        Entry {
-            name: "loki",
-            about: "Sends events to Grafana Loki",
-            parse: read::<loki::LokiConfig>,
-        },
+        Entry::sink::<elasticsearch::ElasticsearchConfig>(
+            "elasticsearch",
+            "Indexes events in Elasticsearch or OpenSearch",
+        ),
+        Entry::sink::<http::HttpConfig>("http", "Sends events to an HTTP server"),
+        Entry::sink::<kafka::KafkaConfig>("kafka", "Writes events to Kafka topics"),
+        Entry::sink::<loki::LokiConfig>("loki", "Sends events to Grafana Loki"),
         Entry {
             name: "opentelemetry",
             about: "Sends logs, metrics or traces by OTLP over HTTP",
             parse: opentelemetry::parse,
         },
-        Entry {
-            name: "postgres",
-            about: "Inserts events into a PostgreSQL table",
-            parse: read::<postgres::PostgresConfig>,
-        },
-        Entry {
-            name: "prometheus_remote_write",
-            about: "Sends metrics by Prometheus' remote write",
-            parse: read::<prometheus::RemoteWriteConfig>,
-        },
-        Entry {
-            name: "prometheus_exporter",
-            about: "Exposes metrics for Prometheus to scrape",
-            parse: read::<prometheus::ExporterConfig>,
-        },
-        Entry {
-            name: "vector",
-            about: "Sends events to Vector or another Quarterdeck",
-            parse: read::<vector::VectorConfig>,
-        },
+        Entry::sink::<postgres::PostgresConfig>("postgres", "Inserts events into a PostgreSQL table"),
+        Entry::sink::<prometheus::RemoteWriteConfig>(
+            "prometheus_remote_write",
+            "Sends metrics by Prometheus' remote write",
+        ),
+        Entry::sink::<prometheus::ExporterConfig>("prometheus_exporter", "Exposes metrics for Prometheus to scrape"),
+        Entry::sink::<vector::VectorConfig>("vector", "Sends events to Vector or another Quarterdeck"),
     ]
 }
 
@@ -127,14 +84,6 @@ fn confined(template: &Template, cx: &Context, free: bool, key: &str) -> Result<
     match free {
         true => Ok(template),
         false => template.confined().map_err(|e| BuildError::at(key, e.to_string())),
-    }
-}
-
-/// Warns about encoding keys that the codec ignores.
-fn warn_ignored(cx: &Context, encoding: &EncodingConfig) {
-    for key in &encoding.ignored {
-        let message = format!("`encoding.{key}` does not apply to this codec and is ignored");
-        cx.log.emit(Severity::Warn, message, Vec::new());
     }
 }
 

@@ -12,100 +12,31 @@ use std::sync::{Arc, atomic::AtomicBool};
 
 use ::http::{HeaderMap, HeaderValue};
 use chrono::{DateTime, Utc};
-use qd_logs_config::{ConfigError, Node, carry};
-use qd_logs_limits::parse_value_path;
+use qd_logs_codecs::keys::{OptionalPath, legacy_namespace};
 use qd_logs_model::{
-    Batch, BuildError, Context, Counter, Delivery, Entry, Finalizers, LogEvent, LogSchema, PipelineClosed,
-    SourceConfig, SourceOut, Token, Value,
+    Batch, Context, Counter, Delivery, Entry, Finalizers, LogEvent, LogSchema, PipelineClosed, SourceConfig, SourceOut,
+    Token, Value,
 };
-use serde::{Deserialize, Deserializer};
 use tokio::sync::oneshot;
 use vrl::path::OwnedValuePath;
 
-/// Reads a source's configuration as its type.
-fn read<T: SourceConfig + serde::de::DeserializeOwned + 'static>(
-    node: &Node,
-) -> Result<Box<dyn SourceConfig>, ConfigError> {
-    Ok(Box::new(qd_logs_config::decode::<T>(node)?))
-}
-
 pub(crate) fn entries() -> Vec<Entry<dyn SourceConfig>> {
     vec![
-        Entry {
-            name: "docker_logs",
-            about: "Reads Docker container logs",
-            parse: read::<docker_logs::DockerConfig>,
-        },
-        Entry {
-            name: "http_server",
-            about: "Receives events over HTTP",
-            parse: read::<http_server::HttpServerConfig>,
-        },
-        Entry {
-            name: "http",
-            about: "The older name of http_server",
-            parse: read::<http_server::HttpServerConfig>,
-        },
-        Entry {
-            name: "kafka",
-            about: "Reads Kafka topics in a consumer group",
-            parse: read::<kafka::KafkaConfig>,
-        },
-        Entry {
-            name: "opentelemetry",
-            about: "Receives logs, metrics and traces over OTLP",
-            parse: read::<opentelemetry::OtlpConfig>,
-        },
-        Entry {
-            name: "prometheus_remote_write",
-            about: "Receives metrics by Prometheus' remote write",
-            parse: read::<prometheus_remote_write::RemoteWriteConfig>,
-        },
-        Entry {
-            name: "prometheus_scrape",
-            about: "Fetches metrics from Prometheus exporters",
-            parse: read::<prometheus_scrape::ScrapeConfig>,
-        },
-        Entry {
-            name: "vector",
-            about: "Receives events from Vector or another Quarterdeck",
-            parse: read::<vector::VectorSourceConfig>,
-        },
+        Entry::source::<docker_logs::DockerConfig>("docker_logs", "Reads Docker container logs"),
+        Entry::source::<http_server::HttpServerConfig>("http_server", "Receives events over HTTP"),
+        Entry::source::<http_server::HttpServerConfig>("http", "The older name of http_server"),
+        Entry::source::<kafka::KafkaConfig>("kafka", "Reads Kafka topics in a consumer group"),
+        Entry::source::<opentelemetry::OtlpConfig>("opentelemetry", "Receives logs, metrics and traces over OTLP"),
+        Entry::source::<prometheus_remote_write::RemoteWriteConfig>(
+            "prometheus_remote_write",
+            "Receives metrics by Prometheus' remote write",
+        ),
+        Entry::source::<prometheus_scrape::ScrapeConfig>(
+            "prometheus_scrape",
+            "Fetches metrics from Prometheus exporters",
+        ),
+        Entry::source::<vector::VectorSourceConfig>("vector", "Receives events from Vector or another Quarterdeck"),
     ]
-}
-
-/// The path of a field that a source adds. An empty string disables the field.
-#[derive(Debug, Clone, PartialEq, Default)]
-struct OptionalPath(Option<OwnedValuePath>);
-
-impl OptionalPath {
-    fn field(name: &str) -> OptionalPath {
-        OptionalPath(Some(OwnedValuePath::single_field(name)))
-    }
-}
-
-impl<'de> Deserialize<'de> for OptionalPath {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        if text.is_empty() {
-            return Ok(OptionalPath(None));
-        }
-        let path = text.strip_prefix('.').unwrap_or(&text);
-        parse_value_path(path)
-            .map(|p| OptionalPath(Some(p)))
-            .map_err(|e| carry(ConfigError::new(format!("invalid field path `{text}`: {e}"))))
-    }
-}
-
-/// Rejects `log_namespace = true`, which is unsupported.
-fn legacy_namespace(given: Option<bool>) -> Result<(), BuildError> {
-    match given {
-        Some(true) => Err(BuildError::at(
-            "log_namespace",
-            "only the legacy log namespace is supported; remove `log_namespace` or set it to false",
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// Inserts a value where the event has none.

@@ -118,27 +118,14 @@ pub(super) async fn restore(
     outs: HashMap<Arc<str>, SharedBufferOut>,
 ) -> Result<(), Error> {
     for (id, plan) in &old.sinks {
-        if let Some(entry) = core
-            .graph
-            .read()
-            .sinks
-            .iter()
-            .find(|s| s.id == *id)
-            .and_then(|s| s.entry.clone())
-        {
+        if let Some(entry) = core.graph.read().sink_buffer(id) {
             entry.adapt(&plan.buffer);
         }
     }
     for (id, out) in outs {
         let Some(plan) = old.sinks.get(&id) else { continue };
         let made = core.make_sink(old, plan).await?;
-        let entry = core
-            .graph
-            .read()
-            .sinks
-            .iter()
-            .find(|s| s.id == id)
-            .and_then(|s| s.entry.clone());
+        let entry = core.graph.read().sink_buffer(&id);
         let Some(entry) = entry else { continue };
         let sink = core.spawn_sink(&id, made.sink, &entry, out, made.telemetry);
         core.running.lock().sinks.insert(id, sink);

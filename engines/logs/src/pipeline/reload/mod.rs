@@ -222,13 +222,7 @@ type NewBuffers = HashMap<Arc<str>, (Arc<BufferIn>, BufferOut)>;
 fn open_buffers(core: &Core, old: &Plan, new: &Plan) -> Result<NewBuffers, Error> {
     let mut fresh = HashMap::new();
     for (id, sink) in &new.sinks {
-        let entry = core
-            .graph
-            .read()
-            .sinks
-            .iter()
-            .find(|s| s.id == *id)
-            .and_then(|s| s.entry.clone());
+        let entry = core.graph.read().sink_buffer(id);
         let fits = entry.is_some_and(|e| e.fits(&sink.buffer));
         if !fits || !old.sinks.contains_key(id) {
             fresh.insert(id.clone(), core.open_buffer(new, sink)?);

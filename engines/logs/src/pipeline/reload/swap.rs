@@ -45,13 +45,7 @@ pub(super) fn plan_sinks(
 ) -> Result<HashMap<Arc<str>, SinkStep>, Error> {
     let mut steps = HashMap::new();
     for (id, plan) in &new.sinks {
-        let entry = core
-            .graph
-            .read()
-            .sinks
-            .iter()
-            .find(|s| s.id == *id)
-            .and_then(|s| s.entry.clone());
+        let entry = core.graph.read().sink_buffer(id);
         let out = outs
             .get(id)
             .cloned()

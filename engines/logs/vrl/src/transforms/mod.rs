@@ -13,12 +13,11 @@ pub mod throttle;
 
 use std::time::{Duration, Instant};
 
-use qd_logs_config::{ConfigError, Node, decode};
+use qd_logs_config::Node;
 use qd_logs_model::{
-    Batch, BuildError, Catalog, Context, Entry, EventKind, Finalizers, InternalLog, LogBatch, LogEvent, MetricBatch,
-    Rows, TransformConfig, Value, catalog::Parse,
+    Batch, BuildError, Catalog, Context, Entry, EventKind, Finalizers, InternalLog, LogBatch, LogEvent, LogThrottle,
+    MetricBatch, Rows, Value,
 };
-use serde::de::DeserializeOwned;
 use vrl::path::{OwnedSegment, OwnedTargetPath, OwnedValuePath, PathPrefix, parse_target_path};
 
 use crate::{Condition, compile_condition};
@@ -26,63 +25,23 @@ use crate::{Condition, compile_condition};
 /// The port for events that match no route.
 pub(crate) const UNMATCHED: &str = "_unmatched";
 
-fn parse<C: TransformConfig + DeserializeOwned + 'static>(
-    node: &Node,
-) -> Result<Box<dyn TransformConfig>, ConfigError> {
-    Ok(Box::new(decode::<C>(node)?))
-}
-
 /// All transforms of this crate.
 pub fn catalog() -> Catalog {
-    let entry = |name, about, parse: Parse<dyn TransformConfig>| Entry { name, about, parse };
     Catalog {
         transforms: vec![
-            entry(
-                "aggregate",
-                "Aggregates metrics over an interval.",
-                parse::<aggregate::AggregateConfig>,
-            ),
-            entry(
-                "dedupe",
-                "Drops duplicates of recent events.",
-                parse::<dedupe::DedupeConfig>,
-            ),
-            entry(
+            Entry::transform::<aggregate::AggregateConfig>("aggregate", "Aggregates metrics over an interval."),
+            Entry::transform::<dedupe::DedupeConfig>("dedupe", "Drops duplicates of recent events."),
+            Entry::transform::<exclusive_route::ExclusiveRouteConfig>(
                 "exclusive_route",
                 "Sends each event to the first matching route.",
-                parse::<exclusive_route::ExclusiveRouteConfig>,
             ),
-            entry(
-                "filter",
-                "Keeps events that match a condition.",
-                parse::<filter::FilterConfig>,
-            ),
-            entry(
-                "log_to_metric",
-                "Converts log events to metrics.",
-                parse::<log_to_metric::LogToMetricConfig>,
-            ),
-            entry(
-                "reduce",
-                "Merges related log events into one.",
-                parse::<reduce::ReduceConfig>,
-            ),
-            entry(
-                "remap",
-                "Modifies events with a VRL program.",
-                parse::<remap::RemapConfig>,
-            ),
-            entry(
-                "route",
-                "Sends each event to every matching route.",
-                parse::<route::RouteConfig>,
-            ),
-            entry("sample", "Keeps a sample of the events.", parse::<sample::SampleConfig>),
-            entry(
-                "throttle",
-                "Limits the rate of events.",
-                parse::<throttle::ThrottleConfig>,
-            ),
+            Entry::transform::<filter::FilterConfig>("filter", "Keeps events that match a condition."),
+            Entry::transform::<log_to_metric::LogToMetricConfig>("log_to_metric", "Converts log events to metrics."),
+            Entry::transform::<reduce::ReduceConfig>("reduce", "Merges related log events into one."),
+            Entry::transform::<remap::RemapConfig>("remap", "Modifies events with a VRL program."),
+            Entry::transform::<route::RouteConfig>("route", "Sends each event to every matching route."),
+            Entry::transform::<sample::SampleConfig>("sample", "Keeps a sample of the events."),
+            Entry::transform::<throttle::ThrottleConfig>("throttle", "Limits the rate of events."),
         ],
         ..Catalog::default()
     }
@@ -153,18 +112,14 @@ pub(crate) fn metrics(metrics: Vec<qd_logs_model::Metric>, finalizers: Finalizer
 #[derive(Debug)]
 pub(crate) struct RateLimitedLog {
     log: InternalLog,
-    last: Option<Instant>,
-    suppressed: u64,
+    throttle: LogThrottle,
 }
 
 impl RateLimitedLog {
-    const INTERVAL: Duration = Duration::from_secs(10);
-
     pub(crate) fn new(log: InternalLog) -> RateLimitedLog {
         RateLimitedLog {
             log,
-            last: None,
-            suppressed: 0,
+            throttle: LogThrottle::default(),
         }
     }
 
@@ -177,18 +132,9 @@ impl RateLimitedLog {
     }
 
     fn emit(&mut self, severity: qd_core::Severity, message: impl FnOnce() -> String) {
-        let now = Instant::now();
-        if self.last.is_some_and(|l| now.duration_since(l) < Self::INTERVAL) {
-            self.suppressed += 1;
-            return;
+        if let Some(text) = self.throttle.admit("", Instant::now(), message) {
+            self.log.emit(severity, text, Vec::new());
         }
-        self.last = Some(now);
-        let mut text = message();
-        if self.suppressed > 0 {
-            text.push_str(&format!(" ({} similar messages suppressed)", self.suppressed));
-            self.suppressed = 0;
-        }
-        self.log.emit(severity, text, Vec::new());
     }
 }
 

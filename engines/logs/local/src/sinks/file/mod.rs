@@ -24,7 +24,7 @@ use qd_logs_model::{
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
-use super::report::{Reporter, warn_ignored};
+use super::report::Reporter;
 use writer::{Settings, Writer};
 
 /// The configuration, with Vector's keys.
@@ -114,7 +114,7 @@ impl FileConfig {
         if self.base_dir.as_ref().is_some_and(|d| d.is_relative()) {
             return Err(BuildError::at("base_dir", "`base_dir` must be an absolute path"));
         }
-        warn_ignored(&cx, &self.encoding);
+        self.encoding.warn_ignored(&cx.log);
         Ok(FileSink {
             settings: Settings {
                 path: self.path.clone().with_schema(schema).with_offset(offset),

@@ -21,7 +21,7 @@ use qd_logs_model::{
 };
 use serde::{Deserialize, Deserializer};
 
-use super::report::{Reporter, warn_ignored};
+use super::report::Reporter;
 
 /// The reconnect backoff.
 const RETRIES: RetryPolicy = RetryPolicy::new(Duration::from_millis(500), Duration::from_secs(60));
@@ -132,7 +132,7 @@ impl SinkConfig for SocketConfig {
 
     fn build(&self, cx: Context) -> BoxFuture<'_, Result<BuiltSink, BuildError>> {
         Box::pin(async move {
-            warn_ignored(&cx, &self.encoding);
+            self.encoding.warn_ignored(&cx.log);
             for key in &self.ignored {
                 let text = format!("`{key}` does not apply to this mode and is ignored");
                 cx.log.emit(Severity::Warn, text, Vec::new());

@@ -3,11 +3,12 @@
 use std::{
     fs::{File, Metadata, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::Path,
 };
 
 use flate2::write::MultiGzDecoder;
+use qd_os::input::fill_at;
 
 use super::{
     checkpoint::{Entry, born},
@@ -52,20 +53,6 @@ impl OpenFile {
     }
 }
 
-/// Reads until `buf` is full or the file ends.
-pub(crate) fn read_full(file: &File, buf: &mut [u8], at: u64) -> io::Result<usize> {
-    let mut n = 0;
-    while let Some(rest) = buf.get_mut(n..).filter(|r| !r.is_empty()) {
-        match file.read_at(rest, at + n as u64) {
-            Ok(0) => break,
-            Ok(m) => n += m,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(n)
-}
-
 /// A file's compression, detected from its first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -77,7 +64,7 @@ pub(crate) enum Kind {
 /// Detects compression. Returns `Unknown` while the file is too short.
 pub(crate) fn kind(file: &File) -> io::Result<Kind> {
     let mut first = [0; MAGIC.len()];
-    let n = read_full(file, &mut first, 0)?;
+    let n = fill_at(file, &mut first, 0)?;
     Ok(match n {
         0 => Kind::Unknown,
         n if first.get(..n) != MAGIC.get(..n) => Kind::Plain,
@@ -126,7 +113,7 @@ impl Gzip {
         let mut raw = [0; FEED];
         let mut got = 0;
         while got < want && !self.damaged {
-            let n = read_full(&self.file, &mut raw, self.raw)?;
+            let n = fill_at(&self.file, &mut raw, self.raw)?;
             if n == 0 {
                 break;
             }
@@ -175,7 +162,7 @@ pub(crate) fn head(file: &File, kind: Kind) -> io::Result<Vec<u8>> {
         bytes.truncate(HEAD);
     } else {
         bytes.resize(HEAD, 0);
-        let n = read_full(file, &mut bytes, 0)?;
+        let n = fill_at(file, &mut bytes, 0)?;
         bytes.truncate(n);
     }
     Ok(bytes)
@@ -195,7 +182,7 @@ pub(crate) fn has_tail(file: &File, kind: Kind, offset: u64, tail: Mark) -> io::
         return Ok(false);
     }
     let mut bytes = vec![0; (tail.len as usize).min(super::mark::TAIL)];
-    let n = read_full(file, &mut bytes, offset - len)?;
+    let n = fill_at(file, &mut bytes, offset - len)?;
     Ok(n == bytes.len() && Mark::of(&bytes) == tail)
 }
 

@@ -11,10 +11,11 @@ use std::{
 
 use qd_core::Severity;
 use qd_logs_model::PipelineClosed;
+use qd_os::input::fill_at;
 
 use super::{
     checkpoint::{Entry, Progress},
-    content::{Gzip, Kind, OpenFile, head, kind, read_full},
+    content::{Gzip, Kind, OpenFile, head, kind},
     identify::{DiscoveredFile, RetiredFile, Verdict, identify},
     server::{Id, Server},
     tail::Tail,
@@ -464,7 +465,7 @@ impl Server {
         } else {
             let want = usize::try_from(c.len).unwrap_or(usize::MAX).min(skip + most);
             bytes.resize(want, 0);
-            let n = read_full(&c.opened.file, &mut bytes, 0)?;
+            let n = fill_at(&c.opened.file, &mut bytes, 0)?;
             bytes.truncate(n);
         }
         let content = bytes.get(skip..).unwrap_or_default();

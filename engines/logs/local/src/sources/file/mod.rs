@@ -56,11 +56,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the catalog entry.
 pub fn entry() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "file",
-        about: "Follows files across rotation",
-        parse: |node| Ok(Box::new(qd_logs_config::decode::<FileConfig>(node)?)),
-    }
+    Entry::source::<FileConfig>("file", "Follows files across rotation")
 }
 
 impl SourceConfig for FileConfig {

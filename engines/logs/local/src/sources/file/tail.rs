@@ -20,10 +20,11 @@ use std::{
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use qd_logs_model::{Line, MAX_BATCH_EVENTS, Origin};
+use qd_os::input::fill_at;
 
 use super::{
     checkpoint::Progress,
-    content::{Gzip, Kind, OpenFile, head, kind, read_full},
+    content::{Gzip, Kind, OpenFile, head, kind},
     extension::Extension,
     mark::{HEAD, Mark, last},
     multiline::{Group, Rules},
@@ -181,7 +182,7 @@ impl Tail {
             _ => {
                 let len = offset.min(super::mark::TAIL as u64);
                 before.resize(usize::try_from(len).unwrap_or(0), 0);
-                let n = read_full(&tail.file, &mut before, offset - len)?;
+                let n = fill_at(&tail.file, &mut before, offset - len)?;
                 if n < before.len() {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
@@ -258,7 +259,7 @@ impl Tail {
     /// Whether the file's first bytes are unchanged. Extends the recorded head if the file grew.
     fn same_head(&mut self) -> io::Result<bool> {
         let mut now = [0; HEAD];
-        let n = read_full(&self.file, &mut now, 0)?;
+        let n = fill_at(&self.file, &mut now, 0)?;
         let now = now.get(..n).unwrap_or_default();
         if !now.starts_with(&self.known.head) {
             return Ok(false);
@@ -309,7 +310,7 @@ impl Tail {
             }
             _ => {
                 let mut block = cx.pool.take(prefix + want);
-                let n = read_full(&self.file, block.get_mut(..prefix + want).unwrap_or_default(), at)?;
+                let n = fill_at(&self.file, block.get_mut(..prefix + want).unwrap_or_default(), at)?;
                 let same = n >= prefix
                     && block.get(..self.before.len()) == Some(&self.before[..])
                     && block.get(self.before.len()..prefix) == Some(&self.partial[..]);

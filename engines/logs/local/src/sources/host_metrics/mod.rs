@@ -23,11 +23,10 @@ use super::stream::SourceReporter;
 
 /// Returns the catalog entry of `host_metrics`.
 pub fn entry() -> Entry<dyn SourceConfig> {
-    Entry {
-        name: "host_metrics",
-        about: "CPU, memory, disks, network, processes and cgroups of this machine",
-        parse: |node| Ok(Box::new(qd_logs_config::decode::<Config>(node)?)),
-    }
+    Entry::source::<Config>(
+        "host_metrics",
+        "CPU, memory, disks, network, processes and cgroups of this machine",
+    )
 }
 
 impl SourceConfig for Config {

@@ -28,7 +28,7 @@ use serde::Deserialize;
 use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 use uuid::Uuid;
 
-use super::{RequestSink, confined, http::compressed, percent, warn_ignored};
+use super::{RequestSink, confined, http::compressed, percent};
 use crate::{
     http::{Client, HttpResponse, Protocol, RetryStrategy, endpoint},
     request::{Batcher, Driver, Intake, Report, Service, Verdict, encoded},
@@ -175,7 +175,7 @@ impl S3Config {
     }
 
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
-        warn_ignored(cx, &self.encoding);
+        self.encoding.warn_ignored(&cx.log);
         if self.batch_encoding.is_some() {
             return Err(BuildError::at("batch_encoding", "`batch_encoding` is not supported"));
         }

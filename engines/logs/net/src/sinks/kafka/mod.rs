@@ -15,7 +15,7 @@ use serde::Deserialize;
 use vrl::path::{OwnedSegment, OwnedTargetPath, parse_target_path};
 
 use self::producer::{KafkaService, Message, Partitioner, ProducerSettings, TopicWriter};
-use super::{RequestSink, confined, warn_ignored};
+use super::{RequestSink, confined};
 use crate::{
     kafka::{ConnectionConfig, Connector, Options, SaslConfig, check_topic, millis},
     request::{Batcher, Driver, Intake, Report, RequestSettings, encoded, rate::RateLimit},
@@ -121,7 +121,7 @@ impl KafkaConfig {
     }
 
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
-        warn_ignored(cx, &self.encoding);
+        self.encoding.warn_ignored(&cx.log);
         let topic = confined(
             &self.topic,
             cx,

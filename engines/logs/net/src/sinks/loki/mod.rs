@@ -23,7 +23,6 @@ use serde::Deserialize;
 use super::{
     RequestSink, confined,
     http::{PreparedRequest, compressed},
-    warn_ignored,
 };
 use crate::{
     http::{Auth, Client, Protocol, endpoint, joined, standard},
@@ -114,7 +113,7 @@ impl LokiConfig {
     }
 
     fn make(&self, cx: &Context) -> Result<BuiltSink, BuildError> {
-        warn_ignored(cx, &self.encoding);
+        self.encoding.warn_ignored(&cx.log);
         if self.labels.is_empty() {
             return Err(BuildError::at("labels", "`labels` must have at least one label"));
         }

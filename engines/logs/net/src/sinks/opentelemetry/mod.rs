@@ -40,14 +40,13 @@ pub(super) fn parse(node: &Node) -> Result<Box<dyn SinkConfig>, ConfigError> {
     let codec = protocol
         .get("encoding")
         .and_then(|encoding| encoding.get("codec")?.as_str());
-    let inner = if codec == Some("otlp") {
-        super::read::<OtlpConfig>(&protocol)
+    let within = |error: ConfigError| error.within("protocol");
+    let inner: Box<dyn SinkConfig> = if codec == Some("otlp") {
+        Box::new(decode::<OtlpConfig>(&protocol).map_err(within)?)
     } else {
-        super::read::<HttpConfig>(&protocol)
+        Box::new(decode::<HttpConfig>(&protocol).map_err(within)?)
     };
-    Ok(Box::new(ProtocolConfig(
-        inner.map_err(|error| error.within("protocol"))?,
-    )))
+    Ok(Box::new(ProtocolConfig(inner)))
 }
 
 /// The configuration under the key `protocol`.
