@@ -17,6 +17,7 @@ mod presets;
 mod scan;
 mod themes;
 mod tree;
+mod views;
 mod write;
 mod zellij;
 
@@ -40,6 +41,7 @@ pub use options::{Config, Hints, Toggle, options};
 pub use paths::{Paths, PathsError, account_home};
 pub use plugins::PluginConfig;
 pub use themes::{KdlTheme, load_themes, similar_builtin_theme};
+pub use views::{saved_view, view_file};
 pub use write::option_line;
 
 use diagnostic::{Report, did_you_mean};

@@ -99,6 +99,17 @@ pub fn severity_role(severity: Option<Severity>) -> Role {
     }
 }
 
+/// Formats a duration in its largest one or two units.
+#[must_use]
+pub fn age(secs: u64) -> String {
+    match secs {
+        0..60 => format!("{secs} s"),
+        60..3600 => format!("{} min", secs / 60),
+        3600..86400 => format!("{} h {} min", secs / 3600, secs / 60 % 60),
+        _ => format!("{} d {} h", secs / 86400, secs / 3600 % 24),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

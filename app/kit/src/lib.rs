@@ -22,6 +22,7 @@ mod row;
 pub mod scratch;
 mod status;
 mod table;
+pub mod text_table;
 mod time;
 mod view;
 

@@ -1,80 +1,89 @@
-//! The session server. It passes client input to the model and the panes, and sends each client the newest state. It
-//! must never block on a slow client, a program that floods or an engine that hangs.
+//! The released interface of the session server. It re-exports `qd-session` and `qd-sockets`, and binds them to the fronts
+//! of `qd-panes`. Nothing in the workspace uses it.
 
-mod actions;
-mod agent;
-mod archive;
-mod buffers;
-mod caller;
-mod client;
-mod compat;
-mod confirm;
-mod console;
-mod deferred;
-mod detected_tabs;
-mod direct;
-mod discovery;
-mod env;
-mod events;
-mod input;
-mod jump;
-mod listener;
-mod lists;
-mod loan;
-mod log;
-pub mod logind;
-mod manager;
-mod messages;
-mod mouse;
-mod new_pane;
-mod ops;
-mod overlays;
-mod palette;
-mod pane_actions;
-mod pane_events;
-#[cfg_attr(not(feature = "plugin"), path = "plugins/disabled.rs")]
-mod plugins;
-mod probe;
-mod reactor;
-mod related;
-mod render;
-mod resident;
-mod restore;
-mod root;
-mod saved_state;
-#[cfg(feature = "search")]
-mod searching;
-mod session;
-mod settings;
-mod settle;
-mod shell_command;
-mod signals;
-mod slots;
-mod sockets;
-mod storage;
-mod table;
-mod themes;
-mod toasts;
-mod transfer;
-mod upgrade;
-mod views;
+use std::path::Path;
 
-pub use archive::{Archive, SavedSession};
-#[allow(deprecated)]
-pub use compat::{Handed, Past, Revive};
-pub use input::LAYOUT_VARIABLE;
-pub use lists::{age, format_list};
-pub use log::SessionLog;
-pub use ops::{Replay, saved_view};
-#[cfg(feature = "logs")]
-pub use qd_panes::log_options;
+pub use qd_config::saved_view;
+pub use qd_kit::format::age;
+use qd_panes::FRONTS;
 pub use qd_panes::{HISTORY_STREAMS, missing_engine_error, missing_engines};
-pub use resident::release_startup_memory_later;
-pub use restore::RestorePolicy;
-pub use saved_state::HolderResources;
-pub use session::{Options, ServeError, TestPanes, Welcome, serve};
-pub use settings::{OPTIONS_VARIABLE, check_layout, check_layout_with_config, layout_dir};
-pub use sockets::{Claim, MAX_NAME, SocketDir, SocketError, check_name, greet};
-pub use table::TableLayout;
-pub use themes::{configured_theme, find_theme, theme_dir};
-pub use upgrade::{HANDOVER_FORMAT, handover_formats};
+pub use qd_session::{
+    Archive, HANDOVER_FORMAT, HolderResources, LAYOUT_VARIABLE, OPTIONS_VARIABLE, Options, Replay, RestorePolicy,
+    SavedSession, ServeError, SessionLog, TestPanes, Welcome, configured_theme, find_theme, layout_dir, logind,
+    release_startup_memory_later, theme_dir,
+};
+pub use qd_sockets::{Claim, MAX_NAME, SocketDir, SocketError, check_name, greet};
+
+/// See [`qd_session::serve`].
+pub fn serve(options: Options, claim: Claim, resources: Option<HolderResources>) -> Result<(), ServeError> {
+    qd_session::serve(FRONTS, options, claim, resources)
+}
+
+/// See [`qd_session::check_layout`].
+pub fn check_layout(name: Option<&str>, dir: &Path) -> Result<Vec<String>, String> {
+    qd_session::check_layout(FRONTS, name, dir)
+}
+
+/// See [`qd_session::check_layout_with_config`].
+pub fn check_layout_with_config(
+    name: Option<&str>,
+    dir: &Path,
+    loaded: &qd_config::LoadedConfig,
+) -> Result<Vec<String>, String> {
+    qd_session::check_layout_with_config(FRONTS, name, dir, loaded)
+}
+
+/// See [`qd_session::handover_formats`].
+pub fn handover_formats() -> String {
+    qd_session::handover_formats(FRONTS)
+}
+
+/// The former name of [`HolderResources`].
+#[deprecated(note = "renamed to `HolderResources`")]
+pub type Handed = HolderResources;
+/// The former name of [`SavedSession`].
+#[deprecated(note = "renamed to `SavedSession`")]
+pub type Past = SavedSession;
+/// The former name of [`RestorePolicy`].
+#[deprecated(note = "renamed to `RestorePolicy`")]
+pub type Revive = RestorePolicy;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use qd_panes::{Factories, PaneContext, TestKinds, TimeCursor};
+
+    #[test]
+    fn the_released_functions_know_every_engine() {
+        assert_eq!(
+            super::handover_formats(),
+            if cfg!(target_arch = "x86_64") { "1" } else { "1 no-vm" }
+        );
+        assert!(qd_panes::has_history("host") && super::HISTORY_STREAMS[0].name == "host");
+        assert_eq!(
+            ["kernel", "pipeline", "oci"].map(qd_panes::engine_of),
+            ["host", "logs", "container"]
+        );
+        let factories = Factories::with_time_cursor(
+            Arc::new(|| ()),
+            TestKinds::Hidden,
+            PaneContext::default(),
+            TimeCursor::default(),
+        );
+        let kinds = Vec::from_iter(factories.pane_kinds().map(|kind| kind.name)).join(" ");
+        assert!(
+            kinds.starts_with(
+                "build container diagnostics host kernel kube kv logs pipeline plugin pod probe proxy search"
+            ),
+            "{kinds}"
+        );
+        let mut spec = qd_mux::PaneSpec {
+            kind: "logs".to_owned(),
+            ..Default::default()
+        };
+        spec.args.insert("path".to_owned(), "pane://other".to_owned());
+        let pane = factories.make(&spec, qd_tty::Size::new(80, 24), &factories.bus().outlet("logs"));
+        assert_eq!(pane.unwrap().kind(), "logs");
+    }
+}

@@ -179,6 +179,12 @@ impl Bus {
         self.inlets.lock().get(name).cloned()
     }
 
+    /// Returns the channel with this name, creating it if needed.
+    #[must_use]
+    pub fn channel(&self, name: &str) -> Hub<Record> {
+        (self.channels)(name)
+    }
+
     /// Creates an outlet for the named pane.
     #[must_use]
     pub fn outlet(self: &Arc<Self>, name: &str) -> Arc<Outlet> {

@@ -66,6 +66,16 @@ impl Image {
         self.metadata.platform.as_ref()
     }
 
+    /// Returns a warning if the image is neither for this machine nor WebAssembly.
+    #[must_use]
+    pub fn platform_warning(&self) -> Option<String> {
+        let host = Platform::host();
+        let platform = self
+            .platform()
+            .filter(|own| own.architecture != "wasm" && !own.matches(&host))?;
+        Some(format!("the image is for {platform}, but this machine is {host}"))
+    }
+
     /// Returns the defaults for the image's process.
     #[must_use]
     pub fn config(&self) -> &RunConfig {

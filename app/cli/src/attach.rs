@@ -1,0 +1,205 @@
+//! The attach loop for local and remote sessions. It survives server restarts, upgrades and lost connections, and
+//! follows session switches.
+
+use std::{
+    os::unix::{net::UnixStream, process::CommandExt},
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use qd_client::{ClientError, Exit, Mouse, Options, Probe, Writer};
+use qd_command::{Cli, Failure, output::print, session::paths};
+use qd_core::retry::RetryPolicy;
+use qd_proto::{Attach, AttachMode, CreateMode, ProtoError};
+use qd_session::Archive;
+use qd_sockets::{SocketDir, SocketError};
+
+use crate::{
+    cli::ServerArgs,
+    connect::launch,
+    remote::{ConnectError, Host},
+};
+
+/// A server that exits within this time of an attach counts as a failed reconnect.
+const MIN_UPTIME: Duration = Duration::from_secs(2);
+/// Consecutive failed reconnects after which the client gives up.
+const MAX_RECONNECTS: u32 = 100;
+const SSH_RETRIES: RetryPolicy = RetryPolicy::new(Duration::from_millis(200), Duration::from_secs(5));
+
+pub(crate) enum SessionLocation {
+    Local(SocketDir),
+    /// Reached through the system's ssh.
+    Remote(Host),
+}
+
+pub(crate) struct Attachment {
+    pub(crate) place: SessionLocation,
+    pub(crate) name: String,
+    /// Whether to create or restore a session that is not running.
+    pub(crate) make: CreateMode,
+    pub(crate) mode: AttachMode,
+    /// Whether to detach all other clients.
+    pub(crate) exclusive: bool,
+    /// The upgraded server's executable, which replaces this process if their protocols differ.
+    pub(crate) successor: Option<String>,
+}
+
+impl Attachment {
+    /// Runs the client until it detaches, following session switches.
+    pub(crate) fn run(mut self, cli: &Cli) -> Result<(), Failure> {
+        qd_session::release_startup_memory_later();
+        // Consecutive failed reconnects.
+        let mut lost = 0_u32;
+        let mut is_first = true;
+        loop {
+            let since = Instant::now();
+            let stream = self.connect(cli, lost)?;
+            let (hello, options) = self.attach_request(cli, std::mem::take(&mut is_first))?;
+            let exit = match qd_client::run(stream, hello, options) {
+                // The replacement server also exited, before its greeting.
+                Err(ClientError::Server(ProtoError::Io(_))) if lost > 0 => Exit::ServerGone,
+                Err(ClientError::Server(ProtoError::Version { .. })) if self.successor.is_some() => {
+                    let exe = self.successor.clone().unwrap_or_default();
+                    return Err(self.exec_upgraded(cli, &exe));
+                }
+                other => other.map_err(|e| Failure::from_error(&e))?,
+            };
+            match exit {
+                Exit::Detached(reason) | Exit::Ended(reason) => {
+                    print(&format!("[{}: {reason}]\n", self.name));
+                    return Ok(());
+                }
+                Exit::SwitchTo(other, make) => (self.name, self.make, lost) = (other, make, 0),
+                Exit::Hangup => return Ok(()),
+                // The holder starts the new server on the same socket.
+                Exit::Upgraded(exe) if matches!(self.place, SessionLocation::Local(_)) => {
+                    (self.successor, lost) = (Some(exe), 1)
+                }
+                Exit::ServerGone | Exit::Upgraded(_) => {
+                    lost = if since.elapsed() < MIN_UPTIME { lost + 1 } else { 1 };
+                    if lost > MAX_RECONNECTS {
+                        return Err(server_exited(&self.name));
+                    }
+                }
+                Exit::Failed(why) => return Err(Failure::failed(why)),
+            }
+        }
+    }
+
+    fn connect(&mut self, cli: &Cli, lost: u32) -> Result<UnixStream, Failure> {
+        let dir = match &mut self.place {
+            SessionLocation::Local(dir) => dir,
+            SessionLocation::Remote(host) => return connect_remote(host, &self.name, self.make, lost),
+        };
+        let mut connected = dir.connect(&self.name);
+        let deadline = Instant::now() + MIN_UPTIME;
+        while lost > 0 && connected.is_err() && Instant::now() < deadline && dir.may_be_restarting() {
+            std::thread::sleep(Duration::from_millis(50));
+            connected = dir.connect(&self.name);
+        }
+        match connected {
+            Err(SocketError::Missing(_)) if lost > 0 => Err(server_exited(&self.name)),
+            Err(SocketError::Missing(_)) if self.make != CreateMode::No || was_lost(&self.name) => {
+                let args = ServerArgs {
+                    restore: self.make == CreateMode::Past,
+                    ..ServerArgs::default()
+                };
+                launch(cli, dir, &self.name, &args)?;
+                dir.connect(&self.name).map_err(|e| Failure::from_error(&e))
+            }
+            other => other.map_err(|e| Failure::from_error(&e)),
+        }
+    }
+
+    /// Returns the attach request that describes this terminal, and the client's options.
+    fn attach_request(&self, cli: &Cli, is_first: bool) -> Result<(Attach, Options), Failure> {
+        let config = crate::connect::load_config(cli)?.config;
+        let lookup = |k: &str| std::env::var(k).ok();
+        let mut caps = qd_client::probe::from_env(&lookup);
+        caps.ascii |= cli.ascii || config.ascii.is_on();
+        let remote = matches!(self.place, SessionLocation::Remote(_));
+        let client_writes = remote || lookup("QD_NO_DIRECT_TTY").is_some_and(|v| !v.is_empty());
+        let options = Options {
+            escape: Duration::from_millis(config.escape_time_ms.into()),
+            mouse: if config.mouse.is_on() { Mouse::On } else { Mouse::Off },
+            probe: if qd_client::probe::can_query(&lookup) {
+                Probe::Ask
+            } else {
+                Probe::Trust
+            },
+            // On a remote host, this terminal's path may name another terminal.
+            writer: if client_writes { Writer::Client } else { Writer::Server },
+        };
+        // For a remote session, `qd bridge` sends the connection's variables.
+        let names = if remote { Vec::new() } else { config.update_environment };
+        let layout = crate::serve::layout_for_server(cli).filter(|_| !remote && is_first);
+        let layout = layout.map(|layout| (qd_session::LAYOUT_VARIABLE.to_owned(), layout.into_string().ok()));
+        let hello = Attach {
+            size: qd_client::terminal_size(rustix::stdio::stdout()),
+            caps,
+            mode: self.mode,
+            env: names
+                .into_iter()
+                .map(|k| (std::env::var(&k).ok(), k))
+                .map(|(v, k)| (k, v))
+                .chain(layout)
+                .collect(),
+            tty: rustix::termios::ttyname(rustix::stdio::stdout(), Vec::new())
+                .ok()
+                .map(|n| n.to_string_lossy().into_owned()),
+            exclusive: self.exclusive,
+            remote,
+        };
+        Ok((hello, options))
+    }
+
+    /// Replaces this process with the upgraded executable. Returns only on failure.
+    fn exec_upgraded(&self, cli: &Cli, exe: &str) -> Failure {
+        let mut command = Command::new(exe);
+        if let Some(c) = &cli.config {
+            command.arg("--config").arg(c);
+        }
+        for (on, flag) in [(cli.ascii, "--ascii"), (cli.nested, "--nested")] {
+            command.args(on.then_some(flag));
+        }
+        let word = if self.mode == AttachMode::ReadOnly {
+            "watch"
+        } else {
+            "attach"
+        };
+        // The test override applies only to this build.
+        let e = command.env_remove("QD_TEST_PROTOCOL").args([word, &self.name]).exec();
+        Failure::failed(format!(
+            "the session was upgraded to {exe}, which cannot be started: {e}"
+        ))
+    }
+}
+
+/// Connects to a remote session. After a lost connection, retries with backoff.
+fn connect_remote(host: &mut Host, name: &str, make: CreateMode, lost: u32) -> Result<UnixStream, Failure> {
+    let mut backoff = SSH_RETRIES.backoff();
+    if lost > 0 {
+        print(&format!(
+            "[{name}: connection to {} lost; reconnecting, press Ctrl-c to cancel]\n",
+            host.name()
+        ));
+    }
+    loop {
+        // Never create the session on a reconnect.
+        match host.connect(name, if lost > 0 { CreateMode::No } else { make }) {
+            Ok(stream) => return Ok(stream),
+            Err(ConnectError::Link(_)) if lost > 0 => std::thread::sleep(backoff.next_delay()),
+            Err(ConnectError::Link(why) | ConnectError::Session(why)) => return Err(Failure::failed(why)),
+        }
+    }
+}
+
+/// Returns true if the session exited unexpectedly, in which case attaching restores it.
+fn was_lost(name: &str) -> bool {
+    let past = paths().ok().and_then(|p| Archive::new(&p.state_dir).newest(name));
+    past.is_some_and(|p| !p.ended)
+}
+
+fn server_exited(name: &str) -> Failure {
+    Failure::failed(format!("the server of session {name} exited unexpectedly"))
+}

@@ -1,0 +1,435 @@
+//! Commands that find, create, attach to and control sessions.
+
+use std::{
+    os::{fd::OwnedFd, unix::process::CommandExt},
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use qd_command::{
+    Cli, Failure, action,
+    output::{self, print, print_stderr},
+    pane::Launcher,
+    session::{DEFAULT_SESSION, current_session, only_session, paths, sockets},
+};
+use qd_proto::{AttachMode, CreateMode, Purpose, ServerMsg, SessionInfo};
+use qd_session::SessionLog;
+use qd_sockets::{SocketDir, SocketError};
+
+use crate::{
+    attach::{Attachment, SessionLocation},
+    cli::{AttachArgs, KillArgs, LsArgs, RunArgs, ServerArgs},
+    remote::{Host, Installer},
+    require_terminal, serve,
+};
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Loads the configuration, with the options of `qd options`.
+pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::LoadedConfig, Failure> {
+    let mut loaded = qd_config::load(cli.config.as_ref().unwrap_or(&paths()?.config_file()));
+    if let Some(text) = &cli.options {
+        loaded
+            .override_options(text)
+            .map_err(|_| Failure::usage("an option is given twice or is invalid"))?;
+    }
+    Ok(loaded)
+}
+
+fn check_layout(cli: &Cli) -> Result<(), Failure> {
+    let Some(layout) = &cli.layout else { return Ok(()) };
+    let dir = qd_session::layout_dir(&load_config(cli)?.config, &paths()?.layout_dir());
+    qd_session::check_layout(cli.fronts, Some(layout), &dir)
+        .map(drop)
+        .map_err(Failure::usage)
+}
+
+fn check_not_nested(cli: &Cli, name: &str) -> Result<(), Failure> {
+    crate::root::check_not_nested(cli)?;
+    match current_session() {
+        Some(s) if !cli.nested => Err(Failure::usage(format!(
+            "this terminal is inside the session {s}; use qd action switch-session, or --nested to attach to {name} anyway"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Like [`check_not_nested`], for a local session. A session attached to itself would redraw and shrink forever.
+fn check_not_recursive(cli: &Cli, name: &str) -> Result<(), Failure> {
+    check_not_nested(cli, name)?;
+    if current_session().is_some_and(|s| s == name) {
+        return Err(Failure::usage(format!(
+            "cannot attach to the session {name} from inside itself"
+        )));
+    }
+    Ok(())
+}
+
+/// Runs plain `qd`: attaches to the session, creating it if needed.
+pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
+    // As in zellij, a layout that is opened inside a session adds its tabs to it.
+    if let Some(layout) = &cli.layout
+        && current_session()
+            .is_some_and(|current| !cli.nested && cli.session.as_ref().is_none_or(|name| *name == current))
+    {
+        return action::run(cli, vec!["new-tab".to_owned(), format!("--layout={layout}")]);
+    }
+    let name = cli.session.clone().unwrap_or_else(|| DEFAULT_SESSION.to_owned());
+    let args = AttachArgs {
+        name: Some(name),
+        create: true,
+        ..AttachArgs::default()
+    };
+    attach(cli, &args)
+}
+
+pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
+    if let Some((mut host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd, cli)) {
+        host.offer_install(Installer::from_args(a));
+        return attach_remote(cli, a, host, session, AttachMode::Interactive);
+    }
+    if a.install || a.install_from.is_some() {
+        return Err(Failure::usage(
+            "--install and --install-from need a session on another host: ssh://user@host",
+        ));
+    }
+    let dir = sockets()?;
+    let name = match a.name.clone().or_else(|| cli.session.clone()) {
+        Some(n) => n,
+        None if a.create || a.create_background || a.restore => DEFAULT_SESSION.to_owned(),
+        None => only_session(&dir)?,
+    };
+    qd_sockets::check_name(&name).map_err(|e| Failure::usage(e.to_string()))?;
+    if a.create_background {
+        return match dir.connect(&name) {
+            Ok(_) => Err(Failure::failed(SocketError::Taken(name))),
+            Err(SocketError::Missing(_)) => {
+                let args = ServerArgs {
+                    restore: a.restore,
+                    ..in_background()
+                };
+                launch(cli, &dir, &name, &args)?;
+                dir.ask(&name, Purpose::Info)
+                    .map(|_| ())
+                    .map_err(|e| Failure::from_error(&e))
+            }
+            Err(e) => Err(Failure::from_error(&e)),
+        };
+    }
+    require_terminal()?;
+    check_not_recursive(cli, &name)?;
+    let attachment = Attachment {
+        place: SessionLocation::Local(dir),
+        name,
+        make: create_mode(a),
+        mode: AttachMode::Interactive,
+        exclusive: a.exclusive,
+        successor: None,
+    };
+    attachment.run(cli)
+}
+
+fn create_mode(a: &AttachArgs) -> CreateMode {
+    match (a.create, a.restore) {
+        (_, true) => CreateMode::Past,
+        (true, _) => CreateMode::New,
+        _ => CreateMode::No,
+    }
+}
+
+/// Attaches to a session on another host.
+fn attach_remote(
+    cli: &Cli,
+    a: &AttachArgs,
+    mut host: Host,
+    session: Option<String>,
+    mode: AttachMode,
+) -> Result<(), Failure> {
+    let make = if session.is_none() && mode == AttachMode::Interactive && !a.restore {
+        CreateMode::New
+    } else {
+        create_mode(a)
+    };
+    let name = session
+        .or_else(|| cli.session.clone())
+        .unwrap_or_else(|| DEFAULT_SESSION.to_owned());
+    qd_sockets::check_name(&name).map_err(|e| Failure::usage(e.to_string()))?;
+    if a.create_background {
+        return host.create_background(&name, make);
+    }
+    require_terminal()?;
+    check_not_nested(cli, &name)?;
+    let attachment = Attachment {
+        place: SessionLocation::Remote(host),
+        name,
+        make,
+        mode,
+        exclusive: a.exclusive,
+        successor: None,
+    };
+    attachment.run(cli)
+}
+
+/// Runs `qd welcome`: a temporary session that shows the session list until the user chooses one.
+pub(crate) fn welcome(cli: &Cli) -> Result<(), Failure> {
+    attach_temporary(
+        cli,
+        "welcome",
+        &ServerArgs {
+            welcome: true,
+            ..ServerArgs::default()
+        },
+    )
+}
+
+pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Failure> {
+    let found = [file.into(), qd_recorder::recording_path(&paths()?.state_dir, file)]
+        .into_iter()
+        .find(|path| path.is_file());
+    let path =
+        found.ok_or_else(|| Failure::failed(format!("cannot replay {file}: file or recorded session not found")))?;
+    // Open it here first: the server has no terminal to report errors on.
+    let replay = qd_session::Replay::open(&path, at.as_deref()).map_err(Failure::failed)?;
+    let attachment = attach_temporary(
+        cli,
+        "replay",
+        &ServerArgs {
+            replay: Some(path),
+            at,
+            ..ServerArgs::default()
+        },
+    );
+    let Some(damage) = replay.damage() else {
+        return attachment;
+    };
+    if let Err(failure) = attachment {
+        qd_command::output::print_stderr(&failure.text);
+    }
+    Err(Failure::failed(damage))
+}
+
+/// Starts and attaches to a session that exits when this client detaches.
+fn attach_temporary(cli: &Cli, what: &str, args: &ServerArgs) -> Result<(), Failure> {
+    require_terminal()?;
+    let dir = sockets()?;
+    let name = format!("{what}-{}", std::process::id());
+    check_not_nested(cli, &name)?;
+    launch(cli, &dir, &name, args)?;
+    let attachment = Attachment {
+        place: SessionLocation::Local(dir),
+        name,
+        make: CreateMode::No,
+        mode: AttachMode::Interactive,
+        exclusive: false,
+        successor: None,
+    };
+    attachment.run(cli)
+}
+
+fn in_background() -> ServerArgs {
+    ServerArgs {
+        detached: Some("80x24".to_owned()),
+        ..ServerArgs::default()
+    }
+}
+
+/// The [`Launcher`] of this program's sessions.
+#[derive(Debug)]
+pub(crate) struct LocalLauncher;
+
+impl Launcher for LocalLauncher {
+    fn ensure(&self, cli: &Cli, name: &str) -> Result<(), Failure> {
+        crate::root::check_not_nested(cli)?;
+        qd_sockets::check_name(name).map_err(|e| Failure::usage(e.to_string()))?;
+        let dir = sockets()?;
+        match dir.connect(name) {
+            Ok(_) => Ok(()),
+            Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background()),
+            Err(e) => Err(Failure::from_error(&e)),
+        }
+    }
+
+    fn attach(&self, cli: &Cli) -> Result<(), Failure> {
+        attach(cli, &AttachArgs::default())
+    }
+}
+
+pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<(), Failure> {
+    if let Some((host, session)) = name.and_then(|n| Host::parse(n, remote_qd, cli)) {
+        return attach_remote(cli, &AttachArgs::default(), host, session, AttachMode::ReadOnly);
+    }
+    require_terminal()?;
+    let dir = sockets()?;
+    let name = match name.map(str::to_owned).or_else(|| cli.session.clone()) {
+        Some(n) => n,
+        None => only_session(&dir)?,
+    };
+    check_not_recursive(cli, &name)?;
+    let attachment = Attachment {
+        place: SessionLocation::Local(dir),
+        name,
+        make: CreateMode::No,
+        mode: AttachMode::ReadOnly,
+        exclusive: false,
+        successor: None,
+    };
+    attachment.run(cli)
+}
+
+/// Starts the server of a session that the caller has just failed to find. The socket is bound first, so
+/// clients can connect immediately.
+pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) -> Result<(), Failure> {
+    // A client that attaches sees the error in the session.
+    if args.detached.is_some() {
+        check_layout(cli)?;
+    }
+    crate::ensure_descriptors();
+    let scope = qd_session::logind::scope_command();
+    // Another search of all processes is only worth its time after the slow probe for a scope.
+    let claim = if scope.is_some() {
+        dir.claim(name)
+    } else {
+        dir.claim_files(name)
+    };
+    let claim = claim.map_err(|e| Failure::from_error(&e))?;
+    // The server reports a log that cannot be opened, and retries.
+    let log = SessionLog::open(&paths()?.state_dir, name).map_or_else(|_| Stdio::null(), Stdio::from);
+    let exe = std::env::current_exe().map_err(|e| Failure::failed(format!("cannot find the qd executable: {e}")))?;
+    let mut command = if let Some(mut scope) = scope {
+        scope.arg(exe);
+        scope
+    } else {
+        let mut direct = Command::new(exe);
+        direct.arg0("qd");
+        direct
+    };
+    let mut cli = cli.clone();
+    cli.session = Some(name.to_owned());
+    command
+        .args(serve::server_args(&cli, args, "hold"))
+        .env_remove(crate::remote::CONFIG_VARIABLE)
+        .env_remove(qd_session::OPTIONS_VARIABLE)
+        .envs(cli.options.as_ref().map(|text| (qd_session::OPTIONS_VARIABLE, text)));
+    let Some((listener, lock)) = claim.into_parts() else {
+        return Err(Failure::failed("cannot pass the session's socket to its server"));
+    };
+    command
+        .stdin(Stdio::from(OwnedFd::from(listener)))
+        .stdout(Stdio::from(lock))
+        .stderr(log);
+    command
+        .spawn()
+        .map_err(|e| Failure::failed(format!("cannot start the session's server: {e}")))?;
+    Ok(())
+}
+
+fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
+    let mut out = Vec::new();
+    for name in dir.names().map_err(|e| Failure::from_error(&e))? {
+        match dir.ask(&name, Purpose::Info) {
+            Ok(ServerMsg::Info(i)) => out.push(i),
+            Ok(_) => print_stderr(&format!("unexpected response from session {name}")),
+            Err(e) => print_stderr(&format!("{name}: {e}")),
+        }
+    }
+    Ok(out)
+}
+
+pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
+    let dir = sockets()?;
+    let to_json = |i: &SessionInfo| {
+        serde_json::json!({
+            "name": i.name, "pid": i.pid, "created": i.created, "clients": i.clients, "tabs": i.tabs,
+            "panes": i.panes, "build": i.build,
+        })
+    };
+    let (filter, all) = (l.filter.within(&l.time)?, infos(&dir)?);
+    if all.is_empty() && !l.short && !l.json {
+        print_stderr("no session is running; run qd to start one");
+    }
+    let mut list = filter.select_timed(all, to_json, |i| Some(qd_command::time::from_unix_seconds(i.created)))?;
+    if l.reverse {
+        list.reverse();
+    }
+    if l.json {
+        output::print_json(&serde_json::Value::from_iter(list.iter().map(to_json)));
+        return Ok(());
+    }
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .map_or(0, |d| d.as_secs());
+    for i in list {
+        if l.short {
+            print(&format!("{}\n", i.name));
+            continue;
+        }
+        let s = |n: u32| if n == 1 { "" } else { "s" };
+        print(&format!(
+            "{}: {} tab{}, {} pane{}, created {} ago{}\n",
+            i.name,
+            i.tabs,
+            s(i.tabs),
+            i.panes,
+            s(i.panes),
+            qd_kit::format::age(now.saturating_sub(i.created)),
+            if i.clients > 0 {
+                format!(" (attached: {})", i.clients)
+            } else {
+                String::new()
+            },
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) fn kill(k: &KillArgs) -> Result<(), Failure> {
+    let dir = sockets()?;
+    let names = if k.all {
+        dir.names().map_err(|e| Failure::from_error(&e))?
+    } else {
+        k.names.clone()
+    };
+    for name in names {
+        dir.ask(&name, Purpose::Kill).map_err(|e| Failure::from_error(&e))?;
+        // The server responds before it shuts down, and a script's next command may reuse the name.
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        while (dir.socket(&name).exists() || dir.connect(&name).is_ok()) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+    Ok(())
+}
+
+/// `qd run`: a new pane with a command.
+pub(crate) fn run(cli: &Cli, r: RunArgs) -> Result<(), Failure> {
+    let mut words = vec!["new-pane".to_owned()];
+    let values = [
+        ("direction", r.direction),
+        ("name", r.name),
+        ("cwd", r.cwd),
+        ("x", r.x),
+        ("y", r.y),
+        ("width", r.width),
+        ("height", r.height),
+        ("pinned", r.pinned),
+        ("borderless", r.borderless),
+    ];
+    words.extend(
+        values
+            .into_iter()
+            .filter_map(|(flag, v)| Some(format!("--{flag}={}", v?))),
+    );
+    let switches = [
+        ("close-on-exit", r.close_on_exit),
+        ("start-suspended", r.start_suspended),
+        ("floating", r.floating),
+        ("in-place", r.in_place),
+        ("stacked", r.stacked),
+        ("block-until-exit", r.wait),
+    ];
+    let enabled = switches.into_iter().filter(|(_, on)| *on);
+    words.extend(enabled.map(|(flag, _)| format!("--{flag}")));
+    words.push("--".to_owned());
+    words.extend(r.command);
+    action::run(cli, words)
+}

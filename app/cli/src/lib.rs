@@ -1,0 +1,149 @@
+//! The command line: finds the command that the arguments name, and runs it. The commands of sessions are here, and those
+//! of engines come from the list of fronts that [`main`] is given.
+
+mod attach;
+mod cli;
+mod complete;
+mod connect;
+mod dispatch;
+mod doctor;
+mod events;
+mod manual;
+mod parser;
+mod records;
+mod remote;
+mod root;
+mod serve;
+mod sessions;
+mod setup;
+mod short_flags;
+mod upgrade;
+
+use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
+
+use clap::{FromArgMatches, error::ContextKind};
+use qd_command::{
+    Cli, DropIn, EarlyCommand, Failure,
+    output::{self, print_stderr},
+};
+use qd_pane::Fronts;
+
+pub use parser::{command, parse};
+pub use short_flags::resolve as resolve_short_flags;
+
+/// Raises a very low soft limit on open files to the usual 1,024. Shells inherit it, and `select` fails above that.
+pub(crate) fn ensure_descriptors() {
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    let usual = limit.maximum.unwrap_or(u64::MAX).min(1024);
+    limit.current = limit.current.map(|current| current.max(usual));
+    let _unchanged = setrlimit(Resource::Nofile, limit);
+}
+
+pub(crate) fn require_terminal() -> Result<(), Failure> {
+    if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
+        return Ok(());
+    }
+    Err(Failure::usage(
+        "this command needs a terminal on standard input and output; from a script use qd action, qd ls or qd attach --create-background",
+    ))
+}
+
+/// Runs the command line of this process.
+pub fn main(fronts: Fronts) -> ExitCode {
+    let args = Vec::from_iter(std::env::args_os());
+    if let Some((drop_in, is_program)) = find_drop_in(fronts.extensions(), &args) {
+        return (drop_in.run)(is_program, args[if is_program { 1 } else { 2 }..].to_vec());
+    }
+    // A process that is started through /proc/self/exe would be named `exe`. Discovery also relies on this name.
+    let _unchanged = rustix::thread::set_name(c"qd");
+    let early = root::run_early(fronts).map(exit_code);
+    early
+        .or_else(|| fronts.extensions::<EarlyCommand>().find_map(|command| (command.run)()))
+        .or_else(|| complete::run_early(fronts))
+        .unwrap_or_else(|| exit_code(run(fronts, args)))
+}
+
+fn program_name(args: &[OsString]) -> &str {
+    let name = args.first().and_then(|path| Path::new(path).file_stem()?.to_str());
+    name.unwrap_or_default()
+}
+
+/// Returns the other program's command line that the arguments select, and whether they do so by the program's name.
+fn find_drop_in<'a>(
+    mut all: impl Iterator<Item = &'a DropIn> + Clone,
+    args: &[OsString],
+) -> Option<(&'a DropIn, bool)> {
+    let by_program = all.clone().find(|drop_in| drop_in.program == program_name(args));
+    let word = args.get(1).and_then(|word| word.to_str());
+    let by_command = || all.find(|drop_in| word.is_some() && drop_in.command == word);
+    Some((by_program.or_else(by_command)?, by_program.is_some()))
+}
+
+/// Parses and runs a command. Exits on a usage error, or after printing help.
+fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
+    // A link such as `rg` must not start a session in a build without its engine.
+    let program = Some(program_name(&args)).filter(|name| fronts.engine_of(name) != *name);
+    if let Some(error) = program.and_then(|name| fronts.missing_engine_error(name)) {
+        return Err(Failure::usage(error));
+    }
+    let matches = parse(fronts, args).map_err(|error| {
+        let command = error.get(ContextKind::InvalidSubcommand);
+        let missing = command.and_then(|name| fronts.missing_engine_error(&name.to_string()));
+        Failure::usage(missing.unwrap_or_else(|| error.exit()))
+    })?;
+    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    cli.fronts = fronts;
+    cli.launcher = Some(&connect::LocalLauncher);
+    cli.config = cli.config.or_else(remote::forwarded_config);
+    if let Some(missing) = cli.config.as_ref().filter(|path| !path.exists()) {
+        return Err(Failure::usage(format!(
+            "configuration file {} not found",
+            missing.display()
+        )));
+    }
+    let Some(name) = matches.subcommand_name() else {
+        return connect::open(&cli);
+    };
+    let mut owners = parser::all_commands(fronts).filter(|commands| (commands.has)(name));
+    let result = owners.find_map(|commands| (commands.run)(&cli, &matches).ok());
+    result.unwrap_or_else(|| Err(Failure::usage(format!("invalid arguments for `qd {name}`"))))
+}
+
+/// Prints a command's error, if it has one, and returns the exit status.
+fn exit_code(result: Result<(), Failure>) -> ExitCode {
+    match result.and_then(|()| output::finish().map_err(Failure::failed)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(f) => {
+            if !f.text.is_empty() {
+                print_stderr(&f.text);
+            }
+            ExitCode::from(f.status)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_argument_or_the_program_name_selects_a_drop_in() {
+        let run = |_, _| ExitCode::SUCCESS;
+        let all = [
+            DropIn::new("ruff", Some("lint"), run),
+            DropIn::new("rg", Some("search"), run),
+            DropIn::new("fc", None, run),
+        ];
+        let find = |line: &str| {
+            let args = Vec::from_iter(line.split(' ').map(OsString::from));
+            find_drop_in(all.iter(), &args).map(|(drop_in, is_program)| (drop_in.program, is_program))
+        };
+        assert_eq!(find("qd search -s x"), Some(("rg", false)));
+        assert_eq!(find("/usr/bin/rg search"), Some(("rg", true)));
+        assert_eq!(find("rg lint"), Some(("rg", true)));
+        assert_eq!(find("rg"), Some(("rg", true)));
+        assert_eq!(find("qd run search"), None);
+        assert_eq!(find("qd"), None);
+    }
+}

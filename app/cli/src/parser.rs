@@ -1,0 +1,57 @@
+//! Builds the parser from the commands of the session and the fronts. Defining every command takes milliseconds, so a
+//! command line is first parsed with only those that it names.
+
+use std::ffi::OsString;
+
+use clap::{ArgMatches, Command, CommandFactory};
+use qd_command::{Cli, Commands};
+use qd_pane::Fronts;
+
+use crate::cli::{SessionCommand, StartupCommand, ToolCommand};
+
+pub(crate) const SESSION: &Commands = &Commands::new::<SessionCommand>();
+
+/// Returns all commands, in the order of the help.
+pub(crate) fn all_commands(fronts: Fronts) -> impl Iterator<Item = &'static Commands> {
+    const LAST: &[Commands] = &[Commands::new::<ToolCommand>(), Commands::new::<StartupCommand>()];
+    [SESSION].into_iter().chain(fronts.extensions()).chain(LAST)
+}
+
+/// Returns whether one of the arguments, which may also be a value, is the name of one of the commands.
+pub(crate) fn is_named(commands: &Commands, args: &[OsString]) -> bool {
+    args.iter().skip(1).filter_map(|arg| arg.to_str()).any(commands.has)
+}
+
+/// Returns the parser of the global flags and these commands.
+pub(crate) fn build(commands: impl Iterator<Item = &'static Commands>) -> Command {
+    let mut all: Vec<Command> = Vec::new();
+    for mut part in commands.map(|commands| (commands.define)(Command::new("qd"))) {
+        for new in part.get_subcommands_mut().map(std::mem::take) {
+            match all.iter_mut().find(|known| known.get_name() == new.get_name()) {
+                Some(known) => *known = append(std::mem::take(known), new.get_subcommands().cloned()),
+                None => all.push(new),
+            }
+        }
+    }
+    append(Cli::command(), all)
+}
+
+/// Adds subcommands, which the help lists after the present ones.
+fn append(parent: Command, subcommands: impl IntoIterator<Item = Command>) -> Command {
+    subcommands.into_iter().fold(parent, |parent, subcommand| {
+        let position = parent.get_subcommands().count();
+        parent.subcommand(subcommand.display_order(position))
+    })
+}
+
+/// Returns the parser of all commands.
+pub fn command(fronts: Fronts) -> Command {
+    build(all_commands(fronts))
+}
+
+/// Parses a command line, with the program's name first. An alias, an error and the help need all commands.
+pub fn parse(fronts: Fronts, args: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+    let args = crate::short_flags::resolve(fronts, args)?;
+    let named = build(all_commands(fronts).filter(|commands| is_named(commands, &args)));
+    (named.try_get_matches_from(&args)).or_else(|_| command(fronts).try_get_matches_from(args))
+}

@@ -1,0 +1,365 @@
+//! `qd records`: queries a session's recording on disk. The session does not have to be running.
+
+use std::{
+    collections::BTreeSet,
+    fmt::Write as _,
+    io::{self, IsTerminal, Write as _},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use qd_command::{
+    Cli, Failure, control,
+    output::{self, print},
+    session,
+    time::TimeArgs,
+};
+use qd_core::{
+    Filter, Record, Schema, TimeContext, TimeSpec, Timestamp, clock::Clock, clock::RealClock, filter::FieldType,
+};
+use qd_recorder::{Query, Reader, RecordRedactor, Redaction, Search, SearchOrder, bundle};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+/// How long a new session's recording is awaited, and how often it is tried.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A search that ends sooner shows no progress.
+const PROGRESS_DELAY: Duration = Duration::from_millis(300);
+/// The records from which values are suggested after an empty result.
+const SAMPLE_SIZE: usize = 10_000;
+const MAX_SUGGESTIONS: usize = 40;
+
+/// Fields of engines that the bus does not declare. A recording without them has no such events.
+const ENGINE_FIELDS: &str = "container container_id image project exit_code context namespace object reason pod uid \
+                             kind cause task state pid process function module rule subject unit cgroup component \
+                             plugin query command pane";
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RecordsArgs {
+    /// Print only matching records, such as `level:>=error`, `status:503 path:/api/*`, `since:15m` or plain words
+    #[arg(value_name = "FILTER")]
+    words: Vec<String>,
+    #[command(flatten)]
+    only: qd_command::filter::FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
+    /// Print a file stored in a bundle (config.kdl, layout.kdl), or `about` for its versions and time range
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["words", "filter", "view", "since", "until", "json"])]
+    show: Option<String>,
+    /// Print only the newest COUNT records (0 prints all)
+    #[arg(short = 'n', long, default_value_t = 1000, value_name = "COUNT")]
+    limit: usize,
+    /// Print one JSON object per line
+    #[arg(short, long)]
+    json: bool,
+    /// Recording or bundle to read (default: the session's recording)
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Export the range from --since (default: 1h) to --until as a bundle, which --file can read on any host
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["words", "filter", "view", "json", "show"])]
+    bundle: Option<PathBuf>,
+    /// Start of the bundle, such as 15m (ago), 12:30 or 2026-11-23T12:30
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "1h",
+        requires = "bundle",
+        conflicts_with = "since",
+        allow_hyphen_values = true
+    )]
+    from: String,
+    /// End of the bundle, such as 5m (ago), 12:45 or 2026-11-23T12:45
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "now",
+        requires = "bundle",
+        conflicts_with = "until",
+        allow_hyphen_values = true
+    )]
+    to: String,
+}
+
+fn parse_time(text: &str, now: &TimeContext) -> Result<TimeSpec, Failure> {
+    TimeSpec::parse(text, now).map_err(|e| Failure::usage(format!("invalid time `{text}`: {}", e.message)))
+}
+
+fn open_file(path: &Path) -> Result<Reader, Failure> {
+    if !path.exists() {
+        return Err(Failure::failed(format!(
+            "recording {} not found; a session writes one unless its recorder is off",
+            path.display()
+        )));
+    }
+    Reader::open(path).map_err(failure)
+}
+
+/// Opens a session's recording. A new session creates it with its first batch, so that is awaited.
+fn open_session(name: &str) -> Result<Reader, Failure> {
+    let path = qd_recorder::recording_path(&session::paths()?.state_dir, name);
+    let deadline = Instant::now() + CREATION_TIMEOUT;
+    loop {
+        match open_file(&path) {
+            Err(_) if Instant::now() < deadline && control::is_recording(name) => std::thread::sleep(POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}
+
+pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
+    let session = cli.session.clone().or_else(session::current_session);
+    let reader = match &args.file {
+        Some(file) => open_file(file)?,
+        None => open_session(session.as_deref().unwrap_or("main"))?,
+    };
+    if args.bundle.is_none() {
+        reader.verify().map_err(failure)?;
+    }
+    // The recording may predate a built-in rule or one of the user's.
+    let config = qd_config::load(cli.config.as_ref().unwrap_or(&session::paths()?.config_file())).config;
+    let rules = match Redaction::with(config.redact.iter().map(String::as_str)) {
+        Err(e) if args.bundle.is_some() => return Err(Failure::failed(e)),
+        rules => rules.unwrap_or_default(),
+    };
+    let result = read(cli, &reader, args, &rules);
+    match (reader.damage(), result) {
+        (Some(damage), Ok(())) => Err(Failure::failed(damage)),
+        (damage, result) => {
+            damage.inspect(|damage| qd_command::output::print_stderr(damage));
+            result
+        }
+    }
+}
+
+/// SQLite's messages may quote parts of the file.
+fn failure(error: qd_recorder::RecorderError) -> Failure {
+    Failure::failed(qd_os::text::escape_controls(&error.to_string()).into_owned())
+}
+
+/// Prints or exports the readable part of a recording.
+fn read(cli: &Cli, reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Failure> {
+    let mut redactor = RecordRedactor::default();
+    let now = TimeContext::local(RealClock::new().now().wall);
+    if let Some(out) = &args.bundle {
+        let range = args.time.range(now.at)?;
+        let from = range.since.unwrap_or(parse_time(&args.from, &now)?.start(now.at));
+        let to = range.until.unwrap_or(parse_time(&args.to, &now)?.end(now.at));
+        if from > to {
+            return Err(Failure::usage(format!(
+                "invalid time range: the bundle would start ({from}) after its end ({to}); set --since"
+            )));
+        }
+        let extra = bundle::Attachments::default();
+        let count = bundle::write_with_streams(reader, from, to, &extra, &cli.fronts.history_streams(), rules, out)
+            .map_err(failure)?;
+        qd_command::output::print_stderr(&format!("wrote {}, {}", out.display(), qd_redact::summary(count)));
+        return Ok(());
+    }
+    if let Some(name) = &args.show {
+        return show(reader, name);
+    }
+    let mut only = args.only.within(&args.time)?;
+    only.filter
+        .extend((!args.words.is_empty()).then(|| args.words.join(" ")));
+    let schema = qd_bus::schema();
+    let text = only.text()?;
+    let filter = qd_bus::compile_filter(&text, &now).map_err(|errors| qd_command::filter::invalid(&text, &errors))?;
+    let limit = filter
+        .limit()
+        .and_then(|l| usize::try_from(l).ok())
+        .unwrap_or(args.limit);
+    let limit = if limit == 0 { usize::MAX } else { limit };
+    let query = Query {
+        filter: filter.clone(),
+        schema,
+        limit,
+        ..Query::default()
+    };
+    let Some(mut records) = search(reader, query)? else {
+        return Ok(());
+    };
+    if records.is_empty() {
+        check_fields(reader, &filter, &now)?;
+        suggest_values(reader, &filter)?;
+    }
+    records.sort_by_key(Record::wall);
+    for record in &mut records {
+        *record = redactor.redact(rules, record);
+    }
+    records.drain(..records.len().saturating_sub(limit));
+    if !filter.sort().is_empty() {
+        records.sort_by(|a, b| filter.compare(a, b));
+    }
+    let mut out = String::new();
+    for record in &records {
+        if args.json {
+            out.push_str(&output::json_line(&qd_recorder::export::json(record)));
+        } else {
+            line(record, &mut out);
+        }
+        if out.len() > 1 << 16 {
+            print(&out);
+            out.clear();
+        }
+    }
+    print(&out);
+    Ok(())
+}
+
+/// Fails if the filter compares a field that no engine declares and no record has.
+fn check_fields(reader: &Reader, filter: &Filter, now: &TimeContext) -> Result<(), Failure> {
+    let add = |schema: Schema, name| match schema.get(name) {
+        Some(_) => schema,
+        None => schema.with(name, FieldType::Any, ""),
+    };
+    let schema = ENGINE_FIELDS.split(' ').fold(qd_bus::schema(), add);
+    for field in filter.compared_fields() {
+        if field.is_also_text || schema.get(field.name).is_some() {
+            continue;
+        }
+        let Ok(filter) = Filter::new(&format!("{}:*", field.name), &schema, now) else {
+            continue;
+        };
+        let query = Query {
+            filter,
+            limit: 1,
+            ..Query::default()
+        };
+        if search(reader, query)?.is_some_and(|found| found.is_empty()) {
+            return Err(Failure::usage(format!(
+                "invalid filter: {}",
+                schema.unknown_field(field.name)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Tells a user which events or sources there are. Any name is possible, so a wrong one cannot be refused.
+fn suggest_values(reader: &Reader, filter: &Filter) -> Result<(), Failure> {
+    let is_compared = |name: &&str| filter.compared_fields().iter().any(|field| field.name == *name);
+    let names = Vec::from_iter(["event", "source"].into_iter().filter(is_compared));
+    if names.is_empty() || !io::stderr().is_terminal() {
+        return Ok(());
+    }
+    let query = Query {
+        limit: SAMPLE_SIZE,
+        ..Query::default()
+    };
+    let latest = search(reader, query)?.unwrap_or_default();
+    for name in names {
+        let value = |record: &Record| match name {
+            "source" => Some(record.source().to_string()),
+            _ => record.get(name).map(|value| value.to_string()),
+        };
+        let values = Vec::from_iter(BTreeSet::from_iter(latest.iter().filter_map(value)));
+        if !values.is_empty() {
+            let list = qd_os::text::escape_line(&values[..values.len().min(MAX_SUGGESTIONS)].join(", "));
+            qd_command::output::print_stderr(&format!("no record matches; the latest ones have {name}: {list}"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the newest matches, or `None` if standard output was closed during the search.
+fn search(reader: &Reader, query: Query) -> Result<Option<Vec<Record>>, Failure> {
+    let (mut search, mut progress) = (Search::new(query, SearchOrder::NewestFirst), ProgressLine::default());
+    let (started, mut pages, mut count) = (Instant::now(), Vec::new(), 0);
+    loop {
+        let page = search.next_page(reader).map_err(failure)?;
+        count += page.len();
+        pages.push(page);
+        if search.is_done() {
+            return Ok(Some(pages.into_iter().rev().flatten().collect()));
+        }
+        if is_stdout_closed() {
+            return Ok(None);
+        }
+        if started.elapsed() >= PROGRESS_DELAY {
+            let percent = search.progress().percent();
+            progress.show(&format!("searching: {percent}%, {count} found (Ctrl-C cancels)"));
+        }
+    }
+}
+
+/// Detects a pipe without a reader, without writing to it.
+fn is_stdout_closed() -> bool {
+    let stdout = io::stdout();
+    let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
+    poll(&mut polled, Some(&Timespec::default())).is_ok()
+        && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}
+
+/// A line on standard error that is erased when it is dropped.
+#[derive(Default)]
+struct ProgressLine {
+    is_shown: bool,
+}
+
+impl ProgressLine {
+    /// Does nothing unless standard error is a terminal on which this process is in the foreground.
+    fn show(&mut self, text: &str) {
+        if rustix::termios::tcgetpgrp(io::stderr()) == Ok(rustix::process::getpgrp()) {
+            self.is_shown = true;
+            let _ = io::stderr().write_all(format!("\r{text}\x1b[K").as_bytes());
+        }
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        if self.is_shown {
+            let _ = io::stderr().write_all(b"\r\x1b[K");
+        }
+    }
+}
+
+fn push_escaped(out: &mut String, text: &str) {
+    for c in text.chars() {
+        if c.is_control() {
+            let _ = write!(out, "{}", c.escape_default());
+        } else {
+            out.push(c);
+        }
+    }
+}
+
+fn line(record: &Record, out: &mut String) {
+    let at: Timestamp = record.wall();
+    let _ = write!(out, "{at} {:<5} ", record.severity().name());
+    push_escaped(out, record.source().as_str());
+    out.push(' ');
+    push_escaped(out, record.body());
+    for (name, value) in record.fields() {
+        out.push(' ');
+        push_escaped(out, name);
+        out.push('=');
+        push_escaped(out, &value.as_ref().text());
+    }
+    out.push('\n');
+}
+
+fn show(reader: &Reader, name: &str) -> Result<(), Failure> {
+    let lines: Vec<String> = match reader.file(name).map_err(failure)? {
+        Some(file) => qd_redact::Redactor::default()
+            .text(&String::from_utf8_lossy(&file))
+            .lines()
+            .map(str::to_owned)
+            .collect(),
+        None if name == "about" => reader
+            .about()
+            .map_err(failure)?
+            .iter()
+            .map(|(name, value)| qd_kit::text_table::TableLayout::fixed([7]).line(&[name, value]))
+            .collect(),
+        None => return Err(Failure::failed(format!("file {name} not found in the recording"))),
+    };
+    let mut out = String::new();
+    for line in lines {
+        push_escaped(&mut out, &line);
+        out.push('\n');
+    }
+    print(&out);
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! Copies a qd binary into the user's home on a host that has none.
+//!
+//! A single ssh connection is used, so a password is asked for once. The host reports its platform, then reads a
+//! checksum and the binary, which has no symbols and is compressed if the host has gzip. The copy gets its name only
+//! when the checksum matches and it runs there.
+
+use std::{
+    io::{self, BufRead, BufReader, IsTerminal, Read, Write},
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+};
+
+use flate2::{Compression, write::GzEncoder};
+use qd_core::Bytes;
+use qd_os::text::{escape_controls, shell_quote};
+use sha2::{Digest, Sha256};
+
+use super::symbols;
+use crate::cli::AttachArgs;
+
+/// Starts the line on which [`SCRIPT`] reports the system, the architecture, the decoder and the destination.
+const MARKER: &str = "qd-install: ";
+/// Runs on the host. It is one line without `!`, so that csh passes it to sh unchanged.
+const SCRIPT: &str = concat!(
+    r#"dir=$HOME/.local/bin; new=$dir/.qd.$$; decoder=cat; option=; "#,
+    r#"if command -v gzip >/dev/null; then decoder=gzip; option=-dc; fi; "#,
+    r#"echo; echo "qd-install: $(uname -s) $(uname -m) $decoder $dir/qd"; "#,
+    r#"read -r want || exit 0; "#,
+    r#"if [ -e "$dir/qd" ]; then exit 10; fi; "#,
+    r#"trap "exit 11" HUP INT TERM PIPE; clean() { rm -f "$new"; }; trap clean EXIT; "#,
+    r#"umask 022; mkdir -p "$dir" && $decoder $option 2>/dev/null | cat >"$new" && chmod 755 "$new" || exit 11; "#,
+    r#"sum=$(sha256sum <"$new" || openssl dgst -sha256 -r <"$new") 2>/dev/null || exit 12; "#,
+    r#"[ "${sum%% *}" = "$want" ] || exit 13; "#,
+    r#"case $("$new" --version) in "qd "*) ;; *) exit 14 ;; esac; "#,
+    r#"mv -f "$new" "$dir/qd" || exit 11"#,
+);
+/// Bytes that the remote shell's start-up files may print before the report.
+const MAX_PREAMBLE: u64 = 1 << 20;
+/// Higher levels take longer than they save on all but slow links.
+const COMPRESSION: Compression = Compression::new(3);
+
+/// Which binary to copy, and whether the user has agreed already.
+#[derive(Debug, Clone)]
+pub(crate) struct Installer {
+    binary: PathBuf,
+    is_confirmed: bool,
+}
+
+/// The platform and install path that the host reported.
+struct Target {
+    system: String,
+    architecture: String,
+    has_gzip: bool,
+    path: String,
+}
+
+impl Installer {
+    pub(crate) fn from_args(args: &AttachArgs) -> Self {
+        Self {
+            binary: args.install_from.clone().unwrap_or_else(|| "/proc/self/exe".into()),
+            is_confirmed: args.install || args.install_from.is_some(),
+        }
+    }
+
+    /// Installs on `host`. `ssh` is the command that connects to it, without the remote command.
+    pub(super) fn run(&self, host: &str, mut ssh: Command) -> Result<(), String> {
+        if !self.is_confirmed && !io::stdin().is_terminal() {
+            return Err(format!(
+                "qd is not installed on {host}: add --install to copy this binary there"
+            ));
+        }
+        let failed = |cause: String| format!("cannot install qd on {host}: {cause}");
+        let (binary, architecture) = read_binary(&self.binary).map_err(failed)?;
+        ssh.arg(format!("exec sh -c {}", shell_quote(SCRIPT)));
+        let started = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = started.map_err(|e| failed(format!("cannot start ssh: {e}")))?;
+        let sent = self.send(host, &mut child, &binary, architecture);
+        // Closing its input ends the script, also when nothing was sent.
+        drop(child.stdin.take());
+        let status = child.wait().map_err(|e| failed(e.to_string()))?;
+        match (sent.map_err(failed)?, status.code()) {
+            (None, _) => Err(format!("qd is not installed on {host}; nothing was copied")),
+            (Some(path), Some(0)) => {
+                qd_command::output::print_stderr(&format!("installed {host}:{path} (SHA-256 verified)"));
+                Ok(())
+            }
+            (Some(path), code) => Err(failed(describe_exit(code, &path))),
+        }
+    }
+
+    /// Checks the host, asks the user and sends the binary. Returns the destination, or `None` if the user declined.
+    fn send(&self, host: &str, ssh: &mut Child, binary: &[u8], architecture: &str) -> Result<Option<String>, String> {
+        let target = ssh.stdout.as_mut().and_then(read_target);
+        let target = target.ok_or("the host did not report its platform")?;
+        if target.system != "Linux" {
+            return Err(format!("it runs {}, and qd needs Linux", target.system));
+        }
+        if target.architecture != architecture {
+            return Err(format!(
+                "the host is {0} and the binary is for {architecture}; pass a build for {0} with --install-from FILE",
+                target.architecture
+            ));
+        }
+        let what = format!("{} to {}", Bytes(binary.len() as u64), target.path);
+        if !self.is_confirmed && !confirm(&format!("qd is not installed on {host}. Copy this binary ({what})?")) {
+            return Ok(None);
+        }
+        qd_command::output::print_stderr(&format!("copying {what}"));
+        let checksum: String = Sha256::digest(binary)
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        if let Some(input) = &mut ssh.stdin {
+            // A write fails when the script has ended, and its exit status has the reason.
+            let _ended = writeln!(input, "{checksum}").and_then(|()| write_binary(input, binary, target.has_gzip));
+        }
+        Ok(Some(target.path))
+    }
+}
+
+fn write_binary(mut output: impl Write, binary: &[u8], is_compressed: bool) -> io::Result<()> {
+    if !is_compressed {
+        return output.write_all(binary);
+    }
+    let mut encoder = GzEncoder::new(output, COMPRESSION);
+    encoder.write_all(binary)?;
+    encoder.try_finish()
+}
+
+/// Returns a binary's bytes without its symbols, and its architecture as `uname -m` spells it.
+fn read_binary(path: &Path) -> Result<(Vec<u8>, &'static str), String> {
+    let failed = |e: io::Error| format!("cannot read {}: {e}", path.display());
+    let mut file = std::fs::File::open(path).map_err(failed)?;
+    let mut bytes = Vec::new();
+    (&mut file).take(20).read_to_end(&mut bytes).map_err(failed)?;
+    // 64-bit little-endian ELF; `e_machine` is at offset 18.
+    let architecture = match bytes.as_slice() {
+        [0x7f, b'E', b'L', b'F', 2, 1, .., 62, 0] => "x86_64",
+        [0x7f, b'E', b'L', b'F', 2, 1, .., 183, 0] => "aarch64",
+        _ => {
+            return Err(format!(
+                "{} is not a Linux executable for x86_64 or aarch64",
+                path.display()
+            ));
+        }
+    };
+    file.read_to_end(&mut bytes).map_err(failed)?;
+    symbols::remove(&mut bytes);
+    Ok((bytes, architecture))
+}
+
+fn read_target(output: impl Read) -> Option<Target> {
+    let mut lines = BufReader::new(output.take(MAX_PREAMBLE))
+        .split(b'\n')
+        .map_while(Result::ok);
+    let line = lines.find(|line| line.starts_with(MARKER.as_bytes()))?;
+    let line = String::from_utf8_lossy(&line[MARKER.len()..]);
+    let line = escape_controls(&line);
+    let mut words = line.splitn(4, ' ').map(str::to_owned);
+    Some(Target {
+        system: words.next()?,
+        architecture: words.next()?,
+        has_gzip: words.next()? == "gzip",
+        path: words.next()?,
+    })
+}
+
+fn confirm(question: &str) -> bool {
+    let _closed = write!(io::stderr(), "{question} [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+}
+
+/// Explains an exit status of [`SCRIPT`].
+fn describe_exit(code: Option<i32>, path: &str) -> String {
+    match code {
+        Some(10) => format!("{path} already exists; make it executable or remove it"),
+        Some(11) => format!("cannot write {path}"),
+        Some(12) => "the host has neither sha256sum nor openssl to verify the copy".to_owned(),
+        Some(13) => "the checksum of the copy does not match, so it was removed".to_owned(),
+        Some(14) => "the binary does not run there as qd, so it was removed. The home directory must allow programs, and a \
+                     dynamically linked build needs its C library: pass a release archive's binary with --install-from FILE"
+            .to_owned(),
+        _ => "the connection was lost".to_owned(),
+    }
+}

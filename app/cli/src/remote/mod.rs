@@ -1,0 +1,324 @@
+//! Remote sessions. The system's ssh runs `qd bridge` on the host, which connects its standard input and output to the
+//! session's socket. Keys, agents, jump hosts and passwords are left to ssh.
+
+mod install;
+mod symbols;
+
+use std::{
+    io::{Read, Write},
+    net::Shutdown,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+};
+
+use qd_command::{Cli, Failure, session};
+use qd_os::text::{escape_controls, shell_quote};
+use qd_proto::{CreateMode, Hello, Purpose};
+use qd_sockets::{SocketDir, SocketError};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    net::{RecvFlags, recv},
+};
+
+pub(crate) use install::Installer;
+
+use crate::{
+    cli::{BridgeArgs, ServerArgs},
+    connect,
+};
+
+const EXIT_NO_SESSION: u8 = 3;
+/// A shell's exit status for a command that is not found.
+const NOT_FOUND: i32 = 127;
+const DEFAULT_PROGRAM: &str = "qd";
+/// Runs the default program. The PATH of a remote command rarely includes the directory that [`Installer`] copies to.
+const FIND_PROGRAM: &str =
+    r#"command -v qd >/dev/null || PATH=$PATH:$HOME/.local/bin; command -v qd >/dev/null || exit 127; exec qd "$@""#;
+const SCHEME: &str = "ssh://";
+/// Carries `--config` to the other host. Unlike the flag, it is ignored where the file does not exist.
+pub(crate) const CONFIG_VARIABLE: &str = "QD_FORWARDED_CONFIG";
+/// Bytes that a remote shell may print before qd starts.
+const MAX_PREAMBLE: usize = 1 << 20;
+
+pub(crate) enum ConnectError {
+    /// The host is unreachable. A retry may succeed.
+    Link(String),
+    /// The host is reachable, but the session is not.
+    Session(String),
+}
+
+/// A remote host, reached over ssh.
+pub(crate) struct Host {
+    /// `ssh://user@host:port`, as ssh takes it.
+    address: String,
+    /// The remote shell command, up to qd's subcommand.
+    command: String,
+    /// `--remote-qd`.
+    program: String,
+    /// Used at most once, and only before the first successful connection.
+    installer: Option<Installer>,
+    child: Option<Child>,
+}
+
+impl Host {
+    /// Splits `ssh://user@host:port/session` into host and session. Returns `None` for a plain session name.
+    pub(crate) fn parse(text: &str, program: &str, cli: &Cli) -> Option<(Self, Option<String>)> {
+        let rest = text.strip_prefix(SCHEME)?;
+        let (host, session) = rest.split_once('/').unwrap_or((rest, ""));
+        let host = Self {
+            address: format!("{SCHEME}{host}"),
+            command: remote_command(program, cli),
+            program: program.to_owned(),
+            installer: None,
+            child: None,
+        };
+        Some((host, Some(session.to_owned()).filter(|s| !s.is_empty())))
+    }
+
+    /// Lets the first connection install qd if the host has none, unless `--remote-qd` names a program.
+    pub(crate) fn offer_install(&mut self, installer: Installer) {
+        self.installer = Some(installer).filter(|_| self.program == DEFAULT_PROGRAM);
+    }
+
+    /// Handles a program that was not found. Returns `Ok` when it has been installed.
+    fn install(&mut self) -> Result<(), String> {
+        let Some(installer) = self.installer.take() else {
+            return Err(format!("{} was not found on {}", self.program, self.name()));
+        };
+        installer.run(self.name(), self.ssh_to_host(&["-C"]))
+    }
+
+    /// Returns the address without its scheme.
+    pub(crate) fn name(&self) -> &str {
+        self.address.strip_prefix(SCHEME).unwrap_or(&self.address)
+    }
+
+    /// Connects to a session on the host. ssh may prompt for a password.
+    pub(crate) fn connect(&mut self, session: &str, make: CreateMode) -> Result<UnixStream, ConnectError> {
+        self.end();
+        let failed = |e: std::io::Error| ConnectError::Link(format!("cannot start ssh: {e}"));
+        let (ours, theirs) = UnixStream::pair().map_err(failed)?;
+        let theirs_too = theirs.try_clone().map_err(failed)?;
+        let how = match make {
+            CreateMode::No => "",
+            CreateMode::New => " --create",
+            CreateMode::Past => " --restore",
+        };
+        let mut child = self
+            .ssh(&format!("bridge{how}"), session)
+            .stdin(Stdio::from(OwnedFd::from(theirs)))
+            .stdout(Stdio::from(OwnedFd::from(theirs_too)))
+            .spawn()
+            .map_err(failed)?;
+        // The greeting arrives after ssh has finished prompting.
+        match skip_preamble(&ours, &mut std::io::stderr()) {
+            Ok(true) => {
+                self.installer = None;
+                self.child = Some(child);
+                return Ok(ours);
+            }
+            Err(e) if e.kind() == std::io::ErrorKind::InvalidData => {
+                self.child = Some(child);
+                return Err(ConnectError::Session(format!("cannot attach to {}: {e}", self.name())));
+            }
+            Ok(false) | Err(_) => {}
+        }
+        let status = child.wait().ok().and_then(|s| s.code());
+        if status == Some(NOT_FOUND) {
+            self.install().map_err(ConnectError::Session)?;
+            // A host that had no qd has no session to attach to.
+            return self.connect(session, if make == CreateMode::No { CreateMode::New } else { make });
+        }
+        // ssh or the remote qd has already printed the cause.
+        let why = format!("cannot connect to session {} on {}", session, self.name());
+        Err(match status {
+            Some(255) | None => ConnectError::Link(why),
+            _ => ConnectError::Session(why),
+        })
+    }
+
+    pub(crate) fn create_background(&mut self, session: &str, make: CreateMode) -> Result<(), Failure> {
+        let restore = if make == CreateMode::Past { " --restore" } else { "" };
+        let mut ssh = self.ssh(&format!("attach --create-background{restore}"), session);
+        match ssh.stdin(Stdio::null()).status() {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) if status.code() == Some(NOT_FOUND) => {
+                self.install().map_err(Failure::failed)?;
+                self.create_background(session, make)
+            }
+            Ok(_) => Err(Failure::failed(format!("cannot start {session} on {}", self.name()))),
+            Err(e) => Err(Failure::failed(format!("cannot start ssh: {e}"))),
+        }
+    }
+
+    fn ssh_to_host(&self, options: &[&str]) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args(["-T", "-e", "none", "-o", "ConnectTimeout=15"]);
+        // ssh refuses a command for a host that has one configured. scp overrides it in the same way.
+        ssh.args(["-o", "RemoteCommand=none"]);
+        ssh.args(options).args(["--", &self.address]);
+        ssh
+    }
+
+    fn ssh(&self, subcommand: &str, session: &str) -> Command {
+        // Detects a link that is cut silently.
+        let mut ssh = self.ssh_to_host(&["-o", "ServerAliveInterval=3", "-o", "ServerAliveCountMax=3"]);
+        ssh.arg(format!("{} {subcommand} {}", self.command, shell_quote(session)));
+        ssh
+    }
+
+    fn end(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+/// Returns the remote command with the options that apply to a new session. `program` is shell text, so that `~` works.
+fn remote_command(program: &str, cli: &Cli) -> String {
+    let mut command = "exec".to_owned();
+    if let Some(config) = cli.config.as_ref().and_then(|file| std::path::absolute(file).ok()) {
+        command += &format!(" env {CONFIG_VARIABLE}={}", shell_quote(&config.to_string_lossy()));
+    }
+    if program == DEFAULT_PROGRAM {
+        command += &format!(" sh -c {} qd", shell_quote(FIND_PROGRAM));
+    } else {
+        command += &format!(" {program}");
+    }
+    if let Some(layout) = &cli.layout {
+        command += &format!(" --layout {}", shell_quote(layout));
+    }
+    command
+}
+
+/// Returns the configuration file that a remote client named, if it exists on this host.
+pub(crate) fn forwarded_config() -> Option<PathBuf> {
+    std::env::var_os(CONFIG_VARIABLE)
+        .map(PathBuf::from)
+        .filter(|file| file.is_file())
+}
+
+/// Copies what the remote shell's start-up files print to `shown`, and leaves the server's greeting unread.
+/// Returns false when the stream ends first.
+fn skip_preamble(mut stream: &UnixStream, shown: &mut impl Write) -> std::io::Result<bool> {
+    // The high byte of the protocol number is zero, which distinguishes a greeting from text with the magic bytes.
+    let may_be_greeting = |bytes: &[u8]| Hello::parse(bytes).is_ok() && bytes.get(5).is_none_or(|byte| *byte == 0);
+    let (mut buffer, mut skipped, mut is_closed) = ([0; 4096], 0, false);
+    while skipped < MAX_PREAMBLE {
+        let (length, _) = rustix::io::retry_on_intr(|| recv(stream, &mut buffer, RecvFlags::PEEK))?;
+        match (0..length)
+            .find(|at| may_be_greeting(&buffer[*at..length]))
+            .unwrap_or(length)
+        {
+            0 if length > 5 => return Ok(true),
+            0 if length == 0 || is_closed => return Ok(false),
+            // Too short to decide: wait for more bytes or the end.
+            0 => {
+                let pause = Timespec {
+                    tv_sec: 0,
+                    tv_nsec: 5_000_000,
+                };
+                is_closed = poll(&mut [PollFd::new(stream, PollFlags::RDHUP)], Some(&pause)) == Ok(1);
+            }
+            text => {
+                stream.read_exact(&mut buffer[..text])?;
+                let _ = shown.write_all(escape_controls(&String::from_utf8_lossy(&buffer[..text])).as_bytes());
+                skipped += text;
+            }
+        }
+    }
+    let text = "the remote shell printed more than 1 MiB without starting qd; check its start-up files";
+    Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text))
+}
+
+/// Runs `qd bridge`, which connects standard input and output to a session's socket.
+pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
+    let dir = session::sockets()?;
+    let stream = match dir.connect(&a.name) {
+        Ok(s) => s,
+        Err(SocketError::Missing(_)) if a.create || a.restore => {
+            let args = ServerArgs {
+                restore: a.restore,
+                ..ServerArgs::default()
+            };
+            connect::launch(cli, &dir, &a.name, &args)?;
+            dir.connect(&a.name).map_err(|e| Failure::from_error(&e))?
+        }
+        Err(e) => return Err(Failure::new(EXIT_NO_SESSION, Failure::from_error(&e).text)),
+    };
+    send_environment(cli, &dir, &a.name);
+    let failed = |e: std::io::Error| Failure::failed(format!("session socket error: {e}"));
+    let mut from_there = stream.try_clone().map_err(failed)?;
+    let mut to_there = stream.try_clone().map_err(failed)?;
+    // The process exits without joining this thread once the session closes the socket.
+    std::thread::spawn(move || {
+        let _ = copy(&mut std::io::stdin().lock(), &mut to_there);
+        let _ = to_there.shutdown(Shutdown::Both);
+    });
+    copy(&mut from_there, &mut std::io::stdout().lock()).map_err(failed)
+}
+
+/// Copies bytes, flushing after each read.
+fn copy(from: &mut impl Read, to: &mut impl Write) -> std::io::Result<()> {
+    let mut buf = vec![0; 64 * 1024];
+    loop {
+        match from.read(&mut buf) {
+            Ok(0) => return Ok(()),
+            Ok(n) => {
+                to.write_all(buf.get(..n).unwrap_or_default())?;
+                to.flush()?;
+            }
+            Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+}
+
+/// Sends the session this connection's variables, such as the agent and display that ssh forwards.
+fn send_environment(cli: &Cli, dir: &SocketDir, name: &str) {
+    let Ok(paths) = session::paths() else { return };
+    let config = qd_config::load(cli.config.as_deref().unwrap_or(&paths.config_file())).config;
+    let names = config.update_environment.into_iter();
+    let env = names
+        .map(|k| (std::env::var(&k).ok(), k))
+        .map(|(v, k)| (k, v))
+        .collect();
+    let _ = dir.ask(name, Purpose::Environment(env));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_up_output_is_skipped_up_to_the_greeting() {
+        for preamble in [
+            "",
+            "Good morning\n",
+            "no newline Q",
+            "QDCK is a word\n",
+            &"x".repeat(4094),
+        ] {
+            let (mut ours, mut theirs) = UnixStream::pair().unwrap();
+            theirs
+                .write_all(&[preamble.as_bytes(), &Hello::ours().to_bytes()].concat())
+                .unwrap();
+            let mut shown = Vec::new();
+            assert!(skip_preamble(&ours, &mut shown).unwrap());
+            assert_eq!(shown, preamble.as_bytes());
+            qd_proto::read_hello(&mut ours).unwrap();
+
+            theirs.write_all(preamble.as_bytes()).unwrap();
+            drop(theirs);
+            assert!(!skip_preamble(&ours, &mut shown).unwrap());
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! A session's two background processes: the holder, which receives the socket and lock from the client, and the server
+//! that the holder starts.
+
+use std::{
+    ffi::OsString,
+    fs::File,
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::{net::UnixListener, process::CommandExt},
+    },
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use qd_command::{Cli, Failure, session};
+use qd_os::socket::SocketPin;
+use qd_session::{HolderResources, Options, RestorePolicy, SessionLog, TestPanes, Welcome};
+use qd_sockets::SocketDir;
+use qd_terminal::{Link, LinkError};
+use qd_tty::Size;
+use signal_hook::consts::{SIGHUP, SIGXFSZ};
+
+use crate::cli::ServerArgs;
+
+/// Runs `qd hold`, which starts the server and holds what must outlive it. Standard input is the listening socket,
+/// standard output the lock and standard error the log.
+pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
+    let not_by_hand = || Failure::usage("qd hold is an internal command started by qd itself");
+    if cli.session.is_none() {
+        return Err(not_by_hand());
+    }
+    let listener = inherit_fd("socket", rustix::stdio::stdin())?;
+    let lock = inherit_fd("lock", rustix::stdio::stdout())?;
+    let listener = UnixListener::from(listener);
+    let address = listener.local_addr().map_err(|_| not_by_hand())?;
+    // Keeps the socket reachable for the next server and its clients after the file is removed.
+    let _pin = address.as_pathname().map(SocketPin::open);
+    let cwd = daemonize()?;
+    qd_session::release_startup_memory_later();
+    // This build, even if the file on disk has been replaced.
+    let own = PathBuf::from("/proc/self/exe");
+    let mut start = |exe: Option<&Path>, link: OwnedFd| {
+        let mut command = Command::new(exe.unwrap_or(&own));
+        command.arg0("qd").args(server_args(cli, a, "server"));
+        if let Some(cwd) = cwd.as_ref().filter(|dir| dir.join(".").is_dir()) {
+            command.current_dir(cwd);
+        }
+        command.stdin(Stdio::from(link));
+        command.spawn()
+    };
+    let keep = qd_terminal::SessionFds {
+        listener: listener.into(),
+        lock,
+    };
+    match qd_terminal::hold(keep, &mut start) {
+        Ok(qd_terminal::HoldOutcome::Ended) => Ok(()),
+        // The server has already logged the cause.
+        Ok(qd_terminal::HoldOutcome::Never(_)) => Err(Failure::failed("the session's server did not start")),
+        Err(e) => Err(Failure::failed(format!("cannot hold the session's terminals: {e}"))),
+    }
+}
+
+/// The value of `--layout` for a process in another directory.
+pub(crate) fn layout_for_server(cli: &Cli) -> Option<OsString> {
+    let layout = cli.layout.as_ref()?;
+    let path = qd_os::path::expand(layout);
+    let path = if Path::new(layout).exists() {
+        layout.into()
+    } else {
+        path
+    };
+    let is_file = layout.contains('/') || layout.ends_with(".kdl") && path.is_file();
+    Some(if is_file {
+        std::path::absolute(&path).unwrap_or(path).into()
+    } else {
+        layout.into()
+    })
+}
+
+pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsString> {
+    let mut args: Vec<OsString> = vec![command.into()];
+    if let Some(name) = &cli.session {
+        args.extend(["--session".into(), name.into()]);
+    }
+    let absolute = |p: &Path| std::path::absolute(p).unwrap_or_else(|_| p.to_owned());
+    if let Some(c) = &cli.config {
+        args.extend(["--config".into(), absolute(c).into()]);
+    }
+    if let Some(layout) = layout_for_server(cli) {
+        args.extend(["--layout".into(), layout]);
+    }
+    for (on, flag) in [(a.restore, "--restore"), (a.welcome, "--welcome")] {
+        args.extend(on.then(|| OsString::from(flag)));
+    }
+    if let Some(file) = &a.replay {
+        args.extend(["--replay".into(), absolute(file).into()]);
+    }
+    args.extend(a.at.iter().map(|at| format!("--at={at}").into()));
+    if let Some(size) = &a.detached {
+        args.extend(["--detached".into(), size.into()]);
+    }
+    args
+}
+
+fn inherit_fd(what: &str, fd: impl AsFd) -> Result<OwnedFd, Failure> {
+    rustix::io::fcntl_dupfd_cloexec(fd, 3).map_err(|e| Failure::failed(format!("cannot inherit the {what}: {e}")))
+}
+
+/// Detaches from the terminal and the working directory, and returns that directory.
+fn daemonize() -> Result<Option<PathBuf>, Failure> {
+    let err = |what: &str, e: rustix::io::Errno| Failure::failed(format!("{what}: {e}"));
+    let null = File::options()
+        .read(true)
+        .write(true)
+        .open("/dev/null")
+        .map_err(|e| Failure::failed(format!("cannot open /dev/null: {e}")))?;
+    rustix::stdio::dup2_stdin(&null).map_err(|e| err("cannot close standard input", e))?;
+    rustix::stdio::dup2_stdout(&null).map_err(|e| err("cannot close standard output", e))?;
+    // A hangup or a file size limit must not end the session. Unlike an ignored signal, a handler is not inherited by shells.
+    for signal in [SIGHUP, SIGXFSZ] {
+        signal_hook::flag::register(signal, std::sync::Arc::default()).map_err(|e| Failure::from_error(&e))?;
+    }
+    // Fails if the process already leads a session, as under a service manager.
+    let _ = rustix::process::setsid();
+    let cwd = std::env::current_dir().ok();
+    // Do not keep a file system busy that the user may want to unmount.
+    let _ = std::env::set_current_dir("/");
+    Ok(cwd)
+}
+
+/// `qd server`: standard input is the socket to the holder, standard error the log.
+pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
+    let name = cli
+        .session
+        .clone()
+        .ok_or_else(|| Failure::usage("qd server is an internal command started by qd itself"))?;
+    let paths = session::paths()?;
+    qd_command::raise_descriptor_limit();
+    let link = inherit_fd("connection to the holder", rustix::stdio::stdin())?;
+    let (link, greeting) = Link::greet(link).map_err(|e| match e {
+        LinkError::Io(_) => Failure::usage("qd server is an internal command started by qd itself"),
+        other => Failure::from_error(&other),
+    })?;
+    let cwd = daemonize()?;
+    SessionLog::install(&paths.state_dir, &name);
+    tracing_subscriber::fmt()
+        .with_writer(|| SessionLog)
+        .log_internal_errors(false)
+        .with_ansi(false)
+        .with_env_filter(tracing_subscriber::EnvFilter::try_from_env("QD_LOG").unwrap_or_else(|_| "info".into()))
+        .init();
+    let detached = match &a.detached {
+        None => None,
+        Some(s) => Some(
+            s.split_once('x')
+                .and_then(|(c, r)| Some(Size::new(c.parse().ok()?, r.parse().ok()?)))
+                .ok_or_else(|| Failure::usage(format!("invalid size {s}: expected COLSxROWS, such as 80x24")))?,
+        ),
+    };
+    let listener = UnixListener::from(greeting.listener);
+    let address = listener.local_addr().map_err(|e| Failure::from_error(&e))?;
+    let dir = address.as_pathname().and_then(Path::parent);
+    let sockets = SocketDir::at(dir.unwrap_or(&paths.runtime_dir), &paths);
+    let claim = sockets.inherit(&name, listener, File::from(greeting.lock));
+    let handed = HolderResources {
+        link,
+        state: greeting.state,
+        was: greeting.was,
+        held: greeting.held,
+    };
+    let test_panes = if std::env::var_os("QD_TEST_PANES").is_some() {
+        TestPanes::Offered
+    } else {
+        TestPanes::Hidden
+    };
+    let options = Options {
+        name,
+        sockets,
+        config_path: cli.config.clone().unwrap_or_else(|| paths.config_file()),
+        state_dir: paths.state_dir.clone(),
+        layout_dir: paths.layout_dir(),
+        layout: cli.layout.clone(),
+        cwd,
+        detached,
+        replay: a
+            .replay
+            .as_ref()
+            .map(|file| qd_session::Replay::open(file, a.at.as_deref()))
+            .transpose()
+            .map_err(Failure::failed)?,
+        test_panes,
+        revive: if a.restore {
+            RestorePolicy::Always
+        } else {
+            RestorePolicy::Lost
+        },
+        welcome: if a.welcome { Welcome::Yes } else { Welcome::No },
+    };
+    qd_session::serve(cli.fronts, options, claim, Some(handed)).map_err(|e| Failure::from_error(&e))
+}

@@ -1,0 +1,127 @@
+//! `qd setup`: checks or prints the configuration, and generates completions and the man page.
+
+use qd_command::{
+    Cli, Failure,
+    output::{print, print_stderr},
+    session,
+};
+
+use crate::cli::{SetupArgs, Shell};
+
+pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
+    let paths = session::paths()?;
+    let file = cli.config.clone().unwrap_or_else(|| paths.config_file());
+    if s.dump_config {
+        print(qd_config::default_text());
+    } else if s.dump_effective {
+        let loaded = qd_config::load(&file);
+        print(&qd_config::dump(&loaded.config, &loaded.keymap));
+    } else if let Some(name) = &s.dump_layout {
+        let text = qd_config::builtin_layout(name).ok_or_else(|| {
+            Failure::usage(format!(
+                "built-in layout {name} not found; available: {}",
+                qd_config::builtin_layouts().join(", ")
+            ))
+        })?;
+        print(text);
+    } else if let Some(shell) = s.generate_completion {
+        print(&crate::complete::script(cli.fronts, shell));
+    } else if let Some(shell) = s.shell_integration {
+        print(match shell {
+            Shell::Bash => include_str!("../../../assets/shell/marks.bash"),
+            Shell::Zsh => include_str!("../../../assets/shell/marks.zsh"),
+            Shell::Fish => include_str!("../../../assets/shell/marks.fish"),
+            Shell::Elvish => {
+                return Err(Failure::usage(
+                    "shell integration is unsupported for Elvish; it is available for bash, zsh and fish",
+                ));
+            }
+        });
+    } else if s.generate_man {
+        let mut out = Vec::new();
+        crate::manual::write(cli.fronts, &mut out)
+            .map_err(|e| Failure::failed(format!("cannot write the man page: {e}")))?;
+        print(&String::from_utf8_lossy(&out));
+    } else {
+        return check(cli, &paths, &file);
+    }
+    Ok(())
+}
+
+fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<(), Failure> {
+    let loaded = qd_config::load(file);
+    let config = &loaded.config;
+    let layouts = qd_session::layout_dir(config, &paths.layout_dir());
+    let there = if file.exists() {
+        ""
+    } else {
+        " (not found; using defaults)"
+    };
+    for (label, value) in [
+        ("version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("config", format!("{}{there}", file.display())),
+        ("layouts", layouts.display().to_string()),
+        ("themes", qd_session::theme_dir(config).display().to_string()),
+        ("state", paths.state_dir.display().to_string()),
+        ("sockets", session::sockets()?.path().display().to_string()),
+        ("theme", config.theme.clone()),
+        ("keys", config.preset.to_string()),
+    ] {
+        print(&qd_command::output::labelled(label, 9, &value));
+    }
+    let mut findings = vec![loaded.render()];
+    let mut has_errors = loaded.has_errors();
+    for name in [
+        Some(&config.theme),
+        config.theme_light.as_ref(),
+        config.theme_dark.as_ref(),
+    ]
+    .into_iter()
+    .flatten()
+    {
+        match qd_session::configured_theme(config, name) {
+            Ok(theme) if qd_config::similar_builtin_theme(name) == Some(theme.name()) => {
+                findings.push(format!(
+                    "warning: zellij's theme \u{201c}{name}\u{201d} is not built in; \u{201c}{}\u{201d} is used",
+                    theme.name()
+                ));
+            }
+            Ok(_) => {}
+            // zellij also falls back to its default theme.
+            Err(text) if loaded.keymap.is_sticky() && text.starts_with("there is no theme") => {
+                findings.push(format!("warning: {text}"))
+            }
+            Err(text) => {
+                has_errors = true;
+                findings.push(text);
+            }
+        }
+    }
+    match qd_session::check_layout_with_config(
+        cli.fronts,
+        cli.layout.as_deref().or(config.default_layout.as_deref()),
+        &layouts,
+        &loaded,
+    ) {
+        Ok(warnings) => findings.extend(warnings),
+        Err(text) => {
+            has_errors = true;
+            findings.push(text);
+        }
+    }
+    findings.retain(|text| !text.is_empty());
+    if !findings.is_empty() {
+        print_stderr(&findings.join("\n"));
+    }
+    if has_errors {
+        return Err(Failure::failed(
+            "the configuration has errors; invalid settings keep their defaults",
+        ));
+    }
+    print(if findings.is_empty() {
+        "the configuration is valid\n"
+    } else {
+        "the configuration is valid, with warnings\n"
+    });
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! `qd action`: checks an action, sends it to a session and prints the reply.
+
+use qd_mux::{Action, Arg, ArgForm, ArgKind, Invocation};
+use qd_proto::{ActionRequest, CallerEnvironment, Purpose, ServerMsg};
+use serde_json::Value;
+
+use crate::{
+    Cli, Failure, control,
+    filter::FilterArgs,
+    output::{self, print},
+    session,
+};
+
+/// The actions that may start a program. Only they carry the caller's variables.
+const STARTING_ACTIONS: [&str; 6] = [
+    "edit",
+    "edit-scrollback",
+    "new-pane",
+    "new-tab",
+    "override-layout",
+    "pipe-pane",
+];
+/// The actions that take `--filter` here, although the session does not know that flag.
+pub const LIST_ACTIONS: [&str; 4] = ["list-clients", "list-commands", "list-panes", "list-tabs"];
+const FILTER_HELP: &str = "\nOn the command line, --filter FILTER prints only the rows whose JSON fields match.\n";
+
+/// Runs `qd action` with these words, and prints the reply.
+pub fn run(cli: &Cli, mut words: Vec<String>) -> Result<(), Failure> {
+    let command = words.first().and_then(|name| qd_mux::command(name));
+    let is_list = command.is_some_and(|command| LIST_ACTIONS.contains(&command.name));
+    let filter = if is_list { take_filter(&mut words)? } else { None };
+    let mut flags = words.iter().skip(1).take_while(|word| *word != "--");
+    if let Some(command) = command
+        && flags.any(|word| word == "--help" || word == "-h")
+        && Invocation::parse(&words).is_err()
+    {
+        print(&command.help());
+        print(if is_list { FILTER_HELP } else { "" });
+        return Ok(());
+    }
+    if Invocation::parse(&words).is_err() {
+        resolve_pane_names(cli, &mut words)?;
+    }
+    // Report an invalid action even if no session is running.
+    let invocation = Invocation::parse(&words).map_err(Failure::usage)?;
+    if let Some(filter) = filter {
+        return print_filtered(cli, &invocation.action, &filter);
+    }
+    // A screen dump contains escape sequences only if --ansi requested them.
+    let is_screen_dump = words.first().is_some_and(|word| word == "dump-screen");
+    send(cli, words, if is_screen_dump { print } else { output::print_data })
+}
+
+/// Removes each `--filter` and its value from the words.
+fn take_filter(words: &mut Vec<String>) -> Result<Option<FilterArgs>, Failure> {
+    let (mut args, mut rest) = (FilterArgs::default(), std::mem::take(words).into_iter());
+    while let Some(word) = rest.next() {
+        if word == "--filter" {
+            let text = rest.next().ok_or_else(|| Failure::usage("--filter needs a value"))?;
+            args.filter.push(text);
+        } else if let Some(text) = word.strip_prefix("--filter=") {
+            args.filter.push(text.to_owned());
+        } else {
+            words.push(word);
+        }
+    }
+    Ok((!args.filter.is_empty()).then_some(args))
+}
+
+fn print_filtered(cli: &Cli, action: &Action, filter: &FilterArgs) -> Result<(), Failure> {
+    let dir = session::sockets()?;
+    let rows = control::list(&dir, &session::session_of(cli, &dir)?, action.name()).map_err(Failure::failed)?;
+    let rows = filter.select(rows, Value::clone)?;
+    output::print_data(&qd_kit::text_table::format_list(action, &rows));
+    Ok(())
+}
+
+/// Returns the kind of value that follows the words of an action, with the name of its argument.
+pub fn next_argument(words: &[String]) -> Option<(&'static str, ArgKind)> {
+    let (name, rest) = words.split_first()?;
+    let args = qd_mux::command(name)?.args;
+    let is_operand = |arg: &&Arg| matches!(arg.form, ArgForm::Positional | ArgForm::Repeated);
+    let (mut operands, mut pending) = (args.iter().filter(is_operand).peekable(), None);
+    for word in rest {
+        if pending.take().is_some() {
+            continue;
+        }
+        let is_named = |arg: &&Arg| {
+            word.strip_prefix("--") == Some(arg.name) || arg.short.is_some_and(|short| *word == format!("-{short}"))
+        };
+        match (word.as_str(), args.iter().find(is_named)) {
+            ("--", _) => return None,
+            (_, Some(arg)) => pending = (arg.form != ArgForm::Switch).then_some((arg.name, arg.kind)),
+            ("--pane-id" | "-p", None) => pending = Some(("pane-id", ArgKind::Pane)),
+            ("--tab-id" | "-t", None) => pending = Some(("tab-id", ArgKind::Tab)),
+            (word, None) if word.starts_with('-') => {}
+            _ => _ = operands.next_if(|arg| arg.form == ArgForm::Positional),
+        }
+    }
+    pending.or_else(|| operands.next().map(|arg| (arg.name, arg.kind)))
+}
+
+/// Returns the name in a pane's title, which an engine follows with its subject: `logs ▸ app.log`.
+pub fn pane_name(title: &str) -> &str {
+    title.split_once(" \u{25b8} ").map_or(title, |(name, _)| name)
+}
+
+/// Replaces the names of panes by their IDs, wherever the action takes an ID. Other words are left for the parser.
+fn resolve_pane_names(cli: &Cli, words: &mut [String]) -> Result<(), Failure> {
+    let list_panes = || {
+        let dir = session::sockets().ok()?;
+        control::list_panes(&dir, &session::session_of(cli, &dir).ok()?).ok()
+    };
+    for index in 1..words.len() {
+        let expects_pane = matches!(next_argument(&words[..index]), Some((_, ArgKind::Pane)));
+        let (flag, name) = match words[index].strip_prefix("--pane-id=") {
+            Some(name) if !words[..index].iter().any(|word| word == "--") => ("--pane-id=", name),
+            _ if expects_pane => ("", words[index].as_str()),
+            _ => continue,
+        };
+        if Invocation::parse(&["focus-pane-id", name]).is_ok() {
+            continue;
+        }
+        let panes = list_panes().unwrap_or_default();
+        let named = panes
+            .iter()
+            .filter(|pane| pane["title"].as_str().map(pane_name) == Some(name));
+        match Vec::from_iter(named.map(|pane| pane["id"].to_string())).as_slice() {
+            [] => {}
+            [id] => words[index] = format!("{flag}{id}"),
+            ids => {
+                return Err(Failure::usage(format!(
+                    "several panes are named `{name}`; specify one by ID: {}",
+                    ids.join(", ")
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Performs an action in the session, and passes its output to `print`.
+pub fn send(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failure> {
+    let dir = session::sockets()?;
+    let name = session::session_of(cli, &dir)?;
+    let starts_program = Invocation::parse(&words).is_ok_and(|parsed| STARTING_ACTIONS.contains(&parsed.action.name()));
+    let request = ActionRequest {
+        words,
+        cwd: std::env::current_dir().ok().map(|p| p.to_string_lossy().into_owned()),
+        from_pane: std::env::var("QD_PANE_ID").ok().and_then(|s| s.parse().ok()),
+    };
+    let response = if starts_program {
+        dir.request_with_environment(&name, request, &CallerEnvironment::current())
+    } else {
+        dir.ask(&name, Purpose::Action(request))
+    };
+    match response.map_err(|e| Failure::from_error(&e))? {
+        ServerMsg::Action(reply) => {
+            print(&reply.output);
+            match reply.status {
+                0 => Ok(()),
+                status => Err(Failure::new(status, reply.error)),
+            }
+        }
+        ServerMsg::Refused { reason } => Err(Failure::failed(reason)),
+        other => Err(Failure::failed(format!(
+            "unexpected response from session {name}: {other:?}"
+        ))),
+    }
+}

@@ -1,0 +1,23 @@
+//! What the commands of all fronts are built from: global flags, errors, output, filters, and requests to sessions and
+//! engines. It knows neither the server nor any front.
+
+pub mod action;
+mod cli;
+pub mod control;
+mod extensions;
+mod failure;
+pub mod filter;
+pub mod output;
+pub mod pane;
+mod process;
+pub mod rows;
+pub mod session;
+pub mod time;
+
+pub use cli::{Cli, parse_millis, parse_seconds};
+pub use extensions::{
+    Check, CheckResult, Command, Commands, DropIn, EarlyCommand, FlagMeaning, LegacyState, LocationResolver,
+    RootHandler, ShortFlag,
+};
+pub use failure::Failure;
+pub use process::{is_hangup_ignored, raise_descriptor_limit, runtime};

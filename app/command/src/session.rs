@@ -1,0 +1,79 @@
+//! Finds the session that a command addresses, and the one that it runs in.
+
+use std::{fs, os::unix::fs::MetadataExt};
+
+use qd_config::Paths;
+use qd_os::process::{Field, Stat};
+use qd_sockets::SocketDir;
+
+use crate::{Cli, Failure};
+
+/// The session that plain `qd` opens.
+pub const DEFAULT_SESSION: &str = "main";
+
+/// Returns the user's configuration, state and runtime directories.
+pub fn paths() -> Result<Paths, Failure> {
+    Ok(Paths::resolve(&|k| std::env::var(k).ok()))
+}
+
+/// Returns the directory of the user's sockets.
+pub fn sockets() -> Result<SocketDir, Failure> {
+    Ok(SocketDir::for_user(&paths()?))
+}
+
+/// Returns the session in whose pane this command runs.
+pub fn current_session() -> Option<String> {
+    // `sudo -E` keeps the variable, but the session is not root's.
+    std::env::var("QD_SESSION")
+        .ok()
+        .filter(|s| !s.is_empty() && !is_under_sudo_in_pane())
+}
+
+/// Returns the only running session. Fails if there are none or several.
+pub fn only_session(dir: &SocketDir) -> Result<String, Failure> {
+    let mut names = dir.names().map_err(|e| Failure::from_error(&e))?;
+    match names.len() {
+        0 => Err(Failure::failed("no session is running; run qd to start one")),
+        1 => Ok(names.remove(0)),
+        _ => Err(Failure::usage(format!(
+            "several sessions are running; specify one: {}",
+            names.join(", ")
+        ))),
+    }
+}
+
+/// Returns the target session: the named one, else the current one, else the only one.
+pub fn session_of(cli: &Cli, dir: &SocketDir) -> Result<String, Failure> {
+    match cli.session.clone().or_else(current_session) {
+        Some(n) => Ok(n),
+        None => only_session(dir),
+    }
+}
+
+/// Returns whether a process is `qd SUBCOMMAND`.
+pub fn runs(pid: u32, subcommand: &str) -> bool {
+    // Reading the arguments of another program can block.
+    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"qd\n")
+        && fs::read(format!("/proc/{pid}/cmdline"))
+            .is_ok_and(|words| words.split(|byte| *byte == 0).nth(1) == Some(subcommand.as_bytes()))
+}
+
+fn parent_pid(pid: u32) -> Option<u32> {
+    Stat::read(pid)?.get(Field::Parent)
+}
+
+/// Returns the parent of the shells and the server of the session that this command runs in. It is found among the
+/// ancestors, since sudo removes the session's variables.
+pub fn holder() -> Option<u32> {
+    std::iter::successors(parent_pid(std::process::id()), |pid| parent_pid(*pid)).find(|pid| runs(*pid, "hold"))
+}
+
+/// Returns the user of the session that this command runs in.
+pub fn session_owner() -> Option<u32> {
+    Some(fs::metadata(format!("/proc/{}/task", holder()?)).ok()?.uid())
+}
+
+/// Returns whether this command runs as root in a pane of another user's session.
+pub fn is_under_sudo_in_pane() -> bool {
+    qd_root::is_root() && session_owner().is_some_and(|uid| uid != 0)
+}

@@ -1,0 +1,260 @@
+//! `qd build`: runs a build here or in a pane, and exits with its result.
+
+mod printer;
+
+use std::os::unix::{net::UnixStream, process::CommandExt};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use qd_build::{BuildOptions, BuildRequest, Builder, Plan, Response, Update};
+use qd_build_graph::LogMode;
+use qd_command::{Cli, Failure, control, output, pane, session};
+use sha2::{Digest, Sha256};
+
+use printer::Printer;
+
+const PANE_TIMEOUT: Duration = Duration::from_secs(15);
+const MIN_SIDE_BY_SIDE_COLUMNS: u16 = 130;
+const MIN_STACKED_ROWS: u16 = 18;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(
+    after_help = "On a session's terminal the build runs in a build pane, with this shell's environment. \
+    The command always waits for the result, and exits with 1 if a task failed."
+)]
+pub(crate) struct BuildArgs {
+    /// List the tasks and targets instead of building
+    #[arg(long)]
+    list: bool,
+    /// Print what would run and why, as text or with --dry=json in turbo's format
+    #[arg(long, alias = "dry-run", value_name = "FORMAT", value_parser = ["text", "json"], num_args = 0..=1)]
+    #[arg(require_equals = true, default_missing_value = "text", conflicts_with_all = ["watch", "run"])]
+    dry: Option<String>,
+    /// Start from this directory (default: the current one)
+    #[arg(long, value_name = "DIR")]
+    cwd: Option<std::path::PathBuf>,
+    /// Logs to print: full, hash-only, new-only, errors-only or none (default: each task's `outputLogs`)
+    #[arg(long, value_name = "MODE", value_parser = |name: &str| serde_json::from_value::<LogMode>(name.into()))]
+    output_logs: Option<LogMode>,
+    /// Print each BUCK target's outputs; progress goes to standard error
+    #[arg(long, conflicts_with = "watch")]
+    show_output: bool,
+    /// Run the BUCK target once it is built; progress goes to standard error
+    #[arg(long, conflicts_with_all = ["watch", "test"])]
+    run: bool,
+    /// Print events as JSON lines
+    #[arg(long, conflicts_with_all = ["show_output", "run"])]
+    json: bool,
+    /// Print instead of using a pane, even in a session
+    #[arg(long)]
+    headless: bool,
+    #[command(flatten)]
+    options: BuildOptions,
+}
+
+#[derive(clap::Subcommand)]
+pub(crate) enum BuildCommands {
+    /// Run the tasks of turbo.json or the targets of BUCK files with a cache, and show why each ran
+    Build(Box<BuildArgs>),
+}
+
+impl qd_command::Command for BuildCommands {
+    fn run(self, cli: &Cli) -> Result<(), Failure> {
+        let Self::Build(args) = self;
+        run(cli, &args)
+    }
+}
+
+fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
+    let start = args.cwd.as_deref().unwrap_or(".".as_ref());
+    let directory = start
+        .canonicalize()
+        .map_err(|e| Failure::failed(format!("cannot open {}: {e}", start.display())))?;
+    let request = BuildRequest::new(args.options.clone(), directory);
+    let root = request.root().map_err(Failure::failed)?;
+    let (is_buck, is_quiet) = (request.is_buck(), args.run || args.show_output);
+    if is_quiet && !is_buck {
+        return Err(Failure::usage(
+            "--run and --show-output need a BUCK target, such as //app:main",
+        ));
+    } else if is_buck && !(args.run || args.options.test || args.options.arguments.is_empty()) {
+        return Err(Failure::usage(
+            "arguments after -- need --run or --test with BUCK targets",
+        ));
+    } else if args.list || (is_buck && args.options.targets.is_empty()) {
+        list(&request, args.json)?;
+        return args
+            .list
+            .then_some(())
+            .ok_or_else(|| Failure::usage("nothing was built: name a target, or //... for all"));
+    } else if let Some(format) = &args.dry {
+        return dry_run(&request, args.json || format == "json");
+    }
+    match Some(cli).filter(|_| pane::should_open(args.headless || args.json || is_quiet)) {
+        Some(cli) => run_in_pane(cli, &request, &root.display().to_string()),
+        None => run_headless(request, args),
+    }
+}
+
+fn list(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
+    let targets = qd_build::list_targets(request, &AtomicBool::new(false)).map_err(Failure::failed)?;
+    if is_json {
+        output::print_json(&serde_json::json!(targets));
+    } else {
+        let row =
+            |it: &qd_build::Target| [&it.name, &it.kind, &it.description].map(|text| qd_os::text::escape_line(text));
+        output::print_table(
+            &["NAME", "KIND", "DESCRIPTION"],
+            &Vec::from_iter(targets.iter().map(|it| row(it).to_vec())),
+        );
+    }
+    Ok(())
+}
+
+fn dry_run(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
+    let plan = Plan::for_dry_run(request, &AtomicBool::new(false)).map_err(Failure::failed)?;
+    let warn = |message: &str| output::print_stderr(&format!("warning: {message}"));
+    plan.warnings.iter().for_each(|message| warn(message));
+    let listener = move |update: Update<'_>| {
+        if let Update::Warning(message) = update {
+            warn(message)
+        }
+    };
+    let document = plan.dry_run(Box::new(listener)).map_err(Failure::failed)?;
+    if is_json {
+        output::print_json(&format_args!("{document:#}"));
+        return Ok(());
+    }
+    let tasks = document["tasks"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|task| task["command"] != "<NONEXISTENT>");
+    let rows = tasks.map(|task| {
+        [
+            &task["taskId"],
+            &task["cache"]["status"],
+            &task["reasons"][0],
+            &task["command"],
+        ]
+    });
+    let rows = Vec::from_iter(rows.map(|row| row.map(output::cell).to_vec()));
+    output::print_table(&["TASK", "CACHE", "WHY", "COMMAND"], &rows);
+    Ok(())
+}
+
+/// Sends the request to the session's first idle pane of this project, which is opened if there is none.
+fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Failure> {
+    let session = cli
+        .session
+        .clone()
+        .or_else(session::current_session)
+        .unwrap_or_default();
+    let hash = Sha256::digest(format!("{session:?} {root}"));
+    let prefix = String::from_iter(hash.iter().take(6).map(|byte| format!("{byte:02x}")));
+    let failed = |error| Failure::failed(format!("cannot build in a pane: {error}; --headless builds here"));
+    // Half of a narrow terminal has no room for the reasons.
+    let size = rustix::termios::tcgetwinsize(std::io::stdout());
+    let is_below = size.is_ok_and(|size| size.ws_col < MIN_SIDE_BY_SIDE_COLUMNS && size.ws_row >= MIN_STACKED_ROWS);
+    output::print_stderr("building in the build pane; Ctrl-C here cancels");
+    for name in (0..).map(|number: u32| format!("{prefix}-{number}")) {
+        let path = control::socket_dir("build")?.join(format!("{name}.sock"));
+        let (mut stream, started) = (UnixStream::connect(&path), Instant::now());
+        if stream.is_err() {
+            let settings = [("path", Some(root.to_owned())), ("socket", Some(name))];
+            let mut action = pane::open_action(&session, "build", &settings, None, is_below.then_some("down"));
+            // Ctrl-C and the next command are for the shell.
+            if action.first().is_some_and(|name| name == "new-pane") {
+                action.push("--no-focus".to_owned());
+            }
+            qd_command::action::send(cli, action, |_pane_id| {})?;
+        }
+        while stream.is_err() && started.elapsed() < PANE_TIMEOUT {
+            std::thread::sleep(POLL_INTERVAL);
+            stream = UnixStream::connect(&path);
+        }
+        if let Response::Ended { summary, error } =
+            stream.and_then(|to| qd_build::submit(&to, request)).map_err(failed)?
+        {
+            output::print_data(&summary.unwrap_or_default());
+            return error.map_or(Ok(()), |error| Err(Failure::failed(error)));
+        }
+    }
+    Err(Failure::failed("cannot build in a pane: all are busy"))
+}
+
+fn run_headless(mut request: BuildRequest, args: &BuildArgs) -> Result<(), Failure> {
+    let (printer, lines) = Printer::new(args).map_err(Failure::failed)?;
+    let (listener, cancel) = (printer.clone(), &printer.cancel);
+    let mut builder = Builder::new(Box::new(move |update| listener.print(update)));
+    let snapshot = builder.snapshots();
+    let writer = printer
+        .start(lines, Box::new(builder.snapshots()))
+        .map_err(Failure::failed)?;
+    let mut watch_error = None;
+    while watch_error.is_none() && !cancel.load(Ordering::Relaxed) {
+        let state = builder.build(&request, None, cancel);
+        if !request.options.watch && state.counts().running > 0 {
+            builder.wait_persistent(cancel);
+        }
+        printer.print_summary(&snapshot(), request.options.watch);
+        if !request.options.watch {
+            break;
+        }
+        request.options.force = false;
+        let mut is_needed = Ok(false);
+        while matches!(is_needed, Ok(false)) && !cancel.load(Ordering::Relaxed) {
+            is_needed = builder.needs_build(&request, POLL_INTERVAL * 2, cancel);
+        }
+        watch_error = is_needed.err();
+    }
+    let (state, targets) = (
+        snapshot(),
+        builder.plan().map(|plan| plan.targets.clone()).unwrap_or_default(),
+    );
+    drop(builder);
+    printer.finish(writer)?;
+    if watch_error.is_some() || !state.is_success() {
+        return Err(Failure::failed(
+            watch_error.map(|error| error.to_string()).unwrap_or_default(),
+        ));
+    }
+    for target in targets.iter().filter(|_| args.show_output) {
+        target
+            .outputs
+            .iter()
+            .for_each(|path| output::print_data(&format!("{} {path}\n", target.label)));
+    }
+    let (program, arguments, command) = match (args.run, &targets[..]) {
+        (false, _) => return Ok(()),
+        (_, [only]) => (only
+            .run
+            .as_ref()
+            .and_then(|run| Some((run.arguments.first()?, &run.arguments[1..], run))))
+        .ok_or_else(|| Failure::failed(format!("cannot run {}: it has no RunInfo", only.label)))?,
+        _ => {
+            return Err(Failure::usage(format!(
+                "--run needs one target, but {} match",
+                targets.len()
+            )));
+        }
+    };
+    // The command's paths start at the root, but it runs in the caller's directory, as with `buck2 run`.
+    let absolute = |word: &String| {
+        if word.contains('/') && state.root.join(word).exists() {
+            state.root.join(word)
+        } else {
+            word.into()
+        }
+    };
+    let mut process = std::process::Command::new(absolute(program));
+    process
+        .args(arguments.iter().map(absolute))
+        .args(&args.options.arguments)
+        .envs(&command.env);
+    Err(Failure::failed(format!(
+        "cannot run {program}: {}",
+        process.current_dir(&request.directory).exec()
+    )))
+}

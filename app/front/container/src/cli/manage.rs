@@ -1,0 +1,418 @@
+//! The commands of `qd container` that list, read and control existing containers.
+
+use std::{io::ErrorKind, time::Duration};
+
+use clap::{Args, Subcommand};
+use qd_command::{
+    Cli, Failure,
+    filter::FilterArgs,
+    output::{self, AlwaysJsonArgs},
+    pane,
+    rows::StreamFilter,
+    time::TimeArgs,
+};
+use qd_container::{ClientSet, ContainerRow, Error, LogLine, LogOptions, Operation};
+use qd_core::{
+    Bytes, Fields, Filter, Schema, ValueRef,
+    filter::{FieldType, TextSearch},
+};
+use qd_os::text::escape_line;
+
+use super::shell::{self, ExecArgs, ShellArgs};
+
+const MAX_QUEUED_LINES: usize = 128;
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct EndpointArgs {
+    /// Use only this source: unix:///PATH, tcp://HOST:PORT, auto (the standard sockets) or local; separate several by
+    /// commas (default: DOCKER_HOST, CONTAINER_HOST, the Docker context or the standard sockets, and local)
+    #[arg(long, short = 'H', value_name = "ENDPOINT")]
+    endpoint: Option<String>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    /// Also measure CPU, memory and I/O, which takes about two seconds
+    #[arg(long)]
+    stats: bool,
+    /// Print only the IDs
+    #[arg(short, long, conflicts_with = "json")]
+    quiet: bool,
+    /// Print a JSON array, with null for unknown values
+    #[arg(long)]
+    json: bool,
+    /// Accepted for compatibility with docker ps; stopped containers are always listed
+    #[arg(short, long, hide = true)]
+    all: bool,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Targets {
+    /// Names, IDs or unique ID prefixes
+    #[arg(required = true, value_name = "CONTAINER")]
+    containers: Vec<String>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct StopArgs {
+    #[command(flatten)]
+    targets: Targets,
+    /// Time until it is killed, in seconds or with a unit (default: the container's own, usually 10s)
+    #[arg(short, long, alias = "time", value_name = "DURATION", value_parser = parse_timeout)]
+    timeout: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct LogsArgs {
+    /// Name, ID or unique ID prefix
+    container: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    /// Keep printing new lines, also across restarts, until the container is removed
+    #[arg(short, long)]
+    follow: bool,
+    /// Start with the last N lines, before any filter applies (default: all)
+    #[arg(short = 'n', long, value_name = "N")]
+    tail: Option<u64>,
+    /// Print the time before each line
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Print one JSON object per line, with its time and stream
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    time: TimeArgs,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum ManageCommand {
+    /// List all containers, also stopped ones; --since and --until select by the last change of state
+    #[command(visible_alias = "ps")]
+    Ls(ListArgs),
+    /// Print a container's output and error output, both to standard output
+    Logs(LogsArgs),
+    /// Print the settings and state of containers as JSON, with environment values masked
+    Inspect {
+        #[command(flatten)]
+        targets: Targets,
+        /// Print the command that creates a similar container instead
+        #[arg(long, conflicts_with = "json")]
+        run_command: bool,
+        /// Do not mask environment values and other secrets
+        #[arg(long)]
+        show_secrets: bool,
+        #[command(flatten)]
+        _json: AlwaysJsonArgs,
+    },
+    /// Start stopped containers
+    Start(Targets),
+    /// Stop containers, and kill those that do not exit in time
+    Stop(StopArgs),
+    /// Stop and start containers
+    Restart(StopArgs),
+    /// Send a signal to containers
+    Kill {
+        #[command(flatten)]
+        targets: Targets,
+        /// Name or number of the signal
+        #[arg(short, long, default_value = "KILL")]
+        signal: String,
+        /// Session name, which this command does not use
+        // This replaces the global flag, which would claim `-s`.
+        #[arg(id = "session", long = "session", value_name = "NAME")]
+        _session: Option<String>,
+    },
+    /// Freeze all processes of containers
+    Pause(Targets),
+    /// Resume paused containers
+    Unpause(Targets),
+    /// Remove containers, but not their volumes
+    Rm {
+        #[command(flatten)]
+        targets: Targets,
+        /// Kill running containers first
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Run a program in a running container, and exit with its status
+    Exec(ExecArgs),
+    /// Open a shell in a running container, or in a temporary toolbox beside one that has none
+    Shell(ShellArgs),
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, qd_core::UnitError> {
+    (text.parse().map(Duration::from_secs)).or_else(|_| qd_core::parse_duration(text))
+}
+
+impl EndpointArgs {
+    /// Connects, and warns of discovered daemons that are unreachable.
+    pub(super) async fn connect(&self) -> Result<ClientSet, Failure> {
+        let clients = ClientSet::connect(self.endpoint.clone())
+            .await
+            .map_err(Failure::failed)?;
+        (clients.errors.iter()).for_each(|error| output::print_stderr(&error.to_string()));
+        Ok(clients)
+    }
+}
+
+/// Adds the advice about daemons without a socket to the error for a container that may belong to one.
+pub(super) fn lookup_error(clients: &ClientSet, error: &Error) -> String {
+    let advice = clients.notices.iter().filter(|_| matches!(error, Error::NotFound(_)));
+    advice.fold(error.to_string(), |text, notice| format!("{text}\n{notice}"))
+}
+
+fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let runtime = qd_command::runtime("qd-container", 1)?;
+    let result = runtime.block_on(command);
+    // A thread may be blocked on standard input.
+    runtime.shutdown_background();
+    result
+}
+
+/// Opens the pane on a session's terminal, and prints the table elsewhere.
+pub(super) fn open_or_list(cli: &Cli, args: &ListArgs, is_headless: bool) -> Result<(), Failure> {
+    if !pane::should_open(is_headless || args.json || args.quiet) {
+        return block_on(list(args));
+    }
+    let filter = compile(args)?;
+    let settings = [
+        // The session may have been started with other variables than this shell's.
+        (
+            "endpoint",
+            Some(qd_container::configured_endpoints(args.endpoint.endpoint.as_deref()).map_err(Failure::failed)?),
+        ),
+        ("toolbox", std::env::var(shell::TOOLBOX_VARIABLE).ok()),
+        ("filter", (!filter.is_empty()).then(|| filter.to_string())),
+    ];
+    pane::open(cli, "container", &settings, None, None)
+}
+
+pub(super) fn run(command: &ManageCommand) -> Result<(), Failure> {
+    block_on(async {
+        let (targets, operation) = match command {
+            ManageCommand::Ls(args) => return list(args).await,
+            ManageCommand::Logs(args) => return logs(args).await,
+            ManageCommand::Exec(args) => return shell::exec(args).await,
+            ManageCommand::Shell(args) => return shell::shell(args).await,
+            ManageCommand::Inspect {
+                targets,
+                run_command,
+                show_secrets,
+                ..
+            } => return inspect(targets, *run_command, *show_secrets).await,
+            ManageCommand::Start(targets) => (targets, Operation::Start),
+            ManageCommand::Stop(args) => (&args.targets, Operation::Stop(args.timeout)),
+            ManageCommand::Restart(args) => (&args.targets, Operation::Restart(args.timeout)),
+            ManageCommand::Kill { targets, signal, .. } => (targets, Operation::Kill(signal.clone())),
+            ManageCommand::Pause(targets) => (targets, Operation::Pause),
+            ManageCommand::Unpause(targets) => (targets, Operation::Unpause),
+            ManageCommand::Rm { targets, force } => (targets, Operation::Remove { force: *force }),
+        };
+        perform(targets, &operation).await
+    })
+}
+
+fn compile(args: &ListArgs) -> Result<Filter, Failure> {
+    let mut texts = args.filter.texts()?;
+    texts.extend(args.time.to_filter()?);
+    let filter = ContainerRow::compile_filter(&texts, &qd_command::filter::now());
+    filter.map_err(|errors| qd_command::filter::invalid(&texts.join(" "), &errors))
+}
+
+async fn list(args: &ListArgs) -> Result<(), Failure> {
+    let filter = compile(args)?;
+    let has_usage = args.stats || ContainerRow::filter_needs_usage(&filter.to_string());
+    let clients = ClientSet::connect_reachable(args.endpoint.endpoint.clone())
+        .await
+        .map_err(Failure::failed)?;
+    (clients.errors.iter()).for_each(|error| output::print_stderr(&error.to_string()));
+    let listing = clients.list(has_usage).await.map_err(Failure::failed)?;
+    (listing.errors.iter()).for_each(|error| output::print_stderr(&error.to_string()));
+    let is_complete = clients.errors.is_empty() && listing.errors.is_empty();
+    let (total, mut rows) = (listing.rows.len(), listing.rows);
+    rows.retain(|row| filter.matches(row));
+    rows.sort_by(|a, b| filter.compare(a, b));
+    rows.truncate(
+        filter
+            .limit()
+            .and_then(|limit| limit.try_into().ok())
+            .unwrap_or(usize::MAX),
+    );
+    if total == 0 && !is_complete {
+        // An empty table or array would claim that there are no containers.
+    } else if args.json {
+        output::print_json(&rows.iter().map(ContainerRow::to_json).collect::<serde_json::Value>());
+    } else if args.quiet {
+        (rows.iter()).for_each(|row| output::print_data(&format!("{}\n", row.container.short_id())));
+    } else if total == 0 {
+        output::print_stderr("no containers");
+    } else {
+        print_table(&rows, has_usage);
+    }
+    (listing.notices.iter().chain(&clients.notices)).for_each(|notice| output::print_stderr(notice));
+    // The list is incomplete, and the reason has been printed.
+    if is_complete { Ok(()) } else { Err(Failure::failed("")) }
+}
+
+fn print_table(rows: &[ContainerRow], has_usage: bool) {
+    let usage_columns = if has_usage { 5 } else { 0 };
+    let header = [
+        &["NAME", "ID", "SOURCE", "STATUS", "RESTARTS"][..],
+        &["CPU", "MEMORY", "NET/S", "DISK/S", "PIDS"][..usage_columns],
+        &["IMAGE", "PROJECT", "PORTS"],
+    ];
+    let cells = |row: &ContainerRow| {
+        let (container, usage) = (&row.container, row.usage);
+        let texts = [
+            &container.name,
+            container.short_id(),
+            container.source,
+            &container.status,
+        ];
+        let size = |bytes: Option<u64>| bytes.map(|bytes| Bytes(bytes).to_string());
+        let mut cells = Vec::from(texts.map(|text| Some(text.to_owned())));
+        cells.push(container.restarts.map(|count| count.to_string()));
+        if has_usage {
+            cells.push(usage.cpu.map(|percent| format!("{percent:.1}%")));
+            cells.extend([usage.memory, usage.net_rate, usage.disk_rate].map(size));
+            cells.push(usage.pids.map(|count| count.to_string()));
+        }
+        let ports = Some(container.ports.clone()).filter(|ports| !ports.is_empty());
+        cells.extend([Some(container.image.clone()), container.project.clone(), ports]);
+        Vec::from_iter(cells.iter().map(|cell| escape_line(cell.as_deref().unwrap_or("-"))))
+    };
+    let rows = Vec::from_iter(rows.iter().map(cells));
+    output::print_data(&output::table(&header.concat(), &rows, 4..5 + usage_columns));
+}
+
+struct LineFields<'a>(&'a LogLine);
+
+impl LineFields<'_> {
+    fn schema() -> Schema {
+        Schema::empty()
+            .with("time", FieldType::Time, "when it was logged")
+            .with("stream", FieldType::Keyword, "stdout or stderr")
+            .with_values("stream", ["stdout", "stderr"])
+            .with("message", FieldType::Text, "the line")
+            .with_text_search(TextSearch::UnknownNames)
+    }
+}
+
+impl Fields for LineFields<'_> {
+    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        Some(match name {
+            "time" => ValueRef::Time(self.0.time),
+            "stream" => ValueRef::Str(self.0.stream),
+            "message" => str::from_utf8(&self.0.text).map_or(ValueRef::Blob(&self.0.text), ValueRef::Str),
+            _ => return None,
+        })
+    }
+
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        found(&String::from_utf8_lossy(&self.0.text))
+    }
+}
+
+fn format_line(line: LogLine, args: &LogsArgs, out: &mut Vec<u8>) {
+    if args.json {
+        let message = String::from_utf8_lossy(&line.text);
+        let json = serde_json::json!({"time": line.time.to_string(), "stream": line.stream, "message": message});
+        return out.extend(output::json_line(&json).into_bytes());
+    }
+    if args.timestamps {
+        out.extend(format!("{} ", line.time).into_bytes());
+    }
+    out.extend(line.text);
+    out.push(b'\n');
+}
+
+async fn logs(args: &LogsArgs) -> Result<(), Failure> {
+    let mut filter = StreamFilter::new(&args.filter.within(&args.time)?, &LineFields::schema())?;
+    let time_left = filter.until().map(|until| until.since(qd_command::filter::now().at));
+    let clients = args.endpoint.connect().await?;
+    let found = clients.find(&args.container).await;
+    let (client, container) = found.map_err(|error| Failure::failed(lookup_error(&clients, &error)))?;
+    let (sender, mut receiver) = tokio::sync::mpsc::channel(MAX_QUEUED_LINES);
+    let print = async move {
+        let (mut lines, mut bytes) = (Vec::new(), Vec::new());
+        while !filter.is_done() && receiver.recv_many(&mut lines, MAX_QUEUED_LINES).await > 0 {
+            let accepted = lines.drain(..).filter(|line| filter.accepts(&LineFields(line)));
+            accepted.for_each(|line| format_line(line, args, &mut bytes));
+            output::write_data(&std::mem::take(&mut bytes))?;
+        }
+        std::io::Result::Ok(())
+    };
+    let (tail, follow) = (args.tail, args.follow && time_left != Some(Duration::ZERO));
+    let send = async {
+        let sending = client.send_logs(&container, LogOptions { tail, follow }, sender);
+        match time_left.filter(|_| follow) {
+            Some(time_left) => tokio::time::timeout(time_left, sending).await.unwrap_or(Ok(())),
+            None => sending.await,
+        }
+    };
+    let (sent, printed) = tokio::join!(send, print);
+    sent.map_err(|error| Failure::failed(format!("cannot read the log of {}: {error}", container.name)))?;
+    match printed {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(Failure::failed(format!("cannot write to standard output: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn inspect(targets: &Targets, prints_command: bool, shows_secrets: bool) -> Result<(), Failure> {
+    let (clients, mut all) = (targets.endpoint.connect().await?, Vec::new());
+    for key in &targets.containers {
+        let found = clients.find(key).await;
+        let (client, container) = found.map_err(|error| Failure::failed(lookup_error(&clients, &error)))?;
+        if prints_command {
+            output::print_data(&format!(
+                "{}\n",
+                client
+                    .run_command(&container, shows_secrets)
+                    .await
+                    .map_err(Failure::failed)?
+            ));
+            continue;
+        }
+        let mut json = client.inspect_json(&container.id).await.map_err(Failure::failed)?;
+        if !shows_secrets {
+            qd_container::redact_inspection(&mut json);
+        }
+        all.push(json);
+    }
+    if !prints_command {
+        output::print_json(&format_args!("{:#}", serde_json::Value::Array(all)));
+    }
+    Ok(())
+}
+
+/// Prints the name of each container that succeeds, and continues after one that fails.
+async fn perform(targets: &Targets, operation: &Operation) -> Result<(), Failure> {
+    let (clients, mut outcome) = (targets.endpoint.connect().await?, Ok(()));
+    for key in &targets.containers {
+        let result = async {
+            let (client, container) = clients.find(key).await?;
+            client.perform(&container, operation).await.map(|()| container)
+        };
+        match result.await {
+            Ok(container) => output::print_data(&format!("{}\n", container.name)),
+            Err(error) => {
+                let cause = lookup_error(&clients, &error);
+                output::print_stderr(&format!("cannot {} {key}: {cause}", operation.verb()));
+                outcome = Err(Failure::failed(""));
+            }
+        }
+    }
+    outcome
+}

@@ -1,0 +1,268 @@
+//! The pane's keys, their confirmations, and the panes that they open.
+
+use std::sync::Arc;
+
+use qd_container::{Command, Container, LogLocation, Operation, Reply};
+use qd_core::Handle;
+use qd_kit::{ActionSpec, Confirm, Marks, PaneEvent, format, line};
+use qd_mux::PaneSpec;
+use qd_os::text::escape_line;
+use qd_ui::Role;
+
+use super::{ContainerView, Context, rows::SORT_CYCLE};
+
+const NO_ROW: &str = "no container is selected";
+/// Each merged log holds a connection and a buffer.
+const MAX_MERGED_LOGS: usize = 64;
+
+#[derive(Clone)]
+pub(super) enum Action {
+    Logs,
+    ProjectLogs,
+    Shell,
+    Toolbox,
+    CopyCommand,
+    CopyId,
+    Mark,
+    MarkRange,
+    Sort,
+    Refresh,
+    ShowNotices,
+    Confirm(Operation),
+    Perform(Operation, Vec<Arc<Container>>),
+}
+
+fn applies_to(operation: &Operation, container: &Container) -> bool {
+    let is_restarting = container.state == "restarting";
+    match operation {
+        Operation::Start => !container.is_active() && !is_restarting,
+        Operation::Stop(_) | Operation::Kill(_) => container.is_active() || is_restarting,
+        Operation::Pause => container.state == "running",
+        Operation::Unpause => container.state == "paused",
+        _ => true,
+    }
+}
+
+/// Returns the name of one container, or the number of several.
+fn subject(containers: &[Arc<Container>]) -> String {
+    match containers {
+        [one] => escape_line(&one.name),
+        all => format::plural(all.len() as u64, "container"),
+    }
+}
+
+fn question(operation: &Operation, containers: &[Arc<Container>]) -> Confirm {
+    let subject = subject(containers);
+    let listed = match containers {
+        [_] => subject.clone(),
+        all => Marks::subject("container", all.iter().map(|one| &one.name)),
+    };
+    let text = format!("{} {listed}", operation.verb());
+    match operation {
+        Operation::Remove { force: true } => {
+            Confirm::new(format!("kill and {text}? Files outside volumes are lost.")).by_name(&subject)
+        }
+        Operation::Remove { .. } => Confirm::new(format!("{text}? Logs and files outside volumes are lost.")),
+        _ => Confirm::new(format!("{text}?")),
+    }
+}
+
+fn open_in_tab(name: &str, spec: PaneSpec, cx: &mut Context) {
+    cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
+        name: Some(escape_line(name)),
+        cwd: None,
+        spec: Some(spec),
+    })));
+}
+
+fn open_logs(name: &str, containers: &[Arc<Container>], cx: &mut Context) -> Result<(), String> {
+    if containers.len() > MAX_MERGED_LOGS {
+        return Err(format!("cannot merge more than {MAX_MERGED_LOGS} logs"));
+    }
+    let locations = Vec::from_iter(containers.iter().map(|one| LogLocation::new(one).to_string()));
+    let spec = PaneSpec {
+        kind: "logs".to_owned(),
+        args: [("path".to_owned(), locations.join("\n"))].into(),
+        ..PaneSpec::default()
+    };
+    open_in_tab(&format!("logs {name}"), spec, cx);
+    Ok(())
+}
+
+impl ContainerView {
+    pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        let (selected, targets) = (cx.selected().map(|row| &row.container), self.targets(cx));
+        let listed = cx.rows().iter().filter(|row| row.is_marked).count();
+        let marks = Marks::new(self.marks.len(), listed, cx);
+        let spec = |keys, label: &'static str, action| {
+            ActionSpec::new(keys, label, action).require(selected.is_some(), NO_ROW)
+        };
+        let shell = |keys, label, action| {
+            spec(keys, label, action)
+                .on_selected_row(marks)
+                .require(selected.is_some_and(|one| one.state == "running"), "it is not running")
+        };
+        let operation = |keys, label, operation: Operation, reason| {
+            let is_possible = targets.iter().any(|one| applies_to(&operation, one));
+            spec(keys, label, Action::Confirm(operation))
+                .on_marked_rows(marks)
+                .require(is_possible, reason)
+        };
+        let force = targets.iter().any(|one| applies_to(&Operation::Stop(None), one));
+        let has_notices = !self.snapshot.errors.is_empty() || !self.snapshot.notices.is_empty();
+        let no_logs = self.fronts.missing_engine_error("logs");
+        vec![
+            spec("l", "open the logs, merged for marked rows", Action::Logs)
+                .hint("logs")
+                .on_marked_rows(marks)
+                .disabled(no_logs.clone()),
+            shell("s", "open a shell", Action::Shell).hint("shell"),
+            operation("U", "start", Operation::Start, "it is not stopped").hint("start"),
+            operation("X", "stop\u{2026}", Operation::Stop(None), "it is not running").hint("stop"),
+            operation("R", "restart\u{2026}", Operation::Restart(None), ""),
+            operation("P", "unpause", Operation::Unpause, "it is not paused").hint("unpause"),
+            operation("P", "pause\u{2026}", Operation::Pause, "it is not running"),
+            operation(
+                "",
+                "kill\u{2026}",
+                Operation::Kill("KILL".to_owned()),
+                "it is not running",
+            ),
+            operation("D", "remove\u{2026}", Operation::Remove { force }, ""),
+            spec("L", "open the merged logs of the Compose project", Action::ProjectLogs)
+                .require(selected.is_some_and(|one| one.project.is_some()), "it is in no project")
+                .disabled(no_logs),
+            shell("", "open a shell in a temporary toolbox", Action::Toolbox),
+            spec("y", "copy the equivalent run command", Action::CopyCommand),
+            spec("Y", "copy the ID", Action::CopyId),
+            spec("Space", "mark or unmark the row", Action::Mark),
+            spec("V", "mark the range from the last mark", Action::MarkRange),
+            ActionSpec::new("S", "sort by the next column", Action::Sort),
+            ActionSpec::new("r", "refresh: connect and list again", Action::Refresh)
+                .require(self.pending.is_empty(), "an action is still running"),
+            (ActionSpec::new("i", "show errors and advice in full", Action::ShowNotices).hint("advice"))
+                .require(has_notices, "there are none"),
+        ]
+    }
+
+    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        let selected = cx.selected().map(|row| Arc::clone(&row.container)).ok_or(NO_ROW);
+        match action {
+            Action::Logs => {
+                let targets = self.targets(cx);
+                open_logs(&subject(&targets), &targets, cx)?;
+            }
+            Action::ProjectLogs => {
+                let (selected, all) = (selected?, self.snapshot.rows.iter().map(|row| &row.container));
+                let members = all.filter(|one| one.project == selected.project && one.endpoint == selected.endpoint);
+                let name = selected.project.as_deref().unwrap_or_default();
+                open_logs(name, &Vec::from_iter(members.cloned()), cx)?;
+            }
+            Action::Shell => self.open_shell(&*selected?, None, cx),
+            Action::Toolbox => self.open_shell(&*selected?, Some("--toolbox"), cx),
+            Action::CopyCommand => {
+                let selected = selected?;
+                self.call("inspect", escape_line(&selected.name), Command::RunCommand(selected))?;
+            }
+            Action::CopyId => {
+                cx.emit(PaneEvent::Clipboard(selected?.id.clone().into_bytes()));
+                cx.info("copied the ID");
+            }
+            Action::Mark => {
+                let id = selected?.id.clone();
+                if !self.marks.remove(&id) {
+                    self.marks.insert(id.clone());
+                }
+                self.anchor = Some(id);
+            }
+            Action::MarkRange => {
+                let here = cx.selected_index();
+                let anchor = cx.rows().iter().position(|row| Some(&row.key) == self.anchor.as_ref());
+                let there = anchor.filter(|_| !self.marks.is_empty()).unwrap_or(here);
+                let range = cx.rows().get(here.min(there)..=here.max(there)).unwrap_or_default();
+                self.marks.extend(range.iter().map(|row| row.key.clone()));
+                self.anchor = Some(selected?.id.clone());
+            }
+            Action::Sort => {
+                let current = SORT_CYCLE
+                    .iter()
+                    .position(|(column, _)| Some(*column) == self.sort_column);
+                let next = SORT_CYCLE.get(current.map_or(0, |index| index + 1));
+                self.sort_column = next.map(|(column, _)| *column);
+                cx.mark_sort_column(0, self.sort_column);
+                cx.info(format!("sorted by {}", next.map_or("name", |(_, name)| name)));
+            }
+            Action::Refresh => self.handle.restart(),
+            Action::ShowNotices => {
+                let texts = self.snapshot.errors.iter().chain(&self.snapshot.notices);
+                let lines = texts.flat_map(|text| [line(text, Role::Text), Vec::new()]);
+                cx.show_page("errors and advice", lines.collect());
+            }
+            Action::Confirm(operation) => {
+                let mut targets = self.targets(cx);
+                targets.retain(|one| applies_to(&operation, one));
+                if matches!(operation, Operation::Start | Operation::Unpause) {
+                    return self.run(Action::Perform(operation, targets), cx);
+                }
+                cx.confirm(question(&operation, &targets), Action::Perform(operation, targets));
+            }
+            Action::Perform(operation, targets) => {
+                self.call(
+                    operation.verb(),
+                    subject(&targets),
+                    Command::Perform(operation, targets),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    fn open_shell(&self, container: &Container, flag: Option<&str>, cx: &mut Context) {
+        // The root helper runs no command, so a shell in one of root's containers needs sudo itself.
+        let needs_root =
+            matches!(&container.endpoint, qd_container::Endpoint::Unix(path) if qd_root::needs_helper(path));
+        let mut command = Vec::from_iter(
+            qd_root::current()
+                .filter(|_| needs_root)
+                .map(|helper| helper.program().to_owned()),
+        );
+        command.extend([qd_pane::executable(), "container".to_owned(), "shell".to_owned()]);
+        command.extend([
+            container.short_id().to_owned(),
+            format!("--endpoint={}", container.endpoint),
+        ]);
+        command.extend(self.toolbox.as_ref().map(|image| format!("--toolbox-image={image}")));
+        command.extend(flag.map(str::to_owned));
+        let name = format!("shell {}", container.name);
+        let mut spec = PaneSpec::command(command);
+        spec.name = Some(escape_line(&name));
+        open_in_tab(&name, spec, cx);
+    }
+
+    fn call(&mut self, verb: &'static str, subject: String, command: Command) -> Result<(), String> {
+        let reply = self.handle.call(command).map_err(|error| error.to_string())?;
+        self.pending.push((verb, subject, reply));
+        Ok(())
+    }
+
+    pub(super) fn collect_replies(&mut self, cx: &mut Context) {
+        self.pending.retain_mut(|(verb, subject, reply)| {
+            let Some(reply) = reply.try_take() else { return true };
+            match reply {
+                Ok(Reply::RunCommand(Ok(command))) => {
+                    cx.info(format!("copied: {command}"));
+                    cx.emit(PaneEvent::Clipboard(command.into_bytes()));
+                }
+                Ok(Reply::RunCommand(Err(error))) => cx.error(format!("cannot {verb} {subject}: {error}")),
+                Ok(Reply::Done(failures)) if !failures.is_empty() => {
+                    let more = (failures.len() > 1).then(|| format!("{} failed; ", failures.len()));
+                    let (name, error) = &failures[0];
+                    cx.error(format!("{}cannot {verb} {name}: {error}", more.unwrap_or_default()));
+                }
+                Ok(_) => cx.info(format!("{verb} {subject}: done")),
+                Err(error) => cx.error(format!("cannot {verb} {subject}: {error}")),
+            }
+            false
+        });
+    }
+}

@@ -1,0 +1,376 @@
+//! The pane of Docker, Podman and local containers.
+
+mod actions;
+mod detail;
+mod rows;
+
+use std::{
+    collections::HashSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_container::{Command, Container, ContainerEngine, ContainerRow, Endpoint, Reply, Snapshot};
+use qd_core::{EngineHandle, Filter, Handle, Policy, Record, WakeGuard, supervise::PendingReply};
+use qd_kit::{
+    ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, View, format, line,
+};
+use qd_mux::PaneSpec;
+use qd_pane::{Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, option};
+use qd_tty::Size;
+use qd_ui::Role;
+
+use actions::Action;
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("container", "Docker, Podman and local containers", open);
+    kind.templates = &[PaneTemplate {
+        name: "containers",
+        description: "list Docker, Podman and local containers",
+        fields: &[
+            Field::new(
+                "endpoint",
+                FieldKind::Text,
+                "unix:///run/podman/podman.sock, tcp://HOST:PORT or local (default: all that are found)",
+            ),
+            Field::new(
+                "toolbox",
+                FieldKind::Text,
+                "Image that provides a shell for containers without one (default: busybox)",
+            ),
+        ],
+    }];
+    kind.time_mode = TimeMode::Recorded;
+    kind.uses_root_view = true;
+    kind
+};
+
+const TABS: &[Tab] = &[Tab::table("Containers", rows::COLUMNS)];
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval at which a visible pane repeats its request for samples and updates the ages.
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+
+type Context = qd_kit::Context<ContainerView>;
+
+struct ContainerView {
+    fronts: Fronts,
+    handle: EngineHandle<ContainerEngine>,
+    _guard: WakeGuard,
+    endpoint: Option<String>,
+    toolbox: Option<String>,
+    snapshot: Arc<Snapshot>,
+    filter: Option<(String, Filter)>,
+    sort_column: Option<usize>,
+    /// The IDs of the marked containers.
+    marks: HashSet<String>,
+    /// The ID of the container that was marked last, where a range begins.
+    anchor: Option<String>,
+    /// Commands without a reply, each with its verb and its subject.
+    pending: Vec<(&'static str, String, PendingReply<Reply>)>,
+    /// The containers of the last request for samples, and its time.
+    sampled: (HashSet<String>, Instant),
+    height: u16,
+    version: u64,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let (name, endpoint) = (
+        context.outlet.source().clone(),
+        option(spec, "endpoint").map(str::to_owned),
+    );
+    let handle = (context.supervisor).start::<ContainerEngine>(name, endpoint.clone(), Policy::default());
+    let handle = handle.map_err(|error| Refused(error.to_string()))?;
+    context.publish(&handle);
+    let view = ContainerView {
+        fronts: context.fronts,
+        _guard: handle.on_change(Arc::clone(&context.wake)),
+        handle,
+        endpoint,
+        toolbox: option(spec, "toolbox").map(str::to_owned),
+        snapshot: Arc::default(),
+        filter: None,
+        sort_column: None,
+        marks: HashSet::new(),
+        anchor: None,
+        pending: Vec::new(),
+        sampled: (HashSet::new(), Instant::now()),
+        height: context.size.rows,
+        version: 0,
+    };
+    Ok(Box::new(context.pane(view, spec)?))
+}
+
+impl ContainerView {
+    /// Returns whether the order or the filter depends on the usage of rows that are not visible.
+    fn needs_all_samples(&self) -> bool {
+        self.sort_column
+            .is_some_and(|column| rows::USAGE_COLUMNS.contains(&column))
+            || (self.filter.as_ref()).is_some_and(|(text, _)| ContainerRow::filter_needs_usage(text))
+    }
+
+    /// Requests samples of the rows that can be on the screen. A pane that is not drawn lets the request expire.
+    fn request_samples(&mut self, cx: &Context) {
+        let id = |row: &ContainerRow| row.container.is_active().then(|| row.container.id.clone());
+        let ids: HashSet<String> = if self.needs_all_samples() {
+            self.snapshot.rows.iter().filter_map(id).collect()
+        } else {
+            let (selected, height) = (cx.selected_index(), usize::from(self.height));
+            let near = cx
+                .rows()
+                .iter()
+                .take(selected + height)
+                .skip(selected.saturating_sub(height));
+            near.filter_map(|row| id(&row.item)).collect()
+        };
+        if ids != self.sampled.0 || self.sampled.1.elapsed() >= RENEW_INTERVAL {
+            let _repeated_soon = self.handle.call(Command::Sample(ids.clone()));
+            self.sampled = (ids, Instant::now());
+            self.version += 1;
+        }
+    }
+
+    /// Returns the marked containers that are listed, or else the selected one.
+    fn targets(&self, cx: &Context) -> Vec<Arc<Container>> {
+        let mut rows = Vec::from_iter(cx.rows().iter().filter(|row| row.is_marked));
+        rows.extend(cx.selected_row().filter(|_| rows.is_empty()));
+        rows.iter().map(|row| Arc::clone(&row.item.container)).collect()
+    }
+
+    fn count(&self, is_counted: impl Fn(&ContainerRow) -> bool) -> u64 {
+        self.snapshot.rows.iter().filter(|row| is_counted(row)).count() as u64
+    }
+}
+
+impl View for ContainerView {
+    type Item = ContainerRow;
+    type Action = Action;
+    const KIND: &'static str = "container";
+
+    fn title(&self, _: &Context) -> String {
+        // Without a setting, the session's variables or Docker context may have selected another machine.
+        let remote = (self.snapshot.connected.iter()).find(|endpoint| matches!(endpoint, Endpoint::Tcp { .. }));
+        let setting = self.endpoint.clone().or_else(|| remote.map(Endpoint::to_string));
+        let first = setting.as_ref().and_then(|text| text.split([',', '?']).next());
+        match first.filter(|text| !text.contains('@') && *text != "auto") {
+            Some(endpoint) => format!("containers \u{25b8} {endpoint}"),
+            None => "containers".to_owned(),
+        }
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        TABS
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        self.action_specs(cx)
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.version += 1;
+        self.run(action, cx)
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&self.handle)
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        // The kit's rows are one step behind, so the samples for a new snapshot are requested at the next draw.
+        self.request_samples(cx);
+        let snapshot = self.handle.snapshot();
+        if Arc::ptr_eq(&snapshot, &self.snapshot) {
+            cx.redraw_in(RENEW_INTERVAL);
+        } else {
+            let was_empty = self.snapshot.rows.is_empty();
+            cx.redraw_in(if was_empty { RENEW_INTERVAL / 20 } else { RENEW_INTERVAL });
+            if snapshot.is_loaded && !self.marks.is_empty() {
+                let ids = snapshot.rows.iter().map(|row| &row.container.id);
+                self.marks = ids.filter(|id| self.marks.contains(*id)).cloned().collect();
+            }
+            self.snapshot = snapshot;
+            self.version += 1;
+        }
+        self.collect_replies(cx);
+    }
+
+    fn back(&mut self, _: &mut Context) -> bool {
+        self.version += 1;
+        !std::mem::take(&mut self.marks).is_empty()
+    }
+
+    fn rows(&self, _: usize) -> Vec<Row<ContainerRow>> {
+        let (mut shown, now) = (Vec::from_iter(&self.snapshot.rows), qd_kit::now().at);
+        if let Some((_, filter)) = &self.filter {
+            let filter = filter.at(now);
+            shown.retain(|row| filter.matches(*row));
+            shown.sort_by(|a, b| filter.compare(*a, *b));
+            shown.truncate(
+                filter
+                    .limit()
+                    .and_then(|limit| limit.try_into().ok())
+                    .unwrap_or(usize::MAX),
+            );
+        }
+        let build = |row: &ContainerRow| rows::build(row, self.marks.contains(&row.container.id), now);
+        shown.into_iter().map(build).collect()
+    }
+
+    fn rows_version(&self, _: usize) -> Option<u64> {
+        Some(self.version)
+    }
+
+    fn empty_text(&self, _: usize) -> String {
+        let snapshot = &self.snapshot;
+        if !snapshot.rows.is_empty() {
+            let total = format::grouped(snapshot.rows.len() as u64);
+            return format!("0 of {total} match the filter \u{b7} Esc clears it");
+        }
+        let problems = Vec::from_iter(snapshot.errors.iter().chain(&snapshot.notices).cloned()).join(" \u{b7} ");
+        match (snapshot.is_loaded, snapshot.errors.is_empty()) {
+            (false, true) => "connecting".to_owned(),
+            (true, true) if problems.is_empty() => {
+                let has_daemon = snapshot.connected.iter().any(|one| !matches!(one, Endpoint::Local(_)));
+                let daemon = if has_daemon {
+                    ""
+                } else {
+                    ", and no connection to Docker or Podman"
+                };
+                format!("no containers{daemon} \u{b7} qd container run IMAGE starts one")
+            }
+            (true, true) => format!("no containers \u{b7} {problems}"),
+            (_, false) => problems,
+        }
+    }
+
+    fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
+        Some(detail::build(cx.selected()?, cx.detail.section))
+    }
+
+    fn detail_version(&self, _: &Context) -> Option<u64> {
+        Some(self.version)
+    }
+
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        let filter = ContainerRow::compile_filter(&[text.to_owned()], &qd_kit::now())?;
+        self.filter = Some((text.trim().to_owned(), filter)).filter(|(text, _)| !text.is_empty());
+        self.version += 1;
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        FilterPrompt::complete(text, &ContainerRow::schema(), self.snapshot.rows.iter().cloned())
+    }
+
+    fn filter_help(&self, _: usize) -> &'static str {
+        "word, state:running, failing:true, project:shop, sort:-cpu \u{b7} Tab completes"
+    }
+
+    fn row_filter(&self, cx: &Context) -> Option<String> {
+        let container = &cx.selected()?.container;
+        Some(match &container.project {
+            Some(project) => format!("project:{}", format::filter_value(project)),
+            None => format!("state:{}", format::filter_value(&container.state)),
+        })
+    }
+
+    fn status(&self, cx: &Context) -> String {
+        let (shown, total) = (cx.rows().len() as u64, self.snapshot.rows.len() as u64);
+        let filter = (self.filter.iter()).map(|(text, _)| format::filter_status(text, shown, total));
+        let marked = self.marks.len();
+        Vec::from_iter(filter.chain((marked > 0).then(|| format!("({marked} marked)")))).join(" ")
+    }
+
+    fn summary(&self, _: &Context) -> Option<Line> {
+        if let Some((verb, subject, _)) = self.pending.last() {
+            return Some(line(format!("waiting to {verb} {subject}\u{2026}"), Role::TextInfo));
+        }
+        let total = format::plural(self.snapshot.rows.len() as u64, "container");
+        let mut summary = line(total, Role::TextDim);
+        let is_live = |row: &ContainerRow, state: &str| !row.is_stale && row.container.state == state;
+        let has_status = |row: &ContainerRow, status: &str| is_live(row, "running") && row.container.status == status;
+        let counts = [
+            ("running", self.count(|row| is_live(row, "running")), Role::TextDim),
+            (
+                "restarting",
+                self.count(|row| is_live(row, "restarting")),
+                Role::TextError,
+            ),
+            (
+                "crashing",
+                self.count(|row| has_status(row, "crashing")),
+                Role::TextError,
+            ),
+            (
+                "unhealthy",
+                self.count(|row| has_status(row, "unhealthy")),
+                Role::TextError,
+            ),
+            ("stale", self.count(|row| row.is_stale), Role::TextWarn),
+        ];
+        for (label, count, role) in counts.into_iter().filter(|(_, count, _)| *count > 0) {
+            summary.extend([
+                (" \u{b7} ".to_owned(), Role::TextDim),
+                (format!("{count} {label}"), role),
+            ]);
+        }
+        Some(summary)
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let snapshot = &self.snapshot;
+        // Without rows, these are the text of the empty table.
+        if snapshot.rows.is_empty() {
+            return Vec::new();
+        }
+        let errors = snapshot.errors.iter().map(|error| line(error, Role::TextError));
+        let mut banners = Vec::from_iter(errors.chain(snapshot.notices.iter().map(|text| line(text, Role::TextWarn))));
+        let unmeasured = self.count(|row| row.container.is_active() && row.usage.cpu.is_none());
+        if self.needs_all_samples() && unmeasured > 0 {
+            let containers = format::plural(unmeasured, "container");
+            let text = format!("the order or filter is incomplete: no usage yet for {containers}");
+            banners.insert(0, line(text, Role::TextWarn));
+        }
+        banners
+    }
+}
+
+impl SessionHooks for ContainerView {
+    fn is_restricted(&self) -> bool {
+        self.snapshot.rows.is_empty() || (self.snapshot.errors.iter()).any(|error| error.contains("permission denied"))
+    }
+
+    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
+        self.handle.restart();
+        Ok(())
+    }
+
+    fn resize(&mut self, size: Size) {
+        self.height = size.rows;
+    }
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
+        let Some(id) = record.get("container_id").map(ToString::to_string) else {
+            return Ok(());
+        };
+        if self.count(|row| row.container.id == id) == 0 {
+            return Err(Refused("the container has been removed".to_owned()));
+        }
+        if cx.rows().iter().all(|row| row.key != id) {
+            cx.set_filter("");
+        }
+        cx.select(id);
+        cx.open_detail();
+        Ok(())
+    }
+}
+
+impl Drop for ContainerView {
+    fn drop(&mut self) {
+        // Dropping the future does not cancel the shutdown.
+        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
+    }
+}

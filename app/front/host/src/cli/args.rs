@@ -1,0 +1,202 @@
+//! The arguments of `qd host`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use qd_command::{filter::FilterArgs, time::TimeArgs};
+use qd_host_tables::TableKind;
+
+/// A shorter interval would make the kernel's 10 ms ticks the main part of every rate.
+const MIN_DURATION: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Args)]
+#[command(
+    after_help = "Without a command, this opens the host pane in a session. Elsewhere it prints the findings, a summary \
+                  and the top processes, to which --filter, --since, --until, --sort and --tree then apply."
+)]
+pub(crate) struct HostArgs {
+    #[command(subcommand)]
+    pub(super) command: Option<HostCommand>,
+    /// Print instead of opening a pane, even in a session
+    #[arg(long, global = true)]
+    pub(super) headless: bool,
+    #[command(flatten)]
+    pub(super) table: TableArgs,
+    #[command(flatten)]
+    pub(super) time: TimeArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct TableArgs {
+    /// Print JSON, with sizes in bytes, durations in seconds and null for unknown values
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) filter: FilterArgs,
+    /// Sort by these fields, amounts with the largest first; +FIELD is ascending and -FIELD descending
+    #[arg(long, value_name = "FIELD", value_delimiter = ',', allow_hyphen_values = true)]
+    pub(super) sort: Vec<String>,
+    /// List processes or cgroups below their parents
+    #[arg(long)]
+    pub(super) tree: bool,
+    /// Sample for this long, such as 10s; rates are averages over it (default: 4s to 10s for findings and services, otherwise 1s)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(super) duration: Option<Duration>,
+}
+
+impl TableArgs {
+    /// Adds the flags that were given before the command.
+    pub(super) fn merged(&self, outer: &Self) -> Self {
+        Self {
+            json: self.json || outer.json,
+            filter: FilterArgs {
+                filter: [&outer.filter.filter[..], &self.filter.filter].concat(),
+                view: self.filter.view.clone().or_else(|| outer.filter.view.clone()),
+                bounds: None,
+            },
+            sort: [&outer.sort[..], &self.sort].concat(),
+            tree: self.tree || outer.tree,
+            duration: self.duration.or(outer.duration),
+        }
+    }
+
+    /// Returns the arguments with time bounds in their filter.
+    pub(super) fn within(&self, time: &TimeArgs) -> Result<Self, qd_command::Failure> {
+        Ok(Self {
+            filter: self.filter.within(time)?,
+            ..self.clone()
+        })
+    }
+
+    /// Returns whether a flag is set that has no meaning for a pane.
+    pub(super) fn needs_output(&self) -> bool {
+        self.json || self.tree || self.duration.is_some() || !self.sort.is_empty()
+    }
+}
+
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    match qd_core::parse_duration(text) {
+        Ok(duration) if duration < MIN_DURATION => Err("expected at least 100ms".to_owned()),
+        result => result.map_err(|error| error.to_string()),
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+#[command(mut_arg("tree", |arg| arg.hide(true)))]
+pub(super) struct ChangesArgs {
+    #[command(flatten)]
+    pub(super) table: TableArgs,
+    #[command(flatten)]
+    pub(super) time: TimeArgs,
+    /// Bundle or recording to read, at its last sample (default: this machine)
+    #[arg(short, long, value_name = "FILE", conflicts_with = "duration")]
+    pub(super) file: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct ReportArgs {
+    /// Bundle or recording to report on (default: this machine)
+    #[arg(short, long, value_name = "FILE")]
+    pub(super) file: Option<PathBuf>,
+    /// Time in the file to report on, such as 12:30 or 5m (before its end) (default: its last sample)
+    #[arg(long, value_name = "TIME", requires = "file", allow_hyphen_values = true)]
+    pub(super) at: Option<String>,
+    /// Sample this machine for this long, such as 10s (default: 4s, or 10s if something fails or waits)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "file")]
+    pub(super) duration: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum HostCommand {
+    #[command(flatten)]
+    Table(TableCommand),
+    /// Print what changed in the last 24 hours or --since a time: packages, files under /etc, starts, restarts, boots
+    /// and logins
+    Changes(ChangesArgs),
+    /// Print a redacted Markdown page for a ticket: findings, changes, and what could not be seen
+    Report(ReportArgs),
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum TableCommand {
+    /// Print the machine's problems, each with its culprit and evidence
+    #[command(alias = "problems")]
+    Findings {
+        #[command(flatten)]
+        table: TableArgs,
+        #[command(flatten)]
+        time: TimeArgs,
+        /// Print findings as they begin and end, until interrupted or --duration has passed; JSON is one per line
+        #[arg(short, long)]
+        follow: bool,
+    },
+    /// Print the processes, by CPU use; --since and --until select by start time
+    #[command(visible_alias = "ps", aliases = ["top", "procs"])]
+    Processes {
+        #[command(flatten)]
+        table: TableArgs,
+        #[command(flatten)]
+        time: TimeArgs,
+    },
+    /// Print CPU, load, memory, swap, pressure and TCP figures
+    #[command(aliases = ["cpu", "memory", "pressure", "free"])]
+    System(TableArgs),
+    /// Print the throughput and latency of block devices
+    #[command(alias = "iostat")]
+    Disks(TableArgs),
+    /// Print the space and inodes of file systems, the fullest first
+    #[command(visible_alias = "df", aliases = ["fs", "mounts"])]
+    Filesystems(TableArgs),
+    /// Print the traffic and errors of network interfaces
+    #[command(aliases = ["net", "network"])]
+    Interfaces(TableArgs),
+    /// Print sockets with their queues and owners, listeners first
+    #[command(visible_alias = "ss", alias = "netstat")]
+    Sockets(TableArgs),
+    /// Print the use and limits of cgroups
+    Cgroups(TableArgs),
+    /// Print systemd units, failed ones first
+    Units(TableArgs),
+    /// Print the services that run here and who connects to whom; none of them is contacted
+    Services(TableArgs),
+}
+
+impl TableCommand {
+    pub(super) fn kind(&self) -> TableKind {
+        match self {
+            Self::Findings { .. } => TableKind::Findings,
+            Self::Processes { .. } => TableKind::Processes,
+            Self::System(_) => TableKind::System,
+            Self::Disks(_) => TableKind::Disks,
+            Self::Filesystems(_) => TableKind::Filesystems,
+            Self::Interfaces(_) => TableKind::Interfaces,
+            Self::Sockets(_) => TableKind::Sockets,
+            Self::Cgroups(_) => TableKind::Cgroups,
+            Self::Units(_) => TableKind::Units,
+            Self::Services(_) => TableKind::Services,
+        }
+    }
+
+    /// Returns `--since` and `--until`, if the rows have a time.
+    pub(super) fn time(&self) -> Option<&TimeArgs> {
+        match self {
+            Self::Findings { time, .. } | Self::Processes { time, .. } => Some(time),
+            _ => None,
+        }
+    }
+
+    pub(super) fn args(&self) -> &TableArgs {
+        match self {
+            Self::Findings { table, .. }
+            | Self::Processes { table, .. }
+            | Self::System(table)
+            | Self::Disks(table)
+            | Self::Filesystems(table)
+            | Self::Interfaces(table)
+            | Self::Sockets(table)
+            | Self::Cgroups(table)
+            | Self::Units(table)
+            | Self::Services(table) => table,
+        }
+    }
+}

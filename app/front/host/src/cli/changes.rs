@@ -1,0 +1,194 @@
+//! `qd host changes` and `qd host report`, on this machine or on a recording.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use qd_command::{Cli, Failure, filter, output, session, time::TimeArgs};
+use qd_core::{
+    Fields, Schema, TimeContext, TimeSpec, Timestamp, ValueRef,
+    filter::{FieldType, SortOrder},
+};
+use qd_host::history::{STREAM, Storage, load_with_changes};
+use qd_host_discovery::ChangeConfig;
+use qd_host_model::{Change, ChangeKind, HostState};
+use qd_host_rules::DETECTION_TIME;
+use qd_os::text::escape_line;
+use qd_recorder::{Reader, Redaction};
+use serde_json::json;
+
+use super::{
+    RATE_INTERVAL,
+    args::{ChangesArgs, ReportArgs, TableArgs},
+    sampling, text,
+};
+
+/// The most changes of each kind. It exceeds the pane's limit, since these are not stored.
+const MAX_CHANGES: usize = 20_000;
+/// The period that is listed without `--since`.
+const DEFAULT_PERIOD: Duration = Duration::from_secs(24 * 3600);
+const FIELDS: [&str; 4] = ["time", "kind", "subject", "summary"];
+
+struct ChangeFields<'a>(&'a Change);
+
+impl Fields for ChangeFields<'_> {
+    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
+        Some(match name {
+            "time" => ValueRef::Time(self.0.time),
+            "kind" => ValueRef::Str(self.0.kind.as_str()),
+            "subject" => ValueRef::Str(&self.0.subject),
+            "summary" => ValueRef::Str(&self.0.summary),
+            _ => return None,
+        })
+    }
+
+    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
+        [self.0.kind.as_str(), &self.0.subject, &self.0.summary]
+            .into_iter()
+            .any(found)
+    }
+}
+
+fn schema() -> Schema {
+    Schema::empty()
+        .with("time", FieldType::Time, "when it happened")
+        .with("kind", FieldType::Keyword, "the type of change")
+        .with_values("kind", ChangeKind::ALL.iter().map(|kind| kind.as_str()))
+        .with("subject", FieldType::Text, "the package, path, unit, program or user")
+        .with("summary", FieldType::Text, "what happened to it")
+}
+
+pub(super) fn to_json(change: &Change) -> serde_json::Value {
+    json!({
+        "time": change.time.to_string(),
+        "kind": change.kind.as_str(),
+        "subject": change.subject,
+        "summary": change.summary,
+    })
+}
+
+fn parse_time(flag: &str, text: &str, now: Timestamp) -> Result<TimeSpec, Failure> {
+    TimeSpec::parse(text, &TimeContext::local(now))
+        .map_err(|error| Failure::usage(format!("invalid {flag} `{text}`: {}", error.message)))
+}
+
+/// Loads the state at a time, or else the last one.
+fn load(path: &Path, at: Option<&str>) -> Result<(Arc<HostState>, Arc<[Change]>), Failure> {
+    let failure = |cause: &str| Failure::failed(escape_line(&format!("cannot read {}: {cause}", path.display())));
+    let unreadable = |error: qd_recorder::RecorderError| Failure::failed(escape_line(&error.to_string()));
+    if !path.exists() {
+        return Err(failure("not found"));
+    }
+    let reader = Reader::open(path).map_err(unreadable)?;
+    reader.verify().map_err(unreadable)?;
+    let segments = reader.stream_segments(STREAM.name).map_err(unreadable)?;
+    let missing = || {
+        reader
+            .damage()
+            .unwrap_or_else(|| "it has no host samples; they are recorded while a host pane is open".to_owned())
+    };
+    let end = segments.last().ok_or_else(|| failure(&missing()))?.last;
+    let at = at
+        .map(|text| parse_time("--at", text, end))
+        .transpose()?
+        .map_or(end, |time| time.start(end));
+    let (snapshot, changes) = load_with_changes(at, None, Storage::File(path));
+    let mut state = snapshot
+        .state
+        .ok_or_else(|| failure(&snapshot.notice.unwrap_or_default()))?;
+    if let Some(damage) = reader.damage() {
+        Arc::make_mut(&mut Arc::make_mut(&mut state).sample)
+            .notices
+            .push(damage);
+    }
+    Ok((state, changes))
+}
+
+pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeArgs) -> Result<(), Failure> {
+    let table = args.table.merged(outer);
+    if table.tree {
+        return Err(Failure::usage(
+            "--tree is unsupported for changes: only processes and cgroups have parents",
+        ));
+    }
+    let filter = table.filter.compile(&schema())?;
+    let flags = table
+        .sort
+        .iter()
+        .map(|text| (text.strip_prefix(['+', '-']).unwrap_or(text), text.starts_with('-')));
+    let order = Vec::from_iter(
+        flags.chain(
+            filter
+                .sort()
+                .iter()
+                .map(|key| (&*key.field, key.order == SortOrder::Descending)),
+        ),
+    );
+    if let Some((name, _)) = order.iter().find(|(name, _)| !FIELDS.contains(name)) {
+        return Err(Failure::usage(format!(
+            "invalid --sort: unknown field `{name}` in changes: expected {}",
+            FIELDS.join(", ")
+        )));
+    }
+    let stored = args.file.as_deref().map(|path| load(path, None)).transpose()?;
+    let now = stored
+        .as_ref()
+        .map_or_else(|| filter::now().at, |(state, _)| state.sample.time);
+    let range = time.range(now)?;
+    let since = (range.since.or(filter.at(now).window().0))
+        .unwrap_or_else(|| range.until.unwrap_or(now).before(DEFAULT_PERIOD));
+    let (state, all) = stored.unwrap_or_else(|| {
+        let (mut config, duration) = (ChangeConfig::default(), table.duration.unwrap_or(RATE_INTERVAL));
+        // The period moves on while the machine is sampled.
+        config.period = now.since(since).saturating_add(duration).saturating_add(DETECTION_TIME);
+        config.limit = MAX_CHANGES;
+        sampling::observe_changes(duration, config)
+    });
+
+    let mut changes = Vec::from_iter(
+        all.iter()
+            .filter(|change| change.time >= since && range.contains(change.time)),
+    );
+    let (total, matcher) = (changes.len(), filter.at(state.sample.time));
+    changes.retain(|change| matcher.matches(&ChangeFields(change)));
+    for &(field, is_descending) in order.iter().rev() {
+        changes.sort_by(|a, b| {
+            let (a, b) = if is_descending { (b, a) } else { (a, b) };
+            match field {
+                "time" => a.time.cmp(&b.time),
+                "kind" => a.kind.as_str().cmp(b.kind.as_str()),
+                "subject" => a.subject.cmp(&b.subject),
+                _ => a.summary.cmp(&b.summary),
+            }
+        });
+    }
+    changes.truncate(
+        filter
+            .limit()
+            .and_then(|limit| limit.try_into().ok())
+            .unwrap_or(usize::MAX),
+    );
+    if table.json {
+        output::print_json(&serde_json::Value::from_iter(changes.into_iter().map(to_json)));
+    } else {
+        output::print_data(&text::changes(&changes, total, since, range.until));
+    }
+    sampling::print_notices(&state.sample, true);
+    Ok(())
+}
+
+pub(super) fn print_report(cli: &Cli, args: &ReportArgs, outer: &TableArgs) -> Result<(), Failure> {
+    if outer.json || outer.tree || !outer.sort.is_empty() || !outer.filter.texts()?.is_empty() {
+        return Err(Failure::usage(
+            "--json, --filter, --view, --sort and --tree are unsupported for a report",
+        ));
+    }
+    let config = qd_config::load(cli.config.as_ref().unwrap_or(&session::paths()?.config_file())).config;
+    let rules = Redaction::with(config.redact.iter().map(String::as_str)).map_err(Failure::failed)?;
+    // The collectors of evidence use the installed rules.
+    rules.redactor().install();
+    let (state, changes) = match &args.file {
+        Some(path) => load(path, args.at.as_deref())?,
+        None => sampling::diagnose(args.duration.or(outer.duration)),
+    };
+    output::print_data(&qd_host::report(&state, &changes, rules.redactor()));
+    Ok(())
+}

@@ -1,0 +1,212 @@
+//! `qd host`: opens the host pane, or samples the machine and prints it.
+
+mod args;
+mod changes;
+mod sampling;
+mod text;
+
+use std::{sync::Arc, time::Duration};
+
+pub(crate) use args::HostArgs;
+use args::{HostCommand, TableArgs, TableCommand};
+use qd_command::{Cli, Failure, FlagMeaning::Foreign, ShortFlag, output, pane, time::TimeArgs};
+use qd_core::Filter;
+use qd_host_model::{Change, FindingEvent, HostState, edges};
+use qd_host_tables::{Item, Query, Row, Sort, Table, TableKind, edge_json};
+use sampling::{Sampling, print_notices};
+use serde_json::json;
+
+/// The default time between the two samples that give a table its rates.
+const RATE_INTERVAL: Duration = Duration::from_secs(1);
+const TOP_PROCESSES: usize = 10;
+/// The width at which the overview cuts command lines when its output is not a terminal.
+const OVERVIEW_WIDTH: usize = 160;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum HostCommands {
+    /// Show this machine's problems, processes, disks, sockets, cgroups and services
+    Host(Box<HostArgs>),
+}
+
+impl qd_command::Command for HostCommands {
+    const SHORT_FLAGS: &[ShortFlag] = &[
+        ("host processes", 's', Foreign("ps's --sid")),
+        ("host sockets", 'l', Foreign("ss's --listening")),
+        ("host sockets", 's', Foreign("ss's --summary")),
+    ];
+
+    fn run(self, cli: &Cli) -> Result<(), Failure> {
+        let Self::Host(args) = self;
+        run(cli, &args)
+    }
+}
+
+fn run(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
+    match &args.command {
+        Some(HostCommand::Changes(own)) => changes::print_changes(own, &args.table, &own.time.or(&args.time)),
+        Some(HostCommand::Report(_)) if args.time.is_set() => Err(Failure::usage(
+            "--since and --until are unsupported for a report; --at selects a time in a --file",
+        )),
+        Some(HostCommand::Report(own)) => changes::print_report(cli, own, &args.table),
+        Some(HostCommand::Table(command)) => run_table(command, args),
+        None if pane::should_open(args.headless || args.table.needs_output()) => open_pane(cli, args),
+        None => print_overview(&args.table.within(&args.time)?),
+    }
+}
+
+fn run_table(command: &TableCommand, outer: &HostArgs) -> Result<(), Failure> {
+    let time = match command.time() {
+        Some(own) => own.or(&outer.time),
+        None if outer.time.is_set() => {
+            return Err(Failure::usage(format!(
+                "--since and --until are unsupported for {}: its rows have no time",
+                command.kind().as_str()
+            )));
+        }
+        None => TimeArgs::default(),
+    };
+    let table = command.args().merged(&outer.table).within(&time)?;
+    if command.kind() == TableKind::Findings && time.is_set() {
+        output::print_stderr(
+            "only current findings are listed, by when they began; qd records 'rule:*' has a session's earlier ones",
+        );
+    }
+    match command {
+        TableCommand::Findings { follow: true, .. } => follow(&table),
+        _ => print_table(command.kind(), &table),
+    }
+}
+
+fn query(kind: TableKind, args: &TableArgs) -> Result<Query, Failure> {
+    if args.tree && !kind.has_tree() {
+        return Err(Failure::usage(format!(
+            "--tree is unsupported for {}: only processes and cgroups have parents",
+            kind.as_str()
+        )));
+    }
+    let filter = args.filter.compile(&kind.schema())?;
+    let sort = args.sort.iter().map(|text| Sort::parse(kind, text));
+    let sort = sort.collect::<Result<_, _>>();
+    Ok(Query {
+        filter,
+        sort: sort.map_err(|error| Failure::usage(format!("invalid --sort: {error}")))?,
+        is_tree: args.tree,
+        ..Query::default()
+    })
+}
+
+fn open_pane(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
+    let filter = query(TableKind::Processes, &args.table.within(&args.time)?)?.filter;
+    let filter = (!filter.is_empty()).then(|| filter.to_string());
+    let settings = [
+        ("view", filter.as_ref().map(|_| "processes".to_owned())),
+        ("filter", filter),
+    ];
+    pane::open(cli, "host", &settings, None, None)
+}
+
+fn print_table(kind: TableKind, args: &TableArgs) -> Result<(), Failure> {
+    let query = query(kind, args)?;
+    let state = match kind {
+        // Failing connections come from findings.
+        TableKind::Findings | TableKind::Services => sampling::diagnose(args.duration).0,
+        _ => sampling::observe(args.duration.unwrap_or(RATE_INTERVAL)),
+    };
+    let table = Table::new(kind, &state, &query);
+    if args.json {
+        output::print_json(&table.to_json());
+    } else if kind == TableKind::Findings {
+        output::print_data(&text::findings(&table, &state));
+    } else {
+        output::print_data(&text::table(&table, &query.order(kind), None));
+        if kind == TableKind::Services {
+            output::print_data(&text::edges(&table.edges()));
+        }
+    }
+    print_notices(&state.sample, kind == TableKind::Findings);
+    Ok(())
+}
+
+fn print_overview(args: &TableArgs) -> Result<(), Failure> {
+    let mut query = query(TableKind::Processes, args)?;
+    let (state, changes) = sampling::diagnose(args.duration);
+    if args.json {
+        output::print_json(&overview_json(&state, &changes, &query));
+    } else {
+        query.limit = Some(TOP_PROCESSES).filter(|_| !args.tree);
+        let findings = Table::new(TableKind::Findings, &state, &Query::default());
+        let processes = Table::new(TableKind::Processes, &state, &query);
+        let parts = [
+            text::findings(&findings, &state),
+            text::summary(&state),
+            text::table(&processes, &query.order(TableKind::Processes), Some(OVERVIEW_WIDTH)),
+        ];
+        output::print_data(&parts.join("\n"));
+    }
+    print_notices(&state.sample, true);
+    Ok(())
+}
+
+/// Returns the machine's facts and every table. The query applies to the processes.
+fn overview_json(state: &Arc<HostState>, changes: &[Change], query: &Query) -> serde_json::Value {
+    let (sample, all) = (&state.sample, Query::default());
+    let mut object = json!({
+        "time": sample.time.to_string(),
+        "hostname": sample.machine.hostname,
+        "kernel": sample.machine.kernel,
+        "cpus": sample.machine.cpus,
+        "uptime_seconds": sample.uptime.as_secs_f64(),
+        "notices": sample.notices,
+        "changes": Vec::from_iter(changes.iter().map(changes::to_json)),
+        "connections": Vec::from_iter(edges(sample, &state.findings).iter().map(edge_json)),
+    });
+    for kind in TableKind::ALL {
+        let query = if kind == TableKind::Processes { query } else { &all };
+        object[kind.as_str()] = Table::new(kind, state, query).to_json();
+    }
+    object
+}
+
+/// Prints findings as they begin and end, until the duration has passed or the output is closed.
+fn follow(args: &TableArgs) -> Result<(), Failure> {
+    let filter = query(TableKind::Findings, args)?.filter;
+    if !args.sort.is_empty() || !filter.sort().is_empty() {
+        return Err(Failure::usage("findings cannot be sorted with --follow"));
+    }
+    let mut remaining = filter.limit().unwrap_or(u64::MAX);
+    for (index, (state, events)) in Sampling::diagnosing(args.duration).enumerate() {
+        if index == 1 {
+            print_notices(&state.sample, true);
+        }
+        for line in events
+            .into_iter()
+            .filter_map(|event| event_line(event, &state, &filter, args.json))
+        {
+            if remaining == 0 || output::write_data(line.as_bytes()).is_err() {
+                return Ok(());
+            }
+            remaining -= 1;
+        }
+        if remaining == 0 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn event_line(event: FindingEvent, state: &HostState, filter: &Filter, is_json: bool) -> Option<String> {
+    let (name, finding) = match event {
+        FindingEvent::Began(finding) => ("began", finding),
+        FindingEvent::Ended(finding) => ("ended", finding),
+    };
+    let item = Item::Finding(finding);
+    let row = Row::new(TableKind::Findings, state, &item);
+    filter.at(state.sample.time).matches(&row.fields()).then(|| {
+        if !is_json {
+            return text::finding(&row);
+        }
+        let mut object = row.to_json();
+        object["event"] = name.into();
+        output::json_line(&object)
+    })
+}

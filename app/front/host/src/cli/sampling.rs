@@ -1,0 +1,150 @@
+//! Samples the machine in the foreground.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_command::output::print_stderr;
+use qd_host::{Inspector, Tracing};
+use qd_host_discovery::{CHANGE_NOTICE_PREFIX, ChangeConfig, ContainerNames};
+use qd_host_model::{Change, FindingEvent, HostState, Sample};
+use qd_host_rules::{DETECTION_TIME, Detector};
+use qd_os::text::escape_line;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while the duration has passed and changes are still being read.
+const LOADING_INTERVAL: Duration = Duration::from_millis(250);
+/// The default duration of a diagnosis in which something fails or waits.
+const EXTENDED_TIME: Duration = Duration::from_secs(10);
+/// The resolution of a sample's uptime. The last sample waits this much longer, so that the samples span the duration.
+const UPTIME_TICK: Duration = Duration::from_millis(10);
+
+/// The state of the machine each second, with the findings that began or ended.
+pub(super) struct Sampling {
+    inspector: Inspector,
+    detector: Detector,
+    containers: ContainerNames,
+    /// The time that the samples must span. Without one they never end.
+    duration: Option<Duration>,
+    /// Whether the samples continue until the changes have been read.
+    awaits_changes: bool,
+    /// Whether the duration grows to [`EXTENDED_TIME`] if the evidence has suspects.
+    may_extend: bool,
+    /// The uptime of the first sample.
+    start: Option<Duration>,
+    /// The previous sample, and when it was started.
+    last: Option<(Arc<Sample>, Instant)>,
+}
+
+impl Sampling {
+    /// Samples with the collectors of evidence.
+    pub(super) fn diagnosing(duration: Option<Duration>) -> Self {
+        let mut sampling = Self::new(duration);
+        let is_brief = duration.is_some_and(|duration| duration <= Duration::from_secs(60));
+        sampling
+            .inspector
+            .diagnose(if is_brief { Tracing::Always } else { Tracing::OnSymptoms });
+        sampling
+    }
+
+    fn new(duration: Option<Duration>) -> Self {
+        Self {
+            inspector: Inspector::default(),
+            detector: Detector::default(),
+            containers: ContainerNames::default(),
+            duration,
+            awaits_changes: false,
+            may_extend: false,
+            start: None,
+            last: None,
+        }
+    }
+
+    /// Returns the time between the previous sample and the next one, or `None` after the last.
+    fn next_interval(&self, last: &Sample) -> Option<Duration> {
+        let Some(duration) = self.duration else {
+            return Some(SAMPLE_INTERVAL);
+        };
+        let remaining = duration.saturating_sub(last.uptime.saturating_sub(self.start?));
+        if remaining.is_zero() && self.awaits_changes && self.inspector.is_loading_changes() {
+            return Some(LOADING_INTERVAL);
+        }
+        // Without /proc the uptime does not advance.
+        (!remaining.is_zero() && !last.uptime.is_zero()).then(|| {
+            if remaining < SAMPLE_INTERVAL * 3 / 2 {
+                remaining + UPTIME_TICK
+            } else {
+                SAMPLE_INTERVAL
+            }
+        })
+    }
+}
+
+impl Iterator for Sampling {
+    type Item = (HostState, Vec<FindingEvent>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if let Some((last, started)) = &self.last {
+            std::thread::sleep(self.next_interval(last)?.saturating_sub(started.elapsed()));
+        }
+        let started = Instant::now();
+        let (sample, evidence) = self.inspector.inspect();
+        if self.may_extend && evidence.has_suspects() {
+            self.duration = Some(EXTENDED_TIME);
+        }
+        let sample = Arc::new(sample);
+        self.start.get_or_insert(sample.uptime);
+        self.containers.update(&sample);
+        let events = self
+            .detector
+            .update_with_evidence(&sample, &evidence, &|id| self.containers.get(id));
+        let previous = self.last.replace((Arc::clone(&sample), started));
+        let state = HostState {
+            sample,
+            previous: previous.map(|(sample, _)| sample),
+            findings: self.detector.findings(),
+        };
+        Some((state, events))
+    }
+}
+
+/// Samples for a duration. The rates of the result are averages over all of it.
+pub(super) fn observe(duration: Duration) -> Arc<HostState> {
+    run(&mut Sampling::new(Some(duration)))
+}
+
+/// Samples as [`observe`] does, and waits up to ten seconds for the changes.
+pub(super) fn observe_changes(duration: Duration, config: ChangeConfig) -> (Arc<HostState>, Arc<[Change]>) {
+    let mut sampling = Sampling::new(Some(duration));
+    sampling.inspector.configure_changes(config);
+    sampling.awaits_changes = true;
+    (run(&mut sampling), Arc::clone(sampling.inspector.changes()))
+}
+
+/// Samples for findings, by default for as long as the evidence needs. Returns the changes too.
+pub(super) fn diagnose(duration: Option<Duration>) -> (Arc<HostState>, Arc<[Change]>) {
+    let mut sampling = Sampling::diagnosing(duration.or(Some(DETECTION_TIME)));
+    (sampling.awaits_changes, sampling.may_extend) = (true, duration.is_none());
+    (run(&mut sampling), Arc::clone(sampling.inspector.changes()))
+}
+
+fn run(sampling: &mut Sampling) -> Arc<HostState> {
+    sampling.inspector.list_all_sockets();
+    let mut states = sampling.map(|(state, _)| state);
+    let first = states.next().unwrap_or_default();
+    let with_first = |last| HostState {
+        previous: Some(Arc::clone(&first.sample)),
+        ..last
+    };
+    Arc::new(states.last().map(with_first).unwrap_or(first))
+}
+
+/// Prints the notices on standard error. Those about changes are left out unless the output depends on changes.
+pub(super) fn print_notices(sample: &Sample, uses_changes: bool) {
+    let notices = sample
+        .notices
+        .iter()
+        .filter(|notice| uses_changes || !notice.starts_with(CHANGE_NOTICE_PREFIX));
+    notices.for_each(|notice| print_stderr(&escape_line(notice)));
+}

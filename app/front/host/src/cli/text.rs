@@ -1,0 +1,194 @@
+//! The text output of `qd host`. Everything that comes from the machine is escaped.
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{HumanDuration, Severity, TimeContext, Timestamp, filter::FieldType};
+use qd_host::checked_areas;
+use qd_host_model::{Change, Edge, HostState};
+use qd_host_tables::{Column, Item, Query, Row, Sort, Table, TableKind, Visibility, edge_text};
+use qd_kit::text_table::TableLayout;
+use qd_os::text::escape_line;
+use qd_ui::{fit, width, wrap};
+
+/// A narrower terminal gets only the main columns.
+const WIDE_TERMINAL: usize = 120;
+/// A wider cell overflows its column instead of widening it.
+const MAX_COLUMN_WIDTH: usize = 60;
+/// Text is not wrapped to fewer columns than this.
+const MIN_WRAP_WIDTH: usize = 20;
+const SUMMARY_FILESYSTEMS: usize = 3;
+
+fn terminal_width() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
+    Some(usize::from(size.ws_col)).filter(|columns| *columns > 0)
+}
+
+/// Cuts a line to the terminal's width, if there is one, and ends it.
+fn finish_line(line: &str, columns: Option<usize>) -> String {
+    format!("{}\n", fit(line.trim_end(), columns.unwrap_or(usize::MAX), "\u{2026}"))
+}
+
+/// Formats a table whose lines are cut to the terminal's width, or else to `pipe_width`. The column that it is sorted by
+/// is always included.
+pub(super) fn table(table: &Table, order: &[Sort], pipe_width: Option<usize>) -> String {
+    let limit = terminal_width().or(pipe_width);
+    let is_shown = |column: &&Column| match column.visibility {
+        Visibility::Always => true,
+        Visibility::Wide => limit.is_none_or(|columns| columns >= WIDE_TERMINAL),
+        Visibility::Detail => false,
+    };
+    let mut columns: Vec<_> = table.kind().columns().iter().filter(is_shown).collect();
+    let is_default = |sort: &&Sort| table.kind().default_order().contains(&sort.column.field());
+    if let Some(sort) = order
+        .first()
+        .filter(|sort| !is_shown(&sort.column) && !is_default(sort))
+    {
+        columns.insert(1, sort.column);
+    }
+    let cells = |row: Row<'_>| Vec::from_iter(columns.iter().map(|column| row.text(column)));
+    let header = Vec::from_iter(columns.iter().map(|column| column.label.to_uppercase()));
+    let rows: Vec<_> = [header].into_iter().chain(table.rows().map(cells)).collect();
+    let is_amount = |index: usize| {
+        let kind = columns[index].format.field_type();
+        matches!(kind, FieldType::Number | FieldType::Bytes | FieldType::Duration)
+    };
+    let layout = TableLayout::fitted(&rows, MAX_COLUMN_WIDTH).with_right_aligned(is_amount);
+    rows.iter().map(|row| finish_line(&layout.line(row), limit)).collect()
+}
+
+/// Formats a finding: one line with the problem, culprit and start, and below it the evidence and advice.
+pub(super) fn finding(row: &Row<'_>) -> String {
+    let Item::Finding(finding) = row.item else {
+        return String::new();
+    };
+    let culprit = match &finding.culprit {
+        Some(_) if finding.severity < Severity::Warn => format!("; process {}", row.named_text("culprit")),
+        Some(_) => format!("; culprit {}", row.named_text("culprit")),
+        None => String::new(),
+    };
+    let since = row.named_text("since").replace('<', "before ");
+    let (label, time) = match finding.ended {
+        Some(_) => ("ended", format!("from {since} to {}", row.named_text("ended"))),
+        None => (finding.severity.name(), format!("since {since}")),
+    };
+    let unit = finding
+        .unit
+        .as_ref()
+        .map(|unit| format!("; unit {unit}"))
+        .unwrap_or_default();
+    let first = format!("{}{culprit}{unit}; {time} [{}]", finding.summary, finding.rule);
+    // Bullets separate sentences that may wrap.
+    let prefix = if terminal_width().is_some() {
+        "     - "
+    } else {
+        "       "
+    };
+    let rest = finding
+        .evidence
+        .iter()
+        .chain(&finding.advice)
+        .map(|text| paragraph(prefix, text));
+    [paragraph(&format!("{label:<5}  "), &first)]
+        .into_iter()
+        .chain(rest)
+        .collect()
+}
+
+/// Formats a text after a prefix. On a terminal it wraps below itself; elsewhere it stays one line.
+fn paragraph(prefix: &str, text: &str) -> String {
+    let (text, indent) = (escape_line(text), width(prefix));
+    let columns = terminal_width().map_or(usize::MAX, |columns| columns.saturating_sub(indent).max(MIN_WRAP_WIDTH));
+    let rows = Vec::from_iter(wrap(&text, columns).into_iter().map(|row| text[row].trim_end()));
+    format!("{prefix}{}\n", rows.join(&format!("\n{:indent$}", "")))
+}
+
+/// Formats the findings, after a verdict if none of them is or was a problem.
+pub(super) fn findings(table: &Table, state: &HostState) -> String {
+    let mut out = String::new();
+    if state.findings.iter().all(|finding| finding.severity < Severity::Warn) {
+        out += &paragraph(
+            "",
+            &format!("No problems found. Checked: {}.", checked_areas(&state.sample)),
+        );
+        out += &match state.sample.notices.len() {
+            0 => "Nothing was hidden.\n".to_owned(),
+            1 => "Not everything was visible: see the notice on standard error.\n".to_owned(),
+            count => format!("Not everything was visible: see the {count} notices on standard error.\n"),
+        };
+    }
+    if table.is_empty() && table.total() > 0 {
+        out += &format!("0 of {} findings match the filter.\n", table.total());
+    }
+    out.extend(table.rows().map(|row| finding(&row)));
+    out
+}
+
+pub(super) fn edges(edges: &[Edge]) -> String {
+    let heading = (!edges.is_empty()).then(|| "\nCONNECTIONS\n".to_owned());
+    heading
+        .into_iter()
+        .chain(edges.iter().map(|edge| paragraph("", &edge_text(edge))))
+        .collect()
+}
+
+/// Formats the changes that match a filter, out of `total` since a time.
+pub(super) fn changes(changes: &[&Change], total: usize, since: Timestamp, until: Option<Timestamp>) -> String {
+    let zone = TimeContext::local(since).zone;
+    if total == 0 {
+        let end = until.map_or_else(String::new, |until| format!(" until {:.19}", until.date_time(&zone)));
+        return format!("No changes found since {:.19}{end}.\n", since.date_time(&zone));
+    } else if changes.is_empty() {
+        return format!("0 of {total} changes match the filter.\n");
+    }
+    let layout = TableLayout::fixed([19, 7]);
+    let line = |time: &str, kind: &str, text: &str| {
+        // The text wraps below itself, so it follows the padded columns.
+        let columns = layout.line(&[format!("{time:.19}").as_str(), kind, "-"]);
+        paragraph(columns.strip_suffix('-').unwrap_or(&columns), text)
+    };
+    let rows = changes.iter().map(|change| {
+        line(
+            &change.time.date_time(&zone),
+            change.kind.as_str(),
+            &format!("{} {}", change.subject, change.summary),
+        )
+    });
+    [line("TIME", "KIND", "SUBJECT AND SUMMARY")]
+        .into_iter()
+        .chain(rows)
+        .collect()
+}
+
+/// Formats the machine's headline figures.
+pub(super) fn summary(state: &Arc<HostState>) -> String {
+    let (sample, machine) = (&state.sample, &state.sample.machine);
+    let mut lines = vec![format!(
+        "{}: Linux {}, {} CPUs, up {}, {} processes",
+        machine.hostname,
+        machine.kernel,
+        machine.cpus,
+        HumanDuration(Duration::from_secs(sample.uptime.as_secs())),
+        sample.processes.len()
+    )];
+    let (system, mut pressures) = (Table::new(TableKind::System, state, &Query::default()), Vec::new());
+    for row in system.rows() {
+        let [name, percent, used, total, details] =
+            ["resource", "use", "used", "total", "details"].map(|name| row.named_text(name));
+        match name.as_str() {
+            "cpu" => lines.push(format!("cpu       {percent}  {details}")),
+            "load" => lines.push(format!("load      {details}")),
+            "memory" | "swap" if total != "0B" => lines.push(format!("{name:<9} {percent}  {used} of {total}")),
+            _ => pressures.extend(name.strip_suffix("_pressure").map(|name| format!("{name} {percent}"))),
+        }
+    }
+    lines.push(format!("pressure  {}", pressures.join("  ")));
+    let filesystems = Table::new(TableKind::Filesystems, state, &Query::default());
+    let usage = |row: Row<'_>| format!("{} {}", row.named_text("mount"), row.named_text("use"));
+    let fullest = Vec::from_iter(filesystems.rows().take(SUMMARY_FILESYSTEMS).map(usage));
+    lines.push(format!("space     {}", fullest.join("  ")));
+    let limit = terminal_width();
+    lines
+        .iter()
+        .map(|line| finish_line(&escape_line(line), limit))
+        .collect()
+}

@@ -1,0 +1,107 @@
+//! Finds the services of this machine for the proxy and KV panes. Nothing here opens a connection, but all of it can block.
+
+use std::path::PathBuf;
+
+use qd_host_discovery::{Service, ServiceKind};
+use qd_pane::choice::{CHOOSE, Detector, Launch, Target, TargetFinder, options, test_root};
+
+pub(crate) const LISTENERS: TargetFinder =
+    TargetFinder::new("proxy", |_| services().iter().flat_map(listeners).collect());
+pub(crate) const STORES: TargetFinder = TargetFinder::new("kv", |_| services().iter().filter_map(cluster).collect());
+pub(crate) const ETCD: Detector = Detector::new("kv", etcd_options);
+
+/// Returns the machine's services, without this session's own.
+fn services() -> Vec<Service> {
+    let mut sampler = qd_host_sampler::Sampler::new(qd_host_sampler::SamplerConfig {
+        systemctl: None,
+        ..qd_host_sampler::SamplerConfig::default()
+    });
+    sampler.list_all_sockets();
+    // Commands and the owners of sockets are read in the background, and may miss the first sample.
+    sampler.sample();
+    sampler.wait_for_workers(std::time::Duration::from_secs(10));
+    let mut services = qd_host_discovery::services(&sampler.sample());
+    let root = test_root();
+    services.retain(|service| {
+        let pid = service.process.map(|id| id.pid);
+        let is_below = |root: &PathBuf| {
+            pid.and_then(qd_pane::process_cwd)
+                .is_some_and(|cwd| cwd.starts_with(root))
+        };
+        pid != Some(std::process::id()) && root.as_ref().is_none_or(is_below)
+    });
+    services
+}
+
+fn etcd_options() -> Option<Vec<(String, String)>> {
+    // Most machines have no etcd, and reading the names costs far less than a sample.
+    let is_etcd =
+        |entry: std::fs::DirEntry| std::fs::read(entry.path().join("comm")).is_ok_and(|name| name == b"etcd\n");
+    std::fs::read_dir("/proc").ok()?.flatten().any(is_etcd).then_some(())?;
+    let servers = services()
+        .into_iter()
+        .filter(|service| service.kind == ServiceKind::Etcd);
+    let endpoints = Vec::from_iter(servers.filter_map(|service| service.endpoint));
+    let first = endpoints.first()?;
+    let mut options = vec![("etcd".to_owned(), first.clone())];
+    // The user has to pick one of several, or to name the certificates.
+    if endpoints.len() > 1 || first.starts_with("https:") {
+        options.push((CHOOSE.to_owned(), "true".to_owned()));
+    }
+    Some(options)
+}
+
+fn listeners(service: &Service) -> Vec<Target> {
+    /// The ports of TLS and of common databases. Without root, a port may be all that is known of a service.
+    const NON_HTTP_PORTS: [u16; 7] = [443, 3306, 5432, 6379, 8443, 11211, 27017];
+    let is_wanted = |port: u16| match service.kind {
+        ServiceKind::Http | ServiceKind::Database => true,
+        // This leaves out SSH, DNS, mail and the like, and the client and peer ports of an etcd.
+        ServiceKind::Other => port >= 1024 && ![2379, 2380].contains(&port) || [80, 443].contains(&port),
+        _ => false,
+    };
+    let target = |address: std::net::SocketAddr| {
+        let (port, to) = (address.port(), address.to_string());
+        let name = service.name.clone().unwrap_or_else(|| format!("port {port}"));
+        let (effect, mode) = if service.kind == ServiceKind::Database || NON_HTTP_PORTS.contains(&port) {
+            ("put a TCP proxy in front", "opaque")
+        } else {
+            ("put an HTTP proxy in front", "reverse")
+        };
+        Target::new(
+            &name,
+            &to,
+            effect,
+            Launch::Options(options(&[("to", &to), ("mode", mode)])),
+        )
+    };
+    let addresses = service.tcp_addresses().into_iter();
+    addresses
+        .filter(|address| is_wanted(address.port()))
+        .map(target)
+        .collect()
+}
+
+fn cluster(service: &Service) -> Option<Target> {
+    let endpoint = service.endpoint.as_deref()?;
+    match service.kind {
+        ServiceKind::Etcd => Some(store("etcd", "etcd", endpoint)),
+        ServiceKind::Pd | ServiceKind::Tikv => Some(store("tikv", "pd", endpoint)),
+        _ => None,
+    }
+}
+
+/// Returns the row for a store. `option` is the field of `template` that takes the endpoint.
+fn store(template: &'static str, option: &str, endpoint: &str) -> Target {
+    let options = options(&[(option, endpoint)]);
+    if endpoint.starts_with("https:") {
+        Target::new(
+            template,
+            endpoint,
+            "enter its certificates",
+            Launch::Form(template, options),
+        )
+    } else {
+        Target::new(template, endpoint, "attach to it, read-only", Launch::Options(options))
+    }
+}

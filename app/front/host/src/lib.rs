@@ -1,0 +1,22 @@
+//! The host pane and `qd host`, and what the host engine finds for other panes.
+
+mod cli;
+mod discovery;
+mod pane;
+mod process_logs;
+
+use qd_command::{Commands, RootHandler};
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(
+    &[pane::KIND],
+    &[
+        &Commands::new::<cli::HostCommands>(),
+        &RootHandler::new(qd_host::serve_root_request),
+        &process_logs::FINDER,
+        &discovery::LISTENERS,
+        &discovery::STORES,
+        &discovery::ETCD,
+    ],
+);

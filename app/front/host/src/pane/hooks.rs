@@ -1,0 +1,79 @@
+//! The pane's links to the session. Its screen is not recorded, so it has no secrets to report.
+
+use std::sync::Arc;
+
+use qd_core::{Record, Timestamp};
+use qd_host_model::Finding;
+use qd_host_tables::Item;
+use qd_pane::{Refused, SessionHooks};
+
+use qd_tty::Size;
+
+use super::{Context, FINDINGS, HostView};
+
+/// The finding that a record reports.
+pub(super) struct FindingRecord {
+    rule: String,
+    subject: String,
+    time: Timestamp,
+    /// The time cursor when it was requested. The request lapses when the cursor moves.
+    cursor: Option<Timestamp>,
+}
+
+impl HostView {
+    /// Opens the requested finding once the snapshot has it.
+    pub(super) fn select_revealed(&mut self, cx: &mut Context) {
+        self.revealed.take_if(|record| record.cursor != self.at);
+        let Some((record, state)) = self.revealed.as_ref().zip(self.state()) else {
+            return;
+        };
+        let is_reported = |finding: &&Arc<Finding>| {
+            finding.rule == record.rule && finding.subject == record.subject && finding.since <= record.time
+        };
+        let found = state.findings.iter().filter(is_reported);
+        if let Some(finding) = found.max_by_key(|finding| finding.since) {
+            let key = Item::Finding(Arc::clone(finding)).key();
+            self.revealed = None;
+            cx.show_tab(FINDINGS);
+            cx.select(key);
+            cx.focus_detail();
+        }
+    }
+}
+
+impl SessionHooks for HostView {
+    fn resize(&mut self, size: Size) {
+        self.size = size;
+    }
+
+    fn poll_events(&mut self, cx: &mut Context) {
+        self.finish_calls(cx);
+        self.finish_log_lookups(cx);
+    }
+
+    fn is_restricted(&self) -> bool {
+        self.source.engine().is_some()
+    }
+
+    fn root_view_changed(&mut self, _: &mut Context) -> Result<(), Refused> {
+        self.logs.reset();
+        Ok(())
+    }
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
+        let (Some(rule), Some(subject)) = (record.get("rule"), record.get("subject")) else {
+            return Ok(());
+        };
+        self.revealed = Some(FindingRecord {
+            rule: rule.to_string(),
+            subject: subject.to_string(),
+            time: record.wall(),
+            cursor: self.at,
+        });
+        cx.show_tab(FINDINGS);
+        let list = self.change_list(FINDINGS, cx);
+        (list.filter_text, list.query.filter) = Default::default();
+        self.select_revealed(cx);
+        Ok(())
+    }
+}

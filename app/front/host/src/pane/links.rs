@@ -1,0 +1,237 @@
+//! The panes that a process, finding or service leads to.
+
+use std::{
+    net::{Ipv4Addr, Ipv6Addr},
+    sync::Arc,
+};
+
+use qd_host_discovery::{Service, ServiceKind};
+use qd_host_model::{HostState, Process, Protocol, container_id, short_container_id};
+use qd_host_tables::Item;
+use qd_kit::{ActionSpec, PaneEvent};
+use qd_mux::PaneSpec;
+use qd_os::text::escape_line;
+use qd_pane::Fronts;
+
+use super::{
+    Context, HostView,
+    actions::{Action, spec_or_reason},
+    selected_item,
+};
+
+pub(super) const JOURNAL: &str = "open the unit's log in the journal";
+
+/// The name, key, label and hint of each probe of a process.
+const PROBES: [(&str, &str, &str, Option<&str>); 6] = [
+    ("http", "T", "trace its HTTP traffic", Some("traffic")),
+    ("profile", "P", "profile its CPU use", Some("profile")),
+    ("exec", "", "trace the programs that it runs", None),
+    ("open", "", "trace the files that it opens", None),
+    ("tcp", "", "trace its TCP connections", None),
+    ("signal", "", "trace its signals", None),
+];
+
+/// The rules whose cause the kernel may have logged.
+const KERNEL_RULES: [&str; 4] = ["oom-kill", "blocked-process", "mount-unresponsive", "disk-latency"];
+
+/// Returns an item's process, culprit or owner: as the state has it, or else as it was last seen.
+pub(super) fn process_of<'a>(item: &'a Item, state: &'a HostState) -> Option<&'a Arc<Process>> {
+    state.sample.process(item.process_id()?).or(match item {
+        Item::Process(process) => Some(process),
+        Item::Finding(finding) => finding.culprit.as_ref()?.process.as_ref(),
+        _ => None,
+    })
+}
+
+/// Formats `name (pid)` on one line, so that a name cannot add lines to a confirmation.
+pub(super) fn process_label(process: &Process) -> String {
+    format!("{} ({})", escape_line(&process.info.name), process.id.pid)
+}
+
+fn pane_spec(kind: &str, options: &[(&str, &str)]) -> PaneSpec {
+    PaneSpec {
+        kind: kind.to_owned(),
+        args: options
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect(),
+        ..PaneSpec::default()
+    }
+}
+
+/// Returns the action that opens a pane, or the reason why this build cannot.
+pub(super) fn open(fronts: Fronts, name: String, kind: &str, options: &[(&str, &str)]) -> Result<Action, String> {
+    match fronts.missing_engine_error(kind) {
+        Some(error) => Err(error),
+        None => Ok(Action::OpenPane(name, Box::new(pane_spec(kind, options)))),
+    }
+}
+
+/// Opens a pane in a tab of its own, since this pane may be too small to share its space.
+pub(super) fn open_in_tab(name: &str, spec: PaneSpec, cx: &mut Context) {
+    cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
+        name: Some(escape_line(name)),
+        cwd: None,
+        spec: Some(spec),
+    })));
+}
+
+fn open_probe(fronts: Fronts, probe: &str, process: &Process) -> Result<Action, String> {
+    if process.info.is_kernel_thread && probe == "http" {
+        return Err("this is a kernel thread".to_owned());
+    }
+    let (pid, started) = (process.id.pid.to_string(), process.id.start_ticks.to_string());
+    let options = [("probe", probe), ("pid", &pid), ("started", &started)];
+    open(fronts, format!("{probe} {}", process.info.name), "probe", &options)
+}
+
+/// Returns the probes of a running process, or disables them with the reason why there is none.
+pub(super) fn probe_actions(fronts: Fronts, process: &Result<Arc<Process>, &'static str>) -> Vec<ActionSpec<Action>> {
+    let spec = |(probe, keys, label, hint)| {
+        let action = process.as_ref().map_err(|reason| (*reason).to_owned());
+        let mut spec = spec_or_reason(
+            keys,
+            label,
+            action.and_then(|process| open_probe(fronts, probe, process)),
+        );
+        spec.hint = hint;
+        spec
+    };
+    PROBES.map(spec).into()
+}
+
+/// Returns the address at which a service's first TCP port can be reached from here.
+fn tcp_address(service: &Service) -> Option<String> {
+    let is_reachable = |socket: &&qd_host_model::Socket| socket.protocol == Protocol::Tcp && socket.namespace.is_none();
+    let mut address = service.listeners.iter().find(is_reachable)?.local?;
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        });
+    }
+    Some(address.to_string())
+}
+
+impl HostView {
+    /// Opens the journal of the selected unit, which outlives its processes.
+    pub(super) fn journal_action(&self, cx: &Context) -> Option<ActionSpec<Action>> {
+        let Item::Unit(unit) = selected_item(cx)? else {
+            return None;
+        };
+        let unit = &unit.name;
+        let location = format!("journal://{unit}");
+        let spec = spec_or_reason(
+            "l",
+            JOURNAL,
+            open(self.fronts, unit.clone(), "logs", &[("path", &location)]),
+        );
+        let spec = spec.require(!unit.contains(char::is_control), "invalid unit name");
+        Some(spec.hint("logs").disabled(self.live_blocker()))
+    }
+
+    fn selected_container<'a>(&'a self, cx: &'a Context) -> Option<&'a str> {
+        let item = selected_item(cx)?;
+        let cgroup = match item {
+            Item::Finding(finding) => finding.cgroup.as_deref(),
+            Item::Cgroup(cgroup) => Some(&*cgroup.path),
+            _ => None,
+        };
+        (cgroup.and_then(container_id)).or_else(|| process_of(item, self.state()?)?.info.container_id())
+    }
+
+    /// Returns the panes for the kernel's log, disk latency, the selection's container, and an interface's packets.
+    pub(super) fn machine_actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        let rule = match selected_item(cx) {
+            Some(Item::Finding(finding)) => finding.rule.as_str(),
+            _ => "",
+        };
+        let view = if rule == "oom-kill" { "reports" } else { "log" };
+        let kernel = open(self.fronts, "kernel".to_owned(), "kernel", &[("view", view)]);
+        let mut kernel = spec_or_reason("K", "open the kernel's log", kernel);
+        kernel.hint = KERNEL_RULES.contains(&rule).then_some("kernel log");
+        let block = open(self.fronts, "block".to_owned(), "probe", &[("probe", "block")]);
+        let mut all = vec![kernel, spec_or_reason("", "trace the latency of all disks", block)];
+        if let Some(id) = self.selected_container(cx).map(short_container_id) {
+            let container = open(
+                self.fronts,
+                "containers".to_owned(),
+                "container",
+                &[("filter", &format!("id:{id}*"))],
+            );
+            all.push(spec_or_reason("O", "open its container", container).hint("container"));
+        }
+        if let Some(Item::Interface(interface)) = selected_item(cx) {
+            let options = [("probe", "xdp"), ("interface", &interface.name)];
+            let packets = open(self.fronts, format!("xdp {}", interface.name), "probe", &options);
+            all.push(spec_or_reason("T", "trace its packets", packets).hint("packets"));
+        }
+        all.into_iter().map(|spec| spec.disabled(self.live_blocker())).collect()
+    }
+
+    /// Returns the panes for a service. `o` opens the first one that is available.
+    pub(super) fn service_actions(&self, service: &Service) -> Vec<ActionSpec<Action>> {
+        let process = service.process.and_then(|id| self.state()?.sample.process(id));
+        let (name, endpoint) = (service.name.as_deref().unwrap_or("port"), service.endpoint.as_deref());
+        let store = |option: &str| {
+            let action = endpoint.ok_or_else(|| "its address is unknown".to_owned());
+            let action = action.and_then(|endpoint| open(self.fronts, name.to_owned(), "kv", &[(option, endpoint)]));
+            (
+                format!("open a read-only KV pane on {}", endpoint.unwrap_or(name)),
+                action,
+            )
+        };
+        let proxy = |mode: &str, to: &str| {
+            let action = open(
+                self.fronts,
+                format!("proxy {name}"),
+                "proxy",
+                &[("to", to), ("mode", mode)],
+            );
+            let protocol = if mode == "opaque" { " TCP" } else { "" };
+            (format!("open a{protocol} proxy to {to}"), action)
+        };
+        let traffic = process.map(|process| {
+            (
+                "open its HTTP requests, passively".to_owned(),
+                open_probe(self.fronts, "http", process),
+            )
+        });
+        let logs = process.map(|process| {
+            let action = self
+                .fronts
+                .missing_engine_error("logs")
+                .map_or(Ok(Action::OpenLogs(Item::Process(Arc::clone(process)))), Err);
+            ("open the service's logs".to_owned(), action)
+        });
+        let address = endpoint.map(str::to_owned).or_else(|| tcp_address(service));
+        let proxy_to = |mode| address.as_ref().map(|to| proxy(mode, to));
+        let offers = match service.kind {
+            ServiceKind::Etcd => vec![Some(store("etcd"))],
+            ServiceKind::Pd | ServiceKind::Tikv => vec![Some(store("pd"))],
+            ServiceKind::Containers if ["dockerd", "podman"].contains(&name) => {
+                let socket = endpoint.map(|path| format!("unix://{path}")).unwrap_or_default();
+                let action = open(
+                    self.fronts,
+                    "containers".to_owned(),
+                    "container",
+                    &[("endpoint", &socket)],
+                );
+                vec![Some(("open its containers".to_owned(), action)), logs]
+            }
+            ServiceKind::Firecracker | ServiceKind::Containers => vec![logs],
+            ServiceKind::Http => vec![traffic, proxy_to("reverse")],
+            ServiceKind::Database => vec![logs, proxy_to("opaque")],
+            ServiceKind::Other => vec![traffic, proxy_to("reverse"), proxy_to("opaque")],
+        };
+        let mut offers: Vec<_> = offers.into_iter().flatten().collect();
+        offers.sort_by_key(|(_, action)| action.is_err());
+        let spec = |(index, (label, action)): (usize, (String, Result<Action, String>))| {
+            let spec = spec_or_reason(if index == 0 { "o" } else { "" }, escape_line(&label), action);
+            let spec = spec.disabled(self.live_blocker());
+            if index == 0 { spec.hint("open pane") } else { spec }
+        };
+        offers.into_iter().enumerate().map(spec).collect()
+    }
+}

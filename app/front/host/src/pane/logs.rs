@@ -1,0 +1,289 @@
+//! The logs of the selection: in a new tab for `l`, and in the log panes that follow the findings.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_core::Severity;
+use qd_host_model::{Finding, HostState, Process, ProcessId, container_id};
+use qd_host_tables::{Item, Query, Scope, Table, TableKind};
+use qd_kit::ActionSpec;
+use qd_os::blocking::BlockingCall;
+use qd_pane::culprit_log::{CulpritLog, LogTarget};
+
+use super::{
+    CHANGES, Context, DEVICES, DISKS, FINDINGS, HostView, INTERFACES, SYSTEM, UNITS,
+    actions::{Action, NO_ROW, spec_or_reason},
+    links::{self, open_in_tab, process_of},
+    selected_item,
+};
+use crate::process_logs::{LogQuery, LookupResult, thread_error};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The log panes skip the rows that the user passes faster than this.
+const SELECTION_DELAY: Duration = Duration::from_millis(200);
+/// The log panes keep a culprit's log for this long when findings come and go by themselves.
+const MIN_DISPLAY_TIME: Duration = Duration::from_secs(10);
+const MAX_SERVICES_TRIED: usize = 8;
+
+/// The subject of the followers' log. It omits the culprit's pid, which changes with every restart.
+#[derive(PartialEq)]
+enum Subject {
+    /// The finding's key and the name of the program whose logs it has.
+    Finding(String, String),
+    Services(Vec<ProcessId>),
+}
+
+pub(super) struct LogLookups {
+    /// The look-up for `l`, and when it times out.
+    requested: Option<(LogQuery, BlockingCall<LookupResult>, Instant)>,
+    link: Arc<CulpritLog>,
+    subject: Option<Subject>,
+    /// When to look the subject's logs up.
+    due: Option<Instant>,
+    call: Option<BlockingCall<LogTarget>>,
+    /// When the followers last switched to a culprit.
+    pub(super) switched: Option<Instant>,
+    /// The service whose log the followers show without a finding.
+    service: Option<ProcessId>,
+}
+
+impl LogLookups {
+    pub(super) fn new(link: Arc<CulpritLog>) -> Self {
+        Self {
+            requested: None,
+            link,
+            subject: None,
+            due: None,
+            call: None,
+            switched: None,
+            service: None,
+        }
+    }
+
+    /// Withdraws the followers' log, and has it looked up again.
+    pub(super) fn reset(&mut self) {
+        (self.subject, self.call, self.switched, self.service) = (None, None, None, None);
+        self.link.publish(LogTarget::None);
+    }
+}
+
+/// Returns a container's ID unless qd runs in it, since its daemon is then out of reach.
+fn other_container(id: Option<&str>, state: &HostState) -> Option<String> {
+    let own = state.sample.process_by_pid(state.sample.machine.sampler_pid);
+    let own = own.and_then(|process| process.info.container_id());
+    id.filter(|id| Some(*id) != own).map(str::to_owned)
+}
+
+fn process_query(process: &Process, state: &HostState) -> LogQuery {
+    let parent = state.sample.process_by_pid(process.ppid).map(|parent| parent.id);
+    LogQuery {
+        name: process.info.name.clone(),
+        process: Some(process.id),
+        container: other_container(process.info.container_id(), state),
+        parent: parent.filter(|parent| parent.start_ticks <= process.id.start_ticks),
+        unit: process.info.unit.clone(),
+    }
+}
+
+fn oldest_member<'a>(cgroup: &Arc<str>, state: &'a Arc<HostState>) -> Option<&'a Arc<Process>> {
+    let query = Query {
+        scope: Some(Scope::Cgroup(Arc::clone(cgroup))),
+        ..Query::default()
+    };
+    let members = Table::new(TableKind::Processes, state, &query);
+    let ids = members.rows().filter_map(|row| row.item.process_id());
+    state.sample.process(ids.min_by_key(|id| id.start_ticks)?)
+}
+
+/// Returns the first running process that a sentence of evidence starts with, as in `nginx[812] logged …`.
+fn witness<'a>(finding: &Finding, state: &'a HostState) -> Option<&'a Arc<Process>> {
+    finding.evidence.iter().find_map(|sentence| {
+        let (name, pid) = sentence.split_once("] ")?.0.rsplit_once('[')?;
+        let process = state.sample.process_by_pid(pid.parse().ok()?)?;
+        (process.info.name == name).then_some(process)
+    })
+}
+
+/// Returns where the logs of an item's process, culprit or owner are. A cgroup has those of its oldest process.
+fn item_query(item: &Item, state: &Arc<HostState>) -> LogQuery {
+    let process = match item {
+        Item::Cgroup(cgroup) => oldest_member(&cgroup.path, state),
+        Item::Finding(finding) if finding.culprit.is_none() => witness(finding, state),
+        _ => process_of(item, state),
+    };
+    let mut query = process.map(|process| process_query(process, state)).unwrap_or_default();
+    if let Item::Finding(finding) = item {
+        let container = finding.cgroup.as_deref().and_then(container_id);
+        query.container = query.container.or(other_container(container, state));
+        query.unit = finding.unit.clone().or(query.unit);
+        if query.name.is_empty() {
+            let culprit = finding.culprit.as_ref().map(|culprit| &culprit.name);
+            query.name = culprit.or(finding.unit.as_ref()).unwrap_or(&finding.subject).clone();
+        }
+    }
+    query
+}
+
+fn culprit_target(query: LogQuery) -> LogTarget {
+    match query.run() {
+        Ok(Some(spec)) => LogTarget::Culprit(query.name, spec),
+        Ok(None) => LogTarget::None,
+        Err(reason) => LogTarget::Hidden(reason),
+    }
+}
+
+/// Returns a service's logs without its access logs, which would keep the session of a healthy machine busy.
+fn service_target(query: LogQuery) -> Option<LogTarget> {
+    let mut spec = query.run().ok()??;
+    let paths = spec.args.get_mut("path")?;
+    let is_access_log = |path: &str| path.rsplit('/').next().is_some_and(|name| name.contains("access"));
+    *paths = Vec::from_iter(paths.lines().filter(|path| !is_access_log(path))).join("\n");
+    let has_paths = !paths.is_empty();
+    has_paths.then_some(LogTarget::Service(query.name, spec))
+}
+
+impl HostView {
+    /// Returns the action of `l`, which every tab has.
+    pub(super) fn logs_action(&self, cx: &Context) -> ActionSpec<Action> {
+        let query = selected_item(cx).zip(self.state());
+        let (label, action) = match (cx.tab(), query) {
+            (UNITS, _) => {
+                let journal = self.journal_action(cx);
+                return journal.unwrap_or_else(|| spec_or_reason("l", links::JOURNAL, Err(NO_ROW)));
+            }
+            (SYSTEM | DISKS | DEVICES | INTERFACES, _) => (
+                "show the kernel's log",
+                links::open(self.fronts, "kernel".to_owned(), "kernel", &[("view", "log")]),
+            ),
+            (CHANGES, _) | (FINDINGS, None) => (
+                "open the machine's logs",
+                links::open(self.fronts, "logs".to_owned(), "logs", &[]),
+            ),
+            (_, None) => ("open its logs", Err(NO_ROW.to_owned())),
+            (_, Some((item, state))) => {
+                // A cgroup's members are only searched when the key is pressed.
+                let is_known = matches!(item, Item::Cgroup(_)) || !item_query(item, state).is_empty();
+                match item {
+                    _ if is_known => {
+                        let error = self.fronts.missing_engine_error("logs");
+                        ("open its logs", error.map_or(Ok(Action::OpenLogs(item.clone())), Err))
+                    }
+                    Item::Finding(_) => (
+                        "open the machine's logs",
+                        links::open(self.fronts, "logs".to_owned(), "logs", &[]),
+                    ),
+                    _ => ("open its logs", Err("the owner is not visible".to_owned())),
+                }
+            }
+        };
+        spec_or_reason("l", label, action)
+            .hint("logs")
+            .disabled(self.live_blocker())
+    }
+
+    /// Opens an item's logs in a new tab once they are found.
+    pub(super) fn request_logs(&mut self, item: &Item) -> Result<(), String> {
+        if self.logs.requested.is_some() {
+            return Err("an earlier request has not returned yet".to_owned());
+        }
+        let query = self.state().map(|state| item_query(item, state));
+        let query = query.filter(|query| !query.is_empty());
+        let query = query.ok_or("no logs found: it has no visible process")?;
+        let call = query.clone().start(Arc::clone(&self.wake))?;
+        self.logs.requested = Some((query, call, Instant::now() + LOOKUP_TIMEOUT));
+        Ok(())
+    }
+
+    /// Handles the look-ups that have returned or timed out.
+    pub(super) fn finish_log_lookups(&mut self, cx: &mut Context) {
+        if let Some((query, call, deadline)) = self.logs.requested.take() {
+            match call.try_take() {
+                Some(Ok(Some(spec))) => open_in_tab(&format!("logs {}", query.name), spec, cx),
+                Some(Ok(None)) => cx.error(query.not_found_message()),
+                Some(Err(error)) => cx.error(error),
+                None if deadline <= Instant::now() => cx.error("cannot find the logs: reading /proc timed out"),
+                None => {
+                    cx.redraw_in(deadline.saturating_duration_since(Instant::now()));
+                    self.logs.requested = Some((query, call, deadline));
+                }
+            }
+        }
+        let Some(target) = self.logs.call.as_ref().and_then(BlockingCall::try_take) else {
+            return;
+        };
+        self.logs.call = None;
+        let is_culprit = matches!(target, LogTarget::Culprit(..));
+        if let LogTarget::Service(name, _) = &target {
+            let services = self.services();
+            let service = services.iter().find(|service| service.name.as_ref() == Some(name));
+            self.logs.service = service.and_then(|service| service.process);
+        }
+        if self.logs.link.publish(target) {
+            self.logs.switched = is_culprit.then(Instant::now);
+            (self.wake)();
+        }
+    }
+
+    /// Returns the services whose logs may stand in for a system log. One that is shown stays while it runs.
+    fn service_candidates(&self, state: &HostState) -> Vec<ProcessId> {
+        if !self.logs.link.needs_service() {
+            return Vec::new();
+        }
+        if let Some(shown) = self.logs.service.filter(|id| state.sample.process(*id).is_some()) {
+            return vec![shown];
+        }
+        let services = self.services();
+        let servers = services.iter().filter(|service| !service.ports().is_empty());
+        let processes = servers.filter_map(|service| service.process);
+        let others = processes.filter(|id| id.pid != std::process::id());
+        others.take(MAX_SERVICES_TRIED).collect()
+    }
+
+    /// Looks up the logs of the selected finding's culprit for the panes that follow it, when that has changed.
+    pub(super) fn update_followers(&mut self, cx: &mut Context) {
+        let is_active = self.logs.link.has_followers() && self.live_blocker().is_none() && cx.tab() == FINDINGS;
+        let Some(state) = self.state().filter(|_| is_active).cloned() else {
+            return;
+        };
+        let (now, is_automatic) = (Instant::now(), cx.is_following(FINDINGS));
+        let selected = selected_item(cx)
+            .filter(|item| matches!(item, Item::Finding(it) if it.severity >= Severity::Warn || !is_automatic))
+            .cloned();
+        let culprit = selected.as_ref().map(|item| item_query(item, &state));
+        let subject = match selected.zip(culprit.as_ref()) {
+            Some((item, query)) => Subject::Finding(item.key(), query.name.clone()),
+            None => Subject::Services(self.service_candidates(&state)),
+        };
+        let lookups = &mut self.logs;
+        if lookups.subject.as_ref() != Some(&subject) {
+            let earliest = lookups.switched.filter(|_| is_automatic);
+            let earliest = earliest.map_or(now, |switched| switched + MIN_DISPLAY_TIME);
+            lookups.due = Some(earliest.max(now + SELECTION_DELAY));
+            (lookups.subject, lookups.call) = (Some(subject), None);
+        }
+        match lookups.due {
+            None => return,
+            Some(due) if due > now => return cx.redraw_in(due - now),
+            Some(_) => lookups.due = None,
+        }
+        let services = match &lookups.subject {
+            Some(Subject::Services(ids)) => ids.as_slice(),
+            _ => &[],
+        };
+        let services = services.iter().filter_map(|id| state.sample.process(*id));
+        let services = Vec::from_iter(services.map(|process| process_query(process, &state)));
+        let find = move || {
+            let target = culprit.map(culprit_target);
+            target
+                .or_else(|| services.into_iter().find_map(service_target))
+                .unwrap_or_default()
+        };
+        let wake = Arc::clone(&self.wake);
+        match BlockingCall::start(find, move |_| wake()) {
+            Ok(call) => lookups.call = Some(call),
+            Err(error) => cx.error(thread_error(error)),
+        }
+    }
+}

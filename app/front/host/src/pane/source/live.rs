@@ -1,0 +1,151 @@
+//! The engine and the history that all host panes of a session share.
+
+use std::{sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use qd_bus::Outlet;
+use qd_core::{EngineHandle, Handle as _, Instant, Mono, Policy, SourceId, Timestamp, WakeGuard};
+use qd_host::{
+    HostConfig, HostEngine, Update, finding_record,
+    history::{History, Storage, load_with_changes},
+};
+use qd_pane::{OpenContext, Refused};
+use qd_redact::Redactor;
+
+use super::HostData;
+
+/// For how long after a time its sample may still arrive, and the pause between attempts to load it.
+const SAMPLE_DELAY: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between commits that findings cause. A flapping finding would otherwise multiply the writes.
+const EARLY_COMMIT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Stores and publishes each update once, however many panes show it.
+#[derive(Default)]
+struct Publisher {
+    history: History,
+    /// The panes' outlets, oldest first.
+    outlets: Mutex<Vec<Arc<Outlet>>>,
+    /// When a finding last caused a commit of the history.
+    last_commit: Mutex<Option<Mono>>,
+}
+
+impl Publisher {
+    /// Uses the oldest pane that is recorded, or else the oldest one. Returns why the update could not be stored.
+    fn publish(&self, update: &Update) -> Option<String> {
+        let outlets = self.outlets.lock().clone();
+        let recorded = outlets.iter().find(|outlet| outlet.recorder().is_some());
+        let outlet = recorded.or(outlets.first())?;
+        let recorder = outlet.recorder();
+        let stored = self
+            .history
+            .add(&update.state, &Redactor::configured(), recorder.as_deref());
+        if !update.events.is_empty() {
+            let at = Instant {
+                wall: update.state.sample.time,
+                mono: outlet.bus().clock().mono(),
+            };
+            let mut last_commit = self.last_commit.lock();
+            if let Some(recorder) = recorder
+                && last_commit.is_none_or(|last| at.mono.since(last) >= EARLY_COMMIT_INTERVAL)
+            {
+                *last_commit = Some(at.mono);
+                recorder.commit_streams();
+            }
+            outlet.publish(
+                update
+                    .events
+                    .iter()
+                    .map(|event| finding_record(outlet.source(), at, event)),
+            );
+        }
+        stored.err().map(|error| format!("No history is stored: {error}"))
+    }
+}
+
+/// The running engine. It stops with the last pane.
+struct SharedEngine {
+    handle: EngineHandle<HostEngine>,
+    publisher: Arc<Publisher>,
+    _wake: WakeGuard,
+}
+
+impl SharedEngine {
+    /// Starts the engine, with the opening pane as its first one.
+    fn start(context: &OpenContext<'_>) -> Result<Self, Refused> {
+        let publisher = Arc::new(Publisher::default());
+        publisher.outlets.lock().push(Arc::clone(context.outlet));
+        let (mut config, observer) = (HostConfig::default(), Arc::clone(&publisher));
+        config.observer = Some(Arc::new(move |update: &Update| observer.publish(update)));
+        let observer = Arc::clone(&publisher);
+        config.change_observer = Some(Arc::new(move |changes| observer.history.set_changes(changes)));
+        let handle = context
+            .supervisor
+            .start::<HostEngine>(SourceId::new("host"), config, Policy::default())
+            .map_err(|error| Refused(error.to_string()))?;
+        let wake = handle.on_change(Arc::clone(&context.wake));
+        Ok(Self {
+            handle,
+            publisher,
+            _wake: wake,
+        })
+    }
+}
+
+impl Drop for SharedEngine {
+    fn drop(&mut self) {
+        drop(self.handle.shutdown(Policy::default().stop_deadline));
+    }
+}
+
+/// One pane's share of the engine.
+pub(super) struct LiveSource {
+    engine: Arc<SharedEngine>,
+    outlet: Arc<Outlet>,
+}
+
+impl LiveSource {
+    pub(super) fn open(context: &OpenContext<'_>) -> Result<Self, Refused> {
+        let source = Self {
+            engine: context.share(|| SharedEngine::start(context))?,
+            outlet: Arc::clone(context.outlet),
+        };
+        let mut outlets = source.engine.publisher.outlets.lock();
+        if !outlets.iter().any(|outlet| Arc::ptr_eq(outlet, &source.outlet)) {
+            outlets.push(Arc::clone(&source.outlet));
+        }
+        drop(outlets);
+        Ok(source)
+    }
+
+    pub(super) fn handle(&self) -> &EngineHandle<HostEngine> {
+        &self.engine.handle
+    }
+
+    pub(super) fn data(&self) -> HostData {
+        HostData {
+            snapshot: self.handle().snapshot(),
+            changes: self.engine.publisher.history.changes(),
+        }
+    }
+
+    /// Returns a function that loads the state at a time. If its sample may still arrive, the function also returns the
+    /// delay before another attempt.
+    pub(super) fn history_reader(&self) -> impl Fn(Timestamp) -> (HostData, Option<Duration>) + Send + use<> {
+        let (publisher, outlet) = (Arc::clone(&self.engine.publisher), Arc::clone(&self.outlet));
+        move |at| {
+            let (recorder, now) = (outlet.bus().recorder(), outlet.bus().clock().now().wall);
+            let storage = recorder.as_deref().map_or(Storage::Off, Storage::Recorder);
+            let data = HostData::from(load_with_changes(at, Some(&publisher.history), storage));
+            let may_arrive = at > now || data.snapshot.state.is_none() && now.since(at) < SAMPLE_DELAY;
+            (data, may_arrive.then(|| at.since(now).saturating_add(RETRY_INTERVAL)))
+        }
+    }
+}
+
+impl Drop for LiveSource {
+    fn drop(&mut self) {
+        let mut outlets = self.engine.publisher.outlets.lock();
+        outlets.retain(|outlet| !Arc::ptr_eq(outlet, &self.outlet));
+    }
+}

@@ -1,0 +1,113 @@
+//! The host pane's data: the live engine, or its history at the time cursor.
+
+mod live;
+mod loader;
+
+use std::sync::Arc;
+
+use qd_core::{Handle, Timestamp, Wake};
+use qd_host::history::{Storage, load_with_changes};
+use qd_host_model::{Change, HostSnapshot};
+use qd_pane::{OpenContext, PendingLoads, Recording, Refused};
+
+use live::LiveSource;
+use loader::Loader;
+
+/// A snapshot with the changes that were known at its time.
+#[derive(Clone, Default)]
+pub(super) struct HostData {
+    pub(super) snapshot: Arc<HostSnapshot>,
+    pub(super) changes: Arc<[Change]>,
+}
+
+impl From<(HostSnapshot, Arc<[Change]>)> for HostData {
+    fn from((snapshot, changes): (HostSnapshot, Arc<[Change]>)) -> Self {
+        Self {
+            snapshot: Arc::new(snapshot),
+            changes,
+        }
+    }
+}
+
+enum Origin {
+    Live(LiveSource),
+    Replay(Recording),
+}
+
+/// The samples and findings that one host pane shows.
+pub(super) struct HostSource {
+    origin: Origin,
+    /// The loader of the past, while a time is chosen.
+    loader: Option<Loader>,
+    loads: PendingLoads,
+    wake: Wake,
+}
+
+impl HostSource {
+    /// Connects to the session's host engine, or to the recording in a replay. New data wakes the session.
+    pub(super) fn open(context: &OpenContext<'_>) -> Result<Self, Refused> {
+        let origin = match context.replay {
+            Some(recording) => Origin::Replay(recording.clone()),
+            None => Origin::Live(LiveSource::open(context)?),
+        };
+        let mut source = Self {
+            origin,
+            loader: None,
+            loads: PendingLoads::clone(context.loads),
+            wake: Arc::clone(&context.wake),
+        };
+        if context.replay.is_some() {
+            source.set_time(context.time.get());
+        }
+        Ok(source)
+    }
+
+    /// Moves to a time in the past, or back to live data. The state is loaded in the background.
+    pub(super) fn set_time(&mut self, at: Option<Timestamp>) {
+        let Some(at) = at.or(self.end()) else {
+            self.loader = None;
+            return;
+        };
+        let mut loader = self.loader.take().unwrap_or_else(|| self.start_loader());
+        loader.request(at, self.loads.start());
+        self.loader = Some(loader);
+    }
+
+    fn start_loader(&self) -> Loader {
+        let wake = Arc::clone(&self.wake);
+        match &self.origin {
+            Origin::Live(live) => Loader::start(self.data(), wake, live.history_reader()),
+            Origin::Replay(recording) => {
+                let path = recording.path.clone();
+                Loader::start(HostData::default(), wake, move |at| {
+                    (load_with_changes(at, None, Storage::File(&path)).into(), None)
+                })
+            }
+        }
+    }
+
+    /// Returns the state at the chosen time. Its snapshot is the same `Arc` until something changes.
+    pub(super) fn data(&self) -> HostData {
+        match (&self.loader, &self.origin) {
+            (Some(loader), _) => loader.data(),
+            (None, Origin::Live(live)) => live.data(),
+            (None, Origin::Replay(_)) => HostData::default(),
+        }
+    }
+
+    /// Returns the end of the recording in a replay.
+    pub(super) fn end(&self) -> Option<Timestamp> {
+        match &self.origin {
+            Origin::Live(_) => None,
+            Origin::Replay(recording) => recording.end,
+        }
+    }
+
+    /// Returns the live engine. A replay has none.
+    pub(super) fn engine(&self) -> Option<&dyn Handle> {
+        match &self.origin {
+            Origin::Live(live) => Some(live.handle()),
+            Origin::Replay(_) => None,
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Finds the logs of a process, even one that has exited. The look-up reads /proc, so it runs on a thread.
+
+use std::{io, path::Path};
+
+use qd_core::Wake;
+use qd_host_discovery::{self as discovery, LogSource};
+use qd_host_model::{ProcessId, short_container_id};
+use qd_mux::{Action, PaneSpec};
+use qd_os::{
+    blocking::BlockingCall,
+    process::{Field, Stat},
+};
+use qd_pane::{ProcessLogs, Refused};
+
+pub(crate) const FINDER: ProcessLogs = ProcessLogs::new(|pid, started, wake| {
+    let query = LogQuery::from_pid(pid, started).map_err(Refused)?;
+    let call = query.clone().start(wake).map_err(Refused)?;
+    let timeout = || Err(format!("reading /proc/{pid} timed out"));
+    let spec = call.wait(&[]).unwrap_or_else(timeout).map_err(Refused)?;
+    Ok(Action::NewTab {
+        name: Some(format!("logs {}", query.name)),
+        cwd: None,
+        spec: Some(spec.ok_or_else(|| Refused(query.not_found_message()))?),
+    })
+});
+
+/// A logs pane, `None` if there is no log, or the reason why the logs are hidden.
+pub(crate) type LookupResult = Result<Option<PaneSpec>, String>;
+
+/// The places that may have a program's logs, in the order in which they are tried.
+#[derive(Clone, Default)]
+pub(crate) struct LogQuery {
+    /// The program, for titles and messages.
+    pub(crate) name: String,
+    pub(crate) process: Option<ProcessId>,
+    pub(crate) container: Option<String>,
+    /// The parent, whose output a process inherits. It is only used once the process has exited.
+    pub(crate) parent: Option<ProcessId>,
+    pub(crate) unit: Option<String>,
+}
+
+impl LogQuery {
+    /// Creates a query for a running process. If `started` is given, it must be the process's start time in ticks.
+    pub(crate) fn from_pid(pid: u32, started: Option<u64>) -> Result<Self, String> {
+        let (name, id) = identify(pid)
+            .filter(|(_, id)| started.is_none_or(|ticks| ticks == id.start_ticks))
+            .ok_or_else(|| format!("cannot find the logs of process {pid}: it is not running"))?;
+        Ok(Self {
+            name,
+            process: Some(id),
+            ..Self::default()
+        })
+    }
+
+    /// Returns whether there is any place to try.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.process.is_none() && self.container.is_none() && self.parent.is_none() && self.unit.is_none()
+    }
+
+    pub(crate) fn not_found_message(&self) -> String {
+        let name = qd_os::text::escape_line(&self.name);
+        format!("no logs found: {name} has no log file open and no journal")
+    }
+
+    /// Starts the look-up, and calls `wake` when it has finished.
+    pub(crate) fn start(self, wake: Wake) -> Result<BlockingCall<LookupResult>, String> {
+        BlockingCall::start(move || self.run(), move |_| wake()).map_err(thread_error)
+    }
+
+    /// Looks the logs up. It can block while a mount hangs.
+    pub(crate) fn run(&self) -> LookupResult {
+        if let Some(id) = self.process {
+            let own = open_logs(id);
+            if is_running(id) && !(own == Ok(None) && self.unit.is_some()) {
+                return own;
+            }
+        }
+        if let Some(id) = &self.container {
+            return Ok(location_spec(&format!("container://{}", short_container_id(id)), None));
+        }
+        // The logs of init are unrelated to the processes that it starts or adopts.
+        let parent = self.parent.filter(|parent| parent.pid > 1 && is_running(*parent));
+        let inherited = parent.map_or(Ok(None), open_logs);
+        let unit = self
+            .unit
+            .as_ref()
+            .filter(|_| Path::new("/run/systemd/journal").is_dir());
+        match (inherited, unit) {
+            (Ok(None) | Err(_), Some(unit)) => Ok(location_spec(&format!("journal://{unit}"), None)),
+            (inherited, _) => inherited,
+        }
+    }
+}
+
+pub(crate) fn thread_error(error: io::Error) -> String {
+    format!("cannot start a thread: {error}")
+}
+
+/// Returns the name and identity of the process that has this pid now, unless it is a zombie.
+fn identify(pid: u32) -> Option<(String, ProcessId)> {
+    let stat = Stat::read(pid).filter(|stat| stat.state != 'Z')?;
+    let start_ticks = stat.get(Field::StartTime)?;
+    Some((stat.name.into_owned(), ProcessId { pid, start_ticks }))
+}
+
+fn is_running(id: ProcessId) -> bool {
+    identify(id.pid).is_some_and(|(_, current)| current == id)
+}
+
+fn open_logs(id: ProcessId) -> LookupResult {
+    let sources = discovery::log_sources(id).map_err(|error| error.to_string())?;
+    Ok(logs_spec(&sources))
+}
+
+/// The `path` option has one location per line, so a name could otherwise add a location of its choice.
+fn is_usable(location: &str) -> bool {
+    !location.contains(char::is_control)
+}
+
+fn location_spec(location: &str, filter: Option<&str>) -> Option<PaneSpec> {
+    is_usable(location).then(|| spec(location, filter))
+}
+
+fn spec(path: &str, filter: Option<&str>) -> PaneSpec {
+    let options = [("path", path)].into_iter().chain(filter.map(|text| ("filter", text)));
+    PaneSpec {
+        kind: "logs".to_owned(),
+        args: options.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        ..PaneSpec::default()
+    }
+}
+
+/// Returns a logs pane for the sources. A filter applies to a whole pane, so a source that needs one is opened alone.
+fn logs_spec(sources: &[LogSource]) -> Option<PaneSpec> {
+    let usable = sources.iter().filter(|source| is_usable(&source.location));
+    let (unfiltered, filtered): (Vec<_>, Vec<_>) = usable.partition(|source| source.filter.is_none());
+    if unfiltered.is_empty() {
+        let source = filtered.first()?;
+        return Some(spec(&source.location, source.filter.as_deref()));
+    }
+    let paths = Vec::from_iter(unfiltered.iter().map(|source| source.location.as_str()));
+    Some(spec(&paths.join("\n"), None))
+}

@@ -1,0 +1,20 @@
+//! The Kubernetes pane and `qd kube`.
+
+mod cli;
+mod discovery;
+mod logs;
+mod pane;
+
+use qd_command::Commands;
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(
+    &[pane::KIND],
+    &[
+        &Commands::new::<cli::KubeCommands>(),
+        &discovery::DETECTOR,
+        &logs::SCHEME,
+        &logs::RESOLVER,
+    ],
+);

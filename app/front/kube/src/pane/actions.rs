@@ -1,0 +1,400 @@
+//! The keys of the Kubernetes pane, and what happens with the engine's replies.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use qd_kit::{ActionSpec, Choice, InputError, Marks, PaneEvent, Prompt};
+use qd_kube::{Command, LogMode, ObjectRef, Operation, Reply, Scope, Target, Tool};
+use qd_mux::{OnExit, PaneSpec};
+use qd_os::text::escape_line;
+
+use super::{Context, KubeView, OBJECTS, Position, delete, rows::Item};
+
+const MAX_PENDING: usize = 16;
+const MAX_HISTORY: usize = 32;
+const NO_ROW: &str = "no row is selected";
+const FAILING: &str = "health:failing";
+
+#[derive(Clone)]
+pub(super) enum Action {
+    /// Uses the selected row of a picker.
+    Pick,
+    Run(ObjectRef, Operation),
+    AskDelete,
+    Delete(Vec<ObjectRef>),
+    Ask(Question),
+    Logs(LogMode),
+    Mark,
+    Sort,
+    ShowFailing,
+    CopyName,
+    Reconnect,
+    Login,
+}
+
+/// The subject of a prompt.
+#[derive(Clone)]
+pub(super) enum Question {
+    Kind,
+    Namespace,
+    Selector,
+    Container(ObjectRef),
+    DebugImage(ObjectRef),
+    Ports(ObjectRef),
+}
+
+impl KubeView {
+    pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        let mut all = if cx.tab() == OBJECTS {
+            self.object_actions(cx)
+        } else {
+            let pick = ActionSpec::new("Enter", "use the selected row", Action::Pick).hint("use");
+            vec![pick.require(cx.selected().is_some(), NO_ROW)]
+        };
+        all.extend([
+            ActionSpec::new("K", "go to a kind by name\u{2026}", Action::Ask(Question::Kind)).hint("kind"),
+            ActionSpec::new(
+                "g n",
+                "go to a namespace by name\u{2026}",
+                Action::Ask(Question::Namespace),
+            )
+            .short("namespace"),
+            ActionSpec::new("=", "select by labels\u{2026}", Action::Ask(Question::Selector)),
+            ActionSpec::new("r", "refresh: read the kubeconfig and reconnect", Action::Reconnect),
+            ActionSpec::new("I", "log in through kubectl in a terminal", Action::Login),
+        ]);
+        all
+    }
+
+    fn object_actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        let of_table = [
+            ActionSpec::new("F", "show only failing objects, or all", Action::ShowFailing),
+            ActionSpec::new("S", "sort by the next column", Action::Sort),
+        ];
+        let Some((object, _)) = self.selected_object(cx) else {
+            return of_table.into();
+        };
+        let mut all = Vec::new();
+        let (resource, spec) = (Arc::clone(&object.resource), ActionSpec::new);
+        let marks = self.marks(cx);
+        let run = |operation| Action::Run(object.clone(), operation);
+        let ask = |question: fn(ObjectRef) -> Question| Action::Ask(question(object.clone()));
+        let (is_pod, has_pods) = (resource.is("pods"), resource.has_pods());
+        if has_pods && !cx.is_detail_open() {
+            all.push(spec("Enter", "show its pods", run(Operation::FindPods)).hint("pods"));
+        }
+        let logs = [
+            spec("l", "open the logs", Action::Logs(LogMode::Current)).hint("logs"),
+            spec(
+                "P",
+                "open the logs from before the last restart",
+                Action::Logs(LogMode::Previous),
+            ),
+            spec(
+                "L",
+                "open the merged logs of all containers",
+                Action::Logs(LogMode::AllContainers),
+            ),
+        ];
+        let missing = self.fronts.missing_engine_error("logs");
+        all.extend(logs.map(|spec| {
+            spec.require(is_pod || has_pods, "this kind has no logs")
+                .disabled(missing.clone())
+                .on_marked_rows(marks)
+        }));
+        let can_forward = is_pod || has_pods && resource.is_namespaced;
+        let changes = [
+            spec(
+                "s",
+                "open a shell in the pod",
+                run(Operation::Kubectl(Tool::Shell(None))),
+            )
+            .hint("shell")
+            .require(is_pod, "not a pod"),
+            spec(
+                "",
+                "open a shell in a named container\u{2026}",
+                ask(Question::Container),
+            )
+            .require(is_pod, "not a pod"),
+            spec(
+                "B",
+                "debug the pod with another image\u{2026}",
+                ask(Question::DebugImage),
+            )
+            .require(is_pod, "not a pod"),
+            spec("W", "forward ports\u{2026}", ask(Question::Ports)).require(can_forward, "this kind has no ports"),
+            spec("e", "edit with kubectl", run(Operation::Kubectl(Tool::Edit))),
+        ];
+        let delete = spec("D", "delete\u{2026}", Action::AskDelete)
+            .hint("delete")
+            .on_marked_rows(marks);
+        let changes = changes
+            .into_iter()
+            .map(|spec| spec.on_selected_row(marks))
+            .chain([delete]);
+        all.extend(changes.map(|spec| spec.require(!self.is_read_only, "this pane is read-only")));
+        all.push(spec("y", "copy the name", Action::CopyName).on_marked_rows(marks));
+        all.push(spec("Space", "mark or unmark the row", Action::Mark));
+        all.extend(of_table);
+        all
+    }
+
+    fn marks(&self, cx: &Context) -> Marks {
+        let marked = &self.list.marked;
+        let listed = self.list.shown().iter().filter(|row| marked.contains_key(&row.key));
+        Marks::new(marked.len(), listed.take(marked.len()).count(), cx)
+    }
+
+    /// Returns the marked objects, or else the selected one.
+    fn targets(&self, cx: &Context) -> Vec<ObjectRef> {
+        let marked = (self.list.table.iter()).flat_map(|table| self.list.marked.values().map(|row| table.object(row)));
+        let selected = self.selected_object(cx).filter(|_| self.list.marked.is_empty());
+        marked.chain(selected.map(|(object, _)| object)).collect()
+    }
+
+    pub(super) fn run_action(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        let selected = self.selected_object(cx).ok_or(NO_ROW);
+        match action {
+            Action::Pick => match cx.selected().cloned() {
+                Some(Item::Kind(resource)) => self.show_kind(resource, cx)?,
+                Some(Item::Namespace(scope)) => self.show_scope(scope, cx)?,
+                Some(Item::Context(name)) => {
+                    self.history.clear();
+                    self.switch(Command::UseContext(name), cx)?;
+                }
+                _ => {}
+            },
+            Action::Run(object, operation) => {
+                let label = object.name.clone();
+                self.send(Command::Run(object, operation), label)?;
+            }
+            Action::AskDelete => {
+                let targets = self.targets(cx);
+                cx.confirm(delete::question(&targets).ok_or(NO_ROW)?, Action::Delete(targets));
+            }
+            Action::Delete(targets) => {
+                self.list.marked.clear();
+                self.deletions.add(targets);
+                self.deletions.advance(&self.handle, cx);
+            }
+            Action::Ask(question) => cx.prompt(self.prompt(&question), Action::Ask(question)),
+            Action::Logs(mode) => {
+                let mut others = VecDeque::from(self.targets(cx));
+                let (first, others) = (others.pop_front().ok_or(NO_ROW)?, Vec::from(others));
+                let more = if others.is_empty() {
+                    String::new()
+                } else {
+                    format!(" +{}", others.len())
+                };
+                let label = format!("logs {}{more}", first.name);
+                self.send(Command::Run(first, Operation::FollowLogs(mode, others)), label)?;
+            }
+            Action::Mark => {
+                let (_, row) = selected?;
+                if self.list.marked.remove(&row.key).is_none() {
+                    self.list.marked.insert(row.key.clone(), row);
+                }
+                if let Some(next) = self.list.shown().get(cx.selected_index() + 1) {
+                    cx.select(&*next.key);
+                }
+            }
+            Action::Sort => {
+                let table = self.list.table.clone().ok_or("there are no rows to sort")?;
+                self.list.sort_column =
+                    Some(self.list.sort_column.unwrap_or(0) + 1).filter(|next| *next < table.columns.len());
+                self.list.sync();
+                let title = self.list.sort_column.map(|index| &table.columns[index].title);
+                cx.info(title.map_or("default order".to_owned(), |title| format!("sorted by {title}")));
+                cx.mark_sort_column(OBJECTS, self.list.sort_column);
+            }
+            Action::ShowFailing => cx.set_filter(if self.list.filter_text == FAILING { "" } else { FAILING }),
+            Action::CopyName => {
+                let name = Vec::from_iter(self.targets(cx).iter().map(|object| escape_line(&object.name))).join(" ");
+                cx.info(format!("copied {name}"));
+                cx.emit(PaneEvent::Clipboard(name.into_bytes()));
+            }
+            Action::Reconnect => self.send(Command::Reconnect, String::new())?,
+            Action::Login => self.send(Command::Login, "login".to_owned())?,
+        }
+        Ok(())
+    }
+
+    fn prompt(&self, question: &Question) -> Prompt {
+        match question {
+            Question::Kind => Prompt::new("kind: ", "", "for example deploy, nodes or events \u{b7} Tab completes"),
+            Question::Namespace => Prompt::new("namespace: ", "", "a name, or all \u{b7} Tab completes"),
+            Question::Selector => Prompt::new(
+                "labels: ",
+                &self.snapshot.target.selector,
+                "for example app=web,tier!=db",
+            ),
+            Question::Container(_) => Prompt::new("container: ", "", "d lists the pod's containers"),
+            Question::DebugImage(_) => {
+                Prompt::new("image: ", "busybox", "adds a container that stays in the pod's spec")
+            }
+            Question::Ports(_) => Prompt::new("ports: ", "", "for example 8080, or 8000:80 for a different local port"),
+        }
+    }
+
+    pub(super) fn answer(&mut self, question: &Question, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        let is_port = |word: &str| {
+            word.split(':').count() <= 2 && word.chars().all(|c| c.is_ascii_alphanumeric() || ":-".contains(c))
+        };
+        let (object, tool) = match question {
+            Question::Selector => {
+                let target = Target {
+                    selector: text.to_owned(),
+                    ..self.snapshot.target.clone()
+                };
+                return Ok(self.show(
+                    Target {
+                        owner: target.node.as_ref().and(target.owner.clone()),
+                        ..target
+                    },
+                    cx,
+                )?);
+            }
+            _ if text.is_empty() => return Err("a value is required".into()),
+            Question::Kind => return Ok(self.show_kind(text.to_owned(), cx)?),
+            Question::Namespace => {
+                return Ok(self.show_scope(Scope::parse(text).map_err(|error| error.to_string())?, cx)?);
+            }
+            Question::Container(object) => (object, Tool::Shell(Some(text.to_owned()))),
+            Question::DebugImage(object) => (object, Tool::Debug(text.to_owned())),
+            Question::Ports(_) if !text.split_whitespace().all(is_port) => {
+                return Err("invalid ports: expected [LOCAL:]REMOTE".into());
+            }
+            Question::Ports(object) => (
+                object,
+                Tool::PortForward(text.split_whitespace().map(str::to_owned).collect()),
+            ),
+        };
+        Ok(self.run_action(Action::Run(object.clone(), Operation::Kubectl(tool)), cx)?)
+    }
+
+    pub(super) fn completions(&self, question: &Question, text: &str) -> Vec<Choice> {
+        let catalog = &self.snapshot.catalog;
+        let names = match question {
+            Question::Kind => catalog.resources.iter().map(|resource| resource.full_name()).collect(),
+            Question::Namespace => catalog.namespaces.clone().unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        let matching = names.into_iter().filter(|name| name.starts_with(text));
+        matching
+            .map(|name| Choice {
+                start: 0,
+                label: name.clone(),
+                text: name,
+            })
+            .collect()
+    }
+
+    fn show_kind(&mut self, resource: String, cx: &mut Context) -> Result<(), String> {
+        // A node's pods span all namespaces, which the user did not choose.
+        let earlier = self.history.iter().rev().map(|position| &position.target);
+        let chosen = [&self.snapshot.target]
+            .into_iter()
+            .chain(earlier)
+            .find(|target| target.node.is_none());
+        let scope = chosen.map(|target| target.scope.clone()).unwrap_or_default();
+        self.show(
+            Target {
+                resource,
+                scope,
+                ..Target::default()
+            },
+            cx,
+        )
+    }
+
+    fn show_scope(&mut self, scope: Scope, cx: &mut Context) -> Result<(), String> {
+        let current = &self.snapshot.target;
+        let selector = if current.owner.is_some() {
+            String::new()
+        } else {
+            current.selector.clone()
+        };
+        self.show(
+            Target {
+                resource: current.resource.clone(),
+                scope,
+                selector,
+                ..Target::default()
+            },
+            cx,
+        )
+    }
+
+    /// Shows other objects, and remembers the current ones for Esc.
+    fn show(&mut self, target: Target, cx: &mut Context) -> Result<(), String> {
+        cx.show_tab(OBJECTS);
+        if target != self.snapshot.target {
+            self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
+            let key = cx.selected_row().map(|row| row.key.clone());
+            self.history.push(Position {
+                target: self.snapshot.target.clone(),
+                filter: self.list.filter_text.clone(),
+                key,
+            });
+            self.switch(Command::Show(target), cx)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a command. `label` names the pane that its reply opens, or is the message for its success.
+    fn send(&mut self, command: Command, label: String) -> Result<(), String> {
+        if self.pending.len() >= MAX_PENDING {
+            return Err("too many requests are waiting for the server".to_owned());
+        }
+        self.pending
+            .push((self.handle.call(command).map_err(|error| error.to_string())?, label));
+        Ok(())
+    }
+
+    pub(super) fn collect_replies(&mut self, cx: &mut Context) {
+        for (mut pending, label) in std::mem::take(&mut self.pending) {
+            let result = match pending.try_take() {
+                None => {
+                    self.pending.push((pending, label));
+                    continue;
+                }
+                Some(Ok(Ok(reply))) => self.use_reply(reply, label, cx),
+                Some(Ok(Err(error))) => Err(error.to_string()),
+                Some(Err(error)) => Err(error.to_string()),
+            };
+            result.unwrap_or_else(|error| cx.error(error));
+        }
+    }
+
+    fn use_reply(&mut self, reply: Reply, label: String, cx: &mut Context) -> Result<(), String> {
+        let spec = match reply {
+            Reply::Target(target) => return self.show(target, cx),
+            Reply::LogPaths(paths) => {
+                let path = paths.join("\n");
+                PaneSpec {
+                    kind: "logs".to_owned(),
+                    args: [("path".to_owned(), path)].into(),
+                    ..PaneSpec::default()
+                }
+            }
+            Reply::CommandLine(words) => PaneSpec {
+                command: Some(words),
+                on_exit: OnExit::Hold,
+                ..PaneSpec::default()
+            },
+            _ => {
+                if !label.is_empty() {
+                    cx.info(label);
+                }
+                return Ok(());
+            }
+        };
+        let name = Some(escape_line(&label));
+        cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
+            name,
+            cwd: None,
+            spec: Some(spec),
+        })));
+        Ok(())
+    }
+}

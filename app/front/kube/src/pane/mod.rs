@@ -1,0 +1,503 @@
+//! The pane of the pods and other resources of a Kubernetes cluster.
+
+mod actions;
+mod delete;
+mod detail;
+mod rows;
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{EngineHandle, Handle, Policy, WakeGuard, supervise::PendingReply};
+use qd_kit::{
+    ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format,
+    line,
+};
+use qd_kube::{Command, Error, KubeConfig, KubeEngine, ObjectRef, Outage, Reply, RowHealth, Scope, Snapshot, Target};
+use qd_kube_client::{ClientConfig, Error as ClientError};
+use qd_mux::PaneSpec;
+use qd_pane::{Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option};
+use qd_ui::Role;
+
+use actions::Action;
+use detail::DetailLoader;
+use rows::{Item, ObjectList};
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("kube", "the pods and other resources of a Kubernetes cluster", open);
+    kind.templates = &[PaneTemplate {
+        name: "kubernetes",
+        description: "show the pods, logs and events of a Kubernetes cluster",
+        fields: &[
+            Field::new(
+                "resource",
+                FieldKind::Text,
+                "Resource type, for example deployments or svc (default: pods)",
+            ),
+            Field::new(
+                "namespace",
+                FieldKind::Text,
+                "A namespace, or all (default: the context's)",
+            ),
+            Field::new("selector", FieldKind::Text, "Label selector, for example app=web"),
+            Field::new(
+                "context",
+                FieldKind::Text,
+                "Kubeconfig context (default: the current one)",
+            ),
+            Field::new(
+                "kubeconfig",
+                FieldKind::Path,
+                "Kubeconfig file (default: $KUBECONFIG, else ~/.kube/config)",
+            ),
+            Field::new(
+                "read-only",
+                FieldKind::Choice(&["false", "true"]),
+                "Refuse delete, edit, shell, debug and port-forward",
+            ),
+        ],
+    }];
+
+    kind
+};
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval at which ages and countdowns are redrawn.
+const TICK: Duration = Duration::from_secs(1);
+
+const OBJECTS: usize = 0;
+const KINDS: usize = 1;
+const NAMESPACES: usize = 2;
+
+type Context = qd_kit::Context<KubeView>;
+
+/// A table that Esc returns to.
+struct Position {
+    target: Target,
+    filter: String,
+    key: Option<String>,
+}
+
+struct KubeView {
+    fronts: Fronts,
+    handle: EngineHandle<KubeEngine>,
+    _guard: WakeGuard,
+    is_read_only: bool,
+    snapshot: Arc<Snapshot>,
+    tabs: [Tab; 4],
+    list: ObjectList,
+    details: DetailLoader,
+    history: Vec<Position>,
+    /// The reply to a change of the table. Snapshots are ignored until it arrives.
+    switching: Option<PendingReply<Result<Reply, Error>>>,
+    pending: Vec<(PendingReply<Result<Reply, Error>>, String)>,
+    deletions: delete::Deletions,
+    /// The tab at the last change of the selection.
+    last_tab: usize,
+    version: u64,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let text = |key| option(spec, key).map(str::to_owned);
+    let read_only = match option(spec, "read-only") {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(other) => {
+            return Err(Refused(format!(
+                "invalid `read-only` value `{other}`: expected true or false"
+            )));
+        }
+    };
+    let kubeconfig = option(spec, "kubeconfig").map(|file| base_dir(spec).join(file));
+    let target = Target {
+        resource: text("resource").unwrap_or_else(|| "pods".to_owned()),
+        scope: Scope::parse(option(spec, "namespace").unwrap_or_default())
+            .map_err(|error| Refused(error.to_string()))?,
+        selector: text("selector").unwrap_or_default(),
+        ..Target::default()
+    };
+    let client = ClientConfig {
+        kubeconfig,
+        context: text("context"),
+        in_cluster: false,
+    };
+    let (name, config) = (
+        context.outlet.source().clone(),
+        KubeConfig {
+            client,
+            target,
+            read_only,
+        },
+    );
+    let handle = context.supervisor.start::<KubeEngine>(name, config, Policy::default());
+    let handle = handle.map_err(|error| Refused(error.to_string()))?;
+    context.publish(&handle);
+    let view = KubeView {
+        fronts: context.fronts,
+        _guard: handle.on_change(Arc::clone(&context.wake)),
+        handle,
+        is_read_only: read_only,
+        snapshot: Arc::default(),
+        tabs: [
+            Tab::table("Objects", rows::NO_COLUMNS),
+            Tab::table("Kinds", rows::KIND_COLUMNS),
+            Tab::table("Namespaces", rows::NAME_COLUMNS),
+            Tab::table("Contexts", rows::NAME_COLUMNS),
+        ],
+        list: ObjectList::default(),
+        details: DetailLoader::default(),
+        history: Vec::new(),
+        switching: None,
+        pending: Vec::new(),
+        deletions: delete::Deletions::default(),
+        last_tab: OBJECTS,
+        version: 0,
+    };
+    let mut pane = context.pane(view, spec)?;
+    pane.cx.detail.is_wrapped = true;
+    Ok(Box::new(pane))
+}
+
+/// Returns the countdown to the next attempt, and the key that helps.
+fn advice(outage: &Outage) -> String {
+    let wait = |at: qd_core::Timestamp| at.since(qd_kit::now().at).as_secs_f64().ceil();
+    let retry = match outage.retry_at.map(wait) {
+        Some(seconds) if seconds > 0.0 => format!("retrying in {seconds} s"),
+        Some(_) => "retrying".to_owned(),
+        None => "r retries".to_owned(),
+    };
+    let key = match &outage.error {
+        Error::Client(ClientError::Credentials(_) | ClientError::Unauthorized(_)) => "I logs in, r reconnects",
+        Error::Client(ClientError::Forbidden(_)) => "3 picks another namespace",
+        Error::Client(ClientError::Config(_)) => "4 picks a context",
+        Error::UnknownResource { .. } => "2 lists the kinds",
+        _ => return retry,
+    };
+    format!("{retry} \u{b7} {key}")
+}
+
+impl KubeView {
+    fn selected_object(&self, cx: &Context) -> Option<(ObjectRef, Arc<qd_kube::Row>)> {
+        let Some(Item::Object(row)) = cx.selected() else {
+            return None;
+        };
+        Some((self.list.table.as_ref()?.object(row), Arc::clone(row)))
+    }
+
+    /// Sends a command that replaces the table, and empties the table so that no key acts on the old rows.
+    fn switch(&mut self, command: Command, cx: &mut Context) -> Result<(), String> {
+        self.switching = Some(self.handle.call(command).map_err(|error| error.to_string())?);
+        self.list = ObjectList::default();
+        cx.show_tab(OBJECTS);
+        cx.reset_table();
+        cx.close_detail();
+        Ok(())
+    }
+
+    fn use_snapshot(&mut self, snapshot: Arc<Snapshot>, cx: &mut Context) {
+        let old = std::mem::replace(&mut self.snapshot, snapshot);
+        let (new, list) = (&self.snapshot, &mut self.list);
+        let is_first = list.table.is_none();
+        (list.table, list.is_stale) = (new.table.clone(), new.outage.is_some());
+        // The filter can be checked only now that its fields are known.
+        if is_first && let Err(error) = list.set_filter(&list.filter_text.clone()) {
+            cx.error(format!("invalid filter: {error}"));
+            let _always_valid = list.set_filter("");
+        }
+        list.sync();
+        self.tabs[OBJECTS].set_columns(list.columns());
+        self.version += u64::from(new.table.is_none() || is_first || !Arc::ptr_eq(&old.catalog, &new.catalog));
+    }
+
+    fn empty_objects_text(&self) -> String {
+        let (snapshot, target) = (&self.snapshot, &self.snapshot.target);
+        let Some(table) = &self.list.table else {
+            let failure = |outage: &Outage| format!("{}\n{}", outage.error, advice(outage));
+            return snapshot
+                .outage
+                .as_ref()
+                .map_or_else(|| format!("loading {}\u{2026}", target.resource), failure);
+        };
+        let (name, namespace) = (&table.resource.name, target.scope.name());
+        let is_missing = snapshot
+            .catalog
+            .namespaces
+            .as_ref()
+            .is_some_and(|all| all.iter().all(|known| known != namespace));
+        if !table.rows.is_empty() {
+            format!(
+                "0 of {} match the filter \u{b7} Esc clears it",
+                format::grouped(table.rows.len() as u64)
+            )
+        } else if !target.selector.is_empty() {
+            format!("no {name} have the labels {} \u{b7} = changes them", target.selector)
+        } else if namespace.is_empty() || !table.resource.is_namespaced {
+            format!("no {name}")
+        } else if is_missing {
+            format!("namespace {namespace} not found \u{b7} 3 picks another")
+        } else {
+            format!("no {name} in namespace {namespace} \u{b7} 3 picks another")
+        }
+    }
+}
+
+impl View for KubeView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "kube";
+
+    fn title(&self, _: &Context) -> String {
+        let (snapshot, target) = (&self.snapshot, &self.snapshot.target);
+        let Some(context) = &snapshot.context else {
+            return "kube".to_owned();
+        };
+        let resource = snapshot.table.as_ref().map(|table| &table.resource);
+        let scope = if target.scope == Scope::All {
+            "all"
+        } else {
+            target.scope.name()
+        };
+        let has_scope = target.node.is_none() && resource.is_none_or(|resource| resource.is_namespaced);
+        let parts = [
+            "kube",
+            context,
+            if has_scope { scope } else { "" },
+            target.owner.as_deref().unwrap_or_default(),
+            resource.map_or(&target.resource, |resource| &resource.name),
+            if target.owner.is_some() && target.node.is_none() {
+                ""
+            } else {
+                &target.selector
+            },
+        ];
+        Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" \u{25b8} ")
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &self.tabs
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        self.action_specs(cx)
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.run_action(action, cx)
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&self.handle)
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        self.collect_replies(cx);
+        self.deletions.advance(&self.handle, cx);
+        self.switching.take_if(|reply| reply.try_take().is_some());
+        let (snapshot, now) = (self.handle.snapshot(), qd_kit::now().at);
+        let is_new_second = std::mem::replace(&mut self.list.now, now).0 / 1_000_000_000 != now.0 / 1_000_000_000;
+        if self.switching.is_none() && !Arc::ptr_eq(&snapshot, &self.snapshot) {
+            self.use_snapshot(snapshot, cx);
+        } else if is_new_second && self.list.has_age_filter() {
+            self.list.sync();
+        }
+        self.selection_changed(cx);
+        if !self.list.shown().is_empty() || !self.list.filter_text.is_empty() || self.snapshot.outage.is_some() {
+            cx.redraw_in(TICK);
+        }
+    }
+
+    fn selection_changed(&mut self, cx: &mut Context) {
+        if let Some((object, row)) = self.selected_object(cx).filter(|_| cx.is_detail_open()) {
+            self.details.update(&self.handle, object, &row);
+        }
+        if std::mem::replace(&mut self.last_tab, cx.tab()) != cx.tab() && matches!(cx.tab(), KINDS | NAMESPACES) {
+            let _ignored_while_busy = self.handle.call(Command::Discover);
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context) -> bool {
+        if cx.tab() != OBJECTS || !self.list.filter_text.is_empty() {
+            return false;
+        }
+        if !std::mem::take(&mut self.list.marked).is_empty() {
+            return true;
+        }
+        let Some(position) = self.history.pop() else {
+            return false;
+        };
+        match self.switch(Command::Show(position.target), cx) {
+            Ok(()) => {
+                position.key.into_iter().for_each(|key| cx.select(key));
+                cx.set_filter(position.filter);
+            }
+            Err(error) => cx.error(error),
+        }
+        true
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<Item>> {
+        match tab {
+            KINDS => rows::kinds(&self.snapshot),
+            NAMESPACES => rows::namespaces(&self.snapshot),
+            _ => rows::contexts(&self.snapshot),
+        }
+    }
+
+    fn rows_version(&self, _: usize) -> Option<u64> {
+        Some(self.version)
+    }
+
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        (tab == OBJECTS).then_some(&self.list as _)
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        match (tab, &self.snapshot.outage) {
+            (OBJECTS, _) => self.empty_objects_text(),
+            (_, Some(outage)) => outage.error.to_string(),
+            (KINDS, None) => "no kinds have been discovered yet \u{b7} r retries".to_owned(),
+            _ => "there is no kubeconfig with contexts".to_owned(),
+        }
+    }
+
+    fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
+        match self.selected_object(cx) {
+            Some((object, _)) => Some(self.details.detail(&object, cx.detail.section)),
+            None => Some(Detail::new(
+                &cx.selected_row()?.key,
+                vec![line("Enter uses it", Role::TextDim)],
+            )),
+        }
+    }
+
+    fn detail_version(&self, _: &Context) -> Option<u64> {
+        Some(self.details.version)
+    }
+
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == OBJECTS).then(|| self.list.filter_text.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
+        self.list.set_filter(text)
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context) -> Vec<Choice> {
+        let Some(table) = &self.list.table else {
+            return Vec::new();
+        };
+        FilterPrompt::complete(
+            text,
+            &table.schema(),
+            table.rows.iter().map(|row| table.fields(row, self.list.now)),
+        )
+    }
+
+    fn filter_help(&self, tab: usize) -> &'static str {
+        if tab == OBJECTS {
+            "word, restarts:>0, age:<5m, ready:<1, health:failing \u{b7} Tab completes"
+        } else {
+            FilterPrompt::HELP
+        }
+    }
+
+    fn row_filter(&self, cx: &Context) -> Option<String> {
+        let (table, (_, row)) = (self.list.table.as_ref()?, self.selected_object(cx)?);
+        let index = table
+            .columns
+            .iter()
+            .position(|column| ["status", "type"].contains(&&*column.field))?;
+        Some(format!(
+            "{}:{}",
+            table.columns[index].field,
+            format::filter_value(&row.text(index, self.list.now))
+        ))
+    }
+
+    fn status(&self, cx: &Context) -> String {
+        let (list, total) = (&self.list, self.list.table.as_ref().map_or(0, |table| table.rows.len()));
+        let is_filtered = cx.tab() == OBJECTS && !list.filter_text.is_empty();
+        let parts = [
+            is_filtered.then(|| format::filter_status(&list.filter_text, list.shown().len() as u64, total as u64)),
+            (!list.marked.is_empty()).then(|| format!("{} marked", list.marked.len())),
+            self.is_read_only.then(|| "read-only".to_owned()),
+            (list.is_stale && list.table.is_some()).then(|| "stale".to_owned()),
+        ];
+        Vec::from_iter(parts.into_iter().flatten()).join(" \u{b7} ")
+    }
+
+    fn summary(&self, cx: &Context) -> Option<Line> {
+        let (snapshot, catalog) = (&self.snapshot, &self.snapshot.catalog);
+        Some(match (cx.tab(), &self.list.table) {
+            (OBJECTS, Some(table)) => {
+                let resource = &table.resource;
+                let noun = if table.rows.len() == 1 {
+                    resource.kind.to_lowercase()
+                } else {
+                    resource.name.clone()
+                };
+                let mut summary = line(
+                    format!("{} {noun}", format::grouped(table.rows.len() as u64)),
+                    Role::TextDim,
+                );
+                let warning = if resource.name == "events" {
+                    "of type Warning"
+                } else {
+                    "not ready"
+                };
+                for (health, label, role) in [
+                    (RowHealth::Failing, "failing (F shows them)", Role::TextError),
+                    (RowHealth::Warning, warning, Role::TextWarn),
+                ] {
+                    let count = table.count(health) as u64;
+                    summary.extend((count > 0).then(|| (format!(" \u{b7} {} {label}", format::grouped(count)), role)));
+                }
+                summary.extend(
+                    snapshot
+                        .lacks_events
+                        .then(|| (" \u{b7} no permission for events".to_owned(), Role::TextDim)),
+                );
+                summary
+            }
+            (KINDS, _) if !catalog.failed_groups.is_empty() => line(
+                format!("unavailable APIs: {}", catalog.failed_groups.join(", ")),
+                Role::TextWarn,
+            ),
+            (NAMESPACES, _) if catalog.namespaces.is_none() => {
+                line("cannot list namespaces \u{b7} g n takes a name", Role::TextWarn)
+            }
+            _ => Vec::new(),
+        })
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let Some(outage) = self.snapshot.outage.as_ref().filter(|_| self.snapshot.table.is_some()) else {
+            return Vec::new();
+        };
+        let age = qd_kube::format_age(self.list.now.since(outage.since));
+        vec![
+            line(format!("stale for {age} \u{b7} {}", advice(outage)), Role::TextWarn),
+            line(outage.error.to_string(), Role::TextError),
+        ]
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        let Action::Ask(question) = action else { return Ok(()) };
+        self.answer(question, text.trim(), cx)
+    }
+
+    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
+        let Action::Ask(question) = action else {
+            return Vec::new();
+        };
+        self.completions(question, text)
+    }
+}
+
+impl SessionHooks for KubeView {}
+
+impl Drop for KubeView {
+    fn drop(&mut self) {
+        // Dropping the future does not cancel the shutdown.
+        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
+    }
+}

@@ -1,0 +1,492 @@
+//! Arguments of `qd kv`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use qd_command::{
+    filter::FilterArgs,
+    time::{TimeArg, TimeArgs},
+};
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum KvCommand {
+    /// Run a cluster in this process, with one directory per node.
+    ///
+    /// It serves the TiKV and PD gRPC APIs on one address, so the Rust and Python `tikv-client` work with it:
+    /// `TransactionClient::new(vec!["127.0.0.1:2379"])`. It runs until SIGTERM or SIGINT. Acknowledged writes survive a
+    /// crash.
+    Serve(ServeArgs),
+    /// Print the value of a key.
+    Get(GetArgs),
+    /// Write a key, and return once a majority of replicas has it on disk
+    Put(PutArgs),
+    /// Delete a key
+    #[command(visible_alias = "del")]
+    Delete(KeyArgs),
+    /// Print a range of keys with their values.
+    Scan(ScanArgs),
+    /// Write a key only if it has the expected value (compare-and-swap)
+    Cas(CasArgs),
+    /// Run several operations atomically: `qd kv txn 'get a' 'put a 2' 'delete b'`
+    Txn(TxnArgs),
+    /// Stream changes to keys
+    Watch(WatchArgs),
+    /// Save a point-in-time backup of a cluster, or restore one
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Print keys and values as JSON lines, for `import`
+    Export(ExportArgs),
+    /// Write keys from JSON lines on standard input: `{"key": "a", "value": "1"}`
+    Import(ImportArgs),
+    /// List the versions of a key, newest first
+    Mvcc(MvccArgs),
+    /// Garbage-collect old versions now
+    Compact(CompactArgs),
+    /// Show the status of nodes and regions, as each node reports it
+    Status(ClusterArgs),
+    /// List the nodes.
+    #[command(visible_alias = "stores")]
+    Members(ListArgs),
+    /// List the regions with their leaders.
+    Regions(ListArgs),
+    /// Transfer a region's leadership to another node
+    TransferLeader(RegionArgs),
+    /// Add a non-voting replica of a region to a node
+    AddLearner(RegionArgs),
+    /// Add a replica of a region to a node; it votes once it has caught up
+    AddPeer(RegionArgs),
+    /// Move a replica of a region from one node to another, by joint consensus.
+    MovePeer(MoveArgs),
+    /// Remove a failed node: rebuild its replicas on other nodes, or drop them if no node is available
+    RemoveNode(RemoveNodeArgs),
+    /// Turn a stopped node into a single-node cluster after permanent loss of quorum.
+    ///
+    /// Writes that only the other nodes had are lost, and those nodes must never be started with their old directories.
+    UnsafeRecover(RecoverArgs),
+    /// Promote a learner replica to a voter
+    Promote(RegionArgs),
+    /// Remove a region's replica from a node
+    RemovePeer(RegionArgs),
+    /// Split regions at the given keys
+    Split(SplitArgs),
+    /// Merge a region with the next one
+    Merge(MergeArgs),
+    /// Check that the replicas of each region are consistent
+    Check(CheckArgs),
+    /// Inject a fault: kill, start, pause or isolate a node
+    Node(NodeArgs),
+    /// Benchmark a cluster with durable writes
+    Bench(BenchArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ClusterArgs {
+    /// PD addresses as host:port, separated by commas (default: the session's store, else 127.0.0.1:2379)
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    pub(crate) pd: Vec<String>,
+    /// Print JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+/// The point after which `watch` starts.
+#[derive(Debug, Clone)]
+pub(crate) enum WatchStart {
+    /// A commit timestamp, or an etcd revision.
+    Version(u64),
+    Time(TimeArg),
+}
+
+fn parse_watch_start(text: &str) -> Result<WatchStart, String> {
+    let time = |_| {
+        TimeArg::parse(text)
+            .map(WatchStart::Time)
+            .map_err(|error| error.message)
+    };
+    text.parse::<u64>().map(WatchStart::Version).or_else(time)
+}
+
+/// TLS options. Any of them enables TLS.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct TlsArgs {
+    /// CA certificate (PEM) for verifying the peer; a server then requires client certificates
+    #[arg(long, value_name = "FILE", visible_alias = "cacert")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// Certificate (PEM) to present; reloaded when the file changes
+    #[arg(long, value_name = "FILE", visible_alias = "cert", requires = "tls_key")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// Private key (PEM) for --tls-cert
+    #[arg(long, value_name = "FILE", visible_alias = "key", requires = "tls_cert")]
+    pub(crate) tls_key: Option<PathBuf>,
+}
+
+/// Connection options for commands that also support etcd.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StoreArgs {
+    /// Connect to etcd instead, at these endpoints, separated by commas
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    pub(crate) etcd: Vec<String>,
+    /// etcd user; the password defaults to $ETCDCTL_PASSWORD
+    #[arg(long, value_name = "NAME[:PASSWORD]", requires = "etcd")]
+    pub(crate) user: Option<String>,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ReadArgs {
+    /// Read at this timestamp or etcd revision (default: the latest)
+    #[arg(long, value_name = "TIMESTAMP", conflicts_with_all = ["raw", "stale"])]
+    pub(crate) as_of: Option<u64>,
+    /// Read from a follower, which catches up with its leader first.
+    #[arg(long, conflicts_with_all = ["etcd", "stale"])]
+    pub(crate) follower: bool,
+    /// Read data this old, such as 5s, from a follower without contacting the leader
+    #[arg(long, value_name = "DURATION", conflicts_with_all = ["etcd", "raw"])]
+    pub(crate) stale: Option<String>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ServeArgs {
+    /// Number of nodes, 1-9
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
+    pub(crate) nodes: u64,
+    /// Data directory (default: $XDG_STATE_HOME/quarterdeck/kv)
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
+    /// Address to listen on for clients (port 0 picks a free port)
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:2379")]
+    pub(crate) listen: String,
+    /// Address advertised to clients (default: the listen address)
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) public: Option<String>,
+    /// Run only the node with this ID, as part of a multi-process cluster
+    #[arg(long, value_name = "ID", requires = "secret", conflicts_with = "nodes", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) node: Option<u64>,
+    /// Addresses of existing nodes to join, separated by commas; omit for the first node
+    #[arg(long, value_name = "ADDRESS", requires = "node", value_delimiter = ',')]
+    pub(crate) join: Vec<String>,
+    /// File with the shared secret that authenticates nodes to each other, at least 16 bytes
+    #[arg(long, value_name = "FILE", requires = "node")]
+    pub(crate) secret: Option<PathBuf>,
+    /// Size above which a region is split, at least 64KiB
+    #[arg(long, value_name = "SIZE", default_value = "64MiB")]
+    pub(crate) region_size: String,
+    /// Retention of old key versions (0s keeps them forever)
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    pub(crate) keep_versions: String,
+    /// Downtime after which a node's replicas are rebuilt on other nodes
+    #[arg(long, value_name = "DURATION", default_value = "30m")]
+    pub(crate) max_down_time: String,
+    #[command(flatten)]
+    pub(crate) tls: TlsArgs,
+    /// Print only the listen address
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct KeyspaceArgs {
+    /// Use the raw keyspace, which has no transactions or versions and is separate from transactional keys
+    #[arg(long)]
+    pub(crate) raw: bool,
+    /// Read and print keys and values in hexadecimal
+    #[arg(long)]
+    pub(crate) hex: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct KeyArgs {
+    /// Key name
+    pub(crate) key: String,
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PutArgs {
+    /// Key to write
+    pub(crate) key: String,
+    /// Value to write (default: standard input)
+    pub(crate) value: Option<String>,
+    /// Time to live of a raw key, such as 30s or 1h (default: no expiry)
+    #[arg(long, value_name = "DURATION", requires = "raw")]
+    pub(crate) ttl: Option<String>,
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ScanArgs {
+    /// Start key, inclusive
+    #[arg(default_value = "")]
+    pub(crate) start: String,
+    /// End key, exclusive (default: the end of the keyspace)
+    pub(crate) end: Option<String>,
+    /// Scan only keys with this prefix
+    #[arg(long, conflicts_with_all = ["start", "end"])]
+    pub(crate) prefix: Option<String>,
+    /// Maximum number of keys to print
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    pub(crate) limit: usize,
+    /// Print only the keys.
+    #[arg(long)]
+    pub(crate) keys_only: bool,
+    #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct WatchArgs {
+    /// Watch only keys with this prefix
+    #[arg(default_value = "")]
+    pub(crate) prefix: String,
+    /// Also print changes committed after this time (such as 5m or 12:30), commit timestamp or etcd revision (default:
+    /// only new changes)
+    #[arg(long, value_name = "TIME", conflicts_with = "raw", value_parser = parse_watch_start, allow_hyphen_values = true)]
+    pub(crate) since: Option<WatchStart>,
+    #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Save all keys and values to a file while the cluster runs; transactional keys are read at one timestamp
+    Save(SnapshotArgs),
+    /// Restore the keys of a snapshot file into a cluster; the whole file is verified first
+    Restore(SnapshotArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SnapshotArgs {
+    /// Snapshot file
+    pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CasArgs {
+    /// Key to write
+    pub(crate) key: String,
+    /// New value
+    pub(crate) value: String,
+    /// Value that the key must have (default: the key must not exist)
+    #[arg(long, value_name = "VALUE")]
+    pub(crate) expect: Option<String>,
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct TxnArgs {
+    /// `get KEY`, `put KEY VALUE` or `delete KEY`, each as one argument (default: lines of standard input)
+    #[arg(value_name = "STEP")]
+    pub(crate) steps: Vec<String>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RegionArgs {
+    /// Region ID
+    pub(crate) region: u64,
+    /// Node ID
+    pub(crate) node: u64,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SplitArgs {
+    /// Keys to split at; each becomes the start of a region
+    #[arg(required = true)]
+    pub(crate) keys: Vec<String>,
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CheckArgs {
+    /// Region IDs (default: all)
+    pub(crate) regions: Vec<u64>,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum NodeAction {
+    /// Suspend the node
+    Pause,
+    /// Resume a paused node
+    Resume,
+    /// Kill the node
+    Kill,
+    /// Start a killed node
+    Start,
+    /// Partition the node from the others
+    Isolate,
+    /// Reconnect an isolated node
+    Heal,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct NodeArgs {
+    /// Action to apply to the node
+    pub(crate) act: NodeAction,
+    /// Node ID
+    pub(crate) node: u64,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct BenchArgs {
+    /// Number of concurrent clients; a comma-separated list runs one benchmark for each
+    #[arg(long, value_name = "N", default_value = "32", value_delimiter = ',')]
+    pub(crate) clients: Vec<usize>,
+    /// Duration of each run
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    pub(crate) time: String,
+    /// Value size
+    #[arg(long, value_name = "SIZE", default_value = "1KiB")]
+    pub(crate) value: String,
+    /// Percentage of operations that are reads
+    #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=100))]
+    pub(crate) reads: u8,
+    /// Run each operation as a transaction (default: raw keys)
+    #[arg(long, conflicts_with = "etcd")]
+    pub(crate) txn: bool,
+    /// Number of distinct keys
+    #[arg(long, value_name = "N", default_value_t = 100_000)]
+    pub(crate) keys: u64,
+    /// Number of connections that the clients share
+    #[arg(long, value_name = "N", default_value_t = 4)]
+    pub(crate) connections: usize,
+    /// After each run, read back a sample of the written keys, and fail if one lacks its latest value
+    #[arg(long)]
+    pub(crate) verify: bool,
+    /// Server process IDs, separated by commas, for measuring CPU time and bytes written per operation
+    #[arg(long, value_name = "PID", value_delimiter = ',')]
+    pub(crate) pid: Vec<u32>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct GetArgs {
+    #[command(flatten)]
+    pub(crate) of: KeyArgs,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ExportArgs {
+    /// Export only keys with this prefix
+    #[arg(default_value = "")]
+    pub(crate) prefix: String,
+    #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ImportArgs {
+    #[command(flatten)]
+    pub(crate) kind: KeyspaceArgs,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MvccArgs {
+    /// Key whose versions to list
+    pub(crate) key: String,
+    /// Read the key and print values in hexadecimal
+    #[arg(long)]
+    pub(crate) hex: bool,
+    #[command(flatten)]
+    pub(crate) only: FilterArgs,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CompactArgs {
+    /// Oldest timestamp that stays readable (default: now)
+    pub(crate) before: Option<u64>,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MergeArgs {
+    /// Region ID, which the merged region keeps
+    pub(crate) region: u64,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MoveArgs {
+    /// Region ID
+    pub(crate) region: u64,
+    /// ID of the source node
+    pub(crate) from: u64,
+    /// ID of the destination node
+    pub(crate) to: u64,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RemoveNodeArgs {
+    /// Node ID
+    pub(crate) node: u64,
+    #[command(flatten)]
+    pub(crate) at: ClusterArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RecoverArgs {
+    /// Data directory that `qd kv serve` used
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data: PathBuf,
+    /// ID of the surviving node
+    #[arg(long, value_name = "ID")]
+    pub(crate) node: u64,
+}

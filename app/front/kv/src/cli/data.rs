@@ -1,0 +1,278 @@
+//! Commands that read and write keys.
+
+use std::io::Read;
+
+use qd_command::{
+    Failure,
+    filter::JsonFields,
+    output::{print_data, print_json},
+};
+use qd_core::{
+    Filter, Schema,
+    filter::{FieldType, TextSearch},
+    parse_duration,
+};
+use qd_kv_etcd::Step;
+use qd_kv_model::{Space, hex, unhex};
+use qd_kv_view::prefix_end;
+use serde_json::{Value, json};
+
+use super::args::{CasArgs, GetArgs, KeyArgs, KeyspaceArgs, PutArgs, ScanArgs, TxnArgs};
+
+/// A key and its value.
+type Pair = (Vec<u8>, Vec<u8>);
+
+/// Keys per request while a filter is applied.
+const FILTERED_PAGE: usize = 1000;
+
+/// Returns the filter fields of a key and its value.
+pub(super) fn filter_schema() -> Schema {
+    Schema::empty()
+        .with("key", FieldType::Any, "the key")
+        .with("value", FieldType::Any, "the value")
+        .with_text_search(TextSearch::Always)
+}
+
+impl KeyspaceArgs {
+    /// Applies a filter to the fields `key` and `value`, in their printed form.
+    fn matches(&self, filter: &Filter, key: &[u8], value: &[u8]) -> bool {
+        filter.is_empty() || filter.matches(&JsonFields(&self.json(key, Some(value))))
+    }
+
+    /// Returns the pairs in the order of the filter's `sort:`.
+    fn sorted(&self, filter: &Filter, pairs: Vec<Pair>) -> Vec<Pair> {
+        let with_fields = |pair: Pair| (self.json(&pair.0, Some(&pair.1)), pair);
+        let mut rows = Vec::from_iter(pairs.into_iter().map(with_fields));
+        rows.sort_by(|(a, _), (b, _)| filter.compare(&JsonFields(a), &JsonFields(b)));
+        rows.into_iter().map(|(_, pair)| pair).collect()
+    }
+
+    pub(super) const fn space(&self) -> Space {
+        if self.raw { Space::Raw } else { Space::Txn }
+    }
+
+    /// Formats bytes as a table cell, replacing control characters.
+    pub(super) fn cell(&self, bytes: &[u8]) -> String {
+        self.text(bytes).replace(char::is_control, "\u{fffd}")
+    }
+
+    pub(super) fn read(&self, text: &str) -> Result<Vec<u8>, Failure> {
+        if self.hex {
+            unhex(text).map_err(Failure::usage)
+        } else {
+            Ok(text.as_bytes().to_vec())
+        }
+    }
+
+    fn print_bytes(&self, bytes: &[u8]) {
+        if self.hex {
+            print_data(&hex(bytes));
+        } else {
+            print_data(bytes);
+        }
+    }
+
+    fn text(&self, bytes: &[u8]) -> String {
+        if self.hex {
+            hex(bytes)
+        } else {
+            String::from_utf8_lossy(bytes).into_owned()
+        }
+    }
+
+    pub(super) fn json(&self, key: &[u8], value: Option<&[u8]>) -> Value {
+        json!({"key": self.text(key), "value": value.map(|v| self.text(v))})
+    }
+}
+
+pub(super) fn get(GetArgs { of: a, read }: &GetArgs) -> Result<(), Failure> {
+    let key = a.kind.read(&a.key)?;
+    let value = a.store.with(a.kind.space(), async |s| s.get(&key, read).await)?;
+    if a.store.at.json {
+        print_json(&a.kind.json(&key, value.as_deref()));
+    } else if let Some(v) = &value {
+        if a.kind.hex {
+            print_data(&(hex(v) + "\n"));
+        } else {
+            print_data(v);
+            print_data(b"\n");
+        }
+    }
+    match value {
+        Some(_) => Ok(()),
+        None => Err(Failure::failed(format!("key {:?} not found", a.key))),
+    }
+}
+
+pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
+    let key = a.kind.read(&a.key)?;
+    let value = match &a.value {
+        Some(v) => a.kind.read(v)?,
+        None => {
+            let mut all = Vec::new();
+            std::io::stdin()
+                .read_to_end(&mut all)
+                .map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
+            all
+        }
+    };
+    let ttl = match &a.ttl {
+        Some(t) => parse_duration(t).map_err(Failure::usage)?.as_secs().max(1),
+        None => 0,
+    };
+    let ts = a.store.with(a.kind.space(), async |s| s.put(key, value, ttl).await)?;
+    if a.store.at.json {
+        print_json(&json!({"written": true, "commit_ts": ts}));
+    }
+    Ok(())
+}
+
+pub(super) fn delete(a: &KeyArgs) -> Result<(), Failure> {
+    let key = a.kind.read(&a.key)?;
+    a.store.with(a.kind.space(), async |s| s.delete(key).await)?;
+    if a.store.at.json {
+        print_json(&json!({"deleted": true}));
+    }
+    Ok(())
+}
+
+pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
+    let (start, end) = match &a.prefix {
+        Some(p) => {
+            let p = a.kind.read(p)?;
+            let end = prefix_end(&p);
+            (p, end)
+        }
+        None => (
+            a.kind.read(&a.start)?,
+            a.kind.read(a.end.as_deref().unwrap_or_default())?,
+        ),
+    };
+    let filter = a.only.compile(&filter_schema())?;
+    qd_command::rows::refuse_time_bounds(&filter)?;
+    let (wanted, is_sorted) = (qd_command::rows::row_limit(&filter), !filter.sort().is_empty());
+    // One extra key detects truncation.
+    let capacity = wanted.min(a.limit.saturating_add(1));
+    let mut pairs = a.store.with(a.kind.space(), async |s| {
+        let (mut read, mut page) = (a.read.clone(), capacity);
+        if !filter.is_empty() {
+            page = FILTERED_PAGE;
+            // Read all pages at one timestamp.
+            if read.as_of.is_none() && read.stale.is_none() {
+                read.as_of = s.now().await?;
+            }
+        }
+        let (mut from, mut found) = (start.clone(), Vec::new());
+        while is_sorted || found.len() < capacity {
+            let pairs = s.scan(&from, &end, page, &read).await?;
+            let next = pairs.get(page - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
+            found.extend(pairs.into_iter().filter(|(k, v)| a.kind.matches(&filter, k, v)));
+            if is_sorted {
+                found = a.kind.sorted(&filter, found);
+            }
+            found.truncate(capacity);
+            let Some(next) = next else { break };
+            from = next;
+        }
+        Ok(found)
+    })?;
+    if pairs.is_empty() {
+        qd_command::filter::refuse_doubtful(&filter)?;
+    }
+    let is_truncated = pairs.len() > a.limit;
+    pairs.truncate(a.limit);
+    for (k, v) in pairs {
+        match (a.store.at.json, a.keys_only) {
+            (true, true) => print_json(&json!({"key": a.kind.text(&k)})),
+            (true, false) => print_json(&a.kind.json(&k, Some(&v))),
+            (false, only) => {
+                a.kind.print_bytes(&k);
+                if !only {
+                    print_data(b"\t");
+                    a.kind.print_bytes(&v);
+                }
+                print_data(b"\n");
+            }
+        }
+    }
+    if is_truncated {
+        qd_command::output::print_stderr(&format!(
+            "more keys follow the first {}; raise --limit, or use `qd kv export`",
+            a.limit
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn cas(a: &CasArgs) -> Result<(), Failure> {
+    let (key, value) = (a.kind.read(&a.key)?, a.kind.read(&a.value)?);
+    let expected = a.expect.as_ref().map(|e| a.kind.read(e)).transpose()?;
+    let (done, before) = a.store.with(a.kind.space(), async |s| {
+        s.swap(&key, expected.as_deref(), &value).await
+    })?;
+    if a.store.at.json {
+        print_json(&json!({"swapped": done, "before": before.as_ref().map(|b| a.kind.text(b))}));
+    }
+    if done {
+        return Ok(());
+    }
+    Err(Failure::failed(match before {
+        Some(b) => format!("not swapped: the value is {:?}", a.kind.text(&b)),
+        None => "not swapped: key not found".to_owned(),
+    }))
+}
+
+fn step(text: &str) -> Result<Step, Failure> {
+    let mut words = text.trim().splitn(3, char::is_whitespace);
+    Ok(match (words.next(), words.next(), words.next()) {
+        (Some("get"), Some(k), None) => Step::Get(k.into()),
+        (Some("put"), Some(k), Some(v)) => Step::Put(k.into(), v.into()),
+        (Some("delete" | "del"), Some(k), None) => Step::Delete(k.into()),
+        _ => {
+            return Err(Failure::usage(format!(
+                "invalid step {text:?}: expected get KEY, put KEY VALUE or delete KEY"
+            )));
+        }
+    })
+}
+
+pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
+    let mut lines = a.steps.clone();
+    if lines.is_empty() {
+        let text = std::io::read_to_string(std::io::stdin())
+            .map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
+        lines.extend(text.lines().filter(|l| !l.trim().is_empty()).map(str::to_owned));
+    }
+    let steps = lines.iter().map(|l| step(l)).collect::<Result<Vec<_>, _>>()?;
+    let (values, ts) = a.store.with(Space::Txn, async |s| s.txn(&steps).await)?;
+    let keys = steps
+        .iter()
+        .filter_map(|s| if let Step::Get(key) = s { Some(key) } else { None });
+    let found: Vec<_> = keys.zip(values).collect();
+    let kind = KeyspaceArgs { raw: false, hex: false };
+    if a.store.at.json {
+        let found: Vec<Value> = found.iter().map(|(k, v)| kind.json(k, v.as_deref())).collect();
+        print_json(&json!({"read": found, "commit_ts": ts}));
+        return Ok(());
+    }
+    for (k, v) in found {
+        print_data(k);
+        if let Some(v) = v {
+            print_data(b"\t");
+            print_data(&v);
+        }
+        print_data(b"\n");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps() {
+        assert!(matches!(step("put a b c"), Ok(Step::Put(k, v)) if k == b"a" && v == b"b c"));
+        assert!(step("put a").is_err() && step("get").is_err() && step("get a b").is_err());
+    }
+}

@@ -1,0 +1,121 @@
+//! Finding the store for a client command that has no `--pd`.
+
+use std::time::{Duration, Instant};
+
+use qd_command::{Cli, Failure, control, session};
+use qd_sockets::SocketError;
+use serde_json::Value;
+
+use super::args::{ClusterArgs, KvCommand, SnapshotCommand};
+
+const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
+/// How long a command waits for a store that is starting, and how often it polls.
+const START_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Sets `--pd` to the session's store, or else to the default address.
+pub(super) fn fill_address(cli: &Cli, command: &mut KvCommand) -> Result<(), Failure> {
+    let Some(at) = target(command).filter(|at| at.pd.is_empty()) else {
+        return Ok(());
+    };
+    // A session's store has no TLS, so certificates mean another cluster.
+    let uses_tls = at.tls.tls_ca.is_some() || at.tls.tls_cert.is_some();
+    let found = match cli.session.clone().or_else(session::current_session) {
+        Some(session) if !uses_tls => session_store(&session, cli.session.is_some())?,
+        _ => None,
+    };
+    at.pd.push(found.unwrap_or_else(|| DEFAULT_ADDRESS.to_owned()));
+    Ok(())
+}
+
+/// Returns the connection options of a command that needs a PD address.
+fn target(command: &mut KvCommand) -> Option<&mut ClusterArgs> {
+    use KvCommand as C;
+    let store = match command {
+        C::Serve(_) | C::UnsafeRecover(_) => return None,
+        C::Status(at) => return Some(at),
+        C::Members(a) | C::Regions(a) => return Some(&mut a.at),
+        C::TransferLeader(a) | C::AddLearner(a) | C::AddPeer(a) | C::Promote(a) | C::RemovePeer(a) => {
+            return Some(&mut a.at);
+        }
+        C::Snapshot(SnapshotCommand::Save(a) | SnapshotCommand::Restore(a)) => return Some(&mut a.at),
+        C::Mvcc(a) => return Some(&mut a.at),
+        C::Compact(a) => return Some(&mut a.at),
+        C::MovePeer(a) => return Some(&mut a.at),
+        C::RemoveNode(a) => return Some(&mut a.at),
+        C::Split(a) => return Some(&mut a.at),
+        C::Merge(a) => return Some(&mut a.at),
+        C::Check(a) => return Some(&mut a.at),
+        C::Node(a) => return Some(&mut a.at),
+        C::Get(a) => &mut a.of.store,
+        C::Put(a) => &mut a.store,
+        C::Delete(a) => &mut a.store,
+        C::Scan(a) => &mut a.store,
+        C::Cas(a) => &mut a.store,
+        C::Txn(a) => &mut a.store,
+        C::Watch(a) => &mut a.store,
+        C::Export(a) => &mut a.store,
+        C::Import(a) => &mut a.store,
+        C::Bench(a) => &mut a.store,
+    };
+    store.etcd.is_empty().then_some(&mut store.at)
+}
+
+/// Returns the address of a session's store. A store that is down is an error: the default address is another store.
+fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Failure> {
+    let sockets = session::sockets()?;
+    match sockets.connect(session) {
+        Ok(_) => {}
+        Err(SocketError::Missing(_)) if !must_exist => return Ok(None),
+        Err(error) => return Err(Failure::from_error(&error)),
+    }
+    let mut first_failure = None;
+    loop {
+        let address = control::list_panes(&sockets, session).and_then(|panes| {
+            let is_lazy = |pane: &&Value| pane["kind"] == "kv" && pane["lazy"] == true && pane["attached_to"].is_null();
+            // It may be older than a running store, and must then be chosen.
+            match panes.iter().find(is_lazy) {
+                Some(pane) => control::start_pane(&sockets, session, pane).and(Err("it is starting".to_owned())),
+                None => choose(&panes),
+            }
+        });
+        match address {
+            Ok(address) => return Ok(address),
+            Err(cause) if first_failure.get_or_insert_with(Instant::now).elapsed() >= START_TIMEOUT => {
+                return Err(Failure::failed(format!(
+                    "cannot reach the store of session {session}: {cause}; use --pd for another store"
+                )));
+            }
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+/// Selects the store of the oldest KV pane, so that opening another one does not redirect commands.
+fn choose(panes: &[Value]) -> Result<Option<String>, String> {
+    let stores = panes.iter().filter_map(|pane| {
+        let text = |field: &str| pane[field].as_str().map(str::to_owned);
+        let address = text("store_address").map(Ok).or_else(|| text("store_error").map(Err))?;
+        Some((pane["id"].as_u64(), address))
+    });
+    stores.min().map(|(_, address)| address).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_oldest_store_is_chosen_even_when_it_is_down() {
+        let panes = [
+            json!({"id": 1, "store_address": null}),
+            json!({"id": 7, "store_address": "127.0.0.1:7"}),
+            json!({"id": 3, "store_error": "disk full"}),
+        ];
+        assert_eq!(choose(&panes[..1]), Ok(None));
+        assert_eq!(choose(&panes[..2]), Ok(Some("127.0.0.1:7".to_owned())));
+        assert_eq!(choose(&panes), Err("disk full".to_owned()));
+    }
+}

@@ -1,0 +1,81 @@
+//! `qd kv`: serves, queries, administers and benchmarks the replicated key-value store.
+
+mod admin;
+mod args;
+mod bench;
+mod data;
+mod locate;
+mod serve;
+mod snapshot;
+mod store;
+mod watch;
+
+use admin::run_command;
+use args::{KvCommand, MoveArgs, RegionArgs};
+use qd_command::{Cli, Failure};
+use qd_kv_serve::AdminCommand;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum KvCommands {
+    /// Run, query, administer and benchmark a TiKV-compatible replicated key-value store
+    #[command(subcommand)]
+    Kv(KvCommand),
+}
+
+impl qd_command::Command for KvCommands {
+    fn run(self, cli: &Cli) -> Result<(), Failure> {
+        let Self::Kv(command) = self;
+        run(cli, command)
+    }
+}
+
+fn run(cli: &Cli, mut command: KvCommand) -> Result<(), Failure> {
+    locate::fill_address(cli, &mut command)?;
+    match command {
+        KvCommand::Serve(a) => serve::run(&a),
+        KvCommand::Bench(a) => bench::run(&a),
+        KvCommand::Get(a) => data::get(&a),
+        KvCommand::Put(a) => data::put(&a),
+        KvCommand::Delete(a) => data::delete(&a),
+        KvCommand::Scan(a) => data::scan(&a),
+        KvCommand::Cas(a) => data::cas(&a),
+        KvCommand::Txn(a) => data::txn(&a),
+        KvCommand::Watch(a) => watch::run(&a),
+        KvCommand::Snapshot(c) => snapshot::run(&c),
+        KvCommand::Status(w) => admin::status(&w),
+        KvCommand::Members(w) => admin::members(&w),
+        KvCommand::Regions(w) => admin::regions(&w),
+        KvCommand::TransferLeader(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::TransferLeader { region, node })
+        }
+        KvCommand::AddLearner(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::AddLearner { region, node })
+        }
+        KvCommand::AddPeer(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::AddPeer { region, node })
+        }
+        KvCommand::Promote(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::Promote { region, node })
+        }
+        KvCommand::RemovePeer(RegionArgs { region, node, at }) => {
+            run_command(&at, &AdminCommand::RemovePeer { region, node })
+        }
+        KvCommand::MovePeer(MoveArgs { region, from, to, at }) => {
+            run_command(&at, &AdminCommand::MovePeer { region, from, to })
+        }
+        KvCommand::RemoveNode(a) => run_command(&a.at, &AdminCommand::RemoveNode { node: a.node }),
+        KvCommand::Merge(a) => run_command(&a.at, &AdminCommand::Merge { region: a.region }),
+        KvCommand::Compact(a) => run_command(&a.at, &AdminCommand::Compact { before: a.before }),
+        KvCommand::Mvcc(a) => admin::mvcc(&a),
+        KvCommand::Export(a) => snapshot::export(&a),
+        KvCommand::Import(a) => snapshot::import(&a),
+        KvCommand::UnsafeRecover(a) => serve::unsafe_recover(&a),
+        KvCommand::Split(a) => admin::split(&a),
+        KvCommand::Check(a) => admin::check(&a),
+        KvCommand::Node(a) => admin::node(&a),
+    }
+}
+
+fn runtime(workers: usize) -> Result<tokio::runtime::Runtime, Failure> {
+    qd_command::runtime("qd-kv", workers)
+}

@@ -1,0 +1,250 @@
+//! One key-value interface over TiKV-compatible clusters and etcd.
+
+use qd_command::Failure;
+use qd_core::parse_duration;
+use qd_kv_client::{Client, ClientError, ReadFrom, Txn};
+use qd_kv_etcd::{Config, Session, Step, User};
+use qd_kv_model::{Pair, Space, Ts};
+use qd_kv_view::CommandError;
+use qd_kv_wire::dial::{Dialer, SetupError};
+use qd_kv_wire::tls::Tls;
+
+use super::args::{ClusterArgs, ReadArgs, StoreArgs, TlsArgs};
+
+pub(super) fn client_failure(error: ClientError) -> Failure {
+    Failure::from_error(&error)
+}
+
+pub(super) fn etcd_failure(error: CommandError) -> Failure {
+    Failure::failed(format!("etcd: {error}"))
+}
+
+impl TlsArgs {
+    pub(super) fn files(&self) -> Tls {
+        Tls {
+            ca: self.tls_ca.clone(),
+            identity: self.tls_cert.clone().zip(self.tls_key.clone()),
+            name: None,
+        }
+    }
+
+    pub(super) fn dialer(&self) -> Result<Dialer, SetupError> {
+        Dialer::new(&self.files())
+    }
+}
+
+impl ClusterArgs {
+    pub(super) async fn connect(&self) -> Result<Client, Failure> {
+        Client::connect(&self.pd, self.tls.dialer().map_err(Failure::usage)?)
+            .await
+            .map_err(client_failure)
+    }
+}
+
+impl StoreArgs {
+    /// Returns an etcd session if `--etcd` is set.
+    pub(super) fn etcd(&self, space: Space) -> Result<Option<Session>, Failure> {
+        if self.etcd.is_empty() {
+            return Ok(None);
+        }
+        if space == Space::Raw {
+            return Err(Failure::usage("etcd has no raw keys; remove --raw"));
+        }
+        Ok(Some(
+            Session::new(Config {
+                endpoints: self.etcd.clone(),
+                tls: self.at.tls.files(),
+                user: self.user.as_deref().map(user).transpose()?,
+                ..Config::default()
+            })
+            .map_err(Failure::usage)?,
+        ))
+    }
+
+    pub(super) async fn open(&self, space: Space) -> Result<Store, Failure> {
+        Ok(match (self.etcd(space)?, space) {
+            (Some(session), _) => Store::Etcd(session),
+            (None, Space::Txn) => Store::Txn(self.at.connect().await?),
+            (None, Space::Raw) => Store::Raw(self.at.connect().await?),
+        })
+    }
+
+    /// Connects and runs `work` on a new runtime.
+    pub(super) fn with<T>(
+        &self,
+        space: Space,
+        work: impl AsyncFnOnce(Store) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        super::runtime(1)?.block_on(async { work(self.open(space).await?).await })
+    }
+}
+
+fn user(text: &str) -> Result<User, Failure> {
+    let (name, password) = match text.split_once(':') {
+        Some((name, password)) => (name, Ok(password.to_owned())),
+        None => (text, std::env::var("ETCDCTL_PASSWORD")),
+    };
+    let password =
+        password.map_err(|_| Failure::usage(format!("the password of {name} is missing: set ETCDCTL_PASSWORD")))?;
+    Ok(User {
+        name: name.to_owned(),
+        password,
+    })
+}
+
+impl ReadArgs {
+    fn client(&self, client: &Client) -> Client {
+        client.reading_from(match (self.follower, &self.stale) {
+            (true, _) => ReadFrom::Follower,
+            (_, Some(_)) => ReadFrom::Stale,
+            _ => ReadFrom::Leader,
+        })
+    }
+
+    async fn begin(&self, client: &Client) -> Result<Txn, Failure> {
+        let client = self.client(client);
+        let ts = match (self.as_of, &self.stale) {
+            (Some(ts), _) => Ts(ts),
+            (_, Some(ago)) => {
+                let ago = parse_duration(ago).map_err(Failure::usage)?.as_millis() as u64;
+                Ts::compose(
+                    client
+                        .timestamp()
+                        .await
+                        .map_err(client_failure)?
+                        .physical_ms()
+                        .saturating_sub(ago),
+                    0,
+                )
+            }
+            _ => return client.begin().await.map_err(client_failure),
+        };
+        client.begin_at(ts).await.map_err(client_failure)
+    }
+}
+
+/// One keyspace of one cluster.
+#[derive(Clone)]
+pub(super) enum Store {
+    Txn(Client),
+    Raw(Client),
+    Etcd(Session),
+}
+
+impl Store {
+    pub(super) async fn get(&self, key: &[u8], how: &ReadArgs) -> Result<Option<Vec<u8>>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => how.begin(c).await?.get(key).await.map_err(client_failure)?,
+            Self::Raw(c) => how.client(c).raw_get(key).await.map_err(client_failure)?,
+            Self::Etcd(s) => s
+                .get(key, how.as_of.unwrap_or(0))
+                .await
+                .map_err(etcd_failure)?
+                .map(|e| e.value),
+        })
+    }
+
+    pub(super) async fn scan(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        limit: usize,
+        how: &ReadArgs,
+    ) -> Result<Vec<Pair>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => how
+                .begin(c)
+                .await?
+                .scan(start, end, limit)
+                .await
+                .map_err(client_failure)?,
+            Self::Raw(c) => how
+                .client(c)
+                .raw_scan(start, end, limit)
+                .await
+                .map_err(client_failure)?,
+            Self::Etcd(s) => s
+                .scan(start, end, limit, how.as_of.unwrap_or(0))
+                .await
+                .map_err(etcd_failure)?
+                .into_iter()
+                .map(|e| (e.key, e.value))
+                .collect(),
+        })
+    }
+
+    /// Returns the latest timestamp or revision. Raw keys have none.
+    pub(super) async fn now(&self) -> Result<Option<u64>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => Some(c.timestamp().await.map_err(client_failure)?.0),
+            Self::Raw(_) => None,
+            Self::Etcd(s) => Some(s.txn(&[]).await.map_err(etcd_failure)?.1),
+        })
+    }
+
+    /// Writes a key and returns the commit timestamp or revision. `ttl` is in seconds and applies only to raw keys.
+    pub(super) async fn put(&self, key: Vec<u8>, value: Vec<u8>, ttl: u64) -> Result<Option<u64>, Failure> {
+        Ok(match self {
+            Self::Txn(c) => Some(c.put(&key, Some(&value)).await.map_err(client_failure)?.0),
+            Self::Raw(c) => c
+                .raw_put(&key, &value, ttl)
+                .await
+                .map(|()| None)
+                .map_err(client_failure)?,
+            Self::Etcd(s) => Some(s.put(key, value).await.map_err(etcd_failure)?),
+        })
+    }
+
+    pub(super) async fn put_all(&self, pairs: Vec<Pair>) -> Result<(), Failure> {
+        match self {
+            Self::Raw(c) => c.raw_put_all(&pairs).await.map_err(client_failure),
+            _ => self
+                .txn(&pairs.into_iter().map(|(k, v)| Step::Put(k, v)).collect::<Vec<_>>())
+                .await
+                .map(drop),
+        }
+    }
+
+    pub(super) async fn delete(&self, key: Vec<u8>) -> Result<(), Failure> {
+        match self {
+            Self::Txn(c) => c.put(&key, None).await.map(drop).map_err(client_failure),
+            Self::Raw(c) => c.raw_delete(&key).await.map_err(client_failure),
+            Self::Etcd(_) => self.txn(&[Step::Delete(key)]).await.map(drop),
+        }
+    }
+
+    /// Compares and swaps. Returns whether the value was written, and the previous value.
+    pub(super) async fn swap(
+        &self,
+        key: &[u8],
+        expected: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<(bool, Option<Vec<u8>>), Failure> {
+        Ok(match self {
+            Self::Txn(c) => match c.swap(key, expected, Some(value)).await.map_err(client_failure)? {
+                Ok(_) => (true, expected.map(<[u8]>::to_vec)),
+                Err(found) => (false, found),
+            },
+            Self::Raw(c) => c.raw_swap(key, expected, value).await.map_err(client_failure)?,
+            Self::Etcd(s) => s.swap(key, expected, value).await.map_err(etcd_failure)?,
+        })
+    }
+
+    /// Runs a transaction. Returns the value of each `get`, and the commit timestamp or revision.
+    pub(super) async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), Failure> {
+        let mut txn = match self {
+            Self::Txn(c) => c.begin().await.map_err(client_failure)?,
+            Self::Raw(_) => return Err(Failure::usage("raw keys have no transactions")),
+            Self::Etcd(s) => return s.txn(steps).await.map_err(etcd_failure),
+        };
+        let mut found = Vec::new();
+        for step in steps {
+            match step {
+                Step::Get(key) => found.push(txn.get(key).await.map_err(client_failure)?),
+                Step::Put(key, value) => txn.set(key, Some(value)),
+                Step::Delete(key) => txn.set(key, None),
+            }
+        }
+        Ok((found, txn.commit().await.map_err(client_failure)?.0))
+    }
+}

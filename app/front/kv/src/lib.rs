@@ -1,0 +1,10 @@
+//! The KV pane and `qd kv`.
+
+mod cli;
+mod pane;
+
+use qd_command::Commands;
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(&[pane::KIND], &[&Commands::new::<cli::KvCommands>()]);

@@ -1,0 +1,426 @@
+//! The KV pane: a cluster's nodes, keys, regions, leases and events.
+//!
+//! It is the same for every backend. It shows the engine's [`ClusterStatus`], which also decides what is available.
+
+mod actions;
+mod browse;
+mod detail;
+mod hooks;
+mod options;
+mod overview;
+mod requests;
+mod rows;
+mod tree;
+mod value;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_core::{Handle, Timestamp, Wake, WakeGuard};
+use qd_kit::{
+    ActionSpec, Chart, Choice, Column, Context, Detail, Edited, FilterPrompt, InputError, Line, Row, Tab, View, format,
+    line,
+};
+use qd_kv_view::{Backend, Cluster, ClusterStatus, Keyspace, MAX_LEASES, Writes};
+use qd_mux::PaneSpec;
+use qd_pane::{OpenContext, Pane, PaneKind, Refused, TimeMode, option};
+use qd_tty::Size;
+use qd_ui::Role;
+
+use actions::Action;
+use rows::Item;
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("kv", "a replicated key-value store: nodes, regions and keys", open);
+    kind.templates = options::TEMPLATES;
+    kind.needs_unique_name = true;
+    kind.time_mode = TimeMode::Follows;
+    kind.has_handover_state = true;
+    kind.inlet = Some(qd_core::inlet::InletKind::Keys);
+    kind.attach_options = &["etcd", "pd"];
+    kind.choice.subject = "a store";
+    kind.choice.none_found = "No etcd or TiKV was found on this machine.";
+    kind.choice.sample = "start 3 nodes in this session";
+    kind.choice.forms = &[("other etcd\u{2026}", "etcd"), ("other TiKV\u{2026}", "tikv")];
+    kind.choice.configured = options::configured_target;
+    kind
+};
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+
+const CLUSTER: usize = 0;
+const KEYS: usize = 1;
+const REGIONS: usize = 2;
+const LEASES: usize = 3;
+const EVENTS: usize = 4;
+const TABS: &[Tab] = &[
+    Tab::table("Cluster", rows::NODE_COLUMNS),
+    Tab::table("Keys", rows::KEY_COLUMNS),
+    Tab::table("Regions", rows::REGION_COLUMNS),
+    Tab::table("Leases", rows::LEASE_COLUMNS),
+    Tab::table("Events", rows::EVENT_COLUMNS).following(),
+];
+
+struct KvView {
+    cluster: Arc<dyn Cluster>,
+    is_embedded: bool,
+    handover_scope: Option<String>,
+    wake: Wake,
+    _guard: WakeGuard,
+    history: overview::LoadHistory,
+    /// Increases with every change of the keys or the details that is not part of the cluster's status.
+    version: u64,
+    requests: Vec<requests::Request>,
+    space: Keyspace,
+    /// The byte that ends a folder's name.
+    delimiter: u8,
+    is_tree: bool,
+    tree: tree::KeyTree,
+    /// When outdated folders were last requested.
+    refreshed: Option<Instant>,
+    scan: Option<browse::KeyScan>,
+    detail: detail::DetailState,
+    watch: Option<detail::Watch>,
+    /// The write that reverts the last one.
+    undo: Option<requests::Write>,
+    searched: hooks::SearchedKeys,
+    /// A key to open as soon as it is listed.
+    key_to_open: Option<Vec<u8>>,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let delimiter = options::delimiter(spec)?;
+    let cluster = options::start_engine(context, spec)?;
+    let history = overview::LoadHistory::default();
+    let (recorded, engine, wake) = (history.clone(), Arc::clone(&cluster), Arc::clone(&context.wake));
+    let guard = cluster.on_change(Arc::new(move || {
+        recorded.record(&engine.picture());
+        wake();
+    }));
+    let mut view = KvView {
+        cluster: Arc::clone(&cluster),
+        is_embedded: options::is_embedded(spec),
+        handover_scope: qd_os::handover::scope(),
+        wake: Arc::clone(&context.wake),
+        _guard: guard,
+        history,
+        version: 0,
+        requests: Vec::new(),
+        space: Keyspace::default(),
+        delimiter,
+        is_tree: true,
+        tree: tree::KeyTree::default(),
+        refreshed: None,
+        scan: None,
+        detail: detail::DetailState::default(),
+        watch: None,
+        undo: None,
+        searched: hooks::SearchedKeys::default(),
+        key_to_open: None,
+    };
+    view.browse(value::parse_key(option(spec, "prefix").unwrap_or_default()));
+    let pane = context.pane(view, spec)?;
+    context.publish(&*cluster);
+    let name = context.outlet.source().as_str();
+    context
+        .outlet
+        .bus()
+        .register_inlet(name, Arc::new(qd_kv_view::StoreInlet(cluster)));
+    Ok(Box::new(pane))
+}
+
+fn nodes_up(status: &ClusterStatus) -> String {
+    let up = status.nodes.iter().filter(|node| node.state.votes()).count();
+    format!("{up}/{} up", status.nodes.len())
+}
+
+impl View for KvView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "kv";
+
+    fn title(&self, cx: &Context<Self>) -> String {
+        let status = self.cluster.picture();
+        let mut title = match status.backend {
+            _ if status.name.is_empty() => "kv".to_owned(),
+            Backend::Embedded => format!(
+                "kv \u{25b8} {} in this session",
+                format::plural(status.nodes.len() as u64, "node")
+            ),
+            other => format!("kv \u{25b8} {} {}", other.name(), status.name),
+        };
+        if cx.tab() == KEYS && !self.tree.root.is_empty() {
+            title += &format!(" \u{25b8} {}", value::key_text(&self.tree.root));
+        }
+        title
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        TABS
+    }
+
+    fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
+        self.list_actions(cx)
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
+        self.run_action(action, cx)
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        let Action::Prompt(input) = action else { return Ok(()) };
+        Ok(self.submit_input(*input, text, cx)?)
+    }
+
+    fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context<Self>) -> Result<(), String> {
+        if let Action::Write(write) = action {
+            write.confirm_edit(edited, cx);
+        }
+        Ok(())
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&*self.cluster)
+    }
+
+    fn update(&mut self, cx: &mut Context<Self>) {
+        self.reload_stale_detail(cx);
+        self.receive_responses(cx);
+        self.receive_changes();
+        if cx.tab() == KEYS && self.cluster.state().is_running() {
+            self.refresh_folders(cx);
+            self.open_listed_key(cx);
+        }
+        self.schedule_follow_up(cx);
+    }
+
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
+        let Some(at) = at else { return cx.follow(EVENTS) };
+        cx.show_tab(EVENTS);
+        let rows = self.rows(EVENTS);
+        if let Some(row) = rows.iter().rfind(|row| row.time <= Some(at)).or(rows.first()) {
+            cx.select(&row.key);
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context<Self>) -> bool {
+        let has_prefix = cx.tab() == KEYS && self.scan.is_none() && !self.tree.root.is_empty();
+        if has_prefix {
+            self.browse(Vec::new());
+        }
+        has_prefix
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<Item>> {
+        let status = self.cluster.picture();
+        match tab {
+            CLUSTER => status.nodes.iter().map(|node| rows::node(node, &status)).collect(),
+            KEYS => self.key_rows(),
+            REGIONS => status
+                .regions
+                .iter()
+                .map(|region| rows::region(region, &status))
+                .collect(),
+            LEASES => status
+                .locks
+                .iter()
+                .map(rows::lock)
+                .chain(status.leases.iter().map(rows::lease))
+                .collect(),
+            _ => rows::events(&status),
+        }
+    }
+
+    fn rows_version(&self, tab: usize) -> Option<u64> {
+        Some(if tab == KEYS {
+            self.version
+        } else {
+            self.cluster.snapshot_version()
+        })
+    }
+
+    fn is_sortable(&self, tab: usize) -> bool {
+        tab != KEYS || !self.shows_folders()
+    }
+
+    fn selection_changed(&mut self, cx: &mut Context<Self>) {
+        if let Some(Item::More(prefix)) = cx.selected() {
+            self.request_page(prefix, false);
+        }
+        self.load_detail(cx);
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        let text = match (tab, &self.scan) {
+            (CLUSTER, _) => "loading the cluster's members",
+            (KEYS, Some(scan)) => {
+                let state = if scan.next.is_some() { " so far" } else { "" };
+                return format!(
+                    "0 of {} match the filter{state} \u{b7} Esc clears it",
+                    format::grouped(scan.scanned)
+                );
+            }
+            (KEYS, None) if self.tree.root.is_empty() => "no keys \u{b7} + creates one",
+            (KEYS, None) => "no keys with this prefix \u{b7} Esc shows all",
+            (REGIONS, _) if self.cluster.picture().nodes.iter().all(|node| !node.state.votes()) => {
+                "no node is reachable"
+            }
+            (REGIONS, _) => "loading the regions",
+            (LEASES, _) => "no leases or locks",
+            _ => overview::NO_EVENTS,
+        };
+        text.to_owned()
+    }
+
+    fn detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
+        self.build_detail(width, cx)
+    }
+
+    fn detail_version(&self, cx: &Context<Self>) -> Option<u64> {
+        Some(
+            self.version
+                + if cx.tab() == KEYS {
+                    0
+                } else {
+                    self.cluster.snapshot_version()
+                },
+        )
+    }
+
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == KEYS).then(|| self.scan.as_ref().map(|scan| scan.text.clone()).unwrap_or_default())
+    }
+
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        self.scan = browse::KeyScan::from_filter(text)?;
+        self.restart_scan();
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, cx: &Context<Self>) -> Vec<Choice> {
+        let loaded = self.tree_rows();
+        let rows = cx.rows().iter().chain(&loaded).map(|row| row.fields(rows::KEY_COLUMNS));
+        FilterPrompt::complete(text, &Column::schema(rows::KEY_COLUMNS), rows)
+    }
+
+    fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
+        let (field, column) = [("state", 1), ("type", 2), ("leader", 2), ("kind", 1), ("event", 1)][cx.tab()];
+        let value = Some(cx.selected_row()?.cell_text(column)).filter(|value| !value.is_empty())?;
+        Some(format!("{field}:{}", format::filter_value(value)))
+    }
+
+    fn status(&self, cx: &Context<Self>) -> String {
+        let up = nodes_up(&self.cluster.picture());
+        let Some(scan) = self.scan.as_ref().filter(|_| cx.tab() == KEYS) else {
+            return up;
+        };
+        format!(
+            "{} \u{b7} {up}",
+            format::filter_status(&scan.text, cx.rows().len() as u64, scan.scanned)
+        )
+    }
+
+    fn summary(&self, cx: &Context<Self>) -> Option<Line> {
+        let (status, tab) = (self.cluster.picture(), cx.tab());
+        let scan = self.scan.as_ref().filter(|_| tab == KEYS);
+        let failure = status
+            .nodes
+            .iter()
+            .find_map(|node| Some((&node.name, node.state.detail()?)));
+        if let Some((name, error)) = failure.filter(|_| tab == CLUSTER) {
+            return Some(line(format!("{name}: {error}"), Role::TextError));
+        }
+        if let Some(scan) = scan.filter(|scan| scan.is_truncated) {
+            let text = format!(
+                "search stopped after {} keys; more may match",
+                format::count(scan.scanned)
+            );
+            return Some(line(text, Role::TextWarn));
+        }
+        if tab == LEASES && status.leases.len() >= MAX_LEASES {
+            return Some(line(
+                format!("only the first {MAX_LEASES} leases are listed"),
+                Role::TextWarn,
+            ));
+        }
+        let keys: Option<u64> = status.regions.iter().map(|region| region.keys).sum();
+        let clock = if status.backend == Backend::Etcd {
+            "revision"
+        } else {
+            "timestamp"
+        };
+        let parts = [
+            scan.filter(|scan| scan.next.is_some())
+                .map(|scan| format!("{} keys scanned", format::count(scan.scanned))),
+            (status.writes == Writes::Off).then(|| "read-only; W enables writes".to_owned()),
+            keys.filter(|_| !status.regions.is_empty())
+                .map(|keys| format::plural(keys, "key")),
+            status
+                .newest
+                .map(|newest| format!("{clock} {}", value::revision_text(newest))),
+            status
+                .oldest
+                .map(|oldest| format!("history since {}", value::revision_text(oldest))),
+        ];
+        let latencies = status.latency.iter().filter(|_| tab == CLUSTER);
+        let latencies = latencies.map(|latency| format!("{} p99 {}", latency.name, format::duration(latency.p99)));
+        Some(line(
+            Vec::from_iter(parts.into_iter().flatten().chain(latencies)).join(" \u{b7} "),
+            Role::TextDim,
+        ))
+    }
+
+    fn metrics(&self, cx: &Context<Self>) -> Vec<String> {
+        let status = self.cluster.picture();
+        let writes = self.history.charted_writes().filter(|_| cx.main_tab() == CLUSTER);
+        let writes = writes.or_else(|| overview::total_load(&status, |load| load.writes));
+        let writes = writes.map(|rate| format!("{} writes/s", format::rate(rate)));
+        writes.into_iter().chain([nodes_up(&status)]).collect()
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let status = self.cluster.picture();
+        let banner = |alarm: &qd_kv_view::Alarm| {
+            vec![
+                (
+                    format!("{}: alarm {}", status.node_name(alarm.node), alarm.name),
+                    Role::TextError,
+                ),
+                (
+                    "  writes fail until it is disarmed: select the node, then a".to_owned(),
+                    Role::TextWarn,
+                ),
+            ]
+        };
+        status.alarms.iter().map(banner).collect()
+    }
+
+    fn overview(&self, size: Size, cx: &Context<Self>) -> Vec<Line> {
+        if cx.tab() == CLUSTER {
+            overview::lines(&self.cluster.picture(), size)
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn charts(&self, cx: &Context<Self>) -> Vec<Chart> {
+        if cx.tab() == CLUSTER {
+            self.history.charts(self.cluster.picture().backend)
+        } else {
+            Vec::new()
+        }
+    }
+}
+
+impl Drop for KvView {
+    fn drop(&mut self) {
+        // Dropping the future does not cancel the shutdown.
+        drop(self.cluster.shutdown(SHUTDOWN_TIMEOUT));
+    }
+}

@@ -1,0 +1,309 @@
+//! The pane's options: which cluster to start or attach to, and with which credentials.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use qd_core::{
+    SourceId,
+    supervise::{Backoff, Policy, SupervisorError},
+};
+use qd_kit::{Field, FieldKind};
+use qd_kv_etcd::{Config, EtcdEngine, Session, Tls, User};
+use qd_kv_serve::{EngineConfig, KvEngine, SessionOptions};
+use qd_kv_tikv::TikvEngine;
+use qd_kv_view::{Cluster, Writes};
+use qd_mux::PaneSpec;
+use qd_os::access::Access;
+use qd_pane::{
+    OpenContext, PaneTemplate, Refused, base_dir,
+    choice::{Launch, Target},
+    option, state_dir,
+};
+
+/// The address in the default layout and the form. It does not count as chosen by the user.
+const ANY_PORT: &str = "127.0.0.1:0";
+/// The longest pause between attempts to start the session's store.
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(4);
+const MAX_PASSWORD_BYTES: usize = 1 << 20;
+
+const CA: Field = Field::new("ca", FieldKind::Path, "CA certificate for TLS, for example ca.pem");
+const CERT: Field = Field::new(
+    "cert",
+    FieldKind::Path,
+    "Client certificate, for example me.pem (default: none)",
+);
+const KEY: Field = Field::new(
+    "key",
+    FieldKind::Path,
+    "Private key of the client certificate, for example me.key",
+);
+const WRITE: Field = Field::new(
+    "write",
+    FieldKind::Choice(&["true", "false"]),
+    "true enables writes (default: false)",
+);
+
+pub(super) const TEMPLATES: &[PaneTemplate] = &[
+    PaneTemplate {
+        name: "kv",
+        description: "run a replicated key-value store in this session",
+        fields: &[
+            Field::new("nodes", FieldKind::Text, "Number of Raft nodes, 1 to 9 (default: 3)"),
+            Field::new(
+                "listen",
+                FieldKind::Text,
+                "Client address, for example 127.0.0.1:2379 (port 0 picks a free one)",
+            )
+            .initial(ANY_PORT),
+            Field::new(
+                "data",
+                FieldKind::Path,
+                "Data directory (default: in the session's state directory)",
+            ),
+        ],
+    },
+    PaneTemplate {
+        name: "etcd",
+        description: "attach to an etcd cluster",
+        fields: &[
+            Field::new(
+                "etcd",
+                FieldKind::Text,
+                "Endpoints separated by commas, for example https://10.0.0.5:2379",
+            )
+            .required(),
+            CA,
+            CERT,
+            KEY,
+            Field::new(
+                "user",
+                FieldKind::Text,
+                "User name, for example root (default: no authentication)",
+            ),
+            Field::new(
+                "password-file",
+                FieldKind::Path,
+                "File that contains the user's password",
+            ),
+            WRITE,
+        ],
+    },
+    PaneTemplate {
+        name: "tikv",
+        description: "attach to a TiKV cluster",
+        fields: &[
+            Field::new(
+                "pd",
+                FieldKind::Text,
+                "PD endpoints separated by commas, for example 10.0.0.5:2379",
+            )
+            .required(),
+            CA,
+            CERT,
+            KEY,
+            WRITE,
+        ],
+    },
+];
+
+pub(super) fn delimiter(spec: &PaneSpec) -> Result<u8, Refused> {
+    let text = option(spec, "delimiter").unwrap_or("/");
+    let [byte] = text.as_bytes() else {
+        return Err(Refused(format!(
+            "invalid `delimiter` value `{text}`: expected one character, such as / or :"
+        )));
+    };
+    Ok(*byte)
+}
+
+fn user(spec: &PaneSpec, name: &str) -> Result<User, Refused> {
+    // Layouts never contain the password itself.
+    let password = match (option(spec, "password-env"), option(spec, "password-file")) {
+        (Some(variable), None) => std::env::var(variable).map_err(|_| format!("`{variable}` is not set")),
+        (None, Some(file)) => {
+            let path = base_dir(spec).join(file);
+            qd_os::input::read_text(&path, MAX_PASSWORD_BYTES).map_err(|error| format!("{}: {error}", path.display()))
+        }
+        _ => Err("set either `password-file` or `password-env`".to_owned()),
+    };
+    let password = password.map_err(|cause| Refused(format!("cannot read the password of `{name}`: {cause}")))?;
+    Ok(User {
+        name: name.to_owned(),
+        password: password.trim_end_matches(['\r', '\n']).to_owned(),
+    })
+}
+
+/// Returns the configuration for attaching to an external cluster.
+fn attach_config(spec: &PaneSpec, endpoints: &str) -> Result<Config, Refused> {
+    let file = |key: &str| option(spec, key).map(|file| base_dir(spec).join(file));
+    if file("cert").is_some() != file("key").is_some() {
+        return Err(Refused("`cert` and `key` must be set together".to_owned()));
+    }
+    let writes = match option(spec, "write") {
+        None | Some("false" | "no" | "off") => Writes::Off,
+        Some("true" | "yes" | "on") => Writes::On,
+        Some(other) => {
+            return Err(Refused(format!(
+                "invalid `write` value `{other}`: expected true or false"
+            )));
+        }
+    };
+    let endpoints = endpoints
+        .split([',', '\n', ' '])
+        .map(str::trim)
+        .filter(|endpoint| !endpoint.is_empty());
+    Ok(Config {
+        endpoints: endpoints.map(str::to_owned).collect(),
+        tls: Tls {
+            ca: file("ca"),
+            identity: file("cert").zip(file("key")),
+            name: option(spec, "server-name").map(str::to_owned),
+        },
+        user: option(spec, "user").map(|name| user(spec, name)).transpose()?,
+        writes,
+    })
+}
+
+/// Returns the configuration of a store in the session. Its default directory is `name` below `state`.
+fn embedded_config(spec: &PaneSpec, state: Option<&Path>, name: &str) -> Result<EngineConfig, Refused> {
+    let text = option(spec, "nodes").unwrap_or("3");
+    let Ok(nodes @ 1..=9) = text.parse() else {
+        return Err(Refused(format!("invalid `nodes` value `{text}`: expected 1 to 9")));
+    };
+    let default_dir = || {
+        state.map_or_else(
+            || state_dir(spec, "kv"),
+            |state| state.join(name.replace(['/', '.'], "-")),
+        )
+    };
+    Ok(EngineConfig {
+        data: option(spec, "data").map_or_else(default_dir, |dir| base_dir(spec).join(dir)),
+        nodes,
+        listen: option(spec, "listen").unwrap_or("127.0.0.1:2379").to_owned(),
+    })
+}
+
+/// Returns whether the pane runs a store, rather than attaching to one.
+pub(super) fn is_embedded(spec: &PaneSpec) -> bool {
+    option(spec, "etcd").or(option(spec, "pd")).is_none()
+}
+
+/// Returns who may use the store at its configured address, and who at the fallback port.
+fn access(spec: &PaneSpec) -> Result<(Access, Access), Refused> {
+    Ok(match (qd_pane::access::from_spec(spec)?, option(spec, "listen")) {
+        (Some(chosen), _) => (chosen, chosen),
+        (None, None | Some(ANY_PORT)) => (Access::Owner, Access::Owner),
+        (None, Some(_)) => (Access::Everyone, Access::Owner),
+    })
+}
+
+/// Attaches to the cluster that the options name, or starts a store in the session.
+pub(super) fn start_engine(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Arc<dyn Cluster>, Refused> {
+    let (supervisor, name) = (context.supervisor, spec.name.as_deref().unwrap_or("kv"));
+    let (source, refused) = (SourceId::new(name), |error: SupervisorError| Refused(error.to_string()));
+    let checked_config = |endpoints| -> Result<Config, Refused> {
+        let (config, _runtime) = (attach_config(spec, endpoints)?, context.runtime.enter());
+        // Creating a client validates the endpoints and TLS files without connecting.
+        Session::new(config.clone()).map_err(|error| Refused(error.to_string()))?;
+        Ok(config)
+    };
+    Ok(match (option(spec, "etcd"), option(spec, "pd")) {
+        (Some(_), Some(_)) => return Err(Refused("`etcd` and `pd` cannot be set together".to_owned())),
+        (None, Some(_)) if option(spec, "user").is_some() => {
+            return Err(Refused(
+                "`user` is unsupported for TiKV: authenticate with `cert` and `key`".to_owned(),
+            ));
+        }
+        (None, Some(endpoints)) => {
+            let Config {
+                endpoints, tls, writes, ..
+            } = checked_config(endpoints)?;
+            let config = qd_kv_tikv::Config { endpoints, tls, writes };
+            Arc::new(
+                supervisor
+                    .start::<TikvEngine>(source, config, Policy::default())
+                    .map_err(refused)?,
+            )
+        }
+        (Some(endpoints), None) => {
+            let config = checked_config(endpoints)?;
+            Arc::new(
+                supervisor
+                    .start::<EtcdEngine>(source, config, Policy::default())
+                    .map_err(refused)?,
+            )
+        }
+        (None, None) => {
+            let (access, fallback_access) = access(spec)?;
+            let session = SessionOptions::new(access, fallback_access);
+            let config = embedded_config(spec, context.session.state.as_deref(), name)?;
+            // A full or read-only disk may become writable at any time.
+            let backoff = Backoff {
+                cap: MAX_RESTART_DELAY,
+                ..Backoff::default()
+            };
+            let policy = Policy {
+                max_failures: None,
+                backoff,
+                ..Policy::default()
+            };
+            let run = move |config, cx| KvEngine::run_in_session(config, session.clone(), cx);
+            Arc::new(supervisor.start_with(source, config, policy, run).map_err(refused)?)
+        }
+    })
+}
+
+/// Returns the row of a choice for a layout that names an etcd.
+pub(super) fn configured_target(spec: &PaneSpec, _: &std::path::Path) -> Option<Target> {
+    let endpoint = option(spec, "etcd")?;
+    // Nothing else names its credentials.
+    if endpoint.starts_with("https:") && option(spec, "ca").or(option(spec, "cert")).is_none() {
+        let form = Launch::Form("etcd", qd_pane::choice::options(&[("etcd", endpoint)]));
+        return Some(Target::new("etcd", endpoint, "enter its certificates", form));
+    }
+    Some(Target::new("etcd", endpoint, "attach to it", Launch::Configured))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(args: &[(&str, &str)]) -> PaneSpec {
+        PaneSpec {
+            args: args.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
+            cwd: Some("/etc".to_owned()),
+            ..PaneSpec::default()
+        }
+    }
+
+    #[test]
+    fn only_a_named_address_is_open() {
+        use Access::{Everyone, Owner};
+        let access = |args: &[(&str, &str)]| access(&spec(args)).unwrap();
+        let named = ("listen", "127.0.0.1:2379");
+        assert_eq!(access(&[]), (Owner, Owner));
+        assert_eq!(access(&[("listen", "127.0.0.1:0")]), (Owner, Owner));
+        assert_eq!(access(&[named]), (Everyone, Owner));
+        assert_eq!(access(&[named, ("allow", "owner")]), (Owner, Owner));
+        assert_eq!(access(&[("allow", "everyone")]), (Everyone, Everyone));
+    }
+
+    #[test]
+    fn options_are_parsed_and_validated() {
+        let config = attach_config(&spec(&[("ca", "ca.pem")]), "http://a:1, b:2").unwrap();
+        assert_eq!((config.endpoints.len(), config.writes), (2, Writes::Off));
+        assert_eq!(config.tls.ca, Some("/etc/ca.pem".into()));
+        assert_eq!(
+            attach_config(&spec(&[("write", "true")]), "a").unwrap().writes,
+            Writes::On
+        );
+        let config = embedded_config(&spec(&[("data", "kv")]), None, "kv").unwrap();
+        assert_eq!(
+            (&*config.data, &*config.listen),
+            (Path::new("/etc/kv"), "127.0.0.1:2379")
+        );
+        assert!(embedded_config(&spec(&[("nodes", "0")]), None, "kv").is_err());
+        for invalid in [("cert", "c"), ("user", "root"), ("write", "maybe")] {
+            assert!(attach_config(&spec(&[invalid]), "a").is_err(), "{invalid:?}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Arguments of the viewer's commands of `qd logs`.
+
+use clap::{Args, Subcommand, ValueEnum};
+use qd_command::time::{TimeArg, TimeArgs, TimeParser};
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum LogsCommand {
+    /// Open log files in a pane of the session; `-` reads standard input.
+    View(ViewArgs),
+    /// Filter, count and query log files, and print the result
+    Query(QueryArgs),
+    /// Group the entries of log files into patterns, with counts and trends
+    Patterns(PatternsArgs),
+}
+
+/// Overrides for log format detection.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Reading")]
+pub(crate) struct ReadingArgs {
+    /// Time zone for timestamps that have none, such as Europe/Berlin or +02:00 (default: the local zone)
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true)]
+    timezone: Option<String>,
+    /// Order of dates such as 03/04/26: dmy, mdy or ymd (default: detected)
+    #[arg(long, value_name = "ORDER")]
+    date_order: Option<String>,
+    /// Encoding of the files, such as windows-1251 or shift_jis (default: UTF-8 or UTF-16)
+    #[arg(long, value_name = "NAME")]
+    encoding: Option<String>,
+    /// A format from the configuration, or `plain` to make each line an entry (default: detected)
+    #[arg(long, value_name = "NAME")]
+    format: Option<String>,
+}
+
+impl ReadingArgs {
+    /// Returns the value for one of the keys of a source's settings.
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        match key {
+            "timezone" => self.timezone.as_deref(),
+            "date_order" => self.date_order.as_deref(),
+            "encoding" => self.encoding.as_deref(),
+            "format" => self.format.as_deref(),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ViewArgs {
+    /// Files, directories, `-`, `container://name`, `docker://name`, `kube://namespace/pod[/container]`,
+    /// `journal://[unit]` or `ssh://host/path` (default: this host's logs)
+    pub(crate) paths: Vec<String>,
+    /// Show only entries that match this filter; repeatable
+    #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
+    pub(crate) filter: Vec<String>,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
+    /// Apply a saved view
+    #[arg(long, value_name = "NAME")]
+    pub(crate) view: Option<String>,
+    /// Side of the focused pane on which to open the new one
+    #[arg(short, long, value_name = "left|right|up|down")]
+    pub(crate) direction: Option<String>,
+    #[command(flatten)]
+    pub(crate) reading: ReadingArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum OutputFormat {
+    /// Original lines, or aligned columns for counts and SQL
+    Text,
+    /// One JSON object per line
+    Json,
+    /// Comma-separated values with a header.
+    Csv,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct InputArgs {
+    /// Files, directories, `docker://name`, `journal://[unit]` or `ssh://host/path`; `-` reads standard input
+    #[arg(required = true)]
+    pub(crate) paths: Vec<String>,
+    /// Keep only entries that match this filter, or a VRL condition after `vrl:`; repeatable
+    #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
+    pub(crate) filter: Vec<String>,
+    /// Exclude entries that match this filter; repeatable
+    #[arg(short = 'F', long, value_name = "FILTER")]
+    pub(crate) filter_out: Vec<String>,
+    /// Minimum log level, such as warn (default: all levels)
+    // The help omits a flag whose letter and position equal another's, here those of the global `--layout`.
+    #[arg(short, long, value_name = "LEVEL", display_order = 3)]
+    pub(crate) level: Option<String>,
+    #[command(flatten)]
+    pub(crate) time: TimeArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PatternsArgs {
+    #[command(flatten)]
+    pub(crate) input: InputArgs,
+    /// Mark patterns that are new or rising since this time, such as 15m or 12:30 (default: the last quarter of the
+    /// entries' time span, at most an hour)
+    #[arg(long, value_name = "TIME", value_parser = TimeParser, allow_hyphen_values = true)]
+    pub(crate) new_since: Option<TimeArg>,
+    /// Print only new and rising patterns
+    #[arg(long)]
+    pub(crate) changed: bool,
+    /// Maximum number of patterns, most frequent first (0 prints all)
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 0)]
+    pub(crate) limit: usize,
+    /// Print one JSON object per pattern, with an example and a filter for its entries
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) reading: ReadingArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct QueryArgs {
+    #[command(flatten)]
+    pub(crate) input: InputArgs,
+    /// Count entries grouped by these fields, which may include `level`, `source` and `format`
+    #[arg(short, long, value_name = "FIELD", value_delimiter = ',')]
+    pub(crate) by: Vec<String>,
+    /// Count entries in time buckets of this length, such as 1m
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) bucket: Option<String>,
+    /// Print the number of matching entries
+    #[arg(long)]
+    pub(crate) count: bool,
+    /// SQL query on the table `log` (columns: line, time, level, source, body, fields, and one per field)
+    #[arg(long, value_name = "STATEMENT", conflicts_with_all = ["by", "bucket", "count"])]
+    pub(crate) sql: Option<String>,
+    /// Maximum number of results (0 prints all)
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 0)]
+    pub(crate) limit: usize,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = OutputFormat::Text, default_value_if("json", "true", "json"))]
+    pub(crate) output: OutputFormat,
+    /// Print one JSON object per line, as --output json does
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) reading: ReadingArgs,
+}

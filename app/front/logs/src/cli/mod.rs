@@ -1,0 +1,30 @@
+//! The viewer's commands of `qd logs`. Only `view` needs a session.
+
+mod args;
+mod export;
+mod input;
+mod patterns;
+mod query;
+mod view;
+
+use args::LogsCommand;
+
+use qd_command::{Cli, Failure};
+
+#[derive(clap::Subcommand)]
+pub(crate) enum ViewerCommands {
+    /// Run Vector-compatible log pipelines, and view or query log files
+    #[command(subcommand)]
+    Logs(LogsCommand),
+}
+
+impl qd_command::Command for ViewerCommands {
+    fn run(self, cli: &Cli) -> Result<(), Failure> {
+        let Self::Logs(command) = self;
+        match command {
+            LogsCommand::View(a) => view::run(cli, &a),
+            LogsCommand::Query(a) => query::run(cli, &a),
+            LogsCommand::Patterns(a) => patterns::run(cli, &a),
+        }
+    }
+}

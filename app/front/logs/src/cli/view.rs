@@ -1,0 +1,133 @@
+//! `qd logs view`: opens a log pane, creating the session if needed.
+
+use std::{
+    fs::{File, OpenOptions},
+    io::{IsTerminal, Read, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    thread::JoinHandle,
+};
+
+use qd_command::{Cli, Failure, LocationResolver, filter::FilterArgs, pane, session};
+
+use super::args::ViewArgs;
+
+const SPOOL_LIMIT: u64 = 4 << 30;
+
+pub(crate) fn run(cli: &Cli, a: &ViewArgs) -> Result<(), Failure> {
+    crate::log_options(&qd_config::LogConfig::default(), |key| a.reading.get(key)).map_err(Failure::usage)?;
+    let filter = filter_setting(a)?;
+    let mut paths = Vec::new();
+    let mut copying = None;
+    for p in &a.paths {
+        paths.push(if p == "-" {
+            let (path, copy) = spool()?;
+            copying = Some(copy);
+            path.to_string_lossy().into_owned()
+        } else if qd_logs_view::is_location(p) {
+            let mut resolvers = cli.fronts.extensions::<LocationResolver>();
+            let resolver = resolvers.find(|it| p.split_once("://").is_some_and(|(scheme, _)| scheme == it.scheme));
+            resolver.map_or_else(|| Ok(p.clone()), |resolver| (resolver.resolve)(p))?
+        } else {
+            absolute(p)?
+        });
+    }
+    let mut settings = vec![
+        ("path", pane::list_setting(&paths, "\n")),
+        ("filter", filter),
+        ("view", a.view.clone()),
+    ];
+    for key in qd_logs_view::SourceRule::KEYS {
+        settings.push((key, a.reading.get(key).map(str::to_owned)));
+    }
+    pane::open(cli, "logs", &settings, None, a.direction.as_deref())?;
+    // Inside a session `open` returns immediately, but this process must keep copying standard input.
+    if let Some(copying) = copying.filter(|_| session::current_session().is_some()) {
+        let _panicked = copying.join();
+    }
+    Ok(())
+}
+
+/// Joins the filters and the time bounds into the pane's one filter.
+fn filter_setting(args: &ViewArgs) -> Result<Option<String>, Failure> {
+    let has_vrl = args.filter.iter().any(|text| text.trim_start().starts_with("vrl:"));
+    if has_vrl && (args.filter.len() > 1 || args.time.is_set()) {
+        return Err(Failure::usage(
+            "a VRL condition cannot be combined with --filter, --since or --until here; add them in the pane with /",
+        ));
+    }
+    let filters = FilterArgs {
+        filter: args.filter.clone(),
+        ..FilterArgs::default()
+    };
+    Ok(Some(filters.within(&args.time)?.text()?).filter(|text| !text.is_empty()))
+}
+
+/// Returns an absolute path, because the session has its own working directory.
+fn absolute(path: &str) -> Result<String, Failure> {
+    let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{path}: {e}")))?;
+    // The root view may open a path that is denied here.
+    if !full
+        .try_exists()
+        .unwrap_or_else(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+    {
+        return Err(Failure::failed(format!("cannot open {}: not found", full.display())));
+    }
+    if full.to_string_lossy().contains('\n') {
+        return Err(Failure::usage(format!(
+            "invalid path {:?}: a log pane treats a newline as a path separator",
+            full.display().to_string()
+        )));
+    }
+    Ok(full.to_string_lossy().into_owned())
+}
+
+/// Starts a thread that copies standard input to a private file.
+fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
+    if std::io::stdin().is_terminal() {
+        return Err(Failure::usage("cannot view standard input: it is a terminal"));
+    }
+    let path = session::sockets()?
+        .path()
+        .join(format!("stdin-{}.log", std::process::id()));
+    let file = create(&path)?;
+    let input =
+        rustix::io::dup(std::io::stdin()).map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
+    // The client that attaches next needs the terminal as its standard input.
+    if let Ok(tty) = OpenOptions::new().read(true).write(true).open("/dev/tty") {
+        rustix::stdio::dup2_stdin(&tty).map_err(|e| Failure::failed(format!("/dev/tty: {e}")))?;
+    }
+    let copy = move || pump(&mut File::from(input), file);
+    let copying = std::thread::Builder::new()
+        .name("stdin".to_owned())
+        .spawn(copy)
+        .map_err(|e| Failure::failed(format!("cannot start a thread: {e}")))?;
+    Ok((path, copying))
+}
+
+fn create(path: &Path) -> Result<File, Failure> {
+    OpenOptions::new()
+        .create_new(true)
+        .write(true)
+        .mode(0o600)
+        .open(path)
+        .map_err(|e| Failure::failed(format!("cannot create {}: {e}", path.display())))
+}
+
+/// Copies until end of input, the size limit or an error.
+fn pump(from: &mut File, mut to: File) {
+    let mut left = SPOOL_LIMIT;
+    let mut buf = vec![0; 128 * 1024];
+    while left > 0 {
+        match from.read(&mut buf) {
+            Ok(0) | Err(_) => return,
+            Ok(n) => {
+                let n = n.min(usize::try_from(left).unwrap_or(usize::MAX));
+                if to.write_all(buf.get(..n).unwrap_or_default()).is_err() {
+                    return;
+                }
+                left -= n as u64;
+            }
+        }
+    }
+}

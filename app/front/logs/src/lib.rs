@@ -1,0 +1,11 @@
+//! The log pane, and the commands of `qd logs` that read log files.
+
+mod cli;
+mod pane;
+
+pub use pane::log_options;
+use qd_command::Commands;
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(&[pane::KIND], &[&Commands::new::<cli::ViewerCommands>()]);

@@ -1,0 +1,250 @@
+//! The log pane, which shows log files of any size through `qd-logs-view`.
+//!
+//! The engine indexes, filters and merges the lines. This module holds the cursor, the layout and the user's jobs.
+//! Log text reaches the screen only through `sanitize` or `plain`.
+
+mod actions;
+mod containers;
+mod culprit;
+mod draw;
+mod excerpt;
+mod follow_state;
+mod haystack;
+mod histogram;
+mod jobs;
+mod journal;
+mod marks;
+mod navigate;
+mod options;
+mod panels;
+mod pattern_scan;
+mod patterns;
+mod pod_runs;
+mod prompt;
+mod publish;
+mod root;
+mod saved_views;
+mod scrollbar;
+mod selection;
+mod sources;
+mod text;
+mod view;
+mod view_state;
+
+use std::{path::PathBuf, sync::Arc};
+
+use qd_core::{Timestamp, Wake, WakeGuard};
+use qd_kit::{Field, FieldKind, ResourcePane};
+use qd_logs_view::{FilterKind, Options, Pos, Snapshot, View as Logs};
+use qd_mux::PaneSpec;
+use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, base_dir, option, state_dir};
+use qd_tty::Size;
+
+pub use options::log_options;
+
+const TEMPLATE: PaneTemplate = PaneTemplate {
+    name: "logs",
+    description: "follow, filter and search log files and streams",
+    fields: &[
+        Field::new(
+            "path",
+            FieldKind::Path,
+            "A file, directory, glob or URL: /var/log/*.log, container://web, kube://default/web-0, journal://nginx, ssh://host/path. Default: the machine's logs",
+        ),
+        Field::new(
+            "filter",
+            FieldKind::Text,
+            "Show only matching lines, such as level:>=warn -healthz. Default: all lines",
+        ),
+    ],
+};
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("logs", "log files and streams, followed, filtered and searched", open);
+    kind.templates = &[TEMPLATE];
+    kind.time_mode = TimeMode::Follows;
+    kind.uses_root_view = true;
+    kind.reopens_in_root_view = true;
+    kind
+};
+
+const NO_LINE: &str = "no line is selected";
+
+type Context = qd_kit::Context<LogView>;
+/// A result whose error is only shown to the user.
+type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+struct LogView {
+    logs: Logs,
+    /// The paths and URLs that were opened, for reopening.
+    locations: Vec<String>,
+    options: Options,
+    feeds: sources::Feeds,
+    /// The link to the host pane's selection, until the user chooses a source.
+    follower: Option<culprit::Follower>,
+    excerpt: excerpt::ExcerptState,
+    publisher: publish::Publisher,
+    runtime: tokio::runtime::Handle,
+    wake: Wake,
+    wake_guard: WakeGuard,
+    base_dir: PathBuf,
+    /// The directory of the marks and saved views.
+    state_dir: PathBuf,
+    reported_problems: Vec<String>,
+    reported_exits: Vec<u32>,
+    reported_title: String,
+
+    nav: navigate::Navigation,
+    /// The session's time cursor at the last update.
+    time_cursor: Option<Timestamp>,
+    layout: view_state::LineLayout,
+    search: Option<view_state::Search>,
+    undo: view_state::UndoHistory,
+    marked: selection::MarkedLines,
+    marks: marks::MarkStore,
+    job: Option<jobs::RunningJob>,
+    filter_input: prompt::FilterInput,
+    panels: panels::Panels,
+    patterns: patterns::PatternsState,
+    histogram: Option<histogram::HistogramState>,
+    ticks: scrollbar::Ticks,
+    /// Counts the changes of the view state and the marks.
+    revision: u64,
+
+    /// The size of the area for the histogram and the lines.
+    body_size: Size,
+    /// The height of the tab bar above that area.
+    body_top: u16,
+    /// The row, relative to that area, at which each line was last drawn.
+    drawn_rows: Vec<(u16, Pos)>,
+    /// The full text of those lines, in which secrets are found even if their names are scrolled out of view.
+    drawn_text: String,
+}
+
+/// Opens the `path` options. Without any it opens the machine's logs, or the session's own if those are unreadable.
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let options = log_options(&context.session.logs, |key| spec.args.get(key).map(String::as_str)).map_err(Refused)?;
+    let mut locations = sources::locations(spec);
+    let is_default = locations.is_empty();
+    let follows_findings = culprit::is_requested(spec)?;
+    if is_default && follows_findings {
+        locations = culprit::system_locations();
+    } else if is_default {
+        locations.push(sources::system_logs().to_owned());
+    }
+    let source_context = sources::SourceContext {
+        runtime: context.runtime.clone(),
+        fronts: context.fronts,
+        bus: Arc::clone(context.bus),
+    };
+    let mut opened = match locations[..] {
+        [] => Err("the machine has no current logs".into()),
+        _ => sources::open_all(&locations, &options, &source_context),
+    };
+    let has_system_log = opened.is_ok();
+    // The session has no log file while its state directory is not writable.
+    let session_log = context.session.log.iter().map(|path| path.display().to_string());
+    for fallback in session_log.chain(["pane://session".to_owned()]) {
+        if is_default && opened.is_err() {
+            locations = vec![fallback];
+            opened = sources::open_all(&locations, &options, &source_context);
+        }
+    }
+    let (logs, feeds) = opened.map_err(refused)?;
+    let follower = follows_findings.then(|| culprit::Follower::new(context, spec, &locations, has_system_log));
+    let view = LogView {
+        follower: follower.transpose()?,
+        excerpt: Default::default(),
+        locations,
+        options,
+        feeds,
+        publisher: publish::Publisher::start(&logs, context.outlet, context.runtime),
+        runtime: context.runtime.clone(),
+        wake: Arc::clone(&context.wake),
+        wake_guard: logs.published().on_change(Arc::clone(&context.wake)),
+        base_dir: base_dir(spec),
+        state_dir: state_dir(spec, "logs"),
+        // Every /var/log has subdirectories and binary files, so skipping them is not worth a warning.
+        reported_problems: if is_default {
+            logs.snapshot().skipped.clone()
+        } else {
+            Vec::new()
+        },
+        reported_exits: Vec::new(),
+        reported_title: String::new(),
+        nav: navigate::Navigation::new(context.size.rows.saturating_sub(1 + tab_bar_height(context.size))),
+        time_cursor: context.time.get(),
+        layout: Default::default(),
+        search: None,
+        undo: Default::default(),
+        marked: Default::default(),
+        marks: Default::default(),
+        job: None,
+        filter_input: Default::default(),
+        panels: Default::default(),
+        patterns: Default::default(),
+        histogram: None,
+        ticks: Default::default(),
+        revision: 0,
+        body_size: context.size,
+        body_top: tab_bar_height(context.size),
+        drawn_rows: Vec::new(),
+        drawn_text: String::new(),
+        logs,
+    };
+    let mut pane = ResourcePane::new(view, context.time.clone(), Arc::clone(&context.wake));
+    // It shares its tab with other panes, so most lines would be cut before their message.
+    pane.view.layout.is_wrapped |= follows_findings;
+    pane.view.load_marks(&mut pane.cx);
+    if let Some(text) = option(spec, "filter") {
+        let added = view_state::add_filter(&pane.view.logs, FilterKind::In, text, true);
+        added.map_err(|error| Refused(format!("invalid `filter` option: {error}")))?;
+        pane.cx.warn_of_filter_order(text);
+    }
+    if let Some(name) = spec.args.get("view") {
+        pane.view.apply_saved_view(name, &mut pane.cx).map_err(refused)?;
+    }
+    pane.refresh();
+    Ok(Box::new(pane))
+}
+
+/// Returns the rows that the kit takes for the tab bar, which a very low pane lacks.
+fn tab_bar_height(pane: Size) -> u16 {
+    u16::from(pane.rows > 4)
+}
+
+fn refused(error: impl std::fmt::Display) -> Refused {
+    Refused(error.to_string())
+}
+
+fn show_error(result: Fallible, cx: &mut Context) {
+    if let Err(error) = result {
+        cx.error(qd_logs_view::plain(&error.to_string()));
+    }
+}
+
+impl LogView {
+    fn snapshot(&self) -> Arc<Snapshot> {
+        self.logs.snapshot()
+    }
+
+    fn source_name(&self, id: u32) -> String {
+        self.snapshot()
+            .sources
+            .iter()
+            .find(|source| source.id == id)
+            .map(|source| source.name.clone())
+            .unwrap_or_default()
+    }
+
+    /// Discards what was derived from the filters, the search or the marks.
+    fn invalidate(&mut self) {
+        self.revision += 1;
+        self.ticks.invalidate();
+    }
+
+    /// Resolves a typed path, which may start with `~`.
+    fn resolve(&self, text: &str) -> PathBuf {
+        self.base_dir.join(qd_os::path::expand(text))
+    }
+}

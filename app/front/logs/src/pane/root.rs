@@ -1,0 +1,47 @@
+//! The log pane in the root view.
+
+use std::path::Path;
+
+use qd_pane::Fronts;
+
+use super::{Context, Fallible, LogView, containers, show_error};
+
+/// Returns whether a location is read through a program or daemon that gives root more.
+fn depends_on_user(location: &str) -> bool {
+    ["journal://", "container://", "docker://"]
+        .iter()
+        .any(|scheme| location.starts_with(scheme))
+}
+
+/// Returns the location to open. The helper does not run `docker`, so in the root view the daemon's API is used.
+pub(super) fn effective_location(fronts: Fronts, location: &str) -> String {
+    if qd_root::is_active() {
+        containers::through_api(fronts, location)
+    } else {
+        location.to_owned()
+    }
+}
+
+impl LogView {
+    /// Returns whether root may see more of the sources.
+    pub(super) fn has_restricted_sources(&self) -> bool {
+        let is_denied = |reason: &String| reason.contains("Permission denied");
+        self.locations.iter().any(|location| depends_on_user(location)) || self.snapshot().skipped.iter().any(is_denied)
+    }
+
+    /// Opens the sources again if the start or the end of the root view affects them. Fails if they cannot be
+    /// read without it, since the pane must not keep root's descriptors.
+    pub(super) fn follow_root_view(&mut self, cx: &mut Context) -> Fallible {
+        let snapshot = self.snapshot();
+        let mut paths = snapshot.sources.iter().map(|source| Path::new(&source.name));
+        if self.has_restricted_sources() || paths.any(qd_root::files::was_opened_as_root) {
+            match self.reopen(cx) {
+                Err(error) if !qd_root::is_active() => return Err(error),
+                reopened => show_error(reopened, cx),
+            }
+            // Files that were skipped before are not reported again.
+            self.reported_problems.clone_from(&self.snapshot().skipped);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,368 @@
+//! Opens sources: paths, the output of programs, and the records of other panes.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    path::Path,
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use qd_bus::Bus;
+use qd_core::Overflow;
+use qd_kit::{PaneEvent, format::plural};
+use qd_logs_view::{LineNumber, Live, Options, SourceState, View, is_location, plain};
+use qd_mux::{Action, PaneSpec};
+use qd_pane::Fronts;
+use tokio::{runtime::Handle, task::JoinSet};
+
+use super::{
+    Context, Fallible, LogView, NO_LINE, containers, navigate::Navigation, publish::Publisher, view_state::add_filter,
+};
+
+const MAX_LIVE_RECORDS: usize = 100_000;
+const MAX_QUEUED_RECORDS: usize = 2000;
+const BATCH_RECORDS: usize = 1000;
+
+/// The parts of a session that sources are opened with.
+#[derive(Clone)]
+pub(super) struct SourceContext {
+    pub(super) runtime: Handle,
+    pub(super) fronts: Fronts,
+    pub(super) bus: Arc<Bus>,
+}
+
+/// The tasks that copy other panes' records and containers' logs into the view. Dropping it stops them.
+pub(super) struct Feeds {
+    pub(super) context: SourceContext,
+    pub(super) tasks: JoinSet<()>,
+    /// The names of the containers, by source ID.
+    pub(super) labels: Arc<Mutex<BTreeMap<u32, String>>>,
+    /// The keys of the logs that selectors have found, since two may select the same pod.
+    pub(super) selected: Arc<Mutex<HashSet<String>>>,
+}
+
+impl Feeds {
+    /// Copies the new records of the channel `name` to `live`.
+    fn follow(&mut self, name: &str, live: Live) {
+        let mut records = self
+            .context
+            .bus
+            .channel(name)
+            .subscribe(MAX_QUEUED_RECORDS, Overflow::DropOldest);
+        let follow = async move {
+            let mut batch = Vec::new();
+            while let Some(record) = records.recv().await {
+                batch.push(record);
+                records.drain(&mut batch, BATCH_RECORDS);
+                live.push(batch.drain(..));
+                if !live.is_open() {
+                    return;
+                }
+            }
+        };
+        self.tasks.spawn_on(follow, &self.context.runtime);
+    }
+}
+
+/// Returns the locations in the options `path`, `paths`, `path2` and so on, one per line.
+pub(super) fn locations(spec: &PaneSpec) -> Vec<String> {
+    let numbered = |name: &str| {
+        name.strip_prefix("path")
+            .is_some_and(|n| n == "s" || n.bytes().all(|c| c.is_ascii_digit()))
+    };
+    let mut found: Vec<(usize, &str, &str)> = spec
+        .args
+        .iter()
+        .filter(|(name, _)| numbered(name))
+        .map(|(name, text)| (name.len(), name.as_str(), text.as_str()))
+        .collect();
+    found.sort_unstable();
+    found
+        .iter()
+        .flat_map(|(_, _, text)| text.lines())
+        .filter(|p| !p.is_empty())
+        .map(|p| absolute(p, spec.cwd.as_deref()))
+        .collect()
+}
+
+/// Returns the journal if the user or the root view may read the system's, or else `/var/log`.
+pub(super) fn system_logs() -> &'static str {
+    let machines = ["/run/log/journal", "/var/log/journal"]
+        .into_iter()
+        .flat_map(std::fs::read_dir)
+        .flatten();
+    let readable = machines
+        .flatten()
+        .any(|dir| std::fs::File::open(dir.path().join("system.journal")).is_ok());
+    if (readable || qd_root::is_active()) && Path::new("/run/systemd/journal").exists() {
+        "journal://"
+    } else {
+        "/var/log"
+    }
+}
+
+/// Resolves a relative path. URLs stay as they are.
+fn absolute(location: &str, base: Option<&str>) -> String {
+    match base {
+        Some(base) if !is_location(location) && location != "-" => Path::new(base).join(location).display().to_string(),
+        _ => location.to_owned(),
+    }
+}
+
+pub(super) fn open_all(locations: &[String], options: &Options, context: &SourceContext) -> Fallible<(View, Feeds)> {
+    let view = View::new(options.clone())?;
+    let mut feeds = Feeds {
+        context: context.clone(),
+        tasks: JoinSet::new(),
+        labels: Arc::default(),
+        selected: Arc::default(),
+    };
+    for location in locations {
+        open_one(&view, location, &mut feeds)?;
+    }
+    Ok((view, feeds))
+}
+
+/// Opens a path or URL and returns the number of new sources. `pane://NAME` is the channel of the engine pane, or of
+/// a pipeline's `pane` sink, with that name.
+fn open_one(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<usize> {
+    let location = &*super::root::effective_location(feeds.context.fronts, location);
+    if let Some((id, label)) = containers::open(view, location, feeds)? {
+        feeds.labels.lock().insert(id, label);
+        return Ok(1);
+    }
+    match location.strip_prefix("pane://") {
+        Some("") => Err("missing pane name: expected pane://NAME".into()),
+        Some(name) => {
+            feeds.follow(name, view.add_live(location, MAX_LIVE_RECORDS)?);
+            Ok(1)
+        }
+        None if location == "-" => Err("a session cannot read standard input; use qd logs view -".into()),
+        None => Ok(view.add_location(location)?.len()),
+    }
+}
+
+/// Returns how a source's program exited, with its last error output.
+pub(super) fn exit_message(source: &SourceState) -> Option<String> {
+    let exit = source.ended.as_ref()?;
+    let cause = source.notes.last().map(|note| format!(": {note}")).unwrap_or_default();
+    Some(format!("{}: {exit}{cause}", source.name))
+}
+
+fn open_pane(spec: PaneSpec, cx: &mut Context) {
+    cx.emit(PaneEvent::Do(Box::new(Action::NewPane { spec, direction: None })));
+}
+
+impl LogView {
+    pub(super) fn add_source(&mut self, text: &str, cx: &mut Context) -> Fallible {
+        let is_path = !is_location(text) && text != "-";
+        let location = if is_path {
+            self.resolve(text).display().to_string()
+        } else {
+            text.to_owned()
+        };
+        if is_path {
+            qd_os::blocking::check_responds(&location).map_err(|error| format!("cannot open {location}: {error}"))?;
+        }
+        let count = open_one(&self.logs, &location, &mut self.feeds)?;
+        self.nav.is_indexed = false;
+        self.follower = None;
+        if !self.locations.contains(&location) {
+            self.locations.push(location);
+        }
+        cx.info(format!("opened {}", plural(count as u64, "source")));
+        Ok(())
+    }
+
+    /// Opens all sources again, with the same filters, level and search.
+    pub(super) fn reopen(&mut self, cx: &mut Context) -> Fallible {
+        self.check_not_exporting()?;
+        let (logs, feeds) = open_all(&self.locations, &self.options, &self.feeds.context)?;
+        self.replace_logs(logs, feeds, cx)
+    }
+
+    /// Shows another view, with the same filters, level and search.
+    pub(super) fn replace_logs(&mut self, logs: View, feeds: Feeds, cx: &mut Context) -> Fallible {
+        let before = self.snapshot();
+        self.wake_guard = logs.published().on_change(Arc::clone(&self.wake));
+        self.publisher = Publisher::start(&logs, &self.publisher.outlet, &self.runtime);
+        (self.job, self.logs, self.feeds) = (None, logs, feeds);
+        self.nav = Navigation::new(self.nav.height);
+        (
+            self.reported_exits,
+            self.reported_problems,
+            self.undo,
+            self.marked,
+            self.ticks,
+            self.excerpt,
+        ) = Default::default();
+        self.patterns.reset();
+        self.histogram.iter_mut().for_each(|histogram| histogram.invalidate());
+        self.invalidate();
+        self.load_marks(cx);
+        self.logs.set_level(before.level);
+        self.set_search(self.search.clone());
+        before
+            .filters
+            .iter()
+            .try_for_each(|filter| add_filter(&self.logs, filter.kind, &filter.text, filter.enabled))
+    }
+
+    /// Shows new omissions and warnings, once each.
+    pub(super) fn report_problems(&mut self, cx: &mut Context) {
+        let problems = self.snapshot().problems();
+        let reported: HashSet<&String> = self.reported_problems.iter().collect();
+        let new = Vec::from_iter(problems.iter().filter(|problem| !reported.contains(problem)));
+        match new[..] {
+            [] => return,
+            [only] => cx.error(plain(only)),
+            [first, ..] => cx.error(format!("{} problems, the first: {}", new.len(), plain(first))),
+        }
+        self.reported_problems = problems;
+    }
+
+    /// Shows how the sources' programs exited, once each.
+    pub(super) fn report_exits(&mut self, cx: &mut Context) {
+        let snapshot = self.snapshot();
+        let is_new = |source: &&SourceState| source.ended.is_some() && !self.reported_exits.contains(&source.id);
+        let Some(source) = snapshot.sources.iter().find(is_new) else {
+            return;
+        };
+        self.reported_exits.push(source.id);
+        let message = plain(&exit_message(source).unwrap_or_default());
+        cx.report(
+            if message.contains("exit status 0") || message.ends_with(containers::END_OF_LOG) {
+                Ok(message)
+            } else {
+                Err(message)
+            },
+        );
+    }
+
+    /// Opens the selected line in the user's editor.
+    pub(super) fn open_editor(&self, cx: &mut Context) -> Fallible {
+        let row = self.selected().ok_or(NO_LINE)?;
+        let name = self.source_name(row.pos.source);
+        if name.contains("://") || !Path::new(&name).is_file() {
+            return Err(format!("cannot edit {name}: not a local file").into());
+        }
+        let line = if let LineNumber::At(number) = row.number {
+            number
+        } else {
+            1
+        };
+        open_pane(PaneSpec::command(qd_kit::editor_at(&name, line, 1)), cx);
+        Ok(())
+    }
+
+    /// Opens a shell in the directory, in the container or on the host of the selected line's source.
+    pub(super) fn open_shell(&self, cx: &mut Context) {
+        if self
+            .nav
+            .cursor
+            .is_some_and(|pos| self.feeds.labels.lock().contains_key(&pos.source))
+        {
+            return cx.error("press s in the containers or Kubernetes pane for a shell in this container");
+        }
+        let name = self
+            .nav
+            .cursor
+            .map(|pos| self.source_name(pos.source))
+            .unwrap_or_default();
+        let command = |argv: &[&str]| PaneSpec::command(argv.iter().map(|&arg| arg.to_owned()).collect());
+        let spec = match name.split_once("://") {
+            Some(("docker", container)) => command(&["docker", "exec", "-it", container, "sh"]),
+            Some(("ssh", rest)) => command(&["ssh", &format!("ssh://{}", rest.split('/').next().unwrap_or_default())]),
+            Some(_) => PaneSpec::default(),
+            None => {
+                let cwd = Path::new(&name)
+                    .parent()
+                    .filter(|dir| dir.is_dir())
+                    .map(|dir| dir.display().to_string());
+                PaneSpec {
+                    cwd,
+                    ..PaneSpec::default()
+                }
+            }
+        };
+        open_pane(spec, cx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use qd_core::{Instant, Record, Severity, SourceId};
+    use qd_logs_view::Anchor;
+
+    use super::*;
+
+    #[test]
+    fn paths_are_relative_to_the_pane() {
+        let mut spec = PaneSpec::default();
+        assert!(locations(&spec).is_empty());
+        spec.cwd = Some("/srv".to_owned());
+        let mut arg = |name: &str, text: &str| spec.args.insert(name.to_owned(), text.to_owned());
+        arg("path", "a:1.log\n/b.log");
+        arg("path10", "ssh://ops@web-3:22/var/log/x.log");
+        arg("path2", "journal://");
+        arg("pathos", "no path");
+        let wanted = [
+            "/srv/a:1.log",
+            "/b.log",
+            "journal://",
+            "ssh://ops@web-3:22/var/log/x.log",
+        ];
+        assert_eq!(locations(&spec), wanted);
+    }
+
+    fn context(runtime: &tokio::runtime::Runtime) -> SourceContext {
+        let (fronts, kinds) = (Fronts::default(), qd_pane::TestKinds::Hidden);
+        let registry =
+            qd_pane::PaneRegistry::new(fronts, Arc::new(|| ()), kinds, Default::default(), Default::default());
+        let (runtime, bus) = (runtime.handle().clone(), Arc::clone(registry.bus()));
+        SourceContext { runtime, fronts, bus }
+    }
+
+    #[test]
+    fn the_input_of_the_session_is_not_read() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let context = context(&runtime);
+        let refused = |location: &str| {
+            open_all(&[location.to_owned()], &Options::default(), &context)
+                .err()
+                .unwrap()
+                .to_string()
+        };
+        assert!(refused("-").contains("qd logs view -"));
+        assert!(refused("pane://").contains("pane://NAME"));
+    }
+
+    #[test]
+    fn records_of_a_pane_are_shown() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let context = context(&runtime);
+        let (view, _feeds) = open_all(&["pane://open-test".to_owned()], &Options::default(), &context).unwrap();
+        let source = SourceId::new("open-test");
+        let record = |text: &str| {
+            Record::build(&source, Instant::default(), Severity::Warn)
+                .body(text)
+                .finish()
+        };
+        context.bus.channel("open-test").offer(record("first"));
+        context.bus.channel("open-test").offer(record("second"));
+        assert!(view.wait_until(Duration::from_secs(60), |s| s.lines == 2));
+        let rows = view.rows(Anchor::End, 9, 0).unwrap().rows;
+        assert!(rows[1].text().contains("second"), "{}", rows[1].text());
+        // Dropping the view ends its subscription.
+        let before = context.bus.channel("open-test").counters().len();
+        drop((view, _feeds));
+        let gone = || context.bus.channel("open-test").counters().len() < before;
+        let deadline = std::time::Instant::now() + Duration::from_secs(60);
+        while !gone() {
+            assert!(std::time::Instant::now() < deadline, "still subscribed");
+            std::thread::yield_now();
+        }
+    }
+}

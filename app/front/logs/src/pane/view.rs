@@ -1,0 +1,457 @@
+//! Connects the log pane to the kit and the session.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use qd_core::{Record, Timestamp, Value};
+use qd_kit::{
+    ActionSpec, Canvas, Choice, Cursor, Detail, Focus, InputError, Line, PaneEvent, Prompt, Refused, ResourcePane, Row,
+    Scroll, Tab, View,
+    format::{grouped, plural},
+    line, now,
+};
+use qd_logs_view::{LineNumber, plain};
+use qd_pane::SessionHooks;
+use qd_tty::{InputEvent, KeyEvent, MouseButton, MouseKind, Rect, Size};
+use qd_ui::Role;
+
+use super::{
+    Context, LogView,
+    actions::Action,
+    draw::append_for_redaction,
+    panels::{Item, LINES, PATTERNS, RESULTS},
+    patterns,
+    prompt::Input,
+    refused, show_error,
+    text::line_label,
+};
+
+impl View for LogView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "logs";
+
+    fn title(&self, _: &Context) -> String {
+        let subject = match self.snapshot().sources.as_slice() {
+            [] => "no sources".to_owned(),
+            [one] => self.display_name(one.id),
+            [first, rest @ ..] if self.locations.len() == 1 && self.locations.concat().starts_with("kube://") => {
+                format!(
+                    "{} \u{b7} {}",
+                    self.display_name(first.id),
+                    plural(rest.len() as u64, "log")
+                )
+            }
+            all if self.locations.len() == 1 => format!("{} \u{b7} {} logs", self.locations.concat(), all.len()),
+            [first, rest @ ..] => format!("{} and {} more", self.display_name(first.id), rest.len()),
+        };
+        let filter = self.filter_text();
+        let filter = if filter.is_empty() {
+            filter
+        } else {
+            format!("  [{filter}]")
+        };
+        let state = self.follow_summary().map(|state| format!(" \u{b7} {state}"));
+        let owner = self
+            .follower
+            .as_ref()
+            .map(|follower| format!("{} \u{25b8} ", follower.owner));
+        let (owner, state) = (owner.unwrap_or_default(), state.unwrap_or_default());
+        plain(&format!("logs \u{25b8} {owner}{subject}{filter}{state}"))
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &self.panels.tabs
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        self.action_list(cx)
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.run(action, cx).map_err(|error| error.to_string())
+    }
+
+    fn restart(&mut self, cx: &mut Context) -> Result<(), String> {
+        self.reopen(cx).map_err(|error| error.to_string())
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        self.nav.track_indexing(&self.logs.snapshot());
+        // `t c` in this pane moves the time cursor without a call of `time_changed`.
+        if std::mem::replace(&mut self.time_cursor, cx.time()) != self.time_cursor && self.time_cursor.is_some() {
+            self.pause();
+        }
+        self.poll(cx);
+        if cx.tab() == PATTERNS {
+            show_error(self.update_patterns(cx), cx);
+        } else {
+            self.suspend_patterns();
+        }
+    }
+
+    fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context) {
+        match at.map(|at| self.logs.at_time(at)) {
+            None => self.follow(),
+            Some(Ok(Some(pos))) => self.visit(pos),
+            Some(_) => {}
+        }
+    }
+
+    fn selected_time(&self, cx: &Context) -> Option<Timestamp> {
+        if cx.tab() == PATTERNS {
+            return cx.selected_row()?.time;
+        }
+        self.selected()?.time
+    }
+
+    fn back(&mut self, cx: &mut Context) -> bool {
+        if cx.tab() == PATTERNS {
+            return false;
+        }
+        if self.histogram.take().is_some() || self.marked.clear() || std::mem::take(&mut self.nav.left_column) > 0 {
+            return true;
+        }
+        let is_narrowed = self.is_narrowed(&self.snapshot());
+        if is_narrowed {
+            show_error(self.clear_last(cx), cx);
+        }
+        is_narrowed
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<Item>> {
+        self.panel_rows(tab)
+    }
+
+    fn rows_version(&self, tab: usize) -> Option<u64> {
+        match tab {
+            RESULTS => Some(self.panels.results_version),
+            PATTERNS => Some(self.patterns.version),
+            _ => None,
+        }
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        if tab == PATTERNS {
+            return self.patterns.empty_text(&self.snapshot());
+        }
+        super::panels::empty_text(tab).to_owned()
+    }
+
+    fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
+        match cx.selected() {
+            Some(Item::Result(index)) => self.panels.result_detail(*index),
+            Some(Item::Pattern(pattern)) => Some(patterns::detail(pattern, width)),
+            _ if cx.tab() == PATTERNS => None,
+            _ => self.entry_detail(cx.detail.section),
+        }
+    }
+
+    fn detail_version(&self, _: &Context) -> Option<u64> {
+        let mut hasher = DefaultHasher::new();
+        (
+            self.nav.cursor,
+            self.revision,
+            self.patterns.version,
+            self.snapshot().indexed,
+        )
+            .hash(&mut hasher);
+        Some(hasher.finish())
+    }
+
+    fn status(&self, _: &Context) -> String {
+        if let Some(time) = self.excerpt.taken {
+            return format!("last lines at {}", qd_kit::format::clock(time));
+        }
+        let snapshot = self.snapshot();
+        let is_filtered = snapshot.filters.iter().any(|filter| filter.enabled) || snapshot.level.is_some();
+        let total = grouped(snapshot.lines);
+        let mut parts = vec![if is_filtered {
+            format!("{}/{total}", grouped(snapshot.rows))
+        } else {
+            total
+        }];
+        if !self.marked.lines.is_empty() {
+            parts.push(format!("({} marked)", grouped(self.marked.lines.len() as u64)));
+        }
+        if snapshot.has_unread_lines() {
+            parts.push("(incomplete)".to_owned());
+        }
+        if !snapshot.indexed {
+            parts.push(format!("indexing {:.0}%", snapshot.progress * 100.0));
+        }
+        // A pane's name replaces its title, so the status shows an interruption too.
+        if let Some(state) = self.follow_summary().filter(|state| state != "following") {
+            parts.extend(state.split(':').next().map(str::to_owned));
+            if self.nav.is_following {
+                return parts.join(" ");
+            }
+        }
+        parts.push(match snapshot.lines.saturating_sub(self.nav.lines_at_pause) {
+            _ if self.nav.is_following => "\u{25cf}follow".to_owned(),
+            0 => "paused".to_owned(),
+            new => format!("paused, {} new", grouped(new)),
+        });
+        parts.join(" ")
+    }
+
+    fn summary(&self, cx: &Context) -> Option<Line> {
+        if cx.tab() == PATTERNS {
+            return Some(line(self.patterns.summary().unwrap_or_default(), Role::TextDim));
+        }
+        if self.excerpt.taken.is_some() {
+            return Some(line(
+                "A large or fast log. Go to this pane to follow it.",
+                Role::TextInfo,
+            ));
+        }
+        if let Some(job) = &self.job {
+            return Some(line(
+                format!("{}\u{2026} Esc stops it", job.description()),
+                Role::TextInfo,
+            ));
+        }
+        let text = self.panel_summary(cx).or_else(|| self.position_summary());
+        Some(line(plain(&text.unwrap_or_default()), Role::TextDim))
+    }
+
+    fn metrics(&self, cx: &Context) -> Vec<String> {
+        let snapshot = self.snapshot();
+        let mut parts = Vec::from_iter(cx.time().map(|at| format!("all at {}", qd_kit::format::clock(at))));
+        let dropped: u64 = snapshot.sources.iter().map(|source| source.dropped).sum();
+        parts.extend((dropped > 0).then(|| format!("{} dropped", grouped(dropped))));
+        if let Some(search) = &snapshot.search {
+            let is_complete = snapshot.indexed && search.evaluated >= snapshot.lines;
+            parts.push(plural(search.hits, "hit") + if is_complete { "" } else { " so far" });
+            parts.push(format!("find: {:.24}", plain(&search.text)));
+        }
+        parts
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
+        let Action::Prompt(input) = action else { return Ok(()) };
+        if let Input::Filter(_) = input
+            && let Some(error) = &self.filter_input.error
+        {
+            return Err(error.clone());
+        }
+        self.submit_input(input, text.trim(), cx)
+            .map_err(|error| error.to_string().into())
+    }
+
+    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
+        match action {
+            Action::Prompt(Input::Filter(mode)) if mode.kind().is_some() => self.complete_fields(text),
+            Action::Prompt(Input::Open | Input::Export) => Choice::paths(text, &self.base_dir),
+            _ => Vec::new(),
+        }
+    }
+
+    fn prompt_changed(&mut self, action: &Action, prompt: &mut Prompt, _: &mut Context) {
+        if let Action::Prompt(Input::Filter(mode)) = action {
+            self.preview_filter(*mode, prompt.text());
+            prompt.error.clone_from(&self.filter_input.error);
+        }
+    }
+
+    fn prompt_key(&mut self, key: &KeyEvent, action: &mut Action, prompt: &mut Prompt) -> bool {
+        let Action::Prompt(Input::Filter(mode)) = action else {
+            return false;
+        };
+        self.filter_input.key(key, mode, prompt)
+    }
+
+    fn prompt_help(&self, action: &Action) -> Option<String> {
+        let Action::Prompt(Input::Filter(mode)) = action else {
+            return None;
+        };
+        Some(self.filter_input.help(*mode, &self.snapshot()))
+    }
+
+    fn cancel(&mut self, action: &Action, cx: &mut Context) {
+        self.logs.end_preview();
+        if let Action::Overwrite(_) = action {
+            cx.info("nothing was written");
+        }
+    }
+
+    fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, cx: &mut Context) -> Cursor {
+        self.draw(canvas, area, focus, cx);
+        None
+    }
+
+    fn scroll_body(&mut self, scroll: Scroll, cx: &mut Context) {
+        if cx.is_detail_open() {
+            if let Scroll::HalfPages(_) = scroll {
+                return cx.detail.scroll(scroll);
+            }
+            cx.detail.scroll(Scroll::Top);
+        }
+        show_error(self.move_cursor(scroll), cx);
+    }
+
+    fn body_input(&mut self, event: &InputEvent, _: &mut Context) -> bool {
+        let InputEvent::Mouse(mouse) = event else { return false };
+        let Some(row) = mouse.row.checked_sub(self.body_top) else {
+            return false;
+        };
+        let index = self
+            .drawn_rows
+            .iter()
+            .rposition(|(y, _)| *y <= row && row < self.body_size.rows);
+        let clicked = index.filter(|_| mouse.kind == MouseKind::Press(MouseButton::Left));
+        clicked
+            .map(|index| self.place_cursor(self.drawn_rows[index].1))
+            .is_some()
+    }
+}
+
+impl LogView {
+    /// Shows the results of jobs and new problems of the sources.
+    fn poll(&mut self, cx: &mut Context) {
+        self.follow_culprit(cx);
+        show_error(self.limit_unattended_log(cx), cx);
+        show_error(self.marks.take_error(), cx);
+        show_error(self.poll_job(cx), cx);
+        self.report_exits(cx);
+        self.report_problems(cx);
+    }
+
+    /// Returns a container's label, or any other source's name.
+    fn display_name(&self, source: u32) -> String {
+        let label = self.feeds.labels.lock().get(&source).cloned();
+        label.unwrap_or_else(|| self.source_name(source))
+    }
+
+    /// Returns the source, number, comment, time and format of the selected line.
+    fn position_summary(&self) -> Option<String> {
+        let row = self.selected()?;
+        let name = self.display_name(row.pos.source);
+        let mut parts = vec![
+            name.rsplit('/').next().unwrap_or(&name).to_owned(),
+            line_label(row.number),
+        ];
+        parts.extend(
+            self.mark_of(&row)
+                .and_then(|mark| mark.comment.as_ref())
+                .map(|text| format!("\u{201c}{text}\u{201d}")),
+        );
+        parts.extend(row.time.map(|time| time.date_time(&now().zone)));
+        parts.extend(row.format().map(str::to_owned));
+        Some(parts.join("  "))
+    }
+}
+
+impl SessionHooks for LogView {
+    fn resize(&mut self, size: Size) {
+        self.body_top = super::tab_bar_height(size);
+        (self.body_size, self.nav.height) = (size, size.rows.saturating_sub(1 + self.body_top));
+    }
+
+    fn focus_changed(&mut self, focus: Focus) {
+        if let Some(follower) = &mut self.follower {
+            follower.is_focused = focus == Focus::Focused;
+        }
+    }
+
+    fn act(&mut self, action: &qd_mux::Action, cx: &mut Context) -> Option<Result<(), Refused>> {
+        match action {
+            qd_mux::Action::GoToLine(line) => Some(self.go_to(None, *line, cx)),
+            _ if cx.tab() == PATTERNS => None,
+            _ => Scroll::from_action(action).map(|scroll| self.move_cursor(scroll).map_err(refused)),
+        }
+    }
+
+    fn poll_events(&mut self, cx: &mut Context) {
+        self.poll(cx);
+        // The kit only announces a title while it draws, and sources also appear in a hidden pane.
+        let title = self.title(cx);
+        if title != self.reported_title {
+            self.reported_title.clone_from(&title);
+            cx.emit(PaneEvent::Title(title));
+        }
+    }
+
+    fn is_restricted(&self) -> bool {
+        self.has_restricted_sources()
+            || self
+                .follower
+                .as_ref()
+                .is_some_and(super::culprit::Follower::is_restricted)
+    }
+
+    fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
+        if let Some(follower) = &mut self.follower {
+            follower.reset();
+        }
+        self.follow_root_view(cx).map_err(refused)
+    }
+
+    fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
+        Some(pane.view.filter_text())
+    }
+
+    fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
+        pane.view.replace_filters(text).map_err(refused)?;
+        pane.cx.warn_of_filter_order(text);
+        Ok(())
+    }
+
+    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context) -> Result<(), Refused> {
+        if cx.tab() == PATTERNS {
+            cx.show_tab(LINES);
+        }
+        let source = part.or(self.nav.cursor.map(|pos| pos.source)).unwrap_or(0);
+        let pos = self.logs.at_line(source, line).map_err(refused)?;
+        self.visit(pos.ok_or_else(|| Refused(format!("line {line} does not exist or is not indexed yet")))?);
+        Ok(())
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+        Some(std::sync::Arc::new(super::haystack::OpenLogs::new(
+            id,
+            title,
+            self.logs.clone(),
+        )))
+    }
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
+        let (Some(Value::Str(file)), Some(Value::Uint(line))) = (record.get("log.file"), record.get("log.line")) else {
+            return Ok(());
+        };
+        cx.show_tab(LINES);
+        // After a rotation, several sources have the name.
+        for source in self.snapshot().sources.iter().filter(|source| source.name == **file) {
+            if self.go_to(Some(source.id), *line, cx).is_ok()
+                && self.selected().is_some_and(|row| row.number == LineNumber::At(*line))
+            {
+                return Ok(());
+            }
+        }
+        Err(refused("the line is no longer in its log, or a filter hides it"))
+    }
+
+    fn secret_texts(&self, cx: &Context) -> Vec<String> {
+        let mut text = self.drawn_text.clone();
+        // In a low pane, the details replace the lines.
+        if let Some(row) = cx.is_detail_open().then(|| self.selected()).flatten() {
+            append_for_redaction(&mut text, &row);
+        }
+        // The rows around the selection include all that are on the screen.
+        let height = usize::from(self.body_size.rows);
+        for row in cx
+            .rows()
+            .iter()
+            .skip(cx.selected_index().saturating_sub(height))
+            .take(2 * height + 1)
+        {
+            if let Item::Pattern(pattern) = &row.item {
+                text.extend([&pattern.template, "\n", &pattern.example, "\n"]);
+            }
+        }
+        let spans = qd_redact::Redactor::configured().find(text.as_bytes());
+        spans
+            .into_iter()
+            .filter_map(|span| text.get(span).map(str::to_owned))
+            .collect()
+    }
+}

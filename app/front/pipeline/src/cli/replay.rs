@@ -1,0 +1,58 @@
+//! `qd logs replay`: sends dead letters again.
+
+use qd_command::{
+    Failure,
+    output::{print_data, print_stderr},
+};
+use qd_core::Severity;
+use qd_logs::ReplayStats;
+
+use super::{args::ReplayArgs, pipeline};
+
+pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
+    let (plan, files, warnings) = pipeline::plan(&args.config)?;
+    warnings
+        .iter()
+        .for_each(|warning| print_stderr(&format!("warning: {}", files.render(warning))));
+    if let Some(unknown) = args.sink.iter().find(|id| !plan.sinks.contains_key(id.as_str())) {
+        return Err(Failure::usage(format!(
+            "sink `{unknown}` not found in the configuration"
+        )));
+    }
+    let log = qd_logs_model::InternalLog::new();
+    let mut messages = log.subscribe();
+    let print_warning = |event: qd_logs_model::InternalEvent| {
+        if event.severity >= Severity::Warn {
+            pipeline::print_log_event(&event);
+        }
+    };
+    let mut remaining = 0;
+    let runtime = pipeline::runtime()?;
+    for (id, sink) in plan
+        .sinks
+        .iter()
+        .filter(|(id, _)| args.sink.is_empty() || args.sink.iter().any(|wanted| **wanted == ***id))
+    {
+        let result = runtime.block_on(async {
+            let mut replay = qd_logs::replay(&plan, sink, &log);
+            loop {
+                tokio::select! {
+                    biased;
+                    message = messages.recv() => message.into_iter().for_each(print_warning),
+                    result = &mut replay => return result,
+                }
+            }
+        });
+        while let Ok(event) = messages.try_recv() {
+            print_warning(event);
+        }
+        let ReplayStats { delivered, rejected } =
+            result.map_err(|error| Failure::failed(files.redact(&error.to_string())))?;
+        print_data(&format!("{id}: {delivered} delivered, {rejected} rejected\n"));
+        remaining += rejected;
+    }
+    if remaining > 0 {
+        return Err(Failure::failed(format!("{remaining} events are still dead letters")));
+    }
+    Ok(())
+}

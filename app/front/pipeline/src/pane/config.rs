@@ -1,0 +1,115 @@
+//! The source of a pipeline pane's configuration.
+
+use qd_logs::engine::{ConfigPath, Format, Origin};
+use qd_mux::PaneSpec;
+use qd_pane::{Refused, base_dir};
+
+const BUILT_IN_CONFIG: &str = include_str!("../../../../../assets/pipelines/system.yaml");
+
+/// Returns the paths in the `config` option, one per line, or else the built-in pipeline and its data directory.
+pub(super) fn origin(spec: &PaneSpec, pane_name: &str) -> (Origin, Option<tempfile::TempDir>) {
+    let lines = spec
+        .args
+        .get("config")
+        .into_iter()
+        .flat_map(|text| text.lines())
+        .map(str::trim);
+    let paths = lines
+        .filter(|line| !line.is_empty())
+        .map(|line| base_dir(spec).join(line));
+    let paths = Vec::from_iter(paths.map(|path| {
+        if path.is_dir() {
+            ConfigPath::Dir(path)
+        } else {
+            ConfigPath::File(path, None)
+        }
+    }));
+    if !paths.is_empty() {
+        return (Origin::Files(paths), None);
+    }
+    let dir = qd_kit::scratch::private_dir("quarterdeck-pipeline-");
+    let channel = serde_json::Value::from(format!("{pane_name}.in"));
+    let mut text = BUILT_IN_CONFIG.replace("\"pipeline.in\"", &channel.to_string());
+    let name = match &dir {
+        Ok(dir) => {
+            let path = serde_json::Value::from(dir.path().to_string_lossy());
+            text.insert_str(0, &format!("data_dir: {path}\n"));
+            "the machine's own logs".to_owned()
+        }
+        Err(error) => {
+            text = without_file_source(&text);
+            format!("piped records only (cannot store file checkpoints: {})", error.kind())
+        }
+    };
+    let format = Format::Yaml;
+    (Origin::Text { name, text, format }, dir.ok())
+}
+
+/// Rejects a missing file. The engine expands glob patterns and reports all other errors.
+pub(super) fn check_exists(origin: &Origin) -> Result<(), Refused> {
+    let Origin::Files(paths) = origin else { return Ok(()) };
+    for path in paths {
+        if let ConfigPath::File(path, _) = path
+            && !path.to_string_lossy().contains(['*', '?', '['])
+        {
+            path.metadata()
+                .map_err(|error| Refused(format!("cannot read {}: {error}", path.display())))?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the only component of the built-in pipeline that needs a data directory.
+fn without_file_source(config: &str) -> String {
+    let mut config = config.replace("[files, ", "[");
+    if let (Some(start), Some(end)) = (config.find("\n  files:"), config.find("\n  pipeline:")) {
+        config.replace_range(start..end, "");
+    }
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use qd_logs::engine::LoadOptions;
+
+    use super::*;
+
+    #[test]
+    fn the_built_in_pipeline_is_valid() {
+        let (origin, data) = origin(&PaneSpec::default(), "pipeline");
+        let Origin::Text { text, format, .. } = origin else {
+            panic!()
+        };
+        let loaded = qd_logs_config::load_text("system", &text, format, &LoadOptions::default()).unwrap();
+        let plan = qd_logs::Plan::new(&loaded.config, &qd_logs::facade::full_catalog());
+        let plan = plan.unwrap_or_else(|e| panic!("{e:?}"));
+        assert!(plan.warnings.is_empty() && loaded.warnings.is_empty());
+        assert_eq!((plan.sources.len(), plan.transforms.len(), plan.sinks.len()), (3, 2, 2));
+        assert!(data.unwrap().path().is_dir());
+    }
+
+    #[test]
+    fn config_lists_one_path_per_line() {
+        let mut spec = PaneSpec {
+            cwd: Some("/etc".to_owned()),
+            ..PaneSpec::default()
+        };
+        spec.args
+            .insert("config".to_owned(), "a.yaml\n/srv/b.toml\n".to_owned());
+        let (origin, _) = origin(&spec, "pipeline");
+        assert_eq!(
+            origin,
+            Origin::Files(vec![
+                ConfigPath::File("/etc/a.yaml".into(), None),
+                ConfigPath::File("/srv/b.toml".into(), None)
+            ])
+        );
+        assert_eq!(origin.name(), "/etc/a.yaml /srv/b.toml");
+        assert!(
+            check_exists(&origin)
+                .unwrap_err()
+                .0
+                .starts_with("cannot read /etc/a.yaml")
+        );
+    }
+}

@@ -1,0 +1,10 @@
+//! The pod pane and `qd pod`, which run WASI programs.
+
+mod cli;
+mod pane;
+
+use qd_command::Commands;
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(&[pane::KIND], &[&Commands::new::<cli::PodCommands>()]);

@@ -1,0 +1,326 @@
+//! The pane of WASI pods, from manifests or as a node of a cluster.
+
+mod rows;
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use qd_core::{EngineHandle, Handle, Record, WakeGuard, supervise::PendingReply};
+use qd_kit::{ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Row, Tab, View, format, line};
+use qd_mux::PaneSpec;
+use qd_pane::{
+    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, state_dir,
+};
+use qd_pod::PodSnapshot;
+use qd_pod_node::{Command, Error, HostConfig, PodHost};
+use qd_ui::Role;
+
+const BOOLEAN: FieldKind = FieldKind::Choice(&["true", "false"]);
+const ALLOW_NETWORK: Field = Field::new(
+    "allow-network",
+    BOOLEAN,
+    "Let pods use this machine's network (default: false)",
+);
+const ALLOW_HOST_PATH: Field = Field::new(
+    "allow-host-path",
+    FieldKind::Path,
+    "Directory for hostPath volumes (default: none)",
+);
+const PLAIN_HTTP: Field = Field::new("plain-http", BOOLEAN, "Pull images without TLS (default: false)");
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("pod", "WASI pods, from a manifest or as a node of a cluster", open);
+    kind.templates = &[
+        PaneTemplate {
+            name: "wasi pods",
+            description: "run the WebAssembly pods of a Kubernetes manifest, without a cluster",
+            fields: &[
+                Field::new(
+                    "file",
+                    FieldKind::Path,
+                    "Manifest with Pods, ConfigMaps and Secrets, for example pod.yaml",
+                )
+                .required(),
+                ALLOW_NETWORK,
+                ALLOW_HOST_PATH,
+                PLAIN_HTTP,
+            ],
+        },
+        PaneTemplate {
+            name: "wasi node",
+            description: "join a Kubernetes cluster as a node for WebAssembly pods",
+            fields: &[
+                Field::new("kubeconfig", FieldKind::Path, "Kubeconfig of the user system:node:NAME").required(),
+                Field::new(
+                    "listen",
+                    FieldKind::Text,
+                    "IP:PORT for the API server's log requests (default: loopback)",
+                ),
+                ALLOW_NETWORK,
+                ALLOW_HOST_PATH,
+                PLAIN_HTTP,
+            ],
+        },
+    ];
+    kind.time_mode = TimeMode::Recorded;
+    kind.needs_confirmation = |_| true;
+
+    kind
+};
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const AGE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const TABS: &[Tab] = &[Tab::table("Pods", rows::COLUMNS)];
+
+struct PodView {
+    handle: EngineHandle<PodHost>,
+    _guard: WakeGuard,
+    /// The name of the first manifest, or `None` for a node.
+    manifest: Option<String>,
+    replies: Vec<PendingReply<Result<String, Error>>>,
+    is_first_update: bool,
+}
+
+#[derive(Clone)]
+enum Action {
+    ShowLogs { previous: bool },
+    Restart,
+    Delete,
+    Send(Command),
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let config = HostConfig::from_options(&spec.args, &base_dir(spec), &state_dir(spec, "node"));
+    let config = config.map_err(|error| Refused(error.to_string()))?;
+    let manifest = config
+        .files()
+        .first()
+        .map(|path| path.file_name().unwrap_or_default().display().to_string());
+    let handle = context
+        .supervisor
+        .start::<PodHost>(context.outlet.source().clone(), config, PodHost::policy());
+    let handle = handle.map_err(|error| Refused(error.to_string()))?;
+    context.publish(&handle);
+    let view = PodView {
+        _guard: handle.on_change(Arc::clone(&context.wake)),
+        handle,
+        manifest,
+        replies: Vec::new(),
+        is_first_update: true,
+    };
+    Ok(Box::new(context.pane(view, spec)?))
+}
+
+/// Returns the log view's locations for a pod's containers.
+fn log_locations(pod: &PodSnapshot, previous: bool) -> Vec<String> {
+    let locations = pod.containers.iter().filter_map(|container| {
+        let path = if previous {
+            &container.previous_log
+        } else {
+            &container.log
+        };
+        let key = if previous { "file" } else { "from" };
+        Some(format!("pod://{}?{key}={}", container.name, path.as_ref()?.display()))
+    });
+    locations.collect()
+}
+
+impl View for PodView {
+    type Item = Arc<PodSnapshot>;
+    type Action = Action;
+    const KIND: &'static str = "pod";
+
+    fn title(&self, _: &Context<Self>) -> String {
+        match (&self.manifest, &self.handle.snapshot().node) {
+            (Some(manifest), _) => format!("pods \u{25b8} {manifest}"),
+            (None, Some(node)) => format!("node \u{25b8} {}", node.name),
+            (None, None) => "node".to_owned(),
+        }
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        TABS
+    }
+
+    fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
+        let pod = cx.selected();
+        let on_pod =
+            |key, label, action| ActionSpec::new(key, label, action).require(pod.is_some(), "no pod is selected");
+        let has_logs = |previous| pod.is_none_or(|pod| !log_locations(pod, previous).is_empty());
+        let mut actions = vec![
+            on_pod("l", "show the logs", Action::ShowLogs { previous: false })
+                .hint("logs")
+                .require(has_logs(false), "no container has started; d shows why"),
+            on_pod(
+                "P",
+                "show the logs of the previous run",
+                Action::ShowLogs { previous: true },
+            )
+            .hint("previous")
+            .require(has_logs(true), "no container has restarted"),
+            on_pod("D", "delete the pod", Action::Delete).hint("delete"),
+        ];
+        if self.manifest.is_some() {
+            actions.push(on_pod("r", "restart the pod", Action::Restart).hint("restart"));
+            actions.push(ActionSpec::new("R", "reload the manifest", Action::Send(Command::Reload)).hint("reload"));
+        }
+        actions
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
+        match (action, cx.selected().cloned()) {
+            (Action::Send(command), _) => self
+                .replies
+                .push(self.handle.call(command).map_err(|error| error.to_string())?),
+            (_, None) => return Err("no pod is selected".to_owned()),
+            (Action::ShowLogs { previous }, Some(pod)) => {
+                let args = [("path".to_owned(), log_locations(&pod, previous).join("\n"))].into();
+                let spec = Some(PaneSpec {
+                    kind: "logs".to_owned(),
+                    args,
+                    ..PaneSpec::default()
+                });
+                cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
+                    name: Some(pod.name.clone()),
+                    cwd: None,
+                    spec,
+                })));
+            }
+            (Action::Restart, Some(pod)) => {
+                let question = format!("Run pod {} again? Its logs and emptyDir volumes are lost.", pod.name);
+                cx.confirm(Confirm::new(question), Action::Send(Command::Restart(pod.uid.clone())));
+            }
+            (Action::Delete, Some(pod)) => {
+                let cluster = self
+                    .handle
+                    .snapshot()
+                    .node
+                    .as_ref()
+                    .map(|node| format!(" from the cluster at {}", node.server));
+                let question = format!(
+                    "Delete pod {}/{}{}?",
+                    pod.namespace,
+                    pod.name,
+                    cluster.unwrap_or_default()
+                );
+                cx.confirm(Confirm::new(question), Action::Send(Command::Delete(pod.uid.clone())));
+            }
+        }
+        Ok(())
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        Some(&self.handle)
+    }
+
+    fn update(&mut self, cx: &mut Context<Self>) {
+        cx.detail.is_wrapped |= std::mem::take(&mut self.is_first_update);
+        self.replies.retain_mut(|pending| {
+            match pending.try_take() {
+                None => return true,
+                Some(Ok(Err(Error::Manifest(error)))) => {
+                    let lines = error
+                        .to_string()
+                        .lines()
+                        .map(|text| line(text, Role::TextError))
+                        .collect();
+                    cx.show_page("invalid manifest; the pods are unchanged", lines);
+                }
+                Some(Ok(reply)) => cx.report(reply.map_err(|error| error.to_string())),
+                Some(Err(error)) => cx.error(error.to_string()),
+            }
+            false
+        });
+        cx.redraw_in(AGE_REFRESH_INTERVAL);
+    }
+
+    fn rows(&self, _: usize) -> Vec<Row<Arc<PodSnapshot>>> {
+        let mut rows = Vec::from_iter(self.handle.snapshot().pods.iter().map(rows::row));
+        rows.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        rows
+    }
+
+    fn empty_text(&self, _: usize) -> String {
+        match (&self.manifest, &self.handle.snapshot().node) {
+            (Some(_), _) => "no pods \u{b7} R starts those of the manifest".to_owned(),
+            (None, Some(_)) => format!(
+                "no pods yet: they must select and tolerate kubernetes.io/arch={}",
+                qd_pod::ARCH
+            ),
+            (None, None) => "connecting to the cluster".to_owned(),
+        }
+    }
+
+    fn detail(&self, _: u16, cx: &Context<Self>) -> Option<Detail> {
+        cx.selected().map(|pod| rows::detail(pod))
+    }
+
+    fn status(&self, _: &Context<Self>) -> String {
+        let state = self
+            .handle
+            .snapshot()
+            .node
+            .as_ref()
+            .map(|node| match (node.is_connected, node.is_cordoned) {
+                (false, _) => "disconnected, retrying",
+                (true, true) => "connected, cordoned",
+                (true, false) => "connected",
+            });
+        state.unwrap_or_default().to_owned()
+    }
+
+    fn summary(&self, _: &Context<Self>) -> Option<Line> {
+        let server = self
+            .handle
+            .snapshot()
+            .node
+            .as_ref()
+            .map(|node| line(&node.server, Role::TextDim));
+        Some(server.unwrap_or_default())
+    }
+
+    fn metrics(&self, _: &Context<Self>) -> Vec<String> {
+        let pods = &self.handle.snapshot().pods;
+        let running = pods.iter().filter(|pod| pod.display_status() == "Running").count();
+        vec![format!(
+            "{running} of {} running",
+            format::plural(pods.len() as u64, "pod")
+        )]
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let snapshot = self.handle.snapshot();
+        BTreeSet::from_iter(snapshot.problems.values())
+            .into_iter()
+            // Banners do not wrap, so the advice gets a line of its own.
+            .flat_map(|text| text.split("; "))
+            .map(|text| line(text, Role::TextWarn))
+            .collect()
+    }
+}
+
+impl SessionHooks for PodView {
+    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
+        if let (Some(namespace), Some(pod)) = (record.get("namespace"), record.get("pod")) {
+            cx.select(format!("{}/{}", namespace.as_ref().text(), pod.as_ref().text()));
+        }
+        Ok(())
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        let has_running_pods = self
+            .handle
+            .snapshot()
+            .pods
+            .iter()
+            .any(|pod| !pod.is_finished() && !pod.containers.is_empty());
+        let would_rerun = self.manifest.is_some() && self.handle.state().is_running();
+        (has_running_pods || would_rerun).then(|| "WASI pods would be killed or run again".to_owned())
+    }
+}
+
+impl Drop for PodView {
+    fn drop(&mut self) {
+        // Dropping the future does not cancel the shutdown.
+        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
+    }
+}

@@ -1,0 +1,204 @@
+//! The probes that print a list of events: `exec`, `open`, `tcp`, `signal`, `block`, `xdp` and `object`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use qd_command::{Cli, Failure, output};
+use qd_core::{Clock, HumanDuration, RealClock, Record, TimeContext, filter::FieldType};
+use qd_kit::text_table::TableLayout;
+use qd_os::text::escape_line;
+use qd_probe::{EventField, EventKind, EventSource, Histograms, object, object::ObjectFile, xdp};
+use qd_probe_loader::{LoadError, Target};
+
+use super::common::{CommonArgs, OutputArgs, POLL_INTERVAL, Run};
+
+const TIME_WIDTH: usize = "00:00:00.000".len();
+const BAR_WIDTH: usize = 40;
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct XdpArgs {
+    /// Network interface, for example eth0
+    interface: String,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct ObjectArgs {
+    /// Object file from `clang -target bpf` or aya
+    file: PathBuf,
+    /// List the programs and maps without loading them; needs no privileges
+    #[arg(long, conflicts_with_all = ["filter", "view"])]
+    list: bool,
+    /// Network interface for the object's XDP program
+    #[arg(long, value_name = "NAME")]
+    interface: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs a probe whose target is a set of processes.
+pub(super) fn run(
+    cli: &Cli,
+    args: &CommonArgs,
+    kind: EventKind,
+    start: fn(&Target) -> Result<Box<dyn EventSource>, LoadError>,
+) -> Result<(), Failure> {
+    if args.opens_pane() {
+        return args.open_pane(cli, kind.name, &[]);
+    }
+    let mut run = Run::new(&args.output, &kind.schema())?;
+    let source = start(&args.target())?;
+    run.attached(args)?;
+    print_events(run, kind, args.output.json, source)
+}
+
+pub(super) fn run_xdp(cli: &Cli, args: &XdpArgs) -> Result<(), Failure> {
+    if args.output.opens_pane() {
+        return args
+            .output
+            .open_pane(cli, xdp::KIND.name, &[("interface", Some(args.interface.clone()))]);
+    }
+    let mut run = Run::new(&args.output, &xdp::KIND.schema())?;
+    let source = xdp::start(&args.interface)?;
+    run.announce(format!("packets into {}", args.interface), None);
+    print_events(run, xdp::KIND, args.output.json, source)
+}
+
+pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
+    let file = ObjectFile::read(&args.file)?;
+    if args.list {
+        return list(&file, args.output.json);
+    }
+    if args.output.opens_pane() {
+        let path = std::path::absolute(&args.file).map_err(Failure::failed)?;
+        let settings = [
+            ("file", Some(path.display().to_string())),
+            ("interface", args.interface.clone()),
+        ];
+        return args.output.open_pane(cli, object::KIND.name, &settings);
+    }
+    let mut run = Run::new(&args.output, &object::KIND.schema())?;
+    let source = object::start(&file, args.interface.as_deref())?;
+    run.announce(args.file.file_name().unwrap_or_default().display().to_string(), None);
+    print_events(run, object::KIND, args.output.json, source)
+}
+
+fn list(file: &ObjectFile, is_json: bool) -> Result<(), Failure> {
+    let json = serde_json::to_value(file).map_err(Failure::failed)?;
+    if is_json {
+        output::print_json(&json);
+        return Ok(());
+    }
+    let table = |list: &str, header: &[&str], fields: &[&str]| {
+        let row = |entry: &serde_json::Value| fields.iter().map(|field| output::cell(&entry[field])).collect();
+        let rows: Vec<_> = json[list].as_array().into_iter().flatten().map(row).collect();
+        output::table(header, &rows, 2..header.len())
+    };
+    let programs = table(
+        "programs",
+        &["PROGRAM", "SECTION", "INSTRUCTIONS"],
+        &["name", "section", "instructions"],
+    );
+    let maps = table(
+        "maps",
+        &["MAP", "TYPE", "KEY", "VALUE", "ENTRIES"],
+        &["name", "type", "key_size", "value_size", "max_entries"],
+    );
+    output::print_data(&format!("{programs}\n{maps}"));
+    Ok(())
+}
+
+fn print_events(run: Run, kind: EventKind, is_json: bool, mut source: Box<dyn EventSource>) -> Result<(), Failure> {
+    let mut printer = Printer {
+        run,
+        kind,
+        layout: layout(kind),
+        is_json,
+        local_time: TimeContext::local(RealClock::new().now().wall),
+        histograms: Histograms::default(),
+    };
+    if !is_json {
+        let header = printer.line("TIME", |column| column.name.to_uppercase());
+        printer.run.write(&(header + "\n"));
+    }
+    loop {
+        source
+            .take_notices()
+            .into_iter()
+            .for_each(|notice| printer.run.notice(notice));
+        if !printer.run.tick(source.as_mut()) {
+            break;
+        }
+        source.poll(POLL_INTERVAL, &mut |record| printer.print(&record))?;
+    }
+    source.finish(&mut |record| printer.print(&record));
+    source
+        .take_notices()
+        .into_iter()
+        .for_each(|notice| printer.run.notice(notice));
+    printer.print_histograms();
+    printer.run.finish(source.as_ref())
+}
+
+/// Returns the columns of a probe's events, starting with the time. Widths are fixed, since later rows are unknown.
+fn layout(kind: EventKind) -> TableLayout {
+    let (mut widths, mut is_amount) = (vec![TIME_WIDTH], vec![false]);
+    for column in kind.columns() {
+        widths.push(usize::from(column.width));
+        is_amount.push(matches!(
+            column.kind,
+            FieldType::Number | FieldType::Duration | FieldType::Bytes
+        ));
+    }
+    TableLayout::fixed(widths)
+        .with_gap(1)
+        .with_right_aligned(|index| is_amount[index])
+}
+
+struct Printer {
+    run: Run,
+    kind: EventKind,
+    layout: TableLayout,
+    is_json: bool,
+    local_time: TimeContext,
+    /// The sum of the printed lines of `block`.
+    histograms: Histograms,
+}
+
+impl Printer {
+    fn print(&mut self, record: &Record) {
+        if !self.run.accepts(record) {
+            return;
+        }
+        if self.is_json {
+            return self.run.print_json(&qd_probe::to_json(record));
+        }
+        let date_time = record.wall().date_time(&self.local_time.zone);
+        let cell = |column: &EventField| column.text(record).unwrap_or_else(|| "-".to_owned());
+        let line = self.line(date_time.rsplit(' ').next().unwrap_or_default(), cell);
+        self.run.print_line(&line);
+        self.histograms.add(record);
+    }
+
+    fn line(&self, time: &str, cell: impl Fn(&EventField) -> String) -> String {
+        let mut cells = vec![time.to_owned()];
+        for column in self.kind.columns() {
+            cells.push(cell(column));
+        }
+        self.layout.line(&cells)
+    }
+
+    fn print_histograms(&mut self) {
+        let layout = TableLayout::fixed([10, 9]).with_gap(1).with_right_aligned(|_| true);
+        for (disk, histogram) in self.histograms.iter() {
+            self.run
+                .write(&format!("\n{}: {} requests\n", escape_line(disk), histogram.count()));
+            for row in histogram.rows(BAR_WIDTH) {
+                let bound = format!("< {}", HumanDuration(row.bound));
+                let line = layout.line(&[bound, row.count.to_string(), "#".repeat(row.bar)]);
+                self.run.write(&(line + "\n"));
+            }
+        }
+    }
+}

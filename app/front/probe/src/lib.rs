@@ -1,0 +1,26 @@
+//! The probe pane and `qd probe`.
+
+mod cli;
+mod pane;
+
+use qd_command::{
+    Check,
+    CheckResult::{self, Passed, Warning},
+    Commands,
+};
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(
+    &[pane::KIND],
+    &[&Commands::new::<cli::ProbeCommands>(), &Check::new("probes", probes)],
+);
+
+fn probes() -> CheckResult {
+    use qd_probe_loader::{Capability, LoadError};
+    match qd_probe_loader::kernel_btf().and_then(|_| qd_probe_loader::require(&Capability::TRACING)) {
+        Ok(()) => Passed("eBPF probes can run".to_owned()),
+        Err(e @ LoadError::Capabilities(_)) if !qd_root::is_root() => Warning(format!("{e}: use sudo qd probe")),
+        Err(e) => Warning(e.to_string()),
+    }
+}

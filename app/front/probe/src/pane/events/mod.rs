@@ -1,0 +1,294 @@
+//! The view of an event probe: a table that follows its events.
+
+mod rows;
+mod store;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use qd_core::{Filter, Handle, Record};
+use qd_kit::{
+    ActionSpec, Chart, Choice, Context, Detail, FilterPrompt, InputError, Line, RowSource, Tab, Unit, View, format,
+    line,
+};
+use qd_mux::PaneSpec;
+use qd_pane::{OpenContext, Pane, PaneEvent, Refused, SessionHooks, base_dir, option};
+use qd_probe::{EventKind, block, object, xdp};
+use qd_redact::Redactor;
+use qd_tty::Size;
+use qd_ui::Role;
+
+use super::child::{ChildAction, ProbeChild};
+use rows::EventRows;
+use store::EventStore;
+
+/// The fields that `*` filters by, in the order of preference.
+const ROW_FILTER_FIELDS: [&str; 4] = ["pid", "disk", "from", "map"];
+/// The most rows that are on screen above or below the selected one.
+const MAX_VISIBLE_ROWS: usize = 150;
+
+struct EventView {
+    child: ProbeChild,
+    store: Arc<Mutex<EventStore>>,
+    tabs: [Tab; 1],
+    rows: EventRows,
+    /// The number of events that the store had received when `rows` were copied from it.
+    total: u64,
+    /// The number that it had received at the last update. It exceeds `total` only while older events are being read.
+    received: u64,
+    filter: String,
+}
+
+#[derive(Clone)]
+enum Action {
+    Child(ChildAction),
+    Copy,
+}
+
+/// Returns the child's arguments besides its target.
+fn arguments(spec: &PaneSpec, kind: EventKind) -> Result<Vec<String>, Refused> {
+    let required =
+        |key| option(spec, key).ok_or_else(|| Refused(format!("the {} probe needs the `{key}` option", kind.name)));
+    let (options, operand) = match kind.name {
+        name if name == xdp::KIND.name => (None, required("interface")?.to_owned()),
+        name if name == object::KIND.name => {
+            let interface = option(spec, "interface").map(|name| format!("--interface={name}"));
+            (
+                interface,
+                base_dir(spec)
+                    .join(qd_os::path::expand(required("file")?))
+                    .display()
+                    .to_string(),
+            )
+        }
+        _ => return Ok(Vec::new()),
+    };
+    if let Some(key) = ["pid", "uid", "cgroup"]
+        .into_iter()
+        .find(|key| option(spec, key).is_some())
+    {
+        return Err(Refused(format!("the {} probe cannot filter by `{key}`", kind.name)));
+    }
+    Ok(options.into_iter().chain(["--".to_owned(), operand]).collect())
+}
+
+pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec, kind: EventKind) -> Result<Box<dyn Pane>, Refused> {
+    let store = Arc::new(Mutex::new(EventStore::default()));
+    let (shared, source, clock) = (
+        Arc::clone(&store),
+        context.outlet.source().clone(),
+        Arc::clone(context.outlet.bus().clock()),
+    );
+    let receive = move |line: &str| {
+        let record = kind.parse(line, &source, clock.now())?;
+        shared.lock().push(record.clone());
+        Some(record)
+    };
+    let mut tab = Tab::custom("Events").following();
+    tab.set_columns(rows::columns(kind));
+    let view = EventView {
+        child: ProbeChild::start(context, spec, kind.name, arguments(spec, kind)?, receive)?,
+        store,
+        tabs: [tab],
+        rows: EventRows {
+            kind,
+            events: Default::default(),
+        },
+        total: 0,
+        received: 0,
+        filter: String::new(),
+    };
+    Ok(Box::new(context.pane(view, spec)?))
+}
+
+impl EventView {
+    fn is_block(&self) -> bool {
+        self.rows.kind.name == block::KIND.name
+    }
+}
+
+impl View for EventView {
+    type Item = Record;
+    type Action = Action;
+    const KIND: &'static str = "probe";
+
+    fn title(&self, _: &Context<Self>) -> String {
+        self.child.title(self.rows.kind.name)
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &self.tabs
+    }
+
+    fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
+        let mut actions = self.child.actions(Action::Child);
+        let copy = ActionSpec::new("y", "copy the event as JSON", Action::Copy);
+        actions.push(copy.require(cx.selected().is_some(), "no event is selected"));
+        actions
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
+        match action {
+            Action::Child(action) => self.child.perform(action, cx)?,
+            Action::Copy => {
+                let json = qd_probe::to_json(cx.selected().ok_or("no event is selected")?).to_string();
+                cx.emit(PaneEvent::Clipboard(
+                    qd_os::text::escape_json_controls(&json).as_bytes().to_vec(),
+                ));
+                cx.info("copied");
+            }
+        }
+        Ok(())
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        self.child.engine()
+    }
+
+    /// Copies new events. While the user reads older ones, it stops before any of those would be dropped.
+    fn update(&mut self, cx: &mut Context<Self>) {
+        let store = self.store.lock();
+        self.received = store.total;
+        let oldest = self.rows.events.front().zip(store.shown().front());
+        let drops_rows = oldest.is_some_and(|(own, stored)| own.sequence != stored.sequence);
+        if self.total != store.total && (cx.is_following(0) || !drops_rows) {
+            self.rows.events.clone_from(store.shown());
+            self.total = store.total;
+        }
+    }
+
+    fn row_source(&self, _: usize) -> Option<&dyn RowSource<Record>> {
+        Some(&self.rows)
+    }
+
+    fn empty_text(&self, _: usize) -> String {
+        if self.total > 0 {
+            return format!(
+                "0 of {} match the filter \u{b7} Esc clears it",
+                format::grouped(self.total)
+            );
+        }
+        self.child.empty_text("attached; no events yet")
+    }
+
+    fn detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
+        Some(rows::detail(self.rows.kind, cx.selected()?, width))
+    }
+
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.filter.clone())
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        let filter = Filter::checked(text, &self.rows.kind.schema(), &qd_kit::now())?;
+        if !filter.warnings().is_empty() {
+            return Err(filter.warnings().to_vec().into());
+        }
+        if !filter.sort().is_empty() || filter.limit().is_some() {
+            return Err("sort: and limit: are unsupported here: events stay in their order".into());
+        }
+        let mut store = self.store.lock();
+        store.set_filter(filter);
+        self.rows.events.clone_from(store.shown());
+        (self.total, self.filter) = (store.total, text.trim().to_owned());
+        Ok(())
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        let records = self.rows.events.iter().rev().map(|event| event.record.clone());
+        FilterPrompt::complete(text, &self.rows.kind.schema(), records)
+    }
+
+    fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
+        let record = cx.selected()?;
+        let term = |name| {
+            Some(format!(
+                "{name}:{}",
+                format::filter_value(&record.get(name)?.to_string())
+            ))
+        };
+        ROW_FILTER_FIELDS.into_iter().find_map(term)
+    }
+
+    fn status(&self, _: &Context<Self>) -> String {
+        match self.filter.as_str() {
+            "" => self.child.status(),
+            filter => format!(
+                "{} {}",
+                format::filter_status(filter, self.rows.events.len() as u64, self.total),
+                self.child.status()
+            ),
+        }
+    }
+
+    fn summary(&self, _: &Context<Self>) -> Option<Line> {
+        let state = self.child.state();
+        let listed = self.rows.events.len() as u64;
+        let parts = [
+            Some(format::plural(self.received, "event")),
+            Some(format!("{} lost", format::grouped(state.lost))),
+            (self.filter.is_empty() && listed < self.total).then(|| format!("{} listed", format::grouped(listed))),
+            (state.unrecorded > 0).then(|| format!("{} not recorded", format::grouped(state.unrecorded))),
+        ];
+        let text = parts.into_iter().flatten().collect::<Vec<_>>().join(" \u{b7} ");
+        state
+            .target
+            .as_ref()
+            .map(|_| line(text, if state.lost > 0 { Role::TextWarn } else { Role::TextDim }))
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        self.child.banners(self.total > 0)
+    }
+
+    fn overview(&self, size: Size, cx: &Context<Self>) -> Vec<Line> {
+        let Some(disk) = cx
+            .selected()
+            .and_then(|record| record.get("disk"))
+            .map(ToString::to_string)
+        else {
+            return Vec::new();
+        };
+        let store = self.store.lock();
+        let found = store.histograms.iter().find(|(name, _)| *name == disk);
+        found
+            .map(|(_, histogram)| rows::histogram(&disk, histogram, size))
+            .unwrap_or_default()
+    }
+
+    fn charts(&self, _: &Context<Self>) -> Vec<Chart> {
+        let has_chart = self.total > 0 && !self.is_block();
+        Vec::from_iter(has_chart.then(|| Chart::new("events/s", Unit::Number, Role::TextInfo, &self.child.rate)))
+    }
+}
+
+impl SessionHooks for EventView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child.root_view_changed()
+    }
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
+        let at = record.wall();
+        let event = self.rows.events.iter().find(|event| event.record.wall() == at);
+        let event = event.ok_or_else(|| Refused("the event is not listed; only its record remains".to_owned()))?;
+        cx.select(event.sequence.to_string());
+        Ok(())
+    }
+
+    /// Searches whole events, since cutting or wrapping a command can make its secrets unrecognisable.
+    fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
+        let (redactor, first) = (
+            Redactor::configured(),
+            cx.selected_index().saturating_sub(MAX_VISIBLE_ROWS),
+        );
+        let nearby = self.rows.events.iter().skip(first).take(2 * MAX_VISIBLE_ROWS);
+        let records = cx.selected().into_iter().chain(nearby.map(|event| &event.record));
+        let mut secrets = Vec::new();
+        for text in records.map(Record::body) {
+            let spans = redactor.find(text.as_bytes()).into_iter();
+            secrets.extend(spans.filter_map(|span| text.get(span)).map(str::to_owned));
+        }
+        secrets.dedup();
+        secrets
+    }
+}

@@ -1,0 +1,344 @@
+//! The HTTP probe: the requests of a running process, in the proxy's flow list.
+
+mod feed;
+mod rows;
+
+use std::{sync::Arc, time::Duration};
+
+use qd_core::{Handle, Record, Timestamp, Value};
+use qd_front_proxy::shared::{FlowAction, FlowBrowser, Item, rates, selected_flow};
+use qd_kit::{
+    ActionSpec, Chart, Choice, Context, Detail, InputError, Line, Row, RowSource, Tab, Unit, View,
+    format::{count, plural},
+    line,
+};
+use qd_mux::PaneSpec;
+use qd_pane::{Export, OpenContext, Pane, Refused, SessionHooks, option};
+use qd_probe::Phase;
+use qd_probe_http::Stats;
+use qd_tty::Size;
+use qd_ui::Role;
+
+use super::child::{ChildAction, ProbeChild};
+use feed::Feed;
+use rows::{ERRORS, PATHS};
+
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
+/// The time until a request has left the rate in the tab bar.
+const RATE_SECONDS: u16 = 4;
+/// A request that has been pending for this long gets a banner.
+const SLOW_REQUEST_AGE: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+enum Action {
+    Flow(FlowAction),
+    Child(ChildAction),
+}
+
+impl From<FlowAction> for Action {
+    fn from(action: FlowAction) -> Self {
+        Self::Flow(action)
+    }
+}
+
+struct HttpView {
+    child: ProbeChild,
+    feed: Arc<Feed>,
+    flows: FlowBrowser,
+    tabs: Vec<Tab>,
+    has_tls: bool,
+}
+
+pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let has_tls = match option(spec, "tls") {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(other) => {
+            return Err(Refused(format!(
+                "invalid `tls` option `{other}`: expected true or false"
+            )));
+        }
+    };
+    let mut arguments = Vec::from_iter(option(spec, "port").map(|port| format!("--port={port}")));
+    arguments.extend(has_tls.then(|| "--tls".to_owned()));
+    let feed = Arc::new(Feed::new(
+        context.outlet.source().clone(),
+        Arc::clone(context.outlet.bus().clock()),
+    ));
+    let receiver = Arc::clone(&feed);
+    let view = HttpView {
+        child: ProbeChild::start(context, spec, "http", arguments, move |line| receiver.receive(line))?,
+        flows: FlowBrowser::new(
+            feed.store.clone(),
+            context.runtime,
+            [ERRORS, PATHS],
+            [(rows::COLUMNS, rows::row), (rows::COLUMNS, rows::row)],
+        )
+        .with_schema(qd_probe_http::schema()),
+        feed,
+        tabs: rows::tabs(),
+        has_tls,
+    };
+    let mut pane = context.pane(view, spec)?;
+    FlowBrowser::initialize(&mut pane.cx);
+    Ok(Box::new(pane))
+}
+
+impl HttpView {
+    fn stats(&self) -> Stats {
+        self.feed.stats.lock().clone().unwrap_or_default()
+    }
+
+    fn is_attached(&self) -> bool {
+        self.child.state().phase == Phase::Attached
+    }
+
+    /// Returns why HTTPS may be missing, or which library is traced.
+    fn tls_text(&self) -> String {
+        match self.stats().tls_libraries.as_slice() {
+            _ if !self.has_tls => "HTTPS through OpenSSL needs the option tls=true: qd probe http --tls".to_owned(),
+            [] => "The process has not loaded OpenSSL so far".to_owned(),
+            libraries => format!("Decoding TLS in {}", libraries.join(", ")),
+        }
+    }
+}
+
+impl View for HttpView {
+    type Item = Item;
+    type Action = Action;
+    const KIND: &'static str = "probe";
+
+    fn title(&self, _: &Context<Self>) -> String {
+        self.child.title("http")
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &self.tabs
+    }
+
+    fn engine(&self) -> Option<&dyn Handle> {
+        self.child.engine()
+    }
+
+    fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
+        let mut all = self.flows.list_actions(cx);
+        all.extend(FlowBrowser::content_actions(cx));
+        all.push(FlowBrowser::path_action(cx));
+        all.extend(self.flows.invert_action());
+        all.extend(self.child.actions(Action::Child));
+        all
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
+        match action {
+            Action::Flow(action) => {
+                let endpoint = selected_flow(cx).map(|flow| flow.record().endpoint.clone());
+                // curl's --unix-socket takes no abstract name.
+                let endpoint = endpoint.filter(|address| !address.is_empty() && !address.starts_with("unix:@"));
+                self.flows.run(action, endpoint.as_deref(), cx)
+            }
+            Action::Child(action) => self.child.perform(action, cx),
+        }
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        match action {
+            Action::Flow(action) => Ok(self.flows.submit(action, text.trim(), cx)?),
+            Action::Child(_) => Ok(()),
+        }
+    }
+
+    fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
+        match action {
+            Action::Flow(FlowAction::Save) => Choice::paths(text, std::path::Path::new(".")),
+            _ => Vec::new(),
+        }
+    }
+
+    fn update(&mut self, cx: &mut Context<Self>) {
+        self.flows.update(cx);
+        self.flows.fit_columns(&mut self.tabs, false, cx);
+        if self.is_attached() && self.stats().pending > 0 || self.feed.requests.series.is_active(RATE_SECONDS) {
+            cx.redraw_in(REDRAW_INTERVAL);
+        }
+    }
+
+    fn time_changed(&mut self, at: Option<Timestamp>, cx: &mut Context<Self>) {
+        self.flows.time_changed(at, cx);
+    }
+
+    fn back(&mut self, cx: &mut Context<Self>) -> bool {
+        self.flows.back(cx)
+    }
+
+    fn rows(&self, _: usize) -> Vec<Row<Item>> {
+        self.flows.path_rows()
+    }
+
+    fn rows_version(&self, _: usize) -> Option<u64> {
+        Some(self.flows.paths_version())
+    }
+
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
+        Some(self.flows.list(tab)?)
+    }
+
+    fn selection_changed(&mut self, cx: &mut Context<Self>) {
+        self.flows.selection_changed(cx);
+        self.flows.fit_columns(&mut self.tabs, false, cx);
+    }
+
+    fn empty_text(&self, tab: usize) -> String {
+        if self.feed.requests.total() == 0 {
+            let unseen = "Not seen: HTTP/2, HTTP/3, Go's TLS, rustls and io_uring";
+            return self
+                .child
+                .empty_text(&format!("No request yet. {unseen}. {}", self.tls_text()));
+        }
+        let text = self.flows.empty_text(tab);
+        text.unwrap_or_else(|| {
+            if tab == ERRORS {
+                "no failed requests"
+            } else {
+                "no requests"
+            }
+            .to_owned()
+        })
+    }
+
+    fn detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
+        self.flows.detail(width, cx)
+    }
+
+    fn detail_version(&self, cx: &Context<Self>) -> Option<u64> {
+        self.flows.detail_version(cx)
+    }
+
+    fn filter(&self, _: usize) -> Option<String> {
+        Some(self.flows.filter().to_owned())
+    }
+
+    fn ignores_filter_order(&self) -> bool {
+        true
+    }
+
+    fn set_filter(&mut self, text: &str, _: &mut Context<Self>) -> Result<(), InputError> {
+        self.flows.set_filter(text)
+    }
+
+    fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
+        self.flows.complete_filter(text)
+    }
+
+    fn filter_help(&self, _: usize) -> &'static str {
+        FlowBrowser::FILTER_HELP
+    }
+
+    fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
+        cx.selected()?.filter()
+    }
+
+    fn status(&self, cx: &Context<Self>) -> String {
+        match self.stats().lost_requests {
+            _ if !self.is_attached() => self.child.status(),
+            0 => self.flows.frame_status("", cx),
+            lost => self.flows.frame_status(&format!(" {} lost", count(lost)), cx),
+        }
+    }
+
+    fn summary(&self, cx: &Context<Self>) -> Option<Line> {
+        if let Some(summary) = self.flows.summary(cx.tab(), &[]) {
+            return Some(summary);
+        }
+        let Some(stats) = self.feed.stats.lock().clone() else {
+            return Some(Vec::new());
+        };
+        let (total, stored) = (self.feed.requests.total(), self.feed.store.stored());
+        let mut text = format!("{}, {} lost", plural(total, "request"), count(stats.lost_requests));
+        let errors = self.feed.errors.total();
+        let counts = [
+            (errors, if errors == 1 { "error" } else { "errors" }),
+            (stats.pending, "pending"),
+            (if total > stored { stored } else { 0 }, "newest stored"),
+        ];
+        for (n, label) in counts.into_iter().filter(|(n, _)| *n > 0) {
+            text += &format!(" \u{b7} {} {label}", count(n));
+        }
+        Some(line(
+            text,
+            if stats.lost_requests > 0 {
+                Role::TextWarn
+            } else {
+                Role::TextDim
+            },
+        ))
+    }
+
+    fn metrics(&self, _: &Context<Self>) -> Vec<String> {
+        if !self.is_attached() {
+            return Vec::new();
+        }
+        rates(&self.feed.requests.series, &self.feed.errors.series)
+    }
+
+    fn overview(&self, _: Size, cx: &Context<Self>) -> Vec<Line> {
+        self.flows.overview(cx.main_tab())
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let stats = self.stats();
+        let mut lines = self.child.banners(self.feed.requests.total() > 0);
+        lines.extend(stats.losses().map(|text| line(text, Role::TextWarn)));
+        if let Some(request) = stats.oldest_pending.as_ref().filter(|_| self.is_attached()) {
+            let nanos = qd_kit::now().at.0.saturating_sub(request.started.0);
+            let age = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
+            if age >= SLOW_REQUEST_AGE {
+                let text = format!("pending for {} s: {} {}", age.as_secs(), request.method, request.path);
+                lines.push(line(qd_proxy_content::escape(&text), Role::TextWarn));
+            }
+        }
+        let hint = if stats.tls_connections > 0 && !self.has_tls {
+            " \u{b7} try qd probe http --tls"
+        } else {
+            ""
+        };
+        lines.extend(stats.undecoded().map(|text| line(text + hint, Role::TextInfo)));
+        lines
+    }
+
+    fn charts(&self, cx: &Context<Self>) -> Vec<Chart> {
+        if self.feed.requests.total() == 0 || cx.main_tab() == PATHS {
+            return Vec::new();
+        }
+        vec![
+            Chart::new("requests/s", Unit::Number, Role::TextInfo, &self.feed.requests.series),
+            Chart::new("slowest", Unit::Seconds, Role::TextWarn, &self.feed.latency),
+            Chart::new("errors/s", Unit::Number, Role::Http5xx, &self.feed.errors.series),
+        ]
+    }
+}
+
+impl SessionHooks for HttpView {
+    fn root_view_changed(&mut self, _: &mut qd_kit::Context<Self>) -> Result<(), Refused> {
+        self.child.root_view_changed()
+    }
+
+    fn source(&mut self, pane: qd_mux::PaneId, _: &str) -> Option<Arc<dyn qd_search_source::Source>> {
+        Some(self.flows.search_source(pane))
+    }
+
+    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context<Self>) -> Result<(), Refused> {
+        self.flows.go_to(part, line, cx)
+    }
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
+        match record.get("flow") {
+            Some(Value::Uint(id)) => self.flows.reveal(*id, record.wall(), cx),
+            _ => Ok(()),
+        }
+    }
+
+    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
+        Some(self.flows.har(from, to))
+    }
+}

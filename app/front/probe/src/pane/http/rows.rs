@@ -1,0 +1,105 @@
+//! The columns, rows and timing details of observed flows.
+
+use std::sync::Arc;
+
+use qd_core::{
+    Bytes, Fields, ValueRef,
+    filter::FieldType::{self, Duration, Keyword, Number, Text},
+};
+use qd_front_proxy::shared::{
+    ColumnSpec, FlowOrigin, FlowRecord, Item, PATHS_TAB, StoredFlow, endpoint_name, flow_row,
+};
+use qd_kit::{Column, Line, Row, Tab, field, format};
+use qd_probe_http::{Incomplete, Observation, Role};
+
+pub(super) const ERRORS: usize = 1;
+pub(super) const PATHS: usize = 2;
+
+pub(super) const COLUMNS: &[ColumnSpec] = &[
+    ("path", 20, Text, ""),
+    ("status", 7, Keyword, ""),
+    ("method", 8, Keyword, ""),
+    ("time", 9, Text, ""),
+    ("duration", 9, Duration, ""),
+    ("size", 8, FieldType::Bytes, ""),
+    ("role", 7, Keyword, ""),
+    ("error", 12, Keyword, ""),
+    ("endpoint", 22, Text, ""),
+    ("client", 22, Text, ""),
+    ("pid", 8, Number, ""),
+    ("host", 22, Text, ""),
+];
+
+pub(super) fn tabs() -> Vec<Tab> {
+    let list = |name| {
+        let mut tab = Tab::custom(name).following();
+        let columns = COLUMNS
+            .iter()
+            .map(|&(name, width, kind, doc)| Column::new(name, width, kind, doc));
+        tab.set_columns(columns.collect());
+        tab
+    };
+    vec![list("Live"), list("Errors"), PATHS_TAB]
+}
+
+pub(super) fn row(flow: &Arc<StoredFlow>) -> Row<Item> {
+    let (record, fields) = (flow.record(), &**flow);
+    let text = |name| {
+        Fields::field(&fields, name)
+            .map(|value| value.text().into_owned())
+            .unwrap_or_default()
+    };
+    flow_row(flow)
+        .duration(record.duration)
+        .bytes(Fields::field(&fields, "size").map(|_| record.response.size))
+        .text(text("role"))
+        .text(&record.error)
+        .text(endpoint_name(&record.endpoint))
+        .text(text("src"))
+        .text(text("pid"))
+        .text(&record.host)
+}
+
+impl FlowOrigin for Observation {
+    fn field<'a>(&self, record: &'a FlowRecord, name: &str) -> Option<ValueRef<'a>> {
+        Observation::field(self, record, name)
+    }
+
+    fn http_version(&self) -> &'static str {
+        if self.is_http10 { "HTTP/1.0" } else { "HTTP/1.1" }
+    }
+
+    fn is_outbound(&self) -> bool {
+        self.role == Role::Client
+    }
+
+    fn error_detail(&self) -> &'static str {
+        self.incomplete.map_or("", Incomplete::description)
+    }
+
+    fn timing(&self, record: &FlowRecord) -> Vec<Line> {
+        let or_dash = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
+        let size = |is_known: bool, size| or_dash(is_known.then(|| Bytes(size).to_string()));
+        let role = match self.role {
+            Role::Server => "server: it received the request",
+            Role::Client => "client: it sent the request",
+        };
+        let mut lines = vec![
+            field("started", record.started.date_time(&qd_kit::now().zone)),
+            field("first byte", or_dash(self.waiting.map(format::duration))),
+            field("duration", or_dash(record.duration.map(format::duration))),
+            Vec::new(),
+            field("process", format!("{}, as {role}", self.pid)),
+            field("client", or_dash(record.src.map(|src| src.to_string()))),
+            field("endpoint", or_dash(Some(qd_proxy_content::escape(&record.endpoint)))),
+            field("tls", if record.tls.is_some() { "yes" } else { "no" }),
+            field("version", self.http_version()),
+            field("request", size(!self.is_request_partial, record.request.size)),
+            field("response", size(self.has_size(), record.response.size)),
+        ];
+        if !record.notes.comment.is_empty() {
+            lines.push(field("comment", &record.notes.comment));
+        }
+        lines
+    }
+}

@@ -1,0 +1,40 @@
+//! `qd proxy`: runs a proxy in a pane or headless, and inspects running ones.
+
+mod args;
+mod inspect;
+mod run;
+
+use qd_command::{Cli, Failure};
+
+use args::{ProxyArgs, ProxyCommand};
+
+#[derive(clap::Subcommand)]
+pub(crate) enum ProxyCommands {
+    /// Run a proxy in front of a service, or inspect a running one.
+    ///
+    /// Example: `qd proxy --listen 127.0.0.1:8080 --to 127.0.0.1:3000`. Inside a session it opens in a pane. Elsewhere,
+    /// or with --headless, it runs until SIGTERM or SIGINT, logs each request if standard output is a terminal, and
+    /// reloads its configuration on SIGHUP.
+    Proxy(Box<ProxyArgs>),
+}
+
+impl qd_command::Command for ProxyCommands {
+    fn run(self, cli: &Cli) -> Result<(), Failure> {
+        let Self::Proxy(a) = self;
+        match &a.verb {
+            None => run::run(cli, &a),
+            Some(ProxyCommand::Check(c)) => run::check(c),
+            Some(ProxyCommand::Stat(w)) => inspect::stat(w),
+            Some(ProxyCommand::Top(t)) => inspect::top(t),
+            Some(ProxyCommand::Routes(w)) => inspect::routes(w),
+            Some(ProxyCommand::Endpoints(w)) => inspect::endpoints(w),
+            Some(ProxyCommand::Tap(t)) => inspect::tap(t),
+            Some(ProxyCommand::Har(h)) => inspect::har(h),
+            Some(ProxyCommand::Purge(p)) => inspect::purge(p),
+        }
+    }
+
+    fn socket_kind(path: &[&str], flag: Option<&str>) -> Option<&'static str> {
+        matches!((path, flag), (["proxy", _], Some("name"))).then_some("proxy")
+    }
+}

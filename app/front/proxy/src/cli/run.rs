@@ -1,0 +1,339 @@
+//! Runs a proxy: in a pane inside a session, otherwise in the foreground until a signal arrives.
+
+use std::{
+    io::IsTerminal,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use qd_command::{
+    Cli, Failure, control,
+    output::{print, print_stderr},
+    pane,
+};
+use qd_core::{
+    EngineHandle, EngineState, Handle, RealClock, SourceId, Supervisor, Timestamp,
+    supervise::{Policy, Restart},
+};
+use qd_proxy::{
+    Options, ProxyEngine, SessionOptions, TapRequest,
+    config::{Mode, ShortConfig},
+    control::{Control, ControlError},
+    engine::{Command, EngineConfig, Reply},
+    source::{self, Source},
+    workers::{self, LogReader},
+};
+use qd_proxy_content::escape;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use super::args::{CheckArgs, ModeArg, ProxyArgs};
+
+/// Maximum number of flows waiting to be printed.
+const TAP_QUEUE_LEN: usize = 8192;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl ProxyArgs {
+    /// Returns a warning about the given flags that a pane does not support.
+    fn pane_warning(&self) -> Option<String> {
+        let flags = match (self.workers, self.deadline) {
+            (None, None) => return None,
+            (Some(_), None) => "--workers is",
+            (None, Some(_)) => "--deadline is",
+            (Some(_), Some(_)) => "--workers and --deadline are",
+        };
+        Some(format!(
+            "warning: {flags} ignored in a pane; add --headless to run in the foreground"
+        ))
+    }
+
+    /// Returns the cache and compression flags as the options of a pane.
+    fn filter_options(&self) -> [(&'static str, Option<String>); 4] {
+        let switch = |is_on: bool| is_on.then(|| "true".to_owned());
+        let time = |time: Option<Duration>| time.map(|time| format!("{}ms", time.as_millis()));
+        [
+            ("cache", switch(self.cache)),
+            ("cache-ttl", time(self.cache_ttl)),
+            ("stale-if-error", time(self.stale_if_error)),
+            ("compress", switch(self.compress)),
+        ]
+    }
+
+    fn source(&self) -> Result<Source, Failure> {
+        if let Some(file) = &self.config {
+            let full = std::path::absolute(file).map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?;
+            return Ok(Source::File(full));
+        }
+        let parts = |list: &[String]| -> Vec<String> {
+            let split = list.iter().flat_map(|l| l.split(','));
+            split.map(|p| p.trim().to_owned()).filter(|p| !p.is_empty()).collect()
+        };
+        Ok(Source::Short(ShortConfig {
+            listen: parts(&self.listen),
+            to: parts(&self.to),
+            mode: match self.mode {
+                ModeArg::Reverse => Mode::Reverse,
+                ModeArg::Forward => Mode::Forward,
+                ModeArg::Opaque => Mode::Opaque,
+            },
+            balance: self.balance.clone(),
+            admin: self.admin.clone(),
+        }))
+    }
+}
+
+pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
+    let mut read = Source::File(a.file.clone()).read().map_err(Failure::failed)?;
+    read.warnings
+        .extend(workers::check(&read.plan).map_err(Failure::failed)?);
+    for w in &read.warnings {
+        print_stderr(&format!("warning: {w}"));
+    }
+    if a.deny_warnings && !read.warnings.is_empty() {
+        return Err(Failure::failed(format!(
+            "{} warnings treated as errors (--deny-warnings)",
+            read.warnings.len()
+        )));
+    }
+    let endpoints: usize = read.plan.clusters.iter().map(|c| c.endpoints.len()).sum();
+    print(&format!(
+        "{}: {} listeners, {} clusters, {endpoints} endpoints\n",
+        a.file.display(),
+        read.plan.listeners.len(),
+        read.plan.clusters.len()
+    ));
+    Ok(())
+}
+
+pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
+    let options = a
+        .filter_options()
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.to_owned(), value?)));
+    let source = a.source()?.with_options(&options.collect()).map_err(Failure::usage)?;
+    // Validate before opening a pane, so that errors are printed here.
+    let read = source.read().map_err(|e| match source {
+        Source::Short(_) | Source::ShortWithFilters(..) => Failure::usage(e),
+        Source::File(_) => Failure::failed(e),
+    })?;
+    read.warnings
+        .iter()
+        .for_each(|w| print_stderr(&format!("warning: {w}")));
+    if pane::should_open(a.headless) {
+        workers::check(&read.plan).map_err(Failure::failed)?;
+        if let Some(warning) = a.pane_warning() {
+            print_stderr(&warning);
+        }
+        return open_pane(cli, a, &source);
+    }
+    qd_command::raise_descriptor_limit();
+    // Without any subscriber, `tracing` prepares a `log` record for each of the HTTP/2 library's spans.
+    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::default());
+    let deadline = a.deadline.unwrap_or(read.deadline);
+    let runtime = qd_command::runtime("qd-proxy", 1)?;
+    let config = EngineConfig {
+        plan: read.plan,
+        options: a.workers.map_or_else(Options::default, |workers| Options { workers }),
+        deadline,
+    };
+    let name = a.name.clone().unwrap_or_else(|| std::process::id().to_string());
+    let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
+    let policy = Policy {
+        restart: Restart::Never,
+        stop_deadline: deadline + Duration::from_secs(2),
+        ..Policy::default()
+    };
+    let session = SessionOptions::default();
+    let log = session.workers().log();
+    let run = move |config, cx| ProxyEngine::run_in_session(config, session.clone(), cx);
+    let handle = supervisor
+        .start_with(SourceId::new(name.as_str()), config, policy, run)
+        .map_err(|e| Failure::from_error(&e))?;
+    let signal = Arc::new(AtomicUsize::new(0));
+    for s in [SIGHUP, SIGINT, SIGTERM] {
+        let number = usize::try_from(s).unwrap_or(0);
+        signal_hook::flag::register_usize(s, Arc::clone(&signal), number)
+            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
+    }
+    let result = runtime.block_on(serve(a, &source, &handle, &name, &signal, log));
+    supervisor.shutdown_blocking(deadline + Duration::from_secs(3));
+    runtime.shutdown_background();
+    result
+}
+
+fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
+    let mut settings = match source {
+        Source::File(path) => vec![("config", Some(path.display().to_string()))],
+        Source::Short(short) | Source::ShortWithFilters(short, _) => {
+            let mode = match a.mode {
+                ModeArg::Reverse => "reverse",
+                ModeArg::Forward => "forward",
+                ModeArg::Opaque => "opaque",
+            };
+            vec![
+                ("listen", Some(short.listen.join(","))),
+                ("to", pane::list_setting(&short.to, ",")),
+                ("mode", Some(mode.to_owned())),
+                ("admin", short.admin.clone()),
+                ("balance", short.balance.clone()),
+            ]
+        }
+    };
+    settings.extend(a.filter_options());
+    pane::open(cli, "proxy", &settings, a.name.as_deref(), a.direction.as_deref())
+}
+
+/// Serves until SIGINT or SIGTERM, or until the engine fails.
+async fn serve(
+    a: &ProxyArgs,
+    source: &Source,
+    handle: &EngineHandle<ProxyEngine>,
+    name: &str,
+    signal: &Arc<AtomicUsize>,
+    log: LogReader,
+) -> Result<(), Failure> {
+    loop {
+        match &*handle.state() {
+            EngineState::Running { .. } => break,
+            state => {
+                if let Some(f) = state.failure() {
+                    return Err(Failure::failed(&f.message));
+                }
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let dir = control::socket_dir("proxy")?;
+    let runtime = tokio::runtime::Handle::current();
+    let _control = Control::listen(&runtime, &dir, name, handle.clone(), None).map_err(|e| match e {
+        ControlError::Taken(n) => Failure::usage(format!(
+            "a proxy named {n} is already running; choose another name with --name"
+        )),
+        ControlError::Name(_) => Failure::usage(e),
+        e => Failure::from_error(&e),
+    })?;
+    for l in &handle.snapshot().listeners {
+        print_stderr(&format!("listening on {}", l.address));
+    }
+    tokio::spawn(print_worker_log(log));
+    if std::io::stdout().is_terminal() && !a.quiet {
+        let Ok(Reply::Tap(mut tap)) = handle
+            .ask(Command::Tap(TapRequest {
+                queue: TAP_QUEUE_LEN,
+                body: 0,
+            }))
+            .await
+        else {
+            return Err(Failure::failed("unexpected response from the proxy"));
+        };
+        tokio::spawn(async move {
+            let mut lost = 0;
+            while let Some(flow) = tap.next().await {
+                let dropped = tap.dropped();
+                if dropped > lost {
+                    print(&format!(
+                        "{} requests were skipped: the output could not keep up\n",
+                        dropped - lost
+                    ));
+                    lost = dropped;
+                }
+                print(&line(&flow.to_record()));
+            }
+        });
+    }
+    let mut tls_problems: Vec<String> = Vec::new();
+    let mut stamp = source.stamp();
+    let mut last_check = tokio::time::Instant::now();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(f) = handle.state().failure() {
+            return Err(Failure::failed(&f.message));
+        }
+        let got = i32::try_from(signal.swap(0, Ordering::AcqRel)).unwrap_or(0);
+        if matches!(got, SIGINT | SIGTERM) {
+            print_stderr("shutting down: draining open connections");
+            return Ok(());
+        }
+        let mut again = got == SIGHUP;
+        if last_check.elapsed() >= source::POLL_INTERVAL {
+            last_check = tokio::time::Instant::now();
+            let reported = std::mem::take(&mut tls_problems);
+            for listener in &handle.snapshot().listeners {
+                if let Some(why) = &listener.tls_problem {
+                    let text = format!("listener `{}` keeps its old certificate: {why}", listener.name);
+                    if !reported.contains(&text) {
+                        print_stderr(&text);
+                    }
+                    tls_problems.push(text);
+                }
+            }
+            let new = source.stamp();
+            again |= new.is_some() && new != stamp;
+            stamp = new.or(stamp);
+        }
+        if again && source.path().is_none() {
+            print_stderr("cannot reload: the proxy has no configuration file");
+        } else if again {
+            match source.reload(handle).await {
+                Ok(changes) => print_stderr(&format!("reloaded: {}", changes.summary())),
+                Err(e) => print_stderr(&format!("reload failed; the current configuration stays active:\n{e}")),
+            }
+        }
+    }
+}
+
+/// Prints the Workers' messages. A full pipe blocks only a spare thread, and the log counts what is then dropped.
+async fn print_worker_log(mut log: LogReader) {
+    loop {
+        log.changed().await;
+        let events = log.take();
+        let print = move || events.iter().for_each(|event| print_stderr(&event.to_string()));
+        let _ = tokio::task::spawn_blocking(print).await;
+    }
+}
+
+pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
+    let zone = qd_core::TimeContext::local(Timestamp(0)).zone;
+    let status = flow.status.map_or_else(|| "-".to_owned(), |s| s.to_string());
+    let took = flow
+        .duration
+        .map(|d| format!("{:.1}ms", d.as_secs_f64() * 1e3))
+        .unwrap_or_default();
+    let error = match flow.error.as_str() {
+        "" => String::new(),
+        word => format!("  {word}"),
+    };
+    let text = format!(
+        "{} {status} {} {}{}  {took} {}  {}{error}",
+        flow.started.time_of_day(&zone),
+        flow.method,
+        flow.host,
+        flow.path,
+        qd_core::Bytes(flow.response.size),
+        flow.cache().map_or_else(String::new, |result| format!("{result}  ")) + &flow.endpoint,
+    );
+    format!("{}\n", escape(&text))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn flags_that_a_pane_ignores_are_reported() {
+        let warning = |line: &str| {
+            let command = ProxyArgs::augment_args(clap::Command::new("proxy"));
+            let matches = command.try_get_matches_from(line.split(' ')).unwrap();
+            ProxyArgs::from_arg_matches(&matches).unwrap().pane_warning()
+        };
+        assert_eq!(warning("proxy --quiet"), None);
+        assert_eq!(
+            warning("proxy --workers 2 --deadline 5").unwrap(),
+            "warning: --workers and --deadline are ignored in a pane; add --headless to run in the foreground"
+        );
+    }
+}

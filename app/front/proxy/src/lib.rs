@@ -1,0 +1,11 @@
+//! The proxy pane and `qd proxy`.
+
+mod cli;
+mod pane;
+
+pub use pane::shared;
+use qd_command::Commands;
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(&[pane::KIND], &[&Commands::new::<cli::ProxyCommands>()]);

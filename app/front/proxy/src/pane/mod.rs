@@ -1,0 +1,280 @@
+//! The proxy pane: flows, routes, endpoints, connections and errors of a proxy engine.
+
+mod actions;
+mod browser;
+mod cache;
+mod client;
+mod columns;
+mod console;
+mod detail;
+mod diff;
+mod errors;
+mod export;
+mod flow_list;
+mod hooks;
+mod metrics;
+mod options;
+mod paths;
+mod replay;
+mod rows;
+mod rules;
+mod status;
+mod store;
+mod stored_flow;
+mod view;
+mod worker;
+
+use std::{
+    path::Path,
+    sync::{Arc, mpsc},
+    time::Duration,
+};
+
+use qd_core::{
+    EngineHandle, Handle, Policy, SourceId, Wake, WakeGuard,
+    supervise::{PendingReply, Restart},
+};
+use qd_kit::Tab;
+use qd_mux::PaneSpec;
+use qd_pane::{Fronts, OpenContext, Pane, PaneKind, Refused, TimeMode};
+use qd_proxy::{
+    CacheView, HeldFlow, Options, ProxyEngine, SessionOptions,
+    control::{Control, StoredFlows},
+    engine::{EngineConfig, Reply},
+    source::{POLL_INTERVAL, Source},
+};
+use tokio::task::AbortHandle;
+
+use browser::FlowBrowser;
+use metrics::Metrics;
+use store::FlowStore;
+
+/// The parts that other panes with HTTP flows are built from.
+pub mod shared {
+    pub use super::{
+        browser::{FlowAction, FlowBrowser, selected_flow},
+        columns::ColumnSpec,
+        metrics::rates,
+        paths::PATHS_TAB,
+        rows::{Item, endpoint_name, flow_row},
+        store::{FlowRecord, FlowStore, StoredFlow},
+        stored_flow::FlowOrigin,
+    };
+}
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("proxy", "a proxy: its flows, routes, endpoints, connections", open);
+    kind.templates = options::TEMPLATES;
+    kind.time_mode = TimeMode::Follows;
+    kind.has_handover_state = true;
+    kind.has_control_socket = true;
+    // Its requests may need the other engines, which also receive its records.
+    kind.drain_order = Some(0);
+    kind.inlet = Some(qd_core::inlet::InletKind::Endpoints);
+    kind.choice.subject = "a listener";
+    kind.choice.none_found = "No listener was found on this machine.";
+    kind.choice.notes = &["The proxy takes a free local port and shows what you send to that port."];
+    kind.choice.sample = "proxy this session's metrics";
+    kind.choice.forms = &[("other address\u{2026}", "proxy")];
+    kind
+};
+
+/// How long requests may take to finish when the pane closes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(DRAIN_TIMEOUT.as_secs() + 1);
+
+type Context = qd_kit::Context<ProxyView>;
+
+/// Sends the results of background tasks to the status line.
+#[derive(Clone)]
+struct Reporter {
+    sender: mpsc::Sender<Result<String, String>>,
+    wake: Wake,
+}
+
+impl Reporter {
+    fn send(&self, result: Result<String, String>) {
+        if self.sender.send(result).is_ok() {
+            (self.wake)();
+        }
+    }
+}
+
+struct ProxyView {
+    fronts: Fronts,
+    handle: EngineHandle<ProxyEngine>,
+    runtime: tokio::runtime::Handle,
+    session: SessionOptions,
+    /// `None` for a pane that runs one Worker.
+    source: Option<Source>,
+    /// The upstream or the configuration file, for the title.
+    subject: String,
+    tabs: Vec<Tab>,
+    flows: FlowBrowser,
+    workers: worker::WorkerState,
+    metrics: Arc<Metrics>,
+    caches: Vec<CacheView>,
+    /// The snapshot at which `caches` was last requested.
+    caches_requested: Option<Arc<qd_proxy::Snapshot>>,
+    /// Held flows by ascending hold ID, and the IDs that have been requested from the engine.
+    held: Vec<Arc<HeldFlow>>,
+    requested_holds: Vec<u64>,
+    /// Commands in progress, each with its success message.
+    calls: Vec<(PendingReply<Reply>, String)>,
+    reporter: Reporter,
+    reports: mpsc::Receiver<Result<String, String>>,
+    tasks: Vec<AbortHandle>,
+    _guard: WakeGuard,
+    _control: Option<Control>,
+    _console: Option<console::Service>,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let (access, admin_access) = options::access(spec)?;
+    let probe = options::probe(spec)?;
+    let service = context
+        .session
+        .console
+        .as_ref()
+        .filter(|_| options::leads_to_console(spec));
+    let service = service
+        .map(|console| console::Service::start(context.runtime, options::host_check(spec, access), Arc::clone(console)))
+        .transpose()
+        .map_err(|error| Refused(format!("cannot start the session's HTTP service: {error}")))?;
+    let (source, subject, loaded) = match options::worker(spec)? {
+        Some((subject, loaded)) => (None, subject, loaded),
+        None => {
+            let (source, subject) = options::source(spec, service.as_ref().map(console::Service::address).as_deref())?;
+            let source = source.with_options(&spec.args).map_err(Refused)?;
+            let loaded = source.read().map_err(Refused)?;
+            (Some(source), subject, loaded)
+        }
+    };
+
+    let name = spec.name.as_deref().unwrap_or("proxy");
+    let config = EngineConfig {
+        plan: loaded.plan,
+        options: Options { workers: 1 },
+        deadline: DRAIN_TIMEOUT,
+    };
+    let policy = Policy {
+        restart: Restart::OnFailure,
+        stop_deadline: STOP_TIMEOUT,
+        ..Policy::default()
+    };
+    let session = SessionOptions::new(access, admin_access);
+    let engine_session = session.clone();
+    let run = move |config, cx| ProxyEngine::run_in_session(config, engine_session.clone(), cx);
+    let handle = context.supervisor.start_with(SourceId::new(name), config, policy, run);
+    let handle = handle.map_err(|error| Refused(error.to_string()))?;
+
+    let store = FlowStore::new(Arc::clone(&context.wake));
+    let (sender, reports) = mpsc::channel();
+    let reporter = Reporter {
+        sender,
+        wake: Arc::clone(&context.wake),
+    };
+    let mut tasks = vec![context.runtime.spawn(store.clone().collect(handle.clone()))];
+    let (workers, collect_log) = worker::WorkerState::new(session.workers(), Arc::clone(&context.wake));
+    tasks.push(context.runtime.spawn(collect_log));
+    if let Some(source) = source.as_ref().filter(|source| source.path().is_some()) {
+        tasks.push(
+            context
+                .runtime
+                .spawn(watch_config(source.clone(), handle.clone(), reporter.clone())),
+        );
+    }
+    tasks.extend(probe.map(|path| context.runtime.spawn(client::probe(handle.clone(), path))));
+    let (metrics, guard) = Metrics::subscribe(&handle, store.clone(), Arc::clone(&context.wake));
+    let sockets = context.session.sockets.as_ref().map(|dir| dir.join("proxy"));
+    let mut view = ProxyView {
+        fronts: context.fronts,
+        _control: sockets.and_then(|dir| listen_for_control(context, &dir, name, &handle, &store)),
+        _console: service,
+        _guard: guard,
+        handle,
+        runtime: context.runtime.clone(),
+        session,
+        source,
+        subject,
+        tabs: rows::tabs(false),
+        flows: FlowBrowser::new(store, context.runtime, [rows::ERRORS, rows::PATHS], rows::FLOW_FORMATS),
+        workers,
+        metrics,
+        caches: Vec::new(),
+        caches_requested: None,
+        held: Vec::new(),
+        requested_holds: Vec::new(),
+        calls: Vec::new(),
+        reporter,
+        reports,
+        tasks: tasks.iter().map(tokio::task::JoinHandle::abort_handle).collect(),
+    };
+
+    // The `filter` option selects flows, whichever tab `view` opens.
+    let mut spec = spec.clone();
+    if let Some(filter) = spec.args.remove("filter") {
+        view.flows
+            .set_filter(&filter)
+            .map_err(|error| Refused(format!("invalid `filter` option: {error}")))?;
+    }
+    let mut pane = context.pane(view, &spec)?;
+    FlowBrowser::initialize(&mut pane.cx);
+    if pane.view.source.is_none() {
+        pane.cx.show_tab(rows::WORKER_LOG);
+    }
+    if let Some(warning) = loaded.warnings.first() {
+        pane.cx.error(warning.replace('\n', " "));
+    }
+    let (handle, outlet) = (&pane.view.handle, context.outlet);
+    context.publish(handle);
+    outlet
+        .bus()
+        .register_inlet(outlet.source().as_str(), Arc::new(qd_proxy::ProxyInlet(handle.clone())));
+    Ok(Box::new(pane))
+}
+
+/// Opens the socket for `qd proxy stat` and the like. A name that is in use gets a numeric suffix.
+fn listen_for_control(
+    context: &OpenContext<'_>,
+    dir: &Path,
+    name: &str,
+    handle: &EngineHandle<ProxyEngine>,
+    store: &FlowStore,
+) -> Option<Control> {
+    let store = store.clone();
+    let flows: StoredFlows = Arc::new(move || store.records());
+    let mut names = std::iter::once(name.to_owned()).chain((2..20).map(|n| format!("{name}-{n}")));
+    names.find_map(|name| Control::listen(context.runtime, dir, &name, handle.clone(), Some(Arc::clone(&flows))).ok())
+}
+
+async fn watch_config(source: Source, handle: EngineHandle<ProxyEngine>, reporter: Reporter) {
+    let mut stamp = source.stamp();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let current = source.stamp();
+        // A file that is being rewritten briefly has no stamp.
+        if current != stamp && current.is_some() {
+            stamp = current;
+            reporter.send(reload(&source, &handle).await);
+        }
+    }
+}
+
+async fn reload(source: &Source, handle: &EngineHandle<ProxyEngine>) -> Result<String, String> {
+    match source.reload(handle).await {
+        Ok(changes) => Ok(format!("reloaded: {}", changes.summary())),
+        Err(error) => Err(format!(
+            "reload failed; the current configuration stays active: {}",
+            error.replace('\n', " ")
+        )),
+    }
+}
+
+impl Drop for ProxyView {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+        // Dropping the future does not cancel the shutdown.
+        drop(self.handle.shutdown(STOP_TIMEOUT));
+    }
+}

@@ -1,0 +1,46 @@
+//! The search pane, the search over all panes, and ripgrep's command line as `qd search` and `rg`.
+
+mod pane;
+
+pub use pane::SearchPane;
+use qd_command::{Cli, Commands, DropIn, Failure};
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(
+    &[pane::KIND],
+    &[
+        &Commands::new::<SearchCommands>(),
+        &RIPGREP,
+        &pane::DIRECTORIES,
+        &pane::EVERYTHING,
+    ],
+);
+
+/// qd's parser would take ripgrep's `-s` for `--session`.
+const RIPGREP: DropIn = DropIn::new("rg", Some("search"), |is_rg, arguments| {
+    if is_rg {
+        qd_search::rg(arguments, "rg").into()
+    } else {
+        qd_search::search(arguments, "qd search").into()
+    }
+});
+
+#[derive(clap::Subcommand)]
+enum SearchCommands {
+    /// Search files for a pattern, with ripgrep's flags (see `qd search --help`).
+    ///
+    /// When run through a link named `rg`, qd is a drop-in replacement for ripgrep.
+    #[command(disable_help_flag = true)]
+    Search {
+        /// The flags, the pattern and the paths.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENT")]
+        arguments: Vec<std::ffi::OsString>,
+    },
+}
+
+impl qd_command::Command for SearchCommands {
+    fn run(self, _: &Cli) -> Result<(), Failure> {
+        Err(Failure::usage("`search` must be the first argument: qd search PATTERN"))
+    }
+}

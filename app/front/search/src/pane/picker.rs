@@ -1,0 +1,116 @@
+//! The "search everything" picker.
+
+use std::{path::PathBuf, sync::Arc, time::Instant};
+
+use qd_frame::Frame;
+use qd_kit::{ActionSpec, ResourcePane};
+use qd_mux::{Action, Mode, PaneSpec};
+use qd_pane::{Cursor, Focus, Pane, PaneEvent, PaneRegistry, Refused, SessionSearch, state_dir};
+use qd_search_live::{
+    Files, ShellHistory, Source,
+    engine::{Config, State},
+};
+use qd_tty::{InputEvent, Key, KeyKind, Rect, Size};
+use qd_ui::ResolvedTheme;
+
+use super::{Context, SearchView};
+
+pub(crate) const EVERYTHING: SessionSearch = SessionSearch::new(|registry, mut sources, past, root| {
+    let var = |name: &str| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
+    if let Some(home) = var("HOME") {
+        sources.push(Arc::new(ShellHistory::new(&home, var("HISTFILE").as_deref())));
+    }
+    sources.extend([Arc::new(Files::indexed(&root)), past]);
+    Ok(Box::new(SearchPane::everything(registry, sources, root)?))
+});
+
+/// A search over any sources, which closes after a match is opened.
+pub struct SearchPane(ResourcePane<SearchView>);
+
+impl SearchPane {
+    /// Starts a search over these sources. Relative names start at `root`.
+    pub fn everything(registry: &PaneRegistry, sources: Vec<Arc<dyn Source>>, root: PathBuf) -> Result<Self, Refused> {
+        let (wake, time) = (Arc::clone(registry.wake()), registry.time().clone());
+        let config = Config {
+            sources,
+            state: state_dir(&PaneSpec::default(), "search"),
+        };
+        let mut view = SearchView::start(registry.supervisor()?, Arc::clone(&wake), config, root)?;
+        (view.is_picker, view.opens_preview) = (true, true);
+        Ok(Self(ResourcePane::new(view, time, wake)))
+    }
+
+    /// Returns whether the user has finished with the picker.
+    #[must_use]
+    pub const fn wants_to_leave(&self) -> bool {
+        self.0.view.wants_to_close
+    }
+}
+
+impl SearchView {
+    /// Returns whether the typed query may still find its first match. The list is then empty, or an earlier query's.
+    pub(super) fn awaits_first_match(&self) -> bool {
+        let snapshot = self.snapshot();
+        let is_in_flight = self.is_query_unsent || self.reply.is_some();
+        let is_outdated = snapshot.query != self.query && snapshot.error.is_none();
+        let is_unsynced = snapshot.number != self.list.search_number;
+        let is_empty =
+            self.list.selected.is_none() && (snapshot.state == State::Running || snapshot.results.first().is_some());
+        let is_users_choice = self.list.has_moved || !self.list.marked.is_empty();
+        !self.query.text.is_empty() && !is_users_choice && (is_in_flight || is_outdated || is_unsynced || is_empty)
+    }
+
+    /// Carries out an Enter that came before the results, once they are there.
+    pub(super) fn open_awaited_match(&mut self, cx: &mut Context) {
+        if self.opens_first_match && !self.awaits_first_match() {
+            self.opens_first_match = false;
+            // After an invalid query, the list is still an earlier one's.
+            if self.snapshot().query == self.query {
+                self.open_matches(cx).unwrap_or_else(|error| cx.error(error));
+            }
+        }
+    }
+}
+
+macro_rules! forward {
+    ($(fn $name:ident(&self) -> $output:ty;)*) => {
+        $(fn $name(&self) -> $output { Pane::$name(&self.0) })*
+    };
+    ($(fn $name:ident(&mut self $(, $arg:ident: $input:ty)*) $(-> $output:ty)?;)*) => {
+        $(fn $name(&mut self $(, $arg: $input)*) $(-> $output)? { Pane::$name(&mut self.0 $(, $arg)*) })*
+    };
+}
+
+impl Pane for SearchPane {
+    fn input(&mut self, event: &InputEvent) -> bool {
+        let is_used = self.0.input(event);
+        let is_esc = matches!(event, InputEvent::Key(key) if key.key == Key::Esc && key.kind != KeyKind::Release);
+        self.0.view.wants_to_close |= is_esc && !is_used;
+        is_used || is_esc
+    }
+
+    fn wants_to_close(&self) -> bool {
+        self.wants_to_leave()
+    }
+
+    forward! {
+        fn kind(&self) -> &str;
+        fn actions(&self) -> Vec<ActionSpec<()>>;
+        fn status(&self) -> String;
+        fn is_dead(&self) -> bool;
+        fn screen_text(&self) -> String;
+        fn home(&self) -> Mode;
+        fn prompts(&self) -> bool;
+        fn hints(&self) -> Vec<(String, String)>;
+        fn due(&self) -> Option<Instant>;
+    }
+
+    forward! {
+        fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor;
+        fn resize(&mut self, size: Size);
+        fn act(&mut self, action: &Action) -> Result<(), Refused>;
+        fn run_action(&mut self, label: &str) -> bool;
+        fn events(&mut self) -> Vec<PaneEvent>;
+        fn restart(&mut self) -> Result<(), Refused>;
+    }
+}

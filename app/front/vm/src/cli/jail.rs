@@ -1,0 +1,121 @@
+//! `qd vm jail`: runs a VM in a sandboxed process.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use qd_command::Failure;
+use qd_vm_host::{
+    Instance, Settings,
+    api::{self, Api, Paths},
+    jail::Jail,
+    model::Action,
+    names,
+};
+use rustix::process::{Pid, Signal, kill_process};
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::{
+    args::JailArgs,
+    run::{self},
+    runtime, sockets,
+};
+
+const SOCKET: &str = "/run/api.sock";
+/// How often to check for a signal or the child's exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+fn jail(a: &JailArgs) -> Jail {
+    Jail {
+        id: a.id.clone(),
+        base: a.chroot_base_dir.clone(),
+        uid: a.uid,
+        gid: a.gid,
+        netns: a.netns.clone(),
+        limits: a.cgroup.clone(),
+    }
+}
+
+pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
+    names::check(&a.id).map_err(Failure::usage)?;
+    // Validate before creating the jail.
+    run::read_config(&a.config_file)?;
+    let jail = jail(a);
+    let mut command = Command::new("/proc/self/exe");
+    command.args(["vm", "jailed", "--id", &a.id]);
+    command.arg("--config-file").arg(&a.config_file);
+    command.args(["--uid", &a.uid.to_string(), "--gid", &a.gid.to_string()]);
+    command.arg("--chroot-base-dir").arg(&a.chroot_base_dir);
+    if let Some(netns) = &a.netns {
+        command.arg("--netns").arg(netns);
+    }
+    for (file, value) in &a.cgroup {
+        command.args(["--cgroup", &format!("{file}={value}")]);
+    }
+    let signal = Arc::new(AtomicUsize::new(0));
+    for s in [SIGINT, SIGTERM] {
+        signal_hook::flag::register_usize(s, Arc::clone(&signal), usize::try_from(s).unwrap_or(0))
+            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
+    }
+    // The link lets `qd vm ls` and the other commands find the VM.
+    let dir = sockets()?;
+    let link = names::socket(&dir, &a.id);
+    let socket = jail.root().join(SOCKET.trim_start_matches('/'));
+    let linked = qd_os::private::create_dir_all(&dir).is_ok()
+        && names::clean(&link)
+        && std::os::unix::fs::symlink(&socket, &link).is_ok();
+    let done = jail.run(command, |child| {
+        loop {
+            match child.try_wait() {
+                Ok(None) => {}
+                Ok(Some(status)) => return status.success(),
+                Err(_) => return false,
+            }
+            if signal.swap(0, Ordering::AcqRel) != 0
+                && let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw)
+            {
+                // The child may already have exited.
+                let _gone = kill_process(pid, Signal::TERM);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    });
+    if linked {
+        let _gone = std::fs::remove_file(&link);
+    }
+    match done {
+        Ok(true) => Ok(()),
+        // The child has already printed the cause.
+        Ok(false) => Err(Failure::new(1, "")),
+        Err(e) => Err(Failure::failed(e)),
+    }
+}
+
+pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
+    let mut file = Instance::read_config_file(&a.config_file.display().to_string()).map_err(Failure::failed)?;
+    let config = &mut file.config;
+    // The jail has the files at their own paths and another working directory.
+    let boot = config.boot_source.iter_mut();
+    let boot = boot.flat_map(|b| std::iter::once(&mut b.kernel_image_path).chain(&mut b.initrd_path));
+    for path in boot.chain(config.drives.iter_mut().filter_map(|d| d.path_on_host.as_mut())) {
+        let full = std::path::absolute(&*path).map_err(|e| Failure::failed(format!("{path}: {e}")))?;
+        *path = full.display().to_string();
+    }
+    jail(a).enter(config).map_err(Failure::failed)?;
+    let runtime = runtime()?;
+    runtime.block_on(async {
+        let instance = Instance::new(Settings::new(&a.id, Arc::new(|| ())));
+        let path = Path::new(SOCKET);
+        let _api = Api::listen(path, &instance, Paths::Ours, api::PAYLOAD)
+            .map_err(|e| Failure::failed(format!("cannot bind {SOCKET} in the jail: {e}")))?;
+        instance.configure_from(file).map_err(Failure::failed)?;
+        run::act(&instance, Action::Start).await?;
+        run::serve(
+            &instance,
+            &format!("{}: press Ctrl-] to shut down the guest, twice to kill it", a.id),
+        )
+        .await
+    })
+}

@@ -1,0 +1,196 @@
+//! Commands that inspect and control VMs run by other processes.
+
+use std::time::Duration;
+
+use qd_command::{
+    Failure,
+    control::ControlSockets,
+    filter::JsonFields,
+    output::{cell, print_data, print_json, table},
+};
+use qd_vm_host::{client, names};
+use serde_json::{Value, json};
+
+use super::{
+    args::{ApiArgs, SnapshotArgs, TargetArgs},
+    runtime, sockets,
+    terminal::{self, EscapeAction},
+};
+
+/// The wait for the state of a VM, whose process may be stopped or hung.
+const STATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const VMS: ControlSockets = ControlSockets {
+    kind: "vm",
+    noun: "VM",
+    start_command: "qd vm demo",
+    pane_name: Some(qd_command::control::DEFAULT_VM),
+    check_name: |name| names::check(name).map_err(Failure::usage),
+};
+
+fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>) -> Result<(String, Value), Failure> {
+    let (name, path) = VMS.find(name)?;
+    let response = runtime()?
+        .block_on(client::ask(&path, method, target, body))
+        .map_err(|e| match e {
+            client::ClientError::Gone { .. } => {
+                Failure::failed(format!("VM {name} not found; qd vm ls lists the running ones"))
+            }
+            e => Failure::failed(e),
+        })?;
+    Ok((name, response))
+}
+
+/// Returns the fields of a VM's state as filter fields.
+fn filter_schema() -> qd_core::Schema {
+    use qd_core::filter::FieldType::{Keyword, Number, Text};
+    let numbers = "pid starts uptime_ms boot_ms vcpus mem_size_mib resident_bytes dirtied_bytes console_bytes";
+    let states = [
+        "not started",
+        "running",
+        "paused",
+        "ended",
+        "crashed",
+        "refused",
+        "unresponsive",
+    ];
+    let schema = qd_core::Schema::empty()
+        .with("name", Keyword, "")
+        .with("id", Keyword, "")
+        .with("state", Keyword, "")
+        .with("reason", Text, "")
+        .with("kernel", Keyword, "")
+        .with_prefix("metrics.")
+        .with_values("state", states);
+    numbers.split(' ').fold(schema, |all, name| all.with(name, Number, ""))
+}
+
+pub(super) fn list(as_json: bool, only: &qd_command::filter::FilterArgs) -> Result<(), Failure> {
+    let filter = only.compile(&filter_schema())?;
+    qd_command::control::start_lazy_pane(VMS.kind, qd_command::control::DEFAULT_VM, None)?;
+    let dir = sockets()?;
+    let runtime = runtime()?;
+    let requests = Vec::from_iter(names::alive(&dir).into_iter().map(|name| {
+        let path = names::socket(&dir, &name);
+        runtime.spawn(async move {
+            let reason = match tokio::time::timeout(STATE_TIMEOUT, client::ask(&path, "GET", "/qd/state", None)).await {
+                Ok(Ok(state)) => return Some(state),
+                // The VM has exited since it was listed.
+                Ok(Err(client::ClientError::Gone { .. })) => return None,
+                Ok(Err(_)) if !path.exists() => return None,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("timed out after {} s", STATE_TIMEOUT.as_secs()),
+            };
+            Some(json!({"id": name, "state": "unresponsive", "reason": reason}))
+        })
+    }));
+    let states = requests
+        .into_iter()
+        .filter_map(|request| runtime.block_on(request).ok().flatten());
+    let with_fields = |machine: Value| {
+        // The table's heading for the ID is NAME.
+        let mut fields = machine.clone();
+        if let Some(object) = fields.as_object_mut() {
+            object.insert("name".to_owned(), machine["id"].clone());
+        }
+        (fields, machine)
+    };
+    let mut all = Vec::from_iter(states.map(with_fields));
+    all.retain(|(fields, _)| filter.matches(&JsonFields(fields)));
+    all.sort_by(|(a, _), (b, _)| filter.compare(&JsonFields(a), &JsonFields(b)));
+    all.truncate(qd_command::rows::row_limit(&filter));
+    let all = Vec::from_iter(all.into_iter().map(|(_, machine)| machine));
+    if as_json {
+        print_json(&Value::Array(all));
+        return Ok(());
+    }
+    let rows: Vec<Vec<String>> = all
+        .iter()
+        .map(|v| {
+            let up = v["uptime_ms"].as_f64().map(|ms| Duration::from_secs_f64(ms / 1e3));
+            let up = up.map(|d| qd_core::HumanDuration(Duration::from_secs(d.as_secs())).to_string());
+            vec![
+                cell(&v["id"]),
+                cell(&v["vcpus"]),
+                v["mem_size_mib"]
+                    .as_u64()
+                    .map(|mib| format!("{mib} MiB"))
+                    .unwrap_or_default(),
+                up.unwrap_or_default(),
+                cell(&v["pid"]),
+                cell(&v["state"]),
+            ]
+        })
+        .collect();
+    let table = table(&["NAME", "VCPUS", "MEMORY", "UPTIME", "PID", "STATE"], &rows, 1..6);
+    // A reason follows its row, so that it does not widen a column.
+    let reasons = all.iter().map(|v| v["reason"].as_str().map(|why| format!(": {why}")));
+    for (line, reason) in table.lines().zip([None].into_iter().chain(reasons)) {
+        print_data(&format!("{line}{}\n", reason.unwrap_or_default()));
+    }
+    Ok(())
+}
+
+/// `qd vm pause` and `resume`.
+pub(super) fn state(w: &TargetArgs, state: &str) -> Result<(), Failure> {
+    request(w.name.as_deref(), "PATCH", "/vm", Some(&json!({ "state": state }))).map(drop)
+}
+
+/// `qd vm stop`, `kill` and `restart`.
+pub(super) fn send_command(w: &TargetArgs, what: &str) -> Result<(), Failure> {
+    request(w.name.as_deref(), "PUT", &format!("/qd/{what}"), None).map(drop)
+}
+
+pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
+    let (name, socket) = VMS.find(a.name.as_deref())?;
+    if socket.is_symlink() {
+        return Err(Failure::failed(format!(
+            "{name} is jailed and cannot write outside its root: use qd vm api PUT /snapshot/create with paths in the jail"
+        )));
+    }
+    let dir = super::run::absolute_path(&a.dir)?;
+    request(Some(&name), "PUT", "/qd/snapshot", Some(&json!(dir))).map(drop)
+}
+
+pub(super) fn metrics(w: &TargetArgs) -> Result<(), Failure> {
+    let (_, v) = request(w.name.as_deref(), "GET", "/qd/state", None)?;
+    print_json(&format_args!("{v:#}"));
+    Ok(())
+}
+
+pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
+    let (Some(method), Some(path)) = (&a.method, &a.path) else {
+        let (_, socket) = VMS.find(a.name.as_deref())?;
+        print_data(&format!("{}\n", socket.display()));
+        return Ok(());
+    };
+    let body = a
+        .body
+        .as_ref()
+        .map(|b| serde_json::from_str::<Value>(b).map_err(|e| Failure::usage(format!("invalid JSON body: {e}"))))
+        .transpose()?;
+    if !path.starts_with('/') {
+        return Err(Failure::usage(format!(
+            "invalid path `{path}`: it must start with a slash"
+        )));
+    }
+    let (_, response) = request(a.name.as_deref(), &method.to_uppercase(), path, body.as_ref())?;
+    if !response.is_null() {
+        print_json(&format_args!("{response:#}"));
+    }
+    Ok(())
+}
+
+pub(super) fn console(w: &TargetArgs) -> Result<(), Failure> {
+    let (name, path) = VMS.find(w.name.as_deref())?;
+    let runtime = runtime()?;
+    runtime.block_on(async {
+        let stream = client::console(&path).await.map_err(Failure::failed)?;
+        terminal::join(
+            stream,
+            &format!("{name}: press Ctrl-] to detach from the console"),
+            EscapeAction::Detach,
+        )
+        .await
+    })
+}

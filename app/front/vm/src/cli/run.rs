@@ -1,0 +1,287 @@
+//! Runs a VM: in a pane inside a session, otherwise on this terminal until the guest exits.
+
+use std::io::IsTerminal;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use qd_command::{Cli, Failure, output::print_stderr, pane, session};
+use qd_vm_host::{
+    Demo, Instance, LifecycleState, OnReboot, Settings,
+    api::{self, Api, Paths},
+    linux,
+    model::{Action, extras::ConfigFile},
+    names, shelf,
+    vm::StopReason,
+};
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::{
+    args::{LinuxArgs, PlacementArgs, RestoreArgs, RunArgs},
+    runtime, sockets,
+    terminal::{self, EscapeAction},
+};
+
+/// How long a guest may take to shut down before it is killed.
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+fn open_pane(cli: &Cli, place: &PlacementArgs, settings: &[(&str, Option<String>)]) -> Result<(), Failure> {
+    pane::open(cli, "vm", settings, None, place.direction.as_deref())
+}
+
+pub(super) fn absolute_path(path: &Path) -> Result<String, Failure> {
+    let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
+    Ok(full.display().to_string())
+}
+
+pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
+    let short = a.short();
+    // Validate before opening a pane, so that errors are printed here.
+    let config = match (&a.config_file, &short) {
+        (Some(file), _) => Some(read_config(file)?),
+        (None, Some(short)) => Some(short.config().map_err(Failure::usage)?.into()),
+        (None, None) if a.api_sock.is_some() => None,
+        (None, None) => {
+            return Err(Failure::usage(
+                "specify --config-file vm.json or --kernel vmlinux, or try qd vm demo",
+            ));
+        }
+    };
+    if let Some(id) = &a.id {
+        names::check(id).map_err(Failure::usage)?;
+    }
+    if !pane::should_open(a.place.headless) {
+        let id = a.id.as_deref().unwrap_or("vm");
+        return headless(id, a.on_reboot, a.api_sock.as_deref(), |vm| {
+            config.map_or(Ok(()), |c| boot(vm, c))
+        });
+    }
+    open_machine_pane(cli, a, None)
+}
+
+/// Opens the pane that the arguments describe. `image` names the image that the initrd was built from.
+pub(super) fn open_machine_pane(cli: &Cli, a: &RunArgs, image: Option<&str>) -> Result<(), Failure> {
+    let paths = |all: &[String]| -> Result<Option<String>, Failure> {
+        let all: Result<Vec<String>, Failure> = all.iter().map(|p| absolute_path(Path::new(p))).collect();
+        Ok(pane::list_setting(&all?, ","))
+    };
+    let path = |p: Option<&std::path::PathBuf>| p.map(|p| absolute_path(p)).transpose();
+    let settings = [
+        ("config", path(a.config_file.as_ref())?),
+        ("kernel", path(a.kernel.as_ref())?),
+        ("initrd", path(a.initrd.as_ref())?),
+        ("drive", paths(&a.drive)?),
+        ("net", pane::list_setting(&a.net, ",")),
+        ("cpus", a.cpus.clone()),
+        ("memory", a.memory.clone()),
+        ("append", a.append.clone()),
+        (
+            "on-reboot",
+            (a.on_reboot == OnReboot::Restart).then(|| "restart".to_owned()),
+        ),
+        ("id", a.id.clone()),
+        ("image", image.map(str::to_owned)),
+        ("api-sock", path(a.api_sock.as_ref())?),
+    ];
+    open_pane(cli, &a.place, &settings)
+}
+
+pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
+    let host = qd_vm_host::vm::host().map_err(Failure::failed)?;
+    let kernel = linux::find_kernel(a.kernel.as_deref()).map_err(Failure::failed)?;
+    let archive = linux::busybox_initrd(a.busybox.as_deref()).map_err(Failure::failed)?;
+    // A file, so that a pane can boot again after this process has ended.
+    let dir = session::paths()?.state_dir;
+    let initrd = dir.join("busybox.cpio");
+    qd_os::private::create_dir_all(&dir)
+        .and_then(|()| qd_os::private::write(&initrd, archive))
+        .map_err(|e| Failure::failed(format!("cannot write {}: {e}", initrd.display())))?;
+    let mut append = "quiet".to_owned();
+    if host.emulates_guest_kernel().is_ok_and(|is_emulated| is_emulated) {
+        print_stderr(&format!("warning: {}", linux::EMULATED_KERNEL));
+        append = format!("{append} {}", linux::EMULATED_BOOT_ARGS);
+    }
+    let arguments = RunArgs {
+        config_file: None,
+        kernel: Some(kernel),
+        initrd: Some(initrd),
+        drive: Vec::new(),
+        net: Vec::new(),
+        cpus: None,
+        memory: Some(a.memory),
+        append: Some(append),
+        id: Some("linux".to_owned()),
+        api_sock: None,
+        on_reboot: OnReboot::Stop,
+        place: a.place,
+        image: Default::default(),
+    };
+    run(cli, &arguments)
+}
+
+/// Reads a configuration file and warns of the keys that it ignores.
+pub(super) fn read_config(path: &Path) -> Result<ConfigFile, Failure> {
+    let file = Instance::read_config_file(&path.display().to_string()).map_err(Failure::failed)?;
+    for key in &file.ignored_keys {
+        print_stderr(&format!("warning: {}: unknown key `{key}` is ignored", path.display()));
+    }
+    Ok(file)
+}
+
+pub(super) fn demo(cli: &Cli, place: &PlacementArgs) -> Result<(), Failure> {
+    if pane::should_open(place.headless) {
+        return open_pane(cli, place, &[]);
+    }
+    let demo = Demo::new().map_err(Failure::failed)?;
+    headless("demo", OnReboot::Stop, None, |vm| boot(vm, demo.config().into()))
+}
+
+pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
+    names::check(&a.id).map_err(Failure::usage)?;
+    let dir = absolute_path(&a.dir)?;
+    if pane::should_open(a.place.headless) {
+        let net = pane::list_setting(&a.net, ",");
+        let settings = [("snapshot", Some(dir)), ("id", Some(a.id.clone())), ("net", net)];
+        return open_pane(cli, &a.place, &settings);
+    }
+    headless(&a.id, OnReboot::Stop, None, |vm| {
+        shelf::restore(Path::new(&dir), &a.net, vm).map_err(Failure::failed)
+    })
+}
+
+pub(super) fn boot(instance: &Instance, file: ConfigFile) -> Result<(), Failure> {
+    instance
+        .configure_from(file)
+        .and_then(|()| instance.act(Action::Start))
+        .map(drop)
+        .map_err(Failure::failed)
+}
+
+/// Runs a VM on this terminal. `begin` boots or restores it.
+fn headless(
+    id: &str,
+    on_reboot: OnReboot,
+    api_sock: Option<&Path>,
+    begin: impl FnOnce(&Instance) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let settings = |id: &str| Settings {
+        on_reboot,
+        ..Settings::new(id, Arc::new(|| ()))
+    };
+    with_instance(id, settings, api_sock, async |instance| {
+        begin(instance)?;
+        serve(instance, &hint(instance)).await
+    })
+}
+
+pub(super) fn hint(instance: &Instance) -> String {
+    format!(
+        "{}: press Ctrl-] to shut down the guest, twice to kill it",
+        instance.id()
+    )
+}
+
+/// Creates an instance in this process, and serves its sockets during `work`. `settings` gets the name that was free.
+pub(super) fn with_instance(
+    id: &str,
+    settings: impl FnOnce(&str) -> Settings,
+    api_sock: Option<&Path>,
+    work: impl AsyncFnOnce(&Arc<Instance>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let runtime = runtime()?;
+    runtime.block_on(async {
+        let dir = sockets()?;
+        let fail = |e: std::io::Error| Failure::failed(format!("{}: {e}", dir.display()));
+        let (id, path, listener) = names::enter(&dir, id).map_err(fail)?;
+        let instance = Instance::new(settings(&id));
+        let _own = Api::serve(&path, listener, &instance, Paths::Ours, api::PAYLOAD).map_err(fail)?;
+        let _api = api_sock
+            .map(|p| {
+                Api::listen(p, &instance, Paths::Firecracker, api::PAYLOAD)
+                    .map_err(|e| Failure::failed(format!("cannot bind the API socket {}: {e}", p.display())))
+            })
+            .transpose()?;
+        work(&instance).await
+    })
+}
+
+/// Runs a slow action, such as a start, on a blocking thread.
+pub(super) async fn act(instance: &Arc<Instance>, action: Action) -> Result<(), Failure> {
+    let me = Arc::clone(instance);
+    let done = tokio::task::spawn_blocking(move || me.act(action)).await;
+    match done.map_err(Failure::failed)? {
+        Ok(_) => Ok(()),
+        Err(why) => Err(Failure::failed(why)),
+    }
+}
+
+/// Connects an instance to this terminal until its guest exits. A signal shuts the guest down.
+///
+/// An empty hint selects Firecracker's behaviour: every key goes to the guest, and a signal ends the process at once.
+pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Failure> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let is_firecracker = hint.is_empty();
+    // Firecracker has no handler. Ours is needed only to restore a terminal's settings.
+    for s in [SIGINT, SIGTERM]
+        .into_iter()
+        .filter(|_| !is_firecracker || std::io::stdin().is_terminal())
+    {
+        signal_hook::flag::register(s, Arc::clone(&stop))
+            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
+    }
+    let monitor = tokio::spawn(Arc::clone(instance).monitor(|_| ()));
+    let is_stopping = Arc::new(AtomicBool::new(false));
+    let end = {
+        let (instance, is_stopping, stop) = (Arc::clone(instance), Arc::clone(&is_stopping), Arc::clone(&stop));
+        let handle = tokio::runtime::Handle::current();
+        Arc::new(move || {
+            stop.fetch_or(!instance.life().is_alive(), Ordering::SeqCst);
+            let again = is_stopping.swap(true, Ordering::SeqCst);
+            let instance = Arc::clone(&instance);
+            handle.spawn_blocking(move || match again {
+                true => instance.kill(),
+                false => instance.stop(SHUTDOWN_TIMEOUT),
+            });
+        })
+    };
+    let signals = async {
+        while !stop.load(Ordering::SeqCst) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        // A VM that never started has no console to wait for.
+        if instance.life().is_alive() && !is_firecracker {
+            end();
+            std::future::pending::<()>().await;
+        }
+    };
+    let (ours, theirs) = tokio::io::duplex(64 << 10);
+    let console = tokio::spawn(api::join(theirs, Arc::clone(instance)));
+    let on_escape = match hint {
+        "" => EscapeAction::Forward,
+        _ => EscapeAction::Call(Arc::clone(&end) as _),
+    };
+    tokio::select! {
+        done = terminal::join(ours, hint, on_escape) => done?,
+        () = signals => {}
+    }
+    console.abort();
+    monitor.abort();
+    let me = Arc::clone(instance);
+    // Stop the VM however the console was closed.
+    let life = tokio::task::spawn_blocking(move || {
+        me.kill();
+        me.life()
+    });
+    match life.await.map_err(Failure::failed)? {
+        LifecycleState::New | LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff | StopReason::Stopped) => {
+            Ok(())
+        }
+        life => {
+            let why = life.reason().unwrap_or_else(|| life.as_str().to_owned());
+            print_stderr(&format!("the VM {}: {why}", life.as_str()));
+            Err(Failure::new(1, ""))
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The VM pane, `qd vm`, and Firecracker's command line. They exist on x86-64 only.
+
+#![cfg(target_arch = "x86_64")]
+
+mod cli;
+mod pane;
+
+use qd_command::{
+    Check,
+    CheckResult::{self, Passed, Warning},
+    Commands, DropIn, LegacyState,
+};
+use qd_pane::Front;
+
+/// The front, for the list in the binary.
+pub const FRONT: Front = Front::new(
+    &[pane::KIND],
+    &[
+        &Commands::new::<cli::VmCommands>(),
+        &DropIn::new("firecracker", None, |_, _| cli::firecracker().into()),
+        &Check::new("kvm", kvm),
+        &LegacyState::new("vm", legacy_state),
+    ],
+);
+
+fn kvm() -> CheckResult {
+    match qd_vm_host::vm::host().map(|host| host.emulates_guest_kernel()) {
+        Ok(Ok(false)) => Passed("VMs can run".to_owned()),
+        Ok(Ok(true)) => Warning(qd_vm_host::linux::EMULATED_KERNEL.to_owned()),
+        Ok(Err(e)) => Warning(e.to_string()),
+        Err(e) => Warning(e.to_string()),
+    }
+}
+
+fn legacy_state(socket: &std::path::Path) -> Option<serde_json::Value> {
+    let request = qd_vm_host::client::ask(socket, "GET", "/qd/state", None);
+    cli::runtime().ok()?.block_on(request).ok()
+}

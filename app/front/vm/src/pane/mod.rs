@@ -1,0 +1,312 @@
+//! The VM pane: one machine's serial console, with its statistics beside it and panels for machines and snapshots.
+//!
+//! A running guest gets every key except the leader, and `Leader a` opens the menu. Once the guest has stopped, the
+//! pane's own keys apply. The machines run in the engine.
+
+mod actions;
+mod console;
+mod draw;
+mod form;
+mod options;
+mod session;
+mod stats;
+mod upgrade;
+mod view;
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_core::{
+    EngineHandle, SourceId, Wake, WakeGuard,
+    supervise::{Handle, PendingReply, Policy, Restart},
+};
+use qd_kit::{ResourcePane, View};
+use qd_mux::PaneSpec;
+use qd_pane::{
+    OpenContext, Pane, PaneEvent, PaneKind, Refused, TerminalOptions, TimeMode, base_dir, screen, state_dir,
+};
+use qd_terminal::Scheme;
+use qd_tty::Size;
+use qd_vm_host::{
+    Command, EngineConfig, EngineStatus, LifecycleState, OnReboot, QuickConfig, Reply, VmEngine, VmStatus,
+    snapshots::SnapshotStore,
+};
+
+use console::VmConsole;
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("vm", "a microVM with its console, metrics and snapshots", open);
+    kind.templates = options::TEMPLATES;
+    kind.time_mode = TimeMode::Recorded;
+    kind.has_handover_state = true;
+    kind.has_control_socket = true;
+    kind.drain_order = None;
+    kind.needs_confirmation = |spec| spec.args.contains_key("image");
+    kind.choice.subject = "a guest";
+    kind.choice.none_found = "No image is stored. `qd image pull IMAGE` adds one.";
+    kind.choice.sample = "boot the built-in demo guest";
+    kind.choice.forms = &[("your own kernel\u{2026}", "vm from a kernel")];
+    kind
+};
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The indexes of the tab and the two panels.
+const CONSOLE: usize = 0;
+const MACHINES: usize = 1;
+const SNAPSHOTS: usize = 2;
+
+type Context = qd_kit::Context<VmView>;
+
+struct PendingCommand {
+    reply: PendingReply<Reply>,
+    /// Whether the reply is the name of a machine to show, and not a message.
+    names_machine: bool,
+}
+
+struct VmView {
+    handle: EngineHandle<VmEngine>,
+    _guard: WakeGuard,
+    wake: Wake,
+    status: Arc<EngineStatus>,
+    consoles: BTreeMap<String, VmConsole>,
+    /// The name of the machine whose console is shown.
+    current: String,
+    starts_when_shown: bool,
+    /// The settings of the machines that the form can edit.
+    configs: BTreeMap<String, QuickConfig>,
+    pending: Vec<PendingCommand>,
+    refreshed_at: Option<Instant>,
+    /// The machine and state that the pane's frame shows.
+    announced: (String, &'static str),
+    is_sidebar_enabled: bool,
+    /// Whether the panel and the details close at the next poll.
+    returns_to_console: bool,
+    /// Whether the console had the focus when the session last requested the screen.
+    is_console_focused: bool,
+    base_dir: PathBuf,
+    state_dir: PathBuf,
+    options: TerminalOptions,
+    scheme: Option<Scheme>,
+    size: Size,
+    upgrade_losses: Vec<String>,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let initial = options::parse(spec).map_err(Refused)?;
+    let current = initial.spec.id.clone();
+    let scope = qd_os::handover::scope().unwrap_or_default();
+    let suspended = upgrade::SuspendedPane::take(&scope);
+    let (base_dir, state_dir) = (base_dir(spec), state_dir(spec, "vm"));
+    let on_reboot = spec
+        .args
+        .get("on-reboot")
+        .map_or(Ok(OnReboot::Stop), |value| value.parse());
+    let config = EngineConfig {
+        births: Vec::from_iter(suspended.is_none().then_some(initial.spec)),
+        dir: context.session.sockets.as_ref().map(|dir| dir.join("vm")),
+        shelf: SnapshotStore(state_dir.join("snapshots")),
+        wake: Arc::clone(&context.wake),
+        cwd: base_dir.clone(),
+        on_reboot: on_reboot.map_err(Refused)?,
+    };
+    let policy = Policy {
+        restart: Restart::Never,
+        stop_deadline: STOP_TIMEOUT,
+        ..Policy::default()
+    };
+    let source = SourceId::new(spec.name.as_deref().unwrap_or("vm"));
+    let handle = context
+        .supervisor
+        .start::<VmEngine>(source, config, policy)
+        .map_err(|e| Refused(e.to_string()))?;
+    let mut view = VmView {
+        _guard: handle.on_change(Arc::clone(&context.wake)),
+        handle,
+        wake: Arc::clone(&context.wake),
+        status: Arc::default(),
+        consoles: BTreeMap::new(),
+        configs: BTreeMap::from_iter(initial.config.map(|config| (current.clone(), config))),
+        current,
+        starts_when_shown: initial.starts_when_shown,
+        pending: Vec::new(),
+        refreshed_at: None,
+        announced: Default::default(),
+        is_sidebar_enabled: true,
+        returns_to_console: false,
+        is_console_focused: true,
+        base_dir,
+        state_dir,
+        options: TerminalOptions::default(),
+        scheme: None,
+        size: context.size,
+        upgrade_losses: Vec::new(),
+    };
+    if let Some(suspended) = suspended {
+        view.resume_machines(suspended, &scope);
+    }
+    context.publish(&view.handle);
+    // The console has no `view` or `filter` option, and a stray one must not cost a guest during an upgrade.
+    Ok(Box::new(ResourcePane::new(
+        view,
+        context.time.clone(),
+        Arc::clone(&context.wake),
+    )))
+}
+
+/// Returns whether no dialog, panel or focused detail view takes the console's keys.
+fn is_console_focused(cx: &Context) -> bool {
+    cx.tab() == CONSOLE && !cx.is_detail_focused() && !cx.has_dialog()
+}
+
+impl VmView {
+    /// Loads the engine's status and reads all consoles, so that hidden ones have a complete scrollback too.
+    fn sync(&mut self) {
+        let status = self.handle.snapshot();
+        if !Arc::ptr_eq(&status, &self.status) {
+            self.status = status;
+            self.sync_consoles();
+        }
+        let mut has_more = false;
+        for console in self.consoles.values_mut() {
+            has_more |= console.read();
+        }
+        if has_more {
+            (self.wake)();
+        }
+    }
+
+    fn sync_consoles(&mut self) {
+        let (machines, size) = (&self.status.machines, self.console_size());
+        let is_first = self.consoles.is_empty();
+        // Editing a machine replaces its instance under the same name.
+        self.consoles
+            .retain(|_, console| machines.iter().any(|m| Arc::ptr_eq(&m.instance, &console.instance)));
+        for machine in machines {
+            let create = || {
+                let mut console = VmConsole::new(Arc::clone(&machine.instance), size);
+                console.view.options = self.options;
+                if let Some(scheme) = self.scheme {
+                    console.vt.set_palette(screen::palette(scheme));
+                }
+                console
+            };
+            let console = self
+                .consoles
+                .entry(machine.instance.id().to_owned())
+                .or_insert_with(create);
+            console.rates.record(&machine.view);
+        }
+        if !self.consoles.contains_key(&self.current)
+            && let Some(first) = machines.first()
+        {
+            let previous = std::mem::replace(&mut self.current, first.instance.id().to_owned());
+            // The engine appends a number to the first machine's name if that is already in use.
+            if is_first && let Some(config) = self.configs.remove(&previous) {
+                self.configs.insert(self.current.clone(), config);
+            }
+        }
+    }
+
+    /// Collects the engine's status and replies, and notifies the session of a new title or state.
+    fn poll(&mut self, cx: &mut Context) {
+        self.sync();
+        for mut command in std::mem::take(&mut self.pending) {
+            match command
+                .reply
+                .try_take()
+                .map(|reply| reply.unwrap_or_else(|e| Err(e.to_string())))
+            {
+                None => self.pending.push(command),
+                Some(Ok(name)) if command.names_machine => {
+                    (self.current, self.starts_when_shown, self.returns_to_console) = (name, false, true);
+                }
+                Some(result) if cx.tab() != CONSOLE && !cx.has_dialog() => cx.report(result),
+                // A notification does not cover the guest's prompt.
+                Some(Ok(body) | Err(body)) => cx.emit(PaneEvent::Notify {
+                    title: String::new(),
+                    body,
+                }),
+            }
+        }
+        if std::mem::take(&mut self.returns_to_console) {
+            cx.close_detail();
+            cx.close_panel();
+        }
+        let state = self.state(&self.current).as_str();
+        if (&self.current, state) != (&self.announced.0, self.announced.1) {
+            self.announced = (self.current.clone(), state);
+            let title = self.title(cx);
+            cx.emit(PaneEvent::Title(title));
+        }
+    }
+
+    /// Sends a command. [`Self::poll`] handles its reply.
+    fn send(&mut self, command: Command) -> Result<(), String> {
+        let names_machine = matches!(
+            command,
+            Command::Create(_) | Command::Replace(..) | Command::Clone(_) | Command::Restore(_)
+        );
+        let reply = self.handle.call(command).map_err(|e| e.to_string())?;
+        self.pending.push(PendingCommand { reply, names_machine });
+        Ok(())
+    }
+
+    /// Requests new statistics if they are stale. Returns the time until the next request is due.
+    fn refresh_stats(&mut self) -> Duration {
+        let remaining = self
+            .refreshed_at
+            .and_then(|at| REFRESH_INTERVAL.checked_sub(at.elapsed()));
+        remaining.unwrap_or_else(|| {
+            self.refreshed_at = Some(Instant::now());
+            // The published status wakes the session.
+            drop(self.handle.call(Command::Look));
+            REFRESH_INTERVAL
+        })
+    }
+
+    fn console(&self) -> Option<&VmConsole> {
+        self.consoles.get(&self.current)
+    }
+
+    fn console_mut(&mut self) -> Option<&mut VmConsole> {
+        self.consoles.get_mut(&self.current)
+    }
+
+    fn machine(&self, id: &str) -> Option<(&VmStatus, &stats::Rates)> {
+        let machine = self
+            .status
+            .machines
+            .iter()
+            .find(|machine| machine.instance.id() == id)?;
+        Some((machine, &self.consoles.get(id)?.rates))
+    }
+
+    /// Returns the machine that actions apply to: the one selected in the list, or else the current one.
+    fn target<'a>(&'a self, cx: &'a Context) -> &'a str {
+        cx.selected().filter(|_| cx.tab() == MACHINES).unwrap_or(&self.current)
+    }
+
+    fn state(&self, id: &str) -> LifecycleState {
+        self.consoles
+            .get(id)
+            .map(|console| console.instance.life())
+            .unwrap_or_default()
+    }
+
+    fn is_alive(&self) -> bool {
+        self.state(&self.current).is_alive()
+    }
+}
+
+impl Drop for VmView {
+    fn drop(&mut self) {
+        // Dropping the future does not cancel the shutdown.
+        drop(self.handle.shutdown(STOP_TIMEOUT));
+    }
+}

@@ -1,0 +1,179 @@
+//! The pane's options, which select its first machine: the demo guest, a configuration file, a kernel or a snapshot.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use qd_kit::{Field, FieldKind};
+use qd_mux::PaneSpec;
+use qd_pane::{PaneTemplate, base_dir, option};
+use qd_vm_host::{Demo, QuickConfig, Source, VmSpec, names};
+
+/// How long a guest may take to shut down before it is killed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) const ID: Field = Field::new(
+    "id",
+    FieldKind::Text,
+    "Letters, digits and hyphens, such as web-1 (default: vm)",
+);
+pub(super) const KERNEL: Field = Field::new(
+    "kernel",
+    FieldKind::Path,
+    "An ELF vmlinux or a bzImage, such as ./vmlinux",
+)
+.required();
+pub(super) const INITRD: Field = Field::new(
+    "initrd",
+    FieldKind::Path,
+    "An initial RAM disk, such as initrd.cpio (default: none)",
+);
+pub(super) const DRIVE: Field = Field::new(
+    "drive",
+    FieldKind::Path,
+    "Disk images, such as root.ext4, data.img:ro. Without an initrd, the first is the root (default: none)",
+);
+pub(super) const NET: Field = Field::new(
+    "net",
+    FieldKind::Text,
+    "The host's tap devices, such as tap0, tap1 (default: none)",
+);
+pub(super) const CPUS: Field = Field::new("cpus", FieldKind::Text, "The number of vCPUs, 1-32 (default: 1)");
+pub(super) const MEMORY: Field = Field::new(
+    "memory",
+    FieldKind::Text,
+    "Guest memory, such as 256M or 1G (default: 128M)",
+);
+pub(super) const APPEND: Field = Field::new(
+    "append",
+    FieldKind::Text,
+    "Extra kernel arguments, such as quiet (default: none)",
+);
+
+/// The machine form has the same fields in the same order.
+pub(super) const KERNEL_FIELDS: &[Field] = &[ID, KERNEL, INITRD, DRIVE, NET, CPUS, MEMORY, APPEND];
+
+pub(super) const TEMPLATES: &[PaneTemplate] = &[
+    PaneTemplate {
+        name: "vm",
+        description: "a microVM with the built-in demo guest",
+        fields: &[],
+    },
+    PaneTemplate {
+        name: "vm from a kernel",
+        description: "a microVM with your own kernel and drives",
+        fields: KERNEL_FIELDS,
+    },
+];
+
+pub(super) struct InitialVm {
+    pub(super) spec: VmSpec,
+    /// Its settings, if the form can edit them.
+    pub(super) config: Option<QuickConfig>,
+    pub(super) starts_when_shown: bool,
+}
+
+fn split_list(text: Option<&str>) -> Vec<String> {
+    let items = text.unwrap_or_default().split([',', '\n']).map(str::trim);
+    items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}
+
+/// Reads the options of [`KERNEL_FIELDS`]. Relative paths start at `base_dir`.
+pub(super) fn quick_config<'a>(value: impl Fn(&str) -> Option<&'a str>, base_dir: &Path) -> QuickConfig {
+    let absolute = |path: &str| base_dir.join(qd_os::path::expand(path)).display().to_string();
+    QuickConfig {
+        kernel: value(KERNEL.name).map(absolute).unwrap_or_default(),
+        initrd: value(INITRD.name).map(absolute),
+        drives: split_list(value(DRIVE.name))
+            .iter()
+            .map(|drive| absolute(drive))
+            .collect(),
+        nets: split_list(value(NET.name)),
+        cpus: value(CPUS.name).map(str::to_owned),
+        memory: value(MEMORY.name).map(str::to_owned),
+        append: value(APPEND.name).map(str::to_owned),
+    }
+}
+
+pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, String> {
+    let (value, base) = (|key: &str| option(spec, key), base_dir(spec));
+    let config = value("kernel").map(|_| quick_config(value, &base));
+    let source = match (value("config"), &config, value("snapshot")) {
+        (Some(_), Some(_), _) => return Err("the `config` and `kernel` options cannot be used together".to_owned()),
+        // The option only marks the initrd that `qd vm run --image` has built.
+        _ if value("image").is_some() && value("initrd").and(value("kernel")).is_none() => {
+            return Err("a layout cannot boot an image; use the command `qd vm run --image IMAGE`".to_owned());
+        }
+        (Some(file), ..) => Source::File(base.join(file).display().to_string()),
+        (_, Some(config), _) => Source::Config(Box::new(config.config()?)),
+        (.., Some(dir)) => Source::Snapshot(base.join(dir), split_list(value("net"))),
+        _ if value("api-sock").is_some() => Source::Api,
+        _ => Source::Demo(Arc::new(Demo::new().map_err(|e| e.to_string())?)),
+    };
+    let is_demo = matches!(source, Source::Demo(_));
+    // A demo guest that is never shown should use no CPU.
+    let starts_when_shown = is_demo && value("autostart") != Some("true");
+    let id = value("id").or(spec.name.as_deref().filter(|name| names::check(name).is_ok()));
+    let id = id.unwrap_or(if is_demo { "demo" } else { "vm" }).to_owned();
+    names::check(&id)?;
+    let spec = VmSpec {
+        id,
+        start: !starts_when_shown && !matches!(source, Source::Api),
+        source,
+        api_sock: value("api-sock").map(|path| base.join(path)),
+        // The demo guest ignores Ctrl-Alt-Del.
+        patience: if is_demo { Duration::ZERO } else { SHUTDOWN_TIMEOUT },
+    };
+    Ok(InitialVm {
+        spec,
+        config,
+        starts_when_shown,
+    })
+}
+
+/// Returns the specification of a machine that starts at once.
+pub(super) fn vm_spec(id: &str, config: &QuickConfig) -> Result<VmSpec, String> {
+    names::check(id)?;
+    Ok(VmSpec {
+        id: id.to_owned(),
+        source: Source::Config(Box::new(config.config()?)),
+        start: true,
+        api_sock: None,
+        patience: SHUTDOWN_TIMEOUT,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(args: &[(&str, &str)]) -> PaneSpec {
+        PaneSpec {
+            args: args.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
+            cwd: Some("/srv".to_owned()),
+            ..PaneSpec::default()
+        }
+    }
+
+    #[test]
+    fn options_select_the_machine() {
+        let o = parse(&spec(&[("config", "vm.json"), ("id", "web")])).unwrap();
+        assert!(matches!(o.spec.source, Source::File(p) if p == "/srv/vm.json"));
+        assert!(o.spec.id == "web" && o.spec.start && !o.starts_when_shown);
+        let o = parse(&spec(&[
+            ("kernel", "k"),
+            ("drive", "a.img\nb.img:ro"),
+            ("memory", "64M"),
+        ]))
+        .unwrap();
+        let config = o.config.unwrap();
+        assert_eq!((config.kernel.as_str(), config.drives.len()), ("/srv/k", 2));
+        assert_eq!(config.drives[1], "/srv/b.img:ro");
+        assert!(parse(&spec(&[("kernel", "k"), ("config", "c")])).is_err());
+        assert!(parse(&spec(&[("kernel", "k"), ("cpus", "no")])).is_err());
+        assert!(parse(&spec(&[("config", "c"), ("id", "a b")])).is_err());
+        assert!(parse(&spec(&[("image", "alpine")])).is_err());
+        if Demo::new().is_ok() {
+            let o = parse(&spec(&[])).unwrap();
+            assert!(o.starts_when_shown && !o.spec.start && o.spec.id == "demo");
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The contract between the session and the fronts: a [`Front`] lists an engine's [`PaneKind`]s, each of which opens a
+//! [`Pane`] with an [`OpenContext`]. The terminal pane is here too, because [`Pane`] names it and other panes embed its
+//! screen. This crate has no features and knows no front.
+
+pub mod access;
+pub mod choice;
+mod compat;
+mod copy;
+mod crash_test;
+pub mod culprit_log;
+mod front;
+mod history;
+mod kind;
+pub mod log_scheme;
+mod pane;
+mod registry;
+mod resource;
+pub mod screen;
+mod terminal;
+
+pub use compat::DEFAULT_TIME_CURSOR;
+pub use copy::copied_message;
+pub use front::{Engine, Extension, Front, Fronts};
+pub use history::{LoadGuard, PendingLoads, Recording};
+pub use kind::{
+    Console, OpenContext, Page, PaneContext, PaneKind, PaneTemplate, TimeMode, base_dir, executable, option, state_dir,
+};
+pub use pane::{Export, Pane, part_id, unsupported};
+pub use qd_kit::{Cursor, Focus, PaneEvent, Refused, TimeCursor, editor_at};
+pub use registry::{ChannelProvider, PaneRegistry, ProcessLogs, SessionSearch, TestKinds, panic_message};
+pub use resource::SessionHooks;
+pub use screen::Screen;
+pub use terminal::{CopyOnSelect, ProcessOwner, SearchDirection, TerminalOptions, TerminalPane, process_cwd};

@@ -1,0 +1,216 @@
+//! The interface between a pane and its session.
+
+use std::{os::fd::BorrowedFd, time::Instant};
+
+use qd_core::{Record, Timestamp};
+use qd_frame::Frame;
+use qd_mux::{Action, Mode, PaneId};
+use qd_search_source::Source;
+use qd_tty::{InputEvent, Rect, Size};
+use qd_ui::ResolvedTheme;
+
+use crate::{Cursor, Focus, PaneEvent, Refused, Screen, TerminalPane};
+
+/// Produces the bytes of a file, on any thread.
+pub type Export = Box<dyn FnOnce() -> Result<Vec<u8>, String> + Send>;
+
+/// A pane of a session. The session may wrap any call in `catch_unwind`, so that a panic only crashes that pane.
+pub trait Pane {
+    /// Returns the pane's kind, as layouts name it.
+    fn kind(&self) -> &str;
+
+    /// Returns the client address of the KV store that this pane runs, or why the store is not serving.
+    fn store_address(&self) -> Option<Result<String, String>> {
+        None
+    }
+
+    /// Draws into `area` of `frame`. Returns the text cursor if the pane has the focus.
+    fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor;
+
+    /// Sets the size of the area inside the pane's frame.
+    fn resize(&mut self, size: Size);
+
+    /// Handles input, with mouse positions relative to the pane's contents. Returns whether it was used.
+    fn input(&mut self, event: &InputEvent) -> bool;
+
+    /// Performs an action on the pane's contents, such as scrolling, copying or writing. Fails when the action is
+    /// unsupported or fails.
+    fn act(&mut self, action: &Action) -> Result<(), Refused>;
+
+    /// Returns the pane's own actions, for the palette.
+    fn actions(&self) -> Vec<qd_kit::ActionSpec<()>> {
+        Vec::new()
+    }
+
+    /// Runs the one of [`Pane::actions`] with this label. Returns false if there is none.
+    fn run_action(&mut self, _label: &str) -> bool {
+        false
+    }
+
+    /// Moves the cursor to a line. `part` is numbered as in [`Pane::source`] (default: the selected part). Fails when
+    /// there is no such line.
+    fn go_to(&mut self, _part: Option<u32>, _line: u64) -> Result<(), Refused> {
+        Err(Refused("this pane has no lines to go to".to_owned()))
+    }
+
+    /// Returns the current contents for search. Each haystack ID starts with the pane ID and the part, four bytes each.
+    fn source(&mut self, _id: PaneId, _title: &str) -> Option<std::sync::Arc<dyn Source>> {
+        None
+    }
+
+    /// Selects and opens the request, line or key of one of its records. The time cursor has already been moved. Fails
+    /// when the pane no longer has it.
+    fn reveal(&mut self, _record: &Record) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// Returns the timestamp of the selection.
+    fn selected_time(&self) -> Option<Timestamp> {
+        None
+    }
+
+    /// Returns the ID of the process that the selected row names.
+    fn selected_pid(&self) -> Option<u32> {
+        None
+    }
+
+    /// Returns the filter in the shared language, which may be empty, or `None` if the pane has no rows to filter.
+    fn current_filter(&self) -> Option<String> {
+        None
+    }
+
+    /// Replaces [`Pane::current_filter`]. Fails when the filter is invalid or the pane has no rows.
+    fn apply_filter(&mut self, _text: &str) -> Result<(), Refused> {
+        Err(Refused("this pane has no rows to filter".to_owned()))
+    }
+
+    /// Returns texts on its screen that the recorder must mask but could not recognise as secrets.
+    fn secret_texts(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Exports the flows in a time range as a HAR file, if the pane has flows.
+    fn har(&self, _from: Timestamp, _to: Timestamp) -> Option<Export> {
+        None
+    }
+
+    /// Returns the text at the right end of the pane's frame, such as an exit status.
+    fn status(&self) -> String;
+
+    /// Takes the events for the session.
+    fn events(&mut self) -> Vec<PaneEvent>;
+
+    /// Restarts the pane's process or engine. Fails when it cannot be started.
+    fn restart(&mut self) -> Result<(), Refused>;
+
+    /// Returns whether the root view would show more in this pane.
+    fn is_restricted(&self) -> bool {
+        false
+    }
+
+    /// Adapts to the start or the end of the root view. After a failure, the session opens the pane anew.
+    fn root_view_changed(&mut self) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// Returns what an upgrade of the server would lose in this pane. The upgrade is then refused unless it is forced.
+    fn upgrade_blocker(&self) -> Option<String> {
+        None
+    }
+
+    /// Stores its state in a [`qd_os::handover`] scope for the next server, after draining. Returns what was lost.
+    fn suspend(&mut self, _scope: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns what it could not take over from the previous server.
+    fn upgrade_losses(&self) -> &[String] {
+        &[]
+    }
+
+    /// Returns whether its process or engine has exited.
+    fn is_dead(&self) -> bool;
+
+    /// Returns whether the user has finished with a pane that an overlay shows.
+    fn wants_to_close(&self) -> bool {
+        false
+    }
+
+    /// Returns the visible text, one line per row.
+    fn screen_text(&self) -> String;
+
+    /// Returns the whole text, with scrollback.
+    fn full_text(&self) -> String {
+        self.screen_text()
+    }
+
+    /// Returns the key mode while the pane has the focus: `Raw` for a program's screen, and otherwise `Nav`.
+    fn home(&self) -> Mode {
+        Mode::Raw
+    }
+
+    /// Returns whether one of the pane's prompts is taking text.
+    fn prompts(&self) -> bool {
+        false
+    }
+
+    /// Returns the keys for the hint bar with their labels, the most useful first.
+    fn hints(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    /// Returns when the pane needs another draw even if nothing wakes the session. It is read after every draw.
+    fn due(&self) -> Option<Instant> {
+        None
+    }
+
+    /// Returns the pane as a terminal, if it is one.
+    fn terminal(&mut self) -> Option<&mut TerminalPane> {
+        None
+    }
+
+    /// Returns the zellij plugin that the pane runs.
+    fn plugin(&self) -> Option<&qd_plugin::Plugin> {
+        None
+    }
+
+    /// Returns the screen of a terminal or a VM console.
+    fn screen(&mut self) -> Option<&mut dyn Screen> {
+        None
+    }
+
+    /// Returns the file descriptor to poll for output.
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// Returns the ID of the pane's process.
+    fn pid(&self) -> Option<u32> {
+        None
+    }
+
+    /// Returns whether text is selected.
+    fn has_selection(&self) -> bool {
+        false
+    }
+
+    /// Returns whether it is scrolled away from its newest line.
+    fn is_scrolled(&self) -> bool {
+        false
+    }
+
+    /// Returns the scroll position.
+    fn scroll(&self) -> Option<qd_ui::pane_frame::Scroll> {
+        None
+    }
+}
+
+/// Returns the prefix of the haystack IDs of one part of a pane.
+pub fn part_id(pane: PaneId, part: u32) -> Vec<u8> {
+    [pane.0.to_be_bytes(), part.to_be_bytes()].concat()
+}
+
+/// Returns the error for an action that a kind of pane does not have.
+pub fn unsupported(kind: &str, action: &Action) -> Refused {
+    Refused(format!("`{}` is unsupported in a {kind} pane", action.name()))
+}

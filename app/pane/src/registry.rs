@@ -1,0 +1,320 @@
+//! Opens the panes of a session's fronts, and owns the runtime of their engines.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use qd_bus::{Bus, Outlet};
+use qd_core::{Handle, Hub, RealClock, Record, Supervisor, Wake};
+use qd_kit::TimeCursor;
+use qd_mux::{Action, PaneSpec};
+use qd_search_source::Source;
+use qd_tty::Size;
+
+use crate::{
+    Fronts, OpenContext, Pane, PaneContext, PaneKind, PendingLoads, Recording, Refused, extension, kind::SharedValues,
+};
+
+type OpenSearch =
+    fn(&PaneRegistry, Vec<Arc<dyn Source>>, Arc<dyn Source>, PathBuf) -> Result<Box<dyn Pane + Send>, Refused>;
+
+extension! {
+    /// The named channels of records that the bus shares with an engine.
+    ChannelProvider {
+        /// Returns the same channel for a name on every call.
+        channel: fn(&str) -> Hub<Record>,
+    }
+}
+
+extension! {
+    /// The look-up behind [`PaneRegistry::process_logs`].
+    ProcessLogs {
+        /// Takes the process ID and its start time.
+        find: fn(u32, Option<u64>, Wake) -> Result<Action, Refused>,
+    }
+}
+
+extension! {
+    /// The search behind [`PaneRegistry::search`].
+    SessionSearch {
+        /// Takes the registry and the arguments of that method.
+        open: OpenSearch,
+    }
+}
+
+/// Whether the `test` kind, which crashes on request, is offered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TestKinds {
+    /// Offered.
+    Offered,
+    /// Not offered.
+    Hidden,
+}
+
+/// Opens the engine panes of one session. The engines' runtime starts with the first of them.
+pub struct PaneRegistry {
+    fronts: Fronts,
+    test_kinds: TestKinds,
+    wake: Wake,
+    context: PaneContext,
+    time: TimeCursor,
+    engines: OnceLock<Engines>,
+    bus: Arc<Bus>,
+    shared: SharedValues,
+    loads: PendingLoads,
+}
+
+struct Engines {
+    runtime: tokio::runtime::Runtime,
+    supervisor: Supervisor,
+}
+
+fn channels(fronts: Fronts) -> qd_bus::Channels {
+    if let Some(provider) = fronts.extensions::<ChannelProvider>().next() {
+        return Box::new(provider.channel);
+    }
+    let all = parking_lot::Mutex::new(BTreeMap::<String, Hub<Record>>::new());
+    Box::new(move |name| all.lock().entry(name.to_owned()).or_default().clone())
+}
+
+impl PaneRegistry {
+    /// Creates the registry. `wake` makes the session poll its panes.
+    #[must_use]
+    pub fn new(fronts: Fronts, wake: Wake, test_kinds: TestKinds, context: PaneContext, time: TimeCursor) -> Self {
+        let bus = Bus::new(Arc::new(RealClock::new()), channels(fronts), Arc::clone(&wake));
+        Self {
+            fronts,
+            test_kinds,
+            wake,
+            context,
+            time,
+            engines: OnceLock::new(),
+            bus,
+            shared: SharedValues::default(),
+            loads: PendingLoads::default(),
+        }
+    }
+
+    /// Sets the directory for the control sockets of panes that are opened from now on.
+    pub fn set_socket_dir(&mut self, dir: &std::path::Path) {
+        self.context.sockets = Some(dir.to_owned());
+    }
+
+    /// Sets how logs are read by panes that are opened from now on.
+    pub fn set_log_config(&mut self, config: &qd_config::LogConfig) {
+        self.context.logs.clone_from(config);
+    }
+
+    /// Returns the fronts of this build.
+    #[must_use]
+    pub fn fronts(&self) -> Fronts {
+        self.fronts
+    }
+
+    /// Returns the call that makes the session poll its panes.
+    #[must_use]
+    pub fn wake(&self) -> &Wake {
+        &self.wake
+    }
+
+    /// Returns the supervisor of the engines. Fails when their runtime cannot be started.
+    pub fn supervisor(&self) -> Result<&Supervisor, Refused> {
+        Ok(&self.engines()?.supervisor)
+    }
+
+    /// Returns the bus that carries the records of all panes.
+    #[must_use]
+    pub fn bus(&self) -> &Arc<Bus> {
+        &self.bus
+    }
+
+    /// Returns the session's time cursor.
+    #[must_use]
+    pub fn time(&self) -> &TimeCursor {
+        &self.time
+    }
+
+    /// Returns the runtime of engines and pipes. Fails when it cannot be started.
+    pub fn runtime(&self) -> Result<&tokio::runtime::Handle, Refused> {
+        Ok(self.engines()?.runtime.handle())
+    }
+
+    /// Returns the kinds of engine panes.
+    pub fn pane_kinds(&self) -> impl Iterator<Item = &'static PaneKind> + use<> {
+        self.fronts.kinds().into_iter().chain(self.test_kind())
+    }
+
+    fn test_kind(&self) -> Option<&'static PaneKind> {
+        (self.test_kinds == TestKinds::Offered).then_some(&crate::crash_test::KIND)
+    }
+
+    /// Returns the kind of engine pane with this name.
+    #[must_use]
+    pub fn kind(&self, name: &str) -> Option<&'static PaneKind> {
+        (self.fronts.kind(name)).or_else(|| self.test_kind().filter(|kind| kind.name == name))
+    }
+
+    /// Returns the name and description of each kind, starting with the terminal.
+    #[must_use]
+    pub fn kinds(&self) -> Vec<(String, String)> {
+        let all = [("terminal", "a shell")]
+            .into_iter()
+            .chain(self.pane_kinds().map(|kind| (kind.name, kind.description)));
+        all.map(|(name, description)| (name.to_owned(), description.to_owned()))
+            .collect()
+    }
+
+    /// Opens a pane of the kind that `spec` names, which publishes its records through `outlet`. Fails when the kind is
+    /// unknown, an option is invalid, or the engine cannot be started.
+    pub fn make(&self, spec: &PaneSpec, size: Size, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>, Refused> {
+        self.open(spec, size, outlet, None)
+    }
+
+    /// Opens a pane that shows its history in a recording, and neither reads nor changes this machine. Fails unless its
+    /// kind has a [`PaneKind::history`].
+    pub fn make_replayed(
+        &self,
+        spec: &PaneSpec,
+        size: Size,
+        outlet: &Arc<Outlet>,
+        recording: &Recording,
+    ) -> Result<Box<dyn Pane>, Refused> {
+        if !self.fronts.has_history(&spec.kind) {
+            return Err(Refused(format!("a {} pane has no history to replay", spec.kind)));
+        }
+        self.open(spec, size, outlet, Some(recording))
+    }
+
+    /// Returns the action that opens the logs of a running process in a new tab. `started` is its start time in ticks,
+    /// if that is known. Fails if it has exited, its logs are hidden, it has none, or this build cannot show them.
+    pub fn process_logs(&self, pid: u32, started: Option<u64>) -> Result<Action, Refused> {
+        let finder = self.require::<ProcessLogs>("host")?;
+        let missing = self.fronts.missing_engine_error("logs");
+        missing.map_or_else(
+            || (finder.find)(pid, started, Arc::clone(&self.wake)),
+            |error| Err(Refused(error)),
+        )
+    }
+
+    /// Returns an extension of `engine`, or the error for a build without that engine.
+    fn require<T: crate::Extension>(&self, engine: &str) -> Result<&'static T, Refused> {
+        let missing = || Refused(self.fronts.missing_engine_error(engine).unwrap_or_default());
+        self.fronts.extensions().next().ok_or_else(missing)
+    }
+
+    /// Returns whether a pane is loading a past state from its history.
+    #[must_use]
+    pub fn is_loading_history(&self) -> bool {
+        self.loads.any()
+    }
+
+    fn open(
+        &self,
+        spec: &PaneSpec,
+        size: Size,
+        outlet: &Arc<Outlet>,
+        replay: Option<&Recording>,
+    ) -> Result<Box<dyn Pane>, Refused> {
+        let Some(kind) = self.kind(&spec.kind) else {
+            let known: Vec<String> = self.kinds().into_iter().map(|(name, _)| name).collect();
+            let unknown = || format!("unknown pane kind `{}`: expected {}", spec.kind, known.join(", "));
+            return Err(Refused(
+                self.fronts.missing_engine_error(&spec.kind).unwrap_or_else(unknown),
+            ));
+        };
+        let engines = self.engines()?;
+        let context = OpenContext {
+            runtime: engines.runtime.handle(),
+            supervisor: &engines.supervisor,
+            session: &self.context,
+            fronts: self.fronts,
+            bus: &self.bus,
+            wake: Arc::clone(&self.wake),
+            time: self.time.clone(),
+            size,
+            outlet,
+            shared: &self.shared,
+            loads: &self.loads,
+            replay,
+        };
+        (kind.open)(&context, spec)
+    }
+
+    /// Opens a search over the sources of the open panes, the shell's history, the files below `root`, and `past`, in that
+    /// order. Fails when the build has no search engine, or it cannot be started.
+    pub fn search(
+        &self,
+        open: Vec<Arc<dyn Source>>,
+        past: Arc<dyn Source>,
+        root: PathBuf,
+    ) -> Result<Box<dyn Pane + Send>, Refused> {
+        (self.require::<SessionSearch>("search")?.open)(self, open, past, root)
+    }
+
+    fn engines(&self) -> Result<&Engines, Refused> {
+        if let Some(e) = self.engines.get() {
+            return Ok(e);
+        }
+        let build = || {
+            tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(2)
+                .thread_name("qd-engines")
+                .enable_all()
+                .build()
+        };
+        // tokio panics when the system refuses a thread or a descriptor.
+        let runtime = std::panic::catch_unwind(build)
+            .unwrap_or_else(|panic| Err(std::io::Error::other(panic_message(&*panic))))
+            .map_err(|e| Refused(format!("cannot start the engines' runtime: {e}")))?;
+        let supervisor = Supervisor::new(runtime.handle().clone(), Arc::clone(self.bus.clock()));
+        Ok(self.engines.get_or_init(|| Engines { runtime, supervisor }))
+    }
+
+    /// Stops the engines in the background by their drain order, each within `deadline`. Sends a message and wakes the session when done.
+    pub fn drain(&self, deadline: Duration) -> std::sync::mpsc::Receiver<()> {
+        let (sender, done) = std::sync::mpsc::channel();
+        let wake = Arc::clone(&self.wake);
+        let finish = move || {
+            let _session_ended = sender.send(());
+            wake();
+        };
+        let Some(engines) = self.engines.get() else {
+            finish();
+            return done;
+        };
+        // Engines are named after their kind of pane, except the pipeline's, which has the default order.
+        let order = |handle: &dyn Handle| self.kind(handle.kind()).map_or(Some(1), |kind| kind.drain_order);
+        let handles = engines.supervisor.handles().into_iter();
+        let mut handles: Vec<_> = handles.filter_map(|handle| Some((order(&*handle)?, handle))).collect();
+        handles.sort_by_key(|(order, _)| *order);
+        engines.runtime.spawn(async move {
+            for group in Vec::from_iter(handles.chunk_by(|a, b| a.0 == b.0)) {
+                for stopped in Vec::from_iter(group.iter().map(|(_, handle)| handle.shutdown(deadline))) {
+                    stopped.await;
+                }
+            }
+            finish();
+        });
+        done
+    }
+
+    /// Stops every engine, each within `deadline`.
+    pub fn shut_down(&self, deadline: Duration) {
+        if let Some(e) = self.engines.get() {
+            e.supervisor.shutdown_blocking(deadline);
+        }
+    }
+}
+
+/// Returns the message of a caught panic.
+#[must_use]
+pub fn panic_message(payload: &(dyn std::any::Any + Send)) -> String {
+    match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
+        (Some(text), _) => (*text).to_owned(),
+        (None, Some(text)) => text.clone(),
+        (None, None) => "a panic without a message".to_owned(),
+    }
+}

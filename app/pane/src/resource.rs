@@ -1,0 +1,276 @@
+//! Connects the kit's generic pane to the session.
+
+use std::time::Instant;
+
+use qd_core::{Record, Timestamp};
+use qd_frame::Frame;
+use qd_kit::{ActionSpec, Context, ResourcePane, Scroll, View};
+use qd_mux::{Action, Mode};
+use qd_tty::{InputEvent, Rect, Size};
+use qd_ui::ResolvedTheme;
+
+use crate::{Cursor, Export, Focus, Pane, PaneEvent, Refused, Screen, pane::unsupported};
+
+/// A view's optional links to search, the recorder and upgrades. Each method serves the [`Pane`] method of its name.
+#[expect(
+    unused_variables,
+    missing_docs,
+    reason = "the default methods name their parameters for implementors, and `Pane` documents them"
+)]
+pub trait SessionHooks: View {
+    fn resize(&mut self, size: Size) {}
+
+    /// Reacts to the pane gaining or losing the session's focus.
+    fn focus_changed(&mut self, focus: Focus) {}
+
+    /// Handles an action before the kit does, which only knows scrolling.
+    fn act(&mut self, action: &Action, cx: &mut Context<Self>) -> Option<Result<(), Refused>> {
+        None
+    }
+
+    /// Collects events that must reach the session even while the pane is hidden.
+    fn poll_events(&mut self, cx: &mut Context<Self>) {}
+
+    fn current_filter(pane: &ResourcePane<Self>) -> Option<String> {
+        pane.filter()
+    }
+
+    fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
+        pane.set_filter(text).map_err(|error| Refused(error.message))
+    }
+
+    fn go_to(&mut self, part: Option<u32>, line: u64, cx: &mut Context<Self>) -> Result<(), Refused> {
+        Err(Refused("this pane has no lines to go to".to_owned()))
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+        None
+    }
+
+    fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
+        None
+    }
+
+    fn store_address(&self) -> Option<Result<String, String>> {
+        None
+    }
+
+    fn is_restricted(&self) -> bool {
+        false
+    }
+
+    fn root_view_changed(&mut self, cx: &mut Context<Self>) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        None
+    }
+
+    fn suspend(&mut self, scope: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn upgrade_losses(&self) -> &[String] {
+        &[]
+    }
+
+    /// Returns text that replaces the drawn screen, with or without scrollback.
+    fn text(&self, with_scrollback: bool, cx: &Context<Self>) -> Option<String> {
+        None
+    }
+
+    fn screen(&mut self, cx: &mut Context<Self>) -> Option<&mut dyn Screen> {
+        None
+    }
+
+    fn has_selection(&self) -> bool {
+        false
+    }
+
+    fn scroll(&self, cx: &Context<Self>) -> Option<qd_ui::pane_frame::Scroll> {
+        None
+    }
+
+    fn is_scrolled(&self) -> bool {
+        false
+    }
+}
+
+/// Runs a request on an up-to-date pane, then applies what the view changed.
+fn with_update<V: View, T>(pane: &mut ResourcePane<V>, request: impl FnOnce(&mut ResourcePane<V>) -> T) -> T {
+    pane.update();
+    let result = request(pane);
+    pane.refresh();
+    result
+}
+
+impl<V: SessionHooks> Pane for ResourcePane<V> {
+    fn kind(&self) -> &str {
+        V::KIND
+    }
+
+    fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor {
+        ResourcePane::draw(self, frame, area, theme, focus)
+    }
+
+    fn resize(&mut self, size: Size) {
+        self.view.resize(size);
+    }
+
+    fn input(&mut self, event: &InputEvent) -> bool {
+        match event {
+            InputEvent::FocusGained => self.view.focus_changed(Focus::Focused),
+            InputEvent::FocusLost => self.view.focus_changed(Focus::Unfocused),
+            _ => {}
+        }
+        ResourcePane::input(self, event)
+    }
+
+    fn act(&mut self, action: &Action) -> Result<(), Refused> {
+        with_update(self, |pane| {
+            pane.view.act(action, &mut pane.cx).unwrap_or_else(|| {
+                let scroll = Scroll::from_action(action).ok_or_else(|| unsupported(V::KIND, action))?;
+                ResourcePane::scroll(pane, scroll);
+                Ok(())
+            })
+        })
+    }
+
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        ResourcePane::actions(self)
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        ResourcePane::run_action(self, label)
+    }
+
+    fn go_to(&mut self, part: Option<u32>, line: u64) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.go_to(part, line, &mut pane.cx))
+    }
+
+    fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
+        self.view.source(id, title)
+    }
+
+    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.reveal(record, &mut pane.cx))
+    }
+
+    fn selected_time(&self) -> Option<Timestamp> {
+        self.view.selected_time(&self.cx)
+    }
+
+    fn selected_pid(&self) -> Option<u32> {
+        self.selected_cell("pid")?.trim().parse().ok()
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        V::current_filter(self)
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        with_update(self, |pane| V::apply_filter(pane, text))
+    }
+
+    fn secret_texts(&self) -> Vec<String> {
+        self.view.secret_texts(&self.cx)
+    }
+
+    fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {
+        self.view.har(from, to)
+    }
+
+    fn store_address(&self) -> Option<Result<String, String>> {
+        self.view.store_address()
+    }
+
+    fn status(&self) -> String {
+        ResourcePane::status(self)
+    }
+
+    fn events(&mut self) -> Vec<PaneEvent> {
+        self.view.poll_events(&mut self.cx);
+        self.take_events()
+    }
+
+    fn restart(&mut self) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.restart(&mut pane.cx).map_err(Refused))
+    }
+
+    fn is_restricted(&self) -> bool {
+        self.view.is_restricted()
+    }
+
+    fn root_view_changed(&mut self) -> Result<(), Refused> {
+        with_update(self, |pane| pane.view.root_view_changed(&mut pane.cx))
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        self.view.upgrade_blocker()
+    }
+
+    fn suspend(&mut self, scope: &str) -> Vec<String> {
+        self.view.suspend(scope)
+    }
+
+    fn upgrade_losses(&self) -> &[String] {
+        self.view.upgrade_losses()
+    }
+
+    fn is_dead(&self) -> bool {
+        false
+    }
+
+    fn screen_text(&self) -> String {
+        self.view
+            .text(false, &self.cx)
+            .unwrap_or_else(|| ResourcePane::screen_text(self))
+    }
+
+    fn full_text(&self) -> String {
+        self.view
+            .text(true, &self.cx)
+            .unwrap_or_else(|| ResourcePane::screen_text(self))
+    }
+
+    fn home(&self) -> Mode {
+        if self.mode() == Mode::Raw { Mode::Raw } else { Mode::Nav }
+    }
+
+    fn prompts(&self) -> bool {
+        self.mode() == Mode::Input
+    }
+
+    fn hints(&self) -> Vec<(String, String)> {
+        ResourcePane::hints(self)
+    }
+
+    fn due(&self) -> Option<Instant> {
+        ResourcePane::due(self)
+    }
+
+    fn screen(&mut self) -> Option<&mut dyn Screen> {
+        self.view.screen(&mut self.cx)
+    }
+
+    fn has_selection(&self) -> bool {
+        self.view.has_selection()
+    }
+
+    fn is_scrolled(&self) -> bool {
+        self.view.is_scrolled()
+    }
+
+    fn scroll(&self) -> Option<qd_ui::pane_frame::Scroll> {
+        self.view.scroll(&self.cx)
+    }
+}
