@@ -144,7 +144,7 @@ fn the_environment_is_compatible_with_peers_that_lack_it() {
     // An older client sends only the message.
     let house = session();
     let mut stream = UnixStream::connect(house.socket("main")).unwrap();
-    qd_server::greet(&mut stream).unwrap();
+    qd_sockets::greet(&mut stream).unwrap();
     qd_proto::write_msg(&mut stream, &message).unwrap();
     let reply = qd_proto::read_msg(&mut stream).unwrap();
     assert!(

@@ -19,6 +19,7 @@ use qd_sockets::SocketDir;
 use qd_terminal::{Link, LinkError};
 use qd_tty::Size;
 use signal_hook::consts::{SIGHUP, SIGXFSZ};
+use tracing_subscriber::EnvFilter;
 
 use crate::cli::ServerArgs;
 
@@ -147,7 +148,7 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         .with_writer(|| SessionLog)
         .log_internal_errors(false)
         .with_ansi(false)
-        .with_env_filter(tracing_subscriber::EnvFilter::try_from_env("QD_LOG").unwrap_or_else(|_| "info".into()))
+        .with_env_filter(log_filter(std::env::var("QD_LOG").ok()))
         .init();
     let detached = match &a.detached {
         None => None,
@@ -197,4 +198,10 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         welcome: if a.welcome { Welcome::Yes } else { Welcome::No },
     };
     qd_session::serve(cli.fronts, options, claim, Some(handed)).map_err(|e| Failure::from_error(&e))
+}
+
+/// Parses `QD_LOG`, in which the session's crate also has its former name. The default is `info`.
+fn log_filter(text: Option<String>) -> EnvFilter {
+    let filter = text.and_then(|text| EnvFilter::try_new(text.replace("qd_server", "qd_session")).ok());
+    filter.unwrap_or_else(|| "info".into())
 }

@@ -81,6 +81,25 @@ impl From<qd_mux::ConsoleOp> for PaneEvent {
 #[error("{0}")]
 pub struct Refused(pub String);
 
+impl From<&str> for Refused {
+    fn from(reason: &str) -> Self {
+        Self(reason.to_owned())
+    }
+}
+
+impl From<String> for Refused {
+    fn from(reason: String) -> Self {
+        Self(reason)
+    }
+}
+
+/// [`View`](crate::View) reports errors as text.
+impl From<Refused> for String {
+    fn from(refused: Refused) -> Self {
+        refused.0
+    }
+}
+
 /// Whether a pane or a part of it receives the keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Focus {
