@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
     process::Command,
 };
 
@@ -65,119 +66,142 @@ fn reach(graph: &BTreeMap<String, BTreeSet<String>>, from: &str) -> BTreeSet<Str
     seen
 }
 
-const ENGINES: &[&str] = &[
-    "qd-bus",
-    "qd-recorder",
-    "qd-core",
-    "qd-os",
-    "qd-root",
-    "qd-terminal",
-    "qd-tty",
-    "qd-build",
-    "qd-build-buck",
-    "qd-build-graph",
-    "qd-build-remote",
-    "qd-build-turbo",
-    "qd-diagnostics",
-    "qd-lint",
-    "qd-lint-cli",
-    "qd-container",
-    "qd-container-local",
-    "qd-image",
-    "qd-kube",
-    "qd-kube-client",
-    "qd-pod",
-    "qd-pod-node",
-    "qd-wasm",
-    "qd-plugin",
-    "qd-plugin-protocol",
-    "qd-worker",
-    "qd-worker-js",
-    "qd-worker-model",
-    "qd-worker-storage",
-    "qd-worker-wasi",
-    "qd-vm-image",
-    "qd-logs-kubernetes",
-    "qd-host",
-    "qd-host-discovery",
-    "qd-host-events",
-    "qd-host-model",
-    "qd-host-rules",
-    "qd-host-sampler",
-    "qd-host-tables",
-    "qd-http",
-    "qd-kernel",
-    "qd-probe",
-    "qd-probe-http",
-    "qd-probe-loader",
-    "qd-probe-profile",
-    "qd-tls",
-    "qd-kv",
-    "qd-kv-client",
-    "qd-kv-etcd",
-    "qd-kv-model",
-    "qd-kv-node",
-    "qd-kv-serve",
-    "qd-kv-sim",
-    "qd-kv-store",
-    "qd-kv-tikv",
-    "qd-kv-txn",
-    "qd-kv-view",
-    "qd-kv-wire",
-    "qd-logs",
-    "qd-logs-codecs",
-    "qd-logs-config",
-    "qd-logs-local",
-    "qd-logs-model",
-    "qd-logs-net",
-    "qd-logs-tls",
-    "qd-logs-view",
-    "qd-logs-vrl",
-    "qd-proxy",
-    "qd-proxy-cache",
-    "qd-proxy-config",
-    "qd-proxy-content",
-    "qd-proxy-policy",
-    "qd-proxy-telemetry",
-    "qd-proxy-wire",
-    "qd-search",
-    "qd-search-index",
-    "qd-tree",
-    "qd-search-live",
-    "qd-vm",
-    "qd-vm-boot",
-    "qd-vm-devices",
-    "qd-vm-guest",
-    "qd-vm-host",
-    "qd-vm-model",
-];
-const APP: &[&str] = &[
-    "quarterdeck",
-    "qd-client",
-    "qd-server",
-    "qd-panes",
-    "qd-kit",
-    "qd-ui",
-    "qd-config",
-    "qd-mux",
-    "qd-proto",
-    "qd-frame",
-];
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .canonicalize()
+        .expect("the checkout")
+}
+
+/// Returns the name and directory of each of our crates below `folder`.
+fn crates_in(folder: &str) -> BTreeMap<String, PathBuf> {
+    let meta: serde_json::Value =
+        serde_json::from_str(&cargo(&["metadata", "--format-version=1", "--no-deps"])).expect("JSON");
+    let entry = |package: &serde_json::Value| {
+        let dir = Path::new(package["manifest_path"].as_str()?)
+            .parent()?
+            .canonicalize()
+            .ok()?;
+        Some((package["name"].as_str()?.to_owned(), dir))
+    };
+    let all = meta["packages"].as_array().expect("packages").iter().filter_map(entry);
+    let found = BTreeMap::from_iter(all.filter(|(_, dir)| dir.starts_with(root().join(folder))));
+    assert!(!found.is_empty(), "no crate in {folder}");
+    found
+}
+
+/// Returns what a crate links when it is built alone, without the features that other crates turn on.
+fn linked_alone(name: &str) -> BTreeSet<String> {
+    let tree = cargo(&["tree", "--edges=normal", "--prefix=none", "--package", name]);
+    tree.lines()
+        .filter_map(|line| Some(line.split(' ').next()?.to_owned()))
+        .collect()
+}
+
+/// Returns the files below `dir` with this name or extension, outside of build and hidden directories.
+fn files_below(dir: &Path, wanted: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in std::fs::read_dir(dir)
+        .expect("readable")
+        .map(|entry| entry.expect("an entry").path())
+    {
+        let name = path.file_name().expect("a name").to_string_lossy();
+        if path.is_dir() && name != "target" && !name.starts_with('.') {
+            found.extend(files_below(&path, wanted));
+        } else if name.ends_with(wanted) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+/// Returns each source file below `dir` with its code, without comment lines and unit tests.
+fn sources_below(dir: &Path) -> Vec<(PathBuf, String)> {
+    let is_test = |path: &Path| {
+        let mut parts = path
+            .strip_prefix(dir)
+            .expect("below")
+            .iter()
+            .map(|part| part.to_string_lossy());
+        parts.any(|part| ["tests", "benches", "examples"].contains(&&*part) || part.ends_with("tests.rs"))
+    };
+    let read = |path: PathBuf| {
+        let text = std::fs::read_to_string(&path).expect("readable");
+        let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+        let code = Vec::from_iter(lines.filter(|line| !line.trim_start().starts_with("//"))).join("\n");
+        (path, code)
+    };
+    files_below(dir, ".rs")
+        .into_iter()
+        .filter(|path| !is_test(path))
+        .map(read)
+        .collect()
+}
+
+/// Returns the modules of `std` that code names, also in a group such as `use std::{fs, io::{self, Read}}`.
+fn std_modules(code: &str) -> BTreeSet<&str> {
+    let word = |text| {
+        str::trim_start(text)
+            .split(|c: char| !c.is_alphanumeric() && c != '_' && c != '*')
+            .next()
+    };
+    let mut found = BTreeSet::new();
+    for rest in code.split("std::").skip(1) {
+        found.extend(word(rest));
+        let mut depth = 0;
+        for (at, c) in rest.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (..=0, _) => break,
+                (1, '{' | ',') => found.extend(word(&rest[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    found.remove("");
+    found
+}
+
+#[test]
+fn modules_of_std_are_found_in_groups() {
+    let code =
+        "use std::{\n fmt::{self, Write},\n fs,\n};\nfn f(a: u8, net: u8) { std::env::var(a, time) }\nuse std::*;";
+    assert_eq!(std_modules(code), BTreeSet::from(["*", "env", "fmt", "fs"]));
+}
 
 #[test]
 fn engines_know_no_screen() {
-    let g = graph();
-    for e in ENGINES {
+    let (g, app) = (graph(), crates_in("app"));
+    for e in crates_in("engines").keys() {
         let r = reach(&g, e);
-        for bad in APP.iter().chain(&["ratatui", "ratatui-core", "crossterm"]) {
-            assert!(!r.contains(*bad), "{e} reaches {bad}");
+        for bad in app
+            .keys()
+            .map(String::as_str)
+            .chain(["ratatui", "ratatui-core", "crossterm"])
+        {
+            assert!(!r.contains(bad), "{e} reaches {bad}");
+        }
+    }
+}
+
+#[test]
+fn libraries_know_no_engine() {
+    let (g, libraries, engines) = (graph(), crates_in("engines/lib"), crates_in("engines"));
+    for library in libraries.keys() {
+        for used in reach(&g, library) {
+            assert!(
+                libraries.contains_key(&used) || !engines.contains_key(&used),
+                "{library} reaches {used}"
+            );
         }
     }
 }
 
 #[test]
 fn the_model_has_no_io() {
-    let g = graph();
+    let (mut g, crates) = (graph(), crates_in(""));
+    // The interner's lock needs a futex, which is the only permitted use of libc.
+    assert!(g.get_mut("parking_lot_core").is_some_and(|used| used.remove("libc")));
     for pure in ["qd-mux", "qd-frame", "qd-tty"] {
         let r = reach(&g, pure);
         for bad in [
@@ -188,42 +212,102 @@ fn the_model_has_no_io() {
             "crossterm",
             "portable-pty",
             "qd-core",
+            "qd-os",
             "qd-terminal",
         ] {
-            // parking_lot, in the interner, stands on libc for its futex: no file and no socket.
-            if bad == "libc" {
-                continue;
-            }
             assert!(!r.contains(bad), "{pure} reaches {bad}");
         }
-    }
-    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../mux/src");
-    let mut todo = vec![std::path::PathBuf::from(sources)];
-    let mut read = 0;
-    while let Some(p) = todo.pop() {
-        if p.is_dir() {
-            todo.extend(
-                std::fs::read_dir(&p)
-                    .expect("readable")
-                    .map(|e| e.expect("an entry").path()),
-            );
-        } else {
-            let text = std::fs::read_to_string(&p).expect("readable");
-            read += 1;
-            for bad in [
-                "std::fs",
-                "std::io",
-                "std::net",
-                "std::process",
-                "std::thread",
-                "std::time",
-                "std::env",
-            ] {
-                assert!(!text.contains(bad), "{} uses {bad}", p.display());
+        let sources = sources_below(&crates[pure].join("src"));
+        assert!(sources.len() > 2, "the sources of {pure} were found");
+        for (path, code) in sources {
+            let used = std_modules(&code);
+            for bad in ["*", "env", "fs", "io", "net", "os", "process", "thread", "time"] {
+                assert!(!used.contains(bad), "{} uses std::{bad}", path.display());
             }
+            assert!(
+                !code.contains("extern \""),
+                "{} declares a foreign function",
+                path.display()
+            );
         }
     }
-    assert!(read > 5, "the model's sources were found");
+}
+
+#[test]
+fn a_front_imports_no_other_front_and_no_session() {
+    let (g, fronts) = (graph(), crates_in("app/front"));
+    for front in fronts.keys().chain(crates_in("app/views").keys()) {
+        for used in reach(&g, front).iter().filter(|used| *used != front) {
+            let is_above = fronts.contains_key(used) || ["qd-session", "qd-client", "qd-cli"].contains(&used.as_str());
+            assert!(!is_above, "{front} reaches {used}");
+        }
+    }
+    assert!(!linked_alone("qd-front-logs").contains("qd-logs"));
+    assert!(!linked_alone("qd-front-probe").contains("qd-proxy"));
+}
+
+#[test]
+fn the_session_and_the_command_line_know_no_engine() {
+    // The last three have the types that `Pane` names. Without its feature `host`, qd-plugin runs nothing.
+    let allowed = [
+        "qd-bus",
+        "qd-core",
+        "qd-recorder",
+        "qd-root",
+        "qd-terminal",
+        "qd-search-source",
+        "qd-plugin",
+        "qd-plugin-protocol",
+    ];
+    let (engines, libraries, fronts) = (crates_in("engines"), crates_in("engines/lib"), crates_in("app/front"));
+    for name in ["qd-pane", "qd-command", "qd-session", "qd-cli"] {
+        for used in linked_alone(name) {
+            let is_engine = engines.contains_key(&used) && !libraries.contains_key(&used) && !allowed.contains(&&*used);
+            assert!(
+                !is_engine && !fronts.contains_key(&used) && used != "wasmtime",
+                "{name} links {used}"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_the_lists_of_fronts_have_features() {
+    let has_features = |dir: &Path| {
+        std::fs::read_to_string(dir.join("Cargo.toml"))
+            .expect("readable")
+            .contains("[features]")
+    };
+    let found = Vec::from_iter(
+        crates_in("app")
+            .into_iter()
+            .filter(|(_, dir)| has_features(dir))
+            .map(|(name, _)| name),
+    );
+    assert_eq!(found, ["qd-panes", "qd-server", "quarterdeck"]);
+    let used = linked_alone("quarterdeck");
+    assert!(!used.contains("qd-panes") && !used.contains("qd-server"));
+}
+
+#[test]
+fn routines_of_qd_os_are_not_written_again() {
+    // Code with the first text must use the second.
+    let rules = [
+        ("kill_process_group", "signal_group"),
+        ("killpg", "signal_group"),
+        ("(\"XDG_", "xdg::"),
+        ("}/stat\")", "Stat::"),
+        (".persist(", "atomic::"),
+    ];
+    let (mut read, mut copies) = (0, Vec::new());
+    for (name, dir) in crates_in("app").into_iter().chain(crates_in("engines")) {
+        for (path, code) in sources_below(&dir.join("src")).into_iter().filter(|_| name != "qd-os") {
+            read += 1;
+            let found = rules.iter().filter(|(text, shared)| code.contains(text) && !code.contains(shared));
+            copies.extend(found.map(|(text, shared)| format!("{}: {text}: use {shared} of qd-os", path.display())));
+        }
+    }
+    assert!(read > 500 && copies.is_empty(), "{}", copies.join("\n"));
 }
 
 #[test]
@@ -231,7 +315,7 @@ fn the_screen_knows_no_engine() {
     let g = graph();
     for c in ["qd-ui", "qd-config", "qd-mux", "qd-frame", "qd-proto", "qd-client"] {
         let r = reach(&g, c);
-        for bad in ["qd-terminal", "qd-core", "qd-panes", "qd-server"] {
+        for bad in ["qd-terminal", "qd-core", "qd-pane", "qd-session"] {
             // The configuration parses sizes and durations with the core's units.
             let is_allowed = (c, bad) == ("qd-config", "qd-core");
             assert!(is_allowed || !r.contains(bad), "{c} reaches {bad}");
@@ -239,11 +323,16 @@ fn the_screen_knows_no_engine() {
     }
     for c in ["qd-kit", "qd-config"] {
         let r = reach(&g, c);
-        for bad in ENGINES.iter().chain(&["qd-panes", "qd-server"]) {
-            let is_allowed = ["qd-core", "qd-os", "qd-tty"].contains(bad);
-            assert!(is_allowed || !r.contains(*bad), "{c} reaches {bad}");
+        for bad in crates_in("engines")
+            .keys()
+            .map(String::as_str)
+            .chain(["qd-pane", "qd-session"])
+        {
+            let is_allowed = ["qd-core", "qd-os", "qd-tty"].contains(&bad);
+            assert!(is_allowed || !r.contains(bad), "{c} reaches {bad}");
         }
     }
+    assert!(!reach(&g, "qd-pane").contains("qd-session"));
     assert!(!reach(&g, "qd-panes").contains("qd-server"));
     assert!(!reach(&g, "qd-server").contains("qd-client"));
 }
@@ -267,8 +356,7 @@ fn the_log_engine_keeps_its_order() {
     }
     for heavy in ["reqwest", "tonic", "hyper"] {
         let direct = |c: &str| g.get(c).is_some_and(|d| d.contains(heavy));
-        let logs = ENGINES.iter().copied().filter(|c| c.starts_with("qd-logs"));
-        let who: Vec<&str> = logs.filter(|c| direct(c)).collect();
+        let who = Vec::from_iter(crates_in("engines/logs").into_keys().filter(|c| direct(c)));
         assert!(who.iter().all(|c| *c == "qd-logs-net"), "{heavy} is used by {who:?}");
     }
 }
@@ -317,34 +405,25 @@ fn only_the_machine_knows_kvm() {
 
 #[test]
 fn every_crate_takes_the_workspace_lints() {
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-    let mut seen = 0;
-    for group in [
-        "app",
-        "engines",
-        "engines/logs",
-        "engines/proxy",
-        "engines/search",
-        "engines/vm",
-    ] {
-        for entry in std::fs::read_dir(format!("{root}/{group}")).expect("readable") {
-            let manifest = entry.expect("an entry").path().join("Cargo.toml");
-            if manifest.parent().is_some_and(std::path::Path::is_file) || group.contains('/') && !manifest.exists() {
-                // A README, or an engine's own sources and tests.
-                continue;
-            }
-            let text = std::fs::read_to_string(&manifest).expect("a manifest");
-            // A workspace of its own repeats the lints.
-            let own_lints = text.contains("\n[workspace]\n") && text.contains("unwrap_used = \"deny\"");
-            assert!(
-                own_lints || text.contains("[lints]\nworkspace = true"),
-                "{}",
-                manifest.display()
-            );
-            seen += 1;
+    let manifests =
+        ["app", "app/oci/.package", "engines", "tests/api", "tests/support"].map(|dir| files_below(&root().join(dir), "Cargo.toml"));
+    let manifests = manifests.concat();
+    assert!(manifests.len() > crates_in("").len());
+    for manifest in manifests {
+        let text = std::fs::read_to_string(&manifest).expect("a manifest");
+        // A workspace of its own repeats the lints. The replacement of a dependency has no code.
+        let own_lints = text.contains("\n[workspace]\n") && text.contains("unwrap_used = \"deny\"");
+        if manifest.ends_with("no-jemalloc/Cargo.toml") {
+            let sources = sources_below(manifest.parent().expect("a directory"));
+            assert!(sources.iter().all(|(_, code)| code.trim().is_empty()));
+            continue;
         }
+        assert!(
+            own_lints || text.contains("[lints]\nworkspace = true"),
+            "{}",
+            manifest.display()
+        );
     }
-    assert!(seen >= 20);
 }
 
 #[test]
@@ -356,8 +435,9 @@ fn a_feature_brings_only_its_own_engine() {
         ("kv", "qd-kv-model"),
         ("lint", "ruff"),
         ("logs", "qd-logs-model"),
-        ("plugin", "qd-plugin"),
+        ("plugin", "qd-front-plugin"),
         ("pod", "qd-pod"),
+        ("probe", "qd-probe"),
         ("proxy", "qd-proxy"),
         ("search", "qd-search-index"),
         ("vm", "qd-vm-model"),
