@@ -158,6 +158,18 @@ impl<T> Row<T> {
         }
     }
 
+    /// Converts the item.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Row<U> {
+        Row {
+            key: self.key,
+            item: convert(self.item),
+            time: self.time,
+            is_marked: self.is_marked,
+            role: self.role,
+            cells: self.cells,
+        }
+    }
+
     /// Appends a cell whose text differs from its value.
     #[must_use]
     pub fn cell(mut self, text: impl Into<String>, value: impl Into<Value>) -> Self {

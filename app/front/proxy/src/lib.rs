@@ -3,7 +3,6 @@
 mod cli;
 mod pane;
 
-pub use pane::shared;
 use qd_command::Commands;
 use qd_pane::Front;
 

@@ -6,7 +6,7 @@ use qd_command::{Cli, Failure};
 use qd_core::Bytes;
 use qd_probe_http::{Config, HttpProbe, ObservedFlow, Stats, listener_of, schema};
 use qd_probe_loader::{Capability, require};
-use qd_proxy::{export::redact_flow, telemetry::Flow};
+use qd_proxy_telemetry::{Flow, export::redact_flow};
 use serde_json::{Value, json};
 
 use super::common::{CommonArgs, Run};

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use qd_flows::{
+    FlowAction, FlowBrowser, FlowItem, FlowRecord, LIVE, StoredFlow, file_path, on_finished, selected_flow,
+};
 use qd_kit::{ActionSpec, Confirm, Prompt, format::plural};
 use qd_proxy::{Drain, Release, engine::Command, telemetry::har::Har};
 
 use super::{
-    Context, ProxyView,
-    browser::{FlowAction, FlowBrowser, file_path, on_finished, selected_flow},
-    cache,
+    Context, ProxyView, cache,
     replay::{self, EditTarget, EditedMessage},
-    rows::{self, HELD, Item, LIVE},
+    rows::{self, HELD, Item},
     rules,
-    store::{FlowRecord, StoredFlow},
+    tap::engine_flow,
     worker::WorkerAction,
 };
 
@@ -27,6 +28,7 @@ pub(super) enum Action {
     Replay,
     OpenEditor,
     Resume,
+    ShowFlows,
     /// Kills a held flow, drains or undrains an endpoint, or closes a connection.
     Disconnect,
 
@@ -64,7 +66,7 @@ impl ProxyView {
     pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         let (spec, snapshot) = (ActionSpec::new, self.handle.snapshot());
         let (item, flow) = (cx.selected(), selected_flow(cx));
-        let marks = qd_kit::Marks::new(self.flows.marks.len(), self.flows.marks.len(), cx);
+        let marks = qd_kit::Marks::new(self.flows.mark_count(), self.flows.mark_count(), cx);
         let on_finished = |keys, label, action| on_finished(spec(keys, label, action), cx).on_selected_row(marks);
         let on_held = |keys, label, action| {
             spec(keys, label, action).require(matches!(item, Some(Item::Held(_))), "select a held flow (H)")
@@ -96,7 +98,7 @@ impl ProxyView {
         all.extend(FlowBrowser::content_actions(cx));
         all.extend(self.worker_actions(cx));
         all.extend([
-            spec("Enter", "show the row's flows", Action::Flow(FlowAction::ShowFlows))
+            spec("Enter", "show the row's flows", Action::ShowFlows)
                 .hint("flows")
                 .require(has_flows, "select a route, endpoint or connection"),
             FlowBrowser::path_action(cx),
@@ -130,7 +132,7 @@ impl ProxyView {
             ),
         ]);
         // These two replace the kit's actions where those do not apply.
-        if self.flows.list(cx.tab()).is_none() {
+        if self.flows.row_source::<Item>(cx.tab()).is_none() {
             all.push(spec("f", "follow new flows", Action::Follow));
         }
         if self.flows.is_filtered(cx.tab()) {
@@ -203,16 +205,20 @@ impl ProxyView {
 
     fn run_on_selection(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         match (action, cx.selected().cloned().ok_or("no row is selected")?) {
-            (Action::Replay, Item::Flow(flow)) if replay::is_idempotent(&flow.record().method) => {
+            (Action::Replay, Item::Listed(FlowItem::Flow(flow))) if replay::is_idempotent(&flow.record().method) => {
                 self.replay(&flow, None, cx)?
             }
-            (Action::Replay, Item::Flow(flow)) => {
+            (Action::Replay, Item::Listed(FlowItem::Flow(flow))) => {
                 let FlowRecord { method, path, .. } = flow.record();
                 let question = format!("replay {method} {path}? Its side effects may be repeated.");
                 cx.confirm(Confirm::new(question), Action::ReplayFlow(flow));
             }
-            (Action::OpenEditor, Item::Flow(flow)) => replay::edit_flow(flow, cx)?,
+            (Action::OpenEditor, Item::Listed(FlowItem::Flow(flow))) => replay::edit_flow(flow, cx)?,
             (Action::OpenEditor, Item::Held(held)) => replay::edit_held(&held, cx)?,
+            (Action::ShowFlows, item) => {
+                let filter = item.filter().ok_or("a local connection has no address to filter by")?;
+                self.flows.show_flows(&filter, cx).map_err(|error| error.message)?;
+            }
             (Action::Resume, Item::Held(held)) => self.release(held.view.id, Release::Resume)?,
             (Action::Disconnect, Item::Held(held)) => {
                 let question = format!("kill {}? Its client gets no response.", rows::held_request(&held));
@@ -273,7 +279,7 @@ impl ProxyView {
     }
 
     fn listener_of(&self, flow: &StoredFlow) -> Option<String> {
-        let (name, snapshot) = (&flow.source.as_ref()?.listener, self.handle.snapshot());
+        let (name, snapshot) = (&engine_flow(flow)?.listener, self.handle.snapshot());
         snapshot
             .listeners
             .iter()
@@ -297,7 +303,7 @@ impl ProxyView {
             .map_err(|error| failure(&error))?
             .flows();
         let message = format!("loaded {} from {}", plural(flows.len() as u64, "flow"), path.display());
-        self.flows.store.load(flows);
+        self.store.load(flows);
         Ok(message)
     }
 }

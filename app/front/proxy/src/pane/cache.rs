@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::Bytes;
+use qd_flows::{FlowItem, selected_flow};
 use qd_kit::{Prompt, format};
 use qd_proxy::{CacheCommand, CacheView, Purge, config::CacheConfig};
 
@@ -10,6 +11,7 @@ use super::{
     Context, ProxyView,
     rows::{Item, NO_ROUTE},
     rules::parse_duration,
+    tap::engine_flow,
 };
 
 const PURGE_HELP: &str = "a URL or path, with * at the end for a prefix; route:NAME; or * for everything";
@@ -19,15 +21,15 @@ const CONFIGURE_HELP: &str = "ttl 10s, stale-if-error 1h, ignore-cookies, or off
 pub(super) fn selected_route(cx: &Context) -> Option<Arc<str>> {
     match cx.selected()? {
         Item::Route(name) => Some(Arc::clone(name)).filter(|name| &**name != NO_ROUTE),
-        Item::Flow(flow) => flow.outcome()?.route.clone(),
+        Item::Listed(FlowItem::Flow(flow)) => engine_flow(flow)?.end()?.route.clone(),
         _ => None,
     }
 }
 
 pub(super) fn purge_prompt(cx: &Context) -> Prompt {
-    let text = match cx.selected() {
-        Some(Item::Flow(flow)) => flow.record().url().to_owned(),
-        _ => selected_route(cx)
+    let text = match selected_flow(cx) {
+        Some(flow) => flow.record().url().to_owned(),
+        None => selected_route(cx)
             .map(|name| format!("route:{name}"))
             .unwrap_or_default(),
     };

@@ -3,13 +3,12 @@
 use std::{io, net::SocketAddr, time::Duration};
 
 use qd_core::{EngineHandle, EngineState};
+use qd_flows::FlowRecord;
 use qd_proxy::{ProxyEngine, telemetry::Message};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
 };
-
-use super::store::FlowRecord;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// Leaves time for the tap to attach.

@@ -4,29 +4,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use qd_core::{EngineHandle, Handle, Wake, WakeGuard};
+use qd_flows::{FlowStore, rates};
 use qd_kit::{Chart, Series, Unit, format};
 use qd_proxy::{BUCKETS, ProxyEngine, Snapshot, Totals};
 use qd_ui::Role;
 
-use super::store::FlowStore;
-
 /// The width of an endpoint's sparkline, at one character per second.
 pub(super) const SPARKLINE_SECONDS: u16 = 8;
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-
-/// Returns the value that a chart shows beside its title.
-fn latest(series: &Series) -> Option<f64> {
-    series.latest(1).pop().flatten()
-}
-
-/// Returns the figures for the tab bar, which repeat those of the charts.
-pub(crate) fn rates(requests: &Series, errors: &Series) -> Vec<String> {
-    let requests = format!("{} req/s", format::rate(latest(requests).unwrap_or(0.0)));
-    let errors = latest(errors).map(format::rate).filter(|rate| rate != "0");
-    std::iter::once(requests)
-        .chain(errors.map(|rate| format!("{rate} errors/s")))
-        .collect()
-}
 
 #[derive(Default)]
 pub(super) struct Metrics {
@@ -79,7 +64,12 @@ impl Metrics {
     }
 
     pub(super) fn headline(&self) -> Vec<String> {
-        let p99 = latest(&self.latency).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let p99 = self
+            .latency
+            .latest(1)
+            .pop()
+            .flatten()
+            .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let mut figures = rates(&self.requests, &self.errors);
         figures.extend(p99.map(|p99| format!("p99 <{}", format::duration(p99))));
         figures

@@ -1,26 +1,18 @@
 //! The proxy pane: flows, routes, endpoints, connections and errors of a proxy engine.
 
 mod actions;
-mod browser;
 mod cache;
 mod client;
-mod columns;
 mod console;
-mod detail;
-mod diff;
-mod errors;
-mod export;
-mod flow_list;
 mod hooks;
 mod metrics;
 mod options;
-mod paths;
 mod replay;
 mod rows;
 mod rules;
 mod status;
-mod store;
-mod stored_flow;
+mod tap;
+mod timing;
 mod view;
 mod worker;
 
@@ -34,6 +26,7 @@ use qd_core::{
     EngineHandle, Handle, Policy, SourceId, Wake, WakeGuard,
     supervise::{PendingReply, Restart},
 };
+use qd_flows::{FlowBrowser, FlowStore};
 use qd_kit::Tab;
 use qd_mux::PaneSpec;
 use qd_pane::{Fronts, OpenContext, Pane, PaneKind, Refused, TimeMode};
@@ -45,22 +38,7 @@ use qd_proxy::{
 };
 use tokio::task::AbortHandle;
 
-use browser::FlowBrowser;
 use metrics::Metrics;
-use store::FlowStore;
-
-/// The parts that other panes with HTTP flows are built from.
-pub mod shared {
-    pub use super::{
-        browser::{FlowAction, FlowBrowser, selected_flow},
-        columns::ColumnSpec,
-        metrics::rates,
-        paths::PATHS_TAB,
-        rows::{Item, endpoint_name, flow_row},
-        store::{FlowRecord, FlowStore, StoredFlow},
-        stored_flow::FlowOrigin,
-    };
-}
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("proxy", "a proxy: its flows, routes, endpoints, connections", open);
@@ -110,6 +88,7 @@ struct ProxyView {
     /// The upstream or the configuration file, for the title.
     subject: String,
     tabs: Vec<Tab>,
+    store: FlowStore,
     flows: FlowBrowser,
     workers: worker::WorkerState,
     metrics: Arc<Metrics>,
@@ -174,7 +153,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         sender,
         wake: Arc::clone(&context.wake),
     };
-    let mut tasks = vec![context.runtime.spawn(store.clone().collect(handle.clone()))];
+    let mut tasks = vec![context.runtime.spawn(tap::collect(store.clone(), handle.clone()))];
     let (workers, collect_log) = worker::WorkerState::new(session.workers(), Arc::clone(&context.wake));
     tasks.push(context.runtime.spawn(collect_log));
     if let Some(source) = source.as_ref().filter(|source| source.path().is_some()) {
@@ -198,7 +177,13 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         source,
         subject,
         tabs: rows::tabs(false),
-        flows: FlowBrowser::new(store, context.runtime, [rows::ERRORS, rows::PATHS], rows::FLOW_FORMATS),
+        flows: FlowBrowser::new(
+            store.clone(),
+            context.runtime,
+            [rows::ERRORS, rows::PATHS],
+            rows::FLOW_FORMATS,
+        ),
+        store,
         workers,
         metrics,
         caches: Vec::new(),

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use qd_flows::{FlowRecord, LIVE, StoredFlow};
 use qd_kit::{Confirm, Edited};
 use qd_proxy::{
     HeldFlow, Release, ReplayRequest, ReplayTo, RequestEdit, ResponseEdit, engine::Command,
@@ -19,8 +20,8 @@ use super::{
     Context, ProxyView,
     actions::Action,
     client,
-    rows::{LIVE, held_request},
-    store::{FlowRecord, MAX_BODY, StoredFlow},
+    rows::held_request,
+    tap::{MAX_BODY, engine_flow},
 };
 
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -211,7 +212,7 @@ impl ProxyView {
             Some("tunnels and WebSocket flows cannot be replayed".to_owned())
         } else if flow.is_fetch() {
             Some("a Worker's own request cannot be replayed; replay the client's".to_owned())
-        } else if flow.source.is_none() {
+        } else if engine_flow(flow).is_none() {
             self.first_listener().err()
         } else {
             None
@@ -238,7 +239,7 @@ impl ProxyView {
         edit: Option<&EditedMessage>,
         cx: &mut Context,
     ) -> Result<(), String> {
-        if let Some(flow) = flow.source.clone() {
+        if let Some(flow) = engine_flow(flow).cloned() {
             let edit = edit.map(EditedMessage::to_request).transpose()?;
             let request = ReplayRequest {
                 flow,

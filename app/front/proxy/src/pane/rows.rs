@@ -3,19 +3,12 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use qd_core::filter::FieldType::{Bytes, Duration as Elapsed, Keyword, Number, Text};
+use qd_flows::{ColumnSpec, FlowItem, PATHS_TAB, RowFormat, StoredFlow, endpoint_name, flow_row};
 use qd_kit::{Column, Row, Tab, format};
 use qd_proxy::workers::{WorkerEvent, WorkerView};
-use qd_proxy::{CacheView, ConnProtocol, ConnView, EndpointView, HeldFlow, RouteView, Stage};
+use qd_proxy::{CacheView, ConnProtocol, ConnView, EndpointView, HeldFlow, RouteView};
 use qd_ui::Role;
 
-use super::{
-    columns::ColumnSpec,
-    flow_list::RowFormat,
-    paths::{PATHS_TAB, PathStats},
-    store::StoredFlow,
-};
-
-pub(super) const LIVE: usize = 0;
 pub(super) const ROUTES: usize = 1;
 pub(super) const ENDPOINTS: usize = 2;
 pub(super) const CONNECTIONS: usize = 3;
@@ -155,52 +148,37 @@ pub(super) fn tabs(has_cache: bool) -> Vec<Tab> {
 }
 
 #[derive(Clone)]
-pub(crate) enum Item {
-    Flow(Arc<StoredFlow>),
-    Path(Arc<PathStats>),
+pub(super) enum Item {
+    /// A flow or a path.
+    Listed(FlowItem),
     Route(Arc<str>),
     Endpoint(Box<EndpointView>),
-    Connection { id: u64, peer: Option<SocketAddr> },
+    Connection {
+        id: u64,
+        peer: Option<SocketAddr>,
+    },
     Held(Arc<HeldFlow>),
     Worker(Box<WorkerView>),
     WorkerEvent(Arc<WorkerEvent>),
 }
 
+impl From<FlowItem> for Item {
+    fn from(item: FlowItem) -> Self {
+        Self::Listed(item)
+    }
+}
+
 impl Item {
     /// Returns a filter for the item's flows, or for flows like it. It also selects the item in its own table.
-    pub(crate) fn filter(&self) -> Option<String> {
+    pub(super) fn filter(&self) -> Option<String> {
         Some(match self {
             Self::Route(name) if &**name == NO_ROUTE => "-route:*".to_owned(),
             Self::Route(name) => format!("route:{}", format::filter_value(name)),
             Self::Endpoint(endpoint) => format!("endpoint:{}", format::filter_value(&endpoint.address)),
             Self::Connection { peer, .. } => format!("src:{}", format::filter_value(&peer.as_ref()?.to_string())),
-            Self::Flow(flow) => {
-                let path = format::filter_value(flow.record().path.split('?').next()?);
-                let status = flow.record().status.map(|status| format!(" status:{status}"));
-                format!("path:{path}{}", status.unwrap_or_default())
-            }
-            Self::Path(_) | Self::Held(_) | Self::Worker(_) | Self::WorkerEvent(_) => return None,
+            Self::Listed(item) => item.filter()?,
+            Self::Held(_) | Self::Worker(_) | Self::WorkerEvent(_) => return None,
         })
-    }
-}
-
-pub(super) fn status_role(status: Option<u16>) -> Role {
-    match status.unwrap_or(0) / 100 {
-        1 | 2 => Role::Http2xx,
-        3 => Role::Http3xx,
-        4 => Role::Http4xx,
-        _ => Role::Http5xx,
-    }
-}
-
-/// Returns an endpoint's address without the directories of a unix socket.
-pub(crate) fn endpoint_name(address: &str) -> String {
-    match address
-        .strip_prefix("unix:")
-        .or_else(|| address.starts_with('/').then_some(address))
-    {
-        Some(path) => format!("unix:{}", path.rsplit('/').next().unwrap_or(path)),
-        None => address.to_owned(),
     }
 }
 
@@ -212,59 +190,7 @@ fn percent(value: f64) -> String {
     format!("{value:.1}%")
 }
 
-fn stage_name(stage: Stage) -> &'static str {
-    match stage {
-        Stage::Queued => "queued",
-        Stage::Connecting => "connect",
-        Stage::Waiting => "waiting",
-        Stage::Answering => "reading",
-        Stage::HeldRequest | Stage::HeldAnswer => "held",
-        Stage::Ended => "done",
-    }
-}
-
-/// Starts a row with the cells that Live and Errors share.
-pub(crate) fn flow_row(flow: &Arc<StoredFlow>) -> Row<Item> {
-    let record = flow.record();
-    let (status, accent) = match (flow.running(), record.grpc, record.status) {
-        (Some(running), ..) => (stage_name(running.stage()).to_owned(), Role::TextInfo),
-        (None, Some(code), _) if code.0 != 0 => (format!("grpc {}", code.0), Role::TextError),
-        (None, _, status) => (
-            status.map_or_else(|| "-".to_owned(), |code| code.to_string()),
-            if status.is_none() && flow.origin.is_some() && !flow.is_failed {
-                Role::TextDim
-            } else {
-                status_role(status)
-            },
-        ),
-    };
-    let role = match flow.running() {
-        _ if flow.is_failed => Role::TextError,
-        Some(_) => Role::TextDim,
-        None if flow.is_covered() => Role::TextWarn,
-        None => Role::Text,
-    };
-    let origin = if record.notes.replay {
-        " (replayed)"
-    } else if flow.is_fetch() {
-        " (fetch)"
-    } else if flow.is_covered() {
-        " (fetch failed)"
-    } else {
-        ""
-    };
-    let separator = if record.notes.comment.is_empty() { "" } else { "  # " };
-    let path = format!("{}{origin}{separator}{}", record.path, record.notes.comment);
-    let mut row = Row::new(flow.seq.to_string(), Item::Flow(Arc::clone(flow))).role(role);
-    (row.time, row.is_marked) = (Some(flow.end_time()), record.notes.marked);
-    row.text(path)
-        .text(status)
-        .accent(accent)
-        .text(&record.method)
-        .text(format::clock(record.started))
-}
-
-fn live_row(flow: &Arc<StoredFlow>) -> Row<Item> {
+fn live_row(flow: &Arc<StoredFlow>) -> Row<FlowItem> {
     let record = flow.record();
     flow_row(flow)
         .text(record.cache().unwrap_or("-"))
@@ -277,7 +203,7 @@ fn live_row(flow: &Arc<StoredFlow>) -> Row<Item> {
         .text(record.src.map(|src| src.to_string()).unwrap_or_default())
 }
 
-fn error_row(flow: &Arc<StoredFlow>) -> Row<Item> {
+fn error_row(flow: &Arc<StoredFlow>) -> Row<FlowItem> {
     let record = flow.record();
     flow_row(flow)
         .text(flow.cause())
@@ -417,11 +343,5 @@ mod tests {
             let text = Item::Route(name.into()).filter().unwrap();
             assert!(qd_proxy::telemetry::filter(&text, &qd_kit::now()).is_ok(), "{text}");
         }
-    }
-
-    #[test]
-    fn socket_directories_are_omitted() {
-        assert_eq!(endpoint_name("unix:/run/user/0/x/console-1"), "unix:console-1");
-        assert_eq!(endpoint_name("10.0.0.1:80"), "10.0.0.1:80");
     }
 }

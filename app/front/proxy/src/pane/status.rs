@@ -1,5 +1,6 @@
 //! The texts around the tables: the status line, banners, and explanations of empty tabs.
 
+use qd_flows::{LIVE, endpoint_name};
 use qd_kit::{
     Line,
     format::{count, plural},
@@ -10,7 +11,7 @@ use qd_ui::Role;
 
 use super::{
     Context, ProxyView,
-    rows::{CONNECTIONS, ENDPOINTS, ERRORS, Item, LIVE, PATHS, ROUTES, WORKER_LOG, WORKERS, endpoint_name},
+    rows::{CONNECTIONS, ENDPOINTS, ERRORS, Item, PATHS, ROUTES, WORKER_LOG, WORKERS},
 };
 
 const SEPARATOR: &str = " \u{b7} ";
@@ -100,19 +101,17 @@ impl ProxyView {
         if let Some(Item::Endpoint(endpoint)) = cx.selected() {
             return line(endpoint_summary(endpoint), Role::TextDim);
         }
-        if let Some(summary) = self.flows.summary(cx.tab(), &snapshot.errors) {
+        let errors = snapshot.errors.iter().map(|error| (error.cause, error.count));
+        if let Some(summary) = self.flows.summary(cx.tab(), errors) {
             return summary;
         }
-        let (total, stored, dropped) = self
-            .flows
-            .store
-            .read(|state| (state.total, state.flows.len() as u64, state.dropped));
+        let totals = self.store.counts();
+        let (total, stored, dropped) = (totals.total, totals.stored, totals.dropped);
         let ejected = snapshot
             .endpoints
             .iter()
             .filter(|endpoint| endpoint.breaker != "closed")
             .count() as u64;
-        let totals = self.flows.store.counts();
         let requests = plural(totals.requests, "request");
         let connections = plural(snapshot.connection_count as u64, "open connection");
         let errors = match totals.errors {
@@ -132,7 +131,7 @@ impl ProxyView {
             ),
             (if total > stored { stored } else { 0 }, "newest flows stored"),
             (dropped, "flows not captured"),
-            (self.flows.marks.len() as u64, "marked"),
+            (self.flows.mark_count() as u64, "marked"),
         ];
         for (n, label) in counts.into_iter().filter(|(n, _)| *n > 0) {
             text += &format!("{SEPARATOR}{} {label}", count(n));
@@ -148,7 +147,7 @@ impl ProxyView {
     }
 
     pub(super) fn frame_status(&self, cx: &Context) -> String {
-        let dropped = self.flows.store.read(|state| state.dropped);
+        let dropped = self.store.counts().dropped;
         let missed = if dropped > 0 {
             format!(" {} missed", count(dropped))
         } else {

@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_core::{Handle, Timestamp};
+use qd_flows::{FlowBrowser, FlowItem, FlowView, LIVE, StoredFlow};
 use qd_kit::{
     ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, field, line,
 };
@@ -16,10 +17,9 @@ use qd_ui::Role;
 use super::{
     Context, ProxyView,
     actions::Action,
-    browser::{FlowAction, FlowBrowser},
     metrics::SPARKLINE_SECONDS,
-    rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, LIVE, NO_ROUTE, PATHS, ROUTES, WORKER_LOG, WORKERS},
-    status,
+    rows::{self, CONNECTIONS, ENDPOINTS, ERRORS, HELD, Item, NO_ROUTE, PATHS, ROUTES, WORKER_LOG, WORKERS},
+    status, timing,
     worker::{self, WorkerAction},
 };
 
@@ -86,6 +86,17 @@ impl ProxyView {
     }
 }
 
+impl FlowView for ProxyView {
+    fn flow_item(item: &Item) -> Option<&FlowItem> {
+        let Item::Listed(item) = item else { return None };
+        Some(item)
+    }
+
+    fn timing(flow: &StoredFlow, width: u16) -> Vec<Line> {
+        timing::lines(flow, width)
+    }
+}
+
 impl View for ProxyView {
     type Item = Item;
     type Action = Action;
@@ -120,7 +131,8 @@ impl View for ProxyView {
 
     fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
         match action {
-            Action::Flow(FlowAction::Save) | Action::Load => Choice::paths(text, Path::new(".")),
+            Action::Flow(action) => action.complete(text),
+            Action::Load => Choice::paths(text, Path::new(".")),
             _ => Vec::new(),
         }
     }
@@ -154,13 +166,7 @@ impl View for ProxyView {
         if snapshot.in_flight > 0
             || !snapshot.faults.is_empty()
             || !snapshot.held.is_empty()
-            || self
-                .flows
-                .lists
-                .live
-                .running
-                .iter()
-                .any(|flow| flow.outcome().is_none())
+            || self.flows.has_running()
             || self.metrics.requests.is_active(SPARKLINE_SECONDS)
             || snapshot.endpoints.iter().any(|endpoint| endpoint.breaker != "closed")
         {
@@ -219,7 +225,7 @@ impl View for ProxyView {
     }
 
     fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        Some(self.flows.list(tab)?)
+        self.flows.row_source(tab)
     }
 
     fn selection_changed(&mut self, cx: &mut Context) {

@@ -7,13 +7,16 @@ use std::sync::{
 
 use parking_lot::Mutex;
 use qd_core::{Bytes, Clock, Instant, Record, Severity, SourceId};
-use qd_front_proxy::shared::{FlowOrigin, FlowStore};
+use qd_flows::FlowStore;
 use qd_kit::Series;
 use qd_probe_http::{Incomplete, ObservedFlow, Stats};
-use qd_proxy::{policy::Class, telemetry::Flow};
 use qd_proxy_content::{Rules, escape};
+use qd_proxy_policy::Class;
+use qd_proxy_telemetry::Flow;
 use qd_redact::Redactor;
 use serde::Deserialize;
+
+use super::rows::Origin;
 
 /// A line of `qd probe http --supervised`.
 #[derive(Deserialize)]
@@ -91,8 +94,8 @@ impl Feed {
             self.latency.record(duration.as_secs_f64());
         }
         let record = self.record(&observed);
-        let origin: Arc<dyn FlowOrigin> = Arc::new(observed.observation);
-        self.store.add_observed(observed.flow, origin);
+        self.store
+            .add_observed(observed.flow, Arc::new(Origin(observed.observation)));
         Some(record)
     }
 

@@ -6,7 +6,7 @@ mod rows;
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{Handle, Record, Timestamp, Value};
-use qd_front_proxy::shared::{FlowAction, FlowBrowser, Item, rates, selected_flow};
+use qd_flows::{FlowAction, FlowBrowser, FlowItem, FlowView, rates, selected_flow};
 use qd_kit::{
     ActionSpec, Chart, Choice, Context, Detail, InputError, Line, Row, RowSource, Tab, Unit, View,
     format::{count, plural},
@@ -103,8 +103,14 @@ impl HttpView {
     }
 }
 
+impl FlowView for HttpView {
+    fn flow_item(item: &FlowItem) -> Option<&FlowItem> {
+        Some(item)
+    }
+}
+
 impl View for HttpView {
-    type Item = Item;
+    type Item = FlowItem;
     type Action = Action;
     const KIND: &'static str = "probe";
 
@@ -150,8 +156,8 @@ impl View for HttpView {
 
     fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
         match action {
-            Action::Flow(FlowAction::Save) => Choice::paths(text, std::path::Path::new(".")),
-            _ => Vec::new(),
+            Action::Flow(action) => action.complete(text),
+            Action::Child(_) => Vec::new(),
         }
     }
 
@@ -171,7 +177,7 @@ impl View for HttpView {
         self.flows.back(cx)
     }
 
-    fn rows(&self, _: usize) -> Vec<Row<Item>> {
+    fn rows(&self, _: usize) -> Vec<Row<FlowItem>> {
         self.flows.path_rows()
     }
 
@@ -179,8 +185,8 @@ impl View for HttpView {
         Some(self.flows.paths_version())
     }
 
-    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
-        Some(self.flows.list(tab)?)
+    fn row_source(&self, tab: usize) -> Option<&dyn RowSource<FlowItem>> {
+        self.flows.row_source(tab)
     }
 
     fn selection_changed(&mut self, cx: &mut Context<Self>) {
@@ -247,13 +253,13 @@ impl View for HttpView {
     }
 
     fn summary(&self, cx: &Context<Self>) -> Option<Line> {
-        if let Some(summary) = self.flows.summary(cx.tab(), &[]) {
+        if let Some(summary) = self.flows.summary(cx.tab(), []) {
             return Some(summary);
         }
         let Some(stats) = self.feed.stats.lock().clone() else {
             return Some(Vec::new());
         };
-        let (total, stored) = (self.feed.requests.total(), self.feed.store.stored());
+        let (total, stored) = (self.feed.requests.total(), self.feed.store.counts().stored);
         let mut text = format!("{}, {} lost", plural(total, "request"), count(stats.lost_requests));
         let errors = self.feed.errors.total();
         let counts = [

@@ -6,9 +6,7 @@ use qd_core::{
     Bytes, Fields, ValueRef,
     filter::FieldType::{self, Duration, Keyword, Number, Text},
 };
-use qd_front_proxy::shared::{
-    ColumnSpec, FlowOrigin, FlowRecord, Item, PATHS_TAB, StoredFlow, endpoint_name, flow_row,
-};
+use qd_flows::{ColumnSpec, FlowItem, FlowOrigin, FlowRecord, PATHS_TAB, StoredFlow, endpoint_name, flow_row};
 use qd_kit::{Column, Line, Row, Tab, field, format};
 use qd_probe_http::{Incomplete, Observation, Role};
 
@@ -42,7 +40,7 @@ pub(super) fn tabs() -> Vec<Tab> {
     vec![list("Live"), list("Errors"), PATHS_TAB]
 }
 
-pub(super) fn row(flow: &Arc<StoredFlow>) -> Row<Item> {
+pub(super) fn row(flow: &Arc<StoredFlow>) -> Row<FlowItem> {
     let (record, fields) = (flow.record(), &**flow);
     let text = |name| {
         Fields::field(&fields, name)
@@ -60,42 +58,45 @@ pub(super) fn row(flow: &Arc<StoredFlow>) -> Row<Item> {
         .text(&record.host)
 }
 
-impl FlowOrigin for Observation {
+#[derive(Debug)]
+pub(super) struct Origin(pub(super) Observation);
+
+impl FlowOrigin for Origin {
     fn field<'a>(&self, record: &'a FlowRecord, name: &str) -> Option<ValueRef<'a>> {
-        Observation::field(self, record, name)
+        self.0.field(record, name)
     }
 
     fn http_version(&self) -> &'static str {
-        if self.is_http10 { "HTTP/1.0" } else { "HTTP/1.1" }
+        if self.0.is_http10 { "HTTP/1.0" } else { "HTTP/1.1" }
     }
 
     fn is_outbound(&self) -> bool {
-        self.role == Role::Client
+        self.0.role == Role::Client
     }
 
     fn error_detail(&self) -> &'static str {
-        self.incomplete.map_or("", Incomplete::description)
+        self.0.incomplete.map_or("", Incomplete::description)
     }
 
     fn timing(&self, record: &FlowRecord) -> Vec<Line> {
         let or_dash = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
         let size = |is_known: bool, size| or_dash(is_known.then(|| Bytes(size).to_string()));
-        let role = match self.role {
+        let role = match self.0.role {
             Role::Server => "server: it received the request",
             Role::Client => "client: it sent the request",
         };
         let mut lines = vec![
             field("started", record.started.date_time(&qd_kit::now().zone)),
-            field("first byte", or_dash(self.waiting.map(format::duration))),
+            field("first byte", or_dash(self.0.waiting.map(format::duration))),
             field("duration", or_dash(record.duration.map(format::duration))),
             Vec::new(),
-            field("process", format!("{}, as {role}", self.pid)),
+            field("process", format!("{}, as {role}", self.0.pid)),
             field("client", or_dash(record.src.map(|src| src.to_string()))),
             field("endpoint", or_dash(Some(qd_proxy_content::escape(&record.endpoint)))),
             field("tls", if record.tls.is_some() { "yes" } else { "no" }),
             field("version", self.http_version()),
-            field("request", size(!self.is_request_partial, record.request.size)),
-            field("response", size(self.has_size(), record.response.size)),
+            field("request", size(!self.0.is_request_partial, record.request.size)),
+            field("response", size(self.0.has_size(), record.response.size)),
         ];
         if !record.notes.comment.is_empty() {
             lines.push(field("comment", &record.notes.comment));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use qd_flows::FlowItem;
 use qd_kit::{Confirm, Edited, Line};
 use qd_proxy::{
     telemetry::flow::FlowProtocol,
@@ -14,6 +15,7 @@ use crate::pane::{
     Context, ProxyView,
     actions::Action,
     rows::{Item, NO_ROUTE},
+    tap::engine_flow,
 };
 
 const MAX_DRAFTS: usize = 64;
@@ -92,17 +94,17 @@ impl ProxyView {
         let (listener, name) = match &row.item {
             Item::Worker(worker) => of_handler(&worker.name)?,
             Item::Route(name) if &**name != NO_ROUTE => (first_line(&row.key).to_owned(), Arc::clone(name)),
-            Item::Flow(flow) => {
+            Item::Listed(FlowItem::Flow(flow)) => {
                 let record = flow.record();
                 if record.grpc.is_some() || matches!(record.spoken, FlowProtocol::Tcp | FlowProtocol::WebSocket) {
                     return Err("gRPC, WebSocket and TCP bypass handlers");
                 }
-                let listener = &flow.source.as_ref().ok_or("the flow is from a file")?.listener;
-                let name = flow.outcome().ok_or(NO_SELECTION)?.route.as_ref();
+                let flow = engine_flow(flow).ok_or("the flow is from a file")?;
+                let name = flow.end().ok_or(NO_SELECTION)?.route.as_ref();
                 let name = name.ok_or("the flow matched no route")?;
                 match name.strip_prefix(FETCH_ROUTE_PREFIX) {
                     Some(worker) => of_handler(worker).map_err(|_| "the flow is a Worker's own request")?,
-                    None => (listener.to_string(), Arc::clone(name)),
+                    None => (flow.listener.to_string(), Arc::clone(name)),
                 }
             }
             _ => return Err(NO_SELECTION),

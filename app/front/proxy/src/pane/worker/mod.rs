@@ -9,6 +9,7 @@ use qd_core::{
     Wake,
     filter::FieldType::{Keyword, Number, Text},
 };
+use qd_flows::ColumnSpec;
 use qd_kit::{ActionSpec, Detail, Line, Row, field, format, line};
 use qd_mux::PaneSpec;
 use qd_proxy::workers::{LogReader, WorkerEvent, WorkerView, Workers};
@@ -17,7 +18,6 @@ use qd_ui::Role;
 use super::{
     Context, ProxyView,
     actions::Action,
-    columns::ColumnSpec,
     rows::{Item, WORKER_LOG, WORKERS},
 };
 use handler::{Draft, RouteKey};

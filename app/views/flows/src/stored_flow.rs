@@ -1,81 +1,103 @@
 //! A flow as the panes store it.
 
 use std::{
+    any::Any,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use qd_core::{Fields, Filter, Timestamp, ValueRef};
-use qd_proxy::{
-    Flow, FlowOutcome,
-    policy::Class,
-    telemetry::{Message, flow::FlowProtocol},
-    workers::FETCH_ROUTE_PREFIX,
-};
+use qd_proxy_policy::Class;
+use qd_proxy_telemetry::{Message, flow::FlowProtocol};
 
-use super::{
-    errors,
-    paths::fold_ids,
-    store::{FlowRecord, MAX_BODY},
-};
+use crate::{FlowRecord, errors, paths::fold_ids};
 
 /// Added to a running flow's ID to form its sequence number, which sorts it after all finished flows.
 const RUNNING_SEQ_BASE: u64 = 1 << 62;
 
+/// A flow that the proxy captures. It changes until it has finished.
+pub trait CapturedFlow: Any + std::fmt::Debug + Send + Sync {
+    /// Returns the ID. IDs start again when the engine restarts.
+    fn id(&self) -> u64;
+    /// Returns the client's protocol, such as `HTTP/1.1`, or `TCP` for opaque traffic.
+    fn http_version(&self) -> &'static str;
+    /// Returns the word that replaces the status while it runs.
+    fn stage_name(&self) -> &'static str;
+    /// Returns the time since its start, or its duration once it has finished.
+    fn elapsed(&self) -> Duration;
+    /// Returns the number of attempts, or `None` until it has finished.
+    fn attempts(&self) -> Option<u32>;
+    /// Returns whether a Worker made the request.
+    fn is_fetch(&self) -> bool;
+    /// Returns whether it failed, or the proxy rejected or interrupted it.
+    fn is_error(&self) -> bool;
+    /// Returns the cause of its error, or of the error of one of its fetches.
+    fn cause(&self) -> Option<String>;
+    /// Returns the message of the proxy's error in it or in one of its fetches.
+    fn error_detail(&self) -> Option<String>;
+    /// Returns the approximate memory use in bytes, with that of its fetches and of its record's contents.
+    fn size(&self) -> usize;
+    /// Returns the method, the host and the path. It costs less than a record.
+    fn target(&self) -> [String; 3];
+    /// Returns a filter field, or `None` if it needs the record.
+    fn field(&self, name: &str) -> Option<Option<ValueRef<'_>>>;
+    /// Returns a copy of the flow so far.
+    fn to_record(&self) -> FlowRecord;
+    /// Returns the requests that a Worker made for it.
+    fn fetches(&self) -> Vec<Arc<dyn CapturedFlow>>;
+}
+
 /// The facts about a flow that was observed outside the proxy.
-pub(crate) trait FlowOrigin: std::fmt::Debug + Send + Sync {
+pub trait FlowOrigin: std::fmt::Debug + Send + Sync {
     /// Returns a filter field, which may differ from the record's own.
     fn field<'a>(&self, record: &'a FlowRecord, name: &str) -> Option<ValueRef<'a>>;
-
+    /// Returns the protocol, such as `HTTP/1.1`.
     fn http_version(&self) -> &'static str;
-
     /// Returns whether the observed process sent the request.
     fn is_outbound(&self) -> bool;
-
     /// Explains the record's `error`.
     fn error_detail(&self) -> &'static str;
-
     /// Returns the timing section of the details.
     fn timing(&self, record: &FlowRecord) -> Vec<qd_kit::Line>;
 }
 
 /// The parts of a request by which flows are grouped.
 #[derive(Debug, Clone)]
-pub(super) struct Target {
-    pub(super) method: String,
-    pub(super) host: String,
+pub(crate) struct Target {
+    pub(crate) method: String,
+    pub(crate) host: String,
     /// The path with its IDs folded.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// The length of the original path, without its query.
-    pub(super) path_len: usize,
+    pub(crate) path_len: usize,
 }
 
 /// A stored flow. Its record is built on first use, since most flows of a busy proxy are never displayed.
 #[derive(Debug, Clone)]
-pub(crate) struct StoredFlow {
+pub struct StoredFlow {
     /// The position in the order of arrival.
-    pub(super) seq: u64,
+    pub(crate) seq: u64,
     /// The engine's flow, or `None` for one that was loaded from a file or has an `origin`.
-    pub(super) source: Option<Arc<Flow>>,
-    pub(super) origin: Option<Arc<dyn FlowOrigin>>,
+    pub(crate) source: Option<Arc<dyn CapturedFlow>>,
+    pub(crate) origin: Option<Arc<dyn FlowOrigin>>,
     /// Whether it is an error: it was classified as a failure, or the proxy rejected or interrupted it.
-    pub(super) is_failed: bool,
+    pub(crate) is_failed: bool,
     /// The cause of its error, or of the error of one of its fetches.
     cause: Option<Box<str>>,
     /// The approximate memory use in bytes.
-    pub(super) size: usize,
+    pub(crate) size: usize,
     record: OnceLock<Box<FlowRecord>>,
     target: OnceLock<Box<Target>>,
 }
 
 impl StoredFlow {
-    pub(super) fn new(flow: Arc<Flow>) -> Self {
+    /// Wraps a flow that has finished.
+    pub fn new(flow: Arc<dyn CapturedFlow>) -> Self {
         Self {
             seq: 0,
-            is_failed: flow.end().is_some_and(FlowOutcome::is_error),
-            cause: errors::flow_cause(&flow).map(String::into_boxed_str),
-            // The record is a second copy.
-            size: flow.size() + size_with_fetches(&flow) + size_of::<FlowRecord>(),
+            is_failed: flow.is_error(),
+            cause: flow.cause().map(String::into_boxed_str),
+            size: flow.size() + size_of::<FlowRecord>(),
             source: Some(flow),
             origin: None,
             record: OnceLock::new(),
@@ -84,14 +106,14 @@ impl StoredFlow {
     }
 
     /// Takes a snapshot of a flow that has not finished.
-    pub(super) fn from_running(flow: Arc<Flow>) -> Self {
+    pub fn from_running(flow: Arc<dyn CapturedFlow>) -> Self {
         Self {
-            seq: RUNNING_SEQ_BASE + flow.id,
+            seq: RUNNING_SEQ_BASE + flow.id(),
             ..Self::new(flow)
         }
     }
 
-    pub(super) fn from_record(record: FlowRecord, origin: Option<Arc<dyn FlowOrigin>>) -> Self {
+    pub(crate) fn from_record(record: FlowRecord, origin: Option<Arc<dyn FlowOrigin>>) -> Self {
         // The `error` of an observed flow may be the probe's own.
         let is_failed = record.class == Some(Class::Failure) || origin.is_none() && !record.error.is_empty();
         let message_size = |message: &Message| {
@@ -112,7 +134,7 @@ impl StoredFlow {
     }
 
     /// Returns a copy with an annotated record.
-    pub(super) fn with_record(&self, record: FlowRecord) -> Self {
+    pub(crate) fn with_record(&self, record: FlowRecord) -> Self {
         Self {
             record: OnceLock::from(Box::new(record)),
             ..self.clone()
@@ -120,7 +142,7 @@ impl StoredFlow {
     }
 
     /// Returns the method, host and path, without building the record.
-    pub(super) fn target(&self) -> &Target {
+    pub(crate) fn target(&self) -> &Target {
         let target = |method: &str, host: &str, path: &str| Target {
             method: method.to_owned(),
             host: host.to_owned(),
@@ -128,34 +150,33 @@ impl StoredFlow {
             path_len: path.find('?').unwrap_or(path.len()),
         };
         self.target.get_or_init(|| {
-            Box::new(match self.source.as_deref().map(Flow::target) {
-                Some(request) => target(&request.method, &request.host, &request.path),
+            Box::new(match self.source.as_deref().map(CapturedFlow::target) {
+                Some([method, host, path]) => target(&method, &host, &path),
                 None => target(&self.record().method, &self.record().host, &self.record().path),
             })
         })
     }
 
     /// Returns the cause of its error or of a fetch's, or an empty text.
-    pub(super) fn cause(&self) -> &str {
+    pub fn cause(&self) -> &str {
         self.cause.as_deref().unwrap_or_default()
     }
 
     /// Returns whether a Worker responded without an error, although one of its fetches failed.
-    pub(super) fn is_covered(&self) -> bool {
+    pub(crate) fn is_covered(&self) -> bool {
         !self.is_failed && self.cause.is_some() && self.running().is_none()
     }
 
     /// Returns whether a Worker made the request.
-    pub(super) fn is_fetch(&self) -> bool {
-        let route = self.outcome().and_then(|end| end.route.as_deref());
-        route.is_some_and(|route| route.starts_with(FETCH_ROUTE_PREFIX))
+    pub fn is_fetch(&self) -> bool {
+        self.source.as_ref().is_some_and(|flow| flow.is_fetch())
     }
 
     /// Returns the requests that Workers made for it, each followed by its own.
-    pub(super) fn fetches(&self) -> Vec<StoredFlow> {
+    pub(crate) fn fetches(&self) -> Vec<StoredFlow> {
         let mut all = Vec::new();
         for fetch in self.source.iter().flat_map(|flow| flow.fetches()) {
-            let is_running = fetch.end().is_none();
+            let is_running = fetch.attempts().is_none();
             let fetch = if is_running {
                 Self::from_running(fetch)
             } else {
@@ -169,7 +190,7 @@ impl StoredFlow {
     }
 
     /// Returns its record, and those of its finished fetches.
-    pub(super) fn records(&self) -> Vec<FlowRecord> {
+    pub(crate) fn records(&self) -> Vec<FlowRecord> {
         let fetches = self.fetches();
         let finished = fetches.iter().filter(|fetch| fetch.running().is_none());
         std::iter::once(self)
@@ -179,55 +200,65 @@ impl StoredFlow {
     }
 
     /// Applies a filter. Its `endpoint` and `route` may also be those of a fetch.
-    pub(super) fn matches(&self, filter: &Filter) -> bool {
+    pub(crate) fn matches(&self, filter: &Filter) -> bool {
         let mut fetches = self.source.iter().flat_map(|flow| flow.fetches());
-        filter.matches(&self) || fetches.any(|fetch| filter.matches(&ViaFetch(self, &fetch)))
+        filter.matches(&self) || fetches.any(|fetch| filter.matches(&ViaFetch(self, &*fetch)))
     }
 
     /// Returns the duration, unless it is that of a tunnel.
-    pub(super) fn latency(&self) -> Option<Duration> {
-        let (status, duration) = match &self.source {
-            Some(flow) => (flow.status(), flow.end().map(|end| end.timings.end)),
-            None => (self.record().status, self.record().duration),
+    pub(crate) fn latency(&self) -> Option<Duration> {
+        let (is_upgrade, duration) = match &self.source {
+            Some(flow) => (
+                matches!(flow.field("status"), Some(Some(ValueRef::Uint(101)))),
+                self.captured_duration(),
+            ),
+            None => (self.record().status == Some(101), self.record().duration),
         };
-        duration.filter(|_| status != Some(101) && self.target().method != "CONNECT")
+        duration.filter(|_| !is_upgrade && self.target().method != "CONNECT")
     }
 
     /// Returns the flow as filters and exports see it.
-    pub(crate) fn record(&self) -> &FlowRecord {
+    pub fn record(&self) -> &FlowRecord {
         self.record
-            .get_or_init(|| Box::new(self.source.as_deref().map(Flow::to_record).unwrap_or_default()))
+            .get_or_init(|| Box::new(self.source.as_deref().map(CapturedFlow::to_record).unwrap_or_default()))
     }
 
     /// Returns the engine's flow if this is a snapshot of one that had not finished.
-    pub(super) fn running(&self) -> Option<&Flow> {
+    pub fn running(&self) -> Option<&dyn CapturedFlow> {
         self.source.as_deref().filter(|_| self.seq >= RUNNING_SEQ_BASE)
     }
 
-    pub(super) fn outcome(&self) -> Option<&FlowOutcome> {
-        self.source.as_ref()?.end()
+    /// Returns the engine's flow, or `None` for one that was loaded from a file or observed.
+    pub fn source<T: CapturedFlow>(&self) -> Option<&T> {
+        (self.source.as_deref()? as &dyn Any).downcast_ref()
     }
 
-    pub(super) fn attempts(&self) -> u32 {
-        self.source
-            .as_ref()
-            .map_or(1, |flow| flow.end().map_or(0, |end| end.attempts))
+    /// Returns the duration of the engine's flow once it has finished, even if this is an earlier snapshot.
+    pub(crate) fn captured_duration(&self) -> Option<Duration> {
+        let flow = self.source.as_ref()?;
+        flow.attempts().map(|_| flow.elapsed())
+    }
+
+    /// Returns the number of attempts, which is 0 while it runs.
+    pub fn attempts(&self) -> u32 {
+        self.source.as_ref().map_or(1, |flow| flow.attempts().unwrap_or(0))
     }
 
     /// Returns why no endpoint responded, or an empty text.
-    pub(super) fn error_detail(&self) -> String {
+    pub fn error_detail(&self) -> String {
         if let Some(origin) = &self.origin {
             return origin.error_detail().to_owned();
         }
         self.source
-            .as_deref()
-            .and_then(errors::flow_message)
+            .as_ref()
+            .and_then(|flow| flow.error_detail())
             .unwrap_or_default()
     }
 
-    pub(super) fn http_version(&self) -> &'static str {
+    /// Returns the protocol, such as `HTTP/1.1`.
+    pub fn http_version(&self) -> &'static str {
         match &self.source {
-            Some(flow) => flow.version,
+            Some(flow) => flow.http_version(),
             None if let Some(origin) = &self.origin => origin.http_version(),
             None if self.record().spoken == FlowProtocol::Http2 => "HTTP/2.0",
             None if self.record().spoken == FlowProtocol::Http3 => "HTTP/3.0",
@@ -236,22 +267,22 @@ impl StoredFlow {
     }
 
     /// Returns the time of its record on the bus: its end, or its start while it is running.
-    pub(super) fn end_time(&self) -> Timestamp {
+    pub(crate) fn end_time(&self) -> Timestamp {
         let duration = match self.origin {
             Some(_) => self.record().duration,
-            None => self.outcome().map(|end| end.timings.end),
+            None => self.captured_duration(),
         };
         self.record().started.after(duration.unwrap_or_default())
     }
 
     /// Returns the ID that its record on the bus has.
-    pub(super) fn engine_id(&self) -> Option<u64> {
+    pub(crate) fn engine_id(&self) -> Option<u64> {
         let observed = || self.origin.as_ref().map(|_| self.record().id);
-        self.source.as_ref().map(|flow| flow.id).or_else(observed)
+        self.source.as_ref().map(|flow| flow.id()).or_else(observed)
     }
 
     /// Returns the method and the URL.
-    pub(super) fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         qd_proxy_content::escape(&format!("{} {}", self.record().method, self.record().url()))
     }
 }
@@ -277,7 +308,7 @@ impl Fields for &StoredFlow {
 }
 
 /// A flow with the endpoint and route of one of its fetches, as filter input.
-struct ViaFetch<'a>(&'a StoredFlow, &'a Flow);
+struct ViaFetch<'a>(&'a StoredFlow, &'a dyn CapturedFlow);
 
 impl Fields for ViaFetch<'_> {
     fn field(&self, name: &str) -> Option<ValueRef<'_>> {
@@ -290,10 +321,4 @@ impl Fields for ViaFetch<'_> {
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
         self.0.search(found)
     }
-}
-
-/// Returns the memory use of a flow and its fetches. A fetch that is still running may yet capture both bodies.
-fn size_with_fetches(flow: &Flow) -> usize {
-    let fetch_size = |fetch: &Arc<Flow>| size_with_fetches(fetch) + fetch.end().map_or(2 * MAX_BODY, |_| 0);
-    flow.size() + flow.fetches().iter().map(fetch_size).sum::<usize>()
 }

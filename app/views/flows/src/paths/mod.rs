@@ -17,8 +17,8 @@ use qd_core::{
 use qd_kit::{Column, Detail, Row, Tab, field, format};
 use qd_ui::Role;
 
-use super::{rows::Item, store::StoredFlow};
-pub(super) use fold::fold_ids;
+use crate::{StoredFlow, rows::FlowItem};
+pub(crate) use fold::fold_ids;
 
 const MAX_ROWS: usize = 500;
 /// The shortest time between two rankings, so that rows stay in place long enough to be read.
@@ -37,11 +37,12 @@ const COLUMNS: &[Column] = &[
     Column::new("total time", 11, Elapsed, ""),
 ];
 
-pub(crate) const PATHS_TAB: Tab = Tab::table("Paths", COLUMNS);
+/// The tab of the ranking.
+pub const PATHS_TAB: Tab = Tab::table("Paths", COLUMNS);
 
 /// The requests of one row.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct PathKey {
+pub(crate) struct PathKey {
     pattern: String,
     method: String,
     /// Sets outbound requests apart from the inbound ones that caused them.
@@ -49,7 +50,7 @@ pub(super) struct PathKey {
 }
 
 impl PathKey {
-    pub(super) fn matches(&self, flow: &StoredFlow) -> bool {
+    pub(crate) fn matches(&self, flow: &StoredFlow) -> bool {
         let target = flow.target();
         self.method == target.method && self.direction == direction(flow) && fold::matches(&self.pattern, &target.path)
     }
@@ -72,8 +73,8 @@ fn direction(flow: &StoredFlow) -> &'static str {
 
 /// The statistics of one row.
 #[derive(Debug)]
-pub(crate) struct PathStats {
-    pub(super) key: PathKey,
+pub struct PathStats {
+    pub(crate) key: PathKey,
     requests: u64,
     errors: u64,
     /// The number of errors by cause, most frequent first.
@@ -108,7 +109,7 @@ impl PathStats {
         }
     }
 
-    fn row(self: &Arc<Self>) -> Row<Item> {
+    fn row(self: &Arc<Self>) -> Row<FlowItem> {
         let name = self.key.to_string();
         let role = if self.errors > 0 {
             Role::TextError
@@ -116,7 +117,7 @@ impl PathStats {
             Role::TextDim
         };
         let rate = 100.0 * self.errors as f64 / self.requests as f64;
-        Row::new(name.as_str(), Item::Path(Arc::clone(self)))
+        Row::new(name.as_str(), FlowItem::Path(Arc::clone(self)))
             .text(name.as_str())
             .count(self.errors)
             .accent(role)
@@ -130,7 +131,7 @@ impl PathStats {
             .duration(self.total_time)
     }
 
-    pub(super) fn detail(&self) -> Detail {
+    pub(crate) fn detail(&self) -> Detail {
         let duration = |duration: Option<Duration>| duration.map_or_else(|| "-".to_owned(), format::duration);
         let mut lines = vec![
             field("requests", format::count(self.requests)),
@@ -193,21 +194,21 @@ impl Ranking {
 
 /// The last ranking, and the next one while a background thread computes it.
 #[derive(Default)]
-pub(super) struct PathTable {
+pub(crate) struct PathTable {
     ranking: Ranking,
     pending: Option<Arc<OnceLock<Ranking>>>,
     /// The list's version, and the time, at the start of the last ranking.
     ranked: Option<(ListVersion, Instant)>,
     /// Counts the rankings.
-    pub(super) version: u64,
+    pub(crate) version: u64,
 }
 
 /// The number of times that a list was rebuilt, and the number of flows that it has seen.
-pub(super) type ListVersion = (u64, u64);
+pub(crate) type ListVersion = (u64, u64);
 
 impl PathTable {
     /// Takes a finished ranking, and starts a new one if `flows` have changed. Returns when to call it again.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         flows: &VecDeque<Arc<StoredFlow>>,
         version: ListVersion,
@@ -237,16 +238,16 @@ impl PathTable {
         Some(RESULT_POLL_INTERVAL)
     }
 
-    pub(super) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         self.pending.is_some()
     }
 
-    pub(super) fn rows(&self) -> Vec<Row<Item>> {
+    pub(crate) fn rows(&self) -> Vec<Row<FlowItem>> {
         self.ranking.rows.iter().map(PathStats::row).collect()
     }
 
     /// Names the requests that the figures cover, unless there are none.
-    pub(super) fn summary(&self) -> Option<String> {
+    pub(crate) fn summary(&self) -> Option<String> {
         let Ranking {
             rows,
             paths,
@@ -270,7 +271,7 @@ impl PathTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pane::store::{FlowStore, tests::record};
+    use crate::store::{FlowStore, tests::record};
 
     fn rank(requests: impl IntoIterator<Item = (String, u16, u64)>) -> (Ranking, Vec<Arc<StoredFlow>>) {
         let store = FlowStore::new(Arc::new(|| ()));

@@ -9,13 +9,14 @@ use std::{
 
 use qd_core::{Filter, Schema, input_priority::yielding};
 use qd_kit::{InputError, Row, RowSource};
-use qd_proxy::telemetry::{self, tilde::is_tilde};
+use qd_proxy_telemetry::{self as telemetry, tilde::is_tilde};
 
-use super::{
+use crate::{
+    StoredFlow,
     columns::{ColumnSpec, FlowColumns},
     paths::{ListVersion, PathKey},
-    rows::Item,
-    store::{FlowStore, StoredFlow, find_mut},
+    rows::FlowItem,
+    store::{FlowStore, find_mut},
 };
 
 const RUNNING_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -23,14 +24,14 @@ const RUNNING_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const NEARBY_ROWS: usize = 100;
 
 /// The columns of a list, and the function that builds its rows.
-pub(super) type RowFormat = (&'static [ColumnSpec], BuildRow);
-type BuildRow = fn(&Arc<StoredFlow>) -> Row<Item>;
+pub type RowFormat = (&'static [ColumnSpec], BuildRow);
+type BuildRow = fn(&Arc<StoredFlow>) -> Row<FlowItem>;
 
 /// Finished flows followed by running ones, in ascending sequence numbers. A row's key is its sequence number.
 pub(crate) struct FlowList {
-    pub(super) finished: VecDeque<Arc<StoredFlow>>,
-    pub(super) running: Vec<Arc<StoredFlow>>,
-    pub(super) columns: FlowColumns,
+    pub(crate) finished: VecDeque<Arc<StoredFlow>>,
+    pub(crate) running: Vec<Arc<StoredFlow>>,
+    pub(crate) columns: FlowColumns,
     format: BuildRow,
 }
 
@@ -51,8 +52,9 @@ impl FlowList {
     }
 
     /// Compares the rows around the one with this key, or else the newest. Returns whether the columns have changed.
-    pub(super) fn observe_columns(&mut self, key: Option<&str>) -> bool {
-        let index = key.and_then(|key| self.position(key)).unwrap_or(self.newest());
+    pub(crate) fn observe_columns(&mut self, key: Option<&str>) -> bool {
+        let rows: &dyn RowSource<FlowItem> = self;
+        let index = key.and_then(|key| rows.position(key)).unwrap_or(rows.newest());
         let mut has_changed = false;
         for index in index.saturating_sub(NEARBY_ROWS)..=index + NEARBY_ROWS {
             let Some(flow) = self.get(index).cloned() else { break };
@@ -62,18 +64,18 @@ impl FlowList {
     }
 
     /// Returns whether a finished flow is older than all that are listed.
-    pub(super) fn has_evicted(&self, flow: &StoredFlow) -> bool {
+    pub(crate) fn has_evicted(&self, flow: &StoredFlow) -> bool {
         self.finished.front().is_none_or(|first| flow.seq < first.seq) && flow.running().is_none()
     }
 }
 
-impl RowSource<Item> for FlowList {
+impl<I: Clone + From<FlowItem>> RowSource<I> for FlowList {
     fn row_count(&self) -> usize {
         self.finished.len() + self.running.len()
     }
 
-    fn row(&self, index: usize) -> Option<Cow<'_, Row<Item>>> {
-        Some(Cow::Owned((self.format)(self.get(index)?)))
+    fn row(&self, index: usize) -> Option<Cow<'_, Row<I>>> {
+        Some(Cow::Owned((self.format)(self.get(index)?).map(I::from)))
     }
 
     /// A flow that is no longer listed resolves to the next one.
@@ -89,17 +91,17 @@ impl RowSource<Item> for FlowList {
 }
 
 /// The lists of both tabs, and the filter that they share. Each flow is matched once.
-pub(super) struct FlowLists {
-    pub(super) live: FlowList,
-    pub(super) errors: FlowList,
-    pub(super) filter_text: String,
+pub(crate) struct FlowLists {
+    pub(crate) live: FlowList,
+    pub(crate) errors: FlowList,
+    pub(crate) filter_text: String,
     /// Changes whenever the running flows are replaced by newer snapshots.
-    pub(super) running_version: u64,
+    pub(crate) running_version: u64,
     /// The fields that a filter may name.
-    pub(super) schema: Schema,
+    pub(crate) schema: Schema,
     filter: Option<Filter>,
     /// Limits the lists to one row of the Paths tab.
-    pub(super) path: Option<PathKey>,
+    pub(crate) path: Option<PathKey>,
     rebuilds: u64,
     /// The sequence number of the last flow that was matched.
     last_seq: u64,
@@ -109,7 +111,7 @@ pub(super) struct FlowLists {
 }
 
 impl FlowLists {
-    pub(super) fn new(store: FlowStore, runtime: tokio::runtime::Handle, [live, errors]: [RowFormat; 2]) -> Self {
+    pub(crate) fn new(store: FlowStore, runtime: tokio::runtime::Handle, [live, errors]: [RowFormat; 2]) -> Self {
         Self {
             live: FlowList::new(live),
             errors: FlowList::new(errors),
@@ -127,7 +129,7 @@ impl FlowLists {
     }
 
     /// Replaces the filter and rebuilds the lists. An empty text removes it.
-    pub(super) fn set_filter(&mut self, text: &str) -> Result<(), InputError> {
+    pub(crate) fn set_filter(&mut self, text: &str) -> Result<(), InputError> {
         self.filter = match text.trim() {
             "" => None,
             _ if is_tilde(text) => Some(telemetry::filter(text, &qd_kit::now())?),
@@ -138,7 +140,7 @@ impl FlowLists {
         Ok(())
     }
 
-    pub(super) fn set_path(&mut self, path: Option<PathKey>) {
+    pub(crate) fn set_path(&mut self, path: Option<PathKey>) {
         if self.path != path {
             self.path = path;
             self.rebuild();
@@ -152,7 +154,7 @@ impl FlowLists {
         self.update(None);
     }
 
-    pub(super) fn version(&self) -> ListVersion {
+    pub(crate) fn version(&self) -> ListVersion {
         (self.rebuilds, self.last_seq)
     }
 
@@ -160,7 +162,7 @@ impl FlowLists {
     ///
     /// If `selected` is a running flow, it stays listed until its finished version is, whose sequence number is then
     /// returned.
-    pub(super) fn update(&mut self, selected: Option<&Arc<StoredFlow>>) -> Option<u64> {
+    pub(crate) fn update(&mut self, selected: Option<&Arc<StoredFlow>>) -> Option<u64> {
         let matches = |flow: &Arc<StoredFlow>| {
             self.path.as_ref().is_none_or(|path| path.matches(flow))
                 && self.filter.as_ref().is_none_or(|filter| flow.matches(filter))
@@ -174,7 +176,7 @@ impl FlowLists {
         };
         let (last_seq, live, errors) = self
             .store
-            .read(|state| (state.total, changes(&state.flows), changes(&state.errors)));
+            .read(|state| (state.counts.total, changes(&state.flows), changes(&state.errors)));
         self.last_seq = last_seq;
         let mut evicted = Vec::new();
         for (list, (first, new)) in [(&mut self.live.finished, live), (&mut self.errors.finished, errors)] {
@@ -192,14 +194,13 @@ impl FlowLists {
             *running = self.store.running().into_iter().filter(matches).collect();
             running.sort_by_key(|flow| flow.seq);
         }
-        running.retain(|flow| flow.outcome().is_none());
+        running.retain(|flow| flow.captured_duration().is_none());
 
-        let (selected, source) = (selected?, selected?.running()?);
+        let (selected, id) = (selected?, selected?.running()?.id());
         // IDs start again when the engine restarts.
         let is_same = |flow: &&Arc<StoredFlow>| {
-            flow.source
-                .as_ref()
-                .is_some_and(|other| other.id == source.id && other.at() == source.at())
+            flow.source.as_ref().is_some_and(|other| other.id() == id)
+                && flow.record().started == selected.record().started
         };
         let finished = self.live.finished.iter().rev().find(is_same).map(|flow| flow.seq);
         if let (None, Err(index)) = (finished, running.binary_search_by_key(&selected.seq, |flow| flow.seq)) {
@@ -209,7 +210,7 @@ impl FlowLists {
     }
 
     /// Replaces a flow that was annotated.
-    pub(super) fn replace(&mut self, new: &Arc<StoredFlow>) {
+    pub(crate) fn replace(&mut self, new: &Arc<StoredFlow>) {
         for list in [&mut self.live.finished, &mut self.errors.finished] {
             if let Some(entry) = find_mut(list, new.seq) {
                 *entry = Arc::clone(new);
@@ -221,19 +222,20 @@ impl FlowLists {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pane::{rows, store::tests::record};
+    use crate::{flow_row, store::tests::record};
 
     #[tokio::test]
     async fn one_filter_applies_to_both_lists_and_to_new_flows() {
         let store = FlowStore::new(Arc::new(|| ()));
-        let mut lists = FlowLists::new(store.clone(), tokio::runtime::Handle::current(), rows::FLOW_FORMATS);
+        let mut lists = FlowLists::new(store.clone(), tokio::runtime::Handle::current(), [(&[], flow_row); 2]);
         store.load(vec![record("/a", 200, 0), record("/b", 500, 0), record("/a", 500, 0)]);
         lists.set_filter("path:/a").unwrap();
         assert!(lists.set_filter("status:abc").is_err());
         store.load(vec![record("/a", 503, 0), record("/b", 200, 0)]);
         lists.update(None);
-        assert_eq!((lists.live.row_count(), lists.errors.row_count()), (3, 2));
-        assert_eq!((lists.live.position("2"), lists.live.position("4")), (Some(1), Some(2)));
-        assert_eq!(lists.errors.row(1).unwrap().cell_text(1), "503");
+        let [live, errors]: [&dyn RowSource<FlowItem>; 2] = [&lists.live, &lists.errors];
+        assert_eq!((live.row_count(), errors.row_count()), (3, 2));
+        assert_eq!((live.position("2"), live.position("4")), (Some(1), Some(2)));
+        assert_eq!(errors.row(1).unwrap().cell_text(1), "503");
     }
 }

@@ -7,10 +7,10 @@ use qd_core::{Fields, filter::FieldType};
 use qd_kit::{Column, Line, line};
 use qd_ui::Role;
 
-use super::{rows::endpoint_name, store::StoredFlow};
+use crate::{StoredFlow, rows::endpoint_name};
 
 /// A column's header, width, type and description.
-pub(crate) type ColumnSpec = (&'static str, u16, FieldType, &'static str);
+pub type ColumnSpec = (&'static str, u16, FieldType, &'static str);
 
 /// The columns that may be hidden.
 const CANDIDATES: [&str; 8] = [
@@ -40,14 +40,14 @@ fn cell(flow: &StoredFlow, column: &str) -> Option<String> {
 }
 
 /// The columns of a flow list, and the values that they have shown.
-pub(super) struct FlowColumns {
+pub(crate) struct FlowColumns {
     specs: &'static [ColumnSpec],
     values: Vec<Values>,
     longest_path: u16,
 }
 
 impl FlowColumns {
-    pub(super) fn new(specs: &'static [ColumnSpec]) -> Self {
+    pub(crate) fn new(specs: &'static [ColumnSpec]) -> Self {
         let initial = |(name, ..): &ColumnSpec| {
             if CANDIDATES.contains(name) {
                 Values::None
@@ -62,12 +62,12 @@ impl FlowColumns {
         }
     }
 
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self::new(self.specs);
     }
 
     /// Compares a flow with the earlier ones. Returns whether the layout has changed.
-    pub(super) fn observe(&mut self, flow: &StoredFlow) -> bool {
+    pub(crate) fn observe(&mut self, flow: &StoredFlow) -> bool {
         let length = u16::try_from(flow.target().path_len).unwrap_or(u16::MAX);
         let mut has_changed = length > self.longest_path;
         self.longest_path = self.longest_path.max(length);
@@ -105,7 +105,7 @@ impl FlowColumns {
         self.specs.iter().zip(&self.values).map(threshold).collect()
     }
 
-    pub(super) fn columns(&self, has_cache: bool) -> Vec<Column> {
+    pub(crate) fn columns(&self, has_cache: bool) -> Vec<Column> {
         let column = |(&(name, width, kind, doc), threshold): (&ColumnSpec, u16)| {
             Column::new(name, width, kind, doc).from_table_width(threshold)
         };
@@ -113,7 +113,7 @@ impl FlowColumns {
     }
 
     /// Returns the values of the hidden columns, unless all are empty.
-    pub(super) fn constants(&self) -> Option<Line> {
+    pub(crate) fn constants(&self) -> Option<Line> {
         let describe = |(&(name, ..), values): (&ColumnSpec, &Values)| match values {
             Values::One(text) if name == "endpoint" && !text.is_empty() => {
                 Some(format!("{name} {}", endpoint_name(text)))
@@ -131,7 +131,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::pane::store::{FlowStore, tests::record};
+    use crate::store::{FlowStore, tests::record};
 
     #[test]
     fn a_constant_column_gives_the_path_only_the_width_that_it_needs() {

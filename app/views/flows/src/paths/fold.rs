@@ -14,7 +14,7 @@ const MIN_NAMES: usize = 20;
 const MAX_REQUESTS_PER_NAME: usize = 5;
 
 /// Returns a path without its query, and with a placeholder for each part that looks like an ID.
-pub(in crate::pane) fn fold_ids(target: &str) -> String {
+pub(crate) fn fold_ids(target: &str) -> String {
     let path = target.split(['?', '#']).next().unwrap_or_default();
     let path = &path[..path.floor_char_boundary(MAX_PATH_BYTES)];
     // The target of a forward proxy starts with a scheme and a host, or is only a host.
@@ -144,7 +144,7 @@ fn is_random(text: &str) -> bool {
 
 /// Replaces the segments at each position where many different ones occur, each only a few times. `patterns` are split
 /// at their slashes, and come with their number of requests. The first segment always stays.
-pub(super) fn fold_names(patterns: &mut [(Vec<&str>, usize)]) {
+pub(crate) fn fold_names(patterns: &mut [(Vec<&str>, usize)]) {
     for position in 2..MAX_SEGMENTS {
         let mut siblings: HashMap<&[&str], HashMap<&str, usize>> = HashMap::new();
         for (segments, requests) in &*patterns {
@@ -167,7 +167,7 @@ pub(super) fn fold_names(patterns: &mut [(Vec<&str>, usize)]) {
 }
 
 /// Returns whether the result of [`fold_ids`] belongs to a pattern from [`fold_names`].
-pub(super) fn matches(pattern: &str, path: &str) -> bool {
+pub(crate) fn matches(pattern: &str, path: &str) -> bool {
     let mut segments = path.split('/');
     let is_next = |expected: &str| {
         segments

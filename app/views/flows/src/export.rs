@@ -2,12 +2,13 @@
 
 use qd_core::Fields;
 use qd_os::text::{escape_controls, shell_quote};
-use qd_proxy::{
+use qd_proxy_telemetry::{
+    Message,
     export::{decode_body, har_entry, har_file, redact_flow},
-    telemetry::{Message, flow::FlowProtocol},
+    flow::FlowProtocol,
 };
 
-use super::store::{FlowRecord, StoredFlow};
+use crate::{FlowRecord, StoredFlow};
 
 /// Maximum size of a body passed as an argument. Linux allows 128 KiB.
 const MAX_ARGUMENT: usize = 100_000;
@@ -24,15 +25,15 @@ pub(crate) enum CopyFormat {
     Url,
 }
 
-pub(super) struct Copied {
-    pub(super) text: String,
-    pub(super) redactions: u64,
+pub(crate) struct Copied {
+    pub(crate) text: String,
+    pub(crate) redactions: u64,
     /// The reason why the text is incomplete.
-    pub(super) warning: Option<String>,
+    pub(crate) warning: Option<String>,
 }
 
 /// Formats a flow. `listener` is the address that accepted it, if known.
-pub(super) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>) -> Result<Copied, String> {
+pub(crate) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>) -> Result<Copied, String> {
     // Parts that are not copied are removed, so that their secrets are not counted.
     let (mut record, mut warning) = (flow.record().clone(), None);
     match format {
@@ -244,7 +245,7 @@ fn write_message(out: &mut Vec<u8>, m: &Message) {
 }
 
 /// Returns the request and the response in HTTP/1 syntax, without chunked framing.
-pub(super) fn raw(flow: &FlowRecord, version: &str) -> Vec<u8> {
+pub(crate) fn raw(flow: &FlowRecord, version: &str) -> Vec<u8> {
     let mut out = format!("{} {} {version}\r\n", flow.method, flow.path).into_bytes();
     write_message(&mut out, &flow.request);
     out.extend_from_slice(b"\r\n\r\n");

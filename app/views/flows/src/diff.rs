@@ -6,13 +6,13 @@ use qd_kit::{Line, line};
 use qd_ui::Role;
 use similar::{Algorithm, ChangeTag};
 
-use super::{detail, store::StoredFlow};
+use crate::{StoredFlow, detail};
 
 const MAX_LINES: usize = 1500;
 /// The diff runs on the session's thread. After this time it is completed with a coarser result.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(50);
 
-pub(super) fn lines(old: &StoredFlow, new: &StoredFlow) -> Vec<Line> {
+pub(crate) fn lines(old: &StoredFlow, new: &StoredFlow) -> Vec<Line> {
     let [old_text, new_text] = [old, new].map(|flow| {
         [
             detail::request_text(flow),

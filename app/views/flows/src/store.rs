@@ -1,4 +1,4 @@
-//! The recent flows, bounded in number and bytes. They are collected from the engine's tap off the session's thread.
+//! The recent flows, bounded in number and bytes. They are stored off the session's thread.
 
 use std::{
     collections::VecDeque,
@@ -6,64 +6,57 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use parking_lot::Mutex;
-use qd_core::{EngineHandle, EngineState, Wake, input_priority::yielding};
-pub(crate) use qd_proxy::telemetry::Flow as FlowRecord;
-use qd_proxy::{
-    ProxyEngine, RunningFlows, TapRequest,
-    engine::{Command, Reply},
-};
+use qd_core::{Wake, input_priority::yielding};
 
-use super::errors::{CauseCounts, NOT_CAPTURED};
-pub(crate) use super::stored_flow::StoredFlow;
+use crate::{
+    FlowOrigin, FlowRecord, StoredFlow,
+    errors::{CauseCounts, NOT_CAPTURED},
+};
 
 const MAX_FLOWS: usize = 10_000;
 /// Applies to each of the two lists.
 const MAX_BYTES: usize = 16 << 20;
 /// Failed flows are also stored in a list of their own, so that they outlive the others.
 const MAX_ERRORS: usize = 1000;
-/// The number of bytes that are captured of each body.
-pub(super) const MAX_BODY: usize = 64 * 1024;
-const TAP_QUEUE: usize = 8192;
-/// The pause between two batches. Larger batches cost less per flow.
-const BATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause before the tap is requested again from an engine that is not running.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Younger running flows are not listed, since most finish before they could be read.
-const MIN_RUNNING_AGE: Duration = Duration::from_millis(250);
-const MAX_RUNNING: usize = 200;
 
-/// Totals of the proxy's traffic, including missed flows.
+type ListRunning = Arc<dyn Fn() -> Vec<StoredFlow> + Send + Sync>;
+
+/// The totals of a [`FlowStore`].
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct RequestCounts {
-    pub(super) requests: u64,
-    pub(super) errors: u64,
+#[non_exhaustive]
+pub struct FlowCounts {
+    /// The proxy's requests, including missed ones.
+    pub requests: u64,
+    /// The errors among them.
+    pub errors: u64,
+    /// The flows ever stored, which is also the last sequence number.
+    pub total: u64,
+    /// The flows that are stored now.
+    pub stored: u64,
+    /// The flows that were missed because the tap's queue was full.
+    pub dropped: u64,
 }
 
 /// The contents of a [`FlowStore`]. Both lists are ordered by sequence number.
 #[derive(Debug, Default)]
-pub(super) struct StoreState {
-    pub(super) flows: VecDeque<Arc<StoredFlow>>,
-    pub(super) errors: VecDeque<Arc<StoredFlow>>,
+pub(crate) struct StoreState {
+    pub(crate) flows: VecDeque<Arc<StoredFlow>>,
+    pub(crate) errors: VecDeque<Arc<StoredFlow>>,
     bytes: usize,
     error_bytes: usize,
-    /// The number of flows ever stored, which is also the last sequence number.
-    pub(super) total: u64,
-    /// The number of flows that were missed because the tap's queue was full.
-    pub(super) dropped: u64,
-    counts: RequestCounts,
+    pub(crate) counts: FlowCounts,
     /// All errors, and the failed fetches of requests that a Worker answered nevertheless.
-    pub(super) causes: CauseCounts,
-    pub(super) covered_causes: CauseCounts,
+    pub(crate) causes: CauseCounts,
+    pub(crate) covered_causes: CauseCounts,
 }
 
 impl StoreState {
     fn push(&mut self, mut flow: StoredFlow, evicted: &mut Vec<Arc<StoredFlow>>) {
-        self.total += 1;
-        flow.seq = self.total;
+        self.counts.total += 1;
+        flow.seq = self.counts.total;
         let flow = Arc::new(flow);
         let mut append = |list: &mut VecDeque<Arc<StoredFlow>>, bytes: &mut usize, max_len: usize| {
             *bytes += flow.size;
@@ -75,8 +68,9 @@ impl StoreState {
             }
         };
         append(&mut self.flows, &mut self.bytes, MAX_FLOWS);
+        self.counts.stored = self.flows.len() as u64;
         if let Some(source) = &flow.source {
-            self.counts.requests += u64::from(source.version != "TCP" && !flow.is_fetch());
+            self.counts.requests += u64::from(source.http_version() != "TCP" && !flow.is_fetch());
             self.counts.errors += u64::from(flow.is_failed);
         }
         if flow.is_failed {
@@ -91,33 +85,26 @@ impl StoreState {
 }
 
 /// Returns the entry with this sequence number in an ordered list.
-pub(super) fn find_mut(flows: &mut VecDeque<Arc<StoredFlow>>, seq: u64) -> Option<&mut Arc<StoredFlow>> {
+pub(crate) fn find_mut(flows: &mut VecDeque<Arc<StoredFlow>>, seq: u64) -> Option<&mut Arc<StoredFlow>> {
     let index = flows.binary_search_by_key(&seq, |flow| flow.seq).ok()?;
     flows.get_mut(index)
 }
 
-fn running_since(handle: &EngineHandle<ProxyEngine>) -> Option<qd_core::Instant> {
-    match &*handle.states().load() {
-        EngineState::Running { since } => Some(*since),
-        _ => None,
-    }
-}
-
 /// The flows of one pane. Clones share them.
 #[derive(Clone)]
-pub(crate) struct FlowStore(Arc<Shared>);
+pub struct FlowStore(Arc<Shared>);
 
 struct Shared {
     state: Mutex<StoreState>,
     has_unread: AtomicBool,
     is_eager: AtomicBool,
-    running: Mutex<Option<RunningFlows>>,
+    running: Mutex<Option<ListRunning>>,
     wake: Wake,
 }
 
 impl FlowStore {
-    /// Creates an empty store. `wake` is called for the first new flow after each [`FlowStore::read`].
-    pub(crate) fn new(wake: Wake) -> Self {
+    /// Creates an empty store. `wake` is called for the first new flow after each update of the lists.
+    pub fn new(wake: Wake) -> Self {
         let (has_unread, is_eager) = Default::default();
         Self(Arc::new(Shared {
             state: Mutex::default(),
@@ -128,57 +115,22 @@ impl FlowStore {
         }))
     }
 
-    /// Stores the engine's flows until it shuts down, across its restarts.
-    pub(super) async fn collect(self, handle: EngineHandle<ProxyEngine>) {
-        let mut states = handle.states().watch();
-        loop {
-            let since = running_since(&handle);
-            let request = TapRequest {
-                queue: TAP_QUEUE,
-                body: MAX_BODY,
-            };
-            let Ok(Reply::Tap(mut tap)) = handle.ask(Command::Tap(request)).await else {
-                let changed = tokio::time::timeout(RETRY_INTERVAL, states.changed()).await;
-                if changed.is_ok_and(|result| result.is_err()) {
-                    return;
-                }
-                continue;
-            };
-            *self.0.running.lock() = Some(tap.going());
-            let (mut batch, mut counted) = (Vec::new(), (0, 0));
-            loop {
-                tokio::select! {
-                    flow = tap.next() => {
-                        let Some(flow) = flow else { break };
-                        batch.push(flow);
-                        tap.drain(&mut batch, TAP_QUEUE);
-                        let dropped = (tap.dropped(), tap.dropped_errors());
-                        self.count_dropped(dropped.0 - counted.0, dropped.1 - counted.1);
-                        counted = dropped;
-                        // A fetch is part of its parent's row.
-                        self.insert(batch.drain(..).filter(|flow| flow.parent().is_none()).map(StoredFlow::new));
-                        tokio::time::sleep(BATCH_INTERVAL).await;
-                    }
-                    // A restarted engine needs a new tap.
-                    changed = states.changed() => match changed {
-                        Err(_) => return,
-                        Ok(()) if running_since(&handle) != since => break,
-                        Ok(()) => {}
-                    },
-                }
-            }
-        }
+    /// Sets the function that lists the flows which have been running for a while, oldest first.
+    pub fn set_running(&self, list: impl Fn() -> Vec<StoredFlow> + Send + Sync + 'static) {
+        *self.0.running.lock() = Some(Arc::new(list));
     }
 
-    fn count_dropped(&self, flows: u64, errors: u64) {
+    /// Counts flows that were missed, and the errors among them.
+    pub fn count_dropped(&self, flows: u64, errors: u64) {
         let mut state = self.0.state.lock();
-        state.dropped += flows;
+        state.counts.dropped += flows;
         state.counts.requests += flows;
         state.counts.errors += errors;
         state.causes.add(NOT_CAPTURED, errors);
     }
 
-    fn insert(&self, flows: impl Iterator<Item = StoredFlow>) {
+    /// Stores finished flows.
+    pub fn insert(&self, flows: impl Iterator<Item = StoredFlow>) {
         // Flows are built and freed outside the lock, which drawing needs.
         let flows: Vec<StoredFlow> = yielding(flows).collect();
         if self.0.is_eager.load(Ordering::Relaxed) {
@@ -194,41 +146,28 @@ impl FlowStore {
     }
 
     /// Stores flows that were loaded from a file.
-    pub(super) fn load(&self, records: Vec<FlowRecord>) {
+    pub fn load(&self, records: Vec<FlowRecord>) {
         self.insert(records.into_iter().map(|record| StoredFlow::from_record(record, None)));
     }
 
     /// Stores a flow that was observed outside the proxy.
-    pub(crate) fn add_observed(&self, record: FlowRecord, origin: Arc<dyn super::stored_flow::FlowOrigin>) {
+    pub fn add_observed(&self, record: FlowRecord, origin: Arc<dyn FlowOrigin>) {
         self.insert(std::iter::once(StoredFlow::from_record(record, Some(origin))));
     }
 
-    pub(super) fn counts(&self) -> RequestCounts {
+    /// Returns the totals.
+    pub fn counts(&self) -> FlowCounts {
         self.0.state.lock().counts
     }
 
-    /// Returns the number of flows that are stored now.
-    pub(crate) fn stored(&self) -> u64 {
-        self.read(|state| state.flows.len() as u64)
-    }
-
-    /// Returns the number of flows ever stored.
-    pub(super) fn total(&self) -> u64 {
-        self.read(|state| state.total)
-    }
-
     /// Returns snapshots of the flows that have been running for a while, oldest first.
-    pub(super) fn running(&self) -> Vec<Arc<StoredFlow>> {
+    pub(crate) fn running(&self) -> Vec<Arc<StoredFlow>> {
         let running = self.0.running.lock().clone();
-        let flows = running
-            .map(|running| running.list(MIN_RUNNING_AGE, MAX_RUNNING))
-            .unwrap_or_default();
-        let flows = flows.into_iter().filter(|flow| flow.parent().is_none());
-        flows.map(StoredFlow::from_running).map(Arc::new).collect()
+        running.iter().flat_map(|list| list()).map(Arc::new).collect()
     }
 
     /// Sets whether records are built in the background, so that a filter does not build them on the session's thread.
-    pub(super) fn set_eager(&self, runtime: &tokio::runtime::Handle, is_eager: bool) {
+    pub(crate) fn set_eager(&self, runtime: &tokio::runtime::Handle, is_eager: bool) {
         if !self.0.is_eager.swap(is_eager, Ordering::Relaxed) && is_eager {
             let flows = self.flows();
             runtime.spawn_blocking(move || flows.iter().for_each(|flow| _ = (flow.record(), flow.target())));
@@ -236,13 +175,13 @@ impl FlowStore {
     }
 
     /// Reads the contents under the lock. The next new flow wakes the session again.
-    pub(super) fn read<R>(&self, read: impl FnOnce(&StoreState) -> R) -> R {
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&StoreState) -> R) -> R {
         self.0.has_unread.store(false, Ordering::Release);
         read(&self.0.state.lock())
     }
 
     /// Changes a flow's mark or comment. Returns the new flow, or `None` if it is not stored.
-    pub(super) fn annotate(&self, seq: u64, change: impl FnOnce(&mut FlowRecord)) -> Option<Arc<StoredFlow>> {
+    pub(crate) fn annotate(&self, seq: u64, change: impl FnOnce(&mut FlowRecord)) -> Option<Arc<StoredFlow>> {
         let state = &mut *self.0.state.lock();
         let entries: Vec<_> = [&mut state.flows, &mut state.errors]
             .into_iter()
@@ -258,18 +197,18 @@ impl FlowStore {
     }
 
     /// Returns all flows, oldest first.
-    pub(super) fn flows(&self) -> Vec<Arc<StoredFlow>> {
+    pub(crate) fn flows(&self) -> Vec<Arc<StoredFlow>> {
         self.0.state.lock().flows.iter().cloned().collect()
     }
 
     /// Returns all records, including those of fetches. They are built outside the lock.
-    pub(super) fn records(&self) -> Vec<FlowRecord> {
+    pub fn records(&self) -> Vec<FlowRecord> {
         self.flows().iter().flat_map(|flow| flow.records()).collect()
     }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use std::sync::atomic::AtomicUsize;
 
     use super::*;
@@ -277,7 +216,7 @@ pub(super) mod tests {
     pub(crate) fn record(path: &str, status: u16, body: usize) -> FlowRecord {
         let mut record = FlowRecord::default();
         (record.path, record.status) = (path.to_owned(), Some(status));
-        record.class = Some(qd_proxy::policy::class::of_http(status));
+        record.class = Some(qd_proxy_policy::class::of_http(status));
         record.response.body = vec![b'x'; body];
         record
     }
@@ -290,7 +229,7 @@ pub(super) mod tests {
         store.load(vec![record("/", 200, 0)]);
         store.load(vec![record("/", 200, 0)]);
         assert_eq!(wakes.load(Ordering::SeqCst), 1);
-        assert_eq!(store.read(|state| state.total), 2);
+        assert_eq!(store.read(|state| state.counts.total), 2);
         store.load(vec![record("/", 200, 0)]);
         assert_eq!(wakes.load(Ordering::SeqCst), 2);
     }
@@ -310,7 +249,7 @@ pub(super) mod tests {
         store.load((0..100).map(|_| record("/big", 200, 1 << 20)).collect());
         store.read(|state| {
             assert!(state.bytes <= MAX_BYTES, "{}", state.bytes);
-            assert_eq!((state.total, state.errors.len()), (101, 1));
+            assert_eq!((state.counts.total, state.errors.len()), (101, 1));
             assert_eq!(state.flows[0].seq + state.flows.len() as u64, 102);
         });
         let new = store

@@ -1,0 +1,218 @@
+//! The actions that mark, compare, copy and save flows.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use qd_kit::{ActionSpec, Choice, Context, PaneEvent, Prompt, Refused, format::plural};
+use qd_proxy_telemetry::{
+    export::{har_entry, har_file},
+    tilde::is_tilde,
+};
+
+use super::{FlowBrowser, FlowView, selected_flow, selected_path};
+use crate::{
+    FlowRecord, StoredFlow, detail, diff,
+    export::{self, CopyFormat},
+};
+
+const MAX_MARKS: usize = 200;
+
+/// An action that needs nothing but the stored flows.
+#[derive(Clone)]
+pub struct FlowAction(Command);
+
+#[derive(Clone)]
+enum Command {
+    Mark,
+    Comment,
+    CommentOn(Arc<StoredFlow>),
+    Copy(CopyFormat),
+    NextBodyFormat,
+    Diff,
+    Save,
+    InvertTildeFilter,
+    /// Lists the flows of the selected path.
+    ShowPath,
+}
+
+impl Command {
+    fn wrap<A: From<FlowAction>>(self) -> A {
+        FlowAction(self).into()
+    }
+}
+
+impl FlowAction {
+    /// Completes the text of the action's prompt.
+    pub fn complete(&self, text: &str) -> Vec<Choice> {
+        match self.0 {
+            Command::Save => Choice::paths(text, Path::new(".")),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl FlowBrowser {
+    /// Returns the actions that mark, compare and save flows.
+    pub fn list_actions<V: FlowView>(&self, cx: &Context<V>) -> Vec<ActionSpec<V::Action>> {
+        let spec = |keys, label, command: Command| ActionSpec::new(keys, label, command.wrap());
+        vec![
+            on_finished(spec("Space", "mark or unmark the flow", Command::Mark), cx),
+            on_finished(spec("#", "comment on the flow\u{2026}", Command::Comment), cx),
+            spec("=", "compare the two marked flows", Command::Diff).require(
+                self.marks.len() == 2,
+                &format!("mark two flows with Space ({} marked)", self.marks.len()),
+            ),
+            spec("", "save the listed flows as HAR\u{2026}", Command::Save)
+                .require(!self.lists.live.finished.is_empty(), "no flows are listed"),
+        ]
+    }
+
+    /// Returns the actions that copy the selected flow and change the format of its body.
+    pub fn content_actions<V: FlowView>(cx: &Context<V>) -> Vec<ActionSpec<V::Action>> {
+        let spec = |keys, label, command: Command| on_flow(ActionSpec::new(keys, label, command.wrap()), cx);
+        let copy = |keys, label, short, format| spec(keys, label, Command::Copy(format)).short(short);
+        let has_body = selected_flow(cx).is_some_and(|flow| !flow.record().response.body.is_empty());
+        let shows_body = cx.is_detail_open() && cx.detail.section <= detail::RESPONSE;
+        vec![
+            copy("y c", "copy as a curl command", "curl", CopyFormat::Curl).hint("copy"),
+            copy("y h", "copy as HAR", "HAR", CopyFormat::Har),
+            copy("y r", "copy the raw request and response", "raw", CopyFormat::Raw),
+            copy("y b", "copy the response body", "body", CopyFormat::Body).require(has_body, "no body was captured"),
+            copy("y u", "copy the URL", "URL", CopyFormat::Url),
+            spec("v", "show the body in the next format", Command::NextBodyFormat)
+                .hint("format")
+                .require(shows_body, "open the request or the response first"),
+        ]
+    }
+
+    /// Returns the action that lists the requests of the selected path.
+    pub fn path_action<V: FlowView>(cx: &Context<V>) -> ActionSpec<V::Action> {
+        ActionSpec::new("Enter", "show the path's requests", Command::ShowPath.wrap())
+            .hint("requests")
+            .require(selected_path(cx).is_some(), "select a row of Paths")
+    }
+
+    /// Returns a replacement for the kit's action, which cannot invert a filter in mitmproxy's syntax.
+    pub fn invert_action<A: From<FlowAction>>(&self) -> Option<ActionSpec<A>> {
+        is_tilde(self.filter()).then(|| ActionSpec::new("!", "invert the filter", Command::InvertTildeFilter.wrap()))
+    }
+
+    /// Runs an action. `listener` is the address that accepted the selected flow, if known.
+    pub fn run<V: FlowView>(
+        &mut self,
+        action: FlowAction,
+        listener: Option<&str>,
+        cx: &mut Context<V>,
+    ) -> Result<(), String> {
+        let selected = selected_flow(cx).cloned().ok_or("no row is selected");
+        match action.0 {
+            Command::Diff => {
+                if let [first, second] = self.marks.as_slice() {
+                    cx.show_page("diff of the marked flows", diff::lines(first, second));
+                }
+            }
+            Command::Save => cx.prompt(
+                Prompt::new("save flows to: ", "flows.har", "a new HAR file; secrets are redacted"),
+                Command::Save.wrap(),
+            ),
+            Command::InvertTildeFilter => cx.set_filter(format!("!({})", self.filter())),
+            Command::ShowPath => {
+                let path = selected_path(cx).ok_or("no row is selected")?;
+                self.lists.set_path(Some(path.key.clone()));
+                self.show_live(self.filter().to_owned(), cx);
+            }
+            Command::Mark => self.toggle_mark(&*selected?)?,
+            Command::Comment => {
+                let flow = selected?;
+                let comment = &flow.record().notes.comment;
+                let prompt = Prompt::new("comment: ", comment, "an empty text removes the comment");
+                cx.prompt(prompt, Command::CommentOn(flow).wrap());
+            }
+            Command::Copy(format) => {
+                let copied = export::copy(&*selected?, format, listener)?;
+                match copied.warning {
+                    Some(warning) => cx.error(warning),
+                    None if copied.redactions > 0 => cx.info(qd_redact::summary(copied.redactions)),
+                    None => {}
+                }
+                cx.emit(PaneEvent::Copied(copied.text));
+            }
+            Command::NextBodyFormat => {
+                let kind = detail::next_format(&*selected?, cx.detail.section, self.body_format.map(|(_, kind)| kind));
+                (self.body_format, self.detail_version) = (Some((cx.detail.section, kind)), self.detail_version + 1);
+                cx.detail.scroll_to_line(0);
+                cx.info(format!("showing the body as {}", kind.name()));
+            }
+            Command::CommentOn(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Runs an action with the text of its prompt.
+    pub fn submit<V: FlowView>(&mut self, action: &FlowAction, text: &str, cx: &mut Context<V>) -> Result<(), String> {
+        match &action.0 {
+            Command::CommentOn(flow) => {
+                self.annotate(flow, |record| text.clone_into(&mut record.notes.comment))?;
+            }
+            Command::Save => cx.info(self.save(text)?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn annotate(&mut self, flow: &StoredFlow, change: impl FnOnce(&mut FlowRecord)) -> Result<Arc<StoredFlow>, String> {
+        let new = self
+            .store
+            .annotate(flow.seq, change)
+            .ok_or("the flow is no longer stored")?;
+        self.lists.replace(&new);
+        self.detail_version += 1;
+        Ok(new)
+    }
+
+    fn toggle_mark(&mut self, flow: &StoredFlow) -> Result<(), String> {
+        let was_marked = self.marks.iter().any(|mark| mark.seq == flow.seq);
+        self.marks.retain(|mark| mark.seq != flow.seq);
+        if self.marks.len() >= MAX_MARKS {
+            return Err(format!("cannot mark more than {MAX_MARKS} flows"));
+        }
+        let new = self.annotate(flow, |record| record.notes.marked = !was_marked)?;
+        self.marks.extend((!was_marked).then_some(new));
+        Ok(())
+    }
+
+    fn save(&self, text: &str) -> Result<String, String> {
+        let (path, flows) = (file_path(text)?, &self.lists.live.finished);
+        let failure = |error: &dyn std::fmt::Display| format!("cannot write {}: {error}", path.display());
+        qd_os::blocking::check_responds(&path).map_err(|error| failure(&error))?;
+        if path.exists() {
+            return Err(failure(&"the file already exists"));
+        }
+        let records = flows.iter().flat_map(|flow| flow.records());
+        let file = har_file(records.map(|record| har_entry(&record))).map_err(|error| failure(&error))?;
+        qd_os::private::write(&path, file.value).map_err(|error| failure(&error))?;
+        let (redacted, flows) = (qd_redact::summary(file.count), plural(flows.len() as u64, "flow"));
+        Ok(format!("{redacted}; wrote {flows} to {}", path.display()))
+    }
+}
+
+fn on_flow<V: FlowView>(spec: ActionSpec<V::Action>, cx: &Context<V>) -> ActionSpec<V::Action> {
+    spec.require(selected_flow(cx).is_some(), "no flow is selected")
+}
+
+/// Disables an action unless a finished flow is selected.
+pub fn on_finished<V: FlowView>(spec: ActionSpec<V::Action>, cx: &Context<V>) -> ActionSpec<V::Action> {
+    let is_finished = selected_flow(cx).is_some_and(|flow| flow.running().is_none());
+    on_flow(spec, cx).require(is_finished, "the flow has not finished")
+}
+
+/// Returns the absolute path for the text of a prompt.
+pub fn file_path(text: &str) -> Result<PathBuf, String> {
+    if text.is_empty() {
+        return Err("enter a file name".to_owned());
+    }
+    let path = qd_os::path::expand(text);
+    Ok(std::path::absolute(&path).unwrap_or(path))
+}

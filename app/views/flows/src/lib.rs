@@ -1,0 +1,27 @@
+//! The lists of HTTP flows that the proxy's pane and the HTTP probe's share: Live, Errors and Paths, with their filter,
+//! details and exports.
+//!
+//! A pane fills a [`FlowStore`] on any thread, implements [`FlowView`], and passes the calls of its view on to a
+//! [`FlowBrowser`]. This crate links neither engine: their flows arrive as a [`CapturedFlow`] or with a [`FlowOrigin`].
+
+mod browser;
+mod columns;
+mod detail;
+mod diff;
+mod errors;
+mod export;
+mod flow_list;
+mod paths;
+mod rows;
+mod store;
+mod stored_flow;
+
+pub use browser::{FlowAction, FlowBrowser, FlowView, LIVE, file_path, on_finished, selected_flow};
+pub use columns::ColumnSpec;
+pub use errors::response_cause;
+pub use flow_list::RowFormat;
+pub use paths::{PATHS_TAB, PathStats};
+pub use qd_proxy_telemetry::Flow as FlowRecord;
+pub use rows::{FlowItem, endpoint_name, flow_row, rates};
+pub use store::{FlowCounts, FlowStore};
+pub use stored_flow::{CapturedFlow, FlowOrigin, StoredFlow};
