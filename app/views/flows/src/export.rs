@@ -1,6 +1,7 @@
 //! Redacted copies of a flow for the clipboard, such as a curl command.
 
 use qd_core::Fields;
+use qd_kit::Refused;
 use qd_os::text::{escape_controls, shell_quote};
 use qd_proxy_telemetry::{
     Message,
@@ -33,13 +34,13 @@ pub(crate) struct Copied {
 }
 
 /// Formats a flow. `listener` is the address that accepted it, if known.
-pub(crate) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>) -> Result<Copied, String> {
+pub(crate) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>) -> Result<Copied, Refused> {
     // Parts that are not copied are removed, so that their secrets are not counted.
     let (mut record, mut warning) = (flow.record().clone(), None);
     match format {
         CopyFormat::Curl => {
             if flow.origin.is_some() && Fields::field(&flow, "request.size").is_none() {
-                return Err("cannot copy as curl: the end of the body was not captured".to_owned());
+                return Err("cannot copy as curl: the end of the body was not captured".into());
             }
             record.response = Message::default();
             let result = check_reproducible(&mut record, flow.running().is_some());
@@ -95,7 +96,7 @@ fn printf(bytes: &[u8]) -> String {
 }
 
 /// Returns why the request cannot be sent again as it was. Removes what followed an upgrade, which is not its body.
-fn check_reproducible(flow: &mut FlowRecord, is_running: bool) -> Result<(), String> {
+fn check_reproducible(flow: &mut FlowRecord, is_running: bool) -> Result<(), Refused> {
     let request = &mut flow.request;
     if flow.spoken == FlowProtocol::WebSocket {
         (request.body, request.size) = (Vec::new(), 0);
@@ -109,11 +110,11 @@ fn check_reproducible(flow: &mut FlowRecord, is_running: bool) -> Result<(), Str
         declared.unwrap_or(request.size).max(request.size),
     );
     if is_running && (size > 0 || request.header("transfer-encoding").is_some()) {
-        Err("the body is available when the request has ended".to_owned())
+        Err("the body is available when the request has ended".into())
     } else if size > kept {
-        Err(format!("only {kept} of the body's {size} bytes were captured"))
+        Err(format!("only {kept} of the body's {size} bytes were captured").into())
     } else if flow.path.contains(char::REPLACEMENT_CHARACTER) {
-        Err("the URL is not UTF-8".to_owned())
+        Err("the URL is not UTF-8".into())
     } else {
         Ok(())
     }
@@ -344,7 +345,7 @@ mod tests {
         assert_eq!(check_reproducible(&mut flow, false), Ok(()));
         flow.request.size = 9;
         assert_eq!(
-            check_reproducible(&mut flow, false).unwrap_err(),
+            check_reproducible(&mut flow, false).unwrap_err().0,
             "only 4 of the body's 9 bytes were captured"
         );
     }

@@ -151,24 +151,23 @@ impl OutputArgs {
     }
 }
 
-impl From<LoadError> for Failure {
-    fn from(error: LoadError) -> Self {
-        if !error.needs_privileges() {
-            return Self::failed(error);
-        }
-        let arguments: Vec<_> = env::args_os()
-            .skip(1)
-            .map(|word| word.to_string_lossy().into_owned())
-            .collect();
-        // sudo cannot help root, and a pane shows advice of its own.
-        if qd_root::is_root() || arguments.iter().any(|word| word.starts_with(SUPERVISED_FLAG)) {
-            return Self::new(EXIT_NO_PERMISSION, error);
-        }
-        Self::new(
-            EXIT_NO_PERMISSION,
-            format!("{error}; run: {}", qd_probe::sudo_command(arguments)),
-        )
+/// Converts an error of the loader, with advice if it lacks privileges.
+pub(super) fn load_failure(error: LoadError) -> Failure {
+    if !error.needs_privileges() {
+        return Failure::failed(error);
     }
+    let arguments: Vec<_> = env::args_os()
+        .skip(1)
+        .map(|word| word.to_string_lossy().into_owned())
+        .collect();
+    // sudo cannot help root, and a pane shows advice of its own.
+    if qd_root::is_root() || arguments.iter().any(|word| word.starts_with(SUPERVISED_FLAG)) {
+        return Failure::new(EXIT_NO_PERMISSION, error);
+    }
+    Failure::new(
+        EXIT_NO_PERMISSION,
+        format!("{error}; run: {}", qd_probe::sudo_command(arguments)),
+    )
 }
 
 /// One run of a probe: its output, its stop conditions and its totals.

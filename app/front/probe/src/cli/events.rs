@@ -10,7 +10,7 @@ use qd_os::text::escape_line;
 use qd_probe::{EventField, EventKind, EventSource, Histograms, object, object::ObjectFile, xdp};
 use qd_probe_loader::{LoadError, Target};
 
-use super::common::{CommonArgs, OutputArgs, POLL_INTERVAL, Run};
+use super::common::{CommonArgs, OutputArgs, POLL_INTERVAL, Run, load_failure};
 
 const TIME_WIDTH: usize = "00:00:00.000".len();
 const BAR_WIDTH: usize = 40;
@@ -48,7 +48,7 @@ pub(super) fn run(
         return args.open_pane(cli, kind.name, &[]);
     }
     let mut run = Run::new(&args.output, &kind.schema())?;
-    let source = start(&args.target())?;
+    let source = start(&args.target()).map_err(load_failure)?;
     run.attached(args)?;
     print_events(run, kind, args.output.json, source)
 }
@@ -60,13 +60,13 @@ pub(super) fn run_xdp(cli: &Cli, args: &XdpArgs) -> Result<(), Failure> {
             .open_pane(cli, xdp::KIND.name, &[("interface", Some(args.interface.clone()))]);
     }
     let mut run = Run::new(&args.output, &xdp::KIND.schema())?;
-    let source = xdp::start(&args.interface)?;
+    let source = xdp::start(&args.interface).map_err(load_failure)?;
     run.announce(format!("packets into {}", args.interface), None);
     print_events(run, xdp::KIND, args.output.json, source)
 }
 
 pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
-    let file = ObjectFile::read(&args.file)?;
+    let file = ObjectFile::read(&args.file).map_err(load_failure)?;
     if args.list {
         return list(&file, args.output.json);
     }
@@ -79,7 +79,7 @@ pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
         return args.output.open_pane(cli, object::KIND.name, &settings);
     }
     let mut run = Run::new(&args.output, &object::KIND.schema())?;
-    let source = object::start(&file, args.interface.as_deref())?;
+    let source = object::start(&file, args.interface.as_deref()).map_err(load_failure)?;
     run.announce(args.file.file_name().unwrap_or_default().display().to_string(), None);
     print_events(run, object::KIND, args.output.json, source)
 }
@@ -130,7 +130,9 @@ fn print_events(run: Run, kind: EventKind, is_json: bool, mut source: Box<dyn Ev
         if !printer.run.tick(source.as_mut()) {
             break;
         }
-        source.poll(POLL_INTERVAL, &mut |record| printer.print(&record))?;
+        source
+            .poll(POLL_INTERVAL, &mut |record| printer.print(&record))
+            .map_err(load_failure)?;
     }
     source.finish(&mut |record| printer.print(&record));
     source

@@ -9,7 +9,7 @@ use qd_probe_loader::{Capability, require};
 use qd_proxy_telemetry::{Flow, export::redact_flow};
 use serde_json::{Value, json};
 
-use super::common::{CommonArgs, Run};
+use super::common::{CommonArgs, Run, load_failure};
 
 const STATS_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -40,10 +40,10 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
     let mut run = Run::new(&common.output, &schema())?;
     let mut target = common.target();
     if let Some(port) = args.port {
-        require(&Capability::TRACING)?;
-        target.pid = Some(listener_of(port)?);
+        require(&Capability::TRACING).map_err(load_failure)?;
+        target.pid = Some(listener_of(port).map_err(load_failure)?);
     }
-    let mut probe = HttpProbe::start(&target, args.tls, Config::default())?;
+    let mut probe = HttpProbe::start(&target, args.tls, Config::default()).map_err(load_failure)?;
     match args.port {
         // Without start ticks, a restarted probe follows whichever process listens then.
         Some(_) => run.announce(target.to_string(), None),
@@ -60,7 +60,7 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
     printer.stats(probe.stats());
     let mut reported_at = Instant::now();
     while printer.run.tick(&mut probe) {
-        printer.flows(probe.poll()?);
+        printer.flows(probe.poll().map_err(load_failure)?);
         if reported_at.elapsed() >= STATS_INTERVAL {
             reported_at = Instant::now();
             printer.stats(probe.stats());

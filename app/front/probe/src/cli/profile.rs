@@ -12,7 +12,7 @@ use qd_core::{Fields, Schema, ValueRef, filter::FieldType};
 use qd_os::text::escape_line;
 use qd_probe_profile::{CallTree, DEFAULT_FREQUENCY, FrameKind, MAX_FREQUENCY, Profile, Profiler, Stack, percent};
 
-use super::common::{CommonArgs, POLL_INTERVAL, Run};
+use super::common::{CommonArgs, POLL_INTERVAL, Run, load_failure};
 
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 const DEFAULT_ROWS: u64 = 25;
@@ -119,7 +119,7 @@ fn sample(args: &ProfileArgs) -> Result<(), Failure> {
         limits.duration.get_or_insert(DEFAULT_DURATION);
     }
     let mut run = Run::new(&limits, &schema())?;
-    let mut profiler = Profiler::start(&args.common.target(), args.frequency)?;
+    let mut profiler = Profiler::start(&args.common.target(), args.frequency).map_err(load_failure)?;
     // An unwritable path fails before the sampling, and an existing file keeps its contents until the end.
     let open = |path| {
         File::options()
@@ -161,7 +161,7 @@ fn sample(args: &ProfileArgs) -> Result<(), Failure> {
         }
     };
     while run.tick(&mut profiler) {
-        profiler.poll(POLL_INTERVAL)?;
+        profiler.poll(POLL_INTERVAL).map_err(load_failure)?;
         if profiler.pending_time() >= BATCH_INTERVAL {
             collect(&mut profiler, &mut run);
         }

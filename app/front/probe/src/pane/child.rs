@@ -203,7 +203,7 @@ impl ProbeChild {
             .collect()
     }
 
-    pub(crate) fn perform<V: View>(&self, action: ChildAction, cx: &mut Context<V>) -> Result<(), String> {
+    pub(crate) fn perform<V: View>(&self, action: ChildAction, cx: &mut Context<V>) -> Result<(), Refused> {
         let send = |command| self.handle.call(command).map(drop).map_err(|error| error.to_string());
         match action {
             ChildAction::Start { uses_sudo } => send(ProbeCommand::Start { uses_sudo })?,

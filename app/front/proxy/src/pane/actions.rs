@@ -5,7 +5,7 @@ use std::sync::Arc;
 use qd_flows::{
     FlowAction, FlowBrowser, FlowItem, FlowRecord, LIVE, StoredFlow, file_path, on_finished, selected_flow,
 };
-use qd_kit::{ActionSpec, Confirm, Prompt, format::plural};
+use qd_kit::{ActionSpec, Confirm, Prompt, Refused, format::plural};
 use qd_proxy::{Drain, Release, engine::Command, telemetry::har::Har};
 
 use super::{
@@ -141,7 +141,7 @@ impl ProxyView {
         all
     }
 
-    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
         match action {
             Action::Flow(action) => {
                 let listener = selected_flow(cx).and_then(|flow| self.listener_of(flow));
@@ -203,7 +203,7 @@ impl ProxyView {
         Ok(())
     }
 
-    fn run_on_selection(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+    fn run_on_selection(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
         match (action, cx.selected().cloned().ok_or("no row is selected")?) {
             (Action::Replay, Item::Listed(FlowItem::Flow(flow))) if replay::is_idempotent(&flow.record().method) => {
                 self.replay(&flow, None, cx)?
@@ -250,7 +250,7 @@ impl ProxyView {
     }
 
     /// Runs an action with the text of its prompt.
-    pub(super) fn run_with_text(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run_with_text(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), Refused> {
         match action {
             Action::Flow(action) => self.flows.submit(action, text, cx)?,
             Action::InjectFault => self.call(Command::Inject(Box::new(rules::parse_fault(text)?)), text)?,
@@ -269,7 +269,7 @@ impl ProxyView {
         Ok(())
     }
 
-    pub(super) fn release(&mut self, id: u64, how: Release) -> Result<(), String> {
+    pub(super) fn release(&mut self, id: u64, how: Release) -> Result<(), Refused> {
         let success = match how {
             Release::Kill => "killed the flow",
             Release::Resume => "resumed the flow",
@@ -287,9 +287,9 @@ impl ProxyView {
             .map(|listener| listener.address.clone())
     }
 
-    fn load(&self, text: &str) -> Result<String, String> {
+    fn load(&self, text: &str) -> Result<String, Refused> {
         let path = file_path(text)?;
-        let failure = |error: &dyn std::fmt::Display| format!("cannot load {}: {error}", path.display());
+        let failure = |error: &dyn std::fmt::Display| Refused(format!("cannot load {}: {error}", path.display()));
         qd_os::blocking::check_responds(&path).map_err(|error| failure(&error))?;
         let file = std::fs::metadata(&path).map_err(|error| failure(&error))?;
         if !file.is_file() {

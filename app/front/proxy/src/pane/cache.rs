@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_core::Bytes;
 use qd_flows::{FlowItem, selected_flow};
-use qd_kit::{Prompt, format};
+use qd_kit::{Prompt, Refused, format};
 use qd_proxy::{CacheCommand, CacheView, Purge, config::CacheConfig};
 
 use super::{
@@ -36,29 +36,29 @@ pub(super) fn purge_prompt(cx: &Context) -> Prompt {
     Prompt::new("purge: ", &text, PURGE_HELP)
 }
 
-pub(super) fn parse_purge(text: &str) -> Result<CacheCommand, String> {
+pub(super) fn parse_purge(text: &str) -> Result<CacheCommand, Refused> {
     let mut purge = Purge::default();
     for word in text.split_whitespace() {
         match word.strip_prefix("route:") {
             Some(name) if purge.route.is_none() => purge.route = Some(name.to_owned()),
             None if word.contains(qd_proxy_content::REDACTION_MARKER) => {
-                return Err("the URL has a redacted part; replace the rest of it with *".to_owned());
+                return Err("the URL has a redacted part; replace the rest of it with *".into());
             }
             None if purge.url.is_none() => {
                 let url = if word == "*" { "/" } else { word.trim_end_matches('*') };
                 (purge.url, purge.is_prefix) = (Some(url.to_owned()), word.ends_with('*'));
             }
-            _ => return Err(format!("unexpected `{word}`: expected at most one route and one URL")),
+            _ => return Err(format!("unexpected `{word}`: expected at most one route and one URL").into()),
         }
     }
     let is_empty = purge == Purge::default();
     (!is_empty)
         .then_some(CacheCommand::Purge(purge))
-        .ok_or_else(|| format!("enter {PURGE_HELP}"))
+        .ok_or_else(|| format!("enter {PURGE_HELP}").into())
 }
 
 /// Applies settings such as `ttl 10s stale-if-error 1h` to `config`. Returns `None` for `off`.
-fn parse_settings(text: &str, mut config: CacheConfig) -> Result<Option<CacheConfig>, String> {
+fn parse_settings(text: &str, mut config: CacheConfig) -> Result<Option<CacheConfig>, Refused> {
     (config.default_ttl, config.stale_if_error, config.ignore_cookies) = (None, Duration::ZERO, false);
     let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
     while let Some(word) = words.next() {
@@ -68,9 +68,7 @@ fn parse_settings(text: &str, mut config: CacheConfig) -> Result<Option<CacheCon
             "stale-if-error" => config.stale_if_error = parse_duration(word, words.next())?,
             "ignore-cookies" => config.ignore_cookies = true,
             _ => {
-                return Err(format!(
-                    "invalid `{word}`: expected ttl, stale-if-error, ignore-cookies or off"
-                ));
+                return Err(format!("invalid `{word}`: expected ttl, stale-if-error, ignore-cookies or off").into());
             }
         }
     }
@@ -116,7 +114,7 @@ impl ProxyView {
     }
 
     /// Returns the command for the text of [`ProxyView::cache_prompt`], and its success message.
-    pub(super) fn cache_command(&self, route: &Arc<str>, text: &str) -> Result<(CacheCommand, String), String> {
+    pub(super) fn cache_command(&self, route: &Arc<str>, text: &str) -> Result<(CacheCommand, String), Refused> {
         let config = parse_settings(text, self.cache_config(route).cloned().unwrap_or_default())?;
         let success = format!(
             "the cache of route {route} is {}",

@@ -10,7 +10,7 @@ use std::{
 };
 
 use qd_flows::{FlowRecord, LIVE, StoredFlow};
-use qd_kit::{Confirm, Edited};
+use qd_kit::{Confirm, Edited, Refused};
 use qd_proxy::{
     HeldFlow, Release, ReplayRequest, ReplayTo, RequestEdit, ResponseEdit, engine::Command,
     telemetry::flow::FlowProtocol,
@@ -46,7 +46,7 @@ pub(super) struct EditedMessage {
 
 impl EditedMessage {
     /// Parses a start line, headers, an empty line and a body.
-    fn parse(text: &[u8]) -> Result<Self, String> {
+    fn parse(text: &[u8]) -> Result<Self, Refused> {
         let find = |gap: &[u8]| {
             text.windows(gap.len())
                 .position(|window| window == gap)
@@ -63,7 +63,7 @@ impl EditedMessage {
             .map(str::to_owned)
             .collect();
         if start_line.len() < 2 {
-            return Err("invalid first line: expected `GET /path` or `HTTP/1.1 200`".to_owned());
+            return Err("invalid first line: expected `GET /path` or `HTTP/1.1 200`".into());
         }
         let header = |line: &str| match line.split_once(':') {
             Some((name, value)) => Ok((name.trim().into(), value.trim().into())),
@@ -88,7 +88,7 @@ impl EditedMessage {
             .map(|(_, value)| &**value)
     }
 
-    fn to_request(&self) -> Result<RequestEdit, String> {
+    fn to_request(&self) -> Result<RequestEdit, Refused> {
         self.host().ok_or("the edited request has no Host header")?;
         // The proxy sets the length of the new body.
         let is_framing = |name: &[u8]| {
@@ -107,7 +107,7 @@ impl EditedMessage {
         })
     }
 
-    fn to_response(&self) -> Result<ResponseEdit, String> {
+    fn to_response(&self) -> Result<ResponseEdit, Refused> {
         let status = self.start_line.iter().find_map(|word| word.parse().ok());
         let status = status.ok_or("the edited response has no status: expected `HTTP/1.1 200`")?;
         Ok(ResponseEdit {
@@ -146,7 +146,7 @@ pub(super) fn is_idempotent(method: &str) -> bool {
     matches!(method, "GET" | "HEAD" | "OPTIONS" | "TRACE" | "PUT" | "DELETE")
 }
 
-pub(super) fn edit_flow(flow: Arc<StoredFlow>, cx: &mut Context) -> Result<(), String> {
+pub(super) fn edit_flow(flow: Arc<StoredFlow>, cx: &mut Context) -> Result<(), Refused> {
     let FlowRecord {
         method,
         path,
@@ -162,12 +162,12 @@ pub(super) fn edit_flow(flow: Arc<StoredFlow>, cx: &mut Context) -> Result<(), S
         .into_iter()
         .chain(request.headers.iter().map(|(name, value)| (name.as_bytes(), &**value)));
     let text = editor_text(&format!("{method} {path} HTTP/1.1"), headers, &request.body);
-    cx.edit_secret(EDITOR_FILE, text, Action::Edit(EditTarget::Replay(flow)))
+    Ok(cx.edit_secret(EDITOR_FILE, text, Action::Edit(EditTarget::Replay(flow)))?)
 }
 
-pub(super) fn edit_held(held: &HeldFlow, cx: &mut Context) -> Result<(), String> {
+pub(super) fn edit_held(held: &HeldFlow, cx: &mut Context) -> Result<(), Refused> {
     if !held.view.is_whole {
-        return Err("cannot edit the flow: only part of its body is buffered".to_owned());
+        return Err("cannot edit the flow: only part of its body is buffered".into());
     }
     let (start_line, fields, target) = match &held.answer {
         Some(head) => (
@@ -181,15 +181,12 @@ pub(super) fn edit_held(held: &HeldFlow, cx: &mut Context) -> Result<(), String>
             EditTarget::HeldRequest(held.view.id),
         ),
     };
-    cx.edit_secret(
-        EDITOR_FILE,
-        editor_text(&start_line, fields.iter(), &held.body),
-        Action::Edit(target),
-    )
+    let text = editor_text(&start_line, fields.iter(), &held.body);
+    Ok(cx.edit_secret(EDITOR_FILE, text, Action::Edit(target))?)
 }
 
 /// Asks whether to send the text that the editor saved.
-pub(super) fn confirm_edit(target: EditTarget, edited: &Edited, cx: &mut Context) -> Result<(), String> {
+pub(super) fn confirm_edit(target: EditTarget, edited: &Edited, cx: &mut Context) -> Result<(), Refused> {
     let message = EditedMessage::parse(&edited.text).map_err(|error| format!("cannot use the edited text: {error}"))?;
     let verb = if matches!(target, EditTarget::Replay(_)) {
         "replay"
@@ -213,14 +210,14 @@ impl ProxyView {
         } else if flow.is_fetch() {
             Some("a Worker's own request cannot be replayed; replay the client's".to_owned())
         } else if engine_flow(flow).is_none() {
-            self.first_listener().err()
+            self.first_listener().err().map(String::from)
         } else {
             None
         }
     }
 
     /// Returns the address that flows from a file are sent to.
-    fn first_listener(&self) -> Result<SocketAddr, String> {
+    fn first_listener(&self) -> Result<SocketAddr, Refused> {
         let snapshot = self.handle.snapshot();
         let listener = snapshot.listeners.first().ok_or("the proxy has no listener")?;
         let address = listener.address.parse::<SocketAddr>();
@@ -238,7 +235,7 @@ impl ProxyView {
         flow: &StoredFlow,
         edit: Option<&EditedMessage>,
         cx: &mut Context,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refused> {
         if let Some(flow) = engine_flow(flow).cloned() {
             let edit = edit.map(EditedMessage::to_request).transpose()?;
             let request = ReplayRequest {
@@ -269,7 +266,7 @@ impl ProxyView {
         target: &EditTarget,
         message: &EditedMessage,
         cx: &mut Context,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refused> {
         match target {
             EditTarget::Replay(flow) => self.replay(flow, Some(message), cx),
             EditTarget::HeldRequest(id) => self.release(*id, Release::Request(message.to_request()?)),

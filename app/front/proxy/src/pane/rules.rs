@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use qd_core::Filter;
-use qd_kit::InputError;
+use qd_kit::{InputError, Refused};
 use qd_proxy::{
     Hold, HoldAt,
     policy::{Fault, FaultAction},
@@ -17,20 +17,20 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 const MAX_HELD_BODY: usize = 1 << 20;
 
 /// Parses the duration that follows `keyword`.
-pub(super) fn parse_duration(keyword: &str, word: Option<&str>) -> Result<Duration, String> {
+pub(super) fn parse_duration(keyword: &str, word: Option<&str>) -> Result<Duration, Refused> {
     let word = word.ok_or_else(|| format!("expected a duration such as 30s after `{keyword}`"))?;
-    qd_core::parse_duration(word).map_err(|error| format!("invalid duration `{word}`: {error}"))
+    qd_core::parse_duration(word).map_err(|error| format!("invalid duration `{word}`: {error}").into())
 }
 
-fn parse_filter<'a>(words: impl Iterator<Item = &'a str>) -> Result<Filter, String> {
-    match Vec::from_iter(words).join(" ").as_str() {
-        "" => Ok(Filter::default()),
-        text => qd_proxy::telemetry::filter(text, &qd_kit::now()).map_err(|errors| InputError::from(errors).message),
-    }
+fn parse_filter<'a>(words: impl Iterator<Item = &'a str>) -> Result<Filter, Refused> {
+    Ok(match Vec::from_iter(words).join(" ").as_str() {
+        "" => Filter::default(),
+        text => qd_proxy::telemetry::filter(text, &qd_kit::now()).map_err(|errors| InputError::from(errors).message)?,
+    })
 }
 
 /// Parses a fault such as `delay 200ms 50% for 30s path:/api/*`.
-pub(super) fn parse_fault(text: &str) -> Result<Fault, String> {
+pub(super) fn parse_fault(text: &str) -> Result<Fault, Refused> {
     let mut words = text.split_whitespace().peekable();
     let action = match words.next() {
         Some("delay") => FaultAction::Delay(parse_duration("delay", words.next())?),
@@ -44,11 +44,9 @@ pub(super) fn parse_fault(text: &str) -> Result<Fault, String> {
         }
         Some("reset") => FaultAction::Reset,
         Some(other) => {
-            return Err(format!(
-                "invalid fault `{other}`: expected delay 200ms, abort 503 or reset"
-            ));
+            return Err(format!("invalid fault `{other}`: expected delay 200ms, abort 503 or reset").into());
         }
-        None => return Err("enter a fault: delay 200ms, abort 503 or reset".to_owned()),
+        None => return Err("enter a fault: delay 200ms, abort 503 or reset".into()),
     };
     let (mut percent, mut life) = (100.0, DEFAULT_DURATION);
     while let Some(word) = words.next_if(|word| *word == "for" || word.ends_with('%')) {
@@ -69,13 +67,13 @@ pub(super) fn parse_fault(text: &str) -> Result<Fault, String> {
 }
 
 /// Parses a hold rule such as `request for 60s method:POST`.
-pub(super) fn parse_hold(text: &str) -> Result<Hold, String> {
+pub(super) fn parse_hold(text: &str) -> Result<Hold, Refused> {
     let mut words = text.split_whitespace().peekable();
     let at = match words.next() {
         Some("request" | "requests") => HoldAt::Request,
         Some("response" | "responses" | "answer" | "answers") => HoldAt::Answer,
         Some("both") => HoldAt::Both,
-        _ => return Err("expected request, response or both, then a filter".to_owned()),
+        _ => return Err("expected request, response or both, then a filter".into()),
     };
     let deadline = match words.next_if_eq(&"for") {
         Some(word) => parse_duration(word, words.next())?,

@@ -5,7 +5,8 @@ use std::{path::Path, sync::Arc, time::Duration};
 use qd_core::{Handle, Timestamp};
 use qd_flows::{FlowBrowser, FlowItem, FlowView, LIVE, StoredFlow};
 use qd_kit::{
-    ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, field, line,
+    ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Refused, Row, RowSource, Tab, View,
+    field, line,
 };
 use qd_proxy::{
     CacheCommand, Snapshot,
@@ -28,7 +29,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 
 impl ProxyView {
     /// Sends a command to the engine. `success` is shown when it has been carried out.
-    pub(super) fn call(&mut self, command: Command, success: impl Into<String>) -> Result<(), String> {
+    pub(super) fn call(&mut self, command: Command, success: impl Into<String>) -> Result<(), Refused> {
         let pending = self.handle.call(command).map_err(|error| error.to_string())?;
         self.calls.push((pending, success.into()));
         Ok(())
@@ -122,11 +123,11 @@ impl View for ProxyView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
-        self.run(action, cx)
+        Ok(self.run(action, cx)?)
     }
 
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
-        Ok(self.run_with_text(action, text.trim(), cx)?)
+        Ok(self.run_with_text(action, text.trim(), cx).map_err(String::from)?)
     }
 
     fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
@@ -139,13 +140,11 @@ impl View for ProxyView {
 
     fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context) -> Result<(), String> {
         match action {
-            Action::Edit(target) => super::replay::confirm_edit(target, &edited, cx),
-            Action::Worker(WorkerAction::Edited(route)) => {
-                self.handler_edited(route, &edited, cx);
-                Ok(())
-            }
-            _ => Ok(()),
+            Action::Edit(target) => super::replay::confirm_edit(target, &edited, cx)?,
+            Action::Worker(WorkerAction::Edited(route)) => self.handler_edited(route, &edited, cx),
+            _ => {}
         }
+        Ok(())
     }
 
     fn update(&mut self, cx: &mut Context) {

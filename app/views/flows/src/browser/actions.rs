@@ -105,7 +105,7 @@ impl FlowBrowser {
         action: FlowAction,
         listener: Option<&str>,
         cx: &mut Context<V>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refused> {
         let selected = selected_flow(cx).cloned().ok_or("no row is selected");
         match action.0 {
             Command::Diff => {
@@ -151,7 +151,7 @@ impl FlowBrowser {
     }
 
     /// Runs an action with the text of its prompt.
-    pub fn submit<V: FlowView>(&mut self, action: &FlowAction, text: &str, cx: &mut Context<V>) -> Result<(), String> {
+    pub fn submit<V: FlowView>(&mut self, action: &FlowAction, text: &str, cx: &mut Context<V>) -> Result<(), Refused> {
         match &action.0 {
             Command::CommentOn(flow) => {
                 self.annotate(flow, |record| text.clone_into(&mut record.notes.comment))?;
@@ -162,7 +162,11 @@ impl FlowBrowser {
         Ok(())
     }
 
-    fn annotate(&mut self, flow: &StoredFlow, change: impl FnOnce(&mut FlowRecord)) -> Result<Arc<StoredFlow>, String> {
+    fn annotate(
+        &mut self,
+        flow: &StoredFlow,
+        change: impl FnOnce(&mut FlowRecord),
+    ) -> Result<Arc<StoredFlow>, Refused> {
         let new = self
             .store
             .annotate(flow.seq, change)
@@ -172,20 +176,20 @@ impl FlowBrowser {
         Ok(new)
     }
 
-    fn toggle_mark(&mut self, flow: &StoredFlow) -> Result<(), String> {
+    fn toggle_mark(&mut self, flow: &StoredFlow) -> Result<(), Refused> {
         let was_marked = self.marks.iter().any(|mark| mark.seq == flow.seq);
         self.marks.retain(|mark| mark.seq != flow.seq);
         if self.marks.len() >= MAX_MARKS {
-            return Err(format!("cannot mark more than {MAX_MARKS} flows"));
+            return Err(format!("cannot mark more than {MAX_MARKS} flows").into());
         }
         let new = self.annotate(flow, |record| record.notes.marked = !was_marked)?;
         self.marks.extend((!was_marked).then_some(new));
         Ok(())
     }
 
-    fn save(&self, text: &str) -> Result<String, String> {
+    fn save(&self, text: &str) -> Result<String, Refused> {
         let (path, flows) = (file_path(text)?, &self.lists.live.finished);
-        let failure = |error: &dyn std::fmt::Display| format!("cannot write {}: {error}", path.display());
+        let failure = |error: &dyn std::fmt::Display| Refused(format!("cannot write {}: {error}", path.display()));
         qd_os::blocking::check_responds(&path).map_err(|error| failure(&error))?;
         if path.exists() {
             return Err(failure(&"the file already exists"));
@@ -209,9 +213,9 @@ pub fn on_finished<V: FlowView>(spec: ActionSpec<V::Action>, cx: &Context<V>) ->
 }
 
 /// Returns the absolute path for the text of a prompt.
-pub fn file_path(text: &str) -> Result<PathBuf, String> {
+pub fn file_path(text: &str) -> Result<PathBuf, Refused> {
     if text.is_empty() {
-        return Err("enter a file name".to_owned());
+        return Err("enter a file name".into());
     }
     let path = qd_os::path::expand(text);
     Ok(std::path::absolute(&path).unwrap_or(path))

@@ -141,15 +141,16 @@ impl View for HttpView {
                 let endpoint = selected_flow(cx).map(|flow| flow.record().endpoint.clone());
                 // curl's --unix-socket takes no abstract name.
                 let endpoint = endpoint.filter(|address| !address.is_empty() && !address.starts_with("unix:@"));
-                self.flows.run(action, endpoint.as_deref(), cx)
+                self.flows.run(action, endpoint.as_deref(), cx)?;
             }
-            Action::Child(action) => self.child.perform(action, cx),
+            Action::Child(action) => self.child.perform(action, cx)?,
         }
+        Ok(())
     }
 
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
         match action {
-            Action::Flow(action) => Ok(self.flows.submit(action, text.trim(), cx)?),
+            Action::Flow(action) => Ok(self.flows.submit(action, text.trim(), cx).map_err(String::from)?),
             Action::Child(_) => Ok(()),
         }
     }

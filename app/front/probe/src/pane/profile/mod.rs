@@ -75,7 +75,7 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
     let (store, directory) = (ProfileStore::default(), base_dir(spec));
     let origin = if let Some(file) = option(spec, "file") {
         let path = directory.join(qd_os::path::expand(file));
-        store.load(&path, &context.wake).map_err(Refused)?;
+        store.load(&path, &context.wake)?;
         Origin::File(path, None)
     } else {
         let frequency = option(spec, "frequency");
@@ -150,7 +150,7 @@ impl ProfileView {
         Some(FrameKind::split(&function.name).0)
     }
 
-    fn go_to_match(&mut self, step: isize, cx: &mut Context<Self>) -> Result<(), String> {
+    fn go_to_match(&mut self, step: isize, cx: &mut Context<Self>) -> Result<(), Refused> {
         let matches = self.search.matches(self.tree());
         let current = matches.iter().position(|id| *id == self.graph.selected);
         let next = current.map_or(0, |index| {
@@ -466,7 +466,8 @@ impl View for ProfileView {
             return Err("enter a file name".into());
         }
         let path = self.directory.join(qd_os::path::expand(text.trim()));
-        Ok(self.store.export(Arc::clone(&self.shown.profile), path, &self.wake)?)
+        let started = self.store.export(Arc::clone(&self.shown.profile), path, &self.wake);
+        Ok(started.map_err(String::from)?)
     }
 
     fn complete(&self, _: &Action, text: &str) -> Vec<Choice> {

@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_core::Wake;
-use qd_kit::format;
+use qd_kit::{Refused, format};
 use qd_probe_profile::{Batch, CallTree, Profile};
 
 /// A published profile. A change copies it if the view still holds it.
@@ -64,7 +64,7 @@ impl ProfileStore {
     }
 
     /// Starts replacing the profile with a file of folded stacks.
-    pub(super) fn load(&self, path: &Path, wake: &Wake) -> Result<(), String> {
+    pub(super) fn load(&self, path: &Path, wake: &Wake) -> Result<(), Refused> {
         let (store, path) = (self.clone(), path.to_owned());
         self.spawn(wake, move || {
             let tree = CallTree::from_folded_file(&path);
@@ -77,7 +77,7 @@ impl ProfileStore {
     }
 
     /// Starts writing folded stacks to a new file.
-    pub(super) fn export(&self, profile: Arc<Profile>, path: PathBuf, wake: &Wake) -> Result<(), String> {
+    pub(super) fn export(&self, profile: Arc<Profile>, path: PathBuf, wake: &Wake) -> Result<(), Refused> {
         self.spawn(wake, move || {
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
             let written = file.and_then(|file| {
@@ -91,9 +91,9 @@ impl ProfileStore {
     }
 
     /// Runs one job at a time, so that a hung file system holds at most one thread.
-    fn spawn(&self, wake: &Wake, job: impl FnOnce() -> Result<String, String> + Send + 'static) -> Result<(), String> {
+    fn spawn(&self, wake: &Wake, job: impl FnOnce() -> Result<String, String> + Send + 'static) -> Result<(), Refused> {
         if std::mem::replace(&mut self.job.lock().is_running, true) {
-            return Err("a file is still being read or written".to_owned());
+            return Err("a file is still being read or written".into());
         }
         let (store, wake) = (self.clone(), Arc::clone(wake));
         let thread = std::thread::Builder::new()
@@ -108,7 +108,7 @@ impl ProfileStore {
             });
         thread.map(drop).map_err(|error| {
             self.job.lock().is_running = false;
-            format!("cannot start a thread: {error}")
+            Refused(format!("cannot start a thread: {error}"))
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use qd_flows::FlowItem;
-use qd_kit::{Confirm, Edited, Line};
+use qd_kit::{Confirm, Edited, Line, Refused};
 use qd_proxy::{
     telemetry::flow::FlowProtocol,
     workers::{FETCH_ROUTE_PREFIX, RouteHandler},
@@ -118,14 +118,14 @@ impl ProxyView {
         Ok(RouteKey { listener, ..key })
     }
 
-    pub(super) fn open_handler(&self, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn open_handler(&self, cx: &mut Context) -> Result<(), Refused> {
         let route = self.selected_route(cx)?;
         let drafts = self.workers.drafts.lock();
         let draft = drafts.iter().find(|draft| draft.route == route);
         let active = || self.workers.handler_for(&route).map(|handler| handler.code);
         let code = draft.map(|draft| Arc::clone(&draft.code)).or_else(active);
         let text = code.as_deref().unwrap_or(TEMPLATE).into();
-        cx.edit("handler.js", text, Action::Worker(WorkerAction::Edited(route)))
+        Ok(cx.edit("handler.js", text, Action::Worker(WorkerAction::Edited(route)))?)
     }
 
     /// Applies the text that the editor saved. An empty file discards a draft and offers to remove the handler.

@@ -10,7 +10,7 @@ use qd_core::{
     filter::FieldType::{Keyword, Number, Text},
 };
 use qd_flows::ColumnSpec;
-use qd_kit::{ActionSpec, Detail, Line, Row, field, format, line};
+use qd_kit::{ActionSpec, Detail, Line, Refused, Row, field, format, line};
 use qd_mux::PaneSpec;
 use qd_proxy::workers::{LogReader, WorkerEvent, WorkerView, Workers};
 use qd_ui::Role;
@@ -228,7 +228,7 @@ impl ProxyView {
         all
     }
 
-    pub(super) fn run_worker_action(&mut self, action: WorkerAction, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run_worker_action(&mut self, action: WorkerAction, cx: &mut Context) -> Result<(), Refused> {
         let selected = match cx.selected() {
             Some(Item::Worker(worker)) => Some(WorkerView::clone(worker)),
             _ => None,
