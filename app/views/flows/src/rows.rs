@@ -103,6 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_mapped_row_keeps_its_key_and_cells() {
+        let record = crate::store::tests::record("/a?b", 503, 0);
+        let row = flow_row(&Arc::new(StoredFlow::from_record(record, None))).map(|item| item.filter());
+        assert_eq!(row.item.as_deref(), Some(r#"path:"/a" status:503"#));
+        assert_eq!((&*row.key, row.cell_text(0), row.cell_text(1)), ("0", "/a?b", "503"));
+    }
+
+    #[test]
     fn socket_directories_are_omitted() {
         assert_eq!(endpoint_name("unix:/run/user/0/x/console-1"), "unix:console-1");
         assert_eq!(endpoint_name("10.0.0.1:80"), "10.0.0.1:80");

@@ -235,6 +235,16 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn missed_flows_are_counted_as_requests_but_not_as_stored() {
+        let store = FlowStore::new(Arc::new(|| ()));
+        store.load((0..MAX_FLOWS + 2).map(|_| record("/", 200, 0)).collect());
+        store.count_dropped(5, 3);
+        let counts = store.counts();
+        assert_eq!((counts.total, counts.stored), (10_002, 10_000));
+        assert_eq!((counts.requests, counts.errors, counts.dropped), (5, 3, 5));
+    }
+
+    #[test]
     fn errors_with_large_bodies_are_bounded_in_bytes() {
         let store = FlowStore::new(Arc::new(|| ()));
         store.load((0..100).map(|_| record("/", 500, 1 << 20)).collect());
