@@ -68,8 +68,8 @@ fn take_filter(words: &mut Vec<String>) -> Result<Option<FilterArgs>, Failure> {
 }
 
 fn print_filtered(cli: &Cli, action: &Action, filter: &FilterArgs) -> Result<(), Failure> {
-    let dir = session::sockets()?;
-    let rows = control::list(&dir, &session::session_of(cli, &dir)?, action.name()).map_err(Failure::failed)?;
+    let dir = session::sockets();
+    let rows = control::list(&dir, &session::session_of(cli, &dir)?, action.name())?;
     let rows = filter.select(rows, Value::clone)?;
     output::print_data(&qd_kit::text_table::format_list(action, &rows));
     Ok(())
@@ -108,7 +108,7 @@ pub fn pane_name(title: &str) -> &str {
 /// Replaces the names of panes by their IDs, wherever the action takes an ID. Other words are left for the parser.
 fn resolve_pane_names(cli: &Cli, words: &mut [String]) -> Result<(), Failure> {
     let list_panes = || {
-        let dir = session::sockets().ok()?;
+        let dir = session::sockets();
         control::list_panes(&dir, &session::session_of(cli, &dir).ok()?).ok()
     };
     for index in 1..words.len() {
@@ -139,9 +139,16 @@ fn resolve_pane_names(cli: &Cli, words: &mut [String]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns `--NAME=VALUE` for each of an action's flags that has a value.
+pub fn flags<const N: usize>(values: [(&str, Option<String>); N]) -> impl Iterator<Item = String> {
+    values
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("--{name}={}", value?)))
+}
+
 /// Performs an action in the session, and passes its output to `print`.
 pub fn send(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failure> {
-    let dir = session::sockets()?;
+    let dir = session::sockets();
     let name = session::session_of(cli, &dir)?;
     let starts_program = Invocation::parse(&words).is_ok_and(|parsed| STARTING_ACTIONS.contains(&parsed.action.name()));
     let request = ActionRequest {
@@ -154,7 +161,7 @@ pub fn send(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failur
     } else {
         dir.ask(&name, Purpose::Action(request))
     };
-    match response.map_err(|e| Failure::from_error(&e))? {
+    match response? {
         ServerMsg::Action(reply) => {
             print(&reply.output);
             match reply.status {

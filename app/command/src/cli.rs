@@ -6,7 +6,7 @@ use clap::Parser;
 use qd_core::{UnitError, parse_duration};
 use qd_pane::Fronts;
 
-use crate::pane::Launcher;
+use crate::{pane::Launcher, session};
 
 /// An operations console for the terminal: shells and engines in a session that outlives the connection.
 ///
@@ -40,6 +40,18 @@ pub struct Cli {
     /// Starts and attaches to sessions, for a command that opens a pane outside of one.
     #[arg(skip)]
     pub launcher: Option<&'static dyn Launcher>,
+}
+
+impl Cli {
+    /// Returns the path of the configuration file, which may not exist.
+    pub fn config_file(&self) -> PathBuf {
+        self.config.clone().unwrap_or_else(|| session::paths().config_file())
+    }
+
+    /// Returns the session that `--session` names, or else the one that this command runs in.
+    pub fn session_name(&self) -> Option<String> {
+        self.session.clone().or_else(session::current_session)
+    }
 }
 
 /// Parses the value of a flag whose unit defaults to seconds. A bare number is capped at 584 years, the limit of

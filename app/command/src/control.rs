@@ -1,6 +1,7 @@
 //! Finds and connects to the control sockets of running engines: `KIND/NAME.sock` in the private runtime directory.
 
 use std::{
+    fs::DirEntry,
     io::{BufRead, BufReader, ErrorKind, Write},
     os::unix::net::UnixStream,
     path::PathBuf,
@@ -11,7 +12,7 @@ use qd_proto::{ActionRequest, Purpose, ServerMsg};
 use qd_sockets::SocketDir;
 use serde_json::Value;
 
-use crate::{Failure, session};
+use crate::{Failure, ResultExt, session};
 
 /// How long a command waits for the socket of a pane that it started, and how often it polls.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,7 +22,7 @@ pub const DEFAULT_VM: &str = "demo";
 
 /// Returns the socket directory of one kind of engine, which includes those started in other logins.
 pub fn socket_dir(kind: &str) -> Result<PathBuf, Failure> {
-    let dir = session::sockets()?;
+    let dir = session::sockets();
     dir.link_engines();
     Ok(dir.path().join(kind))
 }
@@ -31,54 +32,53 @@ pub fn list_sockets(kind: &str) -> Result<Vec<(String, PathBuf)>, Failure> {
     // A killed process leaves its socket behind.
     let is_stale = |e: std::io::Error| matches!(e.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound);
     let entries = std::fs::read_dir(socket_dir(kind)?).into_iter().flatten().flatten();
-    let mut sockets: Vec<_> = entries
-        .filter_map(|entry| {
-            Some((
-                entry.file_name().to_str()?.strip_suffix(".sock")?.to_owned(),
-                entry.path(),
-            ))
-        })
-        .filter(|(_, path)| !UnixStream::connect(path).is_err_and(is_stale))
-        .collect();
+    let named = |entry: DirEntry| {
+        Some((
+            entry.file_name().to_str()?.strip_suffix(".sock")?.to_owned(),
+            entry.path(),
+        ))
+    };
+    let mut sockets = Vec::from_iter(entries.filter_map(named));
+    sockets.retain(|(_, path)| !UnixStream::connect(path).is_err_and(is_stale));
     sockets.sort();
     Ok(sockets)
 }
 
-fn run_action(dir: &SocketDir, session: &str, words: &[&str]) -> Result<String, String> {
+fn run_action(dir: &SocketDir, session: &str, words: &[&str]) -> Result<String, Failure> {
     let request = ActionRequest {
         words: words.iter().map(|word| (*word).to_owned()).collect(),
         cwd: None,
         from_pane: None,
     };
-    match dir.ask(session, Purpose::Action(request)).map_err(|e| e.to_string())? {
+    match dir.ask(session, Purpose::Action(request)).map_err(Failure::failed)? {
         ServerMsg::Action(reply) => Ok(reply.output),
-        ServerMsg::Refused { reason } => Err(reason),
-        other => Err(format!("unexpected response {other:?}")),
+        ServerMsg::Refused { reason } => Err(Failure::failed(reason)),
+        other => Err(Failure::failed(format!("unexpected response {other:?}"))),
     }
 }
 
 /// Returns the rows that an action such as `list-tabs` prints with `--json`.
-pub fn list(dir: &SocketDir, session: &str, action: &str) -> Result<Vec<Value>, String> {
+pub fn list(dir: &SocketDir, session: &str, action: &str) -> Result<Vec<Value>, Failure> {
     let output = run_action(dir, session, &[action, "--json"])?;
-    serde_json::from_str(&output).map_err(|e| format!("invalid response to {action}: {e}"))
+    serde_json::from_str(&output).context(format_args!("invalid response to {action}"))
 }
 
 /// Returns a session's panes, as `list-panes --json` prints them.
-pub fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, String> {
+pub fn list_panes(dir: &SocketDir, session: &str) -> Result<Vec<Value>, Failure> {
     list(dir, session, "list-panes")
 }
 
 /// Returns whether a session runs, and has a recorder that reports no error.
 pub fn is_recording(session: &str) -> bool {
     let status = || {
-        let output = run_action(&session::sockets().ok()?, session, &["console-status"]).ok()?;
+        let output = run_action(&session::sockets(), session, &["console-status"]).ok()?;
         serde_json::from_str::<Value>(&output).ok()
     };
     status().is_some_and(|status| status["recorder"].is_object() && status["recorder"]["trouble"].is_null())
 }
 
 /// Starts a lazy pane of [`list_panes`]. Any action that addresses it does that.
-pub fn start_pane(dir: &SocketDir, session: &str, pane: &Value) -> Result<(), String> {
+pub fn start_pane(dir: &SocketDir, session: &str, pane: &Value) -> Result<(), Failure> {
     run_action(dir, session, &["dump-screen", "--pane-id", &pane["id"].to_string()]).map(drop)
 }
 
@@ -94,7 +94,7 @@ pub fn start_lazy_pane(kind: &str, default_name: &str, name: Option<&str>) -> Re
     if is_running() {
         return Ok(());
     }
-    let dir = session::sockets()?;
+    let dir = session::sockets();
     let is_meant = |pane: &Value| {
         let is_named = name.is_none_or(|name| name == default_name || pane["title"] == name);
         pane["lazy"] == true && pane["kind"] == kind && is_named
@@ -107,7 +107,7 @@ pub fn start_lazy_pane(kind: &str, default_name: &str, name: Option<&str>) -> Re
         Some((session, pane))
     });
     if let Some((session, pane)) = found {
-        start_pane(&dir, &session, &pane).map_err(Failure::failed)?;
+        start_pane(&dir, &session, &pane)?;
         let deadline = Instant::now() + START_TIMEOUT;
         while !is_running() && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL);
@@ -188,8 +188,7 @@ impl Responses {
         let Ok(1..) = self.reader.read_line(&mut line) else {
             return Ok(None);
         };
-        let value: Value =
-            serde_json::from_str(&line).map_err(|e| Failure::failed(format!("invalid response: {e}")))?;
+        let value: Value = serde_json::from_str(&line).context("invalid response")?;
         match value["error"].as_str() {
             // A proxied request can have an `error` field too, but it also has a method.
             Some(error) if value["method"].is_null() => Err(Failure::new(self.error_status, error)),

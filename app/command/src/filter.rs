@@ -1,7 +1,8 @@
 //! The `--filter` and `--view` flags of commands that list rows.
 
 use clap::Args;
-use qd_core::{Clock as _, Fields, Filter, RealClock, Schema, TimeContext, ValueRef, filter::Diagnostic};
+use qd_core::{Fields, Filter, Schema, ValueRef, filter::Diagnostic};
+pub use qd_kit::now;
 use serde_json::Value;
 
 use crate::{Failure, session, time::TimeArgs};
@@ -33,7 +34,7 @@ impl FilterArgs {
     pub fn texts(&self) -> Result<Vec<String>, Failure> {
         let mut all = self.filter.clone();
         if let Some(name) = &self.view {
-            all.push(qd_config::saved_view(&session::paths()?.state_dir, name).map_err(Failure::failed)?);
+            all.push(qd_config::saved_view(&session::paths().state_dir, name).map_err(Failure::failed)?);
         }
         Ok(all)
     }
@@ -57,11 +58,6 @@ impl FilterArgs {
         let text = self.text()?;
         Filter::checked(&text, schema, &now()).map_err(|errors| invalid(&text, &errors))
     }
-}
-
-/// Returns the context in which relative times are resolved.
-pub fn now() -> TimeContext {
-    TimeContext::local(RealClock::new().now().wall)
 }
 
 /// Formats the errors of a filter, each with carets under its place.

@@ -1,5 +1,5 @@
 //! What the commands of all fronts are built from: global flags, errors, output, filters, and requests to sessions and
-//! engines. It knows neither the server nor any front.
+//! engines. [`view`] has the same for their panes. It knows neither the server nor any front.
 
 pub mod action;
 mod cli;
@@ -13,11 +13,12 @@ mod process;
 pub mod rows;
 pub mod session;
 pub mod time;
+pub mod view;
 
 pub use cli::{Cli, parse_millis, parse_seconds};
 pub use extensions::{
     Check, CheckResult, Command, Commands, DropIn, EarlyCommand, FlagMeaning, LegacyState, LocationResolver,
     RootHandler, ShortFlag,
 };
-pub use failure::Failure;
-pub use process::{is_hangup_ignored, raise_descriptor_limit, runtime};
+pub use failure::{Failure, ResultExt};
+pub use process::{RawModeGuard, is_hangup_ignored, raise_descriptor_limit, runtime, stop_flag, stop_signals};

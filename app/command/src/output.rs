@@ -13,6 +13,8 @@ use qd_os::text::{escape_controls, escape_json_controls, escape_line};
 use rustix::io::Errno;
 use serde_json::Value;
 
+use crate::{Failure, ResultExt};
+
 /// The `--json` of a command that prints nothing else.
 #[derive(Debug, Clone, clap::Args)]
 pub struct AlwaysJsonArgs {
@@ -23,6 +25,7 @@ pub struct AlwaysJsonArgs {
 
 /// A wider cell overflows its column instead of widening it.
 const MAX_COLUMN_WIDTH: usize = 80;
+const WRITE_ERROR: &str = "cannot write to standard output";
 
 static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
 /// The first error of a `print` function, such as a full disk.
@@ -42,10 +45,16 @@ fn keep_error(result: io::Result<()>) {
 }
 
 /// Fails if any printed text was lost.
-pub fn finish() -> Result<(), String> {
-    PRINT_ERROR
-        .get()
-        .map_or(Ok(()), |error| Err(format!("cannot write to standard output: {error}")))
+pub fn finish() -> Result<(), Failure> {
+    PRINT_ERROR.get().map_or(Ok(()), Err).context(WRITE_ERROR)
+}
+
+/// Returns whether a write found the output still open. Fails on any other error than a closed pipe.
+pub fn is_still_open(written: io::Result<()>) -> Result<bool, Failure> {
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        other => other.map(|()| true).context(WRITE_ERROR),
+    }
 }
 
 /// Prints trusted text unchanged.
@@ -119,6 +128,14 @@ pub fn print_table(header: &[&str], rows: &[Vec<String>]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_closed_pipe_is_not_a_write_failure() {
+        assert!(is_still_open(Ok(())).unwrap());
+        assert!(!is_still_open(Err(io::ErrorKind::BrokenPipe.into())).unwrap());
+        let failure = is_still_open(Err(io::Error::other("disk full"))).unwrap_err();
+        assert_eq!(failure.text, "cannot write to standard output: disk full");
+    }
 
     #[test]
     fn columns_are_aligned_by_display_width() {

@@ -26,12 +26,17 @@ pub fn list_setting(values: &[String], separator: &str) -> Option<String> {
     Some(values.join(separator)).filter(|text| !text.is_empty())
 }
 
+/// Returns the `filter` setting. An empty filter leaves it out.
+pub fn filter_setting(filter: &qd_core::Filter) -> (&'static str, Option<String>) {
+    ("filter", (!filter.is_empty()).then(|| filter.to_string()))
+}
+
 /// Returns the size of the focused pane if a user would split it. Scripts always get a split, of any size.
 fn size_to_split(session: &str) -> Option<Size> {
     if !std::io::stdout().is_terminal() {
         return None;
     }
-    let panes = control::list_panes(&session::sockets().ok()?, session).ok()?;
+    let panes = control::list_panes(&session::sockets(), session).ok()?;
     let pane = panes.iter().find(|pane| pane["focused"] == true)?;
     let length = |name: &str| u16::try_from(pane[name].as_u64()?).ok();
     Some(Size::new(length("columns")?, length("rows")?))
@@ -68,11 +73,8 @@ pub fn open_action(
 ) -> Vec<String> {
     let mut words = placement(session, kind, name, direction);
     words.push(format!("--kind={kind}"));
-    words.extend(
-        settings
-            .iter()
-            .filter_map(|(key, value)| Some(format!("--arg={key}={}", value.as_ref()?))),
-    );
+    let to_flag = |(key, value): &(&str, Option<String>)| Some(format!("--arg={key}={}", value.as_ref()?));
+    words.extend(settings.iter().filter_map(to_flag));
     words
 }
 

@@ -102,6 +102,14 @@ impl FilterArgs {
     }
 }
 
+/// Returns the items that match a compiled filter, in the order of `sort:` and up to `limit:`.
+pub fn select<'a, T: Fields>(filter: &Filter, items: &'a [T]) -> Vec<&'a T> {
+    let mut selected = Vec::from_iter(items.iter().filter(|item| filter.matches(*item)));
+    selected.sort_by(|a, b| filter.compare(*a, *b));
+    selected.truncate(row_limit(filter));
+    selected
+}
+
 /// Returns the value of `limit:`, or else no limit.
 pub fn row_limit(filter: &Filter) -> usize {
     filter
@@ -146,5 +154,22 @@ impl StreamFilter {
     /// Returns the time of `until:`.
     pub fn until(&self) -> Option<Timestamp> {
         self.filter.window().1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn select_filters_then_sorts_then_limits() {
+        let values = [1, 4, 2, 3].map(|n| json!({"n": n}));
+        let rows = Vec::from_iter(values.iter().map(JsonFields));
+        let schema = Schema::empty().with("n", FieldType::Number, "");
+        let filter = Filter::new("n:<4 sort:-n limit:2", &schema, &qd_kit::now()).unwrap();
+        let selected = Vec::from_iter(select(&filter, &rows).iter().map(|row| row.0["n"].clone()));
+        assert_eq!(selected, [3, 2]);
     }
 }

@@ -12,13 +12,13 @@ use crate::{Cli, Failure};
 pub const DEFAULT_SESSION: &str = "main";
 
 /// Returns the user's configuration, state and runtime directories.
-pub fn paths() -> Result<Paths, Failure> {
-    Ok(Paths::resolve(&|k| std::env::var(k).ok()))
+pub fn paths() -> Paths {
+    Paths::resolve(&|name| std::env::var(name).ok())
 }
 
 /// Returns the directory of the user's sockets.
-pub fn sockets() -> Result<SocketDir, Failure> {
-    Ok(SocketDir::for_user(&paths()?))
+pub fn sockets() -> SocketDir {
+    SocketDir::for_user(&paths())
 }
 
 /// Returns the session in whose pane this command runs.
@@ -31,7 +31,7 @@ pub fn current_session() -> Option<String> {
 
 /// Returns the only running session. Fails if there are none or several.
 pub fn only_session(dir: &SocketDir) -> Result<String, Failure> {
-    let mut names = dir.names().map_err(|e| Failure::from_error(&e))?;
+    let mut names = dir.names()?;
     match names.len() {
         0 => Err(Failure::failed("no session is running; run qd to start one")),
         1 => Ok(names.remove(0)),
@@ -44,10 +44,7 @@ pub fn only_session(dir: &SocketDir) -> Result<String, Failure> {
 
 /// Returns the target session: the named one, else the current one, else the only one.
 pub fn session_of(cli: &Cli, dir: &SocketDir) -> Result<String, Failure> {
-    match cli.session.clone().or_else(current_session) {
-        Some(n) => Ok(n),
-        None => only_session(dir),
-    }
+    cli.session_name().map_or_else(|| only_session(dir), Ok)
 }
 
 /// Returns whether a process is `qd SUBCOMMAND`.
