@@ -15,8 +15,7 @@ use qd_session::Archive;
 use qd_sockets::{SocketDir, SocketError};
 
 use crate::{
-    cli::ServerArgs,
-    connect::launch,
+    connect,
     remote::{ConnectError, Host},
 };
 
@@ -33,10 +32,10 @@ pub(crate) enum SessionLocation {
 }
 
 pub(crate) struct Attachment {
-    pub(crate) place: SessionLocation,
+    pub(crate) location: SessionLocation,
     pub(crate) name: String,
     /// Whether to create or restore a session that is not running.
-    pub(crate) make: CreateMode,
+    pub(crate) create_mode: CreateMode,
     pub(crate) mode: AttachMode,
     /// Whether to detach all other clients.
     pub(crate) exclusive: bool,
@@ -45,6 +44,18 @@ pub(crate) struct Attachment {
 }
 
 impl Attachment {
+    /// Creates an interactive attachment to a running session, which other clients stay attached to.
+    pub(crate) fn new(location: SessionLocation, name: String) -> Self {
+        Self {
+            location,
+            name,
+            create_mode: CreateMode::No,
+            mode: AttachMode::Interactive,
+            exclusive: false,
+            successor: None,
+        }
+    }
+
     /// Runs the client until it detaches, following session switches.
     pub(crate) fn run(mut self, cli: &Cli) -> Result<(), Failure> {
         qd_session::release_startup_memory_later();
@@ -62,17 +73,17 @@ impl Attachment {
                     let exe = self.successor.clone().unwrap_or_default();
                     return Err(self.exec_upgraded(cli, &exe));
                 }
-                other => other.map_err(|e| Failure::from_error(&e))?,
+                other => other?,
             };
             match exit {
                 Exit::Detached(reason) | Exit::Ended(reason) => {
                     print(&format!("[{}: {reason}]\n", self.name));
                     return Ok(());
                 }
-                Exit::SwitchTo(other, make) => (self.name, self.make, lost) = (other, make, 0),
+                Exit::SwitchTo(other, mode) => (self.name, self.create_mode, lost) = (other, mode, 0),
                 Exit::Hangup => return Ok(()),
                 // The holder starts the new server on the same socket.
-                Exit::Upgraded(exe) if matches!(self.place, SessionLocation::Local(_)) => {
+                Exit::Upgraded(exe) if matches!(self.location, SessionLocation::Local(_)) => {
                     (self.successor, lost) = (Some(exe), 1)
                 }
                 Exit::ServerGone | Exit::Upgraded(_) => {
@@ -87,9 +98,9 @@ impl Attachment {
     }
 
     fn connect(&mut self, cli: &Cli, lost: u32) -> Result<UnixStream, Failure> {
-        let dir = match &mut self.place {
+        let dir = match &mut self.location {
             SessionLocation::Local(dir) => dir,
-            SessionLocation::Remote(host) => return connect_remote(host, &self.name, self.make, lost),
+            SessionLocation::Remote(host) => return connect_remote(host, &self.name, self.create_mode, lost),
         };
         let mut connected = dir.connect(&self.name);
         let deadline = Instant::now() + MIN_UPTIME;
@@ -99,25 +110,20 @@ impl Attachment {
         }
         match connected {
             Err(SocketError::Missing(_)) if lost > 0 => Err(server_exited(&self.name)),
-            Err(SocketError::Missing(_)) if self.make != CreateMode::No || was_lost(&self.name) => {
-                let args = ServerArgs {
-                    restore: self.make == CreateMode::Past,
-                    ..ServerArgs::default()
-                };
-                launch(cli, dir, &self.name, &args)?;
-                dir.connect(&self.name).map_err(|e| Failure::from_error(&e))
+            Err(SocketError::Missing(_)) if self.create_mode != CreateMode::No || was_lost(&self.name) => {
+                connect::launch_and_connect(cli, dir, &self.name, self.create_mode == CreateMode::Past)
             }
-            other => other.map_err(|e| Failure::from_error(&e)),
+            other => other.map_err(Failure::from),
         }
     }
 
     /// Returns the attach request that describes this terminal, and the client's options.
     fn attach_request(&self, cli: &Cli, is_first: bool) -> Result<(Attach, Options), Failure> {
-        let config = crate::connect::load_config(cli)?.config;
+        let config = connect::load_config(cli)?.config;
         let lookup = |k: &str| std::env::var(k).ok();
         let mut caps = qd_client::probe::from_env(&lookup);
         caps.ascii |= cli.ascii || config.ascii.is_on();
-        let remote = matches!(self.place, SessionLocation::Remote(_));
+        let remote = matches!(self.location, SessionLocation::Remote(_));
         let client_writes = remote || lookup("QD_NO_DIRECT_TTY").is_some_and(|v| !v.is_empty());
         let options = Options {
             escape: Duration::from_millis(config.escape_time_ms.into()),
@@ -138,12 +144,7 @@ impl Attachment {
             size: qd_client::terminal_size(rustix::stdio::stdout()),
             caps,
             mode: self.mode,
-            env: names
-                .into_iter()
-                .map(|k| (std::env::var(&k).ok(), k))
-                .map(|(v, k)| (k, v))
-                .chain(layout)
-                .collect(),
+            env: current_values(names).chain(layout).collect(),
             tty: rustix::termios::ttyname(rustix::stdio::stdout(), Vec::new())
                 .ok()
                 .map(|n| n.to_string_lossy().into_owned()),
@@ -176,7 +177,7 @@ impl Attachment {
 }
 
 /// Connects to a remote session. After a lost connection, retries with backoff.
-fn connect_remote(host: &mut Host, name: &str, make: CreateMode, lost: u32) -> Result<UnixStream, Failure> {
+fn connect_remote(host: &mut Host, name: &str, create_mode: CreateMode, lost: u32) -> Result<UnixStream, Failure> {
     let mut backoff = SSH_RETRIES.backoff();
     if lost > 0 {
         print(&format!(
@@ -186,7 +187,7 @@ fn connect_remote(host: &mut Host, name: &str, make: CreateMode, lost: u32) -> R
     }
     loop {
         // Never create the session on a reconnect.
-        match host.connect(name, if lost > 0 { CreateMode::No } else { make }) {
+        match host.connect(name, if lost > 0 { CreateMode::No } else { create_mode }) {
             Ok(stream) => return Ok(stream),
             Err(ConnectError::Link(_)) if lost > 0 => std::thread::sleep(backoff.next_delay()),
             Err(ConnectError::Link(why) | ConnectError::Session(why)) => return Err(Failure::failed(why)),
@@ -194,9 +195,14 @@ fn connect_remote(host: &mut Host, name: &str, make: CreateMode, lost: u32) -> R
     }
 }
 
+/// Pairs the names of environment variables with their values in this process.
+pub(crate) fn current_values(names: Vec<String>) -> impl Iterator<Item = (String, Option<String>)> {
+    names.into_iter().map(|name| (name.clone(), std::env::var(name).ok()))
+}
+
 /// Returns true if the session exited unexpectedly, in which case attaching restores it.
 fn was_lost(name: &str) -> bool {
-    let past = paths().ok().and_then(|p| Archive::new(&p.state_dir).newest(name));
+    let past = Archive::new(&paths().state_dir).newest(name);
     past.is_some_and(|p| !p.ended)
 }
 

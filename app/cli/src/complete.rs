@@ -17,6 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the completion script for a shell.
 pub(crate) fn script(fronts: Fronts, shell: Shell) -> String {
+    use clap_complete::Shell::{Bash, Elvish, Fish, Zsh};
     let generated = |shell: clap_complete::Shell| {
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut crate::command(fronts), "qd", &mut script);
@@ -25,16 +26,10 @@ pub(crate) fn script(fronts: Fronts, shell: Shell) -> String {
     // The wrapper takes the name of the generated function, which the script registers.
     let wrapped = |shell, wrapper: &str| generated(shell).replacen("_qd() {", &format!("{wrapper}\n_qd_flags() {{"), 1);
     match shell {
-        Shell::Bash => wrapped(
-            clap_complete::Shell::Bash,
-            include_str!("../../../assets/shell/names.bash"),
-        ),
-        Shell::Zsh => wrapped(
-            clap_complete::Shell::Zsh,
-            include_str!("../../../assets/shell/names.zsh"),
-        ),
-        Shell::Fish => generated(clap_complete::Shell::Fish) + include_str!("../../../assets/shell/names.fish"),
-        Shell::Elvish => generated(clap_complete::Shell::Elvish),
+        Shell::Bash => wrapped(Bash, include_str!("../../../assets/shell/names.bash")),
+        Shell::Zsh => wrapped(Zsh, include_str!("../../../assets/shell/names.zsh")),
+        Shell::Fish => generated(Fish) + include_str!("../../../assets/shell/names.fish"),
+        Shell::Elvish => generated(Elvish),
     }
 }
 
@@ -166,10 +161,8 @@ impl Position {
             let flags = (command.args.iter())
                 .filter(|arg| matches!(arg.form, ArgForm::Flag | ArgForm::RepeatedFlag | ArgForm::Switch));
             let mut all = Vec::from_iter(flags.map(|arg| candidate(format!("--{}", arg.name), arg.doc)));
-            all.extend(plain(["--pane-id", "--tab-id"]));
-            all.extend(plain(
-                action::LIST_ACTIONS.contains(&command.name).then_some("--filter"),
-            ));
+            let filter = action::LIST_ACTIONS.contains(&command.name).then_some("--filter");
+            all.extend(plain(["--pane-id", "--tab-id"].into_iter().chain(filter)));
             return Some(all);
         }
         Some(match action::next_argument(&self.operands)? {
@@ -186,7 +179,7 @@ impl Position {
     /// Returns the IDs in a list of the session, each described by one of its fields.
     fn ids(&self, action: &str, field: &str) -> Vec<Candidate> {
         let list = || {
-            let dir = session::sockets().ok()?;
+            let dir = session::sockets();
             let only = || dir.names().ok().filter(|names| names.len() == 1)?.pop();
             let session = self.session.clone().or_else(session::current_session).or_else(only)?;
             control::list(&dir, &session, action).ok()
@@ -210,14 +203,13 @@ impl Position {
 }
 
 fn running_sessions() -> Vec<Candidate> {
-    let names = session::sockets().ok().and_then(|dir| dir.names().ok());
+    let names = session::sockets().names();
     Vec::from_iter(names.into_iter().flatten().map(|name| candidate(name, "running")))
 }
 
 fn all_sessions() -> Vec<Candidate> {
     let mut all = running_sessions();
-    let saved = session::paths().map(|paths| qd_session::Archive::new(&paths.state_dir).all());
-    for (name, _) in saved.unwrap_or_default() {
+    for (name, _) in qd_session::Archive::new(&session::paths().state_dir).all() {
         if all.iter().all(|session| session.value != name) {
             all.push(candidate(name, "saved"));
         }

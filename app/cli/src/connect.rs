@@ -1,16 +1,20 @@
 //! Commands that find, create, attach to and control sessions.
 
 use std::{
-    os::{fd::OwnedFd, unix::process::CommandExt},
+    os::{
+        fd::OwnedFd,
+        unix::{net::UnixStream, process::CommandExt},
+    },
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
 use qd_command::{
-    Cli, Failure, action,
+    Cli, Failure, ResultExt, action,
     output::{self, print, print_stderr},
     pane::Launcher,
     session::{DEFAULT_SESSION, current_session, only_session, paths, sockets},
+    time,
 };
 use qd_proto::{AttachMode, CreateMode, Purpose, ServerMsg, SessionInfo};
 use qd_session::SessionLog;
@@ -18,7 +22,7 @@ use qd_sockets::{SocketDir, SocketError};
 
 use crate::{
     attach::{Attachment, SessionLocation},
-    cli::{AttachArgs, KillArgs, LsArgs, RunArgs, ServerArgs},
+    cli::{AttachArgs, LsArgs, RunArgs, ServerArgs},
     remote::{Host, Installer},
     require_terminal, serve,
 };
@@ -27,7 +31,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Loads the configuration, with the options of `qd options`.
 pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::LoadedConfig, Failure> {
-    let mut loaded = qd_config::load(cli.config.as_ref().unwrap_or(&paths()?.config_file()));
+    let mut loaded = qd_config::load(&cli.config_file());
     if let Some(text) = &cli.options {
         loaded
             .override_options(text)
@@ -38,7 +42,7 @@ pub(crate) fn load_config(cli: &Cli) -> Result<qd_config::LoadedConfig, Failure>
 
 fn check_layout(cli: &Cli) -> Result<(), Failure> {
     let Some(layout) = &cli.layout else { return Ok(()) };
-    let dir = qd_session::layout_dir(&load_config(cli)?.config, &paths()?.layout_dir());
+    let dir = qd_session::layout_dir(&load_config(cli)?.config, &paths().layout_dir());
     qd_session::check_layout(cli.fronts, Some(layout), &dir)
         .map(drop)
         .map_err(Failure::usage)
@@ -93,13 +97,13 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
             "--install and --install-from need a session on another host: ssh://user@host",
         ));
     }
-    let dir = sockets()?;
+    let dir = sockets();
     let name = match a.name.clone().or_else(|| cli.session.clone()) {
         Some(n) => n,
         None if a.create || a.create_background || a.restore => DEFAULT_SESSION.to_owned(),
         None => only_session(&dir)?,
     };
-    qd_sockets::check_name(&name).map_err(|e| Failure::usage(e.to_string()))?;
+    qd_sockets::check_name(&name).map_err(Failure::usage)?;
     if a.create_background {
         return match dir.connect(&name) {
             Ok(_) => Err(Failure::failed(SocketError::Taken(name))),
@@ -109,23 +113,15 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
                     ..in_background()
                 };
                 launch(cli, &dir, &name, &args)?;
-                dir.ask(&name, Purpose::Info)
-                    .map(|_| ())
-                    .map_err(|e| Failure::from_error(&e))
+                Ok(dir.ask(&name, Purpose::Info).map(drop)?)
             }
             Err(e) => Err(Failure::from_error(&e)),
         };
     }
     require_terminal()?;
     check_not_recursive(cli, &name)?;
-    let attachment = Attachment {
-        place: SessionLocation::Local(dir),
-        name,
-        make: create_mode(a),
-        mode: AttachMode::Interactive,
-        exclusive: a.exclusive,
-        successor: None,
-    };
+    let mut attachment = Attachment::new(SessionLocation::Local(dir), name);
+    (attachment.create_mode, attachment.exclusive) = (create_mode(a), a.exclusive);
     attachment.run(cli)
 }
 
@@ -145,7 +141,7 @@ fn attach_remote(
     session: Option<String>,
     mode: AttachMode,
 ) -> Result<(), Failure> {
-    let make = if session.is_none() && mode == AttachMode::Interactive && !a.restore {
+    let create_mode = if session.is_none() && mode == AttachMode::Interactive && !a.restore {
         CreateMode::New
     } else {
         create_mode(a)
@@ -153,77 +149,57 @@ fn attach_remote(
     let name = session
         .or_else(|| cli.session.clone())
         .unwrap_or_else(|| DEFAULT_SESSION.to_owned());
-    qd_sockets::check_name(&name).map_err(|e| Failure::usage(e.to_string()))?;
+    qd_sockets::check_name(&name).map_err(Failure::usage)?;
     if a.create_background {
-        return host.create_background(&name, make);
+        return host.create_background(&name, create_mode);
     }
     require_terminal()?;
     check_not_nested(cli, &name)?;
-    let attachment = Attachment {
-        place: SessionLocation::Remote(host),
-        name,
-        make,
-        mode,
-        exclusive: a.exclusive,
-        successor: None,
-    };
+    let mut attachment = Attachment::new(SessionLocation::Remote(host), name);
+    (attachment.create_mode, attachment.mode, attachment.exclusive) = (create_mode, mode, a.exclusive);
     attachment.run(cli)
 }
 
 /// Runs `qd welcome`: a temporary session that shows the session list until the user chooses one.
 pub(crate) fn welcome(cli: &Cli) -> Result<(), Failure> {
-    attach_temporary(
-        cli,
-        "welcome",
-        &ServerArgs {
-            welcome: true,
-            ..ServerArgs::default()
-        },
-    )
+    let args = ServerArgs {
+        welcome: true,
+        ..ServerArgs::default()
+    };
+    attach_temporary(cli, "welcome", &args)
 }
 
 pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Failure> {
-    let found = [file.into(), qd_recorder::recording_path(&paths()?.state_dir, file)]
+    let found = [file.into(), qd_recorder::recording_path(&paths().state_dir, file)]
         .into_iter()
         .find(|path| path.is_file());
     let path =
         found.ok_or_else(|| Failure::failed(format!("cannot replay {file}: file or recorded session not found")))?;
     // Open it here first: the server has no terminal to report errors on.
     let replay = qd_session::Replay::open(&path, at.as_deref()).map_err(Failure::failed)?;
-    let attachment = attach_temporary(
-        cli,
-        "replay",
-        &ServerArgs {
-            replay: Some(path),
-            at,
-            ..ServerArgs::default()
-        },
-    );
+    let args = ServerArgs {
+        replay: Some(path),
+        at,
+        ..ServerArgs::default()
+    };
+    let attachment = attach_temporary(cli, "replay", &args);
     let Some(damage) = replay.damage() else {
         return attachment;
     };
     if let Err(failure) = attachment {
-        qd_command::output::print_stderr(&failure.text);
+        print_stderr(&failure.text);
     }
     Err(Failure::failed(damage))
 }
 
 /// Starts and attaches to a session that exits when this client detaches.
-fn attach_temporary(cli: &Cli, what: &str, args: &ServerArgs) -> Result<(), Failure> {
+fn attach_temporary(cli: &Cli, prefix: &str, args: &ServerArgs) -> Result<(), Failure> {
     require_terminal()?;
-    let dir = sockets()?;
-    let name = format!("{what}-{}", std::process::id());
+    let dir = sockets();
+    let name = format!("{prefix}-{}", std::process::id());
     check_not_nested(cli, &name)?;
     launch(cli, &dir, &name, args)?;
-    let attachment = Attachment {
-        place: SessionLocation::Local(dir),
-        name,
-        make: CreateMode::No,
-        mode: AttachMode::Interactive,
-        exclusive: false,
-        successor: None,
-    };
-    attachment.run(cli)
+    Attachment::new(SessionLocation::Local(dir), name).run(cli)
 }
 
 fn in_background() -> ServerArgs {
@@ -240,8 +216,8 @@ pub(crate) struct LocalLauncher;
 impl Launcher for LocalLauncher {
     fn ensure(&self, cli: &Cli, name: &str) -> Result<(), Failure> {
         crate::root::check_not_nested(cli)?;
-        qd_sockets::check_name(name).map_err(|e| Failure::usage(e.to_string()))?;
-        let dir = sockets()?;
+        qd_sockets::check_name(name).map_err(Failure::usage)?;
+        let dir = sockets();
         match dir.connect(name) {
             Ok(_) => Ok(()),
             Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background()),
@@ -259,20 +235,14 @@ pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<()
         return attach_remote(cli, &AttachArgs::default(), host, session, AttachMode::ReadOnly);
     }
     require_terminal()?;
-    let dir = sockets()?;
+    let dir = sockets();
     let name = match name.map(str::to_owned).or_else(|| cli.session.clone()) {
         Some(n) => n,
         None => only_session(&dir)?,
     };
     check_not_recursive(cli, &name)?;
-    let attachment = Attachment {
-        place: SessionLocation::Local(dir),
-        name,
-        make: CreateMode::No,
-        mode: AttachMode::ReadOnly,
-        exclusive: false,
-        successor: None,
-    };
+    let mut attachment = Attachment::new(SessionLocation::Local(dir), name);
+    attachment.mode = AttachMode::ReadOnly;
     attachment.run(cli)
 }
 
@@ -291,10 +261,10 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     } else {
         dir.claim_files(name)
     };
-    let claim = claim.map_err(|e| Failure::from_error(&e))?;
+    let claim = claim?;
     // The server reports a log that cannot be opened, and retries.
-    let log = SessionLog::open(&paths()?.state_dir, name).map_or_else(|_| Stdio::null(), Stdio::from);
-    let exe = std::env::current_exe().map_err(|e| Failure::failed(format!("cannot find the qd executable: {e}")))?;
+    let log = SessionLog::open(&paths().state_dir, name).map_or_else(|_| Stdio::null(), Stdio::from);
+    let exe = std::env::current_exe().context("cannot find the qd executable")?;
     let mut command = if let Some(mut scope) = scope {
         scope.arg(exe);
         scope
@@ -317,15 +287,23 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
         .stdin(Stdio::from(OwnedFd::from(listener)))
         .stdout(Stdio::from(lock))
         .stderr(log);
-    command
-        .spawn()
-        .map_err(|e| Failure::failed(format!("cannot start the session's server: {e}")))?;
+    command.spawn().context("cannot start the session's server")?;
     Ok(())
+}
+
+/// Starts a session for a client that attaches at once.
+pub(crate) fn launch_and_connect(cli: &Cli, dir: &SocketDir, name: &str, restore: bool) -> Result<UnixStream, Failure> {
+    let args = ServerArgs {
+        restore,
+        ..ServerArgs::default()
+    };
+    launch(cli, dir, name, &args)?;
+    Ok(dir.connect(name)?)
 }
 
 fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
     let mut out = Vec::new();
-    for name in dir.names().map_err(|e| Failure::from_error(&e))? {
+    for name in dir.names()? {
         match dir.ask(&name, Purpose::Info) {
             Ok(ServerMsg::Info(i)) => out.push(i),
             Ok(_) => print_stderr(&format!("unexpected response from session {name}")),
@@ -336,7 +314,7 @@ fn infos(dir: &SocketDir) -> Result<Vec<SessionInfo>, Failure> {
 }
 
 pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
-    let dir = sockets()?;
+    let dir = sockets();
     let to_json = |i: &SessionInfo| {
         serde_json::json!({
             "name": i.name, "pid": i.pid, "created": i.created, "clients": i.clients, "tabs": i.tabs,
@@ -347,7 +325,7 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
     if all.is_empty() && !l.short && !l.json {
         print_stderr("no session is running; run qd to start one");
     }
-    let mut list = filter.select_timed(all, to_json, |i| Some(qd_command::time::from_unix_seconds(i.created)))?;
+    let mut list = filter.select_timed(all, to_json, |i| Some(time::from_unix_seconds(i.created)))?;
     if l.reverse {
         list.reverse();
     }
@@ -355,42 +333,27 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
         output::print_json(&serde_json::Value::from_iter(list.iter().map(to_json)));
         return Ok(());
     }
-    let now = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .map_or(0, |d| d.as_secs());
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     for i in list {
         if l.short {
             print(&format!("{}\n", i.name));
             continue;
         }
-        let s = |n: u32| if n == 1 { "" } else { "s" };
-        print(&format!(
-            "{}: {} tab{}, {} pane{}, created {} ago{}\n",
-            i.name,
-            i.tabs,
-            s(i.tabs),
-            i.panes,
-            s(i.panes),
-            qd_kit::format::age(now.saturating_sub(i.created)),
-            if i.clients > 0 {
-                format!(" (attached: {})", i.clients)
-            } else {
-                String::new()
-            },
-        ));
+        let count = |n: u32, noun| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
+        let (tabs, panes) = (count(i.tabs, "tab"), count(i.panes, "pane"));
+        let age = qd_kit::format::age(now.saturating_sub(i.created));
+        let attached = (i.clients > 0).then(|| format!(" (attached: {})", i.clients));
+        let attached = attached.unwrap_or_default();
+        print(&format!("{}: {tabs}, {panes}, created {age} ago{attached}\n", i.name));
     }
     Ok(())
 }
 
-pub(crate) fn kill(k: &KillArgs) -> Result<(), Failure> {
-    let dir = sockets()?;
-    let names = if k.all {
-        dir.names().map_err(|e| Failure::from_error(&e))?
-    } else {
-        k.names.clone()
-    };
+/// Stops sessions, and waits for each to release its name.
+pub(crate) fn kill(names: Vec<String>) -> Result<(), Failure> {
+    let dir = sockets();
     for name in names {
-        dir.ask(&name, Purpose::Kill).map_err(|e| Failure::from_error(&e))?;
+        dir.ask(&name, Purpose::Kill)?;
         // The server responds before it shuts down, and a script's next command may reuse the name.
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while (dir.socket(&name).exists() || dir.connect(&name).is_ok()) && Instant::now() < deadline {
@@ -414,11 +377,7 @@ pub(crate) fn run(cli: &Cli, r: RunArgs) -> Result<(), Failure> {
         ("pinned", r.pinned),
         ("borderless", r.borderless),
     ];
-    words.extend(
-        values
-            .into_iter()
-            .filter_map(|(flag, v)| Some(format!("--{flag}={}", v?))),
-    );
+    words.extend(action::flags(values));
     let switches = [
         ("close-on-exit", r.close_on_exit),
         ("start-suspended", r.start_suspended),

@@ -1,7 +1,7 @@
 //! `qd doctor`: checks the host and terminal, and prints a fix for each problem. A warning affects only one feature; a
 //! failure sets exit status 1.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use qd_command::{
     Check,
@@ -13,7 +13,10 @@ use qd_command::{
 };
 use qd_core::Bytes;
 use qd_kit::text_table::TableLayout;
-use rustix::fs::Access;
+use rustix::{
+    fs::Access,
+    pty::{OpenptFlags, openpt},
+};
 use serde_json::{Value, json};
 
 /// Open files needed for 200 panes.
@@ -86,26 +89,26 @@ fn disk(dir: &Path, wanted: u64) -> CheckResult {
     }
 }
 
+fn sockets() -> CheckResult {
+    match qd_sockets::SocketDir::open(session::sockets().path()) {
+        Ok(dir) => Passed(dir.path().display().to_string()),
+        Err(e) => Failed(format!("{e}; set XDG_RUNTIME_DIR to use another directory")),
+    }
+}
+
 fn logs() -> CheckResult {
     let entries = std::fs::read_dir("/var/log").into_iter().flatten().flatten();
     let files: Vec<_> = entries
         .map(|e| e.path())
         .filter(|p| p.is_file() && !p.to_string_lossy().contains("btmp"))
         .collect();
-    match files
-        .iter()
-        .filter(|file| rustix::fs::access(*file, Access::READ_OK).is_err())
-        .count()
-    {
-        0 => Passed(format!("{} files in /var/log are readable", files.len())),
-        closed if qd_root::is_root() => Warning(format!(
-            "{closed} of {} files in /var/log are not readable",
-            files.len()
-        )),
-        closed => Warning(format!(
-            "{closed} of {} files in /var/log are not readable: sudo usermod -aG adm,systemd-journal $USER, and log in again",
-            files.len()
-        )),
+    let is_denied = |file: &&PathBuf| rustix::fs::access(*file, Access::READ_OK).is_err();
+    let (denied, total) = (files.iter().filter(is_denied).count(), files.len());
+    let problem = format!("{denied} of {total} files in /var/log are not readable");
+    match denied {
+        0 => Passed(format!("{total} files in /var/log are readable")),
+        _ if qd_root::is_root() => Warning(problem),
+        _ => Warning(problem + ": sudo usermod -aG adm,systemd-journal $USER, and log in again"),
     }
 }
 
@@ -117,19 +120,25 @@ fn logout() -> CheckResult {
 }
 
 pub(crate) fn run(cli: &Cli, args: &DoctorArgs) -> Result<(), Failure> {
-    let paths = session::paths()?;
-    let file = cli.config.clone().unwrap_or_else(|| paths.config_file());
+    let paths = session::paths();
+    let file = cli.config_file();
     let loaded = qd_config::load(&file);
-    let config = match (
-        loaded.diagnostics.len(),
-        qd_recorder::Redaction::with(loaded.config.redact.iter().map(String::as_str)),
-    ) {
+    let redaction = qd_recorder::Redaction::with(loaded.config.redact.iter().map(String::as_str));
+    let config = match (loaded.diagnostics.len(), redaction) {
         (_, Err(e)) => Failed(format!("{}: {e}", file.display())),
         (0, _) if file.exists() => Passed(file.display().to_string()),
         (0, _) => Passed("built-in defaults".to_owned()),
         (n, _) => Warning(format!("{} has {n} problems: run qd setup --check", file.display())),
     };
-    let pty = rustix::pty::openpt(rustix::pty::OpenptFlags::RDWR | rustix::pty::OpenptFlags::NOCTTY);
+    let pty = match openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY) {
+        Ok(_) => Passed("shells can be started".to_owned()),
+        Err(e) => Failed(format!("/dev/ptmx: {e}: mount devpts on /dev/pts")),
+    };
+    let recorded = loaded
+        .config
+        .recorder
+        .is_on()
+        .then_some(loaded.config.recorder_bytes as u64);
     let files = match rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
         Some(few @ ..MIN_OPEN_FILES) => {
             Warning(format!("the open file limit is only {few}: ulimit -n {MIN_OPEN_FILES}"))
@@ -143,32 +152,10 @@ pub(crate) fn run(cli: &Cli, args: &DoctorArgs) -> Result<(), Failure> {
         ("terminal", terminal()),
         ("locale", locale()),
         ("config", config),
-        (
-            "sockets",
-            qd_sockets::SocketDir::open(session::sockets()?.path()).map_or_else(
-                |e| Failed(format!("{e}; set XDG_RUNTIME_DIR to use another directory")),
-                |dir| Passed(dir.path().display().to_string()),
-            ),
-        ),
+        ("sockets", sockets()),
         ("state", state(&paths.state_dir)),
-        (
-            "disk",
-            disk(
-                &paths.state_dir,
-                if loaded.config.recorder.is_on() {
-                    loaded.config.recorder_bytes as u64
-                } else {
-                    0
-                },
-            ),
-        ),
-        (
-            "pty",
-            pty.map_or_else(
-                |e| Failed(format!("/dev/ptmx: {e}: mount devpts on /dev/pts")),
-                |_| Passed("shells can be started".to_owned()),
-            ),
-        ),
+        ("disk", disk(&paths.state_dir, recorded.unwrap_or(0))),
+        ("pty", pty),
         ("files", files),
         ("logs", logs()),
     ];

@@ -1,9 +1,7 @@
 //! `qd subscribe` and `qd pipe`: receive and send session events.
 
-use std::io::BufRead;
-
 use qd_command::{
-    Cli, Failure,
+    Cli, Failure, ResultExt, action,
     filter::JsonFields,
     output::{self, print},
     rows::StreamFilter,
@@ -25,11 +23,8 @@ fn list_events(args: &SubscribeArgs) -> Result<(), Failure> {
         return Ok(());
     }
     for event in &events {
-        print(&output::labelled(
-            &output::cell(&event["event"]),
-            15,
-            &output::cell(&event["fields"]),
-        ));
+        let [name, fields] = ["event", "fields"].map(|key| output::cell(&event[key]));
+        print(&output::labelled(&name, 15, &fields));
     }
     Ok(())
 }
@@ -47,13 +42,13 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
         }
     }
     let mut filter = StreamFilter::new(&a.filter, &qd_core::Schema::empty().open())?;
-    let dir = session::sockets()?;
+    let dir = session::sockets();
     let name = session::session_of(cli, &dir)?;
-    let mut before = false;
+    let mut has_connected = false;
     loop {
         let mut stream = match dir.connect(&name) {
-            Err(SocketError::Missing(_)) if before => return Ok(()),
-            other => other.map_err(|e| Failure::from_error(&e))?,
+            Err(SocketError::Missing(_)) if has_connected => return Ok(()),
+            other => other?,
         };
         let wants = Subscribe {
             events: a.events.clone(),
@@ -63,10 +58,10 @@ pub(crate) fn subscribe(cli: &Cli, a: &SubscribeArgs) -> Result<(), Failure> {
             .and_then(|()| qd_proto::write_msg(&mut stream, &ClientMsg::Open(Purpose::Subscribe(wants))));
         match sent {
             // The next server died before it greeted. Any other error (another protocol) would recur forever.
-            Err(qd_proto::ProtoError::Io(_)) if before => {}
-            other => other.map_err(|e| Failure::from_error(&e))?,
+            Err(qd_proto::ProtoError::Io(_)) if has_connected => {}
+            other => other?,
         }
-        before = true;
+        has_connected = true;
         while let Ok(Some(msg)) = qd_proto::read_msg::<ServerMsg>(&mut stream) {
             match msg {
                 ServerMsg::Event(line) => {
@@ -92,18 +87,21 @@ fn pipe_to_plugin(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
         ("configuration", a.plugin_configuration),
     ];
     let mut words = vec!["message-plugin".to_owned()];
-    words.extend(
-        flags
-            .into_iter()
-            .filter_map(|(flag, value)| Some(format!("--{flag}={}", value?))),
-    );
-    let send = |payload| qd_command::action::run(cli, [words.clone(), vec!["--".to_owned(), payload]].concat());
-    match a.payload {
+    words.extend(action::flags(flags));
+    let send = |payload| action::run(cli, [words.clone(), vec!["--".to_owned(), payload]].concat());
+    for_each_message(a.payload, send)
+}
+
+/// Calls `send` with the payload, or else with each line of standard input.
+fn for_each_message(
+    payload: Option<String>,
+    mut send: impl FnMut(String) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    match payload {
         Some(payload) => send(payload),
         None => std::io::stdin()
-            .lock()
             .lines()
-            .try_for_each(|line| send(line.map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?)),
+            .try_for_each(|line| send(line.context("cannot read standard input")?)),
     }
 }
 
@@ -111,28 +109,20 @@ pub(crate) fn pipe(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
     if a.plugin.is_some() {
         return pipe_to_plugin(cli, a);
     }
-    let dir = session::sockets()?;
+    let dir = session::sockets();
     let name = session::session_of(cli, &dir)?;
-    let mut stream = dir.connect(&name).map_err(|e| Failure::from_error(&e))?;
+    let mut stream = dir.connect(&name)?;
     let from_pane = std::env::var("QD_PANE_ID").ok().and_then(|s| s.parse().ok());
     let open = Purpose::Pipe {
         name: a.name,
         from_pane,
     };
-    qd_sockets::greet(&mut stream).map_err(|e| Failure::from_error(&e))?;
-    let mut send = |msg: &ClientMsg| qd_proto::write_msg(&mut stream, msg).map_err(|e| Failure::from_error(&e));
+    qd_sockets::greet(&mut stream)?;
+    let mut send = |msg: &ClientMsg| qd_proto::write_msg(&mut stream, msg);
     send(&ClientMsg::Open(open))?;
-    match a.payload {
-        Some(text) => send(&ClientMsg::Pipe(text))?,
-        None => {
-            for line in std::io::stdin().lock().lines() {
-                let line = line.map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
-                send(&ClientMsg::Pipe(line))?;
-            }
-        }
-    }
+    for_each_message(a.payload, |text| Ok(send(&ClientMsg::Pipe(text))?))?;
     send(&ClientMsg::Detach)?;
-    match qd_proto::read_msg(&mut stream).map_err(|e| Failure::from_error(&e))? {
+    match qd_proto::read_msg(&mut stream)? {
         Some(ServerMsg::Action(r)) if r.status == 0 => {
             print(&r.output);
             Ok(())

@@ -112,15 +112,13 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
 
 /// Prints a command's error, if it has one, and returns the exit status.
 fn exit_code(result: Result<(), Failure>) -> ExitCode {
-    match result.and_then(|()| output::finish().map_err(Failure::failed)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(f) => {
-            if !f.text.is_empty() {
-                print_stderr(&f.text);
-            }
-            ExitCode::from(f.status)
-        }
+    let Err(failure) = result.and_then(|()| output::finish()) else {
+        return ExitCode::SUCCESS;
+    };
+    if !failure.text.is_empty() {
+        print_stderr(&failure.text);
     }
+    ExitCode::from(failure.status)
 }
 
 #[cfg(test)]

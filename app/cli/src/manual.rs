@@ -44,11 +44,8 @@ fn commands(page: &mut Roff, parent: &clap::Command, path: &str) {
                 .filter(|_| arg.get_action().takes_values())
                 .unwrap_or_default();
             let term: Vec<String> = names.chain(values.iter().map(ToString::to_string)).collect();
-            entry(
-                page,
-                &term.join(" "),
-                &arg.get_help().map(ToString::to_string).unwrap_or_default(),
-            );
+            let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+            entry(page, &term.join(" "), &help);
         }
         commands(page, command, &path);
     }

@@ -10,14 +10,13 @@ use std::{
 
 use clap::Args;
 use qd_command::{
-    Cli, Failure, control,
-    output::{self, print},
-    session,
+    Cli, Failure, control, filter,
+    output::{self, print, print_stderr},
+    rows, session,
     time::TimeArgs,
 };
-use qd_core::{
-    Filter, Record, Schema, TimeContext, TimeSpec, Timestamp, clock::Clock, clock::RealClock, filter::FieldType,
-};
+use qd_core::{Filter, Record, Schema, TimeContext, TimeSpec, filter::FieldType};
+use qd_kit::text_table::TableLayout;
 use qd_recorder::{Query, Reader, RecordRedactor, Redaction, Search, SearchOrder, bundle};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -41,7 +40,7 @@ pub(crate) struct RecordsArgs {
     #[arg(value_name = "FILTER")]
     words: Vec<String>,
     #[command(flatten)]
-    only: qd_command::filter::FilterArgs,
+    only: filter::FilterArgs,
     #[command(flatten)]
     time: TimeArgs,
     /// Print a file stored in a bundle (config.kdl, layout.kdl), or `about` for its versions and time range
@@ -97,7 +96,7 @@ fn open_file(path: &Path) -> Result<Reader, Failure> {
 
 /// Opens a session's recording. A new session creates it with its first batch, so that is awaited.
 fn open_session(name: &str) -> Result<Reader, Failure> {
-    let path = qd_recorder::recording_path(&session::paths()?.state_dir, name);
+    let path = qd_recorder::recording_path(&session::paths().state_dir, name);
     let deadline = Instant::now() + CREATION_TIMEOUT;
     loop {
         match open_file(&path) {
@@ -108,16 +107,16 @@ fn open_session(name: &str) -> Result<Reader, Failure> {
 }
 
 pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
-    let session = cli.session.clone().or_else(session::current_session);
+    let session = cli.session_name();
     let reader = match &args.file {
         Some(file) => open_file(file)?,
-        None => open_session(session.as_deref().unwrap_or("main"))?,
+        None => open_session(session.as_deref().unwrap_or(session::DEFAULT_SESSION))?,
     };
     if args.bundle.is_none() {
         reader.verify().map_err(failure)?;
     }
     // The recording may predate a built-in rule or one of the user's.
-    let config = qd_config::load(cli.config.as_ref().unwrap_or(&session::paths()?.config_file())).config;
+    let config = qd_config::load(&cli.config_file()).config;
     let rules = match Redaction::with(config.redact.iter().map(String::as_str)) {
         Err(e) if args.bundle.is_some() => return Err(Failure::failed(e)),
         rules => rules.unwrap_or_default(),
@@ -126,7 +125,7 @@ pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     match (reader.damage(), result) {
         (Some(damage), Ok(())) => Err(Failure::failed(damage)),
         (damage, result) => {
-            damage.inspect(|damage| qd_command::output::print_stderr(damage));
+            damage.inspect(|damage| print_stderr(damage));
             result
         }
     }
@@ -140,7 +139,7 @@ fn failure(error: qd_recorder::RecorderError) -> Failure {
 /// Prints or exports the readable part of a recording.
 fn read(cli: &Cli, reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Result<(), Failure> {
     let mut redactor = RecordRedactor::default();
-    let now = TimeContext::local(RealClock::new().now().wall);
+    let now = qd_kit::now();
     if let Some(out) = &args.bundle {
         let range = args.time.range(now.at)?;
         let from = range.since.unwrap_or(parse_time(&args.from, &now)?.start(now.at));
@@ -153,7 +152,7 @@ fn read(cli: &Cli, reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Re
         let extra = bundle::Attachments::default();
         let count = bundle::write_with_streams(reader, from, to, &extra, &cli.fronts.history_streams(), rules, out)
             .map_err(failure)?;
-        qd_command::output::print_stderr(&format!("wrote {}, {}", out.display(), qd_redact::summary(count)));
+        print_stderr(&format!("wrote {}, {}", out.display(), qd_redact::summary(count)));
         return Ok(());
     }
     if let Some(name) = &args.show {
@@ -164,11 +163,8 @@ fn read(cli: &Cli, reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Re
         .extend((!args.words.is_empty()).then(|| args.words.join(" ")));
     let schema = qd_bus::schema();
     let text = only.text()?;
-    let filter = qd_bus::compile_filter(&text, &now).map_err(|errors| qd_command::filter::invalid(&text, &errors))?;
-    let limit = filter
-        .limit()
-        .and_then(|l| usize::try_from(l).ok())
-        .unwrap_or(args.limit);
+    let filter = qd_bus::compile_filter(&text, &now).map_err(|errors| filter::invalid(&text, &errors))?;
+    let limit = filter.limit().map_or(args.limit, |_| rows::row_limit(&filter));
     let limit = if limit == 0 { usize::MAX } else { limit };
     let query = Query {
         filter: filter.clone(),
@@ -256,7 +252,7 @@ fn suggest_values(reader: &Reader, filter: &Filter) -> Result<(), Failure> {
         let values = Vec::from_iter(BTreeSet::from_iter(latest.iter().filter_map(value)));
         if !values.is_empty() {
             let list = qd_os::text::escape_line(&values[..values.len().min(MAX_SUGGESTIONS)].join(", "));
-            qd_command::output::print_stderr(&format!("no record matches; the latest ones have {name}: {list}"));
+            print_stderr(&format!("no record matches; the latest ones have {name}: {list}"));
         }
     }
     Ok(())
@@ -326,8 +322,7 @@ fn push_escaped(out: &mut String, text: &str) {
 }
 
 fn line(record: &Record, out: &mut String) {
-    let at: Timestamp = record.wall();
-    let _ = write!(out, "{at} {:<5} ", record.severity().name());
+    let _ = write!(out, "{} {:<5} ", record.wall(), record.severity().name());
     push_escaped(out, record.source().as_str());
     out.push(' ');
     push_escaped(out, record.body());
@@ -342,17 +337,14 @@ fn line(record: &Record, out: &mut String) {
 
 fn show(reader: &Reader, name: &str) -> Result<(), Failure> {
     let lines: Vec<String> = match reader.file(name).map_err(failure)? {
-        Some(file) => qd_redact::Redactor::default()
-            .text(&String::from_utf8_lossy(&file))
-            .lines()
-            .map(str::to_owned)
-            .collect(),
-        None if name == "about" => reader
-            .about()
-            .map_err(failure)?
-            .iter()
-            .map(|(name, value)| qd_kit::text_table::TableLayout::fixed([7]).line(&[name, value]))
-            .collect(),
+        Some(file) => {
+            let (redactor, text) = (qd_redact::Redactor::default(), String::from_utf8_lossy(&file));
+            redactor.text(&text).lines().map(str::to_owned).collect()
+        }
+        None if name == "about" => {
+            let (about, layout) = (reader.about().map_err(failure)?, TableLayout::fixed([7]));
+            about.iter().map(|(name, value)| layout.line(&[name, value])).collect()
+        }
         None => return Err(Failure::failed(format!("file {name} not found in the recording"))),
     };
     let mut out = String::new();

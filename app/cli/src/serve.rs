@@ -12,7 +12,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use qd_command::{Cli, Failure, session};
+use qd_command::{Cli, Failure, ResultExt, session};
 use qd_os::socket::SocketPin;
 use qd_session::{HolderResources, Options, RestorePolicy, SessionLog, TestPanes, Welcome};
 use qd_sockets::SocketDir;
@@ -23,17 +23,20 @@ use tracing_subscriber::EnvFilter;
 
 use crate::cli::ServerArgs;
 
+fn internal_command(name: &str) -> Failure {
+    Failure::usage(format!("qd {name} is an internal command started by qd itself"))
+}
+
 /// Runs `qd hold`, which starts the server and holds what must outlive it. Standard input is the listening socket,
 /// standard output the lock and standard error the log.
 pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
-    let not_by_hand = || Failure::usage("qd hold is an internal command started by qd itself");
     if cli.session.is_none() {
-        return Err(not_by_hand());
+        return Err(internal_command("hold"));
     }
     let listener = inherit_fd("socket", rustix::stdio::stdin())?;
     let lock = inherit_fd("lock", rustix::stdio::stdout())?;
     let listener = UnixListener::from(listener);
-    let address = listener.local_addr().map_err(|_| not_by_hand())?;
+    let address = listener.local_addr().map_err(|_| internal_command("hold"))?;
     // Keeps the socket reachable for the next server and its clients after the file is removed.
     let _pin = address.as_pathname().map(SocketPin::open);
     let cwd = daemonize()?;
@@ -64,12 +67,8 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
 /// The value of `--layout` for a process in another directory.
 pub(crate) fn layout_for_server(cli: &Cli) -> Option<OsString> {
     let layout = cli.layout.as_ref()?;
-    let path = qd_os::path::expand(layout);
-    let path = if Path::new(layout).exists() {
-        layout.into()
-    } else {
-        path
-    };
+    let literal = Some(PathBuf::from(layout)).filter(|path| path.exists());
+    let path = literal.unwrap_or_else(|| qd_os::path::expand(layout));
     let is_file = layout.contains('/') || layout.ends_with(".kdl") && path.is_file();
     Some(if is_file {
         std::path::absolute(&path).unwrap_or(path).into()
@@ -104,22 +103,21 @@ pub(crate) fn server_args(cli: &Cli, a: &ServerArgs, command: &str) -> Vec<OsStr
 }
 
 fn inherit_fd(what: &str, fd: impl AsFd) -> Result<OwnedFd, Failure> {
-    rustix::io::fcntl_dupfd_cloexec(fd, 3).map_err(|e| Failure::failed(format!("cannot inherit the {what}: {e}")))
+    rustix::io::fcntl_dupfd_cloexec(fd, 3).context(format_args!("cannot inherit the {what}"))
 }
 
 /// Detaches from the terminal and the working directory, and returns that directory.
 fn daemonize() -> Result<Option<PathBuf>, Failure> {
-    let err = |what: &str, e: rustix::io::Errno| Failure::failed(format!("{what}: {e}"));
     let null = File::options()
         .read(true)
         .write(true)
         .open("/dev/null")
-        .map_err(|e| Failure::failed(format!("cannot open /dev/null: {e}")))?;
-    rustix::stdio::dup2_stdin(&null).map_err(|e| err("cannot close standard input", e))?;
-    rustix::stdio::dup2_stdout(&null).map_err(|e| err("cannot close standard output", e))?;
+        .context("cannot open /dev/null")?;
+    rustix::stdio::dup2_stdin(&null).context("cannot close standard input")?;
+    rustix::stdio::dup2_stdout(&null).context("cannot close standard output")?;
     // A hangup or a file size limit must not end the session. Unlike an ignored signal, a handler is not inherited by shells.
     for signal in [SIGHUP, SIGXFSZ] {
-        signal_hook::flag::register(signal, std::sync::Arc::default()).map_err(|e| Failure::from_error(&e))?;
+        signal_hook::flag::register(signal, std::sync::Arc::default())?;
     }
     // Fails if the process already leads a session, as under a service manager.
     let _ = rustix::process::setsid();
@@ -131,15 +129,12 @@ fn daemonize() -> Result<Option<PathBuf>, Failure> {
 
 /// `qd server`: standard input is the socket to the holder, standard error the log.
 pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
-    let name = cli
-        .session
-        .clone()
-        .ok_or_else(|| Failure::usage("qd server is an internal command started by qd itself"))?;
-    let paths = session::paths()?;
+    let name = cli.session.clone().ok_or_else(|| internal_command("server"))?;
+    let paths = session::paths();
     qd_command::raise_descriptor_limit();
     let link = inherit_fd("connection to the holder", rustix::stdio::stdin())?;
     let (link, greeting) = Link::greet(link).map_err(|e| match e {
-        LinkError::Io(_) => Failure::usage("qd server is an internal command started by qd itself"),
+        LinkError::Io(_) => internal_command("server"),
         other => Failure::from_error(&other),
     })?;
     let cwd = daemonize()?;
@@ -150,16 +145,9 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         .with_ansi(false)
         .with_env_filter(log_filter(std::env::var("QD_LOG").ok()))
         .init();
-    let detached = match &a.detached {
-        None => None,
-        Some(s) => Some(
-            s.split_once('x')
-                .and_then(|(c, r)| Some(Size::new(c.parse().ok()?, r.parse().ok()?)))
-                .ok_or_else(|| Failure::usage(format!("invalid size {s}: expected COLSxROWS, such as 80x24")))?,
-        ),
-    };
+    let detached = a.detached.as_deref().map(parse_size).transpose()?;
     let listener = UnixListener::from(greeting.listener);
-    let address = listener.local_addr().map_err(|e| Failure::from_error(&e))?;
+    let address = listener.local_addr()?;
     let dir = address.as_pathname().and_then(Path::parent);
     let sockets = SocketDir::at(dir.unwrap_or(&paths.runtime_dir), &paths);
     let claim = sockets.inherit(&name, listener, File::from(greeting.lock));
@@ -174,21 +162,17 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     } else {
         TestPanes::Hidden
     };
+    let open_replay = |file: &PathBuf| qd_session::Replay::open(file, a.at.as_deref()).map_err(Failure::failed);
     let options = Options {
         name,
         sockets,
-        config_path: cli.config.clone().unwrap_or_else(|| paths.config_file()),
+        config_path: cli.config_file(),
         state_dir: paths.state_dir.clone(),
         layout_dir: paths.layout_dir(),
         layout: cli.layout.clone(),
         cwd,
         detached,
-        replay: a
-            .replay
-            .as_ref()
-            .map(|file| qd_session::Replay::open(file, a.at.as_deref()))
-            .transpose()
-            .map_err(Failure::failed)?,
+        replay: a.replay.as_ref().map(open_replay).transpose()?,
         test_panes,
         revive: if a.restore {
             RestorePolicy::Always
@@ -197,7 +181,13 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         },
         welcome: if a.welcome { Welcome::Yes } else { Welcome::No },
     };
-    qd_session::serve(cli.fronts, options, claim, Some(handed)).map_err(|e| Failure::from_error(&e))
+    qd_session::serve(cli.fronts, options, claim, Some(handed)).map_err(Failure::from)
+}
+
+fn parse_size(text: &str) -> Result<Size, Failure> {
+    let parse = |(columns, rows): (&str, &str)| Some(Size::new(columns.parse().ok()?, rows.parse().ok()?));
+    let size = text.split_once('x').and_then(parse);
+    size.ok_or_else(|| Failure::usage(format!("invalid size {text}: expected COLSxROWS, such as 80x24")))
 }
 
 /// Parses `QD_LOG`, in which the session's crate also has its former name. The default is `info`.

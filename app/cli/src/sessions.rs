@@ -3,9 +3,10 @@
 use std::io::IsTerminal;
 
 use qd_command::{Cli, Failure, output::print, session};
+use qd_pane::Refused;
 use qd_session::Archive;
 
-use crate::{cli::KillArgs, connect};
+use crate::connect;
 
 fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     if yes {
@@ -18,21 +19,15 @@ fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     }
     print(&format!("{question} [y/N] "));
     let mut answer = String::new();
-    std::io::Write::flush(&mut std::io::stdout())
-        .and_then(|()| std::io::stdin().read_line(&mut answer))
-        .map_err(|e| Failure::from_error(&e))?;
+    std::io::Write::flush(&mut std::io::stdout()).and_then(|()| std::io::stdin().read_line(&mut answer))?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::failed("cancelled")),
     }
 }
 
-fn running() -> Result<Vec<String>, Failure> {
-    session::sockets()?.names().map_err(|e| Failure::from_error(&e))
-}
-
-fn kill(names: Vec<String>) -> Result<(), Failure> {
-    connect::kill(&KillArgs { names, all: false })
+pub(crate) fn running() -> Result<Vec<String>, Failure> {
+    session::sockets().names().map_err(Failure::from)
 }
 
 pub(crate) fn kill_all(yes: bool) -> Result<(), Failure> {
@@ -41,19 +36,19 @@ pub(crate) fn kill_all(yes: bool) -> Result<(), Failure> {
         return Err(Failure::failed("no session is running"));
     }
     confirm(&format!("Stop {} and all programs in them?", names.join(", ")), yes)?;
-    kill(names)
+    connect::kill(names)
 }
 
 pub(crate) fn delete(name: &str, force: bool) -> Result<(), Failure> {
     qd_sockets::check_name(name).map_err(Failure::usage)?;
-    let archive = Archive::new(&session::paths()?.state_dir);
+    let archive = Archive::new(&session::paths().state_dir);
     if running()?.iter().any(|session| session == name) {
         if !force {
             return Err(Failure::failed(format!(
                 "the session {name} is running; use --force to stop it first"
             )));
         }
-        kill(vec![name.to_owned()])?;
+        connect::kill(vec![name.to_owned()])?;
     } else if archive.newest(name).is_none() {
         return Err(Failure::failed(format!("saved session {name} not found")));
     }
@@ -66,7 +61,7 @@ pub(crate) fn delete(name: &str, force: bool) -> Result<(), Failure> {
 
 pub(crate) fn delete_all(yes: bool, force: bool) -> Result<(), Failure> {
     let running = running()?;
-    let saved = Archive::new(&session::paths()?.state_dir)
+    let saved = Archive::new(&session::paths().state_dir)
         .all()
         .into_iter()
         .map(|(name, _)| name);
@@ -95,18 +90,19 @@ fn options_help() -> String {
 }
 
 /// Checks that the theme, layout or shell that an option names exists. The session would fall back to a default.
-fn check_exists(cli: &Cli, config: &qd_config::Config, option: &str, value: &str) -> Result<(), String> {
+fn check_exists(cli: &Cli, config: &qd_config::Config, option: &str, value: &str) -> Result<(), Refused> {
     match option {
-        "theme" | "theme-light" | "theme-dark" => qd_session::configured_theme(config, value).map(drop),
+        "theme" | "theme-light" | "theme-dark" => qd_session::configured_theme(config, value).map(drop)?,
         "default-layout" => {
-            let default = session::paths().map_err(|failure| failure.text)?.layout_dir();
-            qd_session::check_layout(cli.fronts, Some(value), &qd_session::layout_dir(config, &default)).map(drop)
+            let default = session::paths().layout_dir();
+            qd_session::check_layout(cli.fronts, Some(value), &qd_session::layout_dir(config, &default))?;
         }
         "default-shell" if value.contains('/') && !qd_os::path::expand(value).exists() => {
-            Err(format!("{value} does not exist"))
+            return Err(Refused(format!("{value} does not exist")));
         }
-        _ => Ok(()),
+        _ => {}
     }
+    Ok(())
 }
 
 pub(crate) fn start_with_options(cli: &Cli, words: &[String]) -> Result<(), Failure> {
@@ -118,9 +114,8 @@ pub(crate) fn start_with_options(cli: &Cli, words: &[String]) -> Result<(), Fail
             print(&options_help());
             return Ok(());
         }
-        let flag = word
-            .strip_prefix("--")
-            .ok_or_else(|| Failure::usage(format!("expected an option, found {word}")))?;
+        let unexpected = || Failure::usage(format!("expected an option, found {word}"));
+        let flag = word.strip_prefix("--").ok_or_else(unexpected)?;
         let (name, value) = flag
             .split_once('=')
             .or_else(|| Some((flag, words.next()?)))

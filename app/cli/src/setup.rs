@@ -1,7 +1,7 @@
 //! `qd setup`: checks or prints the configuration, and generates completions and the man page.
 
 use qd_command::{
-    Cli, Failure,
+    Cli, Failure, ResultExt,
     output::{print, print_stderr},
     session,
 };
@@ -9,21 +9,16 @@ use qd_command::{
 use crate::cli::{SetupArgs, Shell};
 
 pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
-    let paths = session::paths()?;
-    let file = cli.config.clone().unwrap_or_else(|| paths.config_file());
+    let file = cli.config_file();
     if s.dump_config {
         print(qd_config::default_text());
     } else if s.dump_effective {
         let loaded = qd_config::load(&file);
         print(&qd_config::dump(&loaded.config, &loaded.keymap));
     } else if let Some(name) = &s.dump_layout {
-        let text = qd_config::builtin_layout(name).ok_or_else(|| {
-            Failure::usage(format!(
-                "built-in layout {name} not found; available: {}",
-                qd_config::builtin_layouts().join(", ")
-            ))
-        })?;
-        print(text);
+        let available = qd_config::builtin_layouts().join(", ");
+        let not_found = || Failure::usage(format!("built-in layout {name} not found; available: {available}"));
+        print(qd_config::builtin_layout(name).ok_or_else(not_found)?);
     } else if let Some(shell) = s.generate_completion {
         print(&crate::complete::script(cli.fronts, shell));
     } else if let Some(shell) = s.shell_integration {
@@ -39,17 +34,16 @@ pub(crate) fn run(cli: &Cli, s: &SetupArgs) -> Result<(), Failure> {
         });
     } else if s.generate_man {
         let mut out = Vec::new();
-        crate::manual::write(cli.fronts, &mut out)
-            .map_err(|e| Failure::failed(format!("cannot write the man page: {e}")))?;
+        crate::manual::write(cli.fronts, &mut out).context("cannot write the man page")?;
         print(&String::from_utf8_lossy(&out));
     } else {
-        return check(cli, &paths, &file);
+        return check(cli, &file);
     }
     Ok(())
 }
 
-fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<(), Failure> {
-    let loaded = qd_config::load(file);
+fn check(cli: &Cli, file: &std::path::Path) -> Result<(), Failure> {
+    let (paths, loaded) = (session::paths(), qd_config::load(file));
     let config = &loaded.config;
     let layouts = qd_session::layout_dir(config, &paths.layout_dir());
     let there = if file.exists() {
@@ -63,7 +57,7 @@ fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<
         ("layouts", layouts.display().to_string()),
         ("themes", qd_session::theme_dir(config).display().to_string()),
         ("state", paths.state_dir.display().to_string()),
-        ("sockets", session::sockets()?.path().display().to_string()),
+        ("sockets", session::sockets().path().display().to_string()),
         ("theme", config.theme.clone()),
         ("keys", config.preset.to_string()),
     ] {
@@ -71,14 +65,8 @@ fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<
     }
     let mut findings = vec![loaded.render()];
     let mut has_errors = loaded.has_errors();
-    for name in [
-        Some(&config.theme),
-        config.theme_light.as_ref(),
-        config.theme_dark.as_ref(),
-    ]
-    .into_iter()
-    .flatten()
-    {
+    let variants = config.theme_light.iter().chain(&config.theme_dark);
+    for name in std::iter::once(&config.theme).chain(variants) {
         match qd_session::configured_theme(config, name) {
             Ok(theme) if qd_config::similar_builtin_theme(name) == Some(theme.name()) => {
                 findings.push(format!(
@@ -97,12 +85,8 @@ fn check(cli: &Cli, paths: &qd_config::Paths, file: &std::path::Path) -> Result<
             }
         }
     }
-    match qd_session::check_layout_with_config(
-        cli.fronts,
-        cli.layout.as_deref().or(config.default_layout.as_deref()),
-        &layouts,
-        &loaded,
-    ) {
+    let layout = cli.layout.as_deref().or(config.default_layout.as_deref());
+    match qd_session::check_layout_with_config(cli.fronts, layout, &layouts, &loaded) {
         Ok(warnings) => findings.extend(warnings),
         Err(text) => {
             has_errors = true;

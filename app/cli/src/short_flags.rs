@@ -127,14 +127,14 @@ fn refusal(path: &[&str], letter: char, foreign: &str) -> clap::Error {
     clap::Error::raw(ErrorKind::UnknownArgument, message)
 }
 
+fn flag_at(args: &[OsString], index: usize) -> Option<&str> {
+    args.get(index)?.to_str().filter(|arg| arg.starts_with('-'))
+}
+
 /// Rewrites zellij's `ls -s` and `run -s`, whose `-s` takes no value. With a value, `-s` is `--session` here too.
 fn expand_zellij_flags(mut args: Vec<OsString>) -> Vec<OsString> {
     let mut at = 1;
-    while let Some(flag) = args
-        .get(at)
-        .and_then(|arg| arg.to_str())
-        .filter(|arg| arg.starts_with('-'))
-    {
+    while let Some(flag) = flag_at(&args, at) {
         at += 1 + usize::from(["-s", "--session", "-l", "--layout", "--config"].contains(&flag));
     }
     let long = match args.get(at).and_then(|arg| arg.to_str()) {
@@ -158,11 +158,7 @@ fn expand_zellij_flags(mut args: Vec<OsString>) -> Vec<OsString> {
         "--pinned",
     ];
     at += 1;
-    while let Some(flag) = args
-        .get(at)
-        .and_then(|arg| arg.to_str())
-        .filter(|arg| arg.starts_with('-') && *arg != "--")
-    {
+    while let Some(flag) = flag_at(&args, at).filter(|flag| *flag != "--") {
         let has_value = args.get(at + 1).is_some_and(|next| !is_flag(next));
         let is_group = is_list && flag.contains('s') && flag[1..].chars().all(|c| "nrs".contains(c));
         if has_value {

@@ -11,6 +11,7 @@ use std::{
 };
 
 use flate2::{Compression, write::GzEncoder};
+use qd_command::{Failure, ResultExt, output::print_stderr};
 use qd_core::Bytes;
 use qd_os::text::{escape_controls, shell_quote};
 use sha2::{Digest, Sha256};
@@ -63,49 +64,58 @@ impl Installer {
     }
 
     /// Installs on `host`. `ssh` is the command that connects to it, without the remote command.
-    pub(super) fn run(&self, host: &str, mut ssh: Command) -> Result<(), String> {
+    pub(super) fn run(&self, host: &str, ssh: Command) -> Result<(), Failure> {
+        let not_installed = |advice| Err(Failure::failed(format!("qd is not installed on {host}{advice}")));
         if !self.is_confirmed && !io::stdin().is_terminal() {
-            return Err(format!(
-                "qd is not installed on {host}: add --install to copy this binary there"
-            ));
+            return not_installed(": add --install to copy this binary there");
         }
-        let failed = |cause: String| format!("cannot install qd on {host}: {cause}");
-        let (binary, architecture) = read_binary(&self.binary).map_err(failed)?;
+        let Some(path) = self
+            .copy(host, ssh)
+            .context(format_args!("cannot install qd on {host}"))?
+        else {
+            return not_installed("; nothing was copied");
+        };
+        print_stderr(&format!("installed {host}:{path} (SHA-256 verified)"));
+        Ok(())
+    }
+
+    /// Runs [`SCRIPT`] on the host. Returns the destination, or `None` if the user declined.
+    fn copy(&self, host: &str, mut ssh: Command) -> Result<Option<String>, Failure> {
+        let (binary, architecture) = read_binary(&self.binary)?;
         ssh.arg(format!("exec sh -c {}", shell_quote(SCRIPT)));
         let started = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut child = started.map_err(|e| failed(format!("cannot start ssh: {e}")))?;
+        let mut child = started.context("cannot start ssh")?;
         let sent = self.send(host, &mut child, &binary, architecture);
         // Closing its input ends the script, also when nothing was sent.
         drop(child.stdin.take());
-        let status = child.wait().map_err(|e| failed(e.to_string()))?;
-        match (sent.map_err(failed)?, status.code()) {
-            (None, _) => Err(format!("qd is not installed on {host}; nothing was copied")),
-            (Some(path), Some(0)) => {
-                qd_command::output::print_stderr(&format!("installed {host}:{path} (SHA-256 verified)"));
-                Ok(())
-            }
-            (Some(path), code) => Err(failed(describe_exit(code, &path))),
+        let status = child.wait()?;
+        match sent? {
+            Some(path) if !status.success() => Err(Failure::failed(describe_exit(status.code(), &path))),
+            path => Ok(path),
         }
     }
 
     /// Checks the host, asks the user and sends the binary. Returns the destination, or `None` if the user declined.
-    fn send(&self, host: &str, ssh: &mut Child, binary: &[u8], architecture: &str) -> Result<Option<String>, String> {
+    fn send(&self, host: &str, ssh: &mut Child, binary: &[u8], architecture: &str) -> Result<Option<String>, Failure> {
         let target = ssh.stdout.as_mut().and_then(read_target);
-        let target = target.ok_or("the host did not report its platform")?;
+        let target = target.ok_or_else(|| Failure::failed("the host did not report its platform"))?;
         if target.system != "Linux" {
-            return Err(format!("it runs {}, and qd needs Linux", target.system));
+            return Err(Failure::failed(format!(
+                "it runs {}, and qd needs Linux",
+                target.system
+            )));
         }
         if target.architecture != architecture {
-            return Err(format!(
+            return Err(Failure::failed(format!(
                 "the host is {0} and the binary is for {architecture}; pass a build for {0} with --install-from FILE",
                 target.architecture
-            ));
+            )));
         }
         let what = format!("{} to {}", Bytes(binary.len() as u64), target.path);
         if !self.is_confirmed && !confirm(&format!("qd is not installed on {host}. Copy this binary ({what})?")) {
             return Ok(None);
         }
-        qd_command::output::print_stderr(&format!("copying {what}"));
+        print_stderr(&format!("copying {what}"));
         let checksum: String = Sha256::digest(binary)
             .iter()
             .map(|byte| format!("{byte:02x}"))
@@ -128,8 +138,8 @@ fn write_binary(mut output: impl Write, binary: &[u8], is_compressed: bool) -> i
 }
 
 /// Returns a binary's bytes without its symbols, and its architecture as `uname -m` spells it.
-fn read_binary(path: &Path) -> Result<(Vec<u8>, &'static str), String> {
-    let failed = |e: io::Error| format!("cannot read {}: {e}", path.display());
+fn read_binary(path: &Path) -> Result<(Vec<u8>, &'static str), Failure> {
+    let failed = |e: io::Error| Failure::failed(format!("cannot read {}: {e}", path.display()));
     let mut file = std::fs::File::open(path).map_err(failed)?;
     let mut bytes = Vec::new();
     (&mut file).take(20).read_to_end(&mut bytes).map_err(failed)?;
@@ -138,10 +148,8 @@ fn read_binary(path: &Path) -> Result<(Vec<u8>, &'static str), String> {
         [0x7f, b'E', b'L', b'F', 2, 1, .., 62, 0] => "x86_64",
         [0x7f, b'E', b'L', b'F', 2, 1, .., 183, 0] => "aarch64",
         _ => {
-            return Err(format!(
-                "{} is not a Linux executable for x86_64 or aarch64",
-                path.display()
-            ));
+            let message = format!("{} is not a Linux executable for x86_64 or aarch64", path.display());
+            return Err(Failure::failed(message));
         }
     };
     file.read_to_end(&mut bytes).map_err(failed)?;

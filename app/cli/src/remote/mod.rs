@@ -23,10 +23,7 @@ use rustix::{
 
 pub(crate) use install::Installer;
 
-use crate::{
-    cli::{BridgeArgs, ServerArgs},
-    connect,
-};
+use crate::{cli::BridgeArgs, connect};
 
 const EXIT_NO_SESSION: u8 = 3;
 /// A shell's exit status for a command that is not found.
@@ -82,9 +79,10 @@ impl Host {
     }
 
     /// Handles a program that was not found. Returns `Ok` when it has been installed.
-    fn install(&mut self) -> Result<(), String> {
+    fn install(&mut self) -> Result<(), Failure> {
         let Some(installer) = self.installer.take() else {
-            return Err(format!("{} was not found on {}", self.program, self.name()));
+            let message = format!("{} was not found on {}", self.program, self.name());
+            return Err(Failure::failed(message));
         };
         installer.run(self.name(), self.ssh_to_host(&["-C"]))
     }
@@ -95,12 +93,12 @@ impl Host {
     }
 
     /// Connects to a session on the host. ssh may prompt for a password.
-    pub(crate) fn connect(&mut self, session: &str, make: CreateMode) -> Result<UnixStream, ConnectError> {
+    pub(crate) fn connect(&mut self, session: &str, mode: CreateMode) -> Result<UnixStream, ConnectError> {
         self.end();
         let failed = |e: std::io::Error| ConnectError::Link(format!("cannot start ssh: {e}"));
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         let theirs_too = theirs.try_clone().map_err(failed)?;
-        let how = match make {
+        let how = match mode {
             CreateMode::No => "",
             CreateMode::New => " --create",
             CreateMode::Past => " --restore",
@@ -126,9 +124,9 @@ impl Host {
         }
         let status = child.wait().ok().and_then(|s| s.code());
         if status == Some(NOT_FOUND) {
-            self.install().map_err(ConnectError::Session)?;
+            self.install().map_err(|failure| ConnectError::Session(failure.text))?;
             // A host that had no qd has no session to attach to.
-            return self.connect(session, if make == CreateMode::No { CreateMode::New } else { make });
+            return self.connect(session, if mode == CreateMode::No { CreateMode::New } else { mode });
         }
         // ssh or the remote qd has already printed the cause.
         let why = format!("cannot connect to session {} on {}", session, self.name());
@@ -138,14 +136,14 @@ impl Host {
         })
     }
 
-    pub(crate) fn create_background(&mut self, session: &str, make: CreateMode) -> Result<(), Failure> {
-        let restore = if make == CreateMode::Past { " --restore" } else { "" };
+    pub(crate) fn create_background(&mut self, session: &str, mode: CreateMode) -> Result<(), Failure> {
+        let restore = if mode == CreateMode::Past { " --restore" } else { "" };
         let mut ssh = self.ssh(&format!("attach --create-background{restore}"), session);
         match ssh.stdin(Stdio::null()).status() {
             Ok(status) if status.success() => Ok(()),
             Ok(status) if status.code() == Some(NOT_FOUND) => {
-                self.install().map_err(Failure::failed)?;
-                self.create_background(session, make)
+                self.install()?;
+                self.create_background(session, mode)
             }
             Ok(_) => Err(Failure::failed(format!("cannot start {session} on {}", self.name()))),
             Err(e) => Err(Failure::failed(format!("cannot start ssh: {e}"))),
@@ -241,29 +239,23 @@ fn skip_preamble(mut stream: &UnixStream, shown: &mut impl Write) -> std::io::Re
 
 /// Runs `qd bridge`, which connects standard input and output to a session's socket.
 pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
-    let dir = session::sockets()?;
+    let dir = session::sockets();
     let stream = match dir.connect(&a.name) {
         Ok(s) => s,
         Err(SocketError::Missing(_)) if a.create || a.restore => {
-            let args = ServerArgs {
-                restore: a.restore,
-                ..ServerArgs::default()
-            };
-            connect::launch(cli, &dir, &a.name, &args)?;
-            dir.connect(&a.name).map_err(|e| Failure::from_error(&e))?
+            connect::launch_and_connect(cli, &dir, &a.name, a.restore)?
         }
         Err(e) => return Err(Failure::new(EXIT_NO_SESSION, Failure::from_error(&e).text)),
     };
     send_environment(cli, &dir, &a.name);
     let failed = |e: std::io::Error| Failure::failed(format!("session socket error: {e}"));
-    let mut from_there = stream.try_clone().map_err(failed)?;
-    let mut to_there = stream.try_clone().map_err(failed)?;
+    let mut to_session = stream.try_clone().map_err(failed)?;
     // The process exits without joining this thread once the session closes the socket.
     std::thread::spawn(move || {
-        let _ = copy(&mut std::io::stdin().lock(), &mut to_there);
-        let _ = to_there.shutdown(Shutdown::Both);
+        let _ = copy(&mut std::io::stdin().lock(), &mut to_session);
+        let _ = to_session.shutdown(Shutdown::Both);
     });
-    copy(&mut from_there, &mut std::io::stdout().lock()).map_err(failed)
+    copy(&mut &stream, &mut std::io::stdout().lock()).map_err(failed)
 }
 
 /// Copies bytes, flushing after each read.
@@ -284,13 +276,8 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> std::io::Result<()> {
 
 /// Sends the session this connection's variables, such as the agent and display that ssh forwards.
 fn send_environment(cli: &Cli, dir: &SocketDir, name: &str) {
-    let Ok(paths) = session::paths() else { return };
-    let config = qd_config::load(cli.config.as_deref().unwrap_or(&paths.config_file())).config;
-    let names = config.update_environment.into_iter();
-    let env = names
-        .map(|k| (std::env::var(&k).ok(), k))
-        .map(|(v, k)| (k, v))
-        .collect();
+    let config = qd_config::load(&cli.config_file()).config;
+    let env = crate::attach::current_values(config.update_environment).collect();
     let _ = dir.ask(name, Purpose::Environment(env));
 }
 

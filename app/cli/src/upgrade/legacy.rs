@@ -31,30 +31,23 @@ pub(super) fn blockers(fronts: Fronts, dir: &SocketDir, session: &str, server: u
         if found.iter().any(is_named) {
             found.retain(is_named);
         }
-        format!(
-            "pane {} ({kind})",
-            Vec::from_iter(found.iter().map(|pane| pane["id"].to_string())).join(" or ")
-        )
+        let ids = Vec::from_iter(found.iter().map(|pane| pane["id"].to_string()));
+        format!("pane {} ({kind})", ids.join(" or "))
     };
     let mut blockers = Vec::new();
     let vm_state = fronts.extensions::<LegacyState>().find(|state| state.kind == "vm");
     for (name, path) in sockets_of(server, "vm")? {
-        if vm_state
-            .and_then(|state| (state.query)(&path))
-            .as_ref()
-            .is_none_or(has_guest_state)
-        {
-            blockers.push(format!(
-                "{}: the running build would power off VM {name}",
-                describe("vm", &name)
-            ));
+        let state = vm_state.and_then(|state| (state.query)(&path));
+        if state.as_ref().is_none_or(has_guest_state) {
+            let pane = describe("vm", &name);
+            blockers.push(format!("{pane}: the running build would power off VM {name}"));
         }
     }
     for (name, path) in sockets_of(server, "proxy")? {
         if proxy_status(path).as_ref().is_some_and(is_serving) {
+            let pane = describe("proxy", &name);
             blockers.push(format!(
-                "{}: the running build would abort the requests of proxy {name}",
-                describe("proxy", &name)
+                "{pane}: the running build would abort the requests of proxy {name}"
             ));
         }
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use qd_command::{
-    Failure,
+    Failure, ResultExt,
     output::{print, print_stderr},
     session,
 };
@@ -31,7 +31,7 @@ struct ServerInfo {
 
 /// Sends a request in the control protocol, which is the same in every version.
 fn request(dir: &SocketDir, name: &str, message: &Control) -> Result<String, Failure> {
-    let mut stream = dir.connect(name).map_err(|e| Failure::from_error(&e))?;
+    let mut stream = dir.connect(name)?;
     let failed = |e: std::io::Error| Failure::failed(format!("{name}: no response from the server: {e}"));
     stream.set_read_timeout(Some(UPGRADE_TIMEOUT)).map_err(failed)?;
     stream.write_all(message.to_line().as_bytes()).map_err(failed)?;
@@ -55,10 +55,8 @@ fn skip_greeting(stream: &mut UnixStream) -> std::io::Result<()> {
     let mut seen = Vec::new();
     let mut byte = [0];
     loop {
-        match Hello::parse(&seen) {
-            Ok(Some(_)) => return Ok(()),
-            Ok(None) => {}
-            Err(e) => return Err(std::io::Error::other(e.to_string())),
+        if Hello::parse(&seen).map_err(std::io::Error::other)?.is_some() {
+            return Ok(());
         }
         stream.read_exact(&mut byte)?;
         seen.extend_from_slice(&byte);
@@ -77,9 +75,9 @@ fn server_info(dir: &SocketDir, name: &str) -> Result<ServerInfo, Failure> {
 }
 
 pub(crate) fn run(fronts: Fronts, a: &UpgradeArgs) -> Result<(), Failure> {
-    let dir = session::sockets()?;
+    let dir = session::sockets();
     let names = if a.names.is_empty() {
-        dir.names().map_err(|e| Failure::from_error(&e))?
+        dir.names()?
     } else {
         a.names.clone()
     };
@@ -91,7 +89,7 @@ pub(crate) fn run(fronts: Fronts, a: &UpgradeArgs) -> Result<(), Failure> {
         Some(exe) => (std::path::absolute(exe), None),
         None => (std::env::current_exe(), Some(qd_terminal::CHECKPOINT_FORM)),
     };
-    let exe = exe.map_err(|e| Failure::failed(format!("cannot find the executable to upgrade to: {e}")))?;
+    let exe = exe.context("cannot find the executable to upgrade to")?;
     let exe = exe.to_string_lossy().into_owned();
     let mut result = Ok(());
     for name in names {
