@@ -48,3 +48,27 @@ pub fn mark(spans: &[(String, Role)], marks: &[Range<usize>]) -> Line {
     }
     marked
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tabs_expand_to_the_next_stop() {
+        assert_eq!(expand_tabs("a\tb\t\tc"), "a   b       c");
+    }
+
+    #[test]
+    fn a_span_is_split_at_matches() {
+        let (plain, found) = (Role::Text, Role::SearchMatch);
+        assert_eq!(
+            split_at_marks("abcdef", plain, 0, &[1..2, 4..6]),
+            [("a", plain), ("b", found), ("cd", plain), ("ef", found)]
+        );
+        assert_eq!(
+            split_at_marks("def", plain, 3, std::slice::from_ref(&(1..4))),
+            [("d", found), ("ef", plain)]
+        );
+        assert_eq!(split_at_marks("abc", plain, 0, &[]), [("abc", plain)]);
+    }
+}

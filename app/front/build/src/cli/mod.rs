@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use qd_build::{BuildOptions, BuildRequest, Builder, Plan, Response, Update};
 use qd_build_graph::LogMode;
-use qd_command::{Cli, Failure, control, output, pane, session};
+use qd_command::{Cli, Failure, ResultExt, action, control, output, pane};
+use qd_os::text::escape_line;
 use sha2::{Digest, Sha256};
 
 use printer::Printer;
@@ -70,7 +71,7 @@ fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
     let start = args.cwd.as_deref().unwrap_or(".".as_ref());
     let directory = start
         .canonicalize()
-        .map_err(|e| Failure::failed(format!("cannot open {}: {e}", start.display())))?;
+        .context(format_args!("cannot open {}", start.display()))?;
     let request = BuildRequest::new(args.options.clone(), directory);
     let root = request.root().map_err(Failure::failed)?;
     let (is_buck, is_quiet) = (request.is_buck(), args.run || args.show_output);
@@ -91,10 +92,10 @@ fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
     } else if let Some(format) = &args.dry {
         return dry_run(&request, args.json || format == "json");
     }
-    match Some(cli).filter(|_| pane::should_open(args.headless || args.json || is_quiet)) {
-        Some(cli) => run_in_pane(cli, &request, &root.display().to_string()),
-        None => run_headless(request, args),
+    if pane::should_open(args.headless || args.json || is_quiet) {
+        return run_in_pane(cli, &request, &root.display().to_string());
     }
+    run_headless(request, args)
 }
 
 fn list(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
@@ -103,11 +104,9 @@ fn list(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
         output::print_json(&serde_json::json!(targets));
     } else {
         let row =
-            |it: &qd_build::Target| [&it.name, &it.kind, &it.description].map(|text| qd_os::text::escape_line(text));
-        output::print_table(
-            &["NAME", "KIND", "DESCRIPTION"],
-            &Vec::from_iter(targets.iter().map(|it| row(it).to_vec())),
-        );
+            |it: &qd_build::Target| Vec::from([&it.name, &it.kind, &it.description].map(|text| escape_line(text)));
+        let rows = Vec::from_iter(targets.iter().map(row));
+        output::print_table(&["NAME", "KIND", "DESCRIPTION"], &rows);
     }
     Ok(())
 }
@@ -126,31 +125,19 @@ fn dry_run(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
         output::print_json(&format_args!("{document:#}"));
         return Ok(());
     }
-    let tasks = document["tasks"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|task| task["command"] != "<NONEXISTENT>");
-    let rows = tasks.map(|task| {
-        [
-            &task["taskId"],
-            &task["cache"]["status"],
-            &task["reasons"][0],
-            &task["command"],
-        ]
-    });
-    let rows = Vec::from_iter(rows.map(|row| row.map(output::cell).to_vec()));
+    let tasks = document["tasks"].as_array().into_iter().flatten();
+    let row = |task: &serde_json::Value| {
+        let (cache, reason) = (&task["cache"]["status"], &task["reasons"][0]);
+        Vec::from([&task["taskId"], cache, reason, &task["command"]].map(output::cell))
+    };
+    let rows = Vec::from_iter(tasks.filter(|task| task["command"] != "<NONEXISTENT>").map(row));
     output::print_table(&["TASK", "CACHE", "WHY", "COMMAND"], &rows);
     Ok(())
 }
 
 /// Sends the request to the session's first idle pane of this project, which is opened if there is none.
 fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Failure> {
-    let session = cli
-        .session
-        .clone()
-        .or_else(session::current_session)
-        .unwrap_or_default();
+    let session = cli.session_name().unwrap_or_default();
     let hash = Sha256::digest(format!("{session:?} {root}"));
     let prefix = String::from_iter(hash.iter().take(6).map(|byte| format!("{byte:02x}")));
     let failed = |error| Failure::failed(format!("cannot build in a pane: {error}; --headless builds here"));
@@ -168,7 +155,7 @@ fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Fail
             if action.first().is_some_and(|name| name == "new-pane") {
                 action.push("--no-focus".to_owned());
             }
-            qd_command::action::send(cli, action, |_pane_id| {})?;
+            action::send(cli, action, |_pane_id| {})?;
         }
         while stream.is_err() && started.elapsed() < PANE_TIMEOUT {
             std::thread::sleep(POLL_INTERVAL);
@@ -209,37 +196,33 @@ fn run_headless(mut request: BuildRequest, args: &BuildArgs) -> Result<(), Failu
         }
         watch_error = is_needed.err();
     }
-    let (state, targets) = (
-        snapshot(),
-        builder.plan().map(|plan| plan.targets.clone()).unwrap_or_default(),
-    );
+    let state = snapshot();
+    let targets = builder.plan().map(|plan| plan.targets.clone()).unwrap_or_default();
     drop(builder);
     printer.finish(writer)?;
-    if watch_error.is_some() || !state.is_success() {
-        return Err(Failure::failed(
-            watch_error.map(|error| error.to_string()).unwrap_or_default(),
-        ));
+    if let Some(error) = watch_error {
+        return Err(Failure::failed(error));
+    } else if !state.is_success() {
+        return Err(Failure::failed(""));
     }
     for target in targets.iter().filter(|_| args.show_output) {
-        target
-            .outputs
-            .iter()
-            .for_each(|path| output::print_data(&format!("{} {path}\n", target.label)));
+        for path in &target.outputs {
+            output::print_data(&format!("{} {path}\n", target.label));
+        }
     }
-    let (program, arguments, command) = match (args.run, &targets[..]) {
-        (false, _) => return Ok(()),
-        (_, [only]) => (only
-            .run
-            .as_ref()
-            .and_then(|run| Some((run.arguments.first()?, &run.arguments[1..], run))))
-        .ok_or_else(|| Failure::failed(format!("cannot run {}: it has no RunInfo", only.label)))?,
-        _ => {
+    let target = match &targets[..] {
+        _ if !args.run => return Ok(()),
+        [only] => only,
+        all => {
             return Err(Failure::usage(format!(
                 "--run needs one target, but {} match",
-                targets.len()
+                all.len()
             )));
         }
     };
+    let no_command = || Failure::failed(format!("cannot run {}: it has no RunInfo", target.label));
+    let command = target.run.as_ref().ok_or_else(no_command)?;
+    let (program, arguments) = command.arguments.split_first().ok_or_else(no_command)?;
     // The command's paths start at the root, but it runs in the caller's directory, as with `buck2 run`.
     let absolute = |word: &String| {
         if word.contains('/') && state.root.join(word).exists() {
@@ -253,8 +236,5 @@ fn run_headless(mut request: BuildRequest, args: &BuildArgs) -> Result<(), Failu
         .args(arguments.iter().map(absolute))
         .args(&args.options.arguments)
         .envs(&command.env);
-    Err(Failure::failed(format!(
-        "cannot run {program}: {}",
-        process.current_dir(&request.directory).exec()
-    )))
+    Err(process.current_dir(&request.directory).exec()).context(format_args!("cannot run {program}"))
 }

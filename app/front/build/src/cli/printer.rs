@@ -13,7 +13,7 @@ use qd_core::HumanDuration;
 use qd_os::text::escape_controls;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
+use signal_hook::consts::SIGPIPE;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// Without a terminal, progress is printed after this long without output.
@@ -42,25 +42,19 @@ impl Printer {
     /// Installs the signal handlers, and returns the queue for [`Self::start`].
     pub(super) fn new(args: &super::BuildArgs) -> io::Result<(Self, mpsc::Receiver<Message>)> {
         let (cancel, signal, (sender, queue)) = (Arc::default(), Arc::default(), mpsc::sync_channel(256));
-        for number in [SIGINT, SIGTERM]
-            .into_iter()
-            .chain((!qd_command::is_hangup_ignored()).then_some(SIGHUP))
-        {
+        for number in qd_command::stop_signals() {
             signal_hook::flag::register_usize(number, Arc::clone(&signal), number as usize)?;
             signal_hook::flag::register(number, Arc::clone(&cancel))?;
         }
-        let (log_mode, is_json, uses_stderr) = (args.output_logs, args.json, args.run || args.show_output);
-        Ok((
-            Self {
-                cancel,
-                signal,
-                sender,
-                log_mode,
-                is_json,
-                uses_stderr,
-            },
-            queue,
-        ))
+        let printer = Self {
+            cancel,
+            signal,
+            sender,
+            log_mode: args.output_logs,
+            is_json: args.json,
+            uses_stderr: args.run || args.show_output,
+        };
+        Ok((printer, queue))
     }
 
     fn send(&self, mut message: Message) {
@@ -107,11 +101,7 @@ impl Printer {
             }
             (Update::Finished(_), ActionState::Failed, _) => {
                 let log = (mode == LogMode::ErrorsOnly).then(|| heading(task) + &task.log());
-                format!(
-                    "{}failed: {}",
-                    log.unwrap_or_default(),
-                    result.error.as_deref().unwrap_or("-")
-                )
+                log.unwrap_or_default() + "failed: " + result.error.as_deref().unwrap_or("-")
             }
             _ => return,
         };
@@ -144,15 +134,12 @@ impl Printer {
         let (printer, (done, writer)) = (self.clone(), mpsc::channel());
         std::thread::Builder::new().spawn(move || {
             let (stdout, stderr) = (io::stdout(), io::stderr());
-            let result = printer.write(
-                if printer.uses_stderr {
-                    stderr.as_fd()
-                } else {
-                    stdout.as_fd()
-                },
-                &queue,
-                &snapshot,
-            );
+            let fd = if printer.uses_stderr {
+                stderr.as_fd()
+            } else {
+                stdout.as_fd()
+            };
+            let result = printer.write(fd, &queue, &snapshot);
             printer.cancel.fetch_or(result.is_err(), Relaxed);
             done.send(result)
         })?;
@@ -178,11 +165,9 @@ impl Printer {
             if message.is_ok() && std::mem::take(&mut has_status) {
                 out.write_all(b"\r\x1b[K")?;
             }
-            status_time = if message.is_ok() && !is_live {
-                Instant::now()
-            } else {
-                status_time
-            };
+            if message.is_ok() && !is_live {
+                status_time = Instant::now();
+            }
             match message {
                 Ok(Message::Text(text)) => out.write_all(text.as_bytes())?,
                 Ok(Message::Error(text)) => out.flush().map(|()| output::print_stderr(&text))?,
@@ -200,15 +185,9 @@ impl Printer {
             status_time = Instant::now();
             let Some(status) = status(&snapshot()) else { continue };
             if is_live {
-                let columns = rustix::termios::tcgetwinsize(fd)
-                    .ok()
-                    .map(|size| size.ws_col)
-                    .filter(|width| *width > 0);
-                write!(
-                    out,
-                    "\r{}\x1b[K",
-                    qd_ui::fit(&status, usize::from(columns.unwrap_or(80)) - 1, "...")
-                )?;
+                let columns = rustix::termios::tcgetwinsize(fd).map_or(0, |size| size.ws_col);
+                let width = usize::from(if columns > 0 { columns } else { 80 });
+                write!(out, "\r{}\x1b[K", qd_ui::fit(&status, width - 1, "..."))?;
                 has_status = true;
             } else {
                 writeln!(out, "{}", escape_controls(&status))?;
@@ -223,10 +202,8 @@ impl Printer {
         while matches!(result, Err(mpsc::RecvTimeoutError::Timeout)) && !self.cancel.load(Relaxed) {
             result = writer.recv_timeout(STATUS_INTERVAL);
         }
-        match (
-            self.signal.load(Relaxed),
-            result.or_else(|_| writer.recv_timeout(STATUS_INTERVAL)),
-        ) {
+        let signal = self.signal.load(Relaxed);
+        match (signal, result.or_else(|_| writer.recv_timeout(STATUS_INTERVAL))) {
             (signal @ 1.., _) => Err(Failure::new(128 + signal as u8, "")),
             (_, Ok(Err(error))) if error.kind() == io::ErrorKind::BrokenPipe => {
                 Err(Failure::new(128 + SIGPIPE as u8, ""))

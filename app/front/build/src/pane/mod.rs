@@ -5,12 +5,11 @@ mod rows;
 use std::{sync::Arc, time::Duration};
 
 use qd_build::{BuildEngine, BuildOptions, BuildRequest, BuildSnapshot, Command, EngineConfig, Phase, Task};
-use qd_core::{EngineHandle, Handle, Policy, Record, WakeGuard};
+use qd_command::view::{EngineGuard, new_tab, pane_spec};
+use qd_core::{Handle, Policy, Record};
 use qd_kit::{ActionSpec, Context, Detail, Field, FieldKind, Line, Row, View, format, line};
 use qd_mux::PaneSpec;
-use qd_pane::{
-    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option,
-};
+use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option};
 use qd_ui::Role;
 
 use rows::{CRITICAL_PATH, TARGETS, TASKS};
@@ -44,8 +43,7 @@ pub(crate) const KIND: PaneKind = {
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct BuildView {
-    handle: EngineHandle<BuildEngine>,
-    _guard: WakeGuard,
+    handle: EngineGuard<BuildEngine>,
     state: Arc<BuildSnapshot>,
     version: u64,
 }
@@ -60,26 +58,16 @@ enum Action {
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
     let (mut options, mut config) = (BuildOptions::default(), EngineConfig::default());
-    options.targets.extend(
-        option(spec, "targets")
-            .unwrap_or_default()
-            .split_whitespace()
-            .map(str::to_owned),
-    );
+    let targets = option(spec, "targets").unwrap_or_default();
+    options.targets.extend(targets.split_whitespace().map(str::to_owned));
     config.request = BuildRequest::new(options, base_dir(spec).join(option(spec, "path").unwrap_or(".")));
     config.diagnostics = context.share(|| Ok(qd_diagnostics::Store::default()))?;
     let socket = option(spec, "socket")
         .filter(|name| !name.contains('/'))
         .zip(context.session.sockets.as_ref());
     config.socket = socket.map(|(name, directory)| directory.join(format!("build/{name}.sock")));
-    let handle = context
-        .supervisor
-        .start::<BuildEngine>(context.outlet.source().clone(), config, Policy::default());
-    let handle = handle.map_err(|error| Refused(error.to_string()))?;
-    context.publish(&handle);
     let view = BuildView {
-        _guard: handle.on_change(Arc::clone(&context.wake)),
-        handle,
+        handle: EngineGuard::start(context, config, Policy::default(), SHUTDOWN_TIMEOUT)?,
         state: Arc::default(),
         version: 0,
     };
@@ -98,11 +86,10 @@ impl View for BuildView {
 
     fn title(&self, _: &Context<Self>) -> String {
         let project = self.state.root.file_name().unwrap_or_default().display();
-        let requested = Some(self.state.requested.join(" ")).filter(|names| !names.is_empty());
-        format!(
-            "build \u{25b8} {project}{}",
-            requested.map(|names| format!(" \u{25b8} {names}")).unwrap_or_default()
-        )
+        match self.state.requested.join(" ").as_str() {
+            "" => format!("build \u{25b8} {project}"),
+            names => format!("build \u{25b8} {project} \u{25b8} {names}"),
+        }
     }
 
     fn tabs(&self) -> &[qd_kit::Tab] {
@@ -117,27 +104,16 @@ impl View for BuildView {
         };
         let run = |only, force| Command::Run { only, force };
         let mut actions = if cx.tab() == TARGETS {
-            let build = start(
-                "Enter, b",
-                "run the selected target",
-                Command::Build(Vec::from_iter(name.clone())),
-            );
+            let targets = Vec::from_iter(name.clone());
+            let build = start("Enter, b", "run the selected target", Command::Build(targets));
             vec![build.hint("build").require(name.is_some(), "no target is selected")]
         } else {
+            let selected = |force| run(name.clone(), force);
             let own = [
                 ActionSpec::new("l, Enter", "show the log", Action::Show(0)).hint("log"),
-                start(
-                    "b",
-                    "run the selected task with its dependencies",
-                    run(name.clone(), false),
-                )
-                .hint("run one"),
+                start("b", "run the selected task with its dependencies", selected(false)).hint("run one"),
                 ActionSpec::new("W", "show why it ran", Action::Show(1)),
-                start(
-                    "B",
-                    "force the selected task and its dependencies",
-                    run(name.clone(), true),
-                ),
+                start("B", "force the selected task and its dependencies", selected(true)),
             ];
             own.map(|spec| spec.require(name.is_some(), "no task is selected"))
                 .to_vec()
@@ -167,35 +143,22 @@ impl View for BuildView {
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
         match action {
             // The engine refuses only a build during another, which the pane is about to show.
-            Action::Send(command) => drop(self.handle.call(command).map_err(|error| error.to_string())?),
+            Action::Send(command) => drop(self.handle.request(command)?),
             Action::Show(section) => {
                 cx.detail.section = section;
                 cx.focus_detail();
             }
             Action::OpenDiagnostics => {
-                let args = [
-                    ("path", self.state.root.display().to_string()),
-                    ("ruff", "off".to_owned()),
-                ];
-                let args = args.map(|(name, value)| (name.to_owned(), value)).into();
-                let spec = Some(PaneSpec {
-                    kind: "diagnostics".to_owned(),
-                    args,
-                    ..PaneSpec::default()
-                });
-                let name = Some("diagnostics".to_owned());
-                cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
-                    name,
-                    cwd: None,
-                    spec,
-                })));
+                let root = self.state.root.display().to_string();
+                let spec = pane_spec("diagnostics", &[("path", &root), ("ruff", "off")]);
+                cx.emit(new_tab("diagnostics".to_owned(), spec));
             }
         }
         Ok(())
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn update(&mut self, cx: &mut Context<Self>) {
@@ -255,11 +218,8 @@ impl View for BuildView {
     fn detail(&self, _: u16, cx: &Context<Self>) -> Option<Detail> {
         let row = cx.selected_row()?;
         let target = || Detail::new(&row.key, vec![qd_kit::field(row.cell_text(1), row.cell_text(2))]);
-        Some(
-            row.item
-                .as_ref()
-                .map_or_else(target, |task| rows::detail(task, cx.detail.section)),
-        )
+        let describe = |task: &Arc<Task>| rows::detail(task, cx.detail.section);
+        Some(row.item.as_ref().map_or_else(target, describe))
     }
 
     fn status(&self, _: &Context<Self>) -> String {
@@ -308,12 +268,5 @@ impl SessionHooks for BuildView {
             .snapshot()
             .is_busy()
             .then(|| "a build, its persistent tasks or its watcher would be stopped".to_owned())
-    }
-}
-
-impl Drop for BuildView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
     }
 }

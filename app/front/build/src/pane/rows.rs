@@ -83,11 +83,9 @@ pub(super) fn detail(task: &Task, section: usize) -> Detail {
             (_, true) => Role::LogWarn,
             _ => Role::Text,
         };
-        lines.extend(
-            task.log()
-                .lines()
-                .map(|text| line(text.replace('\t', "    "), role(text))),
-        );
+        for text in task.log().lines() {
+            lines.push(line(text.replace('\t', "    "), role(text)));
+        }
         lines.extend(lines.is_empty().then(|| line("no output", Role::TextDim)));
     } else {
         lines.extend(result.reasons.is_empty().then(|| field("why", task.why(0))));
@@ -100,22 +98,14 @@ pub(super) fn detail(task: &Task, section: usize) -> Detail {
                 field("directory", format!("./{}", command.directory)),
             ]);
         }
-        lines.extend(
-            action
-                .location
-                .iter()
-                .map(|place| field("declared", format!("{}:{}", place.path, place.line))),
-        );
+        if let Some(location) = &action.location {
+            lines.push(field("declared", format!("{}:{}", location.path, location.line)));
+        }
         lines.extend(result.key.map(|key| field("key", format!("{key:.16}"))));
         lines.extend(action.dependencies.iter().map(|id| field("needs", id)));
     }
-    lines.extend(
-        result
-            .error
-            .iter()
-            .flat_map(|text| text.lines())
-            .map(|text| line(text, Role::TextError)),
-    );
+    let error = result.error.as_deref().unwrap_or_default();
+    lines.extend(error.lines().map(|text| line(text, Role::TextError)));
     Detail {
         title: action.id.clone(),
         sections: &["Log", "Why"],
