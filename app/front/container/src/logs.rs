@@ -19,7 +19,6 @@ fn resolve(location: &str) -> Result<String, Failure> {
         let found = clients.find(key).await;
         found.map(|(_, container)| LogLocation::new(&container).to_string())
     };
-    qd_command::runtime("qd-container", 1)?
-        .block_on(find)
-        .map_err(Failure::failed)
+    let runtime = qd_command::runtime("qd-container", 1)?;
+    runtime.block_on(find).map_err(Failure::failed)
 }

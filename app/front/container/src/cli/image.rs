@@ -1,10 +1,6 @@
 //! `qd image`: pulls, lists, unpacks and removes OCI images.
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, atomic::AtomicBool},
-    time::UNIX_EPOCH,
-};
+use std::{path::PathBuf, time::UNIX_EPOCH};
 
 use qd_command::{
     Failure,
@@ -16,7 +12,6 @@ use qd_core::units::Bytes;
 use qd_image::{Error, Image, Platform, PullOptions, PullPolicy, Store};
 use qd_os::text::escape_line;
 use serde_json::json;
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 const REFERENCE_HELP: &str =
     "[HOST/]NAME[:TAG][@DIGEST], oci:DIR[:TAG], oci-archive:FILE[:TAG] or docker-archive:FILE[:NAME]";
@@ -99,11 +94,9 @@ pub(crate) fn run(args: &ImageArgs) -> Result<(), Failure> {
         ImageCommand::Ls(own) => list(&open_store()?, own, args.json),
         ImageCommand::Rm { images } => remove(&open_store()?, images, args.json),
         ImageCommand::Unpack { source, dir, pull } => {
-            let (image, cancelled) = (source.get(*pull)?, Arc::new(AtomicBool::new(false)));
+            let image = source.get(*pull)?;
             // Unlike the store's, the temporary files beside the destination would never be collected.
-            for signal in [SIGINT, SIGTERM] {
-                signal_hook::flag::register(signal, cancelled.clone()).map_err(Failure::failed)?;
-            }
+            let cancelled = qd_command::stop_flag()?;
             for notice in image.unpack(dir, &cancelled).map_err(failure)? {
                 print_stderr(&notice);
             }

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_command::{Cli, Failure, output, pane, session};
+use qd_command::{Cli, Failure, action, output, pane};
 use qd_container_local::{Config, Error, Store, find_runtime, resolve_runtime};
 use qd_core::Bytes;
 use qd_image::{Platform, PullOptions, PullPolicy};
@@ -153,18 +153,15 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
     let dir = args.state_dir.clone().or_else(Store::default_dir);
     let store = Store::new(dir.ok_or_else(|| failure("no home directory: set XDG_STATE_HOME"))?);
     store.validate(args.name.as_deref(), &config).map_err(local_failure)?;
-    config.runtime = args
-        .runtime
-        .as_deref()
-        .map_or_else(find_runtime, resolve_runtime)
-        .map_err(local_failure)?;
+    let runtime = args.runtime.as_deref().map_or_else(find_runtime, resolve_runtime);
+    config.runtime = runtime.map_err(local_failure)?;
     let options = PullOptions {
         policy: args.pull,
         platforms: args.platform.iter().cloned().collect(),
         plain_http: args.plain_http,
         ..PullOptions::default()
     };
-    let image = crate::cli::image::get(&config.image, options).map_err(|error| failure(error.text))?;
+    let image = super::image::get(&config.image, options).map_err(failure)?;
     for notice in image.rootfs().map_err(failure)?.notices() {
         output::print_stderr(notice);
     }
@@ -177,15 +174,11 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
         Ok(())
     } else if in_pane {
         // The pane's command names only the ID, which keeps environment values out of the saved session.
-        let session = cli
-            .session
-            .clone()
-            .or_else(session::current_session)
-            .unwrap_or_default();
+        let session = cli.session_name().unwrap_or_default();
         let mut words = pane::placement(&session, "container", Some(&container.name), None);
         words.push("--".into());
         words.extend(store.attached_command(&container.id).map_err(local_failure)?);
-        qd_command::action::run(cli, words).inspect_err(|_| drop(store.remove(&container.id, false)))
+        action::run(cli, words).inspect_err(|_| drop(store.remove(&container.id, false)))
     } else {
         run_attached(&store, &container.id)
     }
@@ -205,10 +198,7 @@ pub(crate) fn monitor(args: &MonitorArgs) -> Result<(), Failure> {
 }
 
 fn run_attached(store: &Store, id: &str) -> Result<(), Failure> {
-    match store.run_attached(id).map_err(local_failure)? {
-        0 => Ok(()),
-        status => Err(Failure::new(status, "")),
-    }
+    Failure::check_status(store.run_attached(id).map_err(local_failure)?)
 }
 
 fn config(args: &RunArgs) -> Result<Config, Failure> {
@@ -269,14 +259,13 @@ fn read_env_file(path: &Path) -> Result<Vec<String>, Failure> {
         .lines()
         .map(str::trim_start)
         .zip(1..);
+    let invalid = |number| {
+        failure(format!(
+            "{name}:{number}: invalid variable: expected NAME or NAME=VALUE"
+        ))
+    };
     lines
         .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-        .map(|(line, number)| {
-            variable(line).ok_or_else(|| {
-                failure(format!(
-                    "{name}:{number}: invalid variable: expected NAME or NAME=VALUE"
-                ))
-            })
-        })
+        .map(|(line, number)| variable(line).ok_or_else(|| invalid(number)))
         .collect()
 }

@@ -1,17 +1,17 @@
 //! The commands of `qd container` that list, read and control existing containers.
 
-use std::{io::ErrorKind, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use clap::{Args, Subcommand};
 use qd_command::{
-    Cli, Failure,
-    filter::FilterArgs,
+    Cli, Failure, ResultExt,
+    filter::{self, FilterArgs},
     output::{self, AlwaysJsonArgs},
     pane,
-    rows::StreamFilter,
+    rows::{self, StreamFilter},
     time::TimeArgs,
 };
-use qd_container::{ClientSet, ContainerRow, Error, LogLine, LogOptions, Operation};
+use qd_container::{Client, ClientSet, Container, ContainerRow, Error, LogLine, LogOptions, Operation};
 use qd_core::{
     Bytes, Fields, Filter, Schema, ValueRef,
     filter::{FieldType, TextSearch},
@@ -166,9 +166,17 @@ impl EndpointArgs {
 }
 
 /// Adds the advice about daemons without a socket to the error for a container that may belong to one.
-pub(super) fn lookup_error(clients: &ClientSet, error: &Error) -> String {
+fn lookup_error(clients: &ClientSet, error: &Error) -> String {
     let advice = clients.notices.iter().filter(|_| matches!(error, Error::NotFound(_)));
     advice.fold(error.to_string(), |text, notice| format!("{text}\n{notice}"))
+}
+
+/// Finds a container by its name, its ID or a prefix of that.
+pub(super) async fn find(clients: &ClientSet, key: &str) -> Result<(Client, Arc<Container>), Failure> {
+    match clients.find(key).await {
+        Ok((client, container)) => Ok((client.clone(), container)),
+        Err(error) => Err(Failure::failed(lookup_error(clients, &error))),
+    }
 }
 
 fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
@@ -185,14 +193,12 @@ pub(super) fn open_or_list(cli: &Cli, args: &ListArgs, is_headless: bool) -> Res
         return block_on(list(args));
     }
     let filter = compile(args)?;
+    // The session may have been started with other variables than this shell's.
+    let endpoints = qd_container::configured_endpoints(args.endpoint.endpoint.as_deref());
     let settings = [
-        // The session may have been started with other variables than this shell's.
-        (
-            "endpoint",
-            Some(qd_container::configured_endpoints(args.endpoint.endpoint.as_deref()).map_err(Failure::failed)?),
-        ),
+        ("endpoint", Some(endpoints.map_err(Failure::failed)?)),
         ("toolbox", std::env::var(shell::TOOLBOX_VARIABLE).ok()),
-        ("filter", (!filter.is_empty()).then(|| filter.to_string())),
+        pane::filter_setting(&filter),
     ];
     pane::open(cli, "container", &settings, None, None)
 }
@@ -225,8 +231,8 @@ pub(super) fn run(command: &ManageCommand) -> Result<(), Failure> {
 fn compile(args: &ListArgs) -> Result<Filter, Failure> {
     let mut texts = args.filter.texts()?;
     texts.extend(args.time.to_filter()?);
-    let filter = ContainerRow::compile_filter(&texts, &qd_command::filter::now());
-    filter.map_err(|errors| qd_command::filter::invalid(&texts.join(" "), &errors))
+    let filter = ContainerRow::compile_filter(&texts, &filter::now());
+    filter.map_err(|errors| filter::invalid(&texts.join(" "), &errors))
 }
 
 async fn list(args: &ListArgs) -> Result<(), Failure> {
@@ -239,19 +245,11 @@ async fn list(args: &ListArgs) -> Result<(), Failure> {
     let listing = clients.list(has_usage).await.map_err(Failure::failed)?;
     (listing.errors.iter()).for_each(|error| output::print_stderr(&error.to_string()));
     let is_complete = clients.errors.is_empty() && listing.errors.is_empty();
-    let (total, mut rows) = (listing.rows.len(), listing.rows);
-    rows.retain(|row| filter.matches(row));
-    rows.sort_by(|a, b| filter.compare(a, b));
-    rows.truncate(
-        filter
-            .limit()
-            .and_then(|limit| limit.try_into().ok())
-            .unwrap_or(usize::MAX),
-    );
+    let (total, rows) = (listing.rows.len(), rows::select(&filter, &listing.rows));
     if total == 0 && !is_complete {
         // An empty table or array would claim that there are no containers.
     } else if args.json {
-        output::print_json(&rows.iter().map(ContainerRow::to_json).collect::<serde_json::Value>());
+        output::print_json(&serde_json::Value::from_iter(rows.iter().map(|row| row.to_json())));
     } else if args.quiet {
         (rows.iter()).for_each(|row| output::print_data(&format!("{}\n", row.container.short_id())));
     } else if total == 0 {
@@ -264,7 +262,7 @@ async fn list(args: &ListArgs) -> Result<(), Failure> {
     if is_complete { Ok(()) } else { Err(Failure::failed("")) }
 }
 
-fn print_table(rows: &[ContainerRow], has_usage: bool) {
+fn print_table(rows: &[&ContainerRow], has_usage: bool) {
     let usage_columns = if has_usage { 5 } else { 0 };
     let header = [
         &["NAME", "ID", "SOURCE", "STATUS", "RESTARTS"][..],
@@ -291,7 +289,7 @@ fn print_table(rows: &[ContainerRow], has_usage: bool) {
         cells.extend([Some(container.image.clone()), container.project.clone(), ports]);
         Vec::from_iter(cells.iter().map(|cell| escape_line(cell.as_deref().unwrap_or("-"))))
     };
-    let rows = Vec::from_iter(rows.iter().map(cells));
+    let rows = Vec::from_iter(rows.iter().copied().map(cells));
     output::print_data(&output::table(&header.concat(), &rows, 4..5 + usage_columns));
 }
 
@@ -338,10 +336,9 @@ fn format_line(line: LogLine, args: &LogsArgs, out: &mut Vec<u8>) {
 
 async fn logs(args: &LogsArgs) -> Result<(), Failure> {
     let mut filter = StreamFilter::new(&args.filter.within(&args.time)?, &LineFields::schema())?;
-    let time_left = filter.until().map(|until| until.since(qd_command::filter::now().at));
+    let time_left = filter.until().map(|until| until.since(filter::now().at));
     let clients = args.endpoint.connect().await?;
-    let found = clients.find(&args.container).await;
-    let (client, container) = found.map_err(|error| Failure::failed(lookup_error(&clients, &error)))?;
+    let (client, container) = find(&clients, &args.container).await?;
     let (sender, mut receiver) = tokio::sync::mpsc::channel(MAX_QUEUED_LINES);
     let print = async move {
         let (mut lines, mut bytes) = (Vec::new(), Vec::new());
@@ -361,28 +358,17 @@ async fn logs(args: &LogsArgs) -> Result<(), Failure> {
         }
     };
     let (sent, printed) = tokio::join!(send, print);
-    sent.map_err(|error| Failure::failed(format!("cannot read the log of {}: {error}", container.name)))?;
-    match printed {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Failure::failed(format!("cannot write to standard output: {error}")))
-        }
-        _ => Ok(()),
-    }
+    sent.context(format_args!("cannot read the log of {}", container.name))?;
+    output::is_still_open(printed).map(drop)
 }
 
 async fn inspect(targets: &Targets, prints_command: bool, shows_secrets: bool) -> Result<(), Failure> {
     let (clients, mut all) = (targets.endpoint.connect().await?, Vec::new());
     for key in &targets.containers {
-        let found = clients.find(key).await;
-        let (client, container) = found.map_err(|error| Failure::failed(lookup_error(&clients, &error)))?;
+        let (client, container) = find(&clients, key).await?;
         if prints_command {
-            output::print_data(&format!(
-                "{}\n",
-                client
-                    .run_command(&container, shows_secrets)
-                    .await
-                    .map_err(Failure::failed)?
-            ));
+            let command = client.run_command(&container, shows_secrets).await;
+            output::print_data(&format!("{}\n", command.map_err(Failure::failed)?));
             continue;
         }
         let mut json = client.inspect_json(&container.id).await.map_err(Failure::failed)?;

@@ -8,14 +8,14 @@ use std::{
 };
 
 use clap::Args;
-use qd_command::{Failure, output};
+use qd_command::{Failure, RawModeGuard, ResultExt, output};
 use qd_container::{Client, Container, Endpoint, Error, ExecIo, ExecOptions};
 use qd_container_local::Store;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use rustix::termios::tcgetwinsize;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGWINCH};
 use tokio::sync::{oneshot, watch};
 
-use super::manage::{EndpointArgs, lookup_error};
+use super::manage::{EndpointArgs, find};
 
 pub(super) const TOOLBOX_VARIABLE: &str = "QD_TOOLBOX_IMAGE";
 const DEFAULT_TOOLBOX: &str = "docker.io/library/busybox:latest";
@@ -61,25 +61,6 @@ pub(super) struct ShellArgs {
     toolbox_image: Option<String>,
 }
 
-/// Restores the terminal's settings when it is dropped.
-struct RawModeGuard(Termios);
-
-impl RawModeGuard {
-    fn enter() -> io::Result<Self> {
-        let before = tcgetattr(io::stdin())?;
-        let mut raw = before.clone();
-        raw.make_raw();
-        tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;
-        Ok(Self(before))
-    }
-}
-
-impl Drop for RawModeGuard {
-    fn drop(&mut self) {
-        let _terminal_may_be_closed = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
-    }
-}
-
 /// The reason why a program's streams ended.
 enum Outcome {
     Exited(u8),
@@ -90,8 +71,7 @@ enum Outcome {
 impl Outcome {
     fn into_result(self) -> Result<(), Failure> {
         match self {
-            Self::Exited(0) => Ok(()),
-            Self::Exited(code) => Err(Failure::new(code, "")),
+            Self::Exited(code) => Failure::check_status(code),
             Self::Signalled(signal) => Err(Failure::new(128 + signal, "")),
         }
     }
@@ -158,9 +138,7 @@ async fn find_running(
     key: &str,
     user: Option<&str>,
 ) -> Result<(Client, Arc<Container>), Failure> {
-    let clients = endpoint.connect().await?;
-    let found = clients.find(key).await;
-    let (client, container) = found.map_err(|error| Failure::failed(lookup_error(&clients, &error)))?;
+    let (client, container) = find(&endpoint.connect().await?, key).await?;
     if container.state != "running" {
         let (name, state) = (&container.name, &container.state);
         return Err(Failure::failed(format!(
@@ -170,17 +148,16 @@ async fn find_running(
     if user.is_some() && matches!(container.endpoint, Endpoint::Local(_)) {
         return Err(Failure::usage("--user is unsupported for local containers"));
     }
-    Ok((client.clone(), container))
+    Ok((client, container))
 }
 
 /// Replaces this process. Returns only if that fails.
 fn replace_process(command: Result<Vec<String>, qd_container_local::Error>) -> Result<(), Failure> {
     let command = command.map_err(Failure::failed)?;
-    let (program, arguments) = command
-        .split_first()
-        .ok_or_else(|| Failure::failed("the command is empty"))?;
-    let error = Command::new(program).args(arguments).exec();
-    Err(Failure::failed(format!("cannot run {program}: {error}")))
+    let [program, arguments @ ..] = &command[..] else {
+        return Err(Failure::failed("the command is empty"));
+    };
+    Err(Command::new(program).args(arguments).exec()).context(format_args!("cannot run {program}"))
 }
 
 pub(super) async fn exec(args: &ExecArgs) -> Result<(), Failure> {
@@ -193,7 +170,7 @@ pub(super) async fn exec(args: &ExecArgs) -> Result<(), Failure> {
     if let Endpoint::Local(dir) = &container.endpoint {
         if !args.interactive && !args.tty {
             let null = std::fs::File::open("/dev/null").and_then(|null| Ok(rustix::stdio::dup2_stdin(null)?));
-            null.map_err(|error| Failure::failed(format!("cannot open /dev/null: {error}")))?;
+            null.context("cannot open /dev/null")?;
         }
         return replace_process(Store::new(dir).exec_command(&container.id, command, args.tty));
     }
@@ -203,7 +180,9 @@ pub(super) async fn exec(args: &ExecArgs) -> Result<(), Failure> {
         user: args.user.clone(),
     };
     let outcome = attach(&client, &container.id, options, args.interactive, args.tty).await;
-    (outcome.map_err(|error| Failure::failed(format!("cannot run the command in {key}: {error}"))))?.into_result()
+    outcome
+        .context(format_args!("cannot run the command in {key}"))?
+        .into_result()
 }
 
 async fn has_shell(client: &Client, container: &Container) -> Result<bool, Error> {
@@ -218,11 +197,8 @@ async fn has_shell(client: &Client, container: &Container) -> Result<bool, Error
 }
 
 fn confirm_toolbox(name: &str, image: &str) -> Result<(), Failure> {
-    let refusal = || {
-        Failure::failed(format!(
-            "container {name} has no shell; --toolbox opens one from {image}"
-        ))
-    };
+    let message = format!("container {name} has no shell; --toolbox opens one from {image}");
+    let refusal = || Failure::failed(&message);
     if !io::stdin().is_terminal() {
         return Err(refusal());
     }
@@ -254,14 +230,8 @@ fn spawn_watchdog(endpoint: &Endpoint, id: &str) -> io::Result<Child> {
 pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
     let (client, container) = find_running(&args.endpoint, &args.container, args.user.as_deref()).await?;
     let (id, name, has_tty) = (&container.id, &container.name, io::stdin().is_terminal());
-    let image = args
-        .toolbox_image
-        .clone()
-        .or_else(|| std::env::var(TOOLBOX_VARIABLE).ok());
-    let image = image
-        .as_deref()
-        .filter(|image| !image.is_empty())
-        .unwrap_or(DEFAULT_TOOLBOX);
+    let chosen = args.toolbox_image.clone().or(std::env::var(TOOLBOX_VARIABLE).ok());
+    let image = chosen.as_deref().filter(|it| !it.is_empty()).unwrap_or(DEFAULT_TOOLBOX);
     let needs_toolbox = args.toolbox || !has_shell(&client, &container).await.map_err(Failure::failed)?;
     if needs_toolbox && !args.toolbox {
         confirm_toolbox(name, image)?;
@@ -283,11 +253,8 @@ pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
         return replace_process(Store::new(dir).exec_command(id, &command, has_tty));
     }
 
-    let marker = format!(
-        "{SESSION_VARIABLE}={}-{:?}.",
-        std::process::id(),
-        std::time::UNIX_EPOCH.elapsed().unwrap_or_default()
-    );
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let marker = format!("{SESSION_VARIABLE}={}-{now:?}.", std::process::id());
     let options = ExecOptions {
         command,
         env: vec![marker.clone()],

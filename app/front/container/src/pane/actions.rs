@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
+use qd_command::view::{new_tab, pane_spec};
 use qd_container::{Command, Container, LogLocation, Operation, Reply};
 use qd_core::Handle;
 use qd_kit::{ActionSpec, Confirm, Marks, PaneEvent, format, line};
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
+use qd_pane::Refused;
 use qd_ui::Role;
 
 use super::{ContainerView, Context, rows::SORT_CYCLE};
 
 const NO_ROW: &str = "no container is selected";
+const NOT_RUNNING: &str = "it is not running";
 /// Each merged log holds a connection and a buffer.
 const MAX_MERGED_LOGS: usize = 64;
 
@@ -67,25 +70,13 @@ fn question(operation: &Operation, containers: &[Arc<Container>]) -> Confirm {
     }
 }
 
-fn open_in_tab(name: &str, spec: PaneSpec, cx: &mut Context) {
-    cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
-        name: Some(escape_line(name)),
-        cwd: None,
-        spec: Some(spec),
-    })));
-}
-
-fn open_logs(name: &str, containers: &[Arc<Container>], cx: &mut Context) -> Result<(), String> {
+fn open_logs(name: &str, containers: &[Arc<Container>], cx: &mut Context) -> Result<(), Refused> {
     if containers.len() > MAX_MERGED_LOGS {
-        return Err(format!("cannot merge more than {MAX_MERGED_LOGS} logs"));
+        return Err(Refused(format!("cannot merge more than {MAX_MERGED_LOGS} logs")));
     }
     let locations = Vec::from_iter(containers.iter().map(|one| LogLocation::new(one).to_string()));
-    let spec = PaneSpec {
-        kind: "logs".to_owned(),
-        args: [("path".to_owned(), locations.join("\n"))].into(),
-        ..PaneSpec::default()
-    };
-    open_in_tab(&format!("logs {name}"), spec, cx);
+    let spec = pane_spec("logs", &[("path", &locations.join("\n"))]);
+    cx.emit(new_tab(escape_line(&format!("logs {name}")), spec));
     Ok(())
 }
 
@@ -100,7 +91,7 @@ impl ContainerView {
         let shell = |keys, label, action| {
             spec(keys, label, action)
                 .on_selected_row(marks)
-                .require(selected.is_some_and(|one| one.state == "running"), "it is not running")
+                .require(selected.is_some_and(|one| one.state == "running"), NOT_RUNNING)
         };
         let operation = |keys, label, operation: Operation, reason| {
             let is_possible = targets.iter().any(|one| applies_to(&operation, one));
@@ -118,16 +109,11 @@ impl ContainerView {
                 .disabled(no_logs.clone()),
             shell("s", "open a shell", Action::Shell).hint("shell"),
             operation("U", "start", Operation::Start, "it is not stopped").hint("start"),
-            operation("X", "stop\u{2026}", Operation::Stop(None), "it is not running").hint("stop"),
+            operation("X", "stop\u{2026}", Operation::Stop(None), NOT_RUNNING).hint("stop"),
             operation("R", "restart\u{2026}", Operation::Restart(None), ""),
             operation("P", "unpause", Operation::Unpause, "it is not paused").hint("unpause"),
-            operation("P", "pause\u{2026}", Operation::Pause, "it is not running"),
-            operation(
-                "",
-                "kill\u{2026}",
-                Operation::Kill("KILL".to_owned()),
-                "it is not running",
-            ),
+            operation("P", "pause\u{2026}", Operation::Pause, NOT_RUNNING),
+            operation("", "kill\u{2026}", Operation::Kill("KILL".into()), NOT_RUNNING),
             operation("D", "remove\u{2026}", Operation::Remove { force }, ""),
             spec("L", "open the merged logs of the Compose project", Action::ProjectLogs)
                 .require(selected.is_some_and(|one| one.project.is_some()), "it is in no project")
@@ -145,7 +131,7 @@ impl ContainerView {
         ]
     }
 
-    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
         let selected = cx.selected().map(|row| Arc::clone(&row.container)).ok_or(NO_ROW);
         match action {
             Action::Logs => {
@@ -207,11 +193,8 @@ impl ContainerView {
                 cx.confirm(question(&operation, &targets), Action::Perform(operation, targets));
             }
             Action::Perform(operation, targets) => {
-                self.call(
-                    operation.verb(),
-                    subject(&targets),
-                    Command::Perform(operation, targets),
-                )?;
+                let (verb, subject) = (operation.verb(), subject(&targets));
+                self.call(verb, subject, Command::Perform(operation, targets))?;
             }
         }
         Ok(())
@@ -221,27 +204,20 @@ impl ContainerView {
         // The root helper runs no command, so a shell in one of root's containers needs sudo itself.
         let needs_root =
             matches!(&container.endpoint, qd_container::Endpoint::Unix(path) if qd_root::needs_helper(path));
-        let mut command = Vec::from_iter(
-            qd_root::current()
-                .filter(|_| needs_root)
-                .map(|helper| helper.program().to_owned()),
-        );
-        command.extend([qd_pane::executable(), "container".to_owned(), "shell".to_owned()]);
-        command.extend([
-            container.short_id().to_owned(),
-            format!("--endpoint={}", container.endpoint),
-        ]);
+        let helper = qd_root::current().filter(|_| needs_root);
+        let mut command = Vec::from_iter(helper.map(|helper| helper.program().to_owned()));
+        let (program, endpoint) = (qd_pane::executable(), format!("--endpoint={}", container.endpoint));
+        command.extend([&program, "container", "shell", container.short_id(), &endpoint].map(str::to_owned));
         command.extend(self.toolbox.as_ref().map(|image| format!("--toolbox-image={image}")));
         command.extend(flag.map(str::to_owned));
-        let name = format!("shell {}", container.name);
+        let name = escape_line(&format!("shell {}", container.name));
         let mut spec = PaneSpec::command(command);
-        spec.name = Some(escape_line(&name));
-        open_in_tab(&name, spec, cx);
+        spec.name = Some(name.clone());
+        cx.emit(new_tab(name, spec));
     }
 
-    fn call(&mut self, verb: &'static str, subject: String, command: Command) -> Result<(), String> {
-        let reply = self.handle.call(command).map_err(|error| error.to_string())?;
-        self.pending.push((verb, subject, reply));
+    fn call(&mut self, verb: &'static str, subject: String, command: Command) -> Result<(), Refused> {
+        self.pending.push((verb, subject, self.handle.request(command)?));
         Ok(())
     }
 

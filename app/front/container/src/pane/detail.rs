@@ -41,12 +41,9 @@ fn summary(row: &ContainerRow) -> Vec<Line> {
     state.extend(row.is_stale.then(|| "stale: the endpoint is unreachable".to_owned()));
     let mut lines = vec![field("state", state.join(", "))];
     let output = container.health_output.iter().flat_map(|output| output.lines());
-    let labels = ["last check"].into_iter().chain(std::iter::repeat(""));
-    lines.extend(
-        labels
-            .zip(output.take(MAX_HEALTH_LINES))
-            .map(|(label, text)| field(label, text)),
-    );
+    for (index, text) in output.take(MAX_HEALTH_LINES).enumerate() {
+        lines.push(field(if index == 0 { "last check" } else { "" }, text));
+    }
 
     let policy = (container.restart_policy.as_ref()).map(|policy| format!(" (policy {policy})"));
     let memory = match (usage.memory.map(Bytes), container.memory_limit.map(Bytes)) {
@@ -55,12 +52,10 @@ fn summary(row: &ContainerRow) -> Vec<Line> {
         (used, None) => used.map(|used| used.to_string()),
     };
     let command = Vec::from_iter(container.command.iter().map(|word| shell_quote(word))).join(" ");
+    let restarts = (container.restarts).map(|count| format!("{count}{}", policy.unwrap_or_default()));
     let fields = [
         ("error", container.error.clone()),
-        (
-            "restarts",
-            (container.restarts).map(|count| format!("{count}{}", policy.unwrap_or_default())),
-        ),
+        ("restarts", restarts),
         ("image", Some(container.image.clone())),
         ("command", Some(command)),
         ("ports", Some(container.ports.clone())),

@@ -10,8 +10,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_command::view::{EngineGuard, no_match_text};
 use qd_container::{Command, Container, ContainerEngine, ContainerRow, Endpoint, Reply, Snapshot};
-use qd_core::{EngineHandle, Filter, Handle, Policy, Record, WakeGuard, supervise::PendingReply};
+use qd_core::{Filter, Handle, Policy, Record, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, View, format, line,
 };
@@ -54,8 +55,7 @@ type Context = qd_kit::Context<ContainerView>;
 
 struct ContainerView {
     fronts: Fronts,
-    handle: EngineHandle<ContainerEngine>,
-    _guard: WakeGuard,
+    handle: EngineGuard<ContainerEngine>,
     endpoint: Option<String>,
     toolbox: Option<String>,
     snapshot: Arc<Snapshot>,
@@ -74,17 +74,10 @@ struct ContainerView {
 }
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
-    let (name, endpoint) = (
-        context.outlet.source().clone(),
-        option(spec, "endpoint").map(str::to_owned),
-    );
-    let handle = (context.supervisor).start::<ContainerEngine>(name, endpoint.clone(), Policy::default());
-    let handle = handle.map_err(|error| Refused(error.to_string()))?;
-    context.publish(&handle);
+    let endpoint = option(spec, "endpoint").map(str::to_owned);
     let view = ContainerView {
         fronts: context.fronts,
-        _guard: handle.on_change(Arc::clone(&context.wake)),
-        handle,
+        handle: EngineGuard::start(context, endpoint.clone(), Policy::default(), SHUTDOWN_TIMEOUT)?,
         endpoint,
         toolbox: option(spec, "toolbox").map(str::to_owned),
         snapshot: Arc::default(),
@@ -167,11 +160,11 @@ impl View for ContainerView {
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
         self.version += 1;
-        self.run(action, cx)
+        Ok(self.run(action, cx)?)
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn update(&mut self, cx: &mut Context) {
@@ -199,18 +192,11 @@ impl View for ContainerView {
     }
 
     fn rows(&self, _: usize) -> Vec<Row<ContainerRow>> {
-        let (mut shown, now) = (Vec::from_iter(&self.snapshot.rows), qd_kit::now().at);
-        if let Some((_, filter)) = &self.filter {
-            let filter = filter.at(now);
-            shown.retain(|row| filter.matches(*row));
-            shown.sort_by(|a, b| filter.compare(*a, *b));
-            shown.truncate(
-                filter
-                    .limit()
-                    .and_then(|limit| limit.try_into().ok())
-                    .unwrap_or(usize::MAX),
-            );
-        }
+        let now = qd_kit::now().at;
+        let shown = match &self.filter {
+            Some((_, filter)) => qd_command::rows::select(&filter.at(now), &self.snapshot.rows),
+            None => Vec::from_iter(&self.snapshot.rows),
+        };
         let build = |row: &ContainerRow| rows::build(row, self.marks.contains(&row.container.id), now);
         shown.into_iter().map(build).collect()
     }
@@ -222,8 +208,7 @@ impl View for ContainerView {
     fn empty_text(&self, _: usize) -> String {
         let snapshot = &self.snapshot;
         if !snapshot.rows.is_empty() {
-            let total = format::grouped(snapshot.rows.len() as u64);
-            return format!("0 of {total} match the filter \u{b7} Esc clears it");
+            return no_match_text(snapshot.rows.len() as u64);
         }
         let problems = Vec::from_iter(snapshot.errors.iter().chain(&snapshot.notices).cloned()).join(" \u{b7} ");
         match (snapshot.is_loaded, snapshot.errors.is_empty()) {
@@ -290,32 +275,19 @@ impl View for ContainerView {
         }
         let total = format::plural(self.snapshot.rows.len() as u64, "container");
         let mut summary = line(total, Role::TextDim);
-        let is_live = |row: &ContainerRow, state: &str| !row.is_stale && row.container.state == state;
-        let has_status = |row: &ContainerRow, status: &str| is_live(row, "running") && row.container.status == status;
+        let in_state = |state: &str| self.count(|row| !row.is_stale && row.container.state == state);
+        let is_running = |row: &ContainerRow| !row.is_stale && row.container.state == "running";
+        let with_status = |status: &str| self.count(|row| is_running(row) && row.container.status == status);
         let counts = [
-            ("running", self.count(|row| is_live(row, "running")), Role::TextDim),
-            (
-                "restarting",
-                self.count(|row| is_live(row, "restarting")),
-                Role::TextError,
-            ),
-            (
-                "crashing",
-                self.count(|row| has_status(row, "crashing")),
-                Role::TextError,
-            ),
-            (
-                "unhealthy",
-                self.count(|row| has_status(row, "unhealthy")),
-                Role::TextError,
-            ),
+            ("running", in_state("running"), Role::TextDim),
+            ("restarting", in_state("restarting"), Role::TextError),
+            ("crashing", with_status("crashing"), Role::TextError),
+            ("unhealthy", with_status("unhealthy"), Role::TextError),
             ("stale", self.count(|row| row.is_stale), Role::TextWarn),
         ];
         for (label, count, role) in counts.into_iter().filter(|(_, count, _)| *count > 0) {
-            summary.extend([
-                (" \u{b7} ".to_owned(), Role::TextDim),
-                (format!("{count} {label}"), role),
-            ]);
+            summary.push((" \u{b7} ".to_owned(), Role::TextDim));
+            summary.push((format!("{count} {label}"), role));
         }
         Some(summary)
     }
@@ -365,12 +337,5 @@ impl SessionHooks for ContainerView {
         cx.select(id);
         cx.open_detail();
         Ok(())
-    }
-}
-
-impl Drop for ContainerView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
     }
 }

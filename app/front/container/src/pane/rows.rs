@@ -1,8 +1,9 @@
 //! The table of containers.
 
+use qd_command::view::age_text;
 use qd_container::{Container, ContainerRow};
 use qd_core::{Timestamp, filter::FieldType};
-use qd_kit::{Column, Row, format};
+use qd_kit::{Column, Row};
 use qd_ui::Role;
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -63,6 +64,7 @@ pub(super) fn build(item: &ContainerRow, is_marked: bool, now: Timestamp) -> Row
         row = row.accent(Role::TextWarn);
     }
     let age = container.changed_at().map(|time| now.since(time));
+    let ports = Some(container.ports.as_str()).filter(|ports| !ports.is_empty());
     row.value(usage.cpu, |percent| match percent {
         ..100.0 => format!("{percent:.1}%"),
         _ => format!("{percent:.0}%"),
@@ -70,15 +72,9 @@ pub(super) fn build(item: &ContainerRow, is_marked: bool, now: Timestamp) -> Row
     .bytes(usage.memory)
     .bytes(usage.net_rate)
     .bytes(usage.disk_rate)
-    .value(age, |age| match age.as_secs() {
-        seconds @ ..60 => format!("{seconds}s"),
-        _ => format::duration(age),
-    })
+    .value(age, age_text)
     .text(container.source)
     .value(container.project.as_deref(), str::to_owned)
     .text(&container.image)
-    .value(
-        Some(container.ports.as_str()).filter(|ports| !ports.is_empty()),
-        str::to_owned,
-    )
+    .value(ports, str::to_owned)
 }
