@@ -86,10 +86,8 @@ fn group(entries: &[(u64, Entry)], field: &str, root: &Path) -> Vec<Row<Item>> {
     let mut groups = BTreeMap::new();
     for (_, entry) in entries {
         let others = entry.tasks.iter().skip(1).filter(|_| field == "task");
-        for name in others
-            .map(|task| Some(task.to_string()))
-            .chain([text(entry, field, root)])
-        {
+        let others = others.map(|task| Some(task.to_string()));
+        for name in others.chain([text(entry, field, root)]) {
             groups.entry(name).or_insert((entry, [0; 3])).1[entry.diagnostic.severity as usize] += 1;
         }
     }
@@ -114,10 +112,8 @@ impl RowSource<Item> for Listing {
         let (key, entry) = self.entries.get(index)?;
         let (found, entry, term) = (&entry.diagnostic, entry.clone(), None);
         let [code, fix] = ["code", "fix"].map(|field| text(&entry, field, &self.root).unwrap_or("-".into()));
-        let (tasks, role) = (
-            entry.tasks.join(", "),
-            if entry.is_stale { Role::TextDim } else { Role::Text },
-        );
+        let tasks = entry.tasks.join(", ");
+        let role = if entry.is_stale { Role::TextDim } else { Role::Text };
         let message = format!("{}{}", if entry.is_stale { "(stale) " } else { "" }, found.message);
         let row = Row::new(key.to_string(), Item { entry, term }).role(role);
         let row = row.text(found.location(&self.root).unwrap_or("-".into()));

@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, mpsc},
 };
 
+use qd_command::view::no_match_text;
 use qd_core::{
     Filter, Wake, WakeGuard, WatchCell,
     filter::FieldType::{Keyword, Number, Text},
@@ -18,6 +19,7 @@ use qd_kit::{
     ActionSpec, Choice, Column, Detail, Field, FieldKind, FilterPrompt, InputError, Line, RowSource, Tab, View, format,
     line,
 };
+use qd_lint::LintCommand;
 use qd_mux::PaneSpec;
 use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option};
 use qd_preview::Preview;
@@ -84,10 +86,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let (sender, changes) = mpsc::sync_channel(1);
     let notify: Wake = Arc::new(move || _ = sender.try_send(()));
     let mut guards = Vec::from_iter(stores.iter().map(|store| store.subscribe(Arc::clone(&notify))));
-    guards.extend([
-        filter.on_change(Arc::clone(&notify)),
-        latest.on_change(Arc::clone(&context.wake)),
-    ]);
+    guards.push(filter.on_change(Arc::clone(&notify)));
+    guards.push(latest.on_change(Arc::clone(&context.wake)));
     notify();
     let shared = (stores.clone(), filter.clone(), latest.clone(), Arc::clone(&root));
     let list = move || {
@@ -99,10 +99,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
             let ruff = snapshot.sets.iter().find(|(producer, _)| producer.task.is_none());
             let state = ruff.map(|(_, set)| set.state);
             if !listing.is_current(&snapshot, &filter) {
-                _previous = Some(std::mem::replace(
-                    &mut listing,
-                    Arc::new(Listing::new(&root, snapshot, filter)),
-                ));
+                let next = Arc::new(Listing::new(&root, snapshot, filter));
+                _previous = Some(std::mem::replace(&mut listing, next));
             }
             latest.publish((listing, state));
         }
@@ -133,7 +131,7 @@ enum Action {
     Edit(Arc<Diagnostic>),
     TogglePreview,
     ShowGroup(String),
-    Lint(qd_lint::LintCommand),
+    Lint(LintCommand),
     Apply(Arc<qd_lint::Preview>),
 }
 
@@ -165,19 +163,17 @@ impl DiagnosticsView {
 
     /// Describes ruff's latest run.
     fn ruff_status(&self) -> (String, Role) {
-        if let Some(ruff) = &self.ruff {
-            return match (self.ruff_state, ruff.handle.snapshot().files) {
-                _ if ruff.pending.is_some() => ("working\u{2026}".into(), Role::TextInfo),
-                (Some(SetState::Failed), _) => ("ruff failed \u{b7} r checks again".into(), Role::TextError),
-                (Some(SetState::Current), Some(0)) => ("no Python files".into(), Role::TextDim),
-                (Some(SetState::Current), Some(files)) => (
-                    format!("ruff checked {}", format::plural(files as u64, "file")),
-                    Role::TextDim,
-                ),
-                _ => ("ruff is checking\u{2026}".into(), Role::TextInfo),
-            };
+        let Some(ruff) = &self.ruff else {
+            return ("ruff is off".into(), Role::TextDim);
+        };
+        let checked = |files| format!("ruff checked {}", format::plural(files as u64, "file"));
+        match (self.ruff_state, ruff.handle.snapshot().files) {
+            _ if ruff.pending.is_some() => ("working\u{2026}".into(), Role::TextInfo),
+            (Some(SetState::Failed), _) => ("ruff failed \u{b7} r checks again".into(), Role::TextError),
+            (Some(SetState::Current), Some(0)) => ("no Python files".into(), Role::TextDim),
+            (Some(SetState::Current), Some(files)) => (checked(files), Role::TextDim),
+            _ => ("ruff is checking\u{2026}".into(), Role::TextInfo),
         }
-        ("ruff is off".into(), Role::TextDim)
     }
 }
 
@@ -200,23 +196,18 @@ impl View for DiagnosticsView {
         let found = cx.selected().map(|item| Arc::clone(&item.entry.diagnostic));
         let has_file = found.as_ref().is_some_and(|found| found.path.is_some());
         let preview = ActionSpec::new("p", "show or hide the preview", Action::TogglePreview).hint("preview");
-        let edit = ActionSpec::new(
-            "e, o",
-            "open the file in an editor",
-            Action::Edit(found.unwrap_or_default()),
-        );
+        let edit = Action::Edit(found.unwrap_or_default());
+        let edit = ActionSpec::new("e, o", "open the file in an editor", edit);
         let mut all = vec![preview, edit.hint("edit").require(has_file, "no file is selected")];
         if let Some(ruff) = &self.ruff {
             all.retain(|_| ruff.review.is_none());
             all.extend(ruff.actions(cx));
         }
-        let term = cx
-            .selected()
-            .and_then(|item| item.term.clone())
-            .filter(|_| !cx.is_detail_focused());
-        all.extend(
-            term.map(|term| ActionSpec::new("Enter", "show its findings", Action::ShowGroup(term)).hint("show")),
-        );
+        if let Some(term) = cx.selected().and_then(|item| item.term.clone())
+            && !cx.is_detail_focused()
+        {
+            all.push(ActionSpec::new("Enter", "show its findings", Action::ShowGroup(term)).hint("show"));
+        }
         all
     }
 
@@ -242,7 +233,7 @@ impl View for DiagnosticsView {
     }
 
     fn engine(&self) -> Option<&dyn qd_core::Handle> {
-        Some(&self.ruff.as_ref()?.handle)
+        Some(&*self.ruff.as_ref()?.handle)
     }
 
     fn update(&mut self, cx: &mut Context) {
@@ -258,12 +249,8 @@ impl View for DiagnosticsView {
             .filter(|_| cx.is_detail_open())
             .map(|item| Arc::clone(&item.entry.diagnostic));
         if let Some(found) = self.edit.take() {
-            match found
-                .path
-                .as_deref()
-                .and_then(Path::to_str)
-                .map(|path| source::open_editor(&found, path, &self.preview, &root))
-            {
+            let path = found.path.as_deref().and_then(Path::to_str);
+            match path.map(|path| source::open_editor(&found, path, &self.preview, &root)) {
                 Some(Some(event)) => cx.emit(event),
                 Some(None) => self.edit = Some(found),
                 None => cx.error("cannot open the file: its name is not valid UTF-8"),
@@ -278,12 +265,10 @@ impl View for DiagnosticsView {
     }
 
     fn back(&mut self, _: &mut Context) -> bool {
-        let pending = self.ruff.as_mut().map(|ruff| &mut ruff.pending);
-        pending.is_some_and(|pending| {
-            pending
-                .take_if(|(command, _)| matches!(command, qd_lint::LintCommand::Preview(..)))
-                .is_some()
-        })
+        let is_preview = |(command, _): &mut (LintCommand, _)| matches!(command, LintCommand::Preview(..));
+        self.ruff
+            .as_mut()
+            .is_some_and(|ruff| ruff.pending.take_if(is_preview).is_some())
     }
 
     fn row_source(&self, tab: usize) -> Option<&dyn RowSource<Item>> {
@@ -300,7 +285,7 @@ impl View for DiagnosticsView {
                 "Nothing yet: {}\nCompiler errors appear here when a build pane runs a task.",
                 self.ruff_status().0
             ),
-            total => format!("0 of {} match the filter \u{b7} Esc clears it", format::grouped(total)),
+            total => no_match_text(total),
         }
     }
 
@@ -313,15 +298,12 @@ impl View for DiagnosticsView {
         lines.extend(source::excerpt(found, &self.preview, width).unwrap_or_default());
         lines.extend(found.notes.iter().map(|note| line(note, Role::Text)));
         lines.extend((!tasks.is_empty()).then(|| line(format!("reported by {}", tasks.join(", ")), Role::TextDim)));
-        lines.extend(
-            self.ruff
-                .iter()
-                .flat_map(|ruff| [vec![Line::new()], ruff.rule(found)].concat()),
-        );
-        Some(Detail::new(
-            found.location(&self.listing.root).unwrap_or(found.tool.to_owned()),
-            lines,
-        ))
+        if let Some(ruff) = &self.ruff {
+            lines.push(Line::new());
+            lines.extend(ruff.rule(found));
+        }
+        let title = found.location(&self.listing.root).unwrap_or(found.tool.to_owned());
+        Some(Detail::new(title, lines))
     }
 
     fn detail_version(&self, _: &Context) -> Option<u64> {
@@ -379,13 +361,13 @@ impl View for DiagnosticsView {
     fn banners(&self) -> Vec<Line> {
         let dropped = self.listing.snapshot.sets.values().map(|set| set.dropped as u64);
         let dropped = Some(dropped.sum()).filter(|count| *count > 0);
-        let warnings =
+        let dropped =
             dropped.map(|count| format!("{} over the limit and not listed", format::plural(count, "finding")));
-        let warnings = (warnings.into_iter()).chain(
-            self.ruff
-                .as_ref()
-                .and_then(|ruff| ruff.handle.snapshot().watch_error.clone()),
-        );
-        warnings.into_iter().map(|text| line(text, Role::TextWarn)).collect()
+        let watch_error = self
+            .ruff
+            .as_ref()
+            .and_then(|ruff| ruff.handle.snapshot().watch_error.clone());
+        let warnings = dropped.into_iter().chain(watch_error);
+        warnings.map(|text| line(text, Role::TextWarn)).collect()
     }
 }

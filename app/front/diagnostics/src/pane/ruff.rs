@@ -6,8 +6,9 @@ use std::{
     time::Duration,
 };
 
+use qd_command::view::{EngineGuard, refused};
 use qd_core::{
-    Engine, EngineHandle, Handle, SourceId, WakeGuard,
+    Engine, SourceId,
     supervise::{PendingReply, Policy},
 };
 use qd_diagnostics::{Diagnostic, Store};
@@ -26,8 +27,7 @@ const MAX_DIFF_LINES: usize = 5000;
 type Reply = PendingReply<<LintEngine as Engine>::Reply>;
 
 pub(super) struct Ruff {
-    pub(super) handle: EngineHandle<LintEngine>,
-    _guard: WakeGuard,
+    pub(super) handle: EngineGuard<LintEngine>,
     /// The command that is running.
     pub(super) pending: Option<(LintCommand, Reply)>,
     /// The changes that the details show in place of the selection.
@@ -46,11 +46,10 @@ impl Ruff {
         let mut config = LintConfig::new(root.to_owned(), state_dir(spec, "diagnostics"), store);
         config.program = option(spec, "ruff").map(qd_os::path::expand);
         let handle = (context.supervisor).start::<LintEngine>(SourceId::new("lint"), config, Policy::default());
-        let handle = handle.map_err(|error| Refused(error.to_string()))?;
+        let handle = handle.map_err(refused)?;
         context.publish(&handle);
         Ok(Self {
-            _guard: handle.on_change(Arc::clone(&context.wake)),
-            handle,
+            handle: EngineGuard::new(handle, Arc::clone(&context.wake), STOP_TIMEOUT),
             pending: None,
             review: None,
             rule: None,
@@ -106,22 +105,20 @@ impl Ruff {
             .into()
     }
 
-    pub(super) fn send(&mut self, command: LintCommand) -> Result<(), String> {
-        let reply = self.handle.call(command.clone()).map_err(|error| error.to_string())?;
+    pub(super) fn send(&mut self, command: LintCommand) -> Result<(), Refused> {
+        let reply = self.handle.request(command.clone())?;
         (self.pending, self.review) = (Some((command, reply)), None);
         Ok(())
     }
 
     /// Applies a preview. Several files need a confirmation.
-    pub(super) fn apply(&mut self, review: Arc<Preview>, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn apply(&mut self, review: Arc<Preview>, cx: &mut Context) -> Result<(), Refused> {
         let (count, command) = (review.files.len() as u64, LintCommand::Apply(review));
         if count == 1 {
             return self.send(command);
         }
-        cx.confirm(
-            Confirm::new(format!("Change {}?", plural(count, "file"))),
-            Action::Lint(command),
-        );
+        let question = format!("Change {}?", plural(count, "file"));
+        cx.confirm(Confirm::new(question), Action::Lint(command));
         Ok(())
     }
 
@@ -139,10 +136,9 @@ impl Ruff {
             && let Some(reply) = rule.as_mut().err().and_then(Reply::try_take)
         {
             // Syntax errors have no rule.
-            *rule = Ok(if let Ok(Ok(LintReply::Rule(text))) = reply {
-                text
-            } else {
-                String::new()
+            *rule = Ok(match reply {
+                Ok(Ok(LintReply::Rule(text))) => text,
+                _ => String::new(),
             });
             has_changed = true;
         }
@@ -169,10 +165,8 @@ impl Ruff {
                 } else {
                     " \u{b7} u undoes it"
                 };
-                let (verb, files) = (
-                    if is_undo { "restored" } else { "changed" },
-                    plural(report.done.len() as u64, "file"),
-                );
+                let verb = if is_undo { "restored" } else { "changed" };
+                let files = plural(report.done.len() as u64, "file");
                 cx.report(outcome(format!("{verb} {files}{hint}"), &report.refused));
                 cx.close_detail();
             }
@@ -186,7 +180,7 @@ impl Ruff {
     pub(super) fn rule(&self, found: &Diagnostic) -> Vec<Line> {
         let rule = self.rule.as_ref().filter(|(code, _)| Some(code) == found.code.as_ref());
         let lines = rule.iter().flat_map(|(_, text)| text).flat_map(|text| text.lines());
-        (lines.map(|text| {
+        let styled = |text: &str| {
             line(
                 text,
                 if text.starts_with('#') {
@@ -195,8 +189,8 @@ impl Ruff {
                     Role::Text
                 },
             )
-        }))
-        .collect()
+        };
+        lines.map(styled).collect()
     }
 
     pub(super) fn diff(&self, root: &Path) -> Option<Detail> {
@@ -217,20 +211,11 @@ impl Ruff {
             *last = line("The rest is not shown, but is also applied.", Role::TextWarn);
         }
         let files = plural(review.files.len() as u64, "file");
-        Some(Detail::new(
-            format!("{files} would change \u{b7} Enter applies, Esc cancels"),
-            lines,
-        ))
+        let title = format!("{files} would change \u{b7} Enter applies, Esc cancels");
+        Some(Detail::new(title, lines))
     }
 }
 
 fn describe((path, reason): &(PathBuf, String), root: &Path) -> String {
     format!("{}: {reason}", path.strip_prefix(root).unwrap_or(path).display())
-}
-
-impl Drop for Ruff {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(STOP_TIMEOUT));
-    }
 }

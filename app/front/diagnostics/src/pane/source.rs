@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use qd_command::view::new_pane;
 use qd_diagnostics::Diagnostic;
 use qd_kit::{Line, editor_at, line};
-use qd_mux::{Action, OnExit, PaneSpec};
+use qd_mux::{OnExit, PaneSpec};
 use qd_pane::PaneEvent;
 use qd_preview::{Preview, mark};
 use qd_ui::{Role, width};
@@ -38,22 +39,16 @@ pub(super) fn excerpt(found: &Diagnostic, preview: &Preview, columns: u16) -> Op
     } {
         let (text, gutter) = (plain(&spans), format!("{number:>4} "));
         let end = found.range?.end.filter(|end| u64::from(end.line) == selected);
-        let (start, end) = (
-            offset(&text, column),
-            offset(&text, end.map_or(column + 1, |end| end.column as usize)),
-        );
+        let end_column = end.map_or(column + 1, |end| end.column as usize);
+        let (start, end) = (offset(&text, column), offset(&text, end_column));
         let marked = mark(&spans, (number == selected).then_some(start..end).as_slice());
         // A caret would point at the wrong character of a wrapped line.
         let fits = gutter.len() + width(&plain(&marked)) < usize::from(columns);
         rows.push([line(&gutter, Role::TextDim), marked].concat());
         if number == selected && fits {
             let before = mark(&spans, std::slice::from_ref(&(start..text.len())));
-            let before = plain(
-                &before
-                    .into_iter()
-                    .take_while(|(_, role)| *role != Role::SearchMatch)
-                    .collect(),
-            );
+            let before = before.into_iter().take_while(|(_, role)| *role != Role::SearchMatch);
+            let before = plain(&before.collect());
             let indent = gutter.len() + width(&qd_os::text::escape_line(&before));
             rows.push(line(" ".repeat(indent) + "^", Role::TextError));
         }
@@ -83,5 +78,5 @@ pub(super) fn open_editor(found: &Diagnostic, path: &str, preview: &Preview, roo
         cwd: root.to_str().map(str::to_owned),
         ..PaneSpec::command(editor_at(path, number, column as u64))
     };
-    Some(PaneEvent::Do(Box::new(Action::NewPane { spec, direction: None })))
+    Some(new_pane(spec))
 }
