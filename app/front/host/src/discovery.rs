@@ -24,10 +24,8 @@ fn services() -> Vec<Service> {
     let root = test_root();
     services.retain(|service| {
         let pid = service.process.map(|id| id.pid);
-        let is_below = |root: &PathBuf| {
-            pid.and_then(qd_pane::process_cwd)
-                .is_some_and(|cwd| cwd.starts_with(root))
-        };
+        let cwd = || pid.and_then(qd_pane::process_cwd);
+        let is_below = |root: &PathBuf| cwd().is_some_and(|cwd| cwd.starts_with(root));
         pid != Some(std::process::id()) && root.as_ref().is_none_or(is_below)
     });
     services
@@ -68,18 +66,11 @@ fn listeners(service: &Service) -> Vec<Target> {
         } else {
             ("put an HTTP proxy in front", "reverse")
         };
-        Target::new(
-            &name,
-            &to,
-            effect,
-            Launch::Options(options(&[("to", &to), ("mode", mode)])),
-        )
+        let launch = Launch::Options(options(&[("to", &to), ("mode", mode)]));
+        Target::new(&name, &to, effect, launch)
     };
     let addresses = service.tcp_addresses().into_iter();
-    addresses
-        .filter(|address| is_wanted(address.port()))
-        .map(target)
-        .collect()
+    Vec::from_iter(addresses.filter(|address| is_wanted(address.port())).map(target))
 }
 
 fn cluster(service: &Service) -> Option<Target> {
@@ -95,12 +86,8 @@ fn cluster(service: &Service) -> Option<Target> {
 fn store(template: &'static str, option: &str, endpoint: &str) -> Target {
     let options = options(&[(option, endpoint)]);
     if endpoint.starts_with("https:") {
-        Target::new(
-            template,
-            endpoint,
-            "enter its certificates",
-            Launch::Form(template, options),
-        )
+        let form = Launch::Form(template, options);
+        Target::new(template, endpoint, "enter its certificates", form)
     } else {
         Target::new(template, endpoint, "attach to it, read-only", Launch::Options(options))
     }

@@ -2,6 +2,7 @@
 
 use std::{io, path::Path};
 
+use qd_command::view::{pane_spec, refused};
 use qd_core::Wake;
 use qd_host_discovery::{self as discovery, LogSource};
 use qd_host_model::{ProcessId, short_container_id};
@@ -13,10 +14,10 @@ use qd_os::{
 use qd_pane::{ProcessLogs, Refused};
 
 pub(crate) const FINDER: ProcessLogs = ProcessLogs::new(|pid, started, wake| {
-    let query = LogQuery::from_pid(pid, started).map_err(Refused)?;
-    let call = query.clone().start(wake).map_err(Refused)?;
-    let timeout = || Err(format!("reading /proc/{pid} timed out"));
-    let spec = call.wait(&[]).unwrap_or_else(timeout).map_err(Refused)?;
+    let query = LogQuery::from_pid(pid, started)?;
+    let call = query.clone().start(wake)?;
+    let timeout = || Err(Refused(format!("reading /proc/{pid} timed out")));
+    let spec = call.wait(&[]).unwrap_or_else(timeout)?;
     Ok(Action::NewTab {
         name: Some(format!("logs {}", query.name)),
         cwd: None,
@@ -25,7 +26,7 @@ pub(crate) const FINDER: ProcessLogs = ProcessLogs::new(|pid, started, wake| {
 });
 
 /// A logs pane, `None` if there is no log, or the reason why the logs are hidden.
-pub(crate) type LookupResult = Result<Option<PaneSpec>, String>;
+pub(crate) type LookupResult = Result<Option<PaneSpec>, Refused>;
 
 /// The places that may have a program's logs, in the order in which they are tried.
 #[derive(Clone, Default)]
@@ -41,7 +42,7 @@ pub(crate) struct LogQuery {
 
 impl LogQuery {
     /// Creates a query for a running process. If `started` is given, it must be the process's start time in ticks.
-    pub(crate) fn from_pid(pid: u32, started: Option<u64>) -> Result<Self, String> {
+    pub(crate) fn from_pid(pid: u32, started: Option<u64>) -> Result<Self, Refused> {
         let (name, id) = identify(pid)
             .filter(|(_, id)| started.is_none_or(|ticks| ticks == id.start_ticks))
             .ok_or_else(|| format!("cannot find the logs of process {pid}: it is not running"))?;
@@ -63,7 +64,7 @@ impl LogQuery {
     }
 
     /// Starts the look-up, and calls `wake` when it has finished.
-    pub(crate) fn start(self, wake: Wake) -> Result<BlockingCall<LookupResult>, String> {
+    pub(crate) fn start(self, wake: Wake) -> Result<BlockingCall<LookupResult>, Refused> {
         BlockingCall::start(move || self.run(), move |_| wake()).map_err(thread_error)
     }
 
@@ -76,7 +77,7 @@ impl LogQuery {
             }
         }
         if let Some(id) = &self.container {
-            return Ok(location_spec(&format!("container://{}", short_container_id(id)), None));
+            return Ok(location_spec(&format!("container://{}", short_container_id(id))));
         }
         // The logs of init are unrelated to the processes that it starts or adopts.
         let parent = self.parent.filter(|parent| parent.pid > 1 && is_running(*parent));
@@ -86,14 +87,14 @@ impl LogQuery {
             .as_ref()
             .filter(|_| Path::new("/run/systemd/journal").is_dir());
         match (inherited, unit) {
-            (Ok(None) | Err(_), Some(unit)) => Ok(location_spec(&format!("journal://{unit}"), None)),
+            (Ok(None) | Err(_), Some(unit)) => Ok(location_spec(&format!("journal://{unit}"))),
             (inherited, _) => inherited,
         }
     }
 }
 
-pub(crate) fn thread_error(error: io::Error) -> String {
-    format!("cannot start a thread: {error}")
+pub(crate) fn thread_error(error: io::Error) -> Refused {
+    Refused(format!("cannot start a thread: {error}"))
 }
 
 /// Returns the name and identity of the process that has this pid now, unless it is a zombie.
@@ -108,8 +109,7 @@ fn is_running(id: ProcessId) -> bool {
 }
 
 fn open_logs(id: ProcessId) -> LookupResult {
-    let sources = discovery::log_sources(id).map_err(|error| error.to_string())?;
-    Ok(logs_spec(&sources))
+    Ok(logs_spec(&discovery::log_sources(id).map_err(refused)?))
 }
 
 /// The `path` option has one location per line, so a name could otherwise add a location of its choice.
@@ -117,16 +117,14 @@ fn is_usable(location: &str) -> bool {
     !location.contains(char::is_control)
 }
 
-fn location_spec(location: &str, filter: Option<&str>) -> Option<PaneSpec> {
-    is_usable(location).then(|| spec(location, filter))
+fn location_spec(location: &str) -> Option<PaneSpec> {
+    is_usable(location).then(|| spec(location, None))
 }
 
 fn spec(path: &str, filter: Option<&str>) -> PaneSpec {
-    let options = [("path", path)].into_iter().chain(filter.map(|text| ("filter", text)));
-    PaneSpec {
-        kind: "logs".to_owned(),
-        args: options.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
-        ..PaneSpec::default()
+    match filter {
+        Some(filter) => pane_spec("logs", &[("path", path), ("filter", filter)]),
+        None => pane_spec("logs", &[("path", path)]),
     }
 }
 

@@ -3,8 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use qd_command::{filter::FilterArgs, time::TimeArgs};
+use qd_command::{Failure, filter::FilterArgs, time::TimeArgs, view::refused};
 use qd_host_tables::TableKind;
+use qd_pane::Refused;
 
 /// A shorter interval would make the kernel's 10 ms ticks the main part of every rate.
 const MIN_DURATION: Duration = Duration::from_millis(100);
@@ -61,7 +62,7 @@ impl TableArgs {
     }
 
     /// Returns the arguments with time bounds in their filter.
-    pub(super) fn within(&self, time: &TimeArgs) -> Result<Self, qd_command::Failure> {
+    pub(super) fn within(&self, time: &TimeArgs) -> Result<Self, Failure> {
         Ok(Self {
             filter: self.filter.within(time)?,
             ..self.clone()
@@ -74,10 +75,10 @@ impl TableArgs {
     }
 }
 
-fn parse_duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, Refused> {
     match qd_core::parse_duration(text) {
-        Ok(duration) if duration < MIN_DURATION => Err("expected at least 100ms".to_owned()),
-        result => result.map_err(|error| error.to_string()),
+        Ok(duration) if duration < MIN_DURATION => Err("expected at least 100ms".into()),
+        result => result.map_err(refused),
     }
 }
 
@@ -162,41 +163,19 @@ pub(super) enum TableCommand {
 }
 
 impl TableCommand {
-    pub(super) fn kind(&self) -> TableKind {
+    /// Returns the table, its flags, and `--since` and `--until` if its rows have a time.
+    pub(super) fn parts(&self) -> (TableKind, &TableArgs, Option<&TimeArgs>) {
         match self {
-            Self::Findings { .. } => TableKind::Findings,
-            Self::Processes { .. } => TableKind::Processes,
-            Self::System(_) => TableKind::System,
-            Self::Disks(_) => TableKind::Disks,
-            Self::Filesystems(_) => TableKind::Filesystems,
-            Self::Interfaces(_) => TableKind::Interfaces,
-            Self::Sockets(_) => TableKind::Sockets,
-            Self::Cgroups(_) => TableKind::Cgroups,
-            Self::Units(_) => TableKind::Units,
-            Self::Services(_) => TableKind::Services,
-        }
-    }
-
-    /// Returns `--since` and `--until`, if the rows have a time.
-    pub(super) fn time(&self) -> Option<&TimeArgs> {
-        match self {
-            Self::Findings { time, .. } | Self::Processes { time, .. } => Some(time),
-            _ => None,
-        }
-    }
-
-    pub(super) fn args(&self) -> &TableArgs {
-        match self {
-            Self::Findings { table, .. }
-            | Self::Processes { table, .. }
-            | Self::System(table)
-            | Self::Disks(table)
-            | Self::Filesystems(table)
-            | Self::Interfaces(table)
-            | Self::Sockets(table)
-            | Self::Cgroups(table)
-            | Self::Units(table)
-            | Self::Services(table) => table,
+            Self::Findings { table, time, .. } => (TableKind::Findings, table, Some(time)),
+            Self::Processes { table, time } => (TableKind::Processes, table, Some(time)),
+            Self::System(table) => (TableKind::System, table, None),
+            Self::Disks(table) => (TableKind::Disks, table, None),
+            Self::Filesystems(table) => (TableKind::Filesystems, table, None),
+            Self::Interfaces(table) => (TableKind::Interfaces, table, None),
+            Self::Sockets(table) => (TableKind::Sockets, table, None),
+            Self::Cgroups(table) => (TableKind::Cgroups, table, None),
+            Self::Units(table) => (TableKind::Units, table, None),
+            Self::Services(table) => (TableKind::Services, table, None),
         }
     }
 }

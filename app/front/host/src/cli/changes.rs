@@ -2,9 +2,9 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use qd_command::{Cli, Failure, filter, output, session, time::TimeArgs};
+use qd_command::{Cli, Failure, filter, output, rows, time::TimeArgs};
 use qd_core::{
-    Fields, Schema, TimeContext, TimeSpec, Timestamp, ValueRef,
+    Fields, Schema, TimeContext, TimeSpec, ValueRef,
     filter::{FieldType, SortOrder},
 };
 use qd_host::history::{STREAM, Storage, load_with_changes};
@@ -41,9 +41,7 @@ impl Fields for ChangeFields<'_> {
     }
 
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
-        [self.0.kind.as_str(), &self.0.subject, &self.0.summary]
-            .into_iter()
-            .any(found)
+        found(self.0.kind.as_str()) || found(&self.0.subject) || found(&self.0.summary)
     }
 }
 
@@ -65,11 +63,6 @@ pub(super) fn to_json(change: &Change) -> serde_json::Value {
     })
 }
 
-fn parse_time(flag: &str, text: &str, now: Timestamp) -> Result<TimeSpec, Failure> {
-    TimeSpec::parse(text, &TimeContext::local(now))
-        .map_err(|error| Failure::usage(format!("invalid {flag} `{text}`: {}", error.message)))
-}
-
 /// Loads the state at a time, or else the last one.
 fn load(path: &Path, at: Option<&str>) -> Result<(Arc<HostState>, Arc<[Change]>), Failure> {
     let failure = |cause: &str| Failure::failed(escape_line(&format!("cannot read {}: {cause}", path.display())));
@@ -80,20 +73,18 @@ fn load(path: &Path, at: Option<&str>) -> Result<(Arc<HostState>, Arc<[Change]>)
     let reader = Reader::open(path).map_err(unreadable)?;
     reader.verify().map_err(unreadable)?;
     let segments = reader.stream_segments(STREAM.name).map_err(unreadable)?;
-    let missing = || {
-        reader
-            .damage()
-            .unwrap_or_else(|| "it has no host samples; they are recorded while a host pane is open".to_owned())
-    };
+    let no_samples = "it has no host samples; they are recorded while a host pane is open";
+    let missing = || reader.damage().unwrap_or_else(|| no_samples.to_owned());
     let end = segments.last().ok_or_else(|| failure(&missing()))?.last;
-    let at = at
-        .map(|text| parse_time("--at", text, end))
-        .transpose()?
-        .map_or(end, |time| time.start(end));
+    let at = match at {
+        Some(text) => TimeSpec::parse(text, &TimeContext::local(end))
+            .map_err(|error| Failure::usage(format!("invalid --at `{text}`: {}", error.message)))?
+            .start(end),
+        None => end,
+    };
     let (snapshot, changes) = load_with_changes(at, None, Storage::File(path));
-    let mut state = snapshot
-        .state
-        .ok_or_else(|| failure(&snapshot.notice.unwrap_or_default()))?;
+    let notice = snapshot.notice.unwrap_or_default();
+    let mut state = snapshot.state.ok_or_else(|| failure(&notice))?;
     if let Some(damage) = reader.damage() {
         Arc::make_mut(&mut Arc::make_mut(&mut state).sample)
             .notices
@@ -114,14 +105,8 @@ pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeAr
         .sort
         .iter()
         .map(|text| (text.strip_prefix(['+', '-']).unwrap_or(text), text.starts_with('-')));
-    let order = Vec::from_iter(
-        flags.chain(
-            filter
-                .sort()
-                .iter()
-                .map(|key| (&*key.field, key.order == SortOrder::Descending)),
-        ),
-    );
+    let keys = filter.sort().iter();
+    let order = Vec::from_iter(flags.chain(keys.map(|key| (&*key.field, key.order == SortOrder::Descending))));
     if let Some((name, _)) = order.iter().find(|(name, _)| !FIELDS.contains(name)) {
         return Err(Failure::usage(format!(
             "invalid --sort: unknown field `{name}` in changes: expected {}",
@@ -143,10 +128,8 @@ pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeAr
         sampling::observe_changes(duration, config)
     });
 
-    let mut changes = Vec::from_iter(
-        all.iter()
-            .filter(|change| change.time >= since && range.contains(change.time)),
-    );
+    let is_in_range = |change: &&Change| change.time >= since && range.contains(change.time);
+    let mut changes = Vec::from_iter(all.iter().filter(is_in_range));
     let (total, matcher) = (changes.len(), filter.at(state.sample.time));
     changes.retain(|change| matcher.matches(&ChangeFields(change)));
     for &(field, is_descending) in order.iter().rev() {
@@ -160,12 +143,7 @@ pub(super) fn print_changes(args: &ChangesArgs, outer: &TableArgs, time: &TimeAr
             }
         });
     }
-    changes.truncate(
-        filter
-            .limit()
-            .and_then(|limit| limit.try_into().ok())
-            .unwrap_or(usize::MAX),
-    );
+    changes.truncate(rows::row_limit(&filter));
     if table.json {
         output::print_json(&serde_json::Value::from_iter(changes.into_iter().map(to_json)));
     } else {
@@ -181,7 +159,7 @@ pub(super) fn print_report(cli: &Cli, args: &ReportArgs, outer: &TableArgs) -> R
             "--json, --filter, --view, --sort and --tree are unsupported for a report",
         ));
     }
-    let config = qd_config::load(cli.config.as_ref().unwrap_or(&session::paths()?.config_file())).config;
+    let config = qd_config::load(&cli.config_file()).config;
     let rules = Redaction::with(config.redact.iter().map(String::as_str)).map_err(Failure::failed)?;
     // The collectors of evidence use the installed rules.
     rules.redactor().install();

@@ -37,43 +37,40 @@ impl qd_command::Command for HostCommands {
 
     fn run(self, cli: &Cli) -> Result<(), Failure> {
         let Self::Host(args) = self;
-        run(cli, &args)
-    }
-}
-
-fn run(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
-    match &args.command {
-        Some(HostCommand::Changes(own)) => changes::print_changes(own, &args.table, &own.time.or(&args.time)),
-        Some(HostCommand::Report(_)) if args.time.is_set() => Err(Failure::usage(
-            "--since and --until are unsupported for a report; --at selects a time in a --file",
-        )),
-        Some(HostCommand::Report(own)) => changes::print_report(cli, own, &args.table),
-        Some(HostCommand::Table(command)) => run_table(command, args),
-        None if pane::should_open(args.headless || args.table.needs_output()) => open_pane(cli, args),
-        None => print_overview(&args.table.within(&args.time)?),
+        match &args.command {
+            Some(HostCommand::Changes(own)) => changes::print_changes(own, &args.table, &own.time.or(&args.time)),
+            Some(HostCommand::Report(_)) if args.time.is_set() => Err(Failure::usage(
+                "--since and --until are unsupported for a report; --at selects a time in a --file",
+            )),
+            Some(HostCommand::Report(own)) => changes::print_report(cli, own, &args.table),
+            Some(HostCommand::Table(command)) => run_table(command, &args),
+            None if pane::should_open(args.headless || args.table.needs_output()) => open_pane(cli, &args),
+            None => print_overview(&args.table.within(&args.time)?),
+        }
     }
 }
 
 fn run_table(command: &TableCommand, outer: &HostArgs) -> Result<(), Failure> {
-    let time = match command.time() {
+    let (kind, table, time) = command.parts();
+    let time = match time {
         Some(own) => own.or(&outer.time),
         None if outer.time.is_set() => {
             return Err(Failure::usage(format!(
                 "--since and --until are unsupported for {}: its rows have no time",
-                command.kind().as_str()
+                kind.as_str()
             )));
         }
         None => TimeArgs::default(),
     };
-    let table = command.args().merged(&outer.table).within(&time)?;
-    if command.kind() == TableKind::Findings && time.is_set() {
+    let table = table.merged(&outer.table).within(&time)?;
+    if kind == TableKind::Findings && time.is_set() {
         output::print_stderr(
             "only current findings are listed, by when they began; qd records 'rule:*' has a session's earlier ones",
         );
     }
     match command {
         TableCommand::Findings { follow: true, .. } => follow(&table),
-        _ => print_table(command.kind(), &table),
+        _ => print_table(kind, &table),
     }
 }
 
@@ -97,12 +94,8 @@ fn query(kind: TableKind, args: &TableArgs) -> Result<Query, Failure> {
 
 fn open_pane(cli: &Cli, args: &HostArgs) -> Result<(), Failure> {
     let filter = query(TableKind::Processes, &args.table.within(&args.time)?)?.filter;
-    let filter = (!filter.is_empty()).then(|| filter.to_string());
-    let settings = [
-        ("view", filter.as_ref().map(|_| "processes".to_owned())),
-        ("filter", filter),
-    ];
-    pane::open(cli, "host", &settings, None, None)
+    let view = ("view", (!filter.is_empty()).then(|| "processes".to_owned()));
+    pane::open(cli, "host", &[view, pane::filter_setting(&filter)], None, None)
 }
 
 fn print_table(kind: TableKind, args: &TableArgs) -> Result<(), Failure> {
@@ -178,10 +171,8 @@ fn follow(args: &TableArgs) -> Result<(), Failure> {
         if index == 1 {
             print_notices(&state.sample, true);
         }
-        for line in events
-            .into_iter()
-            .filter_map(|event| event_line(event, &state, &filter, args.json))
-        {
+        let to_line = |event| event_line(event, &state, &filter, args.json);
+        for line in events.into_iter().filter_map(to_line) {
             if remaining == 0 || output::write_data(line.as_bytes()).is_err() {
                 return Ok(());
             }

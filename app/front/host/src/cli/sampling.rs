@@ -21,6 +21,7 @@ const EXTENDED_TIME: Duration = Duration::from_secs(10);
 const UPTIME_TICK: Duration = Duration::from_millis(10);
 
 /// The state of the machine each second, with the findings that began or ended.
+#[derive(Default)]
 pub(super) struct Sampling {
     inspector: Inspector,
     detector: Detector,
@@ -42,22 +43,15 @@ impl Sampling {
     pub(super) fn diagnosing(duration: Option<Duration>) -> Self {
         let mut sampling = Self::new(duration);
         let is_brief = duration.is_some_and(|duration| duration <= Duration::from_secs(60));
-        sampling
-            .inspector
-            .diagnose(if is_brief { Tracing::Always } else { Tracing::OnSymptoms });
+        let tracing = if is_brief { Tracing::Always } else { Tracing::OnSymptoms };
+        sampling.inspector.diagnose(tracing);
         sampling
     }
 
     fn new(duration: Option<Duration>) -> Self {
         Self {
-            inspector: Inspector::default(),
-            detector: Detector::default(),
-            containers: ContainerNames::default(),
             duration,
-            awaits_changes: false,
-            may_extend: false,
-            start: None,
-            last: None,
+            ..Self::default()
         }
     }
 

@@ -39,10 +39,8 @@ pub(super) fn table(table: &Table, order: &[Sort], pipe_width: Option<usize>) ->
     };
     let mut columns: Vec<_> = table.kind().columns().iter().filter(is_shown).collect();
     let is_default = |sort: &&Sort| table.kind().default_order().contains(&sort.column.field());
-    if let Some(sort) = order
-        .first()
-        .filter(|sort| !is_shown(&sort.column) && !is_default(sort))
-    {
+    let is_missing = |sort: &&Sort| !is_shown(&sort.column) && !is_default(sort);
+    if let Some(sort) = order.first().filter(is_missing) {
         columns.insert(1, sort.column);
     }
     let cells = |row: Row<'_>| Vec::from_iter(columns.iter().map(|column| row.text(column)));
@@ -83,15 +81,11 @@ pub(super) fn finding(row: &Row<'_>) -> String {
     } else {
         "       "
     };
-    let rest = finding
-        .evidence
-        .iter()
-        .chain(&finding.advice)
-        .map(|text| paragraph(prefix, text));
-    [paragraph(&format!("{label:<5}  "), &first)]
-        .into_iter()
-        .chain(rest)
-        .collect()
+    let mut out = paragraph(&format!("{label:<5}  "), &first);
+    for text in finding.evidence.iter().chain(&finding.advice) {
+        out += &paragraph(prefix, text);
+    }
+    out
 }
 
 /// Formats a text after a prefix. On a terminal it wraps below itself; elsewhere it stays one line.
@@ -106,10 +100,8 @@ fn paragraph(prefix: &str, text: &str) -> String {
 pub(super) fn findings(table: &Table, state: &HostState) -> String {
     let mut out = String::new();
     if state.findings.iter().all(|finding| finding.severity < Severity::Warn) {
-        out += &paragraph(
-            "",
-            &format!("No problems found. Checked: {}.", checked_areas(&state.sample)),
-        );
+        let areas = checked_areas(&state.sample);
+        out += &paragraph("", &format!("No problems found. Checked: {areas}."));
         out += &match state.sample.notices.len() {
             0 => "Nothing was hidden.\n".to_owned(),
             1 => "Not everything was visible: see the notice on standard error.\n".to_owned(),
@@ -124,11 +116,8 @@ pub(super) fn findings(table: &Table, state: &HostState) -> String {
 }
 
 pub(super) fn edges(edges: &[Edge]) -> String {
-    let heading = (!edges.is_empty()).then(|| "\nCONNECTIONS\n".to_owned());
-    heading
-        .into_iter()
-        .chain(edges.iter().map(|edge| paragraph("", &edge_text(edge))))
-        .collect()
+    let heading = if edges.is_empty() { "" } else { "\nCONNECTIONS\n" };
+    heading.to_owned() + &String::from_iter(edges.iter().map(|edge| paragraph("", &edge_text(edge))))
 }
 
 /// Formats the changes that match a filter, out of `total` since a time.
@@ -146,17 +135,12 @@ pub(super) fn changes(changes: &[&Change], total: usize, since: Timestamp, until
         let columns = layout.line(&[format!("{time:.19}").as_str(), kind, "-"]);
         paragraph(columns.strip_suffix('-').unwrap_or(&columns), text)
     };
-    let rows = changes.iter().map(|change| {
-        line(
-            &change.time.date_time(&zone),
-            change.kind.as_str(),
-            &format!("{} {}", change.subject, change.summary),
-        )
-    });
-    [line("TIME", "KIND", "SUBJECT AND SUMMARY")]
-        .into_iter()
-        .chain(rows)
-        .collect()
+    let mut out = line("TIME", "KIND", "SUBJECT AND SUMMARY");
+    for change in changes {
+        let text = format!("{} {}", change.subject, change.summary);
+        out += &line(&change.time.date_time(&zone), change.kind.as_str(), &text);
+    }
+    out
 }
 
 /// Formats the machine's headline figures.

@@ -1,17 +1,19 @@
 //! The pane's keys, and the actions that stay within the pane.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
+use qd_command::view::new_tab;
 use qd_host_model::Process;
 use qd_host_tables::{Column, Item, Scope, Sort, command_line, edge_text};
 use qd_kit::{ActionSpec, PaneEvent, line};
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
+use qd_pane::Refused;
 use qd_ui::Role;
 
 use super::{
     Context, DEVICES, DISKS, FINDINGS, HostView, INTERFACES, NETWORK, PROCESSES, SERVICES, Selection,
-    links::{self, process_label, process_of},
+    links::{process_label, process_of},
     live::{self, Signal},
     rows::{Origin, edge_role, shown_columns},
     selected_item,
@@ -34,7 +36,7 @@ pub(super) enum Action {
     ShowMembers(Scope, String),
     ShowSockets(Arc<Process>),
     OpenLogs(Item),
-    /// Opens a pane in a new tab with this name.
+    /// Opens a pane in a new tab with this name, since this pane may be too small to share its space.
     OpenPane(String, Box<PaneSpec>),
     ChooseSignal(Arc<Process>),
     ConfirmSignal(Arc<Process>, Signal),
@@ -103,11 +105,8 @@ impl HostView {
         let notices = spec("i", "show what is hidden, stale or not recorded", Action::ShowNotices);
         all.push(notices.require(!self.notices().is_empty(), "there are no notices"));
         if list.is_some() && !cx.is_detail_focused() {
-            all.push(
-                spec("g g, Home", "go to the start", Action::FollowTop)
-                    .short("start")
-                    .keys_only(),
-            );
+            let start = spec("g g, Home", "go to the start", Action::FollowTop);
+            all.push(start.short("start").keys_only());
         }
         // A small pane only draws the part that has the focus.
         if self.is_small() && !cx.is_detail_open() && cx.selected().is_some() {
@@ -119,17 +118,14 @@ impl HostView {
     /// Returns the action of Enter where it does not open the details.
     fn enter_action(&self, cx: &Context) -> Option<ActionSpec<Action>> {
         let members = |scope, label| ("show its processes", "processes", Action::ShowMembers(scope, label));
+        let cgroup_members = |path: &Arc<str>| members(Scope::Cgroup(Arc::clone(path)), format!("cgroup {path}"));
         let process = || self.selected_process(cx).ok().map(Action::ShowProcess);
         let (label, hint, action) = match selected_item(cx)? {
-            Item::Cgroup(cgroup) => members(
-                Scope::Cgroup(Arc::clone(&cgroup.path)),
-                format!("cgroup {}", cgroup.path),
-            ),
+            Item::Cgroup(cgroup) => cgroup_members(&cgroup.path),
             Item::Unit(unit) => members(Scope::Unit(unit.name.clone()), unit.name.clone()),
             Item::Socket(..) => ("show its process", "process", process()?),
             Item::Finding(finding) if cx.is_detail_focused() && finding.culprit.is_none() => {
-                let path = finding.cgroup.as_ref()?;
-                members(Scope::Cgroup(Arc::clone(path)), format!("cgroup {path}"))
+                cgroup_members(finding.cgroup.as_ref()?)
             }
             Item::Finding(_) | Item::Service(_) if cx.is_detail_focused() => {
                 ("show it in the process list", "process", process()?)
@@ -147,16 +143,11 @@ impl HostView {
         });
         let live = self.live_blocker().map_or_else(|| running.clone(), Err);
         let mut all = vec![spec_or_reason("C", "show its sockets", running.map(Action::ShowSockets)).hint("sockets")];
-        all.extend(links::probe_actions(self.fronts, &live));
-        let terminate = live
-            .clone()
-            .map(|process| Action::ConfirmSignal(process, live::TERMINATE));
+        all.extend(self.probe_actions(&live));
+        let terminate = |process| Action::ConfirmSignal(process, live::TERMINATE);
+        let (terminate, choose) = (live.clone().map(terminate), live.map(Action::ChooseSignal));
         all.push(spec_or_reason("D", "kill the process with SIGTERM\u{2026}", terminate).hint("kill"));
-        all.push(spec_or_reason(
-            "",
-            "send another signal\u{2026}",
-            live.map(Action::ChooseSignal),
-        ));
+        all.push(spec_or_reason("", "send another signal\u{2026}", choose));
         all
     }
 
@@ -173,7 +164,7 @@ impl HostView {
         }
     }
 
-    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
         let tab = cx.tab();
         match action {
             Action::Describe => cx.focus_detail(),
@@ -224,7 +215,7 @@ impl HostView {
                 self.request_details(&process);
             }
             Action::OpenLogs(item) => self.request_logs(&item)?,
-            Action::OpenPane(name, spec) => links::open_in_tab(&name, *spec, cx),
+            Action::OpenPane(name, spec) => cx.emit(new_tab(escape_line(&name), *spec)),
             Action::ChooseSignal(process) => live::choose_signal(process, cx),
             Action::ConfirmSignal(process, signal) => self.confirm_signal(process, signal, cx),
             Action::SendSignal(process, signal) => self.send_signal(process, signal)?,
@@ -254,10 +245,7 @@ impl HostView {
             cx.select(row.key.clone());
         }
         let list = self.change_list(tab, cx);
-        let filter = (
-            std::mem::take(&mut list.filter_text),
-            std::mem::take(&mut list.query.filter),
-        );
+        let filter = (mem::take(&mut list.filter_text), mem::take(&mut list.query.filter));
         let earlier = list.origin.take();
         list.origin = Some(Origin {
             tab: earlier

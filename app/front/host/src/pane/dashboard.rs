@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use qd_command::view::no_match_text;
 use qd_core::{HumanDuration, Severity};
 use qd_host::{checked_areas, is_problem};
 use qd_host_discovery::Service;
@@ -16,7 +17,7 @@ use qd_ui::{Role, fit, width};
 
 use super::{
     Context, FINDINGS, HostView, charts,
-    overview::{column_lines, no_match_text, wrapped},
+    overview::{column_lines, wrapped},
     rows::severity_role,
     selected_item,
     vitals::Vitals,
@@ -259,12 +260,8 @@ impl HostView {
     /// Draws everything but the table and the details, and returns their areas.
     pub(super) fn draw_dashboard(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> TableAreas {
         let selected = cx.selected_row().map(|row| row.key.clone());
-        let key = (
-            self.version,
-            selected,
-            [cx.is_detail_open(), cx.is_detail_focused()],
-            area,
-        );
+        let detail = [cx.is_detail_open(), cx.is_detail_focused()];
+        let key = (self.version, selected, detail, area);
         let mut cache = self.dashboard.dashboard.borrow_mut();
         cache.take_if(|(cached, _)| *cached != key);
         let (_, dashboard) = cache.get_or_insert_with(|| (key, self.arrange(area, cx)));
@@ -277,10 +274,7 @@ impl HostView {
         let Some(sample) = self.state().map(|state| &state.sample) else {
             return Arc::default();
         };
-        let (count, last) = (
-            sample.processes.len(),
-            sample.processes.last().map(|process| process.id),
-        );
+        let (count, last) = (sample.processes.len(), sample.processes.last().map(|last| last.id));
         let mut cache = self.dashboard.services.borrow_mut();
         cache.take_if(|(key, _)| !Arc::ptr_eq(&key.0, &sample.sockets) || (key.1, key.2) != (count, last));
         let find = || {
@@ -300,7 +294,7 @@ impl HostView {
     /// Returns the line that stands in for problems when none is listed.
     fn verdict(&self, state: &HostState, table: &Table) -> Option<Line> {
         if table.is_empty() && table.total() > 0 {
-            return Some(line(no_match_text(table.total()), Role::TextDim));
+            return Some(line(no_match_text(table.total() as u64), Role::TextDim));
         }
         let is_listed = |row: Row<'_>| matches!(row.item, Item::Finding(it) if is_problem(it));
         if table.rows().any(is_listed) || state.findings.iter().any(|finding| is_problem(finding)) {

@@ -31,17 +31,20 @@ struct DetailLines<'a> {
     lines: Vec<Line>,
 }
 
-impl DetailLines<'_> {
+impl<'a> DetailLines<'a> {
+    fn new(state: &'a HostState, width: u16) -> Self {
+        Self {
+            state,
+            width,
+            name_width: NAME_WIDTH,
+            lines: Vec::new(),
+        }
+    }
     fn styled(&mut self, name: &str, value: &str, role: Role) {
         let (room, width) = (self.width.saturating_sub(self.name_width as u16 + 1), self.name_width);
         for (index, mut row) in wrapped(value, room.max(10), role).into_iter().enumerate() {
-            row.insert(
-                0,
-                (
-                    format!("{:<width$} ", if index == 0 { name } else { "" }),
-                    Role::TextDim,
-                ),
-            );
+            let name = if index == 0 { name } else { "" };
+            row.insert(0, (format!("{name:<width$} "), Role::TextDim));
             self.lines.push(row);
         }
     }
@@ -62,6 +65,12 @@ impl DetailLines<'_> {
         }
     }
 
+    /// Adds a field whose value is a list on one line, unless that is empty.
+    fn joined(&mut self, name: &str, parts: impl Iterator<Item = String>, separator: &str) {
+        let parts = Vec::from_iter(parts);
+        self.list(name, (!parts.is_empty()).then(|| parts.join(separator)), 1);
+    }
+
     fn heading(&mut self, text: String) {
         self.lines.extend([Line::new(), line(text, Role::TextInfo)]);
     }
@@ -74,11 +83,7 @@ impl DetailLines<'_> {
         match &finding.culprit {
             culprit if finding.severity < Severity::Warn => self.list("process", culprit.iter().map(culprit_label), 1),
             Some(culprit) if culprit.process.is_some() && !is_culprit_running => {
-                self.styled(
-                    "culprit",
-                    &format!("{}, not running", culprit_label(culprit)),
-                    Role::TextWarn,
-                );
+                self.styled("culprit", &(culprit_label(culprit) + ", not running"), Role::TextWarn);
             }
             Some(culprit) => self.styled("culprit", &culprit_label(culprit), Role::TextWarn),
             None => self.styled("culprit", "none identified", Role::TextDim),
@@ -96,10 +101,8 @@ impl DetailLines<'_> {
         }
         for (index, sentence) in finding.evidence.iter().enumerate() {
             // A bullet marks where each sentence starts, since they may wrap.
-            self.field(
-                &format!("{:<1$}-", if index == 0 { "evidence" } else { "" }, NAME_WIDTH - 1),
-                sentence,
-            );
+            let name = if index == 0 { "evidence" } else { "" };
+            self.field(&format!("{name:<0$}-", NAME_WIDTH - 1), sentence);
         }
         if let Some(advice) = &finding.advice {
             self.styled("advice", advice, Role::TextInfo);
@@ -135,18 +138,12 @@ impl DetailLines<'_> {
         let start = self.lines.len();
         self.field("command", fill("{command}"));
         let is_long = self.lines.len() - start > MAX_COMMAND_ROWS;
-        let long_command = if is_long {
-            self.lines.split_off(start)
-        } else {
-            Vec::new()
-        };
+        let long_command = is_long.then(|| self.lines.split_off(start));
         if sample.process(process.id).is_some() {
             let wait = process.wait_channel.as_ref().map(|name| format!(" in {name}"));
             let name = format!("{}{}", state_name(process.state), wait.unwrap_or_default());
-            self.field(
-                "state",
-                name + &fill(" \u{b7} user {user} \u{b7} started {started}, {age} ago"),
-            );
+            let origin = fill(" \u{b7} user {user} \u{b7} started {started}, {age} ago");
+            self.field("state", name + &origin);
         } else {
             let note = match process.threads {
                 0 => "it ended before it was sampled",
@@ -155,20 +152,14 @@ impl DetailLines<'_> {
             let origin = fill("user {user} \u{b7} started {started}");
             self.styled("state", &format!("not running; {note} \u{b7} {origin}"), Role::TextWarn);
         }
-        self.field(
-            "cpu",
-            fill("{cpu} \u{b7} total {cpu_time}, kernel {system_time} \u{b7} threads {threads} \u{b7} nice {nice}"),
-        );
-        self.field(
-            "memory",
-            fill("{memory} resident \u{b7} virtual {virtual} \u{b7} swap {swap}"),
-        );
-        self.field(
-            "disk",
-            fill("read/s {read}, total {read_total} \u{b7} write/s {write}, total {write_total}"),
-        );
+        let cpu = "{cpu} \u{b7} total {cpu_time}, kernel {system_time} \u{b7} threads {threads} \u{b7} nice {nice}";
+        let memory = "{memory} resident \u{b7} virtual {virtual} \u{b7} swap {swap}";
+        let disk = "read/s {read}, total {read_total} \u{b7} write/s {write}, total {write_total}";
+        for (name, template) in [("cpu", cpu), ("memory", memory), ("disk", disk)] {
+            self.field(name, fill(template));
+        }
         self.field("fds", fill("{fds} of {fd_limit}"));
-        self.lines.extend(long_command);
+        self.lines.extend(long_command.unwrap_or_default());
 
         let parent = |child: &&Arc<Process>| {
             let parent = sample.process_by_pid(child.ppid);
@@ -176,20 +167,11 @@ impl DetailLines<'_> {
         };
         let ancestors = std::iter::successors(parent(&process), parent).take(MAX_ANCESTORS);
         let ancestors = Vec::from_iter(ancestors.map(|parent| process_label(parent))).join(" < ");
-        self.field(
-            "parent",
-            if ancestors.is_empty() {
-                fill("pid {ppid}")
-            } else {
-                ancestors
-            },
-        );
+        let ancestors = Some(ancestors).filter(|text| !text.is_empty());
+        self.field("parent", ancestors.unwrap_or_else(|| fill("pid {ppid}")));
         self.list("unit", &process.info.unit, 1);
-        self.list(
-            "cgroup",
-            process.info.cgroup.iter().chain(&process.info.other_cgroups),
-            MAX_LISTED,
-        );
+        let cgroups = process.info.cgroup.iter().chain(&process.info.other_cgroups);
+        self.list("cgroup", cgroups, MAX_LISTED);
 
         let sockets = sample.sockets.iter().filter(|socket| socket.owner == Some(process.id));
         let (listeners, others): (Vec<_>, Vec<_>) = sockets.partition(|socket| socket.state == SocketState::Listen);
@@ -202,11 +184,7 @@ impl DetailLines<'_> {
         let counts = states
             .iter()
             .map(|(state, count)| format!("{count} {}", qd_host_tables::socket_state_name(*state)));
-        self.list(
-            "sockets",
-            (!states.is_empty()).then(|| Vec::from_iter(counts).join(", ")),
-            1,
-        );
+        self.joined("sockets", counts, ", ");
         self.deleted_files(|file| file.process == process.id);
     }
 
@@ -226,17 +204,12 @@ impl DetailLines<'_> {
         self.list("exe", &details.exe, 1);
         self.list("cwd", &details.cwd, 1);
         let score = details.oom_score.zip(details.oom_score_adj);
-        self.list(
-            "oom score",
-            score.map(|(score, by)| format!("{score}, adjusted by {by}")),
-            1,
-        );
+        let score = score.map(|(score, by)| format!("{score}, adjusted by {by}"));
+        self.list("oom score", score, 1);
         let own = Vec::from_iter(details.namespaces.iter().filter(|ns| !ns.is_shared).map(|ns| ns.kind));
-        self.list(
-            "namespaces",
-            (!own.is_empty()).then(|| format!("separate {}", own.join(", "))),
-            1,
-        );
+        if !own.is_empty() {
+            self.field("namespaces", format!("separate {}", own.join(", ")));
+        }
         for notice in &details.notices {
             self.styled("notice", notice, Role::TextDim);
         }
@@ -250,30 +223,19 @@ impl DetailLines<'_> {
         let mut threads: Vec<_> = details.threads.iter().filter(|_| details.threads.len() > 1).collect();
         threads.sort_by_key(|thread| Reverse(thread.cpu_time));
         let threads = threads.iter().map(|thread| {
-            let (time, wait) = (
-                HumanDuration(thread.cpu_time),
-                thread.wait_channel.as_deref().unwrap_or_default(),
-            );
-            format!(
-                "{} {} {} \u{b7} cpu {time} {wait}",
-                thread.tid, thread.state, thread.name
-            )
+            let (tid, time) = (thread.tid, HumanDuration(thread.cpu_time));
+            let wait = thread.wait_channel.as_deref().unwrap_or_default();
+            format!("{tid} {} {} \u{b7} cpu {time} {wait}", thread.state, thread.name)
         });
         self.list("threads", threads, MAX_LISTED);
         let limits = details.limits.iter().filter_map(|limit| {
             let soft = limit.soft.filter(|_| !limit.unit.is_empty())?;
-            let soft = if limit.unit == "bytes" {
-                Bytes(soft).to_string()
-            } else {
-                soft.to_string()
-            };
-            Some(format!("{} {soft}", limit.name))
+            Some(match &*limit.unit {
+                "bytes" => format!("{} {}", limit.name, Bytes(soft)),
+                _ => format!("{} {soft}", limit.name),
+            })
         });
-        self.list(
-            "limits",
-            Some(Vec::from_iter(limits).join(" \u{b7} ")).filter(|text| !text.is_empty()),
-            1,
-        );
+        self.joined("limits", limits, " \u{b7} ");
     }
 
     fn columns(&mut self, kind: TableKind, item: &Item) {
@@ -288,11 +250,8 @@ impl DetailLines<'_> {
     fn filesystem(&mut self, filesystem: &Filesystem) {
         let sample = &self.state.sample;
         let writers = filesystem.writers.iter().filter_map(|(id, path, size)| {
-            Some(format!(
-                "{} {path}, by {}",
-                Bytes(*size),
-                process_label(sample.process(*id)?)
-            ))
+            let writer = process_label(sample.process(*id)?);
+            Some(format!("{} {path}, by {writer}", Bytes(*size)))
         });
         self.list("writers", writers, MAX_LISTED);
         self.deleted_files(|file| file.device == filesystem.device);
@@ -308,12 +267,7 @@ fn finding_noun(finding: &Finding) -> &'static str {
 }
 
 pub(super) fn describe_change(change: &Change, state: &HostState, width: u16) -> Detail {
-    let mut out = DetailLines {
-        state,
-        width,
-        name_width: NAME_WIDTH,
-        lines: Vec::new(),
-    };
+    let mut out = DetailLines::new(state, width);
     let age = HumanDuration(Duration::from_secs(state.sample.time.since(change.time).as_secs()));
     out.field("subject", &change.subject);
     out.field("summary", &change.summary);
@@ -338,12 +292,7 @@ fn state_name(state: char) -> String {
 impl HostView {
     /// Describes an item, and then its process, culprit or owner.
     pub(super) fn describe(&self, kind: TableKind, item: &Item, state: &HostState, width: u16) -> Detail {
-        let mut out = DetailLines {
-            state,
-            width,
-            name_width: NAME_WIDTH,
-            lines: Vec::new(),
-        };
+        let mut out = DetailLines::new(state, width);
         let process = process_of(item, state);
         let is_running = process.is_some_and(|process| self.is_running(process));
         let mut title = Row::new(kind, state, item).text(&kind.columns()[0]);
@@ -372,11 +321,8 @@ impl HostView {
                 }
             }
             Item::Service(service) => {
-                for offer in self
-                    .service_actions(service)
-                    .iter()
-                    .filter(|offer| offer.disabled.is_none())
-                {
+                let offers = self.service_actions(service);
+                for offer in offers.iter().filter(|offer| offer.disabled.is_none()) {
                     let name = if offer.keys.is_empty() { "menu (a)" } else { "key o" };
                     out.styled(name, &offer.label, Role::TextInfo);
                 }
@@ -398,13 +344,10 @@ impl HostView {
                 out.heading(process_label(process));
             }
             out.process(process);
-            match self
-                .requests
-                .details(process.id)
-                .filter(|_| is_running && self.live_blocker().is_none())
-            {
+            let is_live = is_running && self.live_blocker().is_none();
+            match self.requests.details(process.id).filter(|_| is_live) {
                 Some(Ok(details)) => out.live_details(details),
-                Some(Err(error)) => out.styled("details", error, Role::TextWarn),
+                Some(Err(error)) => out.styled("details", &error.0, Role::TextWarn),
                 None => {}
             }
         }

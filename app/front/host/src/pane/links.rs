@@ -5,13 +5,13 @@ use std::{
     sync::Arc,
 };
 
+use qd_command::view::pane_spec;
 use qd_host_discovery::{Service, ServiceKind};
 use qd_host_model::{HostState, Process, Protocol, container_id, short_container_id};
 use qd_host_tables::Item;
-use qd_kit::{ActionSpec, PaneEvent};
-use qd_mux::PaneSpec;
+use qd_kit::ActionSpec;
 use qd_os::text::escape_line;
-use qd_pane::Fronts;
+use qd_pane::Refused;
 
 use super::{
     Context, HostView,
@@ -48,58 +48,6 @@ pub(super) fn process_label(process: &Process) -> String {
     format!("{} ({})", escape_line(&process.info.name), process.id.pid)
 }
 
-fn pane_spec(kind: &str, options: &[(&str, &str)]) -> PaneSpec {
-    PaneSpec {
-        kind: kind.to_owned(),
-        args: options
-            .iter()
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-            .collect(),
-        ..PaneSpec::default()
-    }
-}
-
-/// Returns the action that opens a pane, or the reason why this build cannot.
-pub(super) fn open(fronts: Fronts, name: String, kind: &str, options: &[(&str, &str)]) -> Result<Action, String> {
-    match fronts.missing_engine_error(kind) {
-        Some(error) => Err(error),
-        None => Ok(Action::OpenPane(name, Box::new(pane_spec(kind, options)))),
-    }
-}
-
-/// Opens a pane in a tab of its own, since this pane may be too small to share its space.
-pub(super) fn open_in_tab(name: &str, spec: PaneSpec, cx: &mut Context) {
-    cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
-        name: Some(escape_line(name)),
-        cwd: None,
-        spec: Some(spec),
-    })));
-}
-
-fn open_probe(fronts: Fronts, probe: &str, process: &Process) -> Result<Action, String> {
-    if process.info.is_kernel_thread && probe == "http" {
-        return Err("this is a kernel thread".to_owned());
-    }
-    let (pid, started) = (process.id.pid.to_string(), process.id.start_ticks.to_string());
-    let options = [("probe", probe), ("pid", &pid), ("started", &started)];
-    open(fronts, format!("{probe} {}", process.info.name), "probe", &options)
-}
-
-/// Returns the probes of a running process, or disables them with the reason why there is none.
-pub(super) fn probe_actions(fronts: Fronts, process: &Result<Arc<Process>, &'static str>) -> Vec<ActionSpec<Action>> {
-    let spec = |(probe, keys, label, hint)| {
-        let action = process.as_ref().map_err(|reason| (*reason).to_owned());
-        let mut spec = spec_or_reason(
-            keys,
-            label,
-            action.and_then(|process| open_probe(fronts, probe, process)),
-        );
-        spec.hint = hint;
-        spec
-    };
-    PROBES.map(spec).into()
-}
-
 /// Returns the address at which a service's first TCP port can be reached from here.
 fn tcp_address(service: &Service) -> Option<String> {
     let is_reachable = |socket: &&qd_host_model::Socket| socket.protocol == Protocol::Tcp && socket.namespace.is_none();
@@ -115,6 +63,41 @@ fn tcp_address(service: &Service) -> Option<String> {
 }
 
 impl HostView {
+    /// Returns the action that opens a pane in a tab with this name, or the reason why this build cannot.
+    pub(super) fn link(&self, name: &str, kind: &str, options: &[(&str, &str)]) -> Result<Action, Refused> {
+        self.require_engine(kind)?;
+        Ok(Action::OpenPane(name.to_owned(), Box::new(pane_spec(kind, options))))
+    }
+
+    /// Returns the action that finds and opens an item's logs, or the reason why this build cannot.
+    pub(super) fn logs_link(&self, item: Item) -> Result<Action, Refused> {
+        self.require_engine("logs").map(|()| Action::OpenLogs(item))
+    }
+
+    fn require_engine(&self, kind: &str) -> Result<(), Refused> {
+        let error = self.fronts.missing_engine_error(kind);
+        error.map_or(Ok(()), |error| Err(Refused(error)))
+    }
+
+    fn probe_link(&self, probe: &str, process: &Process) -> Result<Action, Refused> {
+        if process.info.is_kernel_thread && probe == "http" {
+            return Err("this is a kernel thread".into());
+        }
+        let (pid, started) = (process.id.pid.to_string(), process.id.start_ticks.to_string());
+        let options = [("probe", probe), ("pid", &pid), ("started", &started)];
+        self.link(&format!("{probe} {}", process.info.name), "probe", &options)
+    }
+
+    /// Returns the probes of a running process, or disables them with the reason why there is none.
+    pub(super) fn probe_actions(&self, process: &Result<Arc<Process>, &'static str>) -> Vec<ActionSpec<Action>> {
+        let spec = |(probe, keys, label, hint)| {
+            let process = process.as_ref().map_err(|reason| Refused::from(*reason));
+            let mut spec = spec_or_reason(keys, label, process.and_then(|it| self.probe_link(probe, it)));
+            spec.hint = hint;
+            spec
+        };
+        PROBES.map(spec).into()
+    }
     /// Opens the journal of the selected unit, which outlives its processes.
     pub(super) fn journal_action(&self, cx: &Context) -> Option<ActionSpec<Action>> {
         let Item::Unit(unit) = selected_item(cx)? else {
@@ -122,11 +105,7 @@ impl HostView {
         };
         let unit = &unit.name;
         let location = format!("journal://{unit}");
-        let spec = spec_or_reason(
-            "l",
-            JOURNAL,
-            open(self.fronts, unit.clone(), "logs", &[("path", &location)]),
-        );
+        let spec = spec_or_reason("l", JOURNAL, self.link(unit, "logs", &[("path", &location)]));
         let spec = spec.require(!unit.contains(char::is_control), "invalid unit name");
         Some(spec.hint("logs").disabled(self.live_blocker()))
     }
@@ -148,23 +127,18 @@ impl HostView {
             _ => "",
         };
         let view = if rule == "oom-kill" { "reports" } else { "log" };
-        let kernel = open(self.fronts, "kernel".to_owned(), "kernel", &[("view", view)]);
+        let kernel = self.link("kernel", "kernel", &[("view", view)]);
         let mut kernel = spec_or_reason("K", "open the kernel's log", kernel);
         kernel.hint = KERNEL_RULES.contains(&rule).then_some("kernel log");
-        let block = open(self.fronts, "block".to_owned(), "probe", &[("probe", "block")]);
+        let block = self.link("block", "probe", &[("probe", "block")]);
         let mut all = vec![kernel, spec_or_reason("", "trace the latency of all disks", block)];
         if let Some(id) = self.selected_container(cx).map(short_container_id) {
-            let container = open(
-                self.fronts,
-                "containers".to_owned(),
-                "container",
-                &[("filter", &format!("id:{id}*"))],
-            );
+            let container = self.link("containers", "container", &[("filter", &format!("id:{id}*"))]);
             all.push(spec_or_reason("O", "open its container", container).hint("container"));
         }
         if let Some(Item::Interface(interface)) = selected_item(cx) {
             let options = [("probe", "xdp"), ("interface", &interface.name)];
-            let packets = open(self.fronts, format!("xdp {}", interface.name), "probe", &options);
+            let packets = self.link(&format!("xdp {}", interface.name), "probe", &options);
             all.push(spec_or_reason("T", "trace its packets", packets).hint("packets"));
         }
         all.into_iter().map(|spec| spec.disabled(self.live_blocker())).collect()
@@ -175,36 +149,20 @@ impl HostView {
         let process = service.process.and_then(|id| self.state()?.sample.process(id));
         let (name, endpoint) = (service.name.as_deref().unwrap_or("port"), service.endpoint.as_deref());
         let store = |option: &str| {
-            let action = endpoint.ok_or_else(|| "its address is unknown".to_owned());
-            let action = action.and_then(|endpoint| open(self.fronts, name.to_owned(), "kv", &[(option, endpoint)]));
-            (
-                format!("open a read-only KV pane on {}", endpoint.unwrap_or(name)),
-                action,
-            )
+            let action = endpoint.ok_or(Refused::from("its address is unknown"));
+            let action = action.and_then(|endpoint| self.link(name, "kv", &[(option, endpoint)]));
+            let label = format!("open a read-only KV pane on {}", endpoint.unwrap_or(name));
+            (label, action)
         };
         let proxy = |mode: &str, to: &str| {
-            let action = open(
-                self.fronts,
-                format!("proxy {name}"),
-                "proxy",
-                &[("to", to), ("mode", mode)],
-            );
+            let action = self.link(&format!("proxy {name}"), "proxy", &[("to", to), ("mode", mode)]);
             let protocol = if mode == "opaque" { " TCP" } else { "" };
             (format!("open a{protocol} proxy to {to}"), action)
         };
-        let traffic = process.map(|process| {
-            (
-                "open its HTTP requests, passively".to_owned(),
-                open_probe(self.fronts, "http", process),
-            )
-        });
-        let logs = process.map(|process| {
-            let action = self
-                .fronts
-                .missing_engine_error("logs")
-                .map_or(Ok(Action::OpenLogs(Item::Process(Arc::clone(process)))), Err);
-            ("open the service's logs".to_owned(), action)
-        });
+        let traffic = process.map(|process| self.probe_link("http", process));
+        let traffic = traffic.map(|action| ("open its HTTP requests, passively".to_owned(), action));
+        let logs = process.map(|process| self.logs_link(Item::Process(Arc::clone(process))));
+        let logs = logs.map(|action| ("open the service's logs".to_owned(), action));
         let address = endpoint.map(str::to_owned).or_else(|| tcp_address(service));
         let proxy_to = |mode| address.as_ref().map(|to| proxy(mode, to));
         let offers = match service.kind {
@@ -212,12 +170,7 @@ impl HostView {
             ServiceKind::Pd | ServiceKind::Tikv => vec![Some(store("pd"))],
             ServiceKind::Containers if ["dockerd", "podman"].contains(&name) => {
                 let socket = endpoint.map(|path| format!("unix://{path}")).unwrap_or_default();
-                let action = open(
-                    self.fronts,
-                    "containers".to_owned(),
-                    "container",
-                    &[("endpoint", &socket)],
-                );
+                let action = self.link("containers", "container", &[("endpoint", &socket)]);
                 vec![Some(("open its containers".to_owned(), action)), logs]
             }
             ServiceKind::Firecracker | ServiceKind::Containers => vec![logs],
@@ -227,7 +180,7 @@ impl HostView {
         };
         let mut offers: Vec<_> = offers.into_iter().flatten().collect();
         offers.sort_by_key(|(_, action)| action.is_err());
-        let spec = |(index, (label, action)): (usize, (String, Result<Action, String>))| {
+        let spec = |(index, (label, action)): (usize, (String, Result<Action, Refused>))| {
             let spec = spec_or_reason(if index == 0 { "o" } else { "" }, escape_line(&label), action);
             let spec = spec.disabled(self.live_blocker());
             if index == 0 { spec.hint("open pane") } else { spec }

@@ -6,11 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_command::view::refused;
 use qd_host_discovery::{self as discovery, FileKind, ProcessDetails};
 use qd_host_model::{Process, ProcessId};
 use qd_host_tables::Scope;
 use qd_kit::{Choice, Confirm, InputError, Prompt};
 use qd_os::blocking::BlockingCall;
+use qd_pane::Refused;
 
 use super::{
     Context, HostView, NETWORK,
@@ -63,7 +65,7 @@ enum Purpose {
 }
 
 struct Call {
-    call: BlockingCall<Result<Response, String>>,
+    call: BlockingCall<Result<Response, Refused>>,
     purpose: Purpose,
     process: Arc<Process>,
     /// When it times out. After that its result is discarded.
@@ -72,7 +74,7 @@ struct Call {
 
 struct Inspection {
     id: ProcessId,
-    result: Result<Arc<ProcessDetails>, String>,
+    result: Result<Arc<ProcessDetails>, Refused>,
     received: Instant,
 }
 
@@ -84,7 +86,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn details(&self, id: ProcessId) -> Option<&Result<Arc<ProcessDetails>, String>> {
+    pub(super) fn details(&self, id: ProcessId) -> Option<&Result<Arc<ProcessDetails>, Refused>> {
         let inspection = self.inspection.as_ref().filter(|inspection| inspection.id == id)?;
         Some(&inspection.result)
     }
@@ -109,11 +111,8 @@ pub(super) fn complete_signal(text: &str) -> Vec<Choice> {
         label: format!("{:<5} {}", signal.name, signal.effect),
     };
     let prefix = text.trim().to_uppercase();
-    SIGNALS
-        .iter()
-        .filter(|signal| signal.name.starts_with(&prefix))
-        .map(choice)
-        .collect()
+    let matching = SIGNALS.iter().filter(|signal| signal.name.starts_with(&prefix));
+    matching.map(choice).collect()
 }
 
 impl HostView {
@@ -122,17 +121,17 @@ impl HostView {
         purpose: Purpose,
         process: Arc<Process>,
         run: impl FnOnce(ProcessId) -> Result<Response, discovery::Error> + Send + 'static,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refused> {
         if let Some(reason) = self.live_blocker() {
-            return Err(format!("unavailable: {reason}"));
+            return Err(Refused(format!("unavailable: {reason}")));
         }
         if self.requests.calls.len() >= MAX_CALLS || self.requests.is_pending(purpose, process.id) {
-            return Err("an earlier request has not returned yet".to_owned());
+            return Err("an earlier request has not returned yet".into());
         }
         let (id, wake) = (process.id, Arc::clone(&self.wake));
-        let call = BlockingCall::start(move || run(id).map_err(|error| error.to_string()), move |_| wake());
+        let call = BlockingCall::start(move || run(id).map_err(refused), move |_| wake());
         self.requests.calls.push(Call {
-            call: call.map_err(|error| format!("cannot start a thread: {error}"))?,
+            call: call.map_err(crate::process_logs::thread_error)?,
             purpose,
             process,
             deadline: Some(Instant::now() + TIMEOUT),
@@ -151,7 +150,7 @@ impl HostView {
         }
     }
 
-    pub(super) fn send_signal(&mut self, process: Arc<Process>, signal: Signal) -> Result<(), String> {
+    pub(super) fn send_signal(&mut self, process: Arc<Process>, signal: Signal) -> Result<(), Refused> {
         let send = move |id| discovery::signal(id, signal.number).map(|()| Response::Signalled(signal));
         self.start_call(Purpose::Signal, process, send)
     }
@@ -204,12 +203,9 @@ impl HostView {
         self.requests.calls.retain_mut(|call| {
             let result = call.call.try_take();
             let is_running = result.is_none();
-            if call
-                .deadline
-                .take_if(|deadline| !is_running || *deadline <= Instant::now())
-                .is_some()
-            {
-                let timeout = || Err(format!("reading /proc/{} timed out", call.process.id.pid));
+            let is_over = |deadline: &mut Instant| !is_running || *deadline <= Instant::now();
+            if call.deadline.take_if(is_over).is_some() {
+                let timeout = || Err(Refused(format!("reading /proc/{} timed out", call.process.id.pid)));
                 finished.push((call.purpose, Arc::clone(&call.process), result.unwrap_or_else(timeout)));
             }
             is_running
@@ -225,7 +221,7 @@ impl HostView {
         }
     }
 
-    fn store_details(&mut self, id: ProcessId, result: Result<Arc<ProcessDetails>, String>) {
+    fn store_details(&mut self, id: ProcessId, result: Result<Arc<ProcessDetails>, Refused>) {
         // A sample names only one owner of a socket, such as the master of a server's workers.
         let list = &mut self.lists[NETWORK];
         if let (Some(Scope::Sockets(shown, inodes)), Ok(details)) = (&mut list.query.scope, &result)

@@ -5,17 +5,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_command::view::new_tab;
 use qd_core::Severity;
 use qd_host_model::{Finding, HostState, Process, ProcessId, container_id};
 use qd_host_tables::{Item, Query, Scope, Table, TableKind};
 use qd_kit::ActionSpec;
-use qd_os::blocking::BlockingCall;
-use qd_pane::culprit_log::{CulpritLog, LogTarget};
+use qd_os::{blocking::BlockingCall, text::escape_line};
+use qd_pane::{
+    Refused,
+    culprit_log::{CulpritLog, LogTarget},
+};
 
 use super::{
     CHANGES, Context, DEVICES, DISKS, FINDINGS, HostView, INTERFACES, SYSTEM, UNITS,
     actions::{Action, NO_ROW, spec_or_reason},
-    links::{self, open_in_tab, process_of},
+    links::{self, process_of},
     selected_item,
 };
 use crate::process_logs::{LogQuery, LookupResult, thread_error};
@@ -35,6 +39,7 @@ enum Subject {
     Services(Vec<ProcessId>),
 }
 
+#[derive(Default)]
 pub(super) struct LogLookups {
     /// The look-up for `l`, and when it times out.
     requested: Option<(LogQuery, BlockingCall<LookupResult>, Instant)>,
@@ -52,13 +57,8 @@ pub(super) struct LogLookups {
 impl LogLookups {
     pub(super) fn new(link: Arc<CulpritLog>) -> Self {
         Self {
-            requested: None,
             link,
-            subject: None,
-            due: None,
-            call: None,
-            switched: None,
-            service: None,
+            ..Self::default()
         }
     }
 
@@ -130,7 +130,7 @@ fn culprit_target(query: LogQuery) -> LogTarget {
     match query.run() {
         Ok(Some(spec)) => LogTarget::Culprit(query.name, spec),
         Ok(None) => LogTarget::None,
-        Err(reason) => LogTarget::Hidden(reason),
+        Err(reason) => LogTarget::Hidden(reason.0),
     }
 }
 
@@ -148,6 +148,7 @@ impl HostView {
     /// Returns the action of `l`, which every tab has.
     pub(super) fn logs_action(&self, cx: &Context) -> ActionSpec<Action> {
         let query = selected_item(cx).zip(self.state());
+        let machine_logs = || ("open the machine's logs", self.link("logs", "logs", &[]));
         let (label, action) = match (cx.tab(), query) {
             (UNITS, _) => {
                 let journal = self.journal_action(cx);
@@ -155,28 +156,16 @@ impl HostView {
             }
             (SYSTEM | DISKS | DEVICES | INTERFACES, _) => (
                 "show the kernel's log",
-                links::open(self.fronts, "kernel".to_owned(), "kernel", &[("view", "log")]),
+                self.link("kernel", "kernel", &[("view", "log")]),
             ),
-            (CHANGES, _) | (FINDINGS, None) => (
-                "open the machine's logs",
-                links::open(self.fronts, "logs".to_owned(), "logs", &[]),
-            ),
-            (_, None) => ("open its logs", Err(NO_ROW.to_owned())),
-            (_, Some((item, state))) => {
-                // A cgroup's members are only searched when the key is pressed.
-                let is_known = matches!(item, Item::Cgroup(_)) || !item_query(item, state).is_empty();
-                match item {
-                    _ if is_known => {
-                        let error = self.fronts.missing_engine_error("logs");
-                        ("open its logs", error.map_or(Ok(Action::OpenLogs(item.clone())), Err))
-                    }
-                    Item::Finding(_) => (
-                        "open the machine's logs",
-                        links::open(self.fronts, "logs".to_owned(), "logs", &[]),
-                    ),
-                    _ => ("open its logs", Err("the owner is not visible".to_owned())),
-                }
+            (CHANGES, _) | (FINDINGS, None) => machine_logs(),
+            (_, None) => ("open its logs", Err(NO_ROW.into())),
+            // A cgroup's members are only searched when the key is pressed.
+            (_, Some((item, state))) if matches!(item, Item::Cgroup(_)) || !item_query(item, state).is_empty() => {
+                ("open its logs", self.logs_link(item.clone()))
             }
+            (_, Some((Item::Finding(_), _))) => machine_logs(),
+            (_, Some(_)) => ("open its logs", Err("the owner is not visible".into())),
         };
         spec_or_reason("l", label, action)
             .hint("logs")
@@ -184,9 +173,9 @@ impl HostView {
     }
 
     /// Opens an item's logs in a new tab once they are found.
-    pub(super) fn request_logs(&mut self, item: &Item) -> Result<(), String> {
+    pub(super) fn request_logs(&mut self, item: &Item) -> Result<(), Refused> {
         if self.logs.requested.is_some() {
-            return Err("an earlier request has not returned yet".to_owned());
+            return Err("an earlier request has not returned yet".into());
         }
         let query = self.state().map(|state| item_query(item, state));
         let query = query.filter(|query| !query.is_empty());
@@ -200,7 +189,7 @@ impl HostView {
     pub(super) fn finish_log_lookups(&mut self, cx: &mut Context) {
         if let Some((query, call, deadline)) = self.logs.requested.take() {
             match call.try_take() {
-                Some(Ok(Some(spec))) => open_in_tab(&format!("logs {}", query.name), spec, cx),
+                Some(Ok(Some(spec))) => cx.emit(new_tab(escape_line(&format!("logs {}", query.name)), spec)),
                 Some(Ok(None)) => cx.error(query.not_found_message()),
                 Some(Err(error)) => cx.error(error),
                 None if deadline <= Instant::now() => cx.error("cannot find the logs: reading /proc timed out"),
@@ -274,11 +263,9 @@ impl HostView {
         };
         let services = services.iter().filter_map(|id| state.sample.process(*id));
         let services = Vec::from_iter(services.map(|process| process_query(process, &state)));
-        let find = move || {
-            let target = culprit.map(culprit_target);
-            target
-                .or_else(|| services.into_iter().find_map(service_target))
-                .unwrap_or_default()
+        let find = move || match culprit {
+            Some(culprit) => culprit_target(culprit),
+            None => services.into_iter().find_map(service_target).unwrap_or_default(),
         };
         let wake = Arc::clone(&self.wake);
         match BlockingCall::start(find, move |_| wake()) {

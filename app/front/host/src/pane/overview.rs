@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use qd_host_model::{Edge, HostState};
 use qd_host_tables::{Column, Format, Query, Row, Sort, Table, TableKind, Visibility, edge_text};
-use qd_kit::{Chart, Line, format, line};
+use qd_kit::{Chart, Line, line};
 use qd_os::text::escape_line;
 use qd_tty::Size;
 use qd_ui::{Role, fit, width};
@@ -39,12 +39,8 @@ impl HostView {
             return Vec::new();
         }
         cache.charts.take_if(|(key, _)| *key != (self.version, tab));
-        let build = || {
-            (
-                (self.version, tab),
-                charts::charts(&self.snapshot, tab, self.live_blocker().is_some()),
-            )
-        };
+        let is_past = self.live_blocker().is_some();
+        let build = || ((self.version, tab), charts::charts(&self.snapshot, tab, is_past));
         cache.charts.get_or_insert_with(build).1.clone()
     }
 
@@ -77,11 +73,6 @@ impl HostView {
     }
 }
 
-pub(super) fn no_match_text(total: usize) -> String {
-    let total = format::grouped(total as u64);
-    format!("0 of {total} match the filter \u{b7} Esc clears it")
-}
-
 pub(super) fn wrapped(text: &str, columns: u16, role: Role) -> Vec<Line> {
     let text = escape_line(text);
     let rows = qd_ui::wrap(&text, columns.max(1).into());
@@ -100,10 +91,8 @@ fn connections(edges: &[Edge], size: Size) -> Vec<Line> {
         lines.extend([Line::new(), line(heading, Role::TextDim)]);
     }
     for (index, edge) in edges.iter().enumerate() {
-        let (text, remaining) = (
-            wrapped(&edge_text(edge), size.cols, edge_role(edge)),
-            edges.len() - index,
-        );
+        let text = wrapped(&edge_text(edge), size.cols, edge_role(edge));
+        let remaining = edges.len() - index;
         if index > 0 && lines.len() + text.len() + usize::from(remaining > 1) > rows {
             lines.push(line(format!("{remaining:>4} more \u{b7} E lists all"), Role::TextDim));
             break;
@@ -124,10 +113,8 @@ fn devices(kind: TableKind, state: &Arc<HostState>, size: Size) -> Vec<Line> {
         sort: sort.map(Sort::natural).collect(),
         ..Query::default()
     };
-    let (table, room) = (
-        Table::new(kind, state, &query),
-        usize::from(size.rows).saturating_sub(2),
-    );
+    let table = Table::new(kind, state, &query);
+    let room = usize::from(size.rows).saturating_sub(2);
     if table.is_empty() || room < 2 {
         return Vec::new();
     }
@@ -135,10 +122,8 @@ fn devices(kind: TableKind, state: &Arc<HostState>, size: Size) -> Vec<Line> {
     let mut lines = vec![Line::new()];
     lines.extend(table_lines(&table, size.cols, count));
     if count < table.len() {
-        lines.push(line(
-            format!(" {} more \u{b7} {more}", table.len() - count),
-            Role::TextDim,
-        ));
+        let hidden = table.len() - count;
+        lines.push(line(format!(" {hidden} more \u{b7} {more}"), Role::TextDim));
     }
     lines
 }
@@ -174,8 +159,6 @@ pub(super) fn column_lines(table: &Table, shown: &[&Column], count: usize) -> Ve
         };
         shown.iter().map(cell).collect()
     };
-    [header.collect()]
-        .into_iter()
-        .chain(table.rows().take(count).map(cells))
-        .collect()
+    let rows = table.rows().take(count).map(cells);
+    std::iter::once(header.collect()).chain(rows).collect()
 }

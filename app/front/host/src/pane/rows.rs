@@ -93,10 +93,8 @@ impl RowSource<Selection> for Rows {
 
     fn row(&self, index: usize) -> Option<Cow<'_, Row<Selection>>> {
         let source = self.table.row(index)?;
-        let (kind, mut row) = (
-            self.table.kind(),
-            Row::new(source.item.key(), Selection::Item(source.item.clone())),
-        );
+        let kind = self.table.kind();
+        let mut row = Row::new(source.item.key(), Selection::Item(source.item.clone()));
         if let Item::Finding(finding) = source.item {
             row.time = Some(finding.since);
         }
@@ -199,21 +197,15 @@ fn cell_text(kind: TableKind, row: &TableRow<'_>, column: &Column) -> String {
 }
 
 pub(super) fn severity_role(severity: Severity) -> Role {
-    if severity >= Severity::Error {
-        Role::TextError
-    } else if severity == Severity::Warn {
-        Role::TextWarn
-    } else {
-        Role::TextInfo
+    match severity {
+        Severity::Error | Severity::Fatal => Role::TextError,
+        Severity::Warn => Role::TextWarn,
+        _ => Role::TextInfo,
     }
 }
 
 pub(super) fn edge_role(edge: &Edge) -> Role {
-    if edge.failure.is_some() {
-        Role::TextError
-    } else {
-        Role::Text
-    }
+    edge.failure.as_ref().map_or(Role::Text, |_| Role::TextError)
 }
 
 /// Returns the role of a share of something that can run out.

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use qd_command::view::no_match_text;
 use qd_core::{Filter, Handle, HumanDuration, TimeContext, Timestamp};
 use qd_host::is_problem;
 use qd_host_tables::{Item, Query, Row as TableRow, Table};
@@ -14,7 +15,7 @@ use qd_ui::Role;
 
 use super::{
     CGROUPS, CHANGES, Context, DISKS, FINDINGS, HostView, NETWORK, PROCESSES, SERVICES, Selection, UNITS,
-    actions::Action, changes, detail::describe_change, overview::no_match_text, rows, selected_item, source::HostData,
+    actions::Action, changes, detail::describe_change, rows, selected_item, source::HostData,
 };
 
 /// A live sample that is older than this is reported as stale.
@@ -63,10 +64,7 @@ impl HostView {
 
     fn tab_summary(&self, tab: usize) -> Option<String> {
         if tab == CHANGES {
-            return Some(format!(
-                "{} in 24 hours",
-                format::plural(self.changes.len() as u64, "change")
-            ));
+            return Some(format::plural(self.changes.len() as u64, "change") + " in 24 hours");
         }
         let (list, count) = (&self.lists[tab], format::grouped(self.table(tab)?.total() as u64));
         let order = list.query.order(list.kind);
@@ -108,7 +106,7 @@ impl View for HostView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
-        self.run(action, cx)
+        Ok(self.run(action, cx)?)
     }
 
     /// The past can be shown whatever the state of the engine.
@@ -118,10 +116,8 @@ impl View for HostView {
 
     fn update(&mut self, cx: &mut Context) {
         // The row that a menu or question refers to must not change under it.
-        if let Some(row) = cx
-            .selected_row()
-            .filter(|_| cx.has_dialog() && cx.is_following(cx.tab()))
-        {
+        let may_move = cx.has_dialog() && cx.is_following(cx.tab());
+        if let Some(row) = cx.selected_row().filter(|_| may_move) {
             cx.select(row.key.clone());
         }
         self.take_snapshot(cx);
@@ -176,7 +172,7 @@ impl View for HostView {
             return self.missing_state_text();
         };
         match tab {
-            _ if table.total() > 0 => no_match_text(table.total()),
+            _ if table.total() > 0 => no_match_text(table.total() as u64),
             _ if self.lists[tab].origin.is_some() => format!("no {} are visible", table.kind().as_str()),
             UNITS => "no systemd units found".to_owned(),
             _ => format!("no {} found", table.kind().as_str()),
@@ -270,10 +266,8 @@ impl View for HostView {
         if self.is_small() {
             return None;
         }
-        let (own, notices) = (
-            self.tab_summary(cx.tab()).filter(|_| !cx.is_detail_open()),
-            self.notices(),
-        );
+        let own = self.tab_summary(cx.tab()).filter(|_| !cx.is_detail_open());
+        let notices = self.notices();
         let notice = match notices[..] {
             [] => None,
             [only] => Some(format!("notice (i): {only}")),

@@ -54,14 +54,12 @@ impl Gauge {
 
     fn bar(&self) -> Line {
         let (filled, empty) = meter(self.percent);
+        let percent = format!(" {:>4}  ", percent_text(self.percent));
         vec![
             label(self.name),
             (filled, self.role().unwrap_or(Role::TextInfo)),
             (empty, Role::TextDim),
-            (
-                format!(" {:>4}  ", percent_text(self.percent)),
-                self.role().unwrap_or(Role::Text),
-            ),
+            (percent, self.role().unwrap_or(Role::Text)),
         ]
     }
 
@@ -111,10 +109,8 @@ impl Vitals {
             memory.percent = Some(100.0 * used as f64 / sizes.total as f64);
             memory.detail = format!("{} of {}", Bytes(used), Bytes(sizes.total));
             if sizes.swap_total > 0 {
-                memory.detail += &format!(
-                    " \u{b7} swap {}",
-                    Bytes(sizes.swap_total.saturating_sub(sizes.swap_free))
-                );
+                let swap = Bytes(sizes.swap_total.saturating_sub(sizes.swap_free));
+                memory.detail += &format!(" \u{b7} swap {swap}");
             }
         }
 
@@ -151,10 +147,8 @@ impl Vitals {
     pub(super) fn single_row(&self, columns: u16) -> Line {
         let figure =
             |name: &str, text: &str| vec![(format!("{name} "), Role::TextDim), (format!("{text} "), Role::Text)];
-        let gauges = self
-            .gauges
-            .iter()
-            .map(|gauge| gauge.short(columns >= MIN_GAUGE_ROW_WIDTH));
+        let has_bars = columns >= MIN_GAUGE_ROW_WIDTH;
+        let gauges = self.gauges.iter().map(|gauge| gauge.short(has_bars));
         let mut row = Line::new();
         for part in gauges.chain([figure("load", &self.load), figure(" net", &self.total_traffic)]) {
             let used: usize = row.iter().chain(&part).map(|(text, _)| width(text)).sum();
@@ -192,11 +186,8 @@ impl Vitals {
             let (detail, mut pressure) = (gauge.detail.as_str(), vec![gauge.pressure()]);
             let parts = detail.split_once(" \u{b7} ").filter(|_| is_long);
             pressure.extend(parts.map(|(first, _)| (format!(" \u{b7} {first}"), Role::TextDim)));
-            vec![
-                gauge.bar(),
-                line(parts.map_or(detail, |(_, rest)| rest), Role::Text),
-                pressure,
-            ]
+            let detail = parts.map_or(detail, |(_, rest)| rest);
+            vec![gauge.bar(), line(detail, Role::Text), pressure]
         };
         let mut network = vec![
             vec![label("network"), (self.total_traffic.clone(), Role::Text)],

@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use qd_bus::Outlet;
-use qd_core::{EngineHandle, Handle as _, Instant, Mono, Policy, SourceId, Timestamp, WakeGuard};
+use qd_command::view::{EngineGuard, refused};
+use qd_core::{EngineHandle, Instant, Mono, Policy, SourceId, Timestamp};
 use qd_host::{
     HostConfig, HostEngine, Update, finding_record,
     history::{History, Storage, load_with_changes},
@@ -52,12 +53,8 @@ impl Publisher {
                 *last_commit = Some(at.mono);
                 recorder.commit_streams();
             }
-            outlet.publish(
-                update
-                    .events
-                    .iter()
-                    .map(|event| finding_record(outlet.source(), at, event)),
-            );
+            let events = update.events.iter();
+            outlet.publish(events.map(|event| finding_record(outlet.source(), at, event)));
         }
         stored.err().map(|error| format!("No history is stored: {error}"))
     }
@@ -65,9 +62,8 @@ impl Publisher {
 
 /// The running engine. It stops with the last pane.
 struct SharedEngine {
-    handle: EngineHandle<HostEngine>,
+    handle: EngineGuard<HostEngine>,
     publisher: Arc<Publisher>,
-    _wake: WakeGuard,
 }
 
 impl SharedEngine {
@@ -82,19 +78,9 @@ impl SharedEngine {
         let handle = context
             .supervisor
             .start::<HostEngine>(SourceId::new("host"), config, Policy::default())
-            .map_err(|error| Refused(error.to_string()))?;
-        let wake = handle.on_change(Arc::clone(&context.wake));
-        Ok(Self {
-            handle,
-            publisher,
-            _wake: wake,
-        })
-    }
-}
-
-impl Drop for SharedEngine {
-    fn drop(&mut self) {
-        drop(self.handle.shutdown(Policy::default().stop_deadline));
+            .map_err(refused)?;
+        let handle = EngineGuard::new(handle, Arc::clone(&context.wake), Policy::default().stop_deadline);
+        Ok(Self { handle, publisher })
     }
 }
 
