@@ -2,16 +2,20 @@
 
 use std::{
     fmt::Write as _,
-    io::ErrorKind,
     os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
 };
 
 use clap::{Args, Subcommand};
 use qd_command::{
-    Cli, Failure, FlagMeaning::Foreign, ShortFlag, control, filter::FilterArgs, output, pane, time::TimeArgs,
+    Cli, Failure,
+    FlagMeaning::Foreign,
+    ShortFlag, control,
+    filter::{self, FilterArgs},
+    output, pane, rows,
+    time::TimeArgs,
 };
-use qd_core::{Bytes, Clock, RealClock, TimeContext};
+use qd_core::{Bytes, TimeContext};
 use qd_kernel::{Entry, KernelStatus, LogReader, Module, ReadState, Source};
 
 #[derive(Debug, Clone, Args)]
@@ -143,14 +147,9 @@ fn run(cli: &Cli, args: &KernelArgs) -> Result<(), Failure> {
 fn open_pane(cli: &Cli, args: &LogArgs) -> Result<(), Failure> {
     let filter = args.filter.within(&args.time)?.compile(&Entry::schema())?;
     let file = args.source.file.as_ref().map(std::path::absolute).transpose();
-    let settings = [
-        (
-            "file",
-            file.map_err(Failure::failed)?.map(|path| path.display().to_string()),
-        ),
-        ("vm", args.source.vm.clone()),
-        ("filter", (!filter.is_empty()).then(|| filter.to_string())),
-    ];
+    let file = file.map_err(Failure::failed)?.map(|path| path.display().to_string());
+    let vm = args.source.vm.clone();
+    let settings = [("file", file), ("vm", vm), pane::filter_setting(&filter)];
     pane::open(cli, "kernel", &settings, None, None)
 }
 
@@ -174,12 +173,8 @@ fn read_log(
 
 fn print_log(args: &LogArgs, source: &Source, only_reports: bool) -> Result<(), Failure> {
     let filter = args.filter.within(&args.time)?.compile(&Entry::schema())?;
-    if !filter.sort().is_empty() {
-        return Err(Failure::usage(
-            "invalid filter: sort: is unsupported, since a log is printed as it is read",
-        ));
-    }
-    let now = TimeContext::local(RealClock::new().now().wall);
+    rows::refuse_sort(&filter)?;
+    let now = qd_kit::now();
     let mut remaining = filter.limit().unwrap_or(u64::MAX);
     let (mut lines, mut reports, mut undated, mut lost) = (0, 0, 0, 0_u64);
     read_log(source, args.follow, |entries| {
@@ -199,14 +194,10 @@ fn print_log(args: &LogArgs, source: &Source, only_reports: bool) -> Result<(), 
                 write_entry(&mut text, entry, args.original, &now);
             }
         }
-        match output::write_data(text.as_bytes()) {
-            Ok(()) => Ok(remaining > 0),
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-            Err(error) => Err(Failure::failed(format!("cannot write to standard output: {error}"))),
-        }
+        Ok(output::is_still_open(output::write_data(text.as_bytes()))? && remaining > 0)
     })?;
     if remaining == filter.limit().unwrap_or(u64::MAX) {
-        qd_command::filter::refuse_doubtful(&filter)?;
+        filter::refuse_doubtful(&filter)?;
     }
     if only_reports && reports == 0 && !args.source.json {
         output::print_stderr(&format!("no reports in {lines} lines of {}", source.name()));
@@ -246,12 +237,8 @@ fn write_entry(text: &mut String, entry: &Entry, with_original: bool, now: &Time
             let _ = writeln!(text, "    | {}", line.original());
         }
     } else if entry.lines().len() > 1 {
-        let _ = writeln!(
-            text,
-            "    {:<9} {} lines; --original prints them",
-            "folded",
-            entry.lines().len()
-        );
+        let count = entry.lines().len();
+        let _ = writeln!(text, "    {:<9} {count} lines; --original prints them", "folded");
     }
 }
 
@@ -289,13 +276,7 @@ fn print_modules(args: &SourceArgs, filter: &FilterArgs) -> Result<(), Failure> 
     let Some(all) = &status.modules else {
         return Err(Failure::failed(KernelStatus::explain_missing_modules(&source)));
     };
-    let mut modules = Vec::from_iter(all.iter().filter(|module| filter.matches(*module)));
-    modules.sort_by(|a, b| filter.compare(*a, *b));
-    modules.truncate(
-        filter
-            .limit()
-            .map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX)),
-    );
+    let modules = rows::select(&filter, all);
     if args.json {
         output::print_json(&modules.into_iter().map(Module::to_json).collect::<serde_json::Value>());
     } else if all.is_empty() {
@@ -313,11 +294,8 @@ fn print_modules(args: &SourceArgs, filter: &FilterArgs) -> Result<(), Failure> 
             Vec::from(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())))
         };
         let header = ["MODULE", "LANGUAGE", "SIZE", "REFERENCES", "TAINT", "USED BY"];
-        output::print_data(&output::table(
-            &header,
-            &Vec::from_iter(modules.into_iter().map(row)),
-            2..4,
-        ));
+        let rows = Vec::from_iter(modules.into_iter().map(row));
+        output::print_data(&output::table(&header, &rows, 2..4));
     }
     if source == Source::Host && status.rust_symbols.is_none() {
         output::print_stderr(KernelStatus::HIDDEN_SYMBOLS);

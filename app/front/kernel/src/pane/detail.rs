@@ -1,5 +1,6 @@
 //! The details of an entry, and the kernel's status.
 
+use qd_command::view::known_fields;
 use qd_kernel::{Entry, KernelStatus, Module, Report};
 use qd_kit::{Detail, Line, field, format, line};
 use qd_ui::Role;
@@ -15,11 +16,8 @@ pub(super) fn entry(entry: &Entry, section: usize) -> Detail {
         ORIGINAL => original(entry).collect(),
         _ => report_lines(entry, report),
     };
-    let title = format!(
-        "{} \u{b7} {}",
-        report.kind.as_str(),
-        format::plural(entry.lines().len() as u64, "line")
-    );
+    let length = format::plural(entry.lines().len() as u64, "line");
+    let title = format!("{} \u{b7} {length}", report.kind.as_str());
     let mut detail = Detail::new(title, lines);
     detail.sections = SECTIONS;
     detail
@@ -59,29 +57,16 @@ fn report_lines(entry: &Entry, report: &Report) -> Vec<Line> {
 
 fn origin(entry: &Entry) -> impl Iterator<Item = Line> {
     let host = entry.lines().first().and_then(|line| line.host.clone());
-    let fields = [
-        (
-            "time",
-            entry.wall_time().map(|time| time.date_time(&qd_kit::now().zone)),
-        ),
-        (
-            "since boot",
-            entry.uptime().map(|uptime| format!("{:.6} s", uptime.as_secs_f64())),
-        ),
-        ("host", host.filter(|host| !host.is_empty())),
-    ];
-    fields
-        .into_iter()
-        .filter_map(|(label, value)| Some(field(label, value?)))
+    let time = entry.wall_time().map(|time| time.date_time(&qd_kit::now().zone));
+    let uptime = entry.uptime().map(|uptime| format!("{:.6} s", uptime.as_secs_f64()));
+    let host = host.filter(|host| !host.is_empty());
+    known_fields([("time", time), ("since boot", uptime), ("host", host)])
 }
 
 fn original(entry: &Entry) -> impl Iterator<Item = Line> {
-    let lines = entry.lines().iter();
-    lines.map(|line| {
-        vec![
-            (line.prefix.clone(), Role::TextDim),
-            (line.text.replace('\t', " "), Role::Text),
-        ]
+    entry.lines().iter().map(|line| {
+        let text = line.text.replace('\t', " ");
+        vec![(line.prefix.clone(), Role::TextDim), (text, Role::Text)]
     })
 }
 

@@ -5,7 +5,8 @@ mod rows;
 
 use std::{sync::Arc, time::Duration};
 
-use qd_core::{EngineHandle, Filter, Handle, Policy, Record, Timestamp, WakeGuard};
+use qd_command::view::{EngineGuard, no_match_text};
+use qd_core::{Filter, Handle, Policy, Record, Timestamp};
 use qd_kernel::{Entry, EntryBuffer, KernelEngine, KernelStatus, Snapshot, Source};
 use qd_kit::{
     ActionSpec, Choice, Context, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, RowSource, Tab, View,
@@ -54,8 +55,7 @@ const TABS: &[Tab] = &[
 ];
 
 struct KernelView {
-    handle: EngineHandle<KernelEngine>,
-    _guard: WakeGuard,
+    handle: EngineGuard<KernelEngine>,
     source: Source,
     snapshot: Arc<Snapshot>,
     /// The rows of the tabs `LOG` and `REPORTS`.
@@ -84,15 +84,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         (None, Some(name), None) => return Err(Refused(format!("VM {name} not found: the session has no sockets"))),
         (None, None, _) => Source::Host,
     };
-    let name = context.outlet.source().clone();
-    let handle = context
-        .supervisor
-        .start::<KernelEngine>(name, source.clone(), Policy::default());
-    let handle = handle.map_err(|error| Refused(error.to_string()))?;
-    context.publish(&handle);
     let view = KernelView {
-        _guard: handle.on_change(Arc::clone(&context.wake)),
-        handle,
+        handle: EngineGuard::start(context, source.clone(), Policy::default(), SHUTDOWN_TIMEOUT)?,
         source,
         snapshot: Arc::default(),
         lists: [EntryList::default(), EntryList::for_reports()],
@@ -151,19 +144,19 @@ impl View for KernelView {
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
         let entry = selected_entry(cx);
         let oldest = self.snapshot.log.entries().front().map_or(0, |entry| entry.id);
+        let spec = ActionSpec::new;
         let mut actions = vec![
-            ActionSpec::new(
+            spec(
                 "i",
                 "show the release, taint flags and Rust support",
                 Action::ShowStatus,
             )
             .hint("status"),
-            ActionSpec::new("y", "copy the original text", Action::Copy)
-                .require(entry.is_some(), "no message is selected"),
-            ActionSpec::new("r", "refresh: read the log again", Action::Reload),
+            spec("y", "copy the original text", Action::Copy).require(entry.is_some(), "no message is selected"),
+            spec("r", "refresh: read the log again", Action::Reload),
         ];
         if cx.tab() == REPORTS {
-            let action = ActionSpec::new("l", "show the log around the report", Action::ShowInLog).hint("in log");
+            let action = spec("l", "show the log around the report", Action::ShowInLog).hint("in log");
             let action = action.require(entry.is_some(), "no report is selected");
             actions.push(action.require(entry.is_none_or(|entry| entry.id >= oldest), "those lines are too old"));
         }
@@ -190,7 +183,7 @@ impl View for KernelView {
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn update(&mut self, cx: &mut Context<Self>) {
@@ -214,14 +207,11 @@ impl View for KernelView {
         let Some(at) = at else {
             return [LOG, REPORTS].into_iter().for_each(|tab| cx.follow(tab));
         };
-        match self
-            .lists
-            .get(cx.tab())
-            .map(|list| (list.entry_at(at), list.shown.is_empty()))
-        {
-            Some((Some(entry), _)) => cx.select(entry.id.to_string()),
-            Some((None, false)) => cx.info("this log has no dates, so it cannot follow the time cursor"),
-            _ => {}
+        let Some(list) = self.lists.get(cx.tab()) else { return };
+        if let Some(entry) = list.entry_at(at) {
+            cx.select(entry.id.to_string());
+        } else if !list.shown.is_empty() {
+            cx.info("this log has no dates, so it cannot follow the time cursor");
         }
     }
 
@@ -244,7 +234,7 @@ impl View for KernelView {
             _ if !snapshot.is_loaded => format!("reading {}", self.source.name()),
             (MODULES, _) if snapshot.status.modules.is_some() => "no modules are loaded".to_owned(),
             (MODULES, _) => KernelStatus::explain_missing_modules(&self.source),
-            _ if total > 0 => format!("0 of {} match the filter \u{b7} Esc clears it", format::grouped(total)),
+            _ if total > 0 => no_match_text(total),
             (_, Some(error)) => format!("{error} \u{b7} r retries"),
             (REPORTS, None) => "no oops, panic, OOM kill or other report in this log".to_owned(),
             _ => "no messages yet".to_owned(),
@@ -256,14 +246,8 @@ impl View for KernelView {
         if let Some(entry) = &row.item {
             return Some(detail::entry(entry, cx.detail.section));
         }
-        Some(detail::module(
-            self.snapshot
-                .status
-                .modules
-                .iter()
-                .flatten()
-                .find(|module| module.name == row.key)?,
-        ))
+        let mut modules = self.snapshot.status.modules.iter().flatten();
+        modules.find(|module| module.name == row.key).map(detail::module)
     }
 
     fn detail_version(&self, cx: &Context<Self>) -> Option<u64> {
@@ -319,10 +303,7 @@ impl View for KernelView {
         };
         let total = buffer(&self.snapshot, cx.tab()).entries().len() as u64;
         match &list.filter {
-            Some((text, _)) => format!(
-                "{} {state}",
-                format::filter_status(text, list.shown.len() as u64, total)
-            ),
+            Some((text, _)) => format::filter_status(text, list.shown.len() as u64, total) + " " + state,
             None => state.to_owned(),
         }
     }
@@ -336,16 +317,12 @@ impl View for KernelView {
         if snapshot.log.entries().is_empty() {
             return Vec::new();
         }
-        let mut metrics = vec![format::plural(
-            reports.entries().len() as u64 + reports.dropped(),
-            "report",
-        )];
-        let dropped = if cx.tab() == MODULES {
-            0
-        } else {
-            buffer(snapshot, cx.tab()).dropped()
-        };
-        metrics.extend((dropped > 0).then(|| format!("{} older not shown", format::count(dropped))));
+        let total = reports.entries().len() as u64 + reports.dropped();
+        let mut metrics = vec![format::plural(total, "report")];
+        let dropped = buffer(snapshot, cx.tab()).dropped();
+        if dropped > 0 && cx.tab() != MODULES {
+            metrics.push(format!("{} older not shown", format::count(dropped)));
+        }
         metrics.extend((snapshot.lost > 0).then(|| format!("{} lost", format::count(snapshot.lost))));
         metrics
     }
@@ -387,19 +364,8 @@ impl SessionHooks for KernelView {
         let is_same =
             |entry: &&Arc<Entry>| entry.message() == record.body() && entry.wall_time() <= Some(record.wall());
         let id = reports.filter(is_same).map(|entry| entry.id).next_back();
-        self.show_entry(
-            REPORTS,
-            id.ok_or_else(|| Refused("the report is no longer in the log".to_owned()))?,
-            cx,
-        );
+        self.show_entry(REPORTS, id.ok_or("the report is no longer in the log")?, cx);
         cx.open_detail();
         Ok(())
-    }
-}
-
-impl Drop for KernelView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
     }
 }

@@ -66,10 +66,8 @@ impl EntryList {
             .drain(..self.shown.partition_point(|entry| entry.id < oldest));
         let new = entries.range(entries.partition_point(|entry| entry.id <= self.checked)..);
         let filter = self.filter.as_ref().map(|(_, filter)| filter);
-        self.shown.extend(
-            new.filter(|entry| filter.is_none_or(|filter| filter.matches::<Entry>(entry)))
-                .cloned(),
-        );
+        let is_match = |entry: &&Arc<Entry>| filter.is_none_or(|filter| filter.matches::<Entry>(entry));
+        self.shown.extend(new.filter(is_match).cloned());
         self.checked = entries.back().map_or(0, |entry| entry.id);
     }
 
@@ -140,11 +138,8 @@ fn time_text(entry: &Entry) -> String {
         (Some(time), _) => {
             let now = qd_kit::now();
             let (text, today) = (time.date_time(&now.zone), now.at.date_time(&now.zone));
-            let part = if text.get(..10) == today.get(..10) {
-                11..23
-            } else {
-                5..16
-            };
+            let is_today = text.get(..10) == today.get(..10);
+            let part = if is_today { 11..23 } else { 5..16 };
             text.get(part).unwrap_or(&text).to_owned()
         }
         (None, Some(uptime)) => format!("{:>11.3}s", uptime.as_secs_f64()),
@@ -155,14 +150,11 @@ fn time_text(entry: &Entry) -> String {
 pub(super) fn module_rows(status: &KernelStatus) -> Vec<Row<Item>> {
     let text = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let rows = status.modules.iter().flatten().map(|module| {
+        let is_rust = module.is_rust == Some(true);
         Row::new(&module.name, None)
             .text(&module.name)
             .value(module.language(), str::to_owned)
-            .accent(if module.is_rust == Some(true) {
-                Role::TextInfo
-            } else {
-                Role::Text
-            })
+            .accent(if is_rust { Role::TextInfo } else { Role::Text })
             .bytes(module.size)
             .count(module.references)
             .text(text(module.taint.map(Taint::letters)))
