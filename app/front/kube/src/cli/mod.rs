@@ -2,8 +2,15 @@
 
 use std::path::PathBuf;
 
-use qd_command::{Cli, Failure, FlagMeaning::Foreign, ShortFlag, filter::FilterArgs, output, pane, time::TimeArgs};
-use qd_core::{Clock, RealClock, Timestamp};
+use qd_command::{
+    Cli, Failure,
+    FlagMeaning::Foreign,
+    ShortFlag,
+    filter::{self, FilterArgs},
+    output, pane,
+    time::TimeArgs,
+};
+use qd_core::Timestamp;
 use qd_kube::{Row, Scope, Table, Target};
 use qd_kube_client::{Client, ClientConfig};
 use qd_os::text::escape_line;
@@ -61,21 +68,14 @@ impl qd_command::Command for KubeCommands {
     const SHORT_FLAGS: &[ShortFlag] = &[("kube", 's', Foreign("kubectl's --server"))];
 
     fn run(self, cli: &Cli) -> Result<(), Failure> {
-        let Self::Kube(args) = self;
+        let Self::Kube(mut args) = self;
+        args.filter = args.filter.within(&args.time)?;
         run(cli, &args)
     }
 }
 
 fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
-    let args = &KubeArgs {
-        filter: args.filter.within(&args.time)?,
-        ..args.clone()
-    };
-    let namespace = if args.all_namespaces {
-        Some("all")
-    } else {
-        args.namespace.as_deref()
-    };
+    let namespace = args.all_namespaces.then_some("all").or(args.namespace.as_deref());
     let target = Target {
         resource: args.resource.clone(),
         scope: Scope::parse(namespace.unwrap_or_default()).map_err(Failure::usage)?,
@@ -95,11 +95,11 @@ fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
     let table = runtime
         .block_on(qd_kube::fetch_table(&client, &target))
         .map_err(Failure::failed)?;
-    let (schema, now, mut rows) = (table.schema(), RealClock::new().now().wall, table.rows.clone());
+    let (schema, now, mut rows) = (table.schema(), qd_kit::now().at, table.rows.clone());
     let filter = args.filter.compile(&schema)?;
     table.select(&mut rows, &filter, now);
     if rows.is_empty() {
-        qd_command::filter::refuse_doubtful(&filter)?;
+        filter::refuse_doubtful(&filter)?;
     }
     if args.json {
         output::print_json(&rows.iter().map(|row| row_json(&table, row, now)).collect::<Value>());
@@ -114,11 +114,8 @@ fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
         let columns = table.columns.iter().filter(|column| args.wide || !column.is_wide);
         let header = Vec::from_iter(columns.map(|column| escape_line(&column.title.to_uppercase())));
         let cells = |row: &Row| Vec::from_iter((0..header.len()).map(|column| escape_line(&row.text(column, now))));
-        output::print_data(&output::table(
-            &header,
-            &Vec::from_iter(rows.iter().map(|row| cells(row))),
-            0..0,
-        ));
+        let rows = Vec::from_iter(rows.iter().map(|row| cells(row)));
+        output::print_data(&output::table(&header, &rows, 0..0));
     }
     Ok(())
 }

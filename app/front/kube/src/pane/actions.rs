@@ -2,10 +2,12 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use qd_kit::{ActionSpec, Choice, InputError, Marks, PaneEvent, Prompt};
+use qd_command::view::{new_tab, pane_spec, refused};
+use qd_kit::{ActionSpec, Choice, Marks, PaneEvent, Prompt};
 use qd_kube::{Command, LogMode, ObjectRef, Operation, Reply, Scope, Target, Tool};
 use qd_mux::{OnExit, PaneSpec};
 use qd_os::text::escape_line;
+use qd_pane::Refused;
 
 use super::{Context, KubeView, OBJECTS, Position, delete, rows::Item};
 
@@ -50,17 +52,14 @@ impl KubeView {
             let pick = ActionSpec::new("Enter", "use the selected row", Action::Pick).hint("use");
             vec![pick.require(cx.selected().is_some(), NO_ROW)]
         };
+        let spec = ActionSpec::new;
+        let ask = |keys, label, question| spec(keys, label, Action::Ask(question));
         all.extend([
-            ActionSpec::new("K", "go to a kind by name\u{2026}", Action::Ask(Question::Kind)).hint("kind"),
-            ActionSpec::new(
-                "g n",
-                "go to a namespace by name\u{2026}",
-                Action::Ask(Question::Namespace),
-            )
-            .short("namespace"),
-            ActionSpec::new("=", "select by labels\u{2026}", Action::Ask(Question::Selector)),
-            ActionSpec::new("r", "refresh: read the kubeconfig and reconnect", Action::Reconnect),
-            ActionSpec::new("I", "log in through kubectl in a terminal", Action::Login),
+            ask("K", "go to a kind by name\u{2026}", Question::Kind).hint("kind"),
+            ask("g n", "go to a namespace by name\u{2026}", Question::Namespace).short("namespace"),
+            ask("=", "select by labels\u{2026}", Question::Selector),
+            spec("r", "refresh: read the kubeconfig and reconnect", Action::Reconnect),
+            spec("I", "log in through kubectl in a terminal", Action::Login),
         ]);
         all
     }
@@ -77,53 +76,40 @@ impl KubeView {
         let (resource, spec) = (Arc::clone(&object.resource), ActionSpec::new);
         let marks = self.marks(cx);
         let run = |operation| Action::Run(object.clone(), operation);
-        let ask = |question: fn(ObjectRef) -> Question| Action::Ask(question(object.clone()));
+        let ask =
+            |keys, label, question: fn(ObjectRef) -> Question| spec(keys, label, Action::Ask(question(object.clone())));
         let (is_pod, has_pods) = (resource.is("pods"), resource.has_pods());
         if has_pods && !cx.is_detail_open() {
             all.push(spec("Enter", "show its pods", run(Operation::FindPods)).hint("pods"));
         }
-        let logs = [
-            spec("l", "open the logs", Action::Logs(LogMode::Current)).hint("logs"),
-            spec(
-                "P",
-                "open the logs from before the last restart",
-                Action::Logs(LogMode::Previous),
-            ),
-            spec(
-                "L",
-                "open the merged logs of all containers",
-                Action::Logs(LogMode::AllContainers),
-            ),
-        ];
-        let missing = self.fronts.missing_engine_error("logs");
-        all.extend(logs.map(|spec| {
-            spec.require(is_pod || has_pods, "this kind has no logs")
-                .disabled(missing.clone())
+        let logs = |keys, label, mode| {
+            spec(keys, label, Action::Logs(mode))
+                .require(is_pod || has_pods, "this kind has no logs")
+                .disabled(self.fronts.missing_engine_error("logs"))
                 .on_marked_rows(marks)
-        }));
+        };
+        all.extend([
+            logs("l", "open the logs", LogMode::Current).hint("logs"),
+            logs("P", "open the logs from before the last restart", LogMode::Previous),
+            logs("L", "open the merged logs of all containers", LogMode::AllContainers),
+        ]);
         let can_forward = is_pod || has_pods && resource.is_namespaced;
+        let kubectl = |keys, label, tool| spec(keys, label, run(Operation::Kubectl(tool)));
+        let on_pod = |spec: ActionSpec<Action>| spec.require(is_pod, "not a pod");
         let changes = [
-            spec(
-                "s",
-                "open a shell in the pod",
-                run(Operation::Kubectl(Tool::Shell(None))),
-            )
-            .hint("shell")
-            .require(is_pod, "not a pod"),
-            spec(
+            on_pod(kubectl("s", "open a shell in the pod", Tool::Shell(None)).hint("shell")),
+            on_pod(ask(
                 "",
                 "open a shell in a named container\u{2026}",
-                ask(Question::Container),
-            )
-            .require(is_pod, "not a pod"),
-            spec(
+                Question::Container,
+            )),
+            on_pod(ask(
                 "B",
                 "debug the pod with another image\u{2026}",
-                ask(Question::DebugImage),
-            )
-            .require(is_pod, "not a pod"),
-            spec("W", "forward ports\u{2026}", ask(Question::Ports)).require(can_forward, "this kind has no ports"),
-            spec("e", "edit with kubectl", run(Operation::Kubectl(Tool::Edit))),
+                Question::DebugImage,
+            )),
+            ask("W", "forward ports\u{2026}", Question::Ports).require(can_forward, "this kind has no ports"),
+            kubectl("e", "edit with kubectl", Tool::Edit),
         ];
         let delete = spec("D", "delete\u{2026}", Action::AskDelete)
             .hint("delete")
@@ -152,7 +138,7 @@ impl KubeView {
         marked.chain(selected.map(|(object, _)| object)).collect()
     }
 
-    pub(super) fn run_action(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run_action(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
         let selected = self.selected_object(cx).ok_or(NO_ROW);
         match action {
             Action::Pick => match cx.selected().cloned() {
@@ -181,12 +167,10 @@ impl KubeView {
             Action::Logs(mode) => {
                 let mut others = VecDeque::from(self.targets(cx));
                 let (first, others) = (others.pop_front().ok_or(NO_ROW)?, Vec::from(others));
-                let more = if others.is_empty() {
-                    String::new()
-                } else {
-                    format!(" +{}", others.len())
+                let label = match others.len() {
+                    0 => format!("logs {}", first.name),
+                    more => format!("logs {} +{more}", first.name),
                 };
-                let label = format!("logs {}{more}", first.name);
                 self.send(Command::Run(first, Operation::FollowLogs(mode, others)), label)?;
             }
             Action::Mark => {
@@ -236,29 +220,20 @@ impl KubeView {
         }
     }
 
-    pub(super) fn answer(&mut self, question: &Question, text: &str, cx: &mut Context) -> Result<(), InputError> {
+    pub(super) fn answer(&mut self, question: &Question, text: &str, cx: &mut Context) -> Result<(), Refused> {
         let is_port = |word: &str| {
             word.split(':').count() <= 2 && word.chars().all(|c| c.is_ascii_alphanumeric() || ":-".contains(c))
         };
         let (object, tool) = match question {
             Question::Selector => {
-                let target = Target {
-                    selector: text.to_owned(),
-                    ..self.snapshot.target.clone()
-                };
-                return Ok(self.show(
-                    Target {
-                        owner: target.node.as_ref().and(target.owner.clone()),
-                        ..target
-                    },
-                    cx,
-                )?);
+                let mut target = self.snapshot.target.clone();
+                text.clone_into(&mut target.selector);
+                target.owner.take_if(|_| target.node.is_none());
+                return self.show(target, cx);
             }
             _ if text.is_empty() => return Err("a value is required".into()),
-            Question::Kind => return Ok(self.show_kind(text.to_owned(), cx)?),
-            Question::Namespace => {
-                return Ok(self.show_scope(Scope::parse(text).map_err(|error| error.to_string())?, cx)?);
-            }
+            Question::Kind => return self.show_kind(text.to_owned(), cx),
+            Question::Namespace => return self.show_scope(Scope::parse(text).map_err(refused)?, cx),
             Question::Container(object) => (object, Tool::Shell(Some(text.to_owned()))),
             Question::DebugImage(object) => (object, Tool::Debug(text.to_owned())),
             Question::Ports(_) if !text.split_whitespace().all(is_port) => {
@@ -269,7 +244,7 @@ impl KubeView {
                 Tool::PortForward(text.split_whitespace().map(str::to_owned).collect()),
             ),
         };
-        Ok(self.run_action(Action::Run(object.clone(), Operation::Kubectl(tool)), cx)?)
+        self.run_action(Action::Run(object.clone(), Operation::Kubectl(tool)), cx)
     }
 
     pub(super) fn completions(&self, question: &Question, text: &str) -> Vec<Choice> {
@@ -289,7 +264,7 @@ impl KubeView {
             .collect()
     }
 
-    fn show_kind(&mut self, resource: String, cx: &mut Context) -> Result<(), String> {
+    fn show_kind(&mut self, resource: String, cx: &mut Context) -> Result<(), Refused> {
         // A node's pods span all namespaces, which the user did not choose.
         let earlier = self.history.iter().rev().map(|position| &position.target);
         let chosen = [&self.snapshot.target]
@@ -297,36 +272,28 @@ impl KubeView {
             .chain(earlier)
             .find(|target| target.node.is_none());
         let scope = chosen.map(|target| target.scope.clone()).unwrap_or_default();
-        self.show(
-            Target {
-                resource,
-                scope,
-                ..Target::default()
-            },
-            cx,
-        )
+        let target = Target {
+            resource,
+            scope,
+            ..Target::default()
+        };
+        self.show(target, cx)
     }
 
-    fn show_scope(&mut self, scope: Scope, cx: &mut Context) -> Result<(), String> {
+    fn show_scope(&mut self, scope: Scope, cx: &mut Context) -> Result<(), Refused> {
         let current = &self.snapshot.target;
-        let selector = if current.owner.is_some() {
-            String::new()
-        } else {
-            current.selector.clone()
+        let selector = current.owner.is_none().then(|| current.selector.clone());
+        let target = Target {
+            resource: current.resource.clone(),
+            scope,
+            selector: selector.unwrap_or_default(),
+            ..Target::default()
         };
-        self.show(
-            Target {
-                resource: current.resource.clone(),
-                scope,
-                selector,
-                ..Target::default()
-            },
-            cx,
-        )
+        self.show(target, cx)
     }
 
     /// Shows other objects, and remembers the current ones for Esc.
-    fn show(&mut self, target: Target, cx: &mut Context) -> Result<(), String> {
+    fn show(&mut self, target: Target, cx: &mut Context) -> Result<(), Refused> {
         cx.show_tab(OBJECTS);
         if target != self.snapshot.target {
             self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
@@ -342,12 +309,11 @@ impl KubeView {
     }
 
     /// Sends a command. `label` names the pane that its reply opens, or is the message for its success.
-    fn send(&mut self, command: Command, label: String) -> Result<(), String> {
+    fn send(&mut self, command: Command, label: String) -> Result<(), Refused> {
         if self.pending.len() >= MAX_PENDING {
-            return Err("too many requests are waiting for the server".to_owned());
+            return Err("too many requests are waiting for the server".into());
         }
-        self.pending
-            .push((self.handle.call(command).map_err(|error| error.to_string())?, label));
+        self.pending.push((self.handle.request(command)?, label));
         Ok(())
     }
 
@@ -359,24 +325,17 @@ impl KubeView {
                     continue;
                 }
                 Some(Ok(Ok(reply))) => self.use_reply(reply, label, cx),
-                Some(Ok(Err(error))) => Err(error.to_string()),
-                Some(Err(error)) => Err(error.to_string()),
+                Some(Ok(Err(error))) => Err(refused(error)),
+                Some(Err(error)) => Err(refused(error)),
             };
             result.unwrap_or_else(|error| cx.error(error));
         }
     }
 
-    fn use_reply(&mut self, reply: Reply, label: String, cx: &mut Context) -> Result<(), String> {
+    fn use_reply(&mut self, reply: Reply, label: String, cx: &mut Context) -> Result<(), Refused> {
         let spec = match reply {
             Reply::Target(target) => return self.show(target, cx),
-            Reply::LogPaths(paths) => {
-                let path = paths.join("\n");
-                PaneSpec {
-                    kind: "logs".to_owned(),
-                    args: [("path".to_owned(), path)].into(),
-                    ..PaneSpec::default()
-                }
-            }
+            Reply::LogPaths(paths) => pane_spec("logs", &[("path", &paths.join("\n"))]),
             Reply::CommandLine(words) => PaneSpec {
                 command: Some(words),
                 on_exit: OnExit::Hold,
@@ -389,12 +348,7 @@ impl KubeView {
                 return Ok(());
             }
         };
-        let name = Some(escape_line(&label));
-        cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
-            name,
-            cwd: None,
-            spec: Some(spec),
-        })));
+        cx.emit(new_tab(escape_line(&label), spec));
         Ok(())
     }
 }

@@ -26,10 +26,8 @@ pub(super) fn question(objects: &[ObjectRef]) -> Option<Confirm> {
         [one] => (one.label(), one.name.clone()),
         all => {
             let noun = format!("{} object", first.resource.kind);
-            (
-                Marks::subject(&noun, all.iter().map(name)),
-                format::plural(all.len() as u64, "object"),
-            )
+            let count = format::plural(all.len() as u64, "object");
+            (Marks::subject(&noun, all.iter().map(name)), count)
         }
     };
     let place = if is_one_namespace && !first.namespace.is_empty() {
@@ -37,10 +35,8 @@ pub(super) fn question(objects: &[ObjectRef]) -> Option<Confirm> {
     } else {
         String::new()
     };
-    let confirm = Confirm::new(escape_line(&format!(
-        "Delete {subject}{place} of context {}?",
-        first.context
-    )));
+    let question = format!("Delete {subject}{place} of context {}?", first.context);
+    let confirm = Confirm::new(escape_line(&question));
     Some(if first.resource.is_namespaced {
         confirm
     } else {

@@ -84,10 +84,8 @@ fn summary(description: &Description) -> Vec<Line> {
     }
     // The newest warning goes above the facts that never explain a failure.
     if let Some(warning) = description.events.iter().flatten().find(|event| event.is_warning()) {
-        let position = lines
-            .iter()
-            .rposition(|line| line[1].1 == Role::TextError)
-            .map_or(0, |index| index + 1);
+        let last_problem = lines.iter().rposition(|line| line[1].1 == Role::TextError);
+        let position = last_problem.map_or(0, |index| index + 1);
         lines.insert(position, [&field("event", "")[..1], &event_line(warning)].concat());
     }
     lines
@@ -97,20 +95,16 @@ fn event_line(event: &Event) -> Line {
     let age = event.time().map_or("-".to_owned(), |time| {
         format!("{} ago", format_age(qd_kit::now().at.since(time)))
     });
-    let count = if event.count() > 1 {
-        format!(" (x{})", event.count())
-    } else {
-        String::new()
+    let count = match event.count() {
+        count @ 2.. => format!(" (x{count})"),
+        _ => String::new(),
     };
     let (level, role) = if event.is_warning() {
         ("Warning ", Role::TextWarn)
     } else {
         ("", Role::Text)
     };
-    let text = format!(
-        "{level}{}{count}: {}",
-        event.reason,
-        event.message.trim().replace('\n', " ")
-    );
+    let message = event.message.trim().replace('\n', " ");
+    let text = format!("{level}{}{count}: {message}", event.reason);
     vec![(format!("{age:<9} "), Role::TextDim), (text, role)]
 }

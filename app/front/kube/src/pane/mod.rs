@@ -7,7 +7,8 @@ mod rows;
 
 use std::{sync::Arc, time::Duration};
 
-use qd_core::{EngineHandle, Handle, Policy, WakeGuard, supervise::PendingReply};
+use qd_command::view::{EngineGuard, no_match_text, refused};
+use qd_core::{Handle, Policy, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format,
     line,
@@ -79,8 +80,7 @@ struct Position {
 
 struct KubeView {
     fronts: Fronts,
-    handle: EngineHandle<KubeEngine>,
-    _guard: WakeGuard,
+    handle: EngineGuard<KubeEngine>,
     is_read_only: bool,
     snapshot: Arc<Snapshot>,
     tabs: [Tab; 4],
@@ -110,8 +110,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let kubeconfig = option(spec, "kubeconfig").map(|file| base_dir(spec).join(file));
     let target = Target {
         resource: text("resource").unwrap_or_else(|| "pods".to_owned()),
-        scope: Scope::parse(option(spec, "namespace").unwrap_or_default())
-            .map_err(|error| Refused(error.to_string()))?,
+        scope: Scope::parse(option(spec, "namespace").unwrap_or_default()).map_err(refused)?,
         selector: text("selector").unwrap_or_default(),
         ..Target::default()
     };
@@ -120,21 +119,14 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         context: text("context"),
         in_cluster: false,
     };
-    let (name, config) = (
-        context.outlet.source().clone(),
-        KubeConfig {
-            client,
-            target,
-            read_only,
-        },
-    );
-    let handle = context.supervisor.start::<KubeEngine>(name, config, Policy::default());
-    let handle = handle.map_err(|error| Refused(error.to_string()))?;
-    context.publish(&handle);
+    let config = KubeConfig {
+        client,
+        target,
+        read_only,
+    };
     let view = KubeView {
         fronts: context.fronts,
-        _guard: handle.on_change(Arc::clone(&context.wake)),
-        handle,
+        handle: EngineGuard::start(context, config, Policy::default(), SHUTDOWN_TIMEOUT)?,
         is_read_only: read_only,
         snapshot: Arc::default(),
         tabs: [
@@ -184,8 +176,8 @@ impl KubeView {
     }
 
     /// Sends a command that replaces the table, and empties the table so that no key acts on the old rows.
-    fn switch(&mut self, command: Command, cx: &mut Context) -> Result<(), String> {
-        self.switching = Some(self.handle.call(command).map_err(|error| error.to_string())?);
+    fn switch(&mut self, command: Command, cx: &mut Context) -> Result<(), Refused> {
+        self.switching = Some(self.handle.request(command)?);
         self.list = ObjectList::default();
         cx.show_tab(OBJECTS);
         cx.reset_table();
@@ -211,23 +203,16 @@ impl KubeView {
     fn empty_objects_text(&self) -> String {
         let (snapshot, target) = (&self.snapshot, &self.snapshot.target);
         let Some(table) = &self.list.table else {
-            let failure = |outage: &Outage| format!("{}\n{}", outage.error, advice(outage));
-            return snapshot
-                .outage
-                .as_ref()
-                .map_or_else(|| format!("loading {}\u{2026}", target.resource), failure);
+            return match &snapshot.outage {
+                Some(outage) => format!("{}\n{}", outage.error, advice(outage)),
+                None => format!("loading {}\u{2026}", target.resource),
+            };
         };
         let (name, namespace) = (&table.resource.name, target.scope.name());
-        let is_missing = snapshot
-            .catalog
-            .namespaces
-            .as_ref()
-            .is_some_and(|all| all.iter().all(|known| known != namespace));
+        let namespaces = snapshot.catalog.namespaces.as_ref();
+        let is_missing = namespaces.is_some_and(|all| all.iter().all(|known| known != namespace));
         if !table.rows.is_empty() {
-            format!(
-                "0 of {} match the filter \u{b7} Esc clears it",
-                format::grouped(table.rows.len() as u64)
-            )
+            no_match_text(table.rows.len() as u64)
         } else if !target.selector.is_empty() {
             format!("no {name} have the labels {} \u{b7} = changes them", target.selector)
         } else if namespace.is_empty() || !table.resource.is_namespaced {
@@ -251,23 +236,19 @@ impl View for KubeView {
             return "kube".to_owned();
         };
         let resource = snapshot.table.as_ref().map(|table| &table.resource);
-        let scope = if target.scope == Scope::All {
-            "all"
-        } else {
-            target.scope.name()
+        let scope = match &target.scope {
+            Scope::All => "all",
+            scope => scope.name(),
         };
         let has_scope = target.node.is_none() && resource.is_none_or(|resource| resource.is_namespaced);
+        let has_selector = target.owner.is_none() || target.node.is_some();
         let parts = [
             "kube",
             context,
             if has_scope { scope } else { "" },
             target.owner.as_deref().unwrap_or_default(),
             resource.map_or(&target.resource, |resource| &resource.name),
-            if target.owner.is_some() && target.node.is_none() {
-                ""
-            } else {
-                &target.selector
-            },
+            if has_selector { &target.selector } else { "" },
         ];
         Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" \u{25b8} ")
     }
@@ -281,11 +262,11 @@ impl View for KubeView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
-        self.run_action(action, cx)
+        Ok(self.run_action(action, cx)?)
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn update(&mut self, cx: &mut Context) {
@@ -360,13 +341,11 @@ impl View for KubeView {
     }
 
     fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
-        match self.selected_object(cx) {
-            Some((object, _)) => Some(self.details.detail(&object, cx.detail.section)),
-            None => Some(Detail::new(
-                &cx.selected_row()?.key,
-                vec![line("Enter uses it", Role::TextDim)],
-            )),
+        if let Some((object, _)) = self.selected_object(cx) {
+            return Some(self.details.detail(&object, cx.detail.section));
         }
+        let lines = vec![line("Enter uses it", Role::TextDim)];
+        Some(Detail::new(&cx.selected_row()?.key, lines))
     }
 
     fn detail_version(&self, _: &Context) -> Option<u64> {
@@ -385,11 +364,8 @@ impl View for KubeView {
         let Some(table) = &self.list.table else {
             return Vec::new();
         };
-        FilterPrompt::complete(
-            text,
-            &table.schema(),
-            table.rows.iter().map(|row| table.fields(row, self.list.now)),
-        )
+        let rows = table.rows.iter().map(|row| table.fields(row, self.list.now));
+        FilterPrompt::complete(text, &table.schema(), rows)
     }
 
     fn filter_help(&self, tab: usize) -> &'static str {
@@ -402,15 +378,10 @@ impl View for KubeView {
 
     fn row_filter(&self, cx: &Context) -> Option<String> {
         let (table, (_, row)) = (self.list.table.as_ref()?, self.selected_object(cx)?);
-        let index = table
-            .columns
-            .iter()
-            .position(|column| ["status", "type"].contains(&&*column.field))?;
-        Some(format!(
-            "{}:{}",
-            table.columns[index].field,
-            format::filter_value(&row.text(index, self.list.now))
-        ))
+        let is_state = |column: &qd_kube::Column| ["status", "type"].contains(&&*column.field);
+        let index = table.columns.iter().position(is_state)?;
+        let value = format::filter_value(&row.text(index, self.list.now));
+        Some(format!("{}:{value}", table.columns[index].field))
     }
 
     fn status(&self, cx: &Context) -> String {
@@ -435,10 +406,8 @@ impl View for KubeView {
                 } else {
                     resource.name.clone()
                 };
-                let mut summary = line(
-                    format!("{} {noun}", format::grouped(table.rows.len() as u64)),
-                    Role::TextDim,
-                );
+                let total = format::grouped(table.rows.len() as u64);
+                let mut summary = line(format!("{total} {noun}"), Role::TextDim);
                 let warning = if resource.name == "events" {
                     "of type Warning"
                 } else {
@@ -451,11 +420,9 @@ impl View for KubeView {
                     let count = table.count(health) as u64;
                     summary.extend((count > 0).then(|| (format!(" \u{b7} {} {label}", format::grouped(count)), role)));
                 }
-                summary.extend(
-                    snapshot
-                        .lacks_events
-                        .then(|| (" \u{b7} no permission for events".to_owned(), Role::TextDim)),
-                );
+                if snapshot.lacks_events {
+                    summary.push((" \u{b7} no permission for events".to_owned(), Role::TextDim));
+                }
                 summary
             }
             (KINDS, _) if !catalog.failed_groups.is_empty() => line(
@@ -482,7 +449,7 @@ impl View for KubeView {
 
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
         let Action::Ask(question) = action else { return Ok(()) };
-        self.answer(question, text.trim(), cx)
+        Ok(self.answer(question, text.trim(), cx).map_err(String::from)?)
     }
 
     fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
@@ -494,10 +461,3 @@ impl View for KubeView {
 }
 
 impl SessionHooks for KubeView {}
-
-impl Drop for KubeView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
-    }
-}

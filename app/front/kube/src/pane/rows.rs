@@ -84,16 +84,10 @@ impl ObjectList {
             let text = format!("sort:{}{}", if is_count { "-" } else { "" }, column.field);
             Filter::new(&text, &table.schema(), &qd_kit::now()).ok()
         });
-        for filter in [&self.filter]
-            .into_iter()
-            .chain(&order)
-            .filter(|filter| !filter.is_empty())
-        {
-            table.select(
-                self.selection.get_or_insert_with(|| table.rows.clone()),
-                filter,
-                self.now,
-            );
+        let filters = [&self.filter].into_iter().chain(&order);
+        for filter in filters.filter(|filter| !filter.is_empty()) {
+            let rows = self.selection.get_or_insert_with(|| table.rows.clone());
+            table.select(rows, filter, self.now);
         }
         self.marked.retain(|key, marked| {
             table
@@ -146,9 +140,8 @@ impl RowSource<Item> for ObjectList {
         row.time = qd_core::Fields::time(&table.fields(object, self.now));
         row.is_marked = self.marked.contains_key(&object.key);
         let cells = (0..table.columns.len()).map(|column| object.text(column, self.now));
-        Some(Cow::Owned(
-            cells.fold(row, |row, text| row.cell(text, qd_core::Value::Null)),
-        ))
+        let row = cells.fold(row, |row, text| row.cell(text, qd_core::Value::Null));
+        Some(Cow::Owned(row))
     }
 
     fn position(&self, key: &str) -> Option<usize> {
@@ -182,31 +175,20 @@ fn choice(name: &str, item: Item, is_active: bool) -> Row<Item> {
 pub(super) fn namespaces(snapshot: &Snapshot) -> Vec<Row<Item>> {
     let active = &snapshot.target.scope;
     let own = Vec::from_iter(Some(active.name().to_owned()).filter(|name| !name.is_empty()));
-    let named = snapshot.catalog.namespaces.as_ref().unwrap_or(&own).iter();
-    let named = named.map(|name| {
-        choice(
-            name,
-            Item::Namespace(Scope::Namespace(name.clone())),
-            name == active.name(),
-        )
-    });
-    [choice(
+    let mut rows = vec![choice(
         "all namespaces",
         Item::Namespace(Scope::All),
         *active == Scope::All,
-    )]
-    .into_iter()
-    .chain(named)
-    .collect()
+    )];
+    for name in snapshot.catalog.namespaces.as_ref().unwrap_or(&own) {
+        let item = Item::Namespace(Scope::Namespace(name.clone()));
+        rows.push(choice(name, item, name == active.name()));
+    }
+    rows
 }
 
 pub(super) fn contexts(snapshot: &Snapshot) -> Vec<Row<Item>> {
-    let row = |name: &String| {
-        choice(
-            name,
-            Item::Context(name.clone()),
-            snapshot.context.as_ref() == Some(name),
-        )
-    };
+    let active = snapshot.context.as_ref();
+    let row = |name: &String| choice(name, Item::Context(name.clone()), active == Some(name));
     snapshot.contexts.iter().map(row).collect()
 }
