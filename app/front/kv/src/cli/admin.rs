@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use qd_command::{
-    Failure,
+    Failure, ResultExt,
     output::{print_data, print_json, print_table},
 };
 use qd_core::Timestamp;
@@ -37,20 +37,18 @@ pub(super) async fn try_endpoints<T>(
     Err(Failure::failed(last))
 }
 
-fn request(at: &ClusterArgs, path: &str, order: Option<&AdminCommand>) -> Result<String, Failure> {
-    let body = order.map(|o| json!(o).to_string());
-    super::runtime(1)?.block_on(try_endpoints(at, async |channel| {
-        fetch(channel, path, body.clone(), COMMAND_TIMEOUT).await
-    }))
+fn request(at: &ClusterArgs, path: &str, command: Option<&AdminCommand>) -> Result<String, Failure> {
+    let body = command.map(|command| json!(command).to_string());
+    let send = async |channel: &Channel| fetch(channel, path, body.clone(), COMMAND_TIMEOUT).await;
+    super::runtime(1)?.block_on(try_endpoints(at, send))
 }
 
-fn with<T>(at: &ClusterArgs, work: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Result<T, Failure> {
-    super::runtime(1)?.block_on(async { Ok(work(at.connect().await?).await.map_err(super::store::client_failure)?) })
+fn with_client<T>(at: &ClusterArgs, work: impl AsyncFnOnce(Client) -> Result<T, ClientError>) -> Result<T, Failure> {
+    super::runtime(1)?.block_on(async { Ok(work(at.connect().await?).await?) })
 }
 
 fn fetch_status(at: &ClusterArgs) -> Result<Status, Failure> {
-    serde_json::from_str(&request(at, "/status", None)?)
-        .map_err(|e| Failure::failed(format!("invalid status response: {e}")))
+    serde_json::from_str(&request(at, "/status", None)?).context("invalid status response")
 }
 
 pub(super) fn print_result(at: &ClusterArgs, json: &Value, message: &str) {
@@ -61,8 +59,8 @@ pub(super) fn print_result(at: &ClusterArgs, json: &Value, message: &str) {
     }
 }
 
-pub(super) fn run_command(at: &ClusterArgs, order: &AdminCommand) -> Result<(), Failure> {
-    let message = request(at, "/order", Some(order))?;
+pub(super) fn run_command(at: &ClusterArgs, command: &AdminCommand) -> Result<(), Failure> {
+    let message = request(at, "/order", Some(command))?;
     print_result(at, &json!({"done": message}), &message);
     Ok(())
 }
@@ -100,10 +98,8 @@ pub(super) fn mvcc(a: &MvccArgs) -> Result<(), Failure> {
     }
     let time = |row: &Row| {
         // A lock has no commit timestamp.
-        let ts = row.json["commit_ts"]
-            .as_u64()
-            .filter(|ts| *ts > 0)
-            .or(row.json["start_ts"].as_u64())?;
+        let commit_ts = row.json["commit_ts"].as_u64().filter(|ts| *ts > 0);
+        let ts = commit_ts.or(row.json["start_ts"].as_u64())?;
         Some(Timestamp(0).after(Duration::from_millis(Ts(ts).physical_ms())))
     };
     let rows = filter.select_timed(rows, |row| row.json.clone(), time)?;
@@ -120,8 +116,7 @@ fn key(digits: &str) -> String {
         return "-".to_owned();
     }
     let text = |k: Vec<u8>| {
-        let plain = k.iter().all(|b| b.is_ascii_graphic());
-        if plain {
+        if k.iter().all(u8::is_ascii_graphic) {
             String::from_utf8_lossy(&k).into_owned()
         } else {
             format!("0x{}", hex(&k))
@@ -140,12 +135,10 @@ pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
         print_json(&serde_json::to_string(&s).map_err(Failure::failed)?);
         return Ok(());
     }
-    let by = s
-        .timestamps_by
-        .map_or_else(|| "none".to_owned(), |n| format!("node {n}"));
+    let oracle = s.timestamps_by.map_or("none".to_owned(), |n| format!("node {n}"));
+    let (cluster, address) = (s.cluster, &s.address);
     print_data(&format!(
-        "cluster {} at {}; timestamp oracle: {by}\n\n",
-        s.cluster, s.address
+        "cluster {cluster} at {address}; timestamp oracle: {oracle}\n\n"
     ));
     let mut rows = Vec::new();
     for n in &s.nodes {
@@ -180,12 +173,10 @@ pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
             let progress = p
                 .says
                 .map_or_else(|| "no response".to_owned(), |s| format!("{}/{}", s.applied, s.last));
-            let role = if p.role == "voter" {
-                String::new()
-            } else {
-                format!(" {}", p.role)
-            };
-            format!("{}: {progress}{role}", p.node)
+            match p.role.as_str() {
+                "voter" => format!("{}: {progress}", p.node),
+                role => format!("{}: {progress} {role}", p.node),
+            }
         });
         rows.push(vec![
             r.region.to_string(),
@@ -195,18 +186,13 @@ pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
             peers.collect::<Vec<_>>().join(", "),
         ]);
     }
-    print_table(
-        &["REGION", "START KEY", "END KEY", "LEADER", "PEERS (node: applied/log)"],
-        &rows,
-    );
+    let header = ["REGION", "START KEY", "END KEY", "LEADER", "PEERS (node: applied/log)"];
+    print_table(&header, &rows);
     if !s.slow.is_empty() {
         print_data("\n");
         let newest = s.slow.iter().rev().take(5).map(|r| {
-            vec![
-                r.method.clone(),
-                format!("{} ms", r.millis),
-                format!("{} s", r.age_seconds),
-            ]
+            let (duration, age) = (format!("{} ms", r.millis), format!("{} s", r.age_seconds));
+            vec![r.method.clone(), duration, age]
         });
         print_table(&["SLOW REQUEST", "DURATION", "AGE"], &newest.collect::<Vec<_>>());
     }
@@ -215,11 +201,9 @@ pub(super) fn status(at: &ClusterArgs) -> Result<(), Failure> {
 
 pub(super) fn members(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for s in with(at, async |c| c.stores().await)? {
-        let state = [if s.is_up() { "up" } else { "down" }, "offline", "gone"]
-            .get(s.state as usize)
-            .copied()
-            .unwrap_or("?");
+    for s in with_client(at, async |c| c.stores().await)? {
+        let states = [if s.is_up() { "up" } else { "down" }, "offline", "gone"];
+        let state = *states.get(s.state as usize).unwrap_or(&"?");
         let json = json!({"node": s.id, "address": s.address, "up": s.is_up(), "state": state, "version": s.version});
         let cells = vec![s.id.to_string(), s.address, state.to_owned(), s.version];
         rows.push(Row { json, cells });
@@ -231,7 +215,7 @@ pub(super) fn members(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
 
 pub(super) fn regions(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for r in with(at, async |c| c.regions().await)? {
+    for r in with_client(at, async |c| c.regions().await)? {
         let Some(region) = r.region else { continue };
         let leader = r.leader.map(|l| l.store_id);
         let nodes: Vec<u64> = region.peers.iter().map(|p| p.store_id).collect();
@@ -252,12 +236,9 @@ pub(super) fn regions(ListArgs { only, at }: &ListArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn split(a: &SplitArgs) -> Result<(), Failure> {
-    for k in &a.keys {
-        let o = AdminCommand::Split {
-            key: hex(&a.kind.read(k)?),
-            raw: a.kind.raw,
-        };
-        run_command(&a.at, &o)?;
+    for key in &a.keys {
+        let (key, raw) = (hex(&a.kind.read(key)?), a.kind.raw);
+        run_command(&a.at, &AdminCommand::Split { key, raw })?;
     }
     Ok(())
 }
@@ -275,7 +256,7 @@ pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
 
 pub(super) fn node(a: &NodeArgs) -> Result<(), Failure> {
     let node = a.node;
-    let o = match a.act {
+    let command = match a.act {
         NodeAction::Pause => AdminCommand::Pause { node },
         NodeAction::Resume => AdminCommand::Resume { node },
         NodeAction::Kill => AdminCommand::Kill { node },
@@ -283,5 +264,5 @@ pub(super) fn node(a: &NodeArgs) -> Result<(), Failure> {
         NodeAction::Isolate => AdminCommand::Isolate { node },
         NodeAction::Heal => AdminCommand::Heal { node },
     };
-    run_command(&a.at, &o)
+    run_command(&a.at, &command)
 }

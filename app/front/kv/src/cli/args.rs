@@ -7,6 +7,7 @@ use qd_command::{
     filter::FilterArgs,
     time::{TimeArg, TimeArgs},
 };
+use qd_pane::Refused;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum KvCommand {
@@ -107,13 +108,11 @@ pub(crate) enum WatchStart {
     Time(TimeArg),
 }
 
-fn parse_watch_start(text: &str) -> Result<WatchStart, String> {
-    let time = |_| {
-        TimeArg::parse(text)
-            .map(WatchStart::Time)
-            .map_err(|error| error.message)
-    };
-    text.parse::<u64>().map(WatchStart::Version).or_else(time)
+fn parse_watch_start(text: &str) -> Result<WatchStart, Refused> {
+    Ok(match text.parse() {
+        Ok(version) => WatchStart::Version(version),
+        Err(_) => WatchStart::Time(TimeArg::parse(text).map_err(|error| error.message)?),
+    })
 }
 
 /// TLS options. Any of them enables TLS.
@@ -404,7 +403,7 @@ pub(crate) struct BenchArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GetArgs {
     #[command(flatten)]
-    pub(crate) of: KeyArgs,
+    pub(crate) key: KeyArgs,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
 }

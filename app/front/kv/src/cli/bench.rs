@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use qd_command::{Failure, output};
+use qd_command::{Failure, ResultExt, output};
 use qd_core::{Bytes, parse_duration};
 use qd_kv_model::Space;
 use qd_os::process::Stat;
@@ -88,7 +88,7 @@ fn resource_usage(pids: &[u32]) -> Result<(u64, u64), Failure> {
     for pid in pids {
         let read = |what: &str| {
             std::fs::read_to_string(format!("/proc/{pid}/{what}"))
-                .map_err(|e| Failure::failed(format!("cannot read /proc/{pid}/{what}: {e}")))
+                .context(format_args!("cannot read /proc/{pid}/{what}"))
         };
         let ticks = Stat::parse(read("stat")?.as_bytes()).and_then(|stat| stat.cpu_ticks());
         sum.0 += ticks.unwrap_or(0) * MICROS_PER_TICK;
@@ -103,21 +103,9 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
     let time = parse_duration(&a.time).map_err(Failure::usage)?;
     let size: Bytes = a.value.parse().map_err(Failure::usage)?;
     let runtime = super::runtime(1)?;
-    let targets = runtime.block_on(async {
-        let mut all = Vec::new();
-        for _ in 0..a.connections.max(1) {
-            all.push(
-                a.store
-                    .open(if a.store.etcd.is_empty() && !a.txn {
-                        Space::Raw
-                    } else {
-                        Space::Txn
-                    })
-                    .await?,
-            );
-        }
-        Ok::<_, Failure>(all)
-    })?;
+    let is_raw = a.store.etcd.is_empty() && !a.txn;
+    let connect = |_| runtime.block_on(a.store.open(if is_raw { Space::Raw } else { Space::Txn }));
+    let targets = (0..a.connections.max(1)).map(connect).collect::<Result<Vec<_>, _>>()?;
     // Rows are printed as they are measured, so the widths are fixed.
     let layout = qd_kit::text_table::TableLayout::fixed([8, 9, 8, 8, 8, 8, 11, 11]).with_right_aligned(|_| true);
     let print_row = |cells: &[String]| output::print(&(layout.line(cells) + "\n"));
@@ -136,20 +124,15 @@ pub(super) fn run(a: &BenchArgs) -> Result<(), Failure> {
     }
     for clients in &a.clients {
         let before = resource_usage(&a.pid)?;
-        let begun = Instant::now();
-        let Measurements {
-            mut times,
-            errors,
-            samples,
-        } = runtime.block_on(measure(a, &targets, *clients, time, size.0 as usize));
-        let (took, after) = (begun.elapsed(), resource_usage(&a.pid)?);
-        let verified = runtime.block_on(verify(&targets[0], samples, a.keys.max(1), size.0 as usize))?;
+        let started = Instant::now();
+        let run = runtime.block_on(measure(a, &targets, *clients, time, size.0 as usize));
+        let (mut times, errors) = (run.times, run.errors);
+        let (took, after) = (started.elapsed(), resource_usage(&a.pid)?);
+        let verified = runtime.block_on(verify(&targets[0], run.samples, a.keys.max(1), size.0 as usize))?;
         times.sort_unstable();
         if times.is_empty() {
-            return Err(Failure::failed(format!(
-                "no operation succeeded: {}",
-                errors.first().map_or("no error was reported", String::as_str)
-            )));
+            let cause = errors.first().map_or("no error was reported", String::as_str);
+            return Err(Failure::failed(format!("no operation succeeded: {cause}")));
         }
         let at = |share: f64| f64::from(times[((times.len() - 1) as f64 * share) as usize]) / 1000.0;
         let ops = times.len() as f64;
@@ -218,11 +201,10 @@ async fn measure(a: &BenchArgs, targets: &[Store], clients: usize, time: Duratio
     }
     let mut total = Measurements::default();
     while let Some(done) = all.join_next().await {
-        if let Ok(own) = done {
-            total.times.extend(own.times);
-            total.errors.extend(own.errors);
-            total.samples.extend(own.samples);
-        }
+        let own = done.unwrap_or_default();
+        total.times.extend(own.times);
+        total.errors.extend(own.errors);
+        total.samples.extend(own.samples);
     }
     total
 }

@@ -3,9 +3,10 @@
 use std::io::Read;
 
 use qd_command::{
-    Failure,
-    filter::JsonFields,
-    output::{print_data, print_json},
+    Failure, ResultExt,
+    filter::{self, JsonFields},
+    output::{print_data, print_json, print_stderr},
+    rows,
 };
 use qd_core::{
     Filter, Schema,
@@ -17,7 +18,10 @@ use qd_kv_model::{Space, hex, unhex};
 use qd_kv_view::prefix_end;
 use serde_json::{Value, json};
 
-use super::args::{CasArgs, GetArgs, KeyArgs, KeyspaceArgs, PutArgs, ScanArgs, TxnArgs};
+use super::{
+    args::{CasArgs, GetArgs, KeyArgs, KeyspaceArgs, PutArgs, ScanArgs, TxnArgs},
+    store::Store,
+};
 
 /// A key and its value.
 type Pair = (Vec<u8>, Vec<u8>);
@@ -72,6 +76,16 @@ impl KeyspaceArgs {
         }
     }
 
+    /// Prints a key on a line, with its value after a tab.
+    fn print_pair(&self, key: &[u8], value: Option<&Vec<u8>>) {
+        self.print_bytes(key);
+        if let Some(value) = value {
+            print_data(b"\t");
+            self.print_bytes(value);
+        }
+        print_data(b"\n");
+    }
+
     fn text(&self, bytes: &[u8]) -> String {
         if self.hex {
             hex(bytes)
@@ -85,18 +99,14 @@ impl KeyspaceArgs {
     }
 }
 
-pub(super) fn get(GetArgs { of: a, read }: &GetArgs) -> Result<(), Failure> {
+pub(super) fn get(GetArgs { key: a, read }: &GetArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
     let value = a.store.with(a.kind.space(), async |s| s.get(&key, read).await)?;
     if a.store.at.json {
         print_json(&a.kind.json(&key, value.as_deref()));
     } else if let Some(v) = &value {
-        if a.kind.hex {
-            print_data(&(hex(v) + "\n"));
-        } else {
-            print_data(v);
-            print_data(b"\n");
-        }
+        a.kind.print_bytes(v);
+        print_data(b"\n");
     }
     match value {
         Some(_) => Ok(()),
@@ -112,7 +122,7 @@ pub(super) fn put(a: &PutArgs) -> Result<(), Failure> {
             let mut all = Vec::new();
             std::io::stdin()
                 .read_to_end(&mut all)
-                .map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
+                .context("cannot read standard input")?;
             all
         }
     };
@@ -137,20 +147,14 @@ pub(super) fn delete(a: &KeyArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
-    let (start, end) = match &a.prefix {
-        Some(p) => {
-            let p = a.kind.read(p)?;
-            let end = prefix_end(&p);
-            (p, end)
-        }
-        None => (
-            a.kind.read(&a.start)?,
-            a.kind.read(a.end.as_deref().unwrap_or_default())?,
-        ),
+    let start = a.kind.read(a.prefix.as_ref().unwrap_or(&a.start))?;
+    let end = match a.prefix {
+        Some(_) => prefix_end(&start),
+        None => a.kind.read(a.end.as_deref().unwrap_or_default())?,
     };
     let filter = a.only.compile(&filter_schema())?;
-    qd_command::rows::refuse_time_bounds(&filter)?;
-    let (wanted, is_sorted) = (qd_command::rows::row_limit(&filter), !filter.sort().is_empty());
+    rows::refuse_time_bounds(&filter)?;
+    let (wanted, is_sorted) = (rows::row_limit(&filter), !filter.sort().is_empty());
     // One extra key detects truncation.
     let capacity = wanted.min(a.limit.saturating_add(1));
     let mut pairs = a.store.with(a.kind.space(), async |s| {
@@ -177,7 +181,7 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
         Ok(found)
     })?;
     if pairs.is_empty() {
-        qd_command::filter::refuse_doubtful(&filter)?;
+        filter::refuse_doubtful(&filter)?;
     }
     let is_truncated = pairs.len() > a.limit;
     pairs.truncate(a.limit);
@@ -185,18 +189,11 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
         match (a.store.at.json, a.keys_only) {
             (true, true) => print_json(&json!({"key": a.kind.text(&k)})),
             (true, false) => print_json(&a.kind.json(&k, Some(&v))),
-            (false, only) => {
-                a.kind.print_bytes(&k);
-                if !only {
-                    print_data(b"\t");
-                    a.kind.print_bytes(&v);
-                }
-                print_data(b"\n");
-            }
+            (false, keys_only) => a.kind.print_pair(&k, (!keys_only).then_some(&v)),
         }
     }
     if is_truncated {
-        qd_command::output::print_stderr(&format!(
+        print_stderr(&format!(
             "more keys follow the first {}; raise --limit, or use `qd kv export`",
             a.limit
         ));
@@ -207,9 +204,8 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
 pub(super) fn cas(a: &CasArgs) -> Result<(), Failure> {
     let (key, value) = (a.kind.read(&a.key)?, a.kind.read(&a.value)?);
     let expected = a.expect.as_ref().map(|e| a.kind.read(e)).transpose()?;
-    let (done, before) = a.store.with(a.kind.space(), async |s| {
-        s.swap(&key, expected.as_deref(), &value).await
-    })?;
+    let swap = async |store: Store| store.swap(&key, expected.as_deref(), &value).await;
+    let (done, before) = a.store.with(a.kind.space(), swap)?;
     if a.store.at.json {
         print_json(&json!({"swapped": done, "before": before.as_ref().map(|b| a.kind.text(b))}));
     }
@@ -239,8 +235,7 @@ fn step(text: &str) -> Result<Step, Failure> {
 pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
     let mut lines = a.steps.clone();
     if lines.is_empty() {
-        let text = std::io::read_to_string(std::io::stdin())
-            .map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
+        let text = std::io::read_to_string(std::io::stdin()).context("cannot read standard input")?;
         lines.extend(text.lines().filter(|l| !l.trim().is_empty()).map(str::to_owned));
     }
     let steps = lines.iter().map(|l| step(l)).collect::<Result<Vec<_>, _>>()?;
@@ -255,14 +250,7 @@ pub(super) fn txn(a: &TxnArgs) -> Result<(), Failure> {
         print_json(&json!({"read": found, "commit_ts": ts}));
         return Ok(());
     }
-    for (k, v) in found {
-        print_data(k);
-        if let Some(v) = v {
-            print_data(b"\t");
-            print_data(&v);
-        }
-        print_data(b"\n");
-    }
+    found.iter().for_each(|(k, v)| kind.print_pair(k, v.as_ref()));
     Ok(())
 }
 

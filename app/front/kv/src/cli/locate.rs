@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use qd_command::{Cli, Failure, control, session};
+use qd_pane::Refused;
 use qd_sockets::SocketError;
 use serde_json::Value;
 
@@ -20,7 +21,7 @@ pub(super) fn fill_address(cli: &Cli, command: &mut KvCommand) -> Result<(), Fai
     };
     // A session's store has no TLS, so certificates mean another cluster.
     let uses_tls = at.tls.tls_ca.is_some() || at.tls.tls_cert.is_some();
-    let found = match cli.session.clone().or_else(session::current_session) {
+    let found = match cli.session_name() {
         Some(session) if !uses_tls => session_store(&session, cli.session.is_some())?,
         _ => None,
     };
@@ -47,7 +48,7 @@ fn target(command: &mut KvCommand) -> Option<&mut ClusterArgs> {
         C::Merge(a) => return Some(&mut a.at),
         C::Check(a) => return Some(&mut a.at),
         C::Node(a) => return Some(&mut a.at),
-        C::Get(a) => &mut a.of.store,
+        C::Get(a) => &mut a.key.store,
         C::Put(a) => &mut a.store,
         C::Delete(a) => &mut a.store,
         C::Scan(a) => &mut a.store,
@@ -63,7 +64,7 @@ fn target(command: &mut KvCommand) -> Option<&mut ClusterArgs> {
 
 /// Returns the address of a session's store. A store that is down is an error: the default address is another store.
 fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Failure> {
-    let sockets = session::sockets()?;
+    let sockets = session::sockets();
     match sockets.connect(session) {
         Ok(_) => {}
         Err(SocketError::Missing(_)) if !must_exist => return Ok(None),
@@ -75,8 +76,8 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
             let is_lazy = |pane: &&Value| pane["kind"] == "kv" && pane["lazy"] == true && pane["attached_to"].is_null();
             // It may be older than a running store, and must then be chosen.
             match panes.iter().find(is_lazy) {
-                Some(pane) => control::start_pane(&sockets, session, pane).and(Err("it is starting".to_owned())),
-                None => choose(&panes),
+                Some(pane) => control::start_pane(&sockets, session, pane).and(Err(Failure::failed("it is starting"))),
+                None => Ok(choose(&panes)?),
             }
         });
         match address {
@@ -92,13 +93,13 @@ fn session_store(session: &str, must_exist: bool) -> Result<Option<String>, Fail
 }
 
 /// Selects the store of the oldest KV pane, so that opening another one does not redirect commands.
-fn choose(panes: &[Value]) -> Result<Option<String>, String> {
+fn choose(panes: &[Value]) -> Result<Option<String>, Refused> {
     let stores = panes.iter().filter_map(|pane| {
         let text = |field: &str| pane[field].as_str().map(str::to_owned);
         let address = text("store_address").map(Ok).or_else(|| text("store_error").map(Err))?;
         Some((pane["id"].as_u64(), address))
     });
-    stores.min().map(|(_, address)| address).transpose()
+    stores.min().map(|(_, address)| address.map_err(Refused)).transpose()
 }
 
 #[cfg(test)]
@@ -116,6 +117,6 @@ mod tests {
         ];
         assert_eq!(choose(&panes[..1]), Ok(None));
         assert_eq!(choose(&panes[..2]), Ok(Some("127.0.0.1:7".to_owned())));
-        assert_eq!(choose(&panes), Err("disk full".to_owned()));
+        assert_eq!(choose(&panes), Err("disk full".into()));
     }
 }

@@ -24,55 +24,47 @@ pub(crate) enum KvCommands {
 
 impl qd_command::Command for KvCommands {
     fn run(self, cli: &Cli) -> Result<(), Failure> {
-        let Self::Kv(command) = self;
-        run(cli, command)
+        let Self::Kv(mut command) = self;
+        locate::fill_address(cli, &mut command)?;
+        match command {
+            KvCommand::Serve(a) => serve::run(&a),
+            KvCommand::Bench(a) => bench::run(&a),
+            KvCommand::Get(a) => data::get(&a),
+            KvCommand::Put(a) => data::put(&a),
+            KvCommand::Delete(a) => data::delete(&a),
+            KvCommand::Scan(a) => data::scan(&a),
+            KvCommand::Cas(a) => data::cas(&a),
+            KvCommand::Txn(a) => data::txn(&a),
+            KvCommand::Watch(a) => watch::run(&a),
+            KvCommand::Snapshot(c) => snapshot::run(&c),
+            KvCommand::Status(w) => admin::status(&w),
+            KvCommand::Members(w) => admin::members(&w),
+            KvCommand::Regions(w) => admin::regions(&w),
+            KvCommand::TransferLeader(a) => a.run(|region, node| AdminCommand::TransferLeader { region, node }),
+            KvCommand::AddLearner(a) => a.run(|region, node| AdminCommand::AddLearner { region, node }),
+            KvCommand::AddPeer(a) => a.run(|region, node| AdminCommand::AddPeer { region, node }),
+            KvCommand::Promote(a) => a.run(|region, node| AdminCommand::Promote { region, node }),
+            KvCommand::RemovePeer(a) => a.run(|region, node| AdminCommand::RemovePeer { region, node }),
+            KvCommand::MovePeer(MoveArgs { region, from, to, at }) => {
+                run_command(&at, &AdminCommand::MovePeer { region, from, to })
+            }
+            KvCommand::RemoveNode(a) => run_command(&a.at, &AdminCommand::RemoveNode { node: a.node }),
+            KvCommand::Merge(a) => run_command(&a.at, &AdminCommand::Merge { region: a.region }),
+            KvCommand::Compact(a) => run_command(&a.at, &AdminCommand::Compact { before: a.before }),
+            KvCommand::Mvcc(a) => admin::mvcc(&a),
+            KvCommand::Export(a) => snapshot::export(&a),
+            KvCommand::Import(a) => snapshot::import(&a),
+            KvCommand::UnsafeRecover(a) => serve::unsafe_recover(&a),
+            KvCommand::Split(a) => admin::split(&a),
+            KvCommand::Check(a) => admin::check(&a),
+            KvCommand::Node(a) => admin::node(&a),
+        }
     }
 }
 
-fn run(cli: &Cli, mut command: KvCommand) -> Result<(), Failure> {
-    locate::fill_address(cli, &mut command)?;
-    match command {
-        KvCommand::Serve(a) => serve::run(&a),
-        KvCommand::Bench(a) => bench::run(&a),
-        KvCommand::Get(a) => data::get(&a),
-        KvCommand::Put(a) => data::put(&a),
-        KvCommand::Delete(a) => data::delete(&a),
-        KvCommand::Scan(a) => data::scan(&a),
-        KvCommand::Cas(a) => data::cas(&a),
-        KvCommand::Txn(a) => data::txn(&a),
-        KvCommand::Watch(a) => watch::run(&a),
-        KvCommand::Snapshot(c) => snapshot::run(&c),
-        KvCommand::Status(w) => admin::status(&w),
-        KvCommand::Members(w) => admin::members(&w),
-        KvCommand::Regions(w) => admin::regions(&w),
-        KvCommand::TransferLeader(RegionArgs { region, node, at }) => {
-            run_command(&at, &AdminCommand::TransferLeader { region, node })
-        }
-        KvCommand::AddLearner(RegionArgs { region, node, at }) => {
-            run_command(&at, &AdminCommand::AddLearner { region, node })
-        }
-        KvCommand::AddPeer(RegionArgs { region, node, at }) => {
-            run_command(&at, &AdminCommand::AddPeer { region, node })
-        }
-        KvCommand::Promote(RegionArgs { region, node, at }) => {
-            run_command(&at, &AdminCommand::Promote { region, node })
-        }
-        KvCommand::RemovePeer(RegionArgs { region, node, at }) => {
-            run_command(&at, &AdminCommand::RemovePeer { region, node })
-        }
-        KvCommand::MovePeer(MoveArgs { region, from, to, at }) => {
-            run_command(&at, &AdminCommand::MovePeer { region, from, to })
-        }
-        KvCommand::RemoveNode(a) => run_command(&a.at, &AdminCommand::RemoveNode { node: a.node }),
-        KvCommand::Merge(a) => run_command(&a.at, &AdminCommand::Merge { region: a.region }),
-        KvCommand::Compact(a) => run_command(&a.at, &AdminCommand::Compact { before: a.before }),
-        KvCommand::Mvcc(a) => admin::mvcc(&a),
-        KvCommand::Export(a) => snapshot::export(&a),
-        KvCommand::Import(a) => snapshot::import(&a),
-        KvCommand::UnsafeRecover(a) => serve::unsafe_recover(&a),
-        KvCommand::Split(a) => admin::split(&a),
-        KvCommand::Check(a) => admin::check(&a),
-        KvCommand::Node(a) => admin::node(&a),
+impl RegionArgs {
+    fn run(&self, command: fn(u64, u64) -> AdminCommand) -> Result<(), Failure> {
+        run_command(&self.at, &command(self.region, self.node))
     }
 }
 

@@ -2,10 +2,7 @@
 
 use std::{
     io::Read,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -18,7 +15,6 @@ use qd_core::{Bytes, parse_duration};
 use qd_kv::{Cluster, Disk, Identity, MemberState, Settings, load_cluster_id};
 use qd_kv_serve::{ListenConfig, RemoteNodes, Secret, Server};
 use qd_kv_wire::tls::{Acceptor, Tls};
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::args::{RecoverArgs, ServeArgs};
 
@@ -27,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_SECRET_BYTES: u64 = 16 << 20;
 
 /// Returns the transport to nodes in other processes, if `--node` is set.
-fn others(a: &ServeArgs) -> Result<Option<RemoteNodes>, Failure> {
+fn remote_nodes(a: &ServeArgs) -> Result<Option<RemoteNodes>, Failure> {
     let (Some(node), Some(file)) = (a.node, &a.secret) else {
         return Ok(None);
     };
@@ -39,18 +35,13 @@ fn others(a: &ServeArgs) -> Result<Option<RemoteNodes>, Failure> {
             "the secret is too large: at most {MAX_SECRET_BYTES} bytes are allowed"
         )));
     }
-    Ok(Some(RemoteNodes::new(
-        node,
-        Secret::new(&text).map_err(file_error)?,
-        a.tls.dialer().map_err(Failure::usage)?,
-    )))
+    let secret = Secret::new(&text).map_err(file_error)?;
+    let dialer = a.tls.dialer().map_err(Failure::usage)?;
+    Ok(Some(RemoteNodes::new(node, secret, dialer)))
 }
 
 pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
-    let root = match &a.data {
-        Some(d) => d.clone(),
-        None => session::paths()?.state_dir.join("kv"),
-    };
+    let root = a.data.clone().unwrap_or_else(|| session::paths().state_dir.join("kv"));
     let region: Bytes = a.region_size.parse().map_err(Failure::usage)?;
     if region.0 < 1 << 16 {
         return Err(Failure::usage("invalid --region-size: the minimum is 64 KiB"));
@@ -59,11 +50,9 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     // Leave half the CPUs to the threads that write and apply the log.
     let runtime = super::runtime(std::thread::available_parallelism().map_or(1, |n| (n.get() / 2).clamp(1, 8)))?;
     let files = a.tls.files();
-    let tls = (files != Tls::default())
-        .then(|| Acceptor::new(&files))
-        .transpose()
-        .map_err(Failure::usage)?;
-    let others = others(a)?;
+    let tls = (files != Tls::default()).then(|| Acceptor::new(&files));
+    let tls = tls.transpose().map_err(Failure::usage)?;
+    let others = remote_nodes(a)?;
     let settings = match (a.node, &others) {
         (Some(node), Some(others)) => {
             // The cluster ID is fetched on the first join, then stored in the directory.
@@ -72,7 +61,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
                 Err(why) if !known && !a.join.is_empty() => return Err(Failure::failed(why)),
                 found => found.ok(),
             };
-            let cluster = load_cluster_id(&root, found).map_err(|e| Failure::from_error(&e))?;
+            let cluster = load_cluster_id(&root, found)?;
             if let Some(other) = found.filter(|n| *n != cluster) {
                 return Err(Failure::failed(format!(
                     "{} belongs to cluster {cluster}, and --join leads to cluster {other}; join with an empty directory",
@@ -86,10 +75,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
                 ..Settings::local(root.clone(), cluster, 1)
             }
         }
-        _ => {
-            let cluster = load_cluster_id(&root, None).map_err(|e| Failure::from_error(&e))?;
-            Settings::local(root.clone(), cluster, a.nodes)
-        }
+        _ => Settings::local(root.clone(), load_cluster_id(&root, None)?, a.nodes),
     };
     let settings = Settings {
         region_bytes: region.0,
@@ -97,12 +83,8 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         keep_versions,
         ..settings
     };
-    let ended = Arc::new(AtomicBool::new(false));
-    for s in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(s, Arc::clone(&ended))
-            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
-    }
-    let cluster = Cluster::start(settings).map_err(|e| Failure::from_error(&e))?;
+    let ended = qd_command::stop_flag()?;
+    let cluster = Cluster::start(settings)?;
     let listen = ListenConfig {
         address: a.listen.clone(),
         public: a.public.clone(),
@@ -110,9 +92,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         join: a.join.clone(),
         tls,
     };
-    let server = runtime
-        .block_on(Server::start(cluster.clone(), listen))
-        .map_err(|e| Failure::from_error(&e))?;
+    let server = runtime.block_on(Server::start(cluster.clone(), listen))?;
     if a.quiet {
         print(&format!("{}\n", server.address()));
     } else {
@@ -144,7 +124,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     drop(server);
     // Let in-flight responses finish.
     runtime.shutdown_timeout(Duration::from_secs(2));
-    cluster.shut_down().map_err(|e| Failure::from_error(&e))
+    cluster.shut_down().map_err(Failure::from)
 }
 
 /// Transfers this process's leaderships, so that the other nodes need not wait for an election.
@@ -165,8 +145,8 @@ pub(super) fn unsafe_recover(a: &RecoverArgs) -> Result<(), Failure> {
             a.data.display()
         )));
     }
-    let cluster = load_cluster_id(&a.data, None).map_err(|e| Failure::from_error(&e))?;
-    let regions = Disk::unsafe_recover(&dir, Identity { cluster, node }).map_err(|e| Failure::from_error(&e))?;
+    let cluster = load_cluster_id(&a.data, None)?;
+    let regions = Disk::unsafe_recover(&dir, Identity { cluster, node })?;
     print(&format!(
         "node {node} is the only voter of {} regions; delete the directories of all other nodes before any is started\n",
         regions.len()

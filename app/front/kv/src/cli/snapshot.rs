@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use qd_command::{Failure, output};
+use qd_command::{Failure, ResultExt, filter, output, rows};
 use qd_kv_client::backup;
 use qd_kv_view::{after, prefix_end};
 use serde_json::{Value, json};
@@ -18,19 +18,14 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
     super::runtime(1)?.block_on(async {
         match command {
             SnapshotCommand::Save(a) => {
-                let (pairs, ts) = backup::save(&a.at.connect().await?, &a.file)
-                    .await
-                    .map_err(Failure::failed)?;
-                print_result(
-                    &a.at,
-                    &json!({"pairs": pairs, "at": ts.0}),
-                    &format!("saved {pairs} keys as of {} to {}", ts.0, a.file.display()),
-                );
+                let client = a.at.connect().await?;
+                let (pairs, ts) = backup::save(&client, &a.file).await.map_err(Failure::failed)?;
+                let message = format!("saved {pairs} keys as of {} to {}", ts.0, a.file.display());
+                print_result(&a.at, &json!({"pairs": pairs, "at": ts.0}), &message);
             }
             SnapshotCommand::Restore(a) => {
-                let pairs = backup::restore(&a.at.connect().await?, &a.file)
-                    .await
-                    .map_err(Failure::failed)?;
+                let client = a.at.connect().await?;
+                let pairs = backup::restore(&client, &a.file).await.map_err(Failure::failed)?;
                 print_result(&a.at, &json!({"pairs": pairs}), &format!("{pairs} keys restored"));
             }
         }
@@ -39,7 +34,7 @@ pub(super) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
 }
 
 pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
-    let mut filter = qd_command::rows::StreamFilter::new(&a.only, &super::data::filter_schema())?;
+    let mut filter = rows::StreamFilter::new(&a.only, &super::data::filter_schema())?;
     let prefix = a.kind.read(&a.prefix)?;
     a.store.with(a.kind.space(), async |store| {
         let how = ReadArgs {
@@ -57,7 +52,7 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
                 let pair = a.kind.json(&key, Some(&value));
                 if filter.is_done() {
                     return Ok(());
-                } else if !filter.accepts(&qd_command::filter::JsonFields(&pair)) {
+                } else if !filter.accepts(&filter::JsonFields(&pair)) {
                     continue;
                 }
                 if !a.kind.hex && (str::from_utf8(&key).is_err() || str::from_utf8(&value).is_err()) {
@@ -66,8 +61,7 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
                         key.escape_ascii()
                     )));
                 }
-                output::write_data(format!("{pair}\n").as_bytes())
-                    .map_err(|e| Failure::failed(format!("cannot write to standard output: {e}")))?;
+                output::write_data(format!("{pair}\n").as_bytes()).context("cannot write to standard output")?;
             }
         }
         Ok(())
@@ -75,13 +69,10 @@ pub(super) fn export(a: &ExportArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn import(a: &ImportArgs) -> Result<(), Failure> {
-    let pair = |line: std::io::Result<String>| -> Result<_, String> {
-        let line: Value = serde_json::from_str(&line.map_err(|e| e.to_string())?).map_err(|_| "invalid JSON")?;
-        let field = |name: &str| {
-            a.kind
-                .read(line[name].as_str().ok_or(format!("missing string field {name:?}"))?)
-                .map_err(|e| e.text)
-        };
+    let pair = |line: std::io::Result<String>| -> Result<_, Failure> {
+        let line: Value = serde_json::from_str(&line?).map_err(|_| Failure::failed("invalid JSON"))?;
+        let missing = |name: &str| Failure::failed(format!("missing string field {name:?}"));
+        let field = |name: &str| a.kind.read(line[name].as_str().ok_or_else(|| missing(name))?);
         Ok((field("key")?, field("value")?))
     };
     a.store.with(a.kind.space(), async |store| {
@@ -99,11 +90,8 @@ pub(super) fn import(a: &ImportArgs) -> Result<(), Failure> {
         }
         written += batch.len();
         store.put_all(batch.into_iter().collect()).await?;
-        print_result(
-            &a.store.at,
-            &json!({"pairs": written}),
-            &format!("{written} keys imported"),
-        );
+        let message = format!("{written} keys imported");
+        print_result(&a.store.at, &json!({"pairs": written}), &message);
         Ok(())
     })
 }

@@ -2,7 +2,7 @@
 
 use qd_command::Failure;
 use qd_core::parse_duration;
-use qd_kv_client::{Client, ClientError, ReadFrom, Txn};
+use qd_kv_client::{Client, ReadFrom, Txn};
 use qd_kv_etcd::{Config, Session, Step, User};
 use qd_kv_model::{Pair, Space, Ts};
 use qd_kv_view::CommandError;
@@ -10,10 +10,6 @@ use qd_kv_wire::dial::{Dialer, SetupError};
 use qd_kv_wire::tls::Tls;
 
 use super::args::{ClusterArgs, ReadArgs, StoreArgs, TlsArgs};
-
-pub(super) fn client_failure(error: ClientError) -> Failure {
-    Failure::from_error(&error)
-}
 
 pub(super) fn etcd_failure(error: CommandError) -> Failure {
     Failure::failed(format!("etcd: {error}"))
@@ -35,9 +31,7 @@ impl TlsArgs {
 
 impl ClusterArgs {
     pub(super) async fn connect(&self) -> Result<Client, Failure> {
-        Client::connect(&self.pd, self.tls.dialer().map_err(Failure::usage)?)
-            .await
-            .map_err(client_failure)
+        Ok(Client::connect(&self.pd, self.tls.dialer().map_err(Failure::usage)?).await?)
     }
 }
 
@@ -50,15 +44,13 @@ impl StoreArgs {
         if space == Space::Raw {
             return Err(Failure::usage("etcd has no raw keys; remove --raw"));
         }
-        Ok(Some(
-            Session::new(Config {
-                endpoints: self.etcd.clone(),
-                tls: self.at.tls.files(),
-                user: self.user.as_deref().map(user).transpose()?,
-                ..Config::default()
-            })
-            .map_err(Failure::usage)?,
-        ))
+        let config = Config {
+            endpoints: self.etcd.clone(),
+            tls: self.at.tls.files(),
+            user: self.user.as_deref().map(user).transpose()?,
+            ..Config::default()
+        };
+        Session::new(config).map(Some).map_err(Failure::usage)
     }
 
     pub(super) async fn open(&self, space: Space) -> Result<Store, Failure> {
@@ -107,19 +99,11 @@ impl ReadArgs {
             (Some(ts), _) => Ts(ts),
             (_, Some(ago)) => {
                 let ago = parse_duration(ago).map_err(Failure::usage)?.as_millis() as u64;
-                Ts::compose(
-                    client
-                        .timestamp()
-                        .await
-                        .map_err(client_failure)?
-                        .physical_ms()
-                        .saturating_sub(ago),
-                    0,
-                )
+                Ts::compose(client.timestamp().await?.physical_ms().saturating_sub(ago), 0)
             }
-            _ => return client.begin().await.map_err(client_failure),
+            _ => return Ok(client.begin().await?),
         };
-        client.begin_at(ts).await.map_err(client_failure)
+        Ok(client.begin_at(ts).await?)
     }
 }
 
@@ -132,15 +116,14 @@ pub(super) enum Store {
 }
 
 impl Store {
-    pub(super) async fn get(&self, key: &[u8], how: &ReadArgs) -> Result<Option<Vec<u8>>, Failure> {
+    pub(super) async fn get(&self, key: &[u8], read: &ReadArgs) -> Result<Option<Vec<u8>>, Failure> {
         Ok(match self {
-            Self::Txn(c) => how.begin(c).await?.get(key).await.map_err(client_failure)?,
-            Self::Raw(c) => how.client(c).raw_get(key).await.map_err(client_failure)?,
-            Self::Etcd(s) => s
-                .get(key, how.as_of.unwrap_or(0))
-                .await
-                .map_err(etcd_failure)?
-                .map(|e| e.value),
+            Self::Txn(c) => read.begin(c).await?.get(key).await?,
+            Self::Raw(c) => read.client(c).raw_get(key).await?,
+            Self::Etcd(s) => {
+                let entry = s.get(key, read.as_of.unwrap_or(0)).await.map_err(etcd_failure)?;
+                entry.map(|entry| entry.value)
+            }
         })
     }
 
@@ -149,34 +132,22 @@ impl Store {
         start: &[u8],
         end: &[u8],
         limit: usize,
-        how: &ReadArgs,
+        read: &ReadArgs,
     ) -> Result<Vec<Pair>, Failure> {
         Ok(match self {
-            Self::Txn(c) => how
-                .begin(c)
-                .await?
-                .scan(start, end, limit)
-                .await
-                .map_err(client_failure)?,
-            Self::Raw(c) => how
-                .client(c)
-                .raw_scan(start, end, limit)
-                .await
-                .map_err(client_failure)?,
-            Self::Etcd(s) => s
-                .scan(start, end, limit, how.as_of.unwrap_or(0))
-                .await
-                .map_err(etcd_failure)?
-                .into_iter()
-                .map(|e| (e.key, e.value))
-                .collect(),
+            Self::Txn(c) => read.begin(c).await?.scan(start, end, limit).await?,
+            Self::Raw(c) => read.client(c).raw_scan(start, end, limit).await?,
+            Self::Etcd(s) => {
+                let entries = s.scan(start, end, limit, read.as_of.unwrap_or(0)).await;
+                Vec::from_iter(entries.map_err(etcd_failure)?.into_iter().map(|e| (e.key, e.value)))
+            }
         })
     }
 
     /// Returns the latest timestamp or revision. Raw keys have none.
     pub(super) async fn now(&self) -> Result<Option<u64>, Failure> {
         Ok(match self {
-            Self::Txn(c) => Some(c.timestamp().await.map_err(client_failure)?.0),
+            Self::Txn(c) => Some(c.timestamp().await?.0),
             Self::Raw(_) => None,
             Self::Etcd(s) => Some(s.txn(&[]).await.map_err(etcd_failure)?.1),
         })
@@ -185,30 +156,24 @@ impl Store {
     /// Writes a key and returns the commit timestamp or revision. `ttl` is in seconds and applies only to raw keys.
     pub(super) async fn put(&self, key: Vec<u8>, value: Vec<u8>, ttl: u64) -> Result<Option<u64>, Failure> {
         Ok(match self {
-            Self::Txn(c) => Some(c.put(&key, Some(&value)).await.map_err(client_failure)?.0),
-            Self::Raw(c) => c
-                .raw_put(&key, &value, ttl)
-                .await
-                .map(|()| None)
-                .map_err(client_failure)?,
+            Self::Txn(c) => Some(c.put(&key, Some(&value)).await?.0),
+            Self::Raw(c) => c.raw_put(&key, &value, ttl).await.map(|()| None)?,
             Self::Etcd(s) => Some(s.put(key, value).await.map_err(etcd_failure)?),
         })
     }
 
     pub(super) async fn put_all(&self, pairs: Vec<Pair>) -> Result<(), Failure> {
-        match self {
-            Self::Raw(c) => c.raw_put_all(&pairs).await.map_err(client_failure),
-            _ => self
-                .txn(&pairs.into_iter().map(|(k, v)| Step::Put(k, v)).collect::<Vec<_>>())
-                .await
-                .map(drop),
+        if let Self::Raw(c) = self {
+            return Ok(c.raw_put_all(&pairs).await?);
         }
+        let steps = Vec::from_iter(pairs.into_iter().map(|(key, value)| Step::Put(key, value)));
+        self.txn(&steps).await.map(drop)
     }
 
     pub(super) async fn delete(&self, key: Vec<u8>) -> Result<(), Failure> {
         match self {
-            Self::Txn(c) => c.put(&key, None).await.map(drop).map_err(client_failure),
-            Self::Raw(c) => c.raw_delete(&key).await.map_err(client_failure),
+            Self::Txn(c) => Ok(c.put(&key, None).await.map(drop)?),
+            Self::Raw(c) => Ok(c.raw_delete(&key).await?),
             Self::Etcd(_) => self.txn(&[Step::Delete(key)]).await.map(drop),
         }
     }
@@ -221,11 +186,11 @@ impl Store {
         value: &[u8],
     ) -> Result<(bool, Option<Vec<u8>>), Failure> {
         Ok(match self {
-            Self::Txn(c) => match c.swap(key, expected, Some(value)).await.map_err(client_failure)? {
+            Self::Txn(c) => match c.swap(key, expected, Some(value)).await? {
                 Ok(_) => (true, expected.map(<[u8]>::to_vec)),
                 Err(found) => (false, found),
             },
-            Self::Raw(c) => c.raw_swap(key, expected, value).await.map_err(client_failure)?,
+            Self::Raw(c) => c.raw_swap(key, expected, value).await?,
             Self::Etcd(s) => s.swap(key, expected, value).await.map_err(etcd_failure)?,
         })
     }
@@ -233,18 +198,18 @@ impl Store {
     /// Runs a transaction. Returns the value of each `get`, and the commit timestamp or revision.
     pub(super) async fn txn(&self, steps: &[Step]) -> Result<(Vec<Option<Vec<u8>>>, u64), Failure> {
         let mut txn = match self {
-            Self::Txn(c) => c.begin().await.map_err(client_failure)?,
+            Self::Txn(c) => c.begin().await?,
             Self::Raw(_) => return Err(Failure::usage("raw keys have no transactions")),
             Self::Etcd(s) => return s.txn(steps).await.map_err(etcd_failure),
         };
         let mut found = Vec::new();
         for step in steps {
             match step {
-                Step::Get(key) => found.push(txn.get(key).await.map_err(client_failure)?),
+                Step::Get(key) => found.push(txn.get(key).await?),
                 Step::Put(key, value) => txn.set(key, Some(value)),
                 Step::Delete(key) => txn.set(key, None),
             }
         }
-        Ok((found, txn.commit().await.map_err(client_failure)?.0))
+        Ok((found, txn.commit().await?.0))
     }
 }

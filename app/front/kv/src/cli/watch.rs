@@ -2,7 +2,7 @@
 
 use qd_command::{
     Failure,
-    filter::JsonFields,
+    filter::{self, JsonFields},
     output::{print_data, print_json},
     rows::StreamFilter,
 };
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::admin::try_endpoints;
 use super::args::{WatchArgs, WatchStart};
 
-fn changed(a: &WatchArgs, filter: &mut StreamFilter, key: &[u8], value: Option<&[u8]>, at: u64) {
+fn print_change(a: &WatchArgs, filter: &mut StreamFilter, key: &[u8], value: Option<&[u8]>, at: u64) {
     let mut line = a.kind.json(key, value);
     if !filter.accepts(&JsonFields(&line)) {
         return;
@@ -36,13 +36,10 @@ fn handle_event(a: &WatchArgs, filter: &mut StreamFilter, line: &[u8]) -> Result
     let bytes = |name: &str| unhex(line[name].as_str()?).ok();
     match (line["error"].as_str(), bytes("key")) {
         (Some(why), _) => return Err(Failure::failed(why)),
-        (_, Some(key)) => changed(
-            a,
-            filter,
-            &key,
-            bytes("value").as_deref(),
-            line["at"].as_u64().unwrap_or(0),
-        ),
+        (_, Some(key)) => {
+            let at = line["at"].as_u64().unwrap_or(0);
+            print_change(a, filter, &key, bytes("value").as_deref(), at);
+        }
         _ if a.store.at.json => print_json(&line),
         _ if line["missed"] == true => print_data("missed\n"),
         _ => {}
@@ -65,7 +62,7 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
             ));
         }
         Some(WatchStart::Time(time)) => {
-            let unix_time = time.resolve(qd_command::filter::now().at).since(Timestamp(0));
+            let unix_time = time.resolve(filter::now().at).since(Timestamp(0));
             Some(Ts::compose(unix_time.as_millis() as u64, 0).0)
         }
     };
@@ -73,7 +70,7 @@ pub(super) fn run(a: &WatchArgs) -> Result<(), Failure> {
         if let Some(etcd) = a.store.etcd(a.kind.space())? {
             let done = Notify::new();
             let changed = |key: &[u8], value: Option<&[u8]>, at| {
-                changed(a, &mut filter, key, value, at);
+                print_change(a, &mut filter, key, value, at);
                 if filter.is_done() {
                     done.notify_one();
                 }

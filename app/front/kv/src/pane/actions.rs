@@ -7,11 +7,11 @@ use qd_kv_view::{
     Action as Admin, Backend, ClusterStatus, Command, Confirmation, Keyspace, NodeId, NodeState, Region, RegionId,
     Role, Verb, Writes,
 };
-use qd_pane::PaneEvent;
+use qd_pane::{PaneEvent, Refused};
 
 use super::{
     KEYS, KvView, REGIONS,
-    requests::{Purpose, Write},
+    requests::{Purpose, Write, get_latest},
     rows::{self, Item},
     value::{key_text, parse_key},
 };
@@ -63,12 +63,9 @@ fn label(action: &Admin, status: &ClusterStatus) -> String {
         let peer = status.region(*region).and_then(|region| region.peer(peer));
         peer.map(|peer| status.node_name(peer.node)).unwrap_or_default()
     };
-    let of = |region: &RegionId| {
-        if status.regions.len() == 1 {
-            String::new()
-        } else {
-            format!(" of region {region}")
-        }
+    let of = |region: &RegionId| match status.regions.len() {
+        1 => String::new(),
+        _ => format!(" of region {region}"),
     };
     match action {
         Admin::TransferLeader { region, to } => format!("make {} the leader{}", peer_name(region, *to), of(region)),
@@ -99,6 +96,10 @@ fn label(action: &Admin, status: &ClusterStatus) -> String {
 fn admin_spec(keys: &'static str, action: Admin, status: &ClusterStatus) -> ActionSpec<Action> {
     let refusal = status.refusal(&action);
     ActionSpec::new(keys, label(&action, status), Action::Propose(action)).disabled(refusal)
+}
+
+fn prompt_spec(keys: &'static str, label: &'static str, input: Input) -> ActionSpec<Action> {
+    ActionSpec::new(keys, label, Action::Prompt(input))
 }
 
 fn replica_actions(region: &Region, node: NodeId) -> Vec<Admin> {
@@ -156,18 +157,12 @@ fn node_specs(node: NodeId, status: &ClusterStatus) -> Vec<ActionSpec<Action>> {
 }
 
 fn region_specs(region: &Region, status: &ClusterStatus) -> Vec<ActionSpec<Action>> {
-    let split = ActionSpec::new(
-        "",
-        "split the region\u{2026}",
-        Action::Prompt(Input::SplitKey(region.id)),
-    );
+    let split = prompt_spec("", "split the region\u{2026}", Input::SplitKey(region.id));
     let replicas = status.nodes.iter().flat_map(|node| replica_actions(region, node.id));
     let others = [Admin::Merge { region: region.id }].into_iter().chain(replicas);
     let others = others.map(|action| admin_spec("", action, status));
-    [split.disabled(status.refuses(Verb::Split))]
-        .into_iter()
-        .chain(others)
-        .collect()
+    let split = split.disabled(status.refuses(Verb::Split));
+    std::iter::once(split).chain(others).collect()
 }
 
 impl KvView {
@@ -175,12 +170,7 @@ impl KvView {
         let (spec, status, item) = (ActionSpec::new, &*self.cluster.picture(), cx.selected());
         let mut all = match item {
             Some(Item::Node(node)) => node_specs(*node, status),
-            Some(Item::Region(id)) => Vec::from_iter(
-                status
-                    .region(*id)
-                    .into_iter()
-                    .flat_map(|region| region_specs(region, status)),
-            ),
+            Some(Item::Region(id)) if let Some(region) = status.region(*id) => region_specs(region, status),
             Some(Item::Lease(lease)) => vec![admin_spec("D", Admin::Revoke { lease: *lease }, status).hint("revoke")],
             _ => Vec::new(),
         };
@@ -208,6 +198,7 @@ impl KvView {
             Keyspace::Versioned => ("show raw keys", Keyspace::Raw),
             Keyspace::Raw => ("show transactional keys", Keyspace::Versioned),
         };
+        let make_read_only = Action::Send(Command::AllowWrites(Writes::Off));
         all.extend([
             spec("e", "edit the value", Action::Edit)
                 .hint("edit")
@@ -224,18 +215,14 @@ impl KvView {
             spec("v", "show the value in the next format", Action::NextFormat)
                 .hint("format")
                 .require(has_value, "no value is open"),
-            spec(
-                if is_keys { "+" } else { "" },
-                "create a key\u{2026}",
-                Action::Prompt(Input::NewKey),
-            )
-            .hint("new key")
-            .require(is_keys, KEYS_ONLY)
-            .disabled(status.refuses(Verb::Put)),
+            prompt_spec(if is_keys { "+" } else { "" }, "create a key\u{2026}", Input::NewKey)
+                .hint("new key")
+                .require(is_keys, KEYS_ONLY)
+                .disabled(status.refuses(Verb::Put)),
             spec("u", "undo the last write", Action::Undo)
                 .require(self.undo.is_some(), "nothing to undo")
                 .disabled(status.refuses(Verb::Put)),
-            spec("g k", "go to a key prefix\u{2026}", Action::Prompt(Input::Prefix)).short("key prefix"),
+            prompt_spec("g k", "go to a key prefix\u{2026}", Input::Prefix).short("key prefix"),
             spec("x", "switch between the key tree and a list", Action::ToggleTree).require(is_keys, KEYS_ONLY),
             spec("Right", "expand the folder", Action::Expand)
                 .keys_only()
@@ -256,32 +243,20 @@ impl KvView {
                 .keys_only()
                 .require(item.is_some(), "no row is selected"),
             spec("r", "refresh", Action::Refresh),
-            spec(
-                if is_keys { "" } else { "+" },
-                "add a node\u{2026}",
-                Action::Prompt(Input::NodeAddress),
-            )
-            .disabled(status.refuses(Verb::AddNode)),
+            prompt_spec(if is_keys { "" } else { "+" }, "add a node\u{2026}", Input::NodeAddress)
+                .disabled(status.refuses(Verb::AddNode)),
             admin_spec("", Admin::Check, status),
-            spec(
-                "",
-                "compact old versions\u{2026}",
-                Action::Prompt(Input::CompactRevision),
-            )
-            .disabled(status.refuses(Verb::Compact)),
+            prompt_spec("", "compact old versions\u{2026}", Input::CompactRevision)
+                .disabled(status.refuses(Verb::Compact)),
             match status.writes {
-                Writes::On => spec(
-                    "W",
-                    "make this pane read-only",
-                    Action::Send(Command::AllowWrites(Writes::Off)),
-                ),
+                Writes::On => spec("W", "make this pane read-only", make_read_only),
                 Writes::Off => spec("W", "enable writes", Action::EnableWrites),
             },
         ]);
         all
     }
 
-    pub(super) fn run_action(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
+    pub(super) fn run_action(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), Refused> {
         let (status, space) = (self.cluster.picture(), self.space);
         match (action, cx.selected().cloned()) {
             (Action::Open, Some(Item::Folder(prefix))) => self.set_expanded(&prefix, !self.tree.is_open(&prefix)),
@@ -300,13 +275,8 @@ impl KvView {
             }
             (Action::Collapse, Some(item)) => {
                 let is_parent = |other: &Item| matches!(other, Item::Folder(prefix) if *other != item && item.path().starts_with(prefix));
-                if let Some(key) = cx
-                    .rows()
-                    .iter()
-                    .rfind(|row| is_parent(&row.item))
-                    .map(|row| row.key.clone())
-                {
-                    cx.select(key);
+                if let Some(parent) = cx.rows().iter().rfind(|row| is_parent(&row.item)) {
+                    cx.select(parent.key.clone());
                 }
             }
             (Action::ToggleDetail, _) if cx.is_detail_open() => cx.close_detail(),
@@ -325,13 +295,8 @@ impl KvView {
                     Some(item @ (Item::Folder(_) | Item::Key(_))) => item.path().to_vec(),
                     _ => self.tree.root.clone(),
                 };
-                self.send(
-                    Command::Watch {
-                        space,
-                        prefix: prefix.clone(),
-                    },
-                    Purpose::Watch(prefix),
-                );
+                let purpose = Purpose::Watch(prefix.clone());
+                self.send(Command::Watch { space, prefix }, purpose);
             }
             (Action::NextFormat, _) => self.next_format(cx),
             (Action::Refresh, _) => self.reload_keys(),
@@ -345,26 +310,12 @@ impl KvView {
                 let entry = self
                     .whole_entry(cx)
                     .ok_or("the value is not fully loaded; d loads it")?;
-                let text = String::from_utf8_lossy(&entry.value).into_owned();
-                cx.emit(PaneEvent::Copied(text));
+                cx.emit(PaneEvent::Copied(String::from_utf8_lossy(&entry.value).into_owned()));
             }
-            (Action::Edit, Some(Item::Key(entry))) => self.send(
-                Command::Get {
-                    space,
-                    key: entry.key,
-                    at: None,
-                },
-                Purpose::Edit(space),
-            ),
+            (Action::Edit, Some(Item::Key(entry))) => self.send(get_latest(space, entry.key), Purpose::Edit(space)),
             (Action::Delete, Some(Item::Key(entry))) => {
                 let question = Confirm::new(format!("delete {}?", key_text(&entry.key)));
-                let write = Write {
-                    space,
-                    key: entry.key.clone(),
-                    value: None,
-                    before: Some(entry),
-                };
-                cx.confirm(question, Action::Write(Box::new(write)));
+                cx.confirm(question, Action::Write(Write::deleting(space, entry)));
             }
             (Action::Undo, _) => {
                 let undo = self.undo.take().ok_or("nothing to undo")?;
@@ -387,7 +338,7 @@ impl KvView {
         Ok(())
     }
 
-    fn propose(&mut self, action: Admin, cx: &mut Context<Self>) -> Result<(), String> {
+    fn propose(&mut self, action: Admin, cx: &mut Context<Self>) -> Result<(), Refused> {
         let status = self.cluster.picture();
         status.refusal(&action).map_or(Ok(()), Err)?;
         let impact = status.impact(&action);
@@ -402,10 +353,10 @@ impl KvView {
     }
 
     fn prompt(&self, input: Input, selected: Option<&Item>) -> Prompt {
-        match input {
-            Input::Prefix => Prompt::new(
+        let (label, text, help) = match input {
+            Input::Prefix => (
                 "key prefix: ",
-                &key_text(&self.tree.root),
+                key_text(&self.tree.root),
                 "for example app/; empty shows all keys",
             ),
             Input::NewKey => {
@@ -415,35 +366,30 @@ impl KvView {
                     Some(Item::Key(_)) => &[],
                     _ => path,
                 };
-                Prompt::new(
-                    "key = value: ",
-                    &key_text(folder),
-                    "for example app/limit = 5; the key must not exist yet",
-                )
+                let help = "for example app/limit = 5; the key must not exist yet";
+                ("key = value: ", key_text(folder), help)
             }
-            Input::SplitKey(region) => Prompt::new(
-                format!("split region {region} at key: "),
-                "",
-                "the first key of the new region",
-            ),
+            Input::SplitKey(region) => {
+                let label = format!("split region {region} at key: ");
+                return Prompt::new(label, "", "the first key of the new region");
+            }
             Input::SnapshotFile(_) => {
                 let name = self.cluster.picture().name.replace([':', '/'], "-");
-                Prompt::new("save to: ", &format!("{name}.db"), "the path of a new file")
+                ("save to: ", format!("{name}.db"), "the path of a new file")
             }
-            Input::NodeAddress => Prompt::new(
-                "peer address: ",
-                "",
-                "for example http://10.0.0.4:2380; the node joins as a learner",
-            ),
-            Input::CompactRevision => Prompt::new(
-                "compact before revision: ",
-                "",
-                "empty keeps only the latest version of each key",
-            ),
-        }
+            Input::NodeAddress => {
+                let help = "for example http://10.0.0.4:2380; the node joins as a learner";
+                ("peer address: ", String::new(), help)
+            }
+            Input::CompactRevision => {
+                let help = "empty keeps only the latest version of each key";
+                ("compact before revision: ", String::new(), help)
+            }
+        };
+        Prompt::new(label, &text, help)
     }
 
-    pub(super) fn submit_input(&mut self, input: Input, typed: &str, cx: &mut Context<Self>) -> Result<(), String> {
+    pub(super) fn submit_input(&mut self, input: Input, typed: &str, cx: &mut Context<Self>) -> Result<(), Refused> {
         let text = typed.trim();
         let action = match input {
             Input::Prefix => {
@@ -467,7 +413,7 @@ impl KvView {
                 region,
                 key: parse_key(text),
             },
-            Input::SnapshotFile(_) if text.is_empty() => return Err("a file name is required".to_owned()),
+            Input::SnapshotFile(_) if text.is_empty() => return Err("a file name is required".into()),
             Input::SnapshotFile(node) => {
                 let to = std::path::absolute(qd_os::path::expand(text));
                 Admin::Snapshot {

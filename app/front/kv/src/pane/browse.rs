@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use qd_core::Filter;
 use qd_kit::{Column, Context, InputError, Row};
 use qd_kv_view::{Backend, ClusterStatus, Command, List, Page, Region, Row as ListRow};
+use qd_pane::Refused;
 
 use super::{
     KvView,
@@ -164,7 +165,7 @@ impl KvView {
         }
     }
 
-    pub(super) fn continue_scan(&mut self, page: Result<Page, String>) -> Result<(), String> {
+    pub(super) fn continue_scan(&mut self, page: Result<Page, Refused>) -> Result<(), Refused> {
         let Some(scan) = &mut self.scan else { return Ok(()) };
         scan.next = None;
         let page = page?;
@@ -183,9 +184,8 @@ impl KvView {
     }
 
     pub(super) fn key_rows(&self) -> Vec<Row<Item>> {
-        self.scan
-            .as_ref()
-            .map_or_else(|| self.tree_rows(), |scan| scan.matches.clone())
+        let matches = self.scan.as_ref().map(|scan| scan.matches.clone());
+        matches.unwrap_or_else(|| self.tree_rows())
     }
 
     pub(super) fn tree_rows(&self) -> Vec<Row<Item>> {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use qd_command::view::known_fields;
 use qd_core::{Bytes, WakeGuard};
 use qd_kit::{Context, Detail, Line, field, format, line};
 use qd_kv_view::{
@@ -13,7 +14,7 @@ use qd_ui::Role;
 
 use super::{
     KEYS, KvView, overview,
-    requests::Purpose,
+    requests::{Purpose, get_latest},
     rows::{self, Item},
     value::{self, FORMATS, key_text, preview, revision_text},
 };
@@ -67,11 +68,7 @@ impl KvView {
                 limit: MAX_VERSIONS,
             }),
             // The matches of a filter are not reloaded when the data changes.
-            Item::Key(entry) if !entry.is_whole() || self.scan.is_some() => Some(Command::Get {
-                space,
-                key: entry.key.clone(),
-                at: None,
-            }),
+            Item::Key(entry) if !entry.is_whole() || self.scan.is_some() => Some(get_latest(space, entry.key.clone())),
             Item::Region(id) if status.refuses(Verb::Log).is_none() => {
                 let region = status.region(*id)?;
                 let node = region.leader_node().or(region.peers.first().map(|peer| peer.node))?;
@@ -164,10 +161,8 @@ impl KvView {
             _ => cx.selected_row().map(rows::title).unwrap_or_default(),
         };
         let lines = match cx.selected() {
-            _ if is_live => self
-                .watch
-                .as_ref()
-                .map_or_else(|| dim("no watch is active; f watches the selection"), watch_lines),
+            _ if is_live && let Some(watch) = &self.watch => watch_lines(watch),
+            _ if is_live => dim("no watch is active; f watches the selection"),
             Some(Item::Key(_)) => self.key_lines(cx),
             Some(Item::Node(id)) => node_lines(status.node(*id)?, &status, width),
             Some(Item::Region(id)) => self.region_lines(status.region(*id)?, &status, width),
@@ -185,10 +180,8 @@ impl KvView {
     }
 
     fn key_lines(&self, cx: &Context<Self>) -> Vec<Line> {
-        match (
-            &self.detail.reply,
-            self.whole_entry(cx).filter(|_| cx.detail.section != HISTORY),
-        ) {
+        let entry = self.whole_entry(cx).filter(|_| cx.detail.section != HISTORY);
+        match (&self.detail.reply, entry) {
             (_, Some(entry)) => value_lines(entry, self.detail.format),
             (Some(Ok(Answer::History(versions))), _) if versions.is_empty() => dim("no versions are stored"),
             (Some(Ok(Answer::History(versions))), _) => versions.iter().map(version_line).collect(),
@@ -201,29 +194,23 @@ impl KvView {
     fn region_lines(&self, region: &Region, status: &ClusterStatus, width: u16) -> Vec<Line> {
         let mut lines = vec![field("range", rows::range_text(region))];
         lines.extend(overview::replica_lines(region, status, width));
-        lines.extend(
-            region
-                .hot_keys
-                .iter()
-                .take(3)
-                .map(|(key, rate)| field("hot key", format!("{}  {rate:.0}/s", key_text(key)))),
-        );
+        for (key, rate) in region.hot_keys.iter().take(3) {
+            lines.push(field("hot key", format!("{}  {rate:.0}/s", key_text(key))));
+        }
         lines.push(Vec::new());
         match (&self.detail.reply, status.refuses(Verb::Log)) {
             (_, Some(reason)) => lines.push(line(reason, Role::TextDim)),
             (Some(Err(error)), _) => lines.push(line(format!("cannot read the Raft log: {error}"), Role::TextError)),
             (Some(Ok(Answer::Log(log))), _) => {
                 lines.push(line("the leader's Raft log, newest first", Role::TextInfo));
-                lines.extend(log.iter().rev().map(|entry| {
-                    vec![
+                for entry in log.iter().rev() {
+                    let size = Bytes(entry.size).to_string();
+                    lines.push(vec![
                         (format!("{:>9} ", entry.index), Role::TextInfo),
-                        (
-                            format!("term {:<4} {:>8}  ", entry.term, Bytes(entry.size).to_string()),
-                            Role::TextDim,
-                        ),
+                        (format!("term {:<4} {size:>8}  ", entry.term), Role::TextDim),
                         (entry.text.clone(), Role::Text),
-                    ]
-                }));
+                    ]);
+                }
             }
             _ => lines.push(line("loading the Raft log", Role::TextDim)),
         }
@@ -245,11 +232,8 @@ fn value_lines(entry: &Entry, chosen: Option<ValueFormat>) -> Vec<Line> {
         .lease
         .map(|lease| format!(" \u{b7} lease {lease:x}"))
         .unwrap_or_default();
-    let mut lines = dim(format!(
-        "{} as {}{writes}{lease}",
-        Bytes(entry.value.len() as u64),
-        view.kind.name()
-    ));
+    let size = Bytes(entry.value.len() as u64);
+    let mut lines = dim(format!("{size} as {}{writes}{lease}", view.kind.name()));
     lines.extend(view.notes.into_iter().map(|note| line(note, Role::TextWarn)));
     lines.extend(view.lines.into_iter().map(|text| line(text, Role::Text)));
     lines
@@ -263,17 +247,13 @@ fn version_line(version: &Version) -> Line {
         VersionKind::Lock => ("lock", Role::TextDim),
     };
     let mut spans = line(format!("{:>10}  ", revision_text(version.modified)), Role::TextInfo);
-    spans.extend(
-        version
-            .when
-            .map(|at| (format!("{}  ", at.date_time(&qd_kit::now().zone)), Role::TextDim)),
-    );
+    if let Some(at) = version.when {
+        spans.push((format!("{}  ", at.date_time(&qd_kit::now().zone)), Role::TextDim));
+    }
     spans.push((format!("{operation:<9}"), role));
     if let VersionKind::Put(value) = &version.kind {
-        spans.extend([
-            (format!("{}  ", Bytes(value.len() as u64)), Role::TextDim),
-            (preview(value), Role::Text),
-        ]);
+        spans.push((format!("{}  ", Bytes(value.len() as u64)), Role::TextDim));
+        spans.push((preview(value), Role::Text));
     }
     spans
 }
@@ -288,10 +268,8 @@ fn watch_lines(watch: &Watch) -> Vec<Line> {
     let count = format::plural(watch.received + dropped, "change");
     let mut lines = dim(format!("{prefix}: {count} since the watch started \u{b7} f stops it"));
     if dropped > 0 {
-        lines.push(line(
-            format!("{} arrived too fast to be shown", format::count(dropped)),
-            Role::TextWarn,
-        ));
+        let text = format!("{} arrived too fast to be shown", format::count(dropped));
+        lines.push(line(text, Role::TextWarn));
     }
     lines.extend(watch.changes.iter().rev().map(|change| {
         let time = (format!("{:.8}  ", change.when.time_of_day(&zone)), Role::TextDim);
@@ -327,10 +305,7 @@ fn node_lines(node: &Node, status: &ClusterStatus, width: u16) -> Vec<Line> {
         ("role", Some(rows::role_text(&summary, status.regions.len()))),
         ("address", Some(node.address.clone())),
         ("ID", Some(format!("{:x}", node.id))),
-        (
-            "version",
-            Some(node.version.clone()).filter(|version| !version.is_empty()),
-        ),
+        ("version", (!node.version.is_empty()).then(|| node.version.clone())),
         ("database", node.size.map(|size| format!("{}{in_use}", Bytes(size)))),
         ("latency", node.round_trip.map(format::duration)),
         ("sync p99", node.sync.map(format::duration)),
@@ -338,37 +313,26 @@ fn node_lines(node: &Node, status: &ClusterStatus, width: u16) -> Vec<Line> {
         ("cpu", node.cpu.map(|share| format!("{:.1}%", share * 100.0))),
         ("last seen", node.heard.map(|at| at.date_time(&qd_kit::now().zone))),
     ];
-    lines.extend(fields.into_iter().filter_map(|(name, value)| Some(field(name, value?))));
+    lines.extend(known_fields(fields));
     lines.push(Vec::new());
-    match status
-        .regions
-        .iter()
-        .find(|region| region.peers.iter().any(|peer| peer.node == node.id))
-    {
+    let is_hosted = |region: &&Region| region.peers.iter().any(|peer| peer.node == node.id);
+    match status.regions.iter().find(is_hosted) {
         Some(region) if summary.peers == 1 => lines.extend(overview::replica_lines(region, status, width)),
-        Some(_) => lines.push(line(
-            format!(
-                "hosts {} regions and leads {}; Enter lists them",
-                summary.peers, summary.leads
-            ),
-            Role::TextInfo,
-        )),
+        Some(_) => {
+            let (peers, leads) = (summary.peers, summary.leads);
+            let text = format!("hosts {peers} regions and leads {leads}; Enter lists them");
+            lines.push(line(text, Role::TextInfo));
+        }
         None => {}
     }
     lines
 }
 
 fn lease_lines(lease: &Lease) -> Vec<Line> {
+    let [left, granted] = [lease.left, lease.granted].map(format::duration);
     let mut lines = vec![
         field("lease", format!("{0:x} (decimal {0})", lease.id)),
-        field(
-            "ttl",
-            format!(
-                "{} of {}",
-                format::duration(lease.left),
-                format::duration(lease.granted)
-            ),
-        ),
+        field("ttl", format!("{left} of {granted}")),
         line(format::plural(lease.keys.len() as u64, "attached key"), Role::TextInfo),
     ];
     lines.extend(lease.keys.iter().map(|key| line(key_text(key), Role::Text)));
@@ -382,10 +346,6 @@ fn lock_lines(lock: &Lock) -> Vec<Line> {
         field("start ts", lock.start.to_string()),
         field("ttl", format::duration(lock.ttl)),
     ];
-    lines.extend(
-        lock.waiting
-            .iter()
-            .map(|transaction| field("waiting", transaction.to_string())),
-    );
+    lines.extend(lock.waiting.iter().map(|txn| field("waiting", txn.to_string())));
     lines
 }

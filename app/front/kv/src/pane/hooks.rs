@@ -12,6 +12,7 @@ use qd_ui::Role;
 use super::{
     KEYS, KvView,
     detail::LIVE,
+    requests::get_latest,
     rows::{self, Item},
     value::{key_text, preview},
 };
@@ -45,9 +46,8 @@ fn append_keys(cluster: &dyn Cluster, space: Keyspace, text: &mut Vec<u8>, keys:
             if text.len() > MAX_SEARCHED_BYTES {
                 return None;
             }
-            let get = |key| request(Command::Get { space, key, at: None });
             if !entry.is_whole()
-                && let Some(Answer::Entry(Some(whole))) = get(entry.key.clone())
+                && let Some(Answer::Entry(Some(whole))) = request(get_latest(space, entry.key.clone()))
             {
                 entry = whole;
             }
@@ -97,10 +97,9 @@ impl SessionHooks for KvView {
     }
 
     fn go_to(&mut self, _: Option<u32>, line: u64, cx: &mut Context<Self>) -> Result<(), Refused> {
-        let found = usize::try_from(line.wrapping_sub(1))
-            .ok()
-            .and_then(|index| self.searched.lock().get(index).cloned());
-        let (space, key) = found.ok_or_else(|| Refused("key not found in the last search".to_owned()))?;
+        let index = usize::try_from(line.wrapping_sub(1)).ok();
+        let found = index.and_then(|index| self.searched.lock().get(index).cloned());
+        let (space, key) = found.ok_or("key not found in the last search")?;
         self.go_to_key(space, key, cx);
         Ok(())
     }
@@ -108,49 +107,30 @@ impl SessionHooks for KvView {
     fn reveal(&mut self, record: &Record, cx: &mut Context<Self>) -> Result<(), Refused> {
         if let Some(Value::Str(key)) = record.get("key") {
             let is_raw = record.get("raw") == Some(&Value::Bool(true));
-            self.go_to_key(
-                if is_raw { Keyspace::Raw } else { Keyspace::Versioned },
-                key.as_bytes().to_vec(),
-                cx,
-            );
+            let space = if is_raw { Keyspace::Raw } else { Keyspace::Versioned };
+            self.go_to_key(space, key.as_bytes().to_vec(), cx);
         }
         Ok(())
     }
 
     /// Returns the values of secret keys as they are drawn, since a value is not always next to its key.
     fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
-        let changes = self
-            .watch
-            .iter()
-            .flat_map(|watch| &watch.changes)
-            .filter_map(|change| change.now.as_ref());
-        let mut texts = Vec::from_iter(
-            changes
-                .filter(|entry| is_secret(&entry.key))
-                .map(|entry| preview(&entry.value)),
-        );
+        let changes = self.watch.iter().flat_map(|watch| &watch.changes);
+        let secrets = changes.filter_map(|change| change.now.as_ref().filter(|entry| is_secret(&entry.key)));
+        let mut texts = Vec::from_iter(secrets.map(|entry| preview(&entry.value)));
         let is_secret_key = |item: &Item| matches!(item, Item::Key(entry) if is_secret(&entry.key));
         if cx.is_detail_open() {
             let is_live = cx.detail.section == LIVE;
             let is_all_secret = !is_live && cx.selected().is_some_and(is_secret_key);
             let is_wrapped_secret =
                 |part: &str| is_live && cx.detail.is_wrapped && texts.iter().any(|text| text.contains(part));
-            let values = cx
-                .detail
-                .rows()
-                .iter()
-                .flatten()
-                .filter(|(_, role)| *role == Role::Text)
-                .map(|(text, _)| text);
+            let spans = cx.detail.rows().iter().flatten();
+            let values = spans.filter(|(_, role)| *role == Role::Text).map(|(text, _)| text);
             let drawn = Vec::from_iter(values.filter(|text| is_all_secret || is_wrapped_secret(text)).cloned());
             texts.extend(drawn);
         }
-        texts.extend(
-            cx.rows()
-                .iter()
-                .filter(|row| is_secret_key(&row.item))
-                .map(|row| row.cell_text(1).to_owned()),
-        );
+        let secret_rows = cx.rows().iter().filter(|row| is_secret_key(&row.item));
+        texts.extend(secret_rows.map(|row| row.cell_text(1).to_owned()));
         texts
     }
 

@@ -123,11 +123,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     view.browse(value::parse_key(option(spec, "prefix").unwrap_or_default()));
     let pane = context.pane(view, spec)?;
     context.publish(&*cluster);
-    let name = context.outlet.source().as_str();
-    context
-        .outlet
-        .bus()
-        .register_inlet(name, Arc::new(qd_kv_view::StoreInlet(cluster)));
+    let (name, inlet) = (context.outlet.source().as_str(), qd_kv_view::StoreInlet(cluster));
+    context.outlet.bus().register_inlet(name, Arc::new(inlet));
     Ok(Box::new(pane))
 }
 
@@ -143,12 +140,10 @@ impl View for KvView {
 
     fn title(&self, cx: &Context<Self>) -> String {
         let status = self.cluster.picture();
+        let nodes = format::plural(status.nodes.len() as u64, "node");
         let mut title = match status.backend {
             _ if status.name.is_empty() => "kv".to_owned(),
-            Backend::Embedded => format!(
-                "kv \u{25b8} {} in this session",
-                format::plural(status.nodes.len() as u64, "node")
-            ),
+            Backend::Embedded => format!("kv \u{25b8} {nodes} in this session"),
             other => format!("kv \u{25b8} {} {}", other.name(), status.name),
         };
         if cx.tab() == KEYS && !self.tree.root.is_empty() {
@@ -166,12 +161,12 @@ impl View for KvView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
-        self.run_action(action, cx)
+        Ok(self.run_action(action, cx)?)
     }
 
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
         let Action::Prompt(input) = action else { return Ok(()) };
-        Ok(self.submit_input(*input, text, cx)?)
+        Ok(self.submit_input(*input, text, cx).map_err(String::from)?)
     }
 
     fn edited(&mut self, action: Action, edited: Edited, cx: &mut Context<Self>) -> Result<(), String> {
@@ -218,26 +213,19 @@ impl View for KvView {
         match tab {
             CLUSTER => status.nodes.iter().map(|node| rows::node(node, &status)).collect(),
             KEYS => self.key_rows(),
-            REGIONS => status
-                .regions
-                .iter()
-                .map(|region| rows::region(region, &status))
-                .collect(),
-            LEASES => status
-                .locks
-                .iter()
-                .map(rows::lock)
-                .chain(status.leases.iter().map(rows::lease))
-                .collect(),
+            REGIONS => Vec::from_iter(status.regions.iter().map(|region| rows::region(region, &status))),
+            LEASES => {
+                let locks = status.locks.iter().map(rows::lock);
+                locks.chain(status.leases.iter().map(rows::lease)).collect()
+            }
             _ => rows::events(&status),
         }
     }
 
     fn rows_version(&self, tab: usize) -> Option<u64> {
-        Some(if tab == KEYS {
-            self.version
-        } else {
-            self.cluster.snapshot_version()
+        Some(match tab {
+            KEYS => self.version,
+            _ => self.cluster.snapshot_version(),
         })
     }
 
@@ -257,10 +245,8 @@ impl View for KvView {
             (CLUSTER, _) => "loading the cluster's members",
             (KEYS, Some(scan)) => {
                 let state = if scan.next.is_some() { " so far" } else { "" };
-                return format!(
-                    "0 of {} match the filter{state} \u{b7} Esc clears it",
-                    format::grouped(scan.scanned)
-                );
+                let total = format::grouped(scan.scanned);
+                return format!("0 of {total} match the filter{state} \u{b7} Esc clears it");
             }
             (KEYS, None) if self.tree.root.is_empty() => "no keys \u{b7} + creates one",
             (KEYS, None) => "no keys with this prefix \u{b7} Esc shows all",
@@ -279,14 +265,10 @@ impl View for KvView {
     }
 
     fn detail_version(&self, cx: &Context<Self>) -> Option<u64> {
-        Some(
-            self.version
-                + if cx.tab() == KEYS {
-                    0
-                } else {
-                    self.cluster.snapshot_version()
-                },
-        )
+        Some(match cx.tab() {
+            KEYS => self.version,
+            _ => self.version + self.cluster.snapshot_version(),
+        })
     }
 
     fn filter(&self, tab: usize) -> Option<String> {
@@ -320,10 +302,8 @@ impl View for KvView {
         let Some(scan) = self.scan.as_ref().filter(|_| cx.tab() == KEYS) else {
             return up;
         };
-        format!(
-            "{} \u{b7} {up}",
-            format::filter_status(&scan.text, cx.rows().len() as u64, scan.scanned)
-        )
+        let filter = format::filter_status(&scan.text, cx.rows().len() as u64, scan.scanned);
+        format!("{filter} \u{b7} {up}")
     }
 
     fn summary(&self, cx: &Context<Self>) -> Option<Line> {
@@ -337,24 +317,17 @@ impl View for KvView {
             return Some(line(format!("{name}: {error}"), Role::TextError));
         }
         if let Some(scan) = scan.filter(|scan| scan.is_truncated) {
-            let text = format!(
-                "search stopped after {} keys; more may match",
-                format::count(scan.scanned)
-            );
+            let scanned = format::count(scan.scanned);
+            let text = format!("search stopped after {scanned} keys; more may match");
             return Some(line(text, Role::TextWarn));
         }
         if tab == LEASES && status.leases.len() >= MAX_LEASES {
-            return Some(line(
-                format!("only the first {MAX_LEASES} leases are listed"),
-                Role::TextWarn,
-            ));
+            let text = format!("only the first {MAX_LEASES} leases are listed");
+            return Some(line(text, Role::TextWarn));
         }
         let keys: Option<u64> = status.regions.iter().map(|region| region.keys).sum();
-        let clock = if status.backend == Backend::Etcd {
-            "revision"
-        } else {
-            "timestamp"
-        };
+        let is_etcd = status.backend == Backend::Etcd;
+        let clock = if is_etcd { "revision" } else { "timestamp" };
         let parts = [
             scan.filter(|scan| scan.next.is_some())
                 .map(|scan| format!("{} keys scanned", format::count(scan.scanned))),
@@ -370,10 +343,8 @@ impl View for KvView {
         ];
         let latencies = status.latency.iter().filter(|_| tab == CLUSTER);
         let latencies = latencies.map(|latency| format!("{} p99 {}", latency.name, format::duration(latency.p99)));
-        Some(line(
-            Vec::from_iter(parts.into_iter().flatten().chain(latencies)).join(" \u{b7} "),
-            Role::TextDim,
-        ))
+        let parts = Vec::from_iter(parts.into_iter().flatten().chain(latencies));
+        Some(line(parts.join(" \u{b7} "), Role::TextDim))
     }
 
     fn metrics(&self, cx: &Context<Self>) -> Vec<String> {
@@ -387,16 +358,9 @@ impl View for KvView {
     fn banners(&self) -> Vec<Line> {
         let status = self.cluster.picture();
         let banner = |alarm: &qd_kv_view::Alarm| {
-            vec![
-                (
-                    format!("{}: alarm {}", status.node_name(alarm.node), alarm.name),
-                    Role::TextError,
-                ),
-                (
-                    "  writes fail until it is disarmed: select the node, then a".to_owned(),
-                    Role::TextWarn,
-                ),
-            ]
+            let problem = format!("{}: alarm {}", status.node_name(alarm.node), alarm.name);
+            let advice = "  writes fail until it is disarmed: select the node, then a";
+            vec![(problem, Role::TextError), (advice.to_owned(), Role::TextWarn)]
         };
         status.alarms.iter().map(banner).collect()
     }

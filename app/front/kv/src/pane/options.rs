@@ -2,9 +2,10 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use qd_command::view::refused;
 use qd_core::{
     SourceId,
-    supervise::{Backoff, Policy, SupervisorError},
+    supervise::{Backoff, Policy},
 };
 use qd_kit::{Field, FieldKind};
 use qd_kv_etcd::{Config, EtcdEngine, Session, Tls, User};
@@ -169,11 +170,9 @@ fn embedded_config(spec: &PaneSpec, state: Option<&Path>, name: &str) -> Result<
     let Ok(nodes @ 1..=9) = text.parse() else {
         return Err(Refused(format!("invalid `nodes` value `{text}`: expected 1 to 9")));
     };
-    let default_dir = || {
-        state.map_or_else(
-            || state_dir(spec, "kv"),
-            |state| state.join(name.replace(['/', '.'], "-")),
-        )
+    let default_dir = || match state {
+        Some(state) => state.join(name.replace(['/', '.'], "-")),
+        None => state_dir(spec, "kv"),
     };
     Ok(EngineConfig {
         data: option(spec, "data").map_or_else(default_dir, |dir| base_dir(spec).join(dir)),
@@ -199,38 +198,29 @@ fn access(spec: &PaneSpec) -> Result<(Access, Access), Refused> {
 /// Attaches to the cluster that the options name, or starts a store in the session.
 pub(super) fn start_engine(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Arc<dyn Cluster>, Refused> {
     let (supervisor, name) = (context.supervisor, spec.name.as_deref().unwrap_or("kv"));
-    let (source, refused) = (SourceId::new(name), |error: SupervisorError| Refused(error.to_string()));
+    let (source, policy) = (SourceId::new(name), Policy::default());
     let checked_config = |endpoints| -> Result<Config, Refused> {
         let (config, _runtime) = (attach_config(spec, endpoints)?, context.runtime.enter());
         // Creating a client validates the endpoints and TLS files without connecting.
-        Session::new(config.clone()).map_err(|error| Refused(error.to_string()))?;
+        Session::new(config.clone()).map_err(refused)?;
         Ok(config)
     };
     Ok(match (option(spec, "etcd"), option(spec, "pd")) {
         (Some(_), Some(_)) => return Err(Refused("`etcd` and `pd` cannot be set together".to_owned())),
         (None, Some(_)) if option(spec, "user").is_some() => {
-            return Err(Refused(
-                "`user` is unsupported for TiKV: authenticate with `cert` and `key`".to_owned(),
-            ));
+            return Err("`user` is unsupported for TiKV: authenticate with `cert` and `key`".into());
         }
         (None, Some(endpoints)) => {
             let Config {
                 endpoints, tls, writes, ..
             } = checked_config(endpoints)?;
             let config = qd_kv_tikv::Config { endpoints, tls, writes };
-            Arc::new(
-                supervisor
-                    .start::<TikvEngine>(source, config, Policy::default())
-                    .map_err(refused)?,
-            )
+            let handle = supervisor.start::<TikvEngine>(source, config, policy);
+            Arc::new(handle.map_err(refused)?)
         }
         (Some(endpoints), None) => {
-            let config = checked_config(endpoints)?;
-            Arc::new(
-                supervisor
-                    .start::<EtcdEngine>(source, config, Policy::default())
-                    .map_err(refused)?,
-            )
+            let handle = supervisor.start::<EtcdEngine>(source, checked_config(endpoints)?, policy);
+            Arc::new(handle.map_err(refused)?)
         }
         (None, None) => {
             let (access, fallback_access) = access(spec)?;
@@ -244,7 +234,7 @@ pub(super) fn start_engine(context: &OpenContext<'_>, spec: &PaneSpec) -> Result
             let policy = Policy {
                 max_failures: None,
                 backoff,
-                ..Policy::default()
+                ..policy
             };
             let run = move |config, cx| KvEngine::run_in_session(config, session.clone(), cx);
             Arc::new(supervisor.start_with(source, config, policy, run).map_err(refused)?)

@@ -40,17 +40,11 @@ pub(super) struct LoadHistory {
 
 impl LoadHistory {
     pub(super) fn record(&self, status: &ClusterStatus) {
+        let latencies = status.latency.iter().map(|latency| latency.p99.as_secs_f64());
         let samples = [
             (&self.writes, total_load(status, |load| load.writes)),
             (&self.reads, total_load(status, |load| load.reads)),
-            (
-                &self.latency,
-                status
-                    .latency
-                    .iter()
-                    .map(|latency| latency.p99.as_secs_f64())
-                    .reduce(f64::max),
-            ),
+            (&self.latency, latencies.reduce(f64::max)),
         ];
         for (series, value) in samples {
             if let Some(value) = value {
@@ -88,11 +82,10 @@ pub(super) fn lines(status: &ClusterStatus, size: Size) -> Vec<Line> {
     let mut lines: Vec<Line> = match status.regions.as_slice() {
         [] => return Vec::new(),
         [region] => section("replicas".to_owned(), replica_lines(region, status, width)).collect(),
-        all => section(
-            format!("{} regions: leader node, and load from 1 to 9", all.len()),
-            region_map(status, width),
-        )
-        .collect(),
+        all => {
+            let title = format!("{} regions: leader node, and load from 1 to 9", all.len());
+            section(title, region_map(status, width)).collect()
+        }
     };
     let jobs = status.jobs.iter().map(|job| {
         let total = job
@@ -102,10 +95,8 @@ pub(super) fn lines(status: &ClusterStatus, size: Size) -> Vec<Line> {
         line(format!("{}: {}{total}", job.what, Bytes(job.done)), Role::TextInfo)
     });
     lines.extend(section("in progress".to_owned(), jobs.collect()));
-    let (rows, zone) = (
-        usize::from(size.rows).saturating_sub(lines.len() + 1),
-        qd_kit::now().zone,
-    );
+    let rows = usize::from(size.rows).saturating_sub(lines.len() + 1);
+    let zone = qd_kit::now().zone;
     let events = status.timeline.iter().rev().take(rows).rev().map(|event| {
         vec![
             (format!("{:.8}  ", event.at.time_of_day(&zone)), Role::TextDim),
@@ -124,12 +115,8 @@ fn lag_bar(lag: u64, max_cells: usize) -> String {
 
 /// Returns one line per replica: its role, applied index, progress according to the leader, and lag.
 pub(super) fn replica_lines(region: &Region, status: &ClusterStatus, width: u16) -> Vec<Line> {
-    let widest = region
-        .peers
-        .iter()
-        .map(|peer| status.node_name(peer.node).chars().count())
-        .max()
-        .unwrap_or(0);
+    let name_width = |peer: &Peer| status.node_name(peer.node).chars().count();
+    let widest = region.peers.iter().map(name_width).max().unwrap_or(0);
     let replica = |peer: &Peer| {
         let is_leader = region.leader == Some(peer.id);
         let (raft_role, role) = match peer.role {
@@ -139,20 +126,16 @@ pub(super) fn replica_lines(region: &Region, status: &ClusterStatus, width: u16)
             PeerRole::Incoming => ("incoming", Role::RaftFollower),
             PeerRole::Demoting => ("demoting", Role::RaftFollower),
         };
-        let mut spans = line(
-            format!("{:<widest$}  {raft_role:<9}", status.node_name(peer.node)),
-            role,
-        );
+        let name = status.node_name(peer.node);
+        let mut spans = line(format!("{name:<widest$}  {raft_role:<9}"), role);
         spans.push(match peer.own {
             Some(own) => (format!("applied {:<9} ", own.applied), Role::Text),
             None => ("not responding    ".to_owned(), Role::TextError),
         });
         if let Some(progress) = peer.progress.filter(|_| !is_leader) {
             if usize::from(width) > widest + 80 {
-                spans.push((
-                    format!("match {:<9} next {:<9} ", progress.matched, progress.next),
-                    Role::TextDim,
-                ));
+                let indexes = format!("match {:<9} next {:<9} ", progress.matched, progress.next);
+                spans.push((indexes, Role::TextDim));
             }
             if progress.sending != ReplicationMode::Streaming {
                 spans.push((format!("{} ", progress.sending.as_str()), Role::TextWarn));
@@ -179,10 +162,8 @@ fn region_map(status: &ClusterStatus, width: u16) -> Vec<Line> {
         return Vec::new();
     }
     let load = |region: &Region| region.load.reads.unwrap_or(0.0) + region.load.writes.unwrap_or(0.0);
-    let (max_load, cells) = (
-        status.regions.iter().map(load).fold(0.0, f64::max),
-        width.min(count * 8),
-    );
+    let max_load = status.regions.iter().map(load).fold(0.0, f64::max);
+    let cells = width.min(count * 8);
     let cell = |cell: usize| {
         let region = &status.regions[cell * count / cells];
         let is_first = cell == 0 || (cell - 1) * count / cells != cell * count / cells;

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use qd_command::view::refused;
 use qd_core::supervise::{CallError, PendingReply};
 use qd_kit::{Confirm, Context, Edited};
 use qd_kv_view::{Answer, Command, CommandError, Entry, Expect, Keyspace, Page, Reply};
+use qd_pane::Refused;
 
 use super::{
     KvView,
@@ -50,7 +52,20 @@ pub(super) struct Write {
     pub(super) before: Option<Box<Entry>>,
 }
 
+pub(super) fn get_latest(space: Keyspace, key: Vec<u8>) -> Command {
+    Command::Get { space, key, at: None }
+}
+
 impl Write {
+    /// Creates the write that deletes an entry, unless it has changed.
+    pub(super) fn deleting(space: Keyspace, entry: Box<Entry>) -> Box<Self> {
+        Box::new(Self {
+            space,
+            key: entry.key.clone(),
+            value: None,
+            before: Some(entry),
+        })
+    }
     /// Returns the write that reverts this one, unless the old value was truncated. The revision that it expects is
     /// only known from the response.
     fn inverse(&self) -> Option<Box<Write>> {
@@ -88,35 +103,28 @@ impl Write {
     }
 }
 
-fn into_page(reply: Reply) -> Result<Page, String> {
-    match reply.map_err(|error| error.to_string())? {
+fn into_page(reply: Reply) -> Result<Page, Refused> {
+    match reply.map_err(refused)? {
         Answer::Page(page) => Ok(page),
-        _ => Err("cannot list keys: unexpected response".to_owned()),
+        _ => Err("cannot list keys: unexpected response".into()),
     }
 }
 
-fn open_editor(space: Keyspace, entry: Entry, cx: &mut Context<KvView>) -> Result<(), String> {
+fn open_editor(space: Keyspace, entry: Entry, cx: &mut Context<KvView>) -> Result<(), Refused> {
     std::str::from_utf8(&entry.value).map_err(|_| "cannot edit the value: it is not UTF-8 text")?;
     // Editors highlight syntax by the file's extension.
-    let name = if value::type_name(&entry.value) == "json" {
-        "value.json"
-    } else {
-        "value.txt"
-    };
+    let is_json = value::type_name(&entry.value) == "json";
+    let name = if is_json { "value.json" } else { "value.txt" };
     let text = entry.value.clone();
     let has_secret = is_secret(&entry.key);
-    let write = Write {
-        space,
-        key: entry.key.clone(),
-        value: None,
-        before: Some(Box::new(entry)),
-    };
-    let action = Action::Write(Box::new(write));
-    if has_secret {
-        cx.edit_secret(name, text, action)
+    // The edited text becomes its value.
+    let action = Action::Write(Write::deleting(space, Box::new(entry)));
+    let edit = if has_secret {
+        Context::edit_secret
     } else {
-        cx.edit(name, text, action)
-    }
+        Context::edit
+    };
+    Ok(edit(cx, name, text, action)?)
 }
 
 impl KvView {
@@ -129,20 +137,12 @@ impl KvView {
 
     pub(super) fn write(&mut self, write: Write) {
         let undo = write.inverse();
-        let Write {
-            space,
-            key,
-            value,
-            before,
-        } = write;
-        let verb = if value.is_some() { "wrote" } else { "deleted" };
-        let message = format!(
-            "{verb} {}{}",
-            key_text(&key),
-            if undo.is_some() { "; u undoes it" } else { "" }
-        );
-        let expect = before.map_or(Expect::Absent, Expect::Same);
-        let command = match value {
+        let (space, key) = (write.space, write.key);
+        let verb = if write.value.is_some() { "wrote" } else { "deleted" };
+        let hint = if undo.is_some() { "; u undoes it" } else { "" };
+        let message = format!("{verb} {}{hint}", key_text(&key));
+        let expect = write.before.map_or(Expect::Absent, Expect::Same);
+        let command = match write.value {
             Some(value) => Command::Put {
                 space,
                 key,
@@ -178,7 +178,7 @@ impl KvView {
         }
     }
 
-    fn handle_response(&mut self, purpose: Purpose, reply: Reply, cx: &mut Context<Self>) -> Result<(), String> {
+    fn handle_response(&mut self, purpose: Purpose, reply: Reply, cx: &mut Context<Self>) -> Result<(), Refused> {
         self.version += 1;
         match (purpose, reply) {
             (Purpose::Page { prefix, is_first }, reply) => {
@@ -203,9 +203,9 @@ impl KvView {
                     Some(entry) => format!("changed to {}", value::preview(&entry.value)),
                     None => "deleted".to_owned(),
                 };
-                return Err(format!("write conflict, nothing was written: the key was {change}"));
+                return Err(format!("write conflict, nothing was written: the key was {change}").into());
             }
-            (_, Err(error)) => return Err(error.to_string()),
+            (_, Err(error)) => return Err(refused(error)),
             (_, Ok(Answer::Done(message))) => cx.info(message),
             (_, Ok(_)) => {}
         }

@@ -156,21 +156,12 @@ pub(super) fn node(node: &Node, status: &ClusterStatus) -> Row<Item> {
 }
 
 pub(super) fn range_text(region: &Region) -> String {
-    let bound = |key: &[u8], unbounded: &str| {
-        if key.is_empty() {
-            unbounded.to_owned()
-        } else {
-            key_text(key)
-        }
-    };
-    if region.start.is_empty() && region.end.is_empty() {
-        return "all keys".to_owned();
+    match (&region.start[..], &region.end[..]) {
+        ([], []) => "all keys".to_owned(),
+        ([], end) => format!("(start) \u{2013} {}", key_text(end)),
+        (start, []) => format!("{} \u{2013} (end)", key_text(start)),
+        (start, end) => format!("{} \u{2013} {}", key_text(start), key_text(end)),
     }
-    format!(
-        "{} \u{2013} {}",
-        bound(&region.start, "(start)"),
-        bound(&region.end, "(end)")
-    )
 }
 
 pub(super) fn region(region: &Region, status: &ClusterStatus) -> Row<Item> {
@@ -193,23 +184,17 @@ pub(super) fn region(region: &Region, status: &ClusterStatus) -> Row<Item> {
 
 /// Returns a key's row, shown as `name`. Filters see the whole key and value.
 pub(super) fn key(entry: &Entry, name: String) -> Row<Item> {
-    let revision = if entry.modified > 0 {
-        value::revision_text(entry.modified)
-    } else {
-        String::new()
-    };
-    Row::new(
-        format!("k{}", entry.key.escape_ascii()),
-        Item::Key(Box::new(entry.clone())),
-    )
-    .cell(name, key_text(&entry.key))
-    .cell(value::preview(&entry.value), Value::Blob(entry.value.as_slice().into()))
-    .accent(Role::TextDim)
-    .text(entry.size.map_or("large", |_| value::type_name(&entry.value)))
-    .bytes(entry.size)
-    .cell(revision, entry.modified)
-    .count(entry.version)
-    .text(entry.lease.map(|lease| format!("{lease:x}")).unwrap_or_default())
+    let revision = (entry.modified > 0).then(|| value::revision_text(entry.modified));
+    let row_key = format!("k{}", entry.key.escape_ascii());
+    Row::new(row_key, Item::Key(Box::new(entry.clone())))
+        .cell(name, key_text(&entry.key))
+        .cell(value::preview(&entry.value), Value::Blob(entry.value.as_slice().into()))
+        .accent(Role::TextDim)
+        .text(entry.size.map_or("large", |_| value::type_name(&entry.value)))
+        .bytes(entry.size)
+        .cell(revision.unwrap_or_default(), entry.modified)
+        .count(entry.version)
+        .text(entry.lease.map(|lease| format!("{lease:x}")).unwrap_or_default())
 }
 
 /// Returns a row of the key tree, without the first `parent_len` bytes of its key.
@@ -219,20 +204,13 @@ pub(super) fn tree_item(depth: usize, item: TreeItem<'_>, parent_len: usize) -> 
     let (tag, item, text, role) = match item {
         TreeItem::Key(entry) => return key(entry, format!("{indent}  {}", name(&entry.key))),
         TreeItem::Folder { prefix, is_open } => {
-            let mark = if is_open { '-' } else { '+' };
-            (
-                'f',
-                Item::Folder(prefix.to_vec()),
-                format!("{mark} {}", name(prefix)),
-                Role::TextInfo,
-            )
+            let text = format!("{} {}", if is_open { '-' } else { '+' }, name(prefix));
+            ('f', Item::Folder(prefix.to_vec()), text, Role::TextInfo)
         }
-        TreeItem::More(prefix) => (
-            'm',
-            Item::More(prefix.to_vec()),
-            "  more \u{b7} Enter loads them".to_owned(),
-            Role::TextDim,
-        ),
+        TreeItem::More(prefix) => {
+            let text = "  more \u{b7} Enter loads them".to_owned();
+            ('m', Item::More(prefix.to_vec()), text, Role::TextDim)
+        }
         TreeItem::Note(prefix, text) => ('n', Item::Note(prefix.to_vec()), format!("  {text}"), Role::TextDim),
     };
     Row::new(format!("{tag}{}", item.path().escape_ascii()), item)
@@ -252,21 +230,18 @@ pub(super) fn lease(lease: &Lease) -> Row<Item> {
 }
 
 pub(super) fn lock(lock: &Lock) -> Row<Item> {
-    Row::new(
+    let (row_key, is_contended) = (
         format!("t{} {}", lock.start, lock.key.escape_ascii()),
-        Item::Lock(lock.key.clone()),
-    )
-    .text(format!("{}  by {}", key_text(&lock.key), lock.start))
-    .text("lock")
-    .duration(None)
-    .duration(lock.ttl)
-    .count(1)
-    .count(lock.waiting.len() as u64)
-    .role(if lock.waiting.is_empty() {
-        Role::Text
-    } else {
-        Role::TextWarn
-    })
+        !lock.waiting.is_empty(),
+    );
+    Row::new(row_key, Item::Lock(lock.key.clone()))
+        .text(format!("{}  by {}", key_text(&lock.key), lock.start))
+        .text("lock")
+        .duration(None)
+        .duration(lock.ttl)
+        .count(1)
+        .count(lock.waiting.len() as u64)
+        .role(if is_contended { Role::TextWarn } else { Role::Text })
 }
 
 pub(super) fn event_role(event: &Event) -> Role {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use qd_kv_view::{Entry, Page, Row};
+use qd_pane::Refused;
 
 const MAX_DEPTH: usize = 64;
 
@@ -69,9 +70,9 @@ impl KeyTree {
     }
 
     /// Replaces a folder's rows with its first page, or appends a later one.
-    pub(super) fn add_page(&mut self, prefix: &[u8], is_first: bool, page: Result<Page, String>) {
+    pub(super) fn add_page(&mut self, prefix: &[u8], is_first: bool, page: Result<Page, Refused>) {
         let folder = self.folders.entry(prefix.to_vec()).or_default();
-        (folder.is_loading, folder.error) = (false, page.as_ref().err().cloned());
+        (folder.is_loading, folder.error) = (false, page.as_ref().err().map(ToString::to_string));
         let Ok(page) = page else { return };
         if is_first {
             folder.rows.clear();
@@ -129,7 +130,7 @@ mod tests {
         })
     }
 
-    fn page(rows: Vec<Row>, next: Option<&str>) -> Result<Page, String> {
+    fn page(rows: Vec<Row>, next: Option<&str>) -> Result<Page, Refused> {
         Ok(Page {
             rows,
             next: next.map(Into::into),
