@@ -3,7 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use clap::Args;
-use qd_command::{Cli, Failure, filter::FilterArgs, output, pane};
+use qd_command::{Cli, Failure, filter::FilterArgs, output, pane, rows};
 use qd_core::{Fields, RealClock, SourceId, Supervisor, ValueRef, supervise::Policy};
 use qd_diagnostics::{Entry, Store};
 use qd_lint::{LintConfig, LintEngine};
@@ -59,14 +59,10 @@ fn run(cli: &Cli, args: &DiagnosticsArgs) -> Result<(), Failure> {
     let root = root.map_err(|error| Failure::usage(format!("cannot check {}: {error}", args.directory.display())))?;
     let (schema, filter) = (Entry::schema(), args.filter.compile(&Entry::schema())?);
     if pane::should_open(args.headless || args.json) {
-        let (path, filter) = (
-            root.display().to_string(),
-            (!filter.is_empty()).then(|| filter.to_string()),
-        );
         let settings = [
-            ("path", Some(path)),
+            ("path", Some(root.display().to_string())),
             ("ruff", args.ruff.as_deref().map(pin_program)),
-            ("filter", filter),
+            pane::filter_setting(&filter),
         ];
         return pane::open(cli, "diagnostics", &settings, None, None);
     } else if args.ruff.as_deref() == Some("off") {
@@ -104,7 +100,7 @@ fn run(cli: &Cli, args: &DiagnosticsArgs) -> Result<(), Failure> {
     let mut entries = snapshot.entries();
     entries.retain(|entry| entry.matches(&filter, &root));
     entries.sort_by(|a, b| filter.compare(&a.fields(&root), &b.fields(&root)));
-    entries.truncate(filter.limit().map_or(usize::MAX, |limit| limit as usize));
+    entries.truncate(rows::row_limit(&filter));
     let format = |entry: &Entry| {
         let (found, fields) = (&entry.diagnostic, entry.fields(&root));
         if !args.json {
@@ -124,9 +120,5 @@ fn run(cli: &Cli, args: &DiagnosticsArgs) -> Result<(), Failure> {
     if engine.snapshot().files == Some(0) {
         output::print_stderr(&format!("no Python files in {}", root.display()));
     }
-    if entries.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::failed(""))
-    }
+    Failure::check_status((!entries.is_empty()).into())
 }
