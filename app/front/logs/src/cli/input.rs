@@ -1,40 +1,24 @@
 //! Opens and filters the logs of a command, and reports what could not be read.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::sync::Arc;
 
-use qd_command::{Cli, Failure};
-use qd_core::{Severity, TimeContext, Timestamp};
+use qd_command::{Cli, Failure, output::print_stderr};
+use qd_core::Severity;
+use qd_kit::now;
 use qd_logs_condition::AuditedFilter;
 use qd_logs_view::{FilterKind, SharedPredicate, View};
+use qd_os::text::escape_line;
 
 use super::args::{InputArgs, ReadingArgs};
 
 /// The exit status when a part of the input or of the result was left out.
 const EXIT_INCOMPLETE: u8 = 3;
 
-pub(super) fn now() -> TimeContext {
-    let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    TimeContext::local(Timestamp(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX)))
-}
-
 /// Returns the `logs` option of the configuration, and warns if it may be invalid.
 fn log_config(cli: &Cli) -> qd_config::LogConfig {
-    let default = || qd_command::session::paths().ok().map(|paths| paths.config_file());
-    let Some(loaded) = cli.config.clone().or_else(default).map(|path| qd_config::load(&path)) else {
-        return qd_config::LogConfig::default();
-    };
-    if loaded.source.contains("logs")
-        && loaded
-            .diagnostics
-            .iter()
-            .any(|found| found.severity == qd_config::Severity::Error)
-    {
-        qd_command::output::print_stderr(
-            "the configuration has errors, so its log settings may not apply: run `qd setup --check`",
-        );
+    let loaded = qd_config::load(&cli.config_file());
+    if loaded.source.contains("logs") && loaded.has_errors() {
+        print_stderr("the configuration has errors, so its log settings may not apply: run `qd setup --check`");
     }
     loaded.config.logs
 }
@@ -114,31 +98,20 @@ impl<'a> Input<'a> {
         let has_bounds = |text: &String| {
             qd_core::filter::parse(text).is_ok_and(|query| query.since.is_some() || query.until.is_some())
         };
-        if needs_times
-            || self.args.time.is_set()
-            || self.args.filter.iter().chain(&self.args.filter_out).any(has_bounds)
-        {
+        let mut filters = self.args.filter.iter().chain(&self.args.filter_out);
+        if needs_times || self.args.time.is_set() || filters.any(has_bounds) {
             let without_times = snapshot
                 .sources
                 .iter()
                 .filter(|source| !source.has_times && source.len > 0);
-            problems.extend(without_times.map(|source| {
-                format!(
-                    "{}: no timestamps were recognised, so time filters and buckets do not apply to it",
-                    source.name
-                )
-            }));
+            let problem = "no timestamps were recognised, so time filters and buckets do not apply to it";
+            problems.extend(without_times.map(|source| format!("{}: {problem}", source.name)));
         }
-        problems
-            .iter()
-            .chain(&warning)
-            .chain(&omission)
-            .for_each(|text| qd_command::output::print_stderr(text));
+        for text in problems.iter().chain(&warning).chain(&omission) {
+            print_stderr(text);
+        }
         if let Some(mistake) = self.audits.iter().find_map(|audit| audit.mistake()) {
-            return Err(Failure::usage(format!(
-                "invalid filter: {}",
-                qd_os::text::escape_line(&mistake)
-            )));
+            return Err(Failure::usage(format!("invalid filter: {}", escape_line(&mistake))));
         }
         if snapshot.is_incomplete() || omission.is_some() {
             return Err(Failure::new(EXIT_INCOMPLETE, ""));

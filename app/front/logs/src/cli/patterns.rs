@@ -2,14 +2,12 @@
 
 use qd_command::{Cli, Failure, output};
 use qd_core::{TimeContext, Timestamp};
+use qd_kit::now;
 use qd_logs_patterns::{Change, MAX_PATTERNS, PatternCounter, PatternSummary};
 use qd_logs_view::plain;
 use serde_json::json;
 
-use super::{
-    args::PatternsArgs,
-    input::{Input, now},
-};
+use super::{args::PatternsArgs, input::Input};
 
 pub(crate) fn run(cli: &Cli, args: &PatternsArgs) -> Result<(), Failure> {
     let (now, limit) = (now(), args.input.result_limit(args.limit)?);

@@ -23,23 +23,22 @@ pub(crate) fn run(cli: &Cli, a: &QueryArgs) -> Result<(), Failure> {
 
 /// Prints the result. Returns it too if it is a table.
 fn query(view: &View, a: &QueryArgs, limit: Option<usize>) -> Result<Option<Table>, Failure> {
-    let fail = |e: qd_logs_view::Error| Failure::failed(e);
     let printed = |table: Table| print(&table, a, limit.unwrap_or(usize::MAX)).map(|()| Some(table));
     let never = || false;
     if let Some(statement) = &a.sql {
-        return printed(view.sql(statement, SqlLimits::default(), &never).map_err(fail)?);
+        return printed(
+            view.sql(statement, SqlLimits::default(), &never)
+                .map_err(Failure::failed)?,
+        );
     }
     if a.count || !a.by.is_empty() || a.bucket.is_some() {
-        let bucket = match &a.bucket {
-            Some(b) => Some(parse_duration(b).map_err(Failure::usage)?),
-            None => None,
-        };
-        let what = Aggregate {
+        let bucket = a.bucket.as_deref().map(parse_duration).transpose();
+        let aggregate = Aggregate {
             by: a.by.clone(),
-            bucket,
+            bucket: bucket.map_err(Failure::usage)?,
             limit: limit.unwrap_or(0),
         };
-        return printed(view.aggregate(&what, &never).map_err(fail)?);
+        return printed(view.aggregate(&aggregate, &never).map_err(Failure::failed)?);
     }
     let format = match a.output {
         OutputFormat::Text => ExportFormat::Raw,
@@ -51,10 +50,10 @@ fn query(view: &View, a: &QueryArgs, limit: Option<usize>) -> Result<Option<Tabl
         // The CSV header does not count towards the limit.
         left: limit.map(|limit| limit.saturating_add(usize::from(a.output == OutputFormat::Csv))),
     };
-    match view.export(Box::new(out), format).map_err(fail)?.wait() {
+    match view.export(Box::new(out), format).map_err(Failure::failed)?.wait() {
         Ok(_) => Ok(None),
         Err(e) if is_broken_pipe(&e) => Ok(None),
-        Err(e) => Err(fail(e)),
+        Err(e) => Err(Failure::failed(e)),
     }
 }
 
@@ -97,36 +96,20 @@ impl Write for LineLimitWriter {
 fn print(table: &Table, a: &QueryArgs, limit: usize) -> Result<(), Failure> {
     let mut out = String::new();
     match a.output {
-        OutputFormat::Json => table
-            .json()
-            .iter()
-            .take(limit)
-            .for_each(|row| out += &format!("{row}\n")),
+        OutputFormat::Json => out.extend(table.json().iter().take(limit).map(|row| format!("{row}\n"))),
         OutputFormat::Csv => {
             let quote = |cell: &str| qd_os::text::csv_field(cell).into_owned();
-            let mut line = |cells: Vec<String>| {
-                out.push_str(&cells.join(","));
-                out.push_str("\r\n");
-            };
+            let mut line = |cells: Vec<String>| out += &(cells.join(",") + "\r\n");
             line(table.columns.iter().map(|c| quote(c)).collect());
             for row in table.rows.iter().take(limit) {
                 line(row.iter().map(|v| quote(&v.to_string())).collect());
             }
         }
         OutputFormat::Text => {
-            let rows: Vec<Vec<String>> = table
-                .rows
-                .iter()
-                .take(limit)
-                .map(|r| r.iter().map(|v| plain(&v.to_string())).collect())
-                .collect();
+            let cells = |row: &Vec<qd_core::Value>| Vec::from_iter(row.iter().map(|v| plain(&v.to_string())));
+            let rows = Vec::from_iter(table.rows.iter().take(limit).map(cells));
             out = output::table(&table.columns, &rows, 0..0);
         }
     }
-    if let Err(error) = super::export::stdout(a.output).write_all(out.as_bytes())
-        && error.kind() != std::io::ErrorKind::BrokenPipe
-    {
-        return Err(Failure::failed(format!("cannot write to standard output: {error}")));
-    }
-    Ok(())
+    output::is_still_open(super::export::stdout(a.output).write_all(out.as_bytes())).map(drop)
 }

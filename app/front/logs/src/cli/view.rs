@@ -4,11 +4,11 @@ use std::{
     fs::{File, OpenOptions},
     io::{IsTerminal, Read, Write},
     os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
+    path::PathBuf,
     thread::JoinHandle,
 };
 
-use qd_command::{Cli, Failure, LocationResolver, filter::FilterArgs, pane, session};
+use qd_command::{Cli, Failure, LocationResolver, ResultExt, filter::FilterArgs, pane, session};
 
 use super::args::ViewArgs;
 
@@ -65,12 +65,10 @@ fn filter_setting(args: &ViewArgs) -> Result<Option<String>, Failure> {
 
 /// Returns an absolute path, because the session has its own working directory.
 fn absolute(path: &str) -> Result<String, Failure> {
-    let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{path}: {e}")))?;
+    let full = std::path::absolute(path).context(format_args!("{path}"))?;
     // The root view may open a path that is denied here.
-    if !full
-        .try_exists()
-        .unwrap_or_else(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
-    {
+    let is_denied = |error: std::io::Error| error.kind() == std::io::ErrorKind::PermissionDenied;
+    if !full.try_exists().unwrap_or_else(is_denied) {
         return Err(Failure::failed(format!("cannot open {}: not found", full.display())));
     }
     if full.to_string_lossy().contains('\n') {
@@ -87,47 +85,30 @@ fn spool() -> Result<(PathBuf, JoinHandle<()>), Failure> {
     if std::io::stdin().is_terminal() {
         return Err(Failure::usage("cannot view standard input: it is a terminal"));
     }
-    let path = session::sockets()?
+    let path = session::sockets()
         .path()
         .join(format!("stdin-{}.log", std::process::id()));
-    let file = create(&path)?;
-    let input =
-        rustix::io::dup(std::io::stdin()).map_err(|e| Failure::failed(format!("cannot read standard input: {e}")))?;
+    let file = OpenOptions::new().create_new(true).write(true).mode(0o600).open(&path);
+    let file = file.context(format_args!("cannot create {}", path.display()))?;
+    let input = rustix::io::dup(std::io::stdin()).context("cannot read standard input")?;
     // The client that attaches next needs the terminal as its standard input.
     if let Ok(tty) = OpenOptions::new().read(true).write(true).open("/dev/tty") {
-        rustix::stdio::dup2_stdin(&tty).map_err(|e| Failure::failed(format!("/dev/tty: {e}")))?;
+        rustix::stdio::dup2_stdin(&tty).context("/dev/tty")?;
     }
-    let copy = move || pump(&mut File::from(input), file);
+    let copy = move || copy_input(File::from(input), file);
     let copying = std::thread::Builder::new()
         .name("stdin".to_owned())
         .spawn(copy)
-        .map_err(|e| Failure::failed(format!("cannot start a thread: {e}")))?;
+        .context("cannot start a thread")?;
     Ok((path, copying))
 }
 
-fn create(path: &Path) -> Result<File, Failure> {
-    OpenOptions::new()
-        .create_new(true)
-        .write(true)
-        .mode(0o600)
-        .open(path)
-        .map_err(|e| Failure::failed(format!("cannot create {}: {e}", path.display())))
-}
-
 /// Copies until end of input, the size limit or an error.
-fn pump(from: &mut File, mut to: File) {
-    let mut left = SPOOL_LIMIT;
-    let mut buf = vec![0; 128 * 1024];
-    while left > 0 {
-        match from.read(&mut buf) {
-            Ok(0) | Err(_) => return,
-            Ok(n) => {
-                let n = n.min(usize::try_from(left).unwrap_or(usize::MAX));
-                if to.write_all(buf.get(..n).unwrap_or_default()).is_err() {
-                    return;
-                }
-                left -= n as u64;
-            }
+fn copy_input(from: File, mut to: File) {
+    let (mut from, mut buffer) = (from.take(SPOOL_LIMIT), vec![0; 128 * 1024]);
+    while let Ok(length @ 1..) = from.read(&mut buffer) {
+        if to.write_all(&buffer[..length]).is_err() {
+            return;
         }
     }
 }

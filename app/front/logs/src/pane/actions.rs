@@ -14,7 +14,6 @@ use super::{
     patterns::{self, PatternAction},
     prompt::{FilterMode, Input},
     selection::CopyPart,
-    view_state::LineLayout,
 };
 
 /// The columns that one horizontal step scrolls.
@@ -93,22 +92,21 @@ impl LogView {
 
     fn region_actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
         let (spec, item) = (ActionSpec::<Action>::new, cx.selected());
-        let is_focused = self.is_histogram_focused() && cx.tab() == LINES && !cx.is_detail_open();
+        let is_on_lines = cx.tab() == LINES && !cx.is_detail_open();
+        let is_focused = self.is_histogram_focused() && is_on_lines;
         let bars = |keys, label, action| {
             spec(keys, label, Action::Histogram(action))
                 .keys_only()
                 .require(is_focused, "the histogram (t h) does not have the focus")
         };
-        let filter =
-            |spec: ActionSpec<_>| spec.require(matches!(item, Some(Item::Filter { .. })), "no filter is selected (F)");
-        let source =
-            |spec: ActionSpec<_>| spec.require(matches!(item, Some(Item::Source(_))), "no source is selected (x)");
-        let field =
-            |spec: ActionSpec<_>| spec.require(matches!(item, Some(Item::Field(_))), "no field is selected (*)");
-        let saved =
-            |spec: ActionSpec<_>| spec.require(matches!(item, Some(Item::SavedView(_))), "no saved view is selected");
-        let column = |spec: ActionSpec<_>| spec.require(cx.tab() == COLUMNS, "the list of columns (c) is not open");
-        let clock = Input::Clock(if let Some(Item::Source(id)) = item { *id } else { 0 });
+        let when = |condition, reason| move |keys, label, action| spec(keys, label, action).require(condition, reason);
+        let filter = when(matches!(item, Some(Item::Filter { .. })), "no filter is selected (F)");
+        let source = when(matches!(item, Some(Item::Source(_))), "no source is selected (x)");
+        let field = when(matches!(item, Some(Item::Field(_))), "no field is selected (*)");
+        let saved = when(matches!(item, Some(Item::SavedView(_))), "no saved view is selected");
+        let column = when(cx.tab() == COLUMNS, "the list of columns (c) is not open");
+        let adjust_clock = Action::Prompt(Input::Clock(if let Some(Item::Source(id)) = item { *id } else { 0 }));
+        let switch_focus = Action::Histogram(HistogramAction::SwitchFocus);
         vec![
             spec("Esc", "stop the running job", Action::StopJob)
                 .hint("stop")
@@ -121,37 +119,26 @@ impl LogView {
             bars("Enter", "go to the bar's lines", HistogramAction::Go).hint("go there"),
             bars("+, =", "zoom into the histogram", HistogramAction::ZoomIn).hint("zoom in"),
             bars("-", "zoom back out of the histogram", HistogramAction::ZoomOut).hint("zoom out"),
-            spec(
-                "Tab",
-                "switch between the lines and the histogram",
-                Action::Histogram(HistogramAction::SwitchFocus),
-            )
-            .hint(if is_focused { "lines" } else { "histogram" })
-            .keys_only()
-            .require(
-                self.histogram.is_some() && cx.tab() == LINES && !cx.is_detail_open(),
-                "the histogram (t h) is not open",
-            ),
-            filter(spec("Space, Enter", "toggle the selected filter", Action::Choose).hint("toggle")),
-            filter(spec("D", "remove the selected filter", Action::Remove).hint("remove")),
-            source(
-                spec(
-                    "+, Enter",
-                    "adjust the selected source's clock\u{2026}",
-                    Action::Prompt(clock),
-                )
-                .hint("clock"),
-            ),
-            source(spec("D", "remove the selected source", Action::Remove).hint("remove")),
-            field(spec("Enter", "show only lines with this value", Action::Choose).hint("show only")),
-            field(spec("!", "hide lines with this value", Action::HideByField).hint("hide")),
-            column(spec("Space, Enter", "toggle the selected column", Action::Choose).hint("toggle")),
-            column(spec("\\", "clear the columns", Action::ClearColumns).hint("clear")),
+            spec("Tab", "switch between the lines and the histogram", switch_focus)
+                .hint(if is_focused { "lines" } else { "histogram" })
+                .keys_only()
+                .require(
+                    self.histogram.is_some() && is_on_lines,
+                    "the histogram (t h) is not open",
+                ),
+            filter("Space, Enter", "toggle the selected filter", Action::Choose).hint("toggle"),
+            filter("D", "remove the selected filter", Action::Remove).hint("remove"),
+            source("+, Enter", "adjust the selected source's clock\u{2026}", adjust_clock).hint("clock"),
+            source("D", "remove the selected source", Action::Remove).hint("remove"),
+            field("Enter", "show only lines with this value", Action::Choose).hint("show only"),
+            field("!", "hide lines with this value", Action::HideByField).hint("hide"),
+            column("Space, Enter", "toggle the selected column", Action::Choose).hint("toggle"),
+            column("\\", "clear the columns", Action::ClearColumns).hint("clear"),
             spec("Enter, Space", "use the selected level", Action::Choose)
                 .hint("choose")
                 .require(cx.tab() == LEVELS, "the list of levels is not open"),
-            saved(spec("Enter", "apply the saved view", Action::Choose).hint("apply")),
-            saved(spec("D", "delete the saved view", Action::Remove).hint("delete")),
+            saved("Enter", "apply the saved view", Action::Choose).hint("apply"),
+            saved("D", "delete the saved view", Action::Remove).hint("delete"),
             spec("y y", "copy the result row", Action::CopyResult)
                 .hint("copy")
                 .short("row")
@@ -172,18 +159,20 @@ impl LogView {
                 .require(self.job.is_none(), "another job is running; Esc stops it")
                 .require(!is_empty, "no lines are shown")
         };
+        let is_on_lines = cx.tab() == LINES && !cx.is_detail_open();
         let sideways = |keys, label, step| {
-            spec(keys, label, Action::Sideways(step)).keys_only().require(
-                cx.tab() == LINES && !cx.is_detail_open(),
-                "the lines do not have the focus",
-            )
+            spec(keys, label, Action::Sideways(step))
+                .keys_only()
+                .require(is_on_lines, "the lines do not have the focus")
         };
         // SQL results are a table of their own, with the kit's keys.
         let own = |spec: ActionSpec<_>| spec.require(cx.tab() != RESULTS, "SQL results are open");
         let search =
             |spec: ActionSpec<_>| spec.require(self.search.is_some(), "there is no search; press /, then Ctrl-t twice");
         let (error, warning) = (JumpTarget::Level(Severity::Error), JumpTarget::Level(Severity::Warn));
-        let clock = Input::Clock(self.nav.cursor.map_or(0, |pos| pos.source));
+        let adjust_clock = Action::Prompt(Input::Clock(self.nav.cursor.map_or(0, |pos| pos.source)));
+        let has_room = self.histogram.is_some() || histogram::height(self.body_size.rows) > 0;
+        let follow_hint = if self.nav.is_following { "pause" } else { "follow" };
         vec![
             own(prompt("/", "filter the lines\u{2026}", Input::Filter(FilterMode::Show))).hint("filter"),
             prompt("", "find text\u{2026}", Input::Filter(FilterMode::Find)),
@@ -194,19 +183,11 @@ impl LogView {
             spec("t h", "toggle the histogram", Action::ToggleHistogram)
                 .hint("time")
                 .short("histogram")
-                .require(
-                    self.histogram.is_some() || histogram::height(self.body_size.rows) > 0,
-                    "the pane is too short",
-                ),
+                .require(has_room, "the pane is too short"),
             on_line("m", "toggle the bookmark", Action::ToggleBookmark),
             on_line("", "comment on the line\u{2026}", Action::Comment),
             on_line("", "tag the line\u{2026}", Action::Tag),
-            on_line(
-                "t a",
-                "adjust the clock of the line's source\u{2026}",
-                Action::Prompt(clock),
-            )
-            .short("adjust clock"),
+            on_line("t a", "adjust the clock of the line's source\u{2026}", adjust_clock).short("adjust clock"),
             prompt("o", "open another log\u{2026}", Input::Open),
             spec("r", "reopen all sources", Action::Reopen),
             job("copy the lines as text", Action::CopyAll(ExportFormat::Raw)),
@@ -218,11 +199,7 @@ impl LogView {
             spec("s", "open a shell at the log's location", Action::Shell),
             own(on_line("d, Enter", "describe the entry", Action::Describe(0))).hint("describe"),
             on_line("p", "preview the entry, pretty-printed", Action::Describe(1)),
-            spec("f", "follow new lines, or pause", Action::ToggleFollow).hint(if self.nav.is_following {
-                "pause"
-            } else {
-                "follow"
-            }),
+            spec("f", "follow new lines, or pause", Action::ToggleFollow).hint(follow_hint),
             spec("F", "list the filters", Action::ShowPanel(FILTERS)),
             spec("x", "list the sources", Action::ShowPanel(SOURCES)),
             own(on_line("*", "filter by a field of the entry", Action::FilterByField))
@@ -292,23 +269,12 @@ impl LogView {
             Action::ClearLast => self.clear_last(cx)?,
             Action::ShiftLevel(step) => {
                 let level = self.snapshot().level;
-                let index = Severity::ALL
-                    .iter()
-                    .position(|other| Some(*other) == level)
-                    .unwrap_or(0);
-                self.set_level(
-                    Severity::ALL[index.saturating_add_signed(step).min(Severity::ALL.len() - 1)],
-                    cx,
-                );
+                let index = Severity::ALL.iter().position(|other| Some(*other) == level);
+                let index = index.unwrap_or(0).saturating_add_signed(step);
+                self.set_level(Severity::ALL[index.min(Severity::ALL.len() - 1)], cx);
             }
             Action::ChooseColumns => self.open_columns(cx)?,
-            Action::ClearColumns => self.change(|view| {
-                view.layout = LineLayout {
-                    columns: Vec::new(),
-                    selected_column: 0,
-                    ..view.layout
-                }
-            }),
+            Action::ClearColumns => self.change(|view| view.layout.clear_columns()),
             Action::CycleTimes => self.change(|view| view.layout.times = view.layout.times.next()),
             Action::ToggleWrap => self.change(|view| view.layout.is_wrapped ^= true),
             Action::Sort => {}

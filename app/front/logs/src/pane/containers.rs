@@ -71,10 +71,8 @@ pub(super) fn open(view: &View, location: &str, feeds: &mut Feeds) -> Fallible<O
 fn add_source(view: &View, scheme: &str, log: LogStream) -> io::Result<(u32, LogTask<()>)> {
     let (reader, writer) = UnixStream::pair()?;
     writer.set_nonblocking(true)?;
-    let (out, name) = (
-        tokio::net::UnixStream::from_std(writer)?,
-        format!("{scheme}://{}", log.label),
-    );
+    let out = tokio::net::UnixStream::from_std(writer)?;
+    let name = format!("{scheme}://{}", log.label);
     let (id, pipe) = view.add_pipe(&name, Box::new(reader)).map_err(io::Error::other)?;
     let copy = (log.copy)(out, pipe.status());
     let run = async move {

@@ -107,7 +107,7 @@ fn current_logs(directory: &Path) -> Vec<String> {
     // The other files mostly repeat the lines of syslog.
     let has_syslog = logs.first().is_some_and(|(is_other, ..)| !is_other);
     logs.truncate(if has_syslog { 1 } else { MAX_SYSTEM_LOGS });
-    logs.into_iter().map(|(.., path)| path.display().to_string()).collect()
+    Vec::from_iter(logs.into_iter().map(|(.., path)| path.display().to_string()))
 }
 
 fn home_owner(has_system_log: bool) -> &'static str {
@@ -167,11 +167,9 @@ impl LogView {
             LogTarget::Service(..) if has_system_log => home.clone(),
             LogTarget::Culprit(name, spec) | LogTarget::Service(name, spec) => {
                 // `docker logs` would copy the whole history, and the daemon's API is asked only for its end.
-                let locations = sources::locations(spec);
-                let locations = locations
-                    .iter()
-                    .map(|location| containers::through_api(self.feeds.context.fronts, location));
-                (name.as_str(), locations.collect(), option(spec, "filter"))
+                let through_api = |location: &String| containers::through_api(self.feeds.context.fronts, location);
+                let locations = sources::locations(spec).iter().map(through_api).collect();
+                (name.as_str(), locations, option(spec, "filter"))
             }
             _ => home.clone(),
         };
@@ -213,8 +211,7 @@ impl LogView {
                 self.locations = previous;
                 return Err(error);
             }
-            self.layout.columns.clear();
-            self.layout.selected_column = 0;
+            self.layout.clear_columns();
             cx.close_detail();
         }
         if self.filter_text() != filter.unwrap_or_default() {

@@ -68,10 +68,9 @@ fn chunk_style(chunk: &StyledText, mut style: Style, theme: &ResolvedTheme) -> S
         (own.reverse, Attrs::REVERSE),
         (own.strike, Attrs::STRIKE),
     ];
-    attrs
-        .into_iter()
-        .filter(|(is_set, _)| *is_set)
-        .for_each(|(_, attr)| style.attrs |= attr);
+    for (_, attr) in attrs.into_iter().filter(|(is_set, _)| *is_set) {
+        style.attrs |= attr;
+    }
     if own.fg.is_some() || own.bg.is_some() || own.dim {
         theme.adapt(style)
     } else {
@@ -111,13 +110,7 @@ impl LogView {
         }
         if chart_height > 0 {
             show_error(self.refresh_histogram(area.w, cx), cx);
-            self.draw_histogram(
-                canvas,
-                Rect {
-                    h: chart_height,
-                    ..area
-                },
-            );
+            self.draw_histogram(canvas, Rect::new(area.x, area.y, area.w, chart_height));
         }
         let screen = match screen {
             Ok(screen) => screen,
@@ -140,61 +133,40 @@ impl LogView {
             canvas.paragraph(lines, &self.empty_message(&screen), Role::TextDim);
             return;
         }
-        self.draw_lines(
-            canvas,
-            Rect {
-                w: lines.w - 1,
-                ..lines
-            },
-            &screen,
-            &gutter,
-            focus,
-        );
+        let text_area = Rect::new(lines.x, lines.y, lines.w - 1, lines.h);
+        self.draw_lines(canvas, text_area, &screen, &gutter, focus);
         self.drawn_rows.iter_mut().for_each(|(y, _)| *y -= area.y);
         self.draw_scrollbar(canvas, indent(lines, lines.w - 1), &screen, cx);
     }
 
     fn empty_message(&self, screen: &Screen) -> String {
         let snapshot = self.snapshot();
-        let (lines, exits) = (
-            grouped(snapshot.lines),
-            Vec::from_iter(snapshot.sources.iter().filter_map(exit_message)),
-        );
+        let lines = grouped(snapshot.lines);
+        let exits = Vec::from_iter(snapshot.sources.iter().filter_map(exit_message));
         match snapshot.lines {
             _ if snapshot.sources.is_empty() => "No log is open. o opens one, r reopens the previous ones.".to_owned(),
             _ if !snapshot.indexed => format!("Indexing: {:.0}% done.", snapshot.progress * 100.0),
             0 if exits.is_empty() => {
-                let reasons = self
-                    .interruptions()
-                    .into_iter()
-                    .take(3)
-                    .map(|text| format!("\n{}", plain(&text)));
+                let reasons = self.interruptions().into_iter().take(3);
+                let reasons = reasons.map(|text| format!("\n{}", plain(&text)));
                 format!("There are no lines yet.{}", String::from_iter(reasons))
             }
             0 => format!("{}\nr reopens it.", plain(&exits.join("; "))),
             total if screen.pending || !snapshot.filtered => {
-                let scanned = snapshot
-                    .filters
-                    .iter()
-                    .filter(|filter| filter.enabled)
-                    .map(|filter| filter.evaluated)
-                    .min();
-                format!(
-                    "No matches so far: {:.0}% of {lines} lines scanned.",
-                    scanned.unwrap_or(0) as f64 * 100.0 / total as f64
-                )
+                let enabled = snapshot.filters.iter().filter(|filter| filter.enabled);
+                let scanned = enabled.map(|filter| filter.evaluated).min().unwrap_or(0);
+                let percent = scanned as f64 * 100.0 / total as f64;
+                format!("No matches so far: {percent:.0}% of {lines} lines scanned.")
             }
             _ => format!("0 of {lines} lines pass the filters. Esc clears the last one, F lists them."),
         }
     }
 
     fn widen_columns(&mut self, screen: &Screen) {
-        let rows = if self.layout.columns.is_empty() {
-            &[][..]
-        } else {
-            &screen.rows[..]
-        };
-        for row in rows {
+        if self.layout.columns.is_empty() {
+            return;
+        }
+        for row in &screen.rows {
             let text = row.text();
             let parsed = row.parse(&text);
             for column in &mut self.layout.columns {
@@ -221,19 +193,14 @@ impl LogView {
         let labels = self.feeds.labels.lock();
         let label_widths = labels.values().map(|label| label.width());
         let label_width = label_widths.max().filter(|_| has_sources).unwrap_or(0);
+        let has_times = self.layout.times != TimeDisplay::Hidden;
         Gutter {
             ellipsis: theme.marks().ellipsis,
             label_width: label_width.min(usize::from(self.body_size.cols / 4)),
             source_styles: SOURCE_COLORS.iter().filter(|_| has_sources).map(source_style).collect(),
             has_marks,
             journals: journals.map(|source| source.id).collect(),
-            width: u16::from(has_sources)
-                + u16::from(has_marks)
-                + if self.layout.times == TimeDisplay::Hidden {
-                    2
-                } else {
-                    15
-                },
+            width: u16::from(has_sources) + u16::from(has_marks) + if has_times { 15 } else { 2 },
             origin: screen.rows.get(screen.at).and_then(|row| row.time),
             zone: now().zone,
         }
@@ -247,14 +214,8 @@ impl LogView {
             if index == self.layout.selected_column {
                 style.attrs |= Attrs::REVERSE;
             }
-            canvas.styled(
-                Rect {
-                    w: width.min(rest.w),
-                    ..rest
-                },
-                &plain(&column.name),
-                style,
-            );
+            let cell = Rect::new(rest.x, rest.y, width.min(rest.w), rest.h);
+            canvas.styled(cell, &plain(&column.name), style);
             rest = indent(rest, width + 1);
         }
     }
@@ -275,10 +236,8 @@ impl LogView {
                 used += (prefix.width() + width).div_ceil(text_width).max(1);
                 used > usize::from(area.h)
             };
-            first = screen.rows[..=screen.at]
-                .iter()
-                .rposition(overflows)
-                .map_or(0, |index| (index + 1).min(screen.at));
+            let last_hidden = screen.rows[..=screen.at].iter().rposition(overflows);
+            first = last_hidden.map_or(0, |index| (index + 1).min(screen.at));
         }
         let mut rest = area;
         for (index, row) in screen.rows.iter().enumerate().skip(first) {
@@ -302,10 +261,8 @@ impl LogView {
     fn draw_gutter(&self, canvas: &mut Canvas<'_>, mut area: Rect, row: &Row, gutter: &Gutter, base: Style) {
         let (theme, dim) = (canvas.theme, canvas.theme.style(Role::TextDim));
         let mut put = |text: &str, style| {
-            area = indent(
-                area,
-                canvas.frame.put_str(area.x, area.y, area.w, &theme.text(text), style),
-            )
+            let used = canvas.frame.put_str(area.x, area.y, area.w, &theme.text(text), style);
+            area = indent(area, used);
         };
         if let Some(style) = gutter.source_styles.get(row.pos.source as usize % SOURCE_COLORS.len()) {
             put("\u{258c}", *style);
@@ -321,10 +278,8 @@ impl LogView {
             };
             put(mark, theme.style(Role::TextInfo));
         }
-        put(
-            level_letter(row.level.filter(|_| !row.continues)),
-            if row.level >= Some(Severity::Warn) { base } else { dim },
-        );
+        let style = if row.level >= Some(Severity::Warn) { base } else { dim };
+        put(level_letter(row.level.filter(|_| !row.continues)), style);
         match (self.layout.times, row.time, gutter.origin) {
             (TimeDisplay::Clock, Some(time), _) => put(&format!(" {:.12}", time.time_of_day(&gutter.zone)), dim),
             (TimeDisplay::Relative, Some(time), Some(origin)) => {
@@ -378,21 +333,16 @@ impl LogView {
             Role::SearchMatch
         });
         let styled = |text: &str| {
-            let matches = self
-                .search
-                .as_ref()
-                .map(|search| search.pattern.spans(text))
-                .unwrap_or_default();
-            split_at_matches(text, sanitize(text), &matches)
-                .into_iter()
-                .map(move |(chunk, is_match)| {
-                    let style = if is_match {
-                        match_style
-                    } else {
-                        chunk_style(&chunk, base, theme)
-                    };
-                    (chunk.text, style)
-                })
+            let matches = self.search.as_ref().map(|search| search.pattern.spans(text));
+            let chunks = split_at_matches(text, sanitize(text), &matches.unwrap_or_default());
+            chunks.into_iter().map(move |(chunk, is_match)| {
+                let style = if is_match {
+                    match_style
+                } else {
+                    chunk_style(&chunk, base, theme)
+                };
+                (chunk.text, style)
+            })
         };
         let text = row.text();
         if self.layout.columns.is_empty() || row.continues {
@@ -416,11 +366,8 @@ impl LogView {
     fn draw_text(&self, canvas: &mut Canvas<'_>, area: Rect, row: &Row, gutter: &Gutter, is_selected: bool) -> u16 {
         let base = canvas.theme.style(severity_role(row.level));
         let (theme, mut x, mut y) = (canvas.theme, area.x, area.y);
-        let mut skip = if self.layout.is_wrapped || !self.layout.columns.is_empty() {
-            0
-        } else {
-            self.nav.left_column
-        };
+        let can_scroll = !self.layout.is_wrapped && self.layout.columns.is_empty();
+        let mut skip = if can_scroll { self.nav.left_column } else { 0 };
         'spans: for (span, style) in self.spans(row, gutter, theme, base, is_selected) {
             let (mut text, skipped) = from_column(&span, skip);
             skip = skip.saturating_sub(skipped);
@@ -434,13 +381,8 @@ impl LogView {
                     break;
                 }
                 if !self.wraps() {
-                    canvas.frame.put_str(
-                        area.right() - 1,
-                        y,
-                        1,
-                        theme.marks().more_right,
-                        theme.style(Role::TextDim),
-                    );
+                    let (mark, style) = (theme.marks().more_right, theme.style(Role::TextDim));
+                    canvas.frame.put_str(area.right() - 1, y, 1, mark, style);
                     break 'spans;
                 }
                 if y + 1 >= area.bottom() {
@@ -450,11 +392,8 @@ impl LogView {
             }
         }
         if row.cut {
-            canvas.text(
-                indent(Rect { y, h: 1, ..area }, area.w.saturating_sub(4)),
-                " cut",
-                Role::TextWarn,
-            );
+            let row_end = indent(Rect { y, h: 1, ..area }, area.w.saturating_sub(4));
+            canvas.text(row_end, " cut", Role::TextWarn);
         }
         y - area.y + 1
     }

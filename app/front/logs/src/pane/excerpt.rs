@@ -61,11 +61,8 @@ impl LogView {
         if self.excerpt.taken.is_some() {
             // If the files cannot be opened again, the excerpt stays with its label until the next visit.
             let was_attended = std::mem::replace(&mut self.excerpt.is_attended, !is_unattended);
-            return if is_unattended || was_attended {
-                Ok(())
-            } else {
-                self.reopen(cx)
-            };
+            let is_new_visit = !is_unattended && !was_attended;
+            return if is_new_visit { self.reopen(cx) } else { Ok(()) };
         }
         if !is_unattended {
             self.excerpt.lengths = None;

@@ -124,11 +124,8 @@ impl LogView {
             (HistogramAction::SwitchFocus, _) => state.is_focused ^= true,
             (_, None) => {}
             (HistogramAction::Move(step), Some(counts)) => {
-                state.selected = Some(
-                    selected
-                        .saturating_add_signed(step)
-                        .min(counts.buckets.len().saturating_sub(1)),
-                );
+                let last = counts.buckets.len().saturating_sub(1);
+                state.selected = Some(selected.saturating_add_signed(step).min(last));
             }
             (HistogramAction::Go, Some(counts)) => {
                 let start = counts.start_of(selected);
@@ -136,20 +133,14 @@ impl LogView {
                 self.focus_histogram(true);
             }
             (HistogramAction::ZoomIn | HistogramAction::ZoomOut, Some(counts)) => {
-                let spans = snapshot
-                    .sources
-                    .iter()
-                    .filter_map(|source| source.span.map(|(from, to)| (from.0, to.0)));
+                let spans = snapshot.sources.iter().filter_map(|source| source.span);
+                let spans = spans.map(|(from, to)| (from.0, to.0));
                 let Some(whole) = spans.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else {
                     return Ok(());
                 };
                 let middle = counts.start_of(selected).0.saturating_add(counts.width as i64 / 2);
-                state.range = zoomed(
-                    state.range.unwrap_or(whole),
-                    whole,
-                    middle,
-                    action == HistogramAction::ZoomIn,
-                );
+                let is_inwards = action == HistogramAction::ZoomIn;
+                state.range = zoomed(state.range.unwrap_or(whole), whole, middle, is_inwards);
                 // The selection stays at its time.
                 let (from, to) = state.range.unwrap_or(whole);
                 let fraction = middle.saturating_sub(from) as f64 / to.saturating_sub(from).max(1) as f64;
@@ -160,7 +151,7 @@ impl LogView {
         Ok(())
     }
 
-    /// Updates the counts, at max once per [`REFRESH_INTERVAL`] unless the width or the zoom changed.
+    /// Updates the counts, at most once per [`REFRESH_INTERVAL`] unless the width or the zoom changed.
     pub(super) fn refresh_histogram(&mut self, width: u16, cx: &mut Context) -> Fallible {
         let (snapshot, cursor_time) = (self.snapshot(), self.cursor_time());
         let Some(state) = &mut self.histogram else {
@@ -234,13 +225,8 @@ impl LogView {
             duration_text(counts.width),
         );
         canvas.header(area, (&[], 0), &title, state.is_focused.into());
-        let (max, cells) = (
-            (0..counts.buckets.len())
-                .map(|bucket| counts.total(bucket))
-                .max()
-                .unwrap_or(0),
-            area.h - 2,
-        );
+        let totals = (0..counts.buckets.len()).map(|bucket| counts.total(bucket));
+        let (max, cells) = (totals.max().unwrap_or(0), area.h - 2);
         for x in 0..area.w {
             let bucket = stacked(x.into());
             for row in 0..cells {
@@ -251,17 +237,11 @@ impl LogView {
             }
         }
         if state.is_focused {
-            canvas.theme.highlight(
-                canvas.frame,
-                Rect::new(area.x + (selected as u16).min(area.w - 1), area.y + 1, 1, cells),
-            );
+            let column = Rect::new(area.x + (selected as u16).min(area.w - 1), area.y + 1, 1, cells);
+            canvas.theme.highlight(canvas.frame, column);
         }
-        draw_axis(
-            canvas,
-            row_at(area, usize::from(area.h - 1)),
-            counts,
-            self.cursor_time(),
-        );
+        let last_row = row_at(area, usize::from(area.h - 1));
+        draw_axis(canvas, last_row, counts, self.cursor_time());
     }
 }
 
@@ -272,7 +252,7 @@ fn bucket_of(h: &Histogram, at: Timestamp) -> Option<usize> {
 
 /// Returns the glyph and style of a cell. Errors are stacked lowest, and win if three levels share a cell.
 fn bar([errors, warnings, filled]: [u64; 3], theme: &ResolvedTheme) -> (&'static str, Style) {
-    let level = |n: u64| usize::try_from(n.min(8)).unwrap_or(8);
+    let block = |eighths: u64| BLOCKS[eighths.min(8) as usize];
     if theme.glyphs() == Glyphs::Ascii {
         let (glyph, role) = match (errors, warnings, filled) {
             (.., 0) => (" ", Role::Text),
@@ -284,29 +264,19 @@ fn bar([errors, warnings, filled]: [u64; 3], theme: &ResolvedTheme) -> (&'static
         };
         return (glyph, theme.style(role));
     }
-    let (under, role, over) = if errors > 0 {
-        (
-            errors,
-            Role::LogError,
-            if warnings > errors {
-                Role::LogWarn
-            } else {
-                Role::LogInfo
-            },
-        )
-    } else if warnings > 0 {
-        (warnings, Role::LogWarn, Role::LogInfo)
-    } else {
-        (filled, Role::LogInfo, Role::LogInfo)
+    let (under, role, over) = match (errors, warnings) {
+        (1.., _) if warnings > errors => (errors, Role::LogError, Role::LogWarn),
+        (1.., _) => (errors, Role::LogError, Role::LogInfo),
+        (0, 1..) => (warnings, Role::LogWarn, Role::LogInfo),
+        (0, 0) => (filled, Role::LogInfo, Role::LogInfo),
     };
     let mut style = theme.style(role);
     if under < filled && filled == 8 && theme.depth() != ColorDepth::Mono {
         style.bg = theme.style(over).fg;
-        return (BLOCKS.get(level(under)).copied().unwrap_or(" "), style);
+        return (block(under), style);
     }
     let tall = if under * 2 >= filled { role } else { over };
-    let style = theme.style(tall);
-    (BLOCKS.get(level(filled)).copied().unwrap_or(" "), style)
+    (block(filled), theme.style(tall))
 }
 
 /// Draws the time labels, and a caret at the selected line's time.
@@ -320,11 +290,8 @@ fn draw_axis(canvas: &mut Canvas<'_>, area: Rect, counts: &Histogram, cursor_tim
     };
     let labels = (usize::from(area.w) / (label(0).len() + 3)).clamp(1, 6);
     for bucket in (0..labels).map(|index| index * buckets / labels) {
-        canvas.text(
-            indent(area, bucket as u16),
-            &format!("{}{}", canvas.theme.marks().vertical, label(bucket)),
-            Role::TextDim,
-        );
+        let text = format!("{}{}", canvas.theme.marks().vertical, label(bucket));
+        canvas.text(indent(area, bucket as u16), &text, Role::TextDim);
     }
     if let Some(bucket) = cursor_time.and_then(|time| bucket_of(counts, time)) {
         canvas.text(indent(area, bucket as u16), "^", Role::TextInfo);

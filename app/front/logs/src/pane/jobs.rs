@@ -16,7 +16,7 @@ use qd_kit::{
     Confirm, PaneEvent,
     format::{grouped, plural},
 };
-use qd_logs_view::{Anchor, Error, ExportFormat, Job, Pos, SqlLimits, Table, Target, plain};
+use qd_logs_view::{Anchor, Error, ExportFormat, Job, Pos, SourceState, SqlLimits, Table, Target, plain};
 
 use super::{
     Context, Fallible, LogView, NO_LINE,
@@ -188,10 +188,9 @@ impl LogView {
 
     fn find(&mut self, jump: Jump, from: Anchor, repeats: u32) -> Fallible {
         self.check_not_exporting()?;
-        let target = if let JumpTarget::Level(level) = jump.target {
-            Target::Level(level)
-        } else {
-            Target::Hit
+        let target = match jump.target {
+            JumpTarget::Level(level) => Target::Level(level),
+            _ => Target::Hit,
         };
         let has_wrapped = !matches!(from, Anchor::At(_));
         let job = self.logs.find(target, from, jump.direction == Direction::Forward)?;
@@ -226,20 +225,13 @@ impl LogView {
 
     /// Goes to a line number once its source is indexed.
     pub(super) fn go_to_line(&mut self, source: u32, number: u64) -> Fallible {
-        if self
-            .snapshot()
-            .sources
-            .iter()
-            .any(|state| state.id == source && !state.complete)
-        {
+        let is_indexing = |state: &SourceState| state.id == source && !state.complete;
+        if self.snapshot().sources.iter().any(is_indexing) {
             self.check_not_exporting()?;
             self.job = Some(RunningJob::GoToLine { source, number });
         } else {
-            self.visit(
-                self.logs
-                    .at_line(source, number)?
-                    .ok_or_else(|| format!("line {number} not found"))?,
-            );
+            let pos = self.logs.at_line(source, number)?;
+            self.visit(pos.ok_or_else(|| format!("line {number} not found"))?);
         }
         Ok(())
     }
@@ -296,11 +288,8 @@ impl LogView {
                 })?;
                 // The path comes last, since a long one may be cut.
                 let redacted = qd_redact::summary(redacted.load(Ordering::Relaxed));
-                cx.info(format!(
-                    "{redacted}; {} lines written to {}",
-                    grouped(lines),
-                    path.display()
-                ));
+                let (lines, path) = (grouped(lines), path.display());
+                cx.info(format!("{redacted}; {lines} lines written to {path}"));
             }
             RunningJob::Copy(job, buffer) if let Some(result) = job.poll() => {
                 let lines = result.map_err(|error| format!("nothing was copied: {error}"))?;
@@ -319,19 +308,15 @@ impl LogView {
     /// Runs a statement over the lines that pass the filters.
     pub(super) fn start_sql(&mut self, statement: &str) -> Fallible {
         let query = Arc::new(SqlQuery::default());
-        let (shared, logs, wake, statement) = (
-            Arc::clone(&query),
-            self.logs.clone(),
-            Arc::clone(&self.wake),
-            statement.to_owned(),
-        );
-        std::thread::Builder::new().name("logs-sql".to_owned()).spawn(move || {
-            let result = logs.sql(&statement, SqlLimits::default(), &|| {
-                shared.is_cancelled.load(Ordering::Relaxed)
-            });
+        let (shared, logs) = (Arc::clone(&query), self.logs.clone());
+        let (wake, statement) = (Arc::clone(&self.wake), statement.to_owned());
+        let run = move || {
+            let is_cancelled = || shared.is_cancelled.load(Ordering::Relaxed);
+            let result = logs.sql(&statement, SqlLimits::default(), &is_cancelled);
             *shared.result.lock() = Some(result);
             wake();
-        })?;
+        };
+        std::thread::Builder::new().name("logs-sql".to_owned()).spawn(run)?;
         self.job = Some(RunningJob::Sql(query));
         Ok(())
     }
@@ -361,10 +346,8 @@ impl LogView {
             }
             Err(_) if path.is_dir() => Err(format!("{} is a directory", path.display()).into()),
             Err(_) => {
-                cx.confirm(
-                    Confirm::new(format!("Replace the existing file {}?", path.display())),
-                    Action::Overwrite(path),
-                );
+                let question = format!("Replace the existing file {}?", path.display());
+                cx.confirm(Confirm::new(question), Action::Overwrite(path));
                 Ok(())
             }
         }
@@ -381,12 +364,8 @@ impl LogView {
     fn check_not_source(&self, path: &Path) -> Fallible {
         qd_os::blocking::check_responds(path).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         let Ok(real) = path.canonicalize() else { return Ok(()) };
-        if self
-            .snapshot()
-            .sources
-            .iter()
-            .any(|source| Path::new(&source.name).canonicalize().is_ok_and(|other| other == real))
-        {
+        let is_same = |source: &SourceState| Path::new(&source.name).canonicalize().is_ok_and(|other| other == real);
+        if self.snapshot().sources.iter().any(is_same) {
             return Err("cannot export to one of the open logs".into());
         }
         Ok(())

@@ -20,10 +20,8 @@ pub(super) struct MarkStore {
 impl MarkStore {
     /// Returns the error of the last save, once.
     pub(super) fn take_error(&self) -> Fallible {
-        self.save_error
-            .lock()
-            .take()
-            .map_or(Ok(()), |error| Err(format!("cannot save the marks: {error}").into()))
+        let error = self.save_error.lock().take();
+        error.map_or(Ok(()), |error| Err(format!("cannot save the marks: {error}").into()))
     }
 }
 
@@ -54,27 +52,18 @@ impl LogView {
         let key = |row: &Row| Ok(self.logs.mark_key(row.pos)?.ok_or(NOT_IN_FILE)?);
         let keys = rows.iter().map(key).collect::<Fallible<Vec<_>>>()?;
         // Other panes use the same file, so it is reloaded. After a failed save that would lose the unsaved marks.
-        if self
-            .marks
-            .saver
-            .take()
-            .is_none_or(|saver| saver.join().unwrap_or(false))
-        {
+        let saver = self.marks.saver.take();
+        if saver.is_none_or(|saver| saver.join().unwrap_or(false)) {
             self.marks.all = Marks::load(&self.state_dir)?;
         }
-        if !keys
-            .into_iter()
-            .zip(rows)
-            .all(|(key, row)| self.marks.all.edit(key, &row.text(), &change))
-        {
-            return Err("too many marks".into());
+        for (key, row) in keys.into_iter().zip(rows) {
+            if !self.marks.all.edit(key, &row.text(), &change) {
+                return Err("too many marks".into());
+            }
         }
         self.invalidate();
-        let (marks, save_error, wake) = (
-            self.marks.all.clone(),
-            Arc::clone(&self.marks.save_error),
-            Arc::clone(&self.wake),
-        );
+        let marks = self.marks.all.clone();
+        let (save_error, wake) = (Arc::clone(&self.marks.save_error), Arc::clone(&self.wake));
         let save = move || {
             let Err(error) = marks.save() else { return true };
             *save_error.lock() = Some(error.to_string());
@@ -88,10 +77,8 @@ impl LogView {
     /// Toggles the bookmark of the first target line, and gives the others the same state.
     pub(super) fn toggle_bookmark(&mut self, cx: &mut Context) -> Fallible {
         let rows = self.markable_rows()?;
-        let is_set = !rows
-            .first()
-            .and_then(|row| self.mark_of(row))
-            .is_some_and(|mark| mark.bookmark);
+        let first_mark = rows.first().and_then(|row| self.mark_of(row));
+        let is_set = !first_mark.is_some_and(|mark| mark.bookmark);
         self.edit_marks(&rows, |mark| mark.bookmark = is_set)?;
         cx.info(if is_set {
             "bookmarked; ' goes to the next one"
@@ -130,17 +117,10 @@ impl LogView {
             self.visit(pos);
             return Ok(());
         }
-        let all: Vec<Pos> = self
-            .marks
-            .all
-            .iter()
-            .filter_map(|(key, _)| self.logs.marked(key).ok().flatten())
-            .collect();
-        let first = match if is_forward {
-            self.logs.start()?
-        } else {
-            self.logs.end()?
-        } {
+        let marks = self.marks.all.iter();
+        let all = Vec::from_iter(marks.filter_map(|(key, _)| self.logs.marked(key).ok()?));
+        let end = if is_forward { self.logs.start() } else { self.logs.end() };
+        let first = match end? {
             Some(end) if !all.contains(&end) => self.logs.next_mark(&self.marks.all, end, is_forward)?,
             end => end,
         };

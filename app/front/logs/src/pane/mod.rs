@@ -33,6 +33,7 @@ mod view_state;
 
 use std::{path::PathBuf, sync::Arc};
 
+use qd_command::view::refused;
 use qd_core::{Timestamp, Wake, WakeGuard};
 use qd_kit::{Field, FieldKind, ResourcePane};
 use qd_logs_view::{FilterKind, Options, Pos, Snapshot, View as Logs};
@@ -84,7 +85,6 @@ struct LogView {
     follower: Option<culprit::Follower>,
     excerpt: excerpt::ExcerptState,
     publisher: publish::Publisher,
-    runtime: tokio::runtime::Handle,
     wake: Wake,
     wake_guard: WakeGuard,
     base_dir: PathBuf,
@@ -159,7 +159,6 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         options,
         feeds,
         publisher: publish::Publisher::start(&logs, context.outlet, context.runtime),
-        runtime: context.runtime.clone(),
         wake: Arc::clone(&context.wake),
         wake_guard: logs.published().on_change(Arc::clone(&context.wake)),
         base_dir: base_dir(spec),
@@ -213,10 +212,6 @@ fn tab_bar_height(pane: Size) -> u16 {
     u16::from(pane.rows > 4)
 }
 
-fn refused(error: impl std::fmt::Display) -> Refused {
-    Refused(error.to_string())
-}
-
 fn show_error(result: Fallible, cx: &mut Context) {
     if let Err(error) = result {
         cx.error(qd_logs_view::plain(&error.to_string()));
@@ -229,12 +224,9 @@ impl LogView {
     }
 
     fn source_name(&self, id: u32) -> String {
-        self.snapshot()
-            .sources
-            .iter()
-            .find(|source| source.id == id)
-            .map(|source| source.name.clone())
-            .unwrap_or_default()
+        let snapshot = self.snapshot();
+        let source = snapshot.sources.iter().find(|source| source.id == id);
+        source.map(|source| source.name.clone()).unwrap_or_default()
     }
 
     /// Discards what was derived from the filters, the search or the marks.

@@ -104,10 +104,8 @@ impl LogView {
     /// Returns the lines around the cursor.
     pub(super) fn sample(&self) -> Vec<Row> {
         let anchor = self.nav.cursor.map_or(Anchor::End, Anchor::At);
-        self.logs
-            .rows(anchor, SAMPLE_LINES, SAMPLE_LINES)
-            .map(|screen| screen.rows)
-            .unwrap_or_default()
+        let screen = self.logs.rows(anchor, SAMPLE_LINES, SAMPLE_LINES);
+        screen.map(|screen| screen.rows).unwrap_or_default()
     }
 
     /// Moves the cursor. Pages and the wheel scroll the lines instead, so it keeps its screen row.

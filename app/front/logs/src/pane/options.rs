@@ -14,11 +14,9 @@ pub fn log_options<'a>(config: &LogConfig, own: impl Fn(&str) -> Option<&'a str>
     }
     for source in &config.sources {
         let mut rule = SourceRule::matching(&source.glob).map_err(in_config)?;
-        source
-            .settings
-            .iter()
-            .try_for_each(|(key, value)| rule.set(key, value))
-            .map_err(in_config)?;
+        for (key, value) in &source.settings {
+            rule.set(key, value).map_err(in_config)?;
+        }
         options.rules.push(rule);
     }
     let mut rule = SourceRule::default();

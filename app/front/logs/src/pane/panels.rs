@@ -1,5 +1,6 @@
 //! The panels below the lines, and the details of an entry.
 
+use qd_command::view::known_fields;
 use qd_core::{
     Severity,
     filter::FieldType::{Number, Text},
@@ -134,9 +135,8 @@ impl Panels {
         let Some(row) = self.results.as_ref().and_then(|table| table.rows.get(*index)) else {
             return;
         };
-        cx.emit(PaneEvent::Copied(
-            Vec::from_iter(row.iter().map(|value| plain(&value.to_string()))).join("\t"),
-        ));
+        let cells = Vec::from_iter(row.iter().map(|value| plain(&value.to_string())));
+        cx.emit(PaneEvent::Copied(cells.join("\t")));
     }
 }
 
@@ -154,21 +154,13 @@ fn filter_row(filter: &FilterState) -> Row<Item> {
         FilterKind::In => ("show", "pass"),
         FilterKind::Out => ("hide", "are hidden"),
     };
-    Row::new(
-        filter.id.to_string(),
-        Item::Filter {
-            id: filter.id,
-            is_enabled: filter.enabled,
-        },
-    )
-    .text(format!("{verb}  {}", plain(&filter.text)))
-    .text(format!(
-        "{} of {} {effect}",
-        grouped(filter.matched),
-        grouped(filter.evaluated)
-    ))
-    .text(if filter.enabled { "on" } else { "off" })
-    .role(if filter.enabled { Role::Text } else { Role::TextDim })
+    let (id, is_enabled) = (filter.id, filter.enabled);
+    let (matched, evaluated) = (grouped(filter.matched), grouped(filter.evaluated));
+    Row::new(id.to_string(), Item::Filter { id, is_enabled })
+        .text(format!("{verb}  {}", plain(&filter.text)))
+        .text(format!("{matched} of {evaluated} {effect}"))
+        .text(if filter.enabled { "on" } else { "off" })
+        .role(if filter.enabled { Role::Text } else { Role::TextDim })
 }
 
 fn source_status(source: &SourceState, logs: &qd_logs_view::View) -> String {
@@ -187,11 +179,8 @@ fn source_status(source: &SourceState, logs: &qd_logs_view::View) -> String {
 
 fn fields(row: &qd_logs_view::Row) -> Vec<(String, String)> {
     let text = row.text();
-    row.parse(&text)
-        .fields
-        .iter()
-        .map(|field| (plain(&field.name), plain(&value_text(&field.value))))
-        .collect()
+    let pair = |field: &qd_logs_view::Field<'_>| (plain(&field.name), plain(&value_text(&field.value)));
+    row.parse(&text).fields.iter().map(pair).collect()
 }
 
 impl LogView {
@@ -244,14 +233,10 @@ impl LogView {
             PATTERNS => self.patterns.rows(),
             LEVELS => Severity::ALL.iter().map(level).collect(),
             SAVED_VIEWS => self.panels.saved_views.iter().map(saved).collect(),
-            _ => self
-                .panels
-                .results
-                .iter()
-                .flat_map(|table| &table.rows)
-                .enumerate()
-                .map(result)
-                .collect(),
+            _ => {
+                let rows = self.panels.results.iter().flat_map(|table| &table.rows);
+                rows.enumerate().map(result).collect()
+            }
         }
     }
 
@@ -273,33 +258,22 @@ impl LogView {
         let row = self.selected()?;
         let lines = if section == 0 {
             let mark = self.mark_of(&row);
+            let position = format!("{}, byte {}", line_label(row.number), grouped(row.offset));
+            let tags = mark.map(|mark| &mark.tags).filter(|tags| !tags.is_empty());
             let known = [
                 ("source", Some(self.source_name(row.pos.source))),
-                (
-                    "position",
-                    Some(format!("{}, byte {}", line_label(row.number), grouped(row.offset))),
-                ),
+                ("position", Some(position)),
                 ("time", row.time.map(|time| time.date_time(&now().zone))),
                 ("level", row.level.map(|level| level.to_string())),
                 ("format", row.format().map(str::to_owned)),
-                (
-                    "tags",
-                    mark.filter(|mark| !mark.tags.is_empty())
-                        .map(|mark| mark.tags.join(" ")),
-                ),
+                ("tags", tags.map(|tags| tags.join(" "))),
                 ("comment", mark.and_then(|mark| mark.comment.clone())),
             ];
-            let known = known
-                .into_iter()
-                .filter_map(|(name, value)| Some(field(name, plain(&value?))));
-            known
-                .chain(fields(&row).into_iter().map(|(name, value)| field(&name, value)))
-                .collect()
+            let known = known_fields(known.map(|(name, value)| (name, value.as_deref().map(plain))));
+            let parsed = fields(&row).into_iter().map(|(name, value)| field(&name, value));
+            known.chain(parsed).collect()
         } else {
-            pretty(&row.text())
-                .iter()
-                .map(|text| line(plain(text), Role::Text))
-                .collect()
+            Vec::from_iter(pretty(&row.text()).iter().map(|text| line(plain(text), Role::Text)))
         };
         Some(Detail {
             sections: &["Fields", "Pretty"],
@@ -311,11 +285,8 @@ impl LogView {
     pub(super) fn filter_by_field(&mut self, cx: &mut Context) -> Fallible {
         let row = self.selected().ok_or(NO_LINE)?;
         if let Some(column) = self.layout.columns.get(self.layout.selected_column) {
-            let value = row
-                .parse(&row.text())
-                .get(&column.name)
-                .map(value_text)
-                .ok_or("this line does not have that field")?;
+            let value = row.parse(&row.text()).get(&column.name).map(value_text);
+            let value = value.ok_or("this line does not have that field")?;
             return self.add_filter(FilterKind::In, &field_filter(&column.name, &value));
         }
         self.panels.fields = Some(fields(&row))

@@ -57,12 +57,7 @@ impl Checkpoint {
 
     fn update(&mut self, logs: &Logs, state: &ScanState) -> Result<()> {
         let snapshot = logs.snapshot();
-        let sources = Vec::from_iter(
-            snapshot
-                .sources
-                .iter()
-                .map(|source| (source.id, source.clock, source.dropped)),
-        );
+        let sources = Vec::from_iter(snapshot.sources.iter().map(|it| (it.id, it.clock, it.dropped)));
         let lengths = Vec::from_iter(snapshot.sources.iter().map(|source| source.len));
         let has_only_grown = sources == self.sources && lengths.iter().zip(&self.lengths).all(|(new, old)| new >= old);
         if !(has_only_grown && self.resume(logs, snapshot.rows, state)?) {

@@ -124,12 +124,7 @@ impl PatternsState {
         if report.ungrouped > 0 {
             parts.push(format!("limit reached, {} entries left out", grouped(report.ungrouped)));
         }
-        let count = |change| {
-            self.list
-                .iter()
-                .filter(|pattern| pattern.change == Some(change))
-                .count()
-        };
+        let count = |change| self.list.iter().filter(|it| it.change == Some(change)).count();
         let (new, rising) = (count(Change::New), count(Change::Rising));
         match report.since {
             Some(at) => parts.push(format!(
@@ -160,10 +155,8 @@ impl PatternsState {
 pub(super) fn detail(pattern: &PatternSummary, width: u16) -> Detail {
     let time = |at: Option<Timestamp>| at.map_or_else(|| "-".to_owned(), |at| at.date_time(&now().zone));
     let mut lines = Vec::new();
-    for (name, text) in [
-        ("pattern", plain(&pattern.template)),
-        ("example", plain(&pattern.example)),
-    ] {
+    for (name, text) in [("pattern", &pattern.template), ("example", &pattern.example)] {
+        let text = plain(text);
         let rows = wrap(&text, width.saturating_sub(DETAIL_MARGIN).max(DETAIL_MARGIN).into());
         let names = std::iter::once(name).chain(std::iter::repeat(""));
         lines.extend(names.zip(rows).map(|(name, row)| field(name, &text[row])));
@@ -180,17 +173,14 @@ pub(super) fn actions(cx: &Context) -> Vec<ActionSpec<Action>> {
     let spec = ActionSpec::<Action>::new;
     let own = |keys, label, action| spec(keys, label, Action::Pattern(action));
     let on_row = |keys, label, action| own(keys, label, action).require(cx.selected().is_some(), NO_PATTERN);
+    let new_since = Action::Prompt(Input::NewSince);
     vec![
         on_row("Enter", "show only the pattern's lines", PatternAction::Show).hint("lines"),
         on_row("!", "hide the pattern's lines", PatternAction::Hide).hint("hide"),
         own("+", "list only new and rising patterns", PatternAction::OnlyChanged).hint("changed"),
-        spec(
-            "t n",
-            "mark patterns as new or rising since\u{2026}",
-            Action::Prompt(Input::NewSince),
-        )
-        .hint("time")
-        .short("new since"),
+        spec("t n", "mark patterns as new or rising since\u{2026}", new_since)
+            .hint("time")
+            .short("new since"),
         on_row("y y", "copy the pattern's filter", PatternAction::CopyFilter).short("filter"),
         own("r", "count the patterns again", PatternAction::Refresh),
         spec(">", "raise the minimum level", Action::ShiftLevel(1)),
@@ -220,20 +210,13 @@ impl LogView {
         }
         let key = Some(content_key(&snapshot));
         if state.scan.is_none() && state.scanned != key && self.nav.is_indexed {
-            if let Some(delay) = state
-                .paused_until
-                .and_then(|end| end.checked_duration_since(Instant::now()))
-            {
+            let time_until = |end: Instant| end.checked_duration_since(Instant::now());
+            if let Some(delay) = state.paused_until.and_then(time_until) {
                 cx.redraw_in(delay);
             } else {
                 state.scanned = key;
-                let wake = Arc::clone(&self.wake);
-                state.scan = Some(Scan::start(
-                    self.logs.clone(),
-                    state.checkpoint.take(),
-                    state.since,
-                    wake,
-                )?);
+                let (logs, wake) = (self.logs.clone(), Arc::clone(&self.wake));
+                state.scan = Some(Scan::start(logs, state.checkpoint.take(), state.since, wake)?);
             }
         }
         if state.scan.is_some() && state.report.is_none() {

@@ -44,11 +44,8 @@ impl<W> PodRuns<W> {
     /// Queues the files after the last one. Fails with `NotFound` once the pod's directory is gone.
     fn open_newer(&mut self) -> io::Result<()> {
         let mut path = self.path.clone();
-        if self
-            .files
-            .back()
-            .is_some_and(|last| is_same_file(last, &path) || !path.exists())
-        {
+        let is_run_queued = |last: &File| is_same_file(last, &path) || !path.exists();
+        if self.files.back().is_some_and(is_run_queued) {
             let entries = std::fs::read_dir(path.parent().unwrap_or(&path))?.flatten();
             let later = (entries.map(|entry| entry.path())).filter(|next| run_number(next) > run_number(&self.path));
             let Some(next) = later.min_by_key(|next| run_number(next)) else {
@@ -57,12 +54,8 @@ impl<W> PodRuns<W> {
             path = next;
         }
         let (current, rotated) = (File::open(&path)?, path.with_extension("log.1"));
-        if !self
-            .files
-            .iter()
-            .chain([&current])
-            .any(|file| is_same_file(file, &rotated))
-        {
+        let is_rotated = |file: &File| is_same_file(file, &rotated);
+        if !self.files.iter().any(is_rotated) && !is_rotated(&current) {
             self.files.extend(File::open(&rotated).ok());
         }
         self.files.push_back(current);

@@ -132,15 +132,9 @@ impl FilterInput {
 
     /// Returns the preview's counts and any warning, or else the syntax help.
     pub(super) fn help(&self, mode: FilterMode, snapshot: &Snapshot) -> String {
-        let Some(preview) = snapshot
-            .preview
-            .as_ref()
-            .filter(|preview| Some(preview.id) == self.preview)
-        else {
-            return self
-                .warning
-                .clone()
-                .unwrap_or_else(|| Input::Filter(mode).label_and_help().1.to_owned());
+        let Some(preview) = snapshot.preview.as_ref().filter(|it| Some(it.id) == self.preview) else {
+            let (_, syntax) = Input::Filter(mode).label_and_help();
+            return self.warning.as_deref().unwrap_or(syntax).to_owned();
         };
         let (matched, lines) = (grouped(preview.matched), grouped(snapshot.lines));
         let remaining = format!("{} of {} remain", grouped(preview.rows), grouped(snapshot.rows));
@@ -152,10 +146,8 @@ impl FilterInput {
             FilterMode::Find => format!("{} lines match", grouped(preview.rows)),
         };
         if !preview.done {
-            text += &format!(
-                " so far \u{b7} {:.0}% scanned",
-                preview.evaluated as f64 * 100.0 / snapshot.lines.max(1) as f64
-            );
+            let percent = preview.evaluated as f64 * 100.0 / snapshot.lines.max(1) as f64;
+            text += &format!(" so far \u{b7} {percent:.0}% scanned");
         }
         self.warning
             .iter()
@@ -171,16 +163,11 @@ impl FilterInput {
 
 impl LogView {
     pub(super) fn open_prompt(&mut self, input: Input, cx: &mut Context) {
-        let mark = |rows: &[Row]| {
-            rows.first()
-                .and_then(|row| self.mark_of(row))
-                .cloned()
-                .unwrap_or_default()
-        };
+        let mark = |rows: &[Row]| rows.first().and_then(|row| self.mark_of(row)).cloned();
         let text = match &input {
             Input::Sql => "select level, count(*) from log group by level".to_owned(),
-            Input::Comment(rows) => mark(rows).comment.unwrap_or_default(),
-            Input::Tags(rows) => mark(rows).tags.join(" "),
+            Input::Comment(rows) => mark(rows).and_then(|mark| mark.comment).unwrap_or_default(),
+            Input::Tags(rows) => mark(rows).unwrap_or_default().tags.join(" "),
             _ => String::new(),
         };
         self.preview_filter(FilterMode::Show, "");
@@ -217,13 +204,12 @@ impl LogView {
     }
 
     pub(super) fn submit_input(&mut self, input: &Input, text: &str, cx: &mut Context) -> Fallible {
+        let time = || TimeSpec::parse(text, &now()).map(|spec| spec.start(now().at));
         match input {
             Input::Comment(rows) => self.set_comment(rows, text, cx)?,
             Input::Tags(rows) => self.set_tags(rows, text, cx)?,
             Input::NewSince if text.is_empty() => self.patterns.set_since(None),
-            Input::NewSince => self
-                .patterns
-                .set_since(Some(TimeSpec::parse(text, &now())?.start(now().at))),
+            Input::NewSince => self.patterns.set_since(Some(time()?)),
             _ if text.is_empty() => {}
             Input::Filter(mode) => {
                 let result = match mode.kind() {
@@ -234,22 +220,16 @@ impl LogView {
                 result?;
                 self.filter_input.remember(text);
             }
-            Input::Time => self.go_to_time(TimeSpec::parse(text, &now())?.start(now().at))?,
+            Input::Time => self.go_to_time(time()?)?,
             Input::Line => {
-                let number = text
-                    .replace(',', "")
-                    .parse()
-                    .map_err(|_| format!("invalid line number `{text}`"))?;
+                let invalid = |_| format!("invalid line number `{text}`");
+                let number = text.replace(',', "").parse().map_err(invalid)?;
                 self.go_to_line(self.nav.cursor.map_or(0, |pos| pos.source), number)?;
             }
             Input::Percent => {
-                let percent = text
-                    .trim_end_matches('%')
-                    .trim()
-                    .parse::<f64>()
-                    .ok()
-                    .filter(|n| (0.0..=100.0).contains(n));
-                let percent = percent.ok_or_else(|| format!("invalid percentage `{text}`: expected 0-100"))?;
+                let Ok(percent @ 0.0..=100.0) = text.trim_end_matches('%').trim().parse::<f64>() else {
+                    return Err(format!("invalid percentage `{text}`: expected 0-100").into());
+                };
                 self.visit(self.logs.at_share(percent / 100.0)?.ok_or("no lines are shown")?);
             }
             Input::Clock(source) => {
@@ -297,12 +277,7 @@ impl LogView {
         }
         let values = |field: &str, _: &str| {
             if field == "source" {
-                return self
-                    .snapshot()
-                    .sources
-                    .iter()
-                    .map(|source| plain(&source.name))
-                    .collect();
+                return Vec::from_iter(self.snapshot().sources.iter().map(|source| plain(&source.name)));
             }
             let mut counts = std::collections::BTreeMap::<String, usize>::new();
             for row in &rows {
@@ -316,10 +291,8 @@ impl LogView {
             counts.sort_by_key(|(_, count)| Reverse(*count));
             counts.into_iter().map(|(value, _)| value).collect()
         };
-        filter::complete(text, text.len(), &fields, &values)
-            .into_iter()
-            .map(Choice::from)
-            .collect()
+        let completions = filter::complete(text, text.len(), &fields, &values);
+        completions.into_iter().map(Choice::from).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_bus::Outlet;
-use qd_core::Record;
+use qd_core::{Record, Timestamp};
 use qd_kit::now;
 use qd_logs_view::{LineNumber, Row, Tail, View};
 use tokio::{runtime::Handle, task::AbortHandle};
@@ -25,12 +25,9 @@ pub(super) struct Publisher {
 fn record(outlet: &Outlet, file: &str, row: &Row) -> Record {
     let mut at = outlet.bus().clock().now();
     // A timestamp in whole seconds, or in another zone, orders a line worse than its arrival time does.
-    if let Some(time) = row
-        .time
-        .filter(|t| t.0 % 1_000_000_000 != 0 && (at.wall.before(MAX_TIMESTAMP_AGE)..at.wall).contains(t))
-    {
-        at.wall = time;
-    }
+    let recent = at.wall.before(MAX_TIMESTAMP_AGE)..at.wall;
+    let is_usable = |time: &Timestamp| time.0 % 1_000_000_000 != 0 && recent.contains(time);
+    at.wall = row.time.filter(is_usable).unwrap_or(at.wall);
     let text = row.text();
     let text = &text[..text.floor_char_boundary(MAX_BODY_BYTES)];
     let mut record = Record::build(outlet.source(), at, row.level.unwrap_or_default()).field("log.file", file);
@@ -39,11 +36,8 @@ fn record(outlet: &Outlet, file: &str, row: &Row) -> Record {
     }
     for field in row.parse(text).fields {
         // These would hide the record's own.
-        let prefix = if matches!(&*field.name, "source" | "time" | "level" | "body") {
-            "log."
-        } else {
-            ""
-        };
+        let is_reserved = matches!(&*field.name, "source" | "time" | "level" | "body");
+        let prefix = if is_reserved { "log." } else { "" };
         record = record.field(format!("{prefix}{}", field.name), field.value.as_ref().to_value());
     }
     record.body(text).finish()
@@ -51,11 +45,8 @@ fn record(outlet: &Outlet, file: &str, row: &Row) -> Record {
 
 impl Publisher {
     pub(super) fn start(view: &View, outlet: &Arc<Outlet>, runtime: &Handle) -> Self {
-        let (mut changes, mut tail, out) = (
-            view.published().watch(),
-            Tail::new(view.clone(), now().at),
-            Arc::clone(outlet),
-        );
+        let mut changes = view.published().watch();
+        let (mut tail, out) = (Tail::new(view.clone(), now().at), Arc::clone(outlet));
         let task = runtime.spawn(async move {
             loop {
                 let outlet = Arc::clone(&out);

@@ -8,9 +8,8 @@ use super::{Context, Fallible, LogView, containers, show_error};
 
 /// Returns whether a location is read through a program or daemon that gives root more.
 fn depends_on_user(location: &str) -> bool {
-    ["journal://", "container://", "docker://"]
-        .iter()
-        .any(|scheme| location.starts_with(scheme))
+    let schemes = ["journal://", "container://", "docker://"];
+    schemes.iter().any(|scheme| location.starts_with(scheme))
 }
 
 /// Returns the location to open. The helper does not run `docker`, so in the root view the daemon's API is used.

@@ -5,15 +5,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use qd_command::view::refused;
 use qd_core::Severity;
 use qd_logs_view::FilterKind;
 use qd_os::atomic::{self, Fsync};
+use qd_pane::Refused;
 use serde_json::{Value, json};
 
 use super::{
     Context, Fallible, LogView,
     panels::SAVED_VIEWS,
-    view_state::{FieldColumn, LineLayout, Search, TimeDisplay},
+    view_state::{FieldColumn, LineLayout, Search, TimeDisplay, predicate},
 };
 
 const MAX_VIEWS: usize = 200;
@@ -35,14 +37,11 @@ pub(super) struct SavedView {
 
 impl SavedView {
     pub(super) fn summary(&self) -> String {
-        let mut parts: Vec<String> = self
-            .filters
-            .iter()
-            .map(|(kind, text, on)| {
-                let sign = if *kind == FilterKind::Out { "-" } else { "" };
-                format!("{sign}({text}){}", if *on { "" } else { " off" })
-            })
-            .collect();
+        let mut parts = Vec::new();
+        for (kind, text, on) in &self.filters {
+            let sign = if *kind == FilterKind::Out { "-" } else { "" };
+            parts.push(format!("{sign}({text}){}", if *on { "" } else { " off" }));
+        }
         parts.extend(self.level.map(|l| format!("level:>={l}")));
         if !self.search.is_empty() {
             parts.push(format!("find {}", self.search));
@@ -71,23 +70,12 @@ impl SavedView {
     }
 
     fn from_json(value: &Value) -> Option<SavedView> {
-        let text = |v: &Value, name: &str| v.get(name).and_then(Value::as_str).map(str::to_owned);
-        let list = |name: &str| {
-            value
-                .get(name)
-                .and_then(Value::as_array)
-                .into_iter()
-                .flatten()
-                .take(MAX_LIST_ITEMS)
-        };
+        let text = |v: &Value, name: &str| v[name].as_str().map(str::to_owned);
+        let list = |name: &str| value[name].as_array().into_iter().flatten().take(MAX_LIST_ITEMS);
         let filter = |v: &Value| {
-            let hide = v.get("hide").and_then(Value::as_bool).unwrap_or(false);
-            let on = v.get("on").and_then(Value::as_bool).unwrap_or(true);
-            Some((
-                if hide { FilterKind::Out } else { FilterKind::In },
-                text(v, "text")?,
-                on,
-            ))
+            let is_hiding = v["hide"] == true;
+            let kind = if is_hiding { FilterKind::Out } else { FilterKind::In };
+            Some((kind, text(v, "text")?, v["on"] != false))
         };
         Some(SavedView {
             name: text(value, "name").filter(|n| !n.is_empty())?,
@@ -99,7 +87,7 @@ impl SavedView {
                 Some("relative") => TimeDisplay::Relative,
                 _ => TimeDisplay::Hidden,
             },
-            wrap: value.get("wrap").and_then(Value::as_bool).unwrap_or(false),
+            wrap: value["wrap"] == true,
             search: text(value, "search").unwrap_or_default(),
         })
     }
@@ -110,9 +98,9 @@ fn file(state: &Path) -> PathBuf {
 }
 
 /// Returns the saved views, sorted by name.
-fn load(state: &Path) -> Result<Vec<SavedView>, String> {
+fn load(state: &Path) -> Result<Vec<SavedView>, Refused> {
     let path = file(state);
-    let with_path = |cause: &str| format!("{}: {cause}", path.display());
+    let with_path = |cause: &str| Refused(format!("{}: {cause}", path.display()));
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -127,22 +115,21 @@ fn load(state: &Path) -> Result<Vec<SavedView>, String> {
 }
 
 /// Replaces the file atomically.
-fn store(state: &Path, views: &[SavedView]) -> Result<(), String> {
+fn store(state: &Path, views: &[SavedView]) -> Result<(), Refused> {
     let path = file(state);
     let value = json!({ "version": 1, "views": views.iter().map(SavedView::to_json).collect::<Vec<_>>() });
     let text = format!("{value:#}\n");
     qd_os::private::create_dir_all(state)
         .and_then(|()| atomic::write(&path, atomic::unique_path(&path), text.as_bytes(), Fsync::File))
-        .map_err(|e| format!("{}: {e}", path.display()))
+        .map_err(|e| Refused(format!("{}: {e}", path.display())))
 }
 
 impl LogView {
     /// Saves the view state under a name, replacing a view with the same name.
     pub(super) fn save_view(&mut self, name: &str, cx: &mut Context) -> Fallible {
         if name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
-            return Err(
-                format!("invalid name: expected at most {MAX_NAME_BYTES} bytes and no control characters").into(),
-            );
+            let message = format!("invalid name: expected at most {MAX_NAME_BYTES} bytes and no control characters");
+            return Err(message.into());
         }
         let mut views = load(&self.state_dir)?;
         views.retain(|view| view.name != name);
@@ -150,13 +137,10 @@ impl LogView {
             return Err(format!("cannot save more than {MAX_VIEWS} views; D in their list deletes one").into());
         }
         let snapshot = self.snapshot();
+        let filters = snapshot.filters.iter().map(|it| (it.kind, it.text.clone(), it.enabled));
         views.push(SavedView {
             name: name.to_owned(),
-            filters: snapshot
-                .filters
-                .iter()
-                .map(|filter| (filter.kind, filter.text.clone(), filter.enabled))
-                .collect(),
+            filters: filters.collect(),
             level: snapshot.level,
             columns: self.layout.columns.iter().map(|column| column.name.clone()).collect(),
             times: self.layout.times,
@@ -174,27 +158,22 @@ impl LogView {
 
     pub(super) fn apply_saved_view(&mut self, name: &str, cx: &mut Context) -> Fallible {
         let views = load(&self.state_dir)?;
-        let saved = views
-            .iter()
-            .find(|view| view.name == name)
-            .ok_or_else(|| match &views[..] {
-                [] => format!("view {name} not found: no views are saved"),
-                all => format!(
-                    "view {name} not found: expected {}",
-                    Vec::from_iter(all.iter().map(|view| &*view.name)).join(", ")
-                ),
-            })?;
+        let Some(saved) = views.iter().find(|view| view.name == name) else {
+            return Err(
+                match Vec::from_iter(views.iter().map(|view| &*view.name)).join(", ").as_str() {
+                    "" => format!("view {name} not found: no views are saved").into(),
+                    names => format!("view {name} not found: expected {names}").into(),
+                },
+            );
+        };
         // Everything is compiled first, so that an invalid view changes nothing.
-        let invalid = |error: String| format!("invalid view {name}: {error}");
-        let predicates = saved
-            .filters
-            .iter()
-            .map(|(_, text, _)| super::view_state::predicate(text));
+        let invalid = |error: Refused| format!("invalid view {name}: {error}");
+        let predicates = saved.filters.iter().map(|(_, text, _)| predicate(text));
         let predicates = predicates.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
         let search = (!saved.search.is_empty())
             .then(|| Search::parse(&saved.search))
             .transpose();
-        let search = search.map_err(|error| invalid(error.to_string()))?;
+        let search = search.map_err(|error| invalid(refused(error)))?;
         self.change(|view| -> Fallible {
             view.logs.restore_filters(&Default::default());
             for ((kind, text, is_enabled), predicate) in saved.filters.iter().zip(predicates) {
@@ -202,16 +181,9 @@ impl LogView {
             }
             view.logs.set_level(saved.level);
             view.set_search(search);
-            let columns = saved
-                .columns
-                .iter()
-                .map(|name| FieldColumn {
-                    name: name.clone(),
-                    width: 0,
-                })
-                .collect();
+            let columns = saved.columns.iter().cloned();
             view.layout = LineLayout {
-                columns,
+                columns: columns.map(|name| FieldColumn { name, width: 0 }).collect(),
                 selected_column: 0,
                 times: saved.times,
                 is_wrapped: saved.wrap,
@@ -262,7 +234,7 @@ mod tests {
         assert!(view("a").summary().contains("-(vrl: .x > 1) off"));
         // A file of another shape is rejected.
         fs::write(file(dir.path()), "[1]").unwrap();
-        assert!(load(dir.path()).unwrap_err().contains("log-views.json"));
+        assert!(load(dir.path()).unwrap_err().0.contains("log-views.json"));
         // Invalid parts of a view are skipped.
         fs::write(
             file(dir.path()),

@@ -57,10 +57,8 @@ fn locate_matches(view: &View, wake: &Wake, ticks: &Weak<Mutex<Vec<f64>>>) {
 }
 
 fn error_ticks(h: &Histogram) -> Vec<f64> {
-    let counts: Vec<(u64, u64)> = (0..h.buckets.len())
-        .map(|b| (h.total(b), h.at_least(b, Severity::Error)))
-        .collect();
-    error_clusters(&counts)
+    let counts = (0..h.buckets.len()).map(|b| (h.total(b), h.at_least(b, Severity::Error)));
+    error_clusters(&Vec::from_iter(counts))
 }
 
 /// Returns the positions of buckets with errors, given the lines and errors of each. If errors are widespread, only
@@ -108,12 +106,8 @@ impl LogView {
             put(row, marks.thumb, Role::ScrollbarThumb);
         }
         self.refresh_ticks(cx);
-        let matches = self
-            .ticks
-            .matches
-            .as_ref()
-            .map(|ticks| ticks.lock().clone())
-            .unwrap_or_default();
+        let matches = self.ticks.matches.as_ref();
+        let matches = matches.map(|ticks| ticks.lock().clone()).unwrap_or_default();
         // Later ticks cover earlier ones.
         for (ticks, role) in [
             (&self.ticks.errors, Role::LogError),
@@ -139,10 +133,8 @@ impl LogView {
             let matches = Arc::default();
             let (logs, wake, weak) = (logs.clone(), Arc::clone(&self.wake), Arc::downgrade(&matches));
             let thread = std::thread::Builder::new().name("logs-hits".to_owned());
-            ticks.matches = thread
-                .spawn(move || locate_matches(&logs, &wake, &weak))
-                .ok()
-                .map(|_| matches);
+            let started = thread.spawn(move || locate_matches(&logs, &wake, &weak));
+            ticks.matches = started.is_ok().then_some(matches);
         }
         if let Some(result) = ticks.exact.as_ref().and_then(Job::poll) {
             ticks.exact = None;
@@ -156,23 +148,13 @@ impl LogView {
         if snapshot.lines <= MAX_EXACT_LINES {
             ticks.exact = logs.histogram_exact(None, ERROR_BUCKETS).ok();
         } else {
-            ticks.errors = logs
-                .histogram(None, ERROR_BUCKETS)
-                .ok()
-                .flatten()
-                .as_ref()
-                .map(error_ticks)
-                .unwrap_or_default();
+            let histogram = logs.histogram(None, ERROR_BUCKETS).ok().flatten();
+            ticks.errors = histogram.as_ref().map(error_ticks).unwrap_or_default();
         }
-        let rows = self
-            .marks
-            .all
-            .iter()
-            .filter_map(|(key, _)| logs.row_of(logs.marked(key).ok()??).ok()?);
-        ticks.marks = rows
-            .take(MAX_MARK_TICKS)
-            .map(|row| row as f64 / snapshot.rows.max(1) as f64)
-            .collect();
+        let marks = self.marks.all.iter();
+        let rows = marks.filter_map(|(key, _)| logs.row_of(logs.marked(key).ok()??).ok()?);
+        let total = snapshot.rows.max(1) as f64;
+        ticks.marks = rows.take(MAX_MARK_TICKS).map(|row| row as f64 / total).collect();
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use qd_kit::{PaneEvent, Scroll, format::plural};
-use qd_logs_view::{Anchor, LineNumber, Pos, Row, plain};
+use qd_logs_view::{Anchor, Field, LineNumber, Pos, Row, plain};
 
 use super::{
     Context, Fallible, LogView, NO_LINE,
@@ -31,10 +31,7 @@ impl MarkedLines {
     }
 
     fn summary(&self) -> String {
-        format!(
-            "{} marked \u{b7} y copies, a exports or tags \u{b7} Esc unmarks",
-            plural(self.lines.len() as u64, "line")
-        )
+        plural(self.lines.len() as u64, "line") + " marked \u{b7} y copies, a exports or tags \u{b7} Esc unmarks"
     }
 }
 
@@ -95,11 +92,8 @@ impl LogView {
                     return Ok(());
                 }
             }
-            next = batch
-                .last()
-                .map(|row| row.pos)
-                .filter(|pos| *pos != next)
-                .ok_or("range cut short: its end is not shown")?;
+            let end = batch.last().map(|row| row.pos).filter(|pos| *pos != next);
+            next = end.ok_or("range cut short: its end is not shown")?;
         }
     }
 
@@ -109,13 +103,8 @@ impl LogView {
             return self.selected().into_iter().collect();
         }
         let row = |pos: &Pos| {
-            self.logs
-                .rows(Anchor::At(*pos), 0, 1)
-                .ok()?
-                .rows
-                .into_iter()
-                .next()
-                .filter(|row| row.pos == *pos)
+            let rows = self.logs.rows(Anchor::At(*pos), 0, 1).ok()?.rows;
+            rows.into_iter().next().filter(|row| row.pos == *pos)
         };
         let mut rows: Vec<Row> = self.marked.lines.iter().filter_map(row).collect();
         // The sort is stable, so lines with the same time keep their order.
@@ -128,9 +117,8 @@ impl LogView {
         if texts.iter().all(String::is_empty) {
             return Err("nothing to copy".into());
         }
-        cx.emit(PaneEvent::Copied(
-            Vec::from_iter(texts.iter().flat_map(|text| text.lines()).map(plain)).join("\n"),
-        ));
+        let lines = Vec::from_iter(texts.iter().flat_map(|text| text.lines()).map(plain));
+        cx.emit(PaneEvent::Copied(lines.join("\n")));
         cx.info(format!("copied from {}", plural(texts.len() as u64, "line")));
         Ok(())
     }
@@ -144,13 +132,10 @@ impl LogView {
                 .unescaped
                 .clone()
                 .unwrap_or_else(|| text.get(parsed.body.clone()).unwrap_or(&text).to_owned()),
-            (CopyPart::Fields, _) => Vec::from_iter(
-                parsed
-                    .fields
-                    .iter()
-                    .map(|field| format!("{}={}", field.name, value_text(&field.value))),
-            )
-            .join("\n"),
+            (CopyPart::Fields, _) => {
+                let pair = |field: &Field<'_>| format!("{}={}", field.name, value_text(&field.value));
+                Vec::from_iter(parsed.fields.iter().map(pair)).join("\n")
+            }
             (CopyPart::Json, _) => fields_json(&parsed.fields),
             (CopyPart::Position, LineNumber::At(number)) => format!("{}:{number}", self.source_name(row.pos.source)),
             (CopyPart::Position, _) => self.source_name(row.pos.source),

@@ -8,10 +8,11 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_bus::Bus;
+use qd_command::view::new_pane;
 use qd_core::Overflow;
-use qd_kit::{PaneEvent, format::plural};
+use qd_kit::format::plural;
 use qd_logs_view::{LineNumber, Live, Options, SourceState, View, is_location, plain};
-use qd_mux::{Action, PaneSpec};
+use qd_mux::PaneSpec;
 use qd_pane::Fronts;
 use tokio::{runtime::Handle, task::JoinSet};
 
@@ -44,11 +45,8 @@ pub(super) struct Feeds {
 impl Feeds {
     /// Copies the new records of the channel `name` to `live`.
     fn follow(&mut self, name: &str, live: Live) {
-        let mut records = self
-            .context
-            .bus
-            .channel(name)
-            .subscribe(MAX_QUEUED_RECORDS, Overflow::DropOldest);
+        let channel = self.context.bus.channel(name);
+        let mut records = channel.subscribe(MAX_QUEUED_RECORDS, Overflow::DropOldest);
         let follow = async move {
             let mut batch = Vec::new();
             while let Some(record) = records.recv().await {
@@ -66,34 +64,21 @@ impl Feeds {
 
 /// Returns the locations in the options `path`, `paths`, `path2` and so on, one per line.
 pub(super) fn locations(spec: &PaneSpec) -> Vec<String> {
-    let numbered = |name: &str| {
-        name.strip_prefix("path")
-            .is_some_and(|n| n == "s" || n.bytes().all(|c| c.is_ascii_digit()))
-    };
-    let mut found: Vec<(usize, &str, &str)> = spec
-        .args
-        .iter()
-        .filter(|(name, _)| numbered(name))
-        .map(|(name, text)| (name.len(), name.as_str(), text.as_str()))
-        .collect();
-    found.sort_unstable();
-    found
-        .iter()
-        .flat_map(|(_, _, text)| text.lines())
-        .filter(|p| !p.is_empty())
-        .map(|p| absolute(p, spec.cwd.as_deref()))
-        .collect()
+    let is_suffix = |suffix: &str| suffix == "s" || suffix.bytes().all(|c| c.is_ascii_digit());
+    let mut options = Vec::from_iter(&spec.args);
+    options.retain(|(name, _)| name.strip_prefix("path").is_some_and(is_suffix));
+    // The stable sort keeps names of one length in alphabetical order.
+    options.sort_by_key(|(name, _)| name.len());
+    let lines = options.iter().flat_map(|(_, text)| text.lines());
+    let paths = lines.filter(|line| !line.is_empty());
+    paths.map(|path| absolute(path, spec.cwd.as_deref())).collect()
 }
 
 /// Returns the journal if the user or the root view may read the system's, or else `/var/log`.
 pub(super) fn system_logs() -> &'static str {
-    let machines = ["/run/log/journal", "/var/log/journal"]
-        .into_iter()
-        .flat_map(std::fs::read_dir)
-        .flatten();
-    let readable = machines
-        .flatten()
-        .any(|dir| std::fs::File::open(dir.path().join("system.journal")).is_ok());
+    let journals = ["/run/log/journal", "/var/log/journal"].into_iter();
+    let mut machines = journals.flat_map(std::fs::read_dir).flatten().flatten();
+    let readable = machines.any(|dir| std::fs::File::open(dir.path().join("system.journal")).is_ok());
     if (readable || qd_root::is_active()) && Path::new("/run/systemd/journal").exists() {
         "journal://"
     } else {
@@ -149,19 +134,12 @@ pub(super) fn exit_message(source: &SourceState) -> Option<String> {
     Some(format!("{}: {exit}{cause}", source.name))
 }
 
-fn open_pane(spec: PaneSpec, cx: &mut Context) {
-    cx.emit(PaneEvent::Do(Box::new(Action::NewPane { spec, direction: None })));
-}
-
 impl LogView {
     pub(super) fn add_source(&mut self, text: &str, cx: &mut Context) -> Fallible {
         let is_path = !is_location(text) && text != "-";
-        let location = if is_path {
-            self.resolve(text).display().to_string()
-        } else {
-            text.to_owned()
-        };
+        let mut location = text.to_owned();
         if is_path {
+            location = self.resolve(text).display().to_string();
             qd_os::blocking::check_responds(&location).map_err(|error| format!("cannot open {location}: {error}"))?;
         }
         let count = open_one(&self.logs, &location, &mut self.feeds)?;
@@ -185,17 +163,11 @@ impl LogView {
     pub(super) fn replace_logs(&mut self, logs: View, feeds: Feeds, cx: &mut Context) -> Fallible {
         let before = self.snapshot();
         self.wake_guard = logs.published().on_change(Arc::clone(&self.wake));
-        self.publisher = Publisher::start(&logs, &self.publisher.outlet, &self.runtime);
+        self.publisher = Publisher::start(&logs, &self.publisher.outlet, &feeds.context.runtime);
         (self.job, self.logs, self.feeds) = (None, logs, feeds);
         self.nav = Navigation::new(self.nav.height);
-        (
-            self.reported_exits,
-            self.reported_problems,
-            self.undo,
-            self.marked,
-            self.ticks,
-            self.excerpt,
-        ) = Default::default();
+        (self.reported_exits, self.reported_problems) = Default::default();
+        (self.undo, self.marked, self.ticks, self.excerpt) = Default::default();
         self.patterns.reset();
         self.histogram.iter_mut().for_each(|histogram| histogram.invalidate());
         self.invalidate();
@@ -230,13 +202,8 @@ impl LogView {
         };
         self.reported_exits.push(source.id);
         let message = plain(&exit_message(source).unwrap_or_default());
-        cx.report(
-            if message.contains("exit status 0") || message.ends_with(containers::END_OF_LOG) {
-                Ok(message)
-            } else {
-                Err(message)
-            },
-        );
+        let is_success = message.contains("exit status 0") || message.ends_with(containers::END_OF_LOG);
+        cx.report(if is_success { Ok(message) } else { Err(message) });
     }
 
     /// Opens the selected line in the user's editor.
@@ -246,46 +213,35 @@ impl LogView {
         if name.contains("://") || !Path::new(&name).is_file() {
             return Err(format!("cannot edit {name}: not a local file").into());
         }
-        let line = if let LineNumber::At(number) = row.number {
-            number
-        } else {
-            1
+        let line = match row.number {
+            LineNumber::At(number) => number,
+            _ => 1,
         };
-        open_pane(PaneSpec::command(qd_kit::editor_at(&name, line, 1)), cx);
+        cx.emit(new_pane(PaneSpec::command(qd_kit::editor_at(&name, line, 1))));
         Ok(())
     }
 
     /// Opens a shell in the directory, in the container or on the host of the selected line's source.
     pub(super) fn open_shell(&self, cx: &mut Context) {
-        if self
-            .nav
-            .cursor
-            .is_some_and(|pos| self.feeds.labels.lock().contains_key(&pos.source))
-        {
+        let source = self.nav.cursor.map(|pos| pos.source);
+        if source.is_some_and(|id| self.feeds.labels.lock().contains_key(&id)) {
             return cx.error("press s in the containers or Kubernetes pane for a shell in this container");
         }
-        let name = self
-            .nav
-            .cursor
-            .map(|pos| self.source_name(pos.source))
-            .unwrap_or_default();
+        let name = source.map(|id| self.source_name(id)).unwrap_or_default();
         let command = |argv: &[&str]| PaneSpec::command(argv.iter().map(|&arg| arg.to_owned()).collect());
         let spec = match name.split_once("://") {
             Some(("docker", container)) => command(&["docker", "exec", "-it", container, "sh"]),
             Some(("ssh", rest)) => command(&["ssh", &format!("ssh://{}", rest.split('/').next().unwrap_or_default())]),
             Some(_) => PaneSpec::default(),
             None => {
-                let cwd = Path::new(&name)
-                    .parent()
-                    .filter(|dir| dir.is_dir())
-                    .map(|dir| dir.display().to_string());
+                let dir = Path::new(&name).parent().filter(|dir| dir.is_dir());
                 PaneSpec {
-                    cwd,
+                    cwd: dir.map(|dir| dir.display().to_string()),
                     ..PaneSpec::default()
                 }
             }
         };
-        open_pane(spec, cx);
+        cx.emit(new_pane(spec));
     }
 }
 

@@ -1,7 +1,9 @@
 //! Formatting of values and times, and highlighting of search matches.
 
+use qd_command::view::refused;
 use qd_kit::format::grouped;
 use qd_logs_view::{Field, FieldValue, LineNumber, Span, StyledText, TAB, field_json};
+use qd_pane::Refused;
 use unicode_width::UnicodeWidthChar;
 
 pub(super) fn value_text(v: &FieldValue<'_>) -> String {
@@ -9,15 +11,14 @@ pub(super) fn value_text(v: &FieldValue<'_>) -> String {
 }
 
 /// Parses a signed duration into nanoseconds.
-pub(super) fn signed_nanos(text: &str) -> Result<i64, String> {
+pub(super) fn signed_nanos(text: &str) -> Result<i64, Refused> {
     let (sign, rest) = match text.strip_prefix('-') {
         Some(rest) => (-1, rest),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
     };
-    let d = qd_core::parse_duration(rest.trim()).map_err(|e| e.to_string())?;
-    i64::try_from(d.as_nanos())
-        .map(|n| sign * n)
-        .map_err(|_| format!("offset `{text}` is too large"))
+    let duration = qd_core::parse_duration(rest.trim()).map_err(refused)?;
+    let nanos = i64::try_from(duration.as_nanos()).map_err(|_| format!("offset `{text}` is too large"))?;
+    Ok(sign * nanos)
 }
 
 pub(super) fn duration_text(nanos: u64) -> String {
@@ -82,14 +83,10 @@ pub(super) fn line_label(number: LineNumber) -> String {
 
 /// Returns the fields as a JSON object, with durations in seconds. Without fields it is empty.
 pub(super) fn fields_json(fields: &[Field<'_>]) -> String {
-    let object: serde_json::Map<String, serde_json::Value> = fields
-        .iter()
-        .map(|f| (f.name.to_string(), field_json(&f.value)))
-        .collect();
-    if object.is_empty() {
+    if fields.is_empty() {
         return String::new();
     }
-    serde_json::Value::Object(object).to_string()
+    serde_json::Value::from_iter(fields.iter().map(|f| (f.name.to_string(), field_json(&f.value)))).to_string()
 }
 
 /// Splits a line's chunks at the bounds of matches, and flags those inside a match.
@@ -122,14 +119,14 @@ pub(super) fn split_at_matches(text: &str, chunks: Vec<StyledText>, matches: &[S
                     p.text.push_str(&part);
                     p.from.end = from.end;
                 }
-                _ => out.push((
-                    StyledText {
+                _ => {
+                    let part = StyledText {
                         text: part,
                         from,
                         ..chunk.clone()
-                    },
-                    found,
-                )),
+                    };
+                    out.push((part, found));
+                }
             }
         }
     }

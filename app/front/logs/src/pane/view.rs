@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use qd_command::view::refused;
 use qd_core::{Record, Timestamp, Value};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Cursor, Detail, Focus, InputError, Line, PaneEvent, Prompt, Refused, ResourcePane, Row,
@@ -17,11 +18,13 @@ use qd_ui::Role;
 use super::{
     Context, LogView,
     actions::Action,
+    culprit::Follower,
     draw::append_for_redaction,
+    haystack::OpenLogs,
     panels::{Item, LINES, PATTERNS, RESULTS},
     patterns,
     prompt::Input,
-    refused, show_error,
+    show_error,
     text::line_label,
 };
 
@@ -35,20 +38,15 @@ impl View for LogView {
             [] => "no sources".to_owned(),
             [one] => self.display_name(one.id),
             [first, rest @ ..] if self.locations.len() == 1 && self.locations.concat().starts_with("kube://") => {
-                format!(
-                    "{} \u{b7} {}",
-                    self.display_name(first.id),
-                    plural(rest.len() as u64, "log")
-                )
+                let count = plural(rest.len() as u64, "log");
+                format!("{} \u{b7} {count}", self.display_name(first.id))
             }
             all if self.locations.len() == 1 => format!("{} \u{b7} {} logs", self.locations.concat(), all.len()),
             [first, rest @ ..] => format!("{} and {} more", self.display_name(first.id), rest.len()),
         };
-        let filter = self.filter_text();
-        let filter = if filter.is_empty() {
-            filter
-        } else {
-            format!("  [{filter}]")
+        let filter = match self.filter_text().as_str() {
+            "" => String::new(),
+            text => format!("  [{text}]"),
         };
         let state = self.follow_summary().map(|state| format!(" \u{b7} {state}"));
         let owner = self
@@ -148,13 +146,8 @@ impl View for LogView {
 
     fn detail_version(&self, _: &Context) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
-        (
-            self.nav.cursor,
-            self.revision,
-            self.patterns.version,
-            self.snapshot().indexed,
-        )
-            .hash(&mut hasher);
+        let is_indexed = self.snapshot().indexed;
+        (self.nav.cursor, self.revision, self.patterns.version, is_indexed).hash(&mut hasher);
         Some(hasher.finish())
     }
 
@@ -199,16 +192,11 @@ impl View for LogView {
             return Some(line(self.patterns.summary().unwrap_or_default(), Role::TextDim));
         }
         if self.excerpt.taken.is_some() {
-            return Some(line(
-                "A large or fast log. Go to this pane to follow it.",
-                Role::TextInfo,
-            ));
+            let text = "A large or fast log. Go to this pane to follow it.";
+            return Some(line(text, Role::TextInfo));
         }
         if let Some(job) = &self.job {
-            return Some(line(
-                format!("{}\u{2026} Esc stops it", job.description()),
-                Role::TextInfo,
-            ));
+            return Some(line(job.description() + "\u{2026} Esc stops it", Role::TextInfo));
         }
         let text = self.panel_summary(cx).or_else(|| self.position_summary());
         Some(line(plain(&text.unwrap_or_default()), Role::TextDim))
@@ -326,15 +314,10 @@ impl LogView {
     fn position_summary(&self) -> Option<String> {
         let row = self.selected()?;
         let name = self.display_name(row.pos.source);
-        let mut parts = vec![
-            name.rsplit('/').next().unwrap_or(&name).to_owned(),
-            line_label(row.number),
-        ];
-        parts.extend(
-            self.mark_of(&row)
-                .and_then(|mark| mark.comment.as_ref())
-                .map(|text| format!("\u{201c}{text}\u{201d}")),
-        );
+        let file_name = name.rsplit('/').next().unwrap_or(&name);
+        let mut parts = vec![file_name.to_owned(), line_label(row.number)];
+        let comment = self.mark_of(&row).and_then(|mark| mark.comment.as_ref());
+        parts.extend(comment.map(|text| format!("\u{201c}{text}\u{201d}")));
         parts.extend(row.time.map(|time| time.date_time(&now().zone)));
         parts.extend(row.format().map(str::to_owned));
         Some(parts.join("  "))
@@ -372,11 +355,7 @@ impl SessionHooks for LogView {
     }
 
     fn is_restricted(&self) -> bool {
-        self.has_restricted_sources()
-            || self
-                .follower
-                .as_ref()
-                .is_some_and(super::culprit::Follower::is_restricted)
+        self.has_restricted_sources() || self.follower.as_ref().is_some_and(Follower::is_restricted)
     }
 
     fn root_view_changed(&mut self, cx: &mut Context) -> Result<(), Refused> {
@@ -407,11 +386,7 @@ impl SessionHooks for LogView {
     }
 
     fn source(&mut self, id: qd_mux::PaneId, title: &str) -> Option<std::sync::Arc<dyn qd_search_source::Source>> {
-        Some(std::sync::Arc::new(super::haystack::OpenLogs::new(
-            id,
-            title,
-            self.logs.clone(),
-        )))
+        Some(std::sync::Arc::new(OpenLogs::new(id, title, self.logs.clone())))
     }
 
     fn reveal(&mut self, record: &Record, cx: &mut Context) -> Result<(), Refused> {
@@ -438,20 +413,13 @@ impl SessionHooks for LogView {
         }
         // The rows around the selection include all that are on the screen.
         let height = usize::from(self.body_size.rows);
-        for row in cx
-            .rows()
-            .iter()
-            .skip(cx.selected_index().saturating_sub(height))
-            .take(2 * height + 1)
-        {
+        let first = cx.selected_index().saturating_sub(height);
+        for row in cx.rows().iter().skip(first).take(2 * height + 1) {
             if let Item::Pattern(pattern) = &row.item {
                 text.extend([&pattern.template, "\n", &pattern.example, "\n"]);
             }
         }
         let spans = qd_redact::Redactor::configured().find(text.as_bytes());
-        spans
-            .into_iter()
-            .filter_map(|span| text.get(span).map(str::to_owned))
-            .collect()
+        Vec::from_iter(spans.into_iter().filter_map(|span| text.get(span).map(str::to_owned)))
     }
 }

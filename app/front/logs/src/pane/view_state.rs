@@ -3,6 +3,7 @@
 use qd_core::{Severity, filter::Diagnostic};
 use qd_kit::now;
 use qd_logs_view::{FilterKind, Pattern, SavedFilters, SharedPredicate, Snapshot};
+use qd_pane::Refused;
 
 use super::{Context, Fallible, LogView, Logs};
 
@@ -45,6 +46,9 @@ pub(super) struct LineLayout {
 }
 
 impl LineLayout {
+    pub(super) fn clear_columns(&mut self) {
+        (self.columns, self.selected_column) = (Vec::new(), 0);
+    }
     pub(super) fn toggle_column(&mut self, name: String) {
         match self.columns.iter().position(|column| column.name == name) {
             Some(index) => drop(self.columns.remove(index)),
@@ -99,10 +103,10 @@ pub(super) fn compile_filter(text: &str) -> Result<(SharedPredicate, Vec<Diagnos
 }
 
 /// Compiles a filter. Fails with the first diagnostic as a message.
-pub(super) fn predicate(text: &str) -> Result<SharedPredicate, String> {
+pub(super) fn predicate(text: &str) -> Result<SharedPredicate, Refused> {
     compile_filter(text).map(|(predicate, _)| predicate).map_err(|errors| {
         let first = errors.first().map(ToString::to_string).unwrap_or_default();
-        format!("invalid filter: {first}")
+        Refused(format!("invalid filter: {first}"))
     })
 }
 
@@ -146,26 +150,18 @@ impl LogView {
     }
 
     pub(super) fn undo(&mut self, cx: &mut Context) -> Fallible {
-        let state = self
-            .undo
-            .states
-            .pop()
-            .ok_or("nothing to undo: u reverts filters, levels, searches and columns")?;
+        let last = self.undo.states.pop();
+        let state = last.ok_or("nothing to undo: u reverts filters, levels, searches and columns")?;
         self.undo.previous = Some(self.view_state());
         self.restore(state);
-        cx.info(format!(
-            "undone; {} left",
-            qd_kit::format::plural(self.undo.states.len() as u64, "step")
-        ));
+        let steps = qd_kit::format::plural(self.undo.states.len() as u64, "step");
+        cx.info(format!("undone; {steps} left"));
         Ok(())
     }
 
     pub(super) fn previous_view(&mut self, cx: &mut Context) -> Fallible {
-        let state = self
-            .undo
-            .previous
-            .clone()
-            .ok_or("no previous view: change a filter, level, search or column first")?;
+        let previous = self.undo.previous.clone();
+        let state = previous.ok_or("no previous view: change a filter, level, search or column first")?;
         self.change(|view| view.restore(state));
         cx.info("previous view; - switches back");
         Ok(())
@@ -237,28 +233,18 @@ impl LogView {
     /// Returns the enabled filters and the level as one filter.
     pub(super) fn filter_text(&self) -> String {
         let snapshot = self.snapshot();
-        let texts = |kind| {
-            snapshot
-                .filters
-                .iter()
-                .filter(move |filter| filter.enabled && filter.kind == kind)
-                .map(|filter| &*filter.text)
-        };
+        let enabled = || snapshot.filters.iter().filter(|filter| filter.enabled);
         let needs_group = |text: &str| text.contains(" OR ") || qd_logs_condition::program(text).is_some();
-        let shown = texts(FilterKind::In).map(|text| {
-            if needs_group(text) {
-                format!("({text})")
-            } else {
-                text.to_owned()
-            }
-        });
-        let hidden = texts(FilterKind::Out).map(|text| format!("-({text})"));
-        Vec::from_iter(
-            shown
-                .chain(hidden)
-                .chain(snapshot.level.map(|level| format!("level:>={level}"))),
-        )
-        .join(" ")
+        let mut terms = Vec::new();
+        for kind in [FilterKind::In, FilterKind::Out] {
+            terms.extend(enabled().filter(|filter| filter.kind == kind).map(|filter| match kind {
+                FilterKind::Out => format!("-({})", filter.text),
+                FilterKind::In if needs_group(&filter.text) => format!("({})", filter.text),
+                FilterKind::In => filter.text.clone(),
+            }));
+        }
+        terms.extend(snapshot.level.map(|level| format!("level:>={level}")));
+        terms.join(" ")
     }
 
     /// Replaces all filters and the level with one filter, which may be empty.
@@ -268,10 +254,10 @@ impl LogView {
             self.add_filter(FilterKind::In, text)?;
         }
         self.logs.set_level(None);
-        Ok(before
-            .filters
-            .iter()
-            .try_for_each(|filter| self.logs.remove_filter(filter.id))?)
+        for filter in &before.filters {
+            self.logs.remove_filter(filter.id)?;
+        }
+        Ok(())
     }
 }
 
