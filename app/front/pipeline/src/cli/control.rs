@@ -10,12 +10,13 @@ use qd_command::{
     Failure,
     control::ControlSockets,
     filter::JsonFields,
-    output::{self, print},
+    output::{self, print, print_stderr},
     rows::StreamFilter,
 };
 use qd_core::{Schema, filter::FieldType};
 use qd_logs::{Pipeline, TapRequest};
 use qd_logs_view::plain;
+use qd_os::socket::SocketGuard;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt},
@@ -37,47 +38,31 @@ const PIPELINES: ControlSockets = ControlSockets {
     check_name: |name| qd_sockets::check_name(name).map_err(Failure::usage),
 };
 
-/// The listening socket of a pipeline. Dropping it removes the file.
-pub(super) struct ControlListener {
-    _file: qd_os::socket::SocketGuard,
-    listener: Option<UnixListener>,
+/// Binds the socket for `name`. Dropping the guard removes its file. Must be called inside the runtime.
+pub(super) fn listen(name: &str) -> Result<(UnixListener, SocketGuard), Failure> {
+    let (_, path) = PIPELINES.find(Some(name))?;
+    let fail = |e: std::io::Error| Failure::failed(format!("cannot bind {}: {e}", path.display()));
+    if UnixStream::connect(&path).is_ok() {
+        return Err(Failure::usage(format!(
+            "a pipeline named {name} is already running; choose another name with --name"
+        )));
+    }
+    // Remove a stale socket.
+    let _not_there = std::fs::remove_file(&path);
+    let (listener, file) = qd_os::socket::bind(&path).map_err(fail)?;
+    Ok((UnixListener::from_std(listener).map_err(fail)?, file))
 }
 
-impl ControlListener {
-    /// Binds the socket for `name`. Must be called inside the runtime.
-    pub(super) fn listen(name: &str) -> Result<ControlListener, Failure> {
-        let (_, path) = PIPELINES.find(Some(name))?;
-        let fail = |e: std::io::Error| Failure::failed(format!("cannot bind {}: {e}", path.display()));
-        if UnixStream::connect(&path).is_ok() {
-            return Err(Failure::usage(format!(
-                "a pipeline named {name} is already running; choose another name with --name"
-            )));
-        }
-        // Remove a stale socket.
-        let _not_there = std::fs::remove_file(&path);
-        let (listener, file) = qd_os::socket::bind(&path).map_err(fail)?;
-        let listener = UnixListener::from_std(listener).map_err(fail)?;
-        Ok(ControlListener {
-            _file: file,
-            listener: Some(listener),
-        })
-    }
-
-    /// Serves until the runtime ends.
-    pub(super) fn serve(&mut self, pipeline: &Pipeline) {
-        let Some(listener) = self.listener.take() else { return };
+/// Serves clients until the runtime ends.
+pub(super) async fn serve(listener: UnixListener, pipeline: Pipeline) {
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
         let pipeline = pipeline.clone();
-        tokio::spawn(async move {
-            loop {
-                let Ok((stream, _)) = listener.accept().await else {
-                    tokio::time::sleep(ACCEPT_BACKOFF).await;
-                    continue;
-                };
-                let pipeline = pipeline.clone();
-                // A client that disconnects is not an error.
-                tokio::spawn(async move { drop(serve_client(stream, &pipeline).await) });
-            }
-        });
+        // A client that disconnects is not an error.
+        tokio::spawn(async move { drop(serve_client(stream, &pipeline).await) });
     }
 }
 
@@ -85,18 +70,15 @@ async fn serve_client(stream: Stream, pipeline: &Pipeline) -> std::io::Result<()
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
     let mut read = tokio::io::BufReader::new(read.take(MAX_REQUEST_BYTES));
-    if tokio::time::timeout(REQUEST_TIMEOUT, read.read_line(&mut line))
-        .await
-        .is_err()
-    {
+    let received = tokio::time::timeout(REQUEST_TIMEOUT, read.read_line(&mut line));
+    if received.await.is_err() {
         return Ok(());
     }
     let request: Value = match serde_json::from_str(&line) {
         Ok(v) => v,
         Err(e) => {
-            return write
-                .write_all(format!("{}\n", json!({"error": e.to_string()})).as_bytes())
-                .await;
+            let response = json!({"error": e.to_string()});
+            return write.write_all(format!("{response}\n").as_bytes()).await;
         }
     };
     let every = Duration::from_millis(request["every_ms"].as_u64().unwrap_or(1000).clamp(50, 3_600_000));
@@ -148,7 +130,7 @@ pub(super) fn tap(a: &TapArgs) -> Result<(), Failure> {
     let mut responses = PIPELINES.request(a.name.as_deref(), &request, 1)?;
     while let Some(v) = responses.receive()? {
         if let Some(n) = v["missed"].as_u64().filter(|n| *n > 0 && !a.quiet) {
-            qd_command::output::print_stderr(&format!("{n} events were skipped"));
+            print_stderr(&format!("{n} events were skipped"));
         }
         let shown = if a.meta { &v } else { &v["event"] };
         let is_closed = filter.accepts(&JsonFields(&v["event"])) && output::write_json(shown).is_err();
@@ -186,8 +168,9 @@ fn table(v: &Value) -> String {
     let head = [
         "id", "kind", "type", "in", "in/s", "out", "out/s", "errors", "dropped", "buffer", "busy", "state",
     ];
+    let components = v["components"].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut rows = Vec::new();
-    for c in v["components"].as_array().map(Vec::as_slice).unwrap_or_default() {
+    for c in components {
         let text = |k: &str| plain(c[k].as_str().unwrap_or_default());
         let count = |k: &str| c[k].as_u64().unwrap_or(0).to_string();
         let rate = |k: &str| format!("{:.0}", c[k].as_f64().unwrap_or(0.0));
@@ -211,7 +194,7 @@ fn table(v: &Value) -> String {
         ]);
     }
     let mut out = output::table(&head, &rows, 3..11);
-    for c in v["components"].as_array().map(Vec::as_slice).unwrap_or_default() {
+    for c in components {
         if let Some(error) = c["trouble"].as_str() {
             let id = c["id"].as_str().unwrap_or_default();
             out.push_str(&format!("{}: {}\n", plain(id), plain(error)));

@@ -1,19 +1,21 @@
 //! `qd logs run`, `validate`, `graph`, `test` and `vrl`.
 
 use std::{
+    io::{self, IsTerminal, Write},
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use qd_command::{
-    Failure,
+    Failure, ResultExt,
     output::{print_data, print_stderr},
 };
 use qd_core::Severity;
 use qd_logs::{Error, Options, Pipeline, Plan, facade};
 use qd_logs_config::{ConfigError, ConfigPath, Files, Format, Interpolation, LoadOptions, load};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use tokio::sync::broadcast::error::RecvError;
 
 use super::args::{ConfigArgs, GraphArgs, GraphFormat, RunArgs, ValidateArgs, VrlArgs};
 
@@ -70,24 +72,26 @@ pub(super) fn plan(a: &ConfigArgs) -> Result<(Plan, Files, Vec<ConfigError>), Fa
     Ok((plan, loaded.files, warnings))
 }
 
+pub(super) fn print_warnings(files: &Files, warnings: &[ConfigError]) {
+    for warning in warnings {
+        print_stderr(&format!("warning: {}", files.render(warning)));
+    }
+}
+
 pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     qd_command::runtime("qd-logs", 2)
 }
 
 pub(crate) fn validate(a: &ValidateArgs) -> Result<(), Failure> {
     let (plan, files, warnings) = plan(&a.config)?;
-    for w in &warnings {
-        print_stderr(&format!("warning: {}", files.render(w)));
-    }
+    print_warnings(&files, &warnings);
     let errors = runtime()?.block_on(build_all(&plan, &files, !a.no_environment));
     if !errors.is_empty() {
         return Err(Failure::failed(errors.join("\n")));
     }
     if a.deny_warnings && !warnings.is_empty() {
-        return Err(Failure::failed(format!(
-            "{} warnings treated as errors (--deny-warnings)",
-            warnings.len()
-        )));
+        let message = format!("{} warnings treated as errors (--deny-warnings)", warnings.len());
+        return Err(Failure::failed(message));
     }
     print_data("Validated\n");
     Ok(())
@@ -163,11 +167,8 @@ pub(crate) fn test(a: &ConfigArgs) -> Result<(), Failure> {
     }
     print_data("Running tests\n");
     for r in &results {
-        print_data(&format!(
-            "test {} ... {}\n",
-            r.name,
-            if r.passed() { "passed" } else { "failed" }
-        ));
+        let outcome = if r.passed() { "passed" } else { "failed" };
+        print_data(&format!("test {} ... {outcome}\n", r.name));
     }
     for r in results.iter().filter(|r| !r.inspections.is_empty()) {
         print_data(&format!("\ninspections of {}:\n{}\n", r.name, r.inspections.join("\n")));
@@ -179,28 +180,22 @@ pub(crate) fn test(a: &ConfigArgs) -> Result<(), Failure> {
     if failed.is_empty() {
         return Ok(());
     }
-    Err(Failure::failed(format!(
-        "{} of {} tests failed",
-        failed.len(),
-        results.len()
-    )))
+    let (failed, total) = (failed.len(), results.len());
+    Err(Failure::failed(format!("{failed} of {total} tests failed")))
 }
 
 pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
     let mut program = a.program.clone();
     if let Some(file) = &a.file {
-        program = Some(
-            qd_os::input::read_text(file, qd_logs_config::MAX_FILE_BYTES)
-                .map_err(|e| Failure::failed(format!("cannot read {}: {e}", file.display())))?,
-        );
+        let text = qd_os::input::read_text(file, qd_logs_config::MAX_FILE_BYTES);
+        program = Some(text.context(format_args!("cannot read {}", file.display()))?);
     }
     let mut objects = Vec::new();
     if let Some(input) = &a.input {
-        let text = std::fs::read_to_string(input)
-            .map_err(|e| Failure::failed(format!("cannot read {}: {e}", input.display())))?;
+        let text = std::fs::read_to_string(input).context(format_args!("cannot read {}", input.display()))?;
         for (i, line) in text.lines().enumerate().filter(|(_, l)| !l.trim().is_empty()) {
-            let json: serde_json::Value = serde_json::from_str(line)
-                .map_err(|e| Failure::failed(format!("{}:{}: {e}", input.display(), i + 1)))?;
+            let json: serde_json::Value =
+                serde_json::from_str(line).context(format_args!("{}:{}", input.display(), i + 1))?;
             objects.push(qd_logs_model::Value::from(json));
         }
     }
@@ -223,23 +218,20 @@ pub(crate) fn vrl(a: &VrlArgs) -> Result<(), Failure> {
     }
     let mut repl = qd_logs_vrl::Repl::new(objects.into_iter().next().unwrap_or_else(empty), a.timezone.clone());
     let mut line = String::new();
-    let interactive = std::io::IsTerminal::is_terminal(&std::io::stdin());
+    let interactive = io::stdin().is_terminal();
     loop {
         if interactive {
             print_data("$ ");
         }
         line.clear();
-        match std::io::stdin().read_line(&mut line) {
-            Ok(0) => return Ok(()),
-            Ok(_) => match line.trim() {
-                "" => {}
-                "exit" | "quit" => return Ok(()),
-                "help" => print_data(
-                    "Enter one VRL expression per line. `.` is the event, which persists between lines. Type exit to quit.\n",
-                ),
-                text => print_data(&format!("{}\n", repl.eval(text).trim_end())),
-            },
-            Err(e) => return Err(Failure::failed(format!("cannot read standard input: {e}"))),
+        let length = io::stdin().read_line(&mut line).context("cannot read standard input")?;
+        match line.trim() {
+            "" if length > 0 => {}
+            "" | "exit" | "quit" => return Ok(()),
+            "help" => print_data(
+                "Enter one VRL expression per line. `.` is the event, which persists between lines. Type exit to quit.\n",
+            ),
+            text => print_data(&format!("{}\n", repl.eval(text).trim_end())),
         }
     }
 }
@@ -258,30 +250,22 @@ pub(super) fn print_log_event(e: &qd_logs_model::InternalEvent) {
         e.severity.name().to_uppercase(),
         e.message
     );
-    use std::io::Write;
-    let _closed = writeln!(std::io::stderr(), "{}", qd_logs_view::plain(&text));
+    let _closed = writeln!(io::stderr(), "{}", qd_logs_view::plain(&text));
 }
 
 /// Returns the latest modification time of these paths, including directory entries.
 fn newest(paths: &[ConfigPath]) -> Option<SystemTime> {
-    fn of(path: &Path, depth: u8) -> Option<SystemTime> {
+    fn modified(path: &Path, depth: u8) -> Option<SystemTime> {
         let meta = std::fs::metadata(path).ok()?;
         let own = meta.modified().ok();
         if !meta.is_dir() || depth == 0 {
             return own;
         }
-        let inner = std::fs::read_dir(path)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter_map(|e| of(&e.path(), depth - 1));
-        inner.chain(own).max()
+        let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+        entries.filter_map(|e| modified(&e.path(), depth - 1)).chain(own).max()
     }
-    paths
-        .iter()
-        .flat_map(ConfigPath::existing_paths)
-        .filter_map(|p| of(&p, 3))
-        .max()
+    let existing = paths.iter().flat_map(ConfigPath::existing_paths);
+    existing.filter_map(|path| modified(&path, 3)).max()
 }
 
 /// A command from a signal or the file watcher.
@@ -294,9 +278,7 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
     qd_command::raise_descriptor_limit();
     let (mut plan, files, warnings) = plan(&a.config)?;
     plan.require_healthy |= a.require_healthy;
-    for w in &warnings {
-        print_stderr(&format!("warning: {}", files.render(w)));
-    }
+    print_warnings(&files, &warnings);
     let min_severity = match i16::from(a.quiet) - i16::from(a.verbose) {
         2.. => Severity::Error,
         1 => Severity::Warn,
@@ -311,17 +293,16 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
     let log = options.log.clone();
     let mut messages = log.subscribe();
     let (commands, mut received) = tokio::sync::mpsc::channel(4);
-    let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP])
-        .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
+    let mut signals =
+        signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP]).context("cannot install signal handlers")?;
     let by_signal = commands.clone();
     std::thread::spawn(move || {
         for s in signals.forever() {
-            let what = if s == SIGHUP {
-                PipelineCommand::Reload
-            } else {
-                PipelineCommand::Stop
+            let command = match s {
+                SIGHUP => PipelineCommand::Reload,
+                _ => PipelineCommand::Stop,
             };
-            if by_signal.blocking_send(what).is_err() {
+            if by_signal.blocking_send(command).is_err() {
                 return;
             }
         }
@@ -333,11 +314,9 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
             loop {
                 std::thread::sleep(WATCH_INTERVAL);
                 let now = newest(&paths);
-                if now != seen {
-                    seen = now;
-                    if commands.blocking_send(PipelineCommand::Reload).is_err() {
-                        return;
-                    }
+                if std::mem::replace(&mut seen, now) != now && commands.blocking_send(PipelineCommand::Reload).is_err()
+                {
+                    return;
                 }
             }
         });
@@ -349,23 +328,19 @@ pub(crate) fn run(a: &RunArgs) -> Result<(), Failure> {
                 match messages.recv().await {
                     Ok(e) if e.severity >= min_severity => print_log_event(&e),
                     Ok(_) => {}
-                    Err(tokio::sync::broadcast::error::RecvError::Lagged(n)) => {
-                        print_stderr(&format!("{n} log messages were dropped"))
-                    }
-                    Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
+                    Err(RecvError::Lagged(n)) => print_stderr(&format!("{n} log messages were dropped")),
+                    Err(RecvError::Closed) => return,
                 }
             }
         });
-        let mut control = super::control::ControlListener::listen(&name)?;
-        let pipeline = match Pipeline::start(plan.clone(), options).await {
-            Ok(p) => p,
-            Err(e) => return Err(explain(&plan, &files, &e)),
-        };
-        control.serve(&pipeline);
+        let (listener, _socket_file) = super::control::listen(&name)?;
+        let started = Pipeline::start(plan.clone(), options).await;
+        let pipeline = started.map_err(|e| explain(&plan, &files, &e))?;
+        tokio::spawn(super::control::serve(listener, pipeline.clone()));
         let ended = loop {
             tokio::select! {
                 ended = pipeline.wait() => break ended.map_err(|e| explain(&plan, &files, &e)),
-                what = received.recv() => match what {
+                command = received.recv() => match command {
                     Some(PipelineCommand::Reload) => reload(&pipeline, &a.config).await,
                     Some(PipelineCommand::Stop) | None => break Ok(pipeline.stop().await),
                 },
@@ -391,45 +366,26 @@ fn explain(plan: &Plan, files: &Files, e: &Error) -> Failure {
     Failure::failed(facade::explain(e, plan, files))
 }
 
-async fn reload(pipeline: &Pipeline, a: &ConfigArgs) {
-    let log = Arc::new(pipeline.log().clone());
-    let a = a.clone();
-    // Reading files may block.
-    let read = tokio::task::spawn_blocking(move || plan(&a)).await;
-    match read {
-        Ok(Ok((plan, files, _))) => match pipeline.reload(plan.clone()).await {
-            Ok(changes) => log.emit(
-                Severity::Info,
-                format!(
-                    "configuration reloaded: {} added, {} removed, {} changed, {} unchanged",
-                    changes.added.len(),
-                    changes.removed.len(),
-                    changes.changed.len(),
-                    changes.kept.len()
-                ),
-                Vec::new(),
-            ),
-            Err(e) => log.emit(
-                Severity::Error,
-                format!(
-                    "cannot apply the new configuration; the current one stays active: {}",
-                    explain(&plan, &files, &e).text
-                ),
-                Vec::new(),
-            ),
-        },
-        Ok(Err(f)) => log.emit(
-            Severity::Error,
-            format!(
-                "cannot load the new configuration; the current one stays active: {}",
-                f.text
-            ),
-            Vec::new(),
-        ),
-        Err(e) => log.emit(
-            Severity::Error,
-            format!("cannot read the configuration: {e}"),
-            Vec::new(),
-        ),
+/// Loads and applies the configuration again, and logs the outcome.
+async fn reload(pipeline: &Pipeline, args: &ConfigArgs) {
+    let log = pipeline.log().clone();
+    match try_reload(pipeline, args.clone()).await {
+        Ok(summary) => log.emit(Severity::Info, summary, Vec::new()),
+        Err(failure) => log.emit(Severity::Error, failure.text, Vec::new()),
     }
+}
+
+async fn try_reload(pipeline: &Pipeline, args: ConfigArgs) -> Result<String, Failure> {
+    // Reading files may block.
+    let loaded = tokio::task::spawn_blocking(move || plan(&args)).await;
+    let loaded = loaded.context("cannot read the configuration")?;
+    let (plan, files, _) = loaded.context("cannot load the new configuration; the current one stays active")?;
+    let applied = pipeline.reload(plan.clone()).await;
+    let applied = applied.map_err(|e| explain(&plan, &files, &e));
+    let changes = applied.context("cannot apply the new configuration; the current one stays active")?;
+    let (added, removed) = (changes.added.len(), changes.removed.len());
+    let (changed, kept) = (changes.changed.len(), changes.kept.len());
+    Ok(format!(
+        "configuration reloaded: {added} added, {removed} removed, {changed} changed, {kept} unchanged"
+    ))
 }

@@ -1,9 +1,6 @@
 //! `qd logs replay`: sends dead letters again.
 
-use qd_command::{
-    Failure,
-    output::{print_data, print_stderr},
-};
+use qd_command::{Failure, output::print_data};
 use qd_core::Severity;
 use qd_logs::ReplayStats;
 
@@ -11,9 +8,7 @@ use super::{args::ReplayArgs, pipeline};
 
 pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     let (plan, files, warnings) = pipeline::plan(&args.config)?;
-    warnings
-        .iter()
-        .for_each(|warning| print_stderr(&format!("warning: {}", files.render(warning))));
+    pipeline::print_warnings(&files, &warnings);
     if let Some(unknown) = args.sink.iter().find(|id| !plan.sinks.contains_key(id.as_str())) {
         return Err(Failure::usage(format!(
             "sink `{unknown}` not found in the configuration"
@@ -28,11 +23,8 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     };
     let mut remaining = 0;
     let runtime = pipeline::runtime()?;
-    for (id, sink) in plan
-        .sinks
-        .iter()
-        .filter(|(id, _)| args.sink.is_empty() || args.sink.iter().any(|wanted| **wanted == ***id))
-    {
+    let is_wanted = |id: &str| args.sink.is_empty() || args.sink.iter().any(|wanted| wanted == id);
+    for (id, sink) in plan.sinks.iter().filter(|(id, _)| is_wanted(id)) {
         let result = runtime.block_on(async {
             let mut replay = qd_logs::replay(&plan, sink, &log);
             loop {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use qd_command::view::known_fields;
 use qd_core::{
     Bytes,
     filter::FieldType::{Keyword, Number},
@@ -107,9 +108,10 @@ pub(super) fn wiring_rows(pipeline: &Snapshot) -> Vec<Row<Item>> {
             .map(|port| format!("{port}: "));
         let note = if node.is_repeated { "  (above)" } else { "" };
         let key = format!("{} {}", edge.map(output_name).unwrap_or_default(), node.id);
+        let is_source = component.kind == Kind::Source;
         let row = Row::new(key, Item::new(component, edge))
             .text(format!("{}{}{}{note}", node.prefix, port.unwrap_or_default(), node.id))
-            .rate(if component.kind == Kind::Source {
+            .rate(if is_source {
                 component.rate_out
             } else {
                 component.rate_in
@@ -138,30 +140,22 @@ pub(super) fn detail(id: &str, pipeline: &Snapshot) -> Option<Detail> {
         )
     });
     let inputs = Vec::from_iter(pipeline.edges.iter().filter(|edge| *edge.to == *id).map(output_name));
+    let received = flow(component.events_in, component.bytes_in, component.rate_in);
+    let sent = flow(component.events_out, component.bytes_out, component.rate_out);
+    let percent = component.utilization.map(|share| share * 100.0);
     let fields = [
         ("state", Some(state.to_owned())),
         ("error", component.trouble.as_deref().map(qd_logs_view::plain)),
-        (
-            "in",
-            Some(flow(component.events_in, component.bytes_in, component.rate_in)),
-        ),
-        (
-            "out",
-            Some(flow(component.events_out, component.bytes_out, component.rate_out)),
-        ),
+        ("in", Some(received)),
+        ("out", Some(sent)),
         ("errors", Some(component.errors.to_string())),
         ("lost", Some(format!("{} due to errors", component.lost))),
         ("filtered", Some(format!("{} intentionally", component.discarded))),
-        (
-            "busy",
-            component
-                .utilization
-                .map(|share| format!("{:.1}% of the time", share * 100.0)),
-        ),
+        ("busy", percent.map(|percent| format!("{percent:.1}% of the time"))),
         ("buffer", buffer),
         ("inputs", (!inputs.is_empty()).then(|| inputs.join(", "))),
     ];
-    let mut lines = Vec::from_iter(fields.into_iter().filter_map(|(name, value)| Some(field(name, value?))));
+    let mut lines = Vec::from_iter(known_fields(fields));
     for (output, count) in &component.outputs {
         let edges = pipeline
             .edges
@@ -172,20 +166,17 @@ pub(super) fn detail(id: &str, pipeline: &Snapshot) -> Option<Detail> {
         let port = output.as_deref().map(|port| format!("{port}: ")).unwrap_or_default();
         lines.push(field("output", format!("{port}{targets}, {count} events")));
     }
-    Some(Detail::new(
-        format!("{} {id} \u{b7} {}", kind_name(component.kind), component.ty),
-        lines,
-    ))
+    let title = format!("{} {id} \u{b7} {}", kind_name(component.kind), component.ty);
+    Some(Detail::new(title, lines))
+}
+
+pub(super) fn of_kind(pipeline: &Snapshot, kind: Kind) -> impl Iterator<Item = &ComponentSnapshot> {
+    pipeline.components.iter().filter(move |it| it.kind == kind)
 }
 
 pub(super) fn summary(pipeline: &Snapshot) -> String {
     let all = || pipeline.components.iter();
-    let count = |kind| {
-        format::plural(
-            all().filter(|component| component.kind == kind).count() as u64,
-            kind_name(kind),
-        )
-    };
+    let count = |kind| format::plural(of_kind(pipeline, kind).count() as u64, kind_name(kind));
     let errors: u64 = all().map(|component| component.errors).sum();
     let parts = [
         Some([Kind::Source, Kind::Transform, Kind::Sink].map(count).join(", ")),
@@ -211,18 +202,9 @@ pub(super) struct RateHistory(Arc<Mutex<[Counter; 3]>>);
 
 impl RateHistory {
     pub(super) fn record(&self, pipeline: &Snapshot) {
-        let all = || pipeline.components.iter();
-        let sent = |kind| {
-            all()
-                .filter(|component| component.kind == kind)
-                .map(|component| component.events_out)
-                .sum()
-        };
-        let sums: [u64; 3] = [
-            sent(Kind::Source),
-            sent(Kind::Sink),
-            all().map(|component| component.errors).sum(),
-        ];
+        let sent = |kind| of_kind(pipeline, kind).map(|component| component.events_out).sum();
+        let errors = pipeline.components.iter().map(|component| component.errors).sum();
+        let sums: [u64; 3] = [sent(Kind::Source), sent(Kind::Sink), errors];
         for (counter, sum) in self.0.lock().iter_mut().zip(sums) {
             counter.total += sum.saturating_sub(std::mem::replace(&mut counter.last, sum));
             counter.series.record_total(counter.total);

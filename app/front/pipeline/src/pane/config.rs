@@ -8,15 +8,9 @@ const BUILT_IN_CONFIG: &str = include_str!("../../../../../assets/pipelines/syst
 
 /// Returns the paths in the `config` option, one per line, or else the built-in pipeline and its data directory.
 pub(super) fn origin(spec: &PaneSpec, pane_name: &str) -> (Origin, Option<tempfile::TempDir>) {
-    let lines = spec
-        .args
-        .get("config")
-        .into_iter()
-        .flat_map(|text| text.lines())
-        .map(str::trim);
-    let paths = lines
-        .filter(|line| !line.is_empty())
-        .map(|line| base_dir(spec).join(line));
+    let lines = spec.args.get("config").into_iter().flat_map(|text| text.lines());
+    let lines = lines.map(str::trim).filter(|line| !line.is_empty());
+    let paths = lines.map(|line| base_dir(spec).join(line));
     let paths = Vec::from_iter(paths.map(|path| {
         if path.is_dir() {
             ConfigPath::Dir(path)

@@ -7,10 +7,11 @@ mod tree;
 
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
+use qd_command::view::{EngineGuard, refused};
 use qd_core::{
-    EngineHandle, Filter, Handle, Overflow, Receiver, Record, Schema, WakeGuard,
+    Filter, Handle, Overflow, Receiver, Record, Schema, WakeGuard,
     filter::FieldType,
-    supervise::{Backoff, Engine, PendingReply, Policy, Restart},
+    supervise::{Engine, PendingReply, Policy},
 };
 use qd_kit::{
     ActionSpec, Chart, Choice, Context, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Scroll, Tab,
@@ -61,8 +62,8 @@ const LOG: usize = 2;
 const SECTIONS: &[&str] = &["events", "details", "log"];
 
 struct PipelineView {
-    handle: EngineHandle<LogsEngine>,
-    _guards: [WakeGuard; 2],
+    handle: EngineGuard<LogsEngine>,
+    _records_guard: WakeGuard,
     /// The data directory of the built-in pipeline.
     _data_dir: Option<tempfile::TempDir>,
     name: String,
@@ -100,8 +101,6 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         deadline: DRAIN_TIMEOUT,
     };
     let policy = Policy {
-        restart: Restart::OnFailure,
-        backoff: Backoff::default(),
         stop_deadline: SHUTDOWN_TIMEOUT,
         ..Policy::default()
     };
@@ -111,20 +110,19 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let handle = context
         .supervisor
         .start_with::<LogsEngine, _>(source.clone(), config, policy, run);
-    let handle = handle.map_err(|error| Refused(error.to_string()))?;
-    let (history, records) = (
-        RateHistory::default(),
-        handle.subscribe(MAX_LOG_MESSAGES, Overflow::DropOldest),
-    );
+    let handle = handle.map_err(refused)?;
+    let history = RateHistory::default();
+    let records = handle.subscribe(MAX_LOG_MESSAGES, Overflow::DropOldest);
     let (recorded, engine, wake) = (history.clone(), handle.clone(), Arc::clone(&context.wake));
-    let guard = handle.on_change(Arc::new(move || {
+    let on_change = Arc::new(move || {
         recorded.record(&engine.snapshot().pipeline);
         wake();
-    }));
-    context.publish(&handle);
+    });
+    let handle = EngineGuard::new(handle, on_change, SHUTDOWN_TIMEOUT);
+    context.publish(&*handle);
     let view = PipelineView {
         handle,
-        _guards: [guard, records.on_ready(Arc::clone(&context.wake))],
+        _records_guard: records.on_ready(Arc::clone(&context.wake)),
         _data_dir: data_dir,
         name,
         handover_scope: qd_os::handover::scope(),
@@ -139,10 +137,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         shown_version: 0,
     };
     let pane = context.pane(view, spec)?;
-    context
-        .outlet
-        .bus()
-        .register_inlet(source.as_str(), Arc::new(qd_core::inlet::ChannelInlet));
+    let inlet = Arc::new(qd_core::inlet::ChannelInlet);
+    context.outlet.bus().register_inlet(source.as_str(), inlet);
     Ok(Box::new(pane))
 }
 
@@ -155,7 +151,7 @@ impl PipelineView {
         Arc::clone(&self.handle.snapshot().pipeline)
     }
 
-    fn copy(&self, cx: &mut Context<Self>) -> Result<(), String> {
+    fn copy(&self, cx: &mut Context<Self>) -> Result<(), Refused> {
         let entries = if cx.detail.section == LOG {
             self.log.iter().collect()
         } else {
@@ -207,29 +203,17 @@ impl View for PipelineView {
 
     fn actions(&self, cx: &Context<Self>) -> Vec<ActionSpec<Action>> {
         let spec = ActionSpec::new;
+        let section = |keys, label, section| spec(keys, label, Action::ToggleSection(section));
+        let follow_hint = if self.is_paused { "follow" } else { "pause" };
         vec![
-            spec(
-                "d",
-                "describe the component, or show its events",
-                Action::ToggleSection(DETAILS),
-            )
-            .hint("describe"),
-            spec(
-                "l",
-                "show the components' log, or the events",
-                Action::ToggleSection(LOG),
-            )
-            .hint("log"),
+            section("d", "describe the component, or show its events", DETAILS).hint("describe"),
+            section("l", "show the components' log, or the events", LOG).hint("log"),
             spec(
                 "x",
                 "switch between the table and the wiring tree",
                 Action::ToggleWiring,
             ),
-            spec("f", "follow new events, or pause", Action::TogglePause).hint(if self.is_paused {
-                "follow"
-            } else {
-                "pause"
-            }),
+            spec("f", "follow new events, or pause", Action::TogglePause).hint(follow_hint),
             spec("r", "reload the configuration", Action::Reload).hint("reload"),
             spec("y", "copy the last visible event or log message", Action::Copy)
                 .require(cx.detail.section != DETAILS, "only for events and the log")
@@ -248,13 +232,13 @@ impl View for PipelineView {
             Action::ToggleWiring => cx.show_tab(if cx.tab() == WIRING { COMPONENTS } else { WIRING }),
             Action::TogglePause => (self.is_paused, self.version) = (!self.is_paused, self.version + 1),
             Action::Copy => self.copy(cx)?,
-            Action::Reload => self.reload = Some(self.handle.call(Command::Reload).map_err(|error| error.to_string())?),
+            Action::Reload => self.reload = Some(self.handle.request(Command::Reload)?),
         }
         Ok(())
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn restart(&mut self, _: &mut Context<Self>) -> Result<(), String> {
@@ -352,21 +336,13 @@ impl View for PipelineView {
 
     fn status(&self, _: &Context<Self>) -> String {
         let pipeline = self.pipeline();
-        let sources = pipeline
-            .components
-            .iter()
-            .filter(|component| component.kind == Kind::Source);
+        let sources = components::of_kind(&pipeline, Kind::Source);
         let rate = format::rate(sources.map(|source| source.rate_out).sum());
-        let lost: u64 = pipeline.components.iter().map(components::lost).sum();
-        let lost = if lost > 0 {
-            format!(" {} lost", format::count(lost))
-        } else {
-            String::new()
-        };
-        format!(
-            "{rate}/s{lost} {}",
-            if self.is_paused { "paused" } else { "\u{25cf}live" }
-        )
+        let state = if self.is_paused { "paused" } else { "\u{25cf}live" };
+        match pipeline.components.iter().map(components::lost).sum() {
+            0 => format!("{rate}/s {state}"),
+            lost => format!("{rate}/s {} lost {state}", format::count(lost)),
+        }
     }
 
     fn summary(&self, _: &Context<Self>) -> Option<Line> {
@@ -402,12 +378,5 @@ impl SessionHooks for PipelineView {
     fn upgrade_blocker(&self) -> Option<String> {
         let blocker = self.handle.snapshot().upgrade_blocker(self.handover_scope.as_deref()?);
         blocker.filter(|_| self.handle.state().is_running())
-    }
-}
-
-impl Drop for PipelineView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
     }
 }

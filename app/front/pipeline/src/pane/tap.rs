@@ -53,11 +53,9 @@ fn one_line(text: &str) -> String {
 impl Entry {
     pub(super) fn from_log(record: Record, version: u64) -> Self {
         let mut line = time_span(record.wall());
-        line.extend(
-            record
-                .get("component")
-                .map(|id| (format!("{} ", id.as_ref()), Role::TextInfo)),
-        );
+        if let Some(id) = record.get("component") {
+            line.push((format!("{} ", id.as_ref()), Role::TextInfo));
+        }
         line.push((one_line(record.body()), format::severity_role(Some(record.severity()))));
         Self {
             version,
@@ -70,13 +68,10 @@ impl Entry {
 
     fn from_event(event: &TapEvent, version: u64) -> Self {
         let (record, text) = (record_of(event), event.value.to_string());
-        let has_level = ["level", "severity", "log.level"]
-            .iter()
-            .any(|name| record.get(name).is_some());
-        let (body, role) = (
-            record.body(),
-            format::severity_role(has_level.then(|| record.severity())),
-        );
+        let level_fields = ["level", "severity", "log.level"];
+        let has_level = level_fields.iter().any(|name| record.get(name).is_some());
+        let body = record.body();
+        let role = format::severity_role(has_level.then(|| record.severity()));
         let mut line = time_span(Timestamp(event.time.timestamp_nanos_opt().unwrap_or(0)));
         if event.kind == EventKind::Metric || body.is_empty() || body.starts_with('{') {
             line.push((one_line(&text), role));
@@ -166,11 +161,8 @@ impl PipelineView {
 
     /// Returns the events that match the filter, oldest first.
     pub(super) fn matching_events(&self) -> Vec<&Entry> {
-        let matches = |event: &&Entry| {
-            self.filter
-                .as_ref()
-                .is_none_or(|(_, filter)| filter.matches(&event.record))
-        };
+        let filter = self.filter.as_ref().map(|(_, filter)| filter);
+        let matches = |event: &&Entry| filter.is_none_or(|filter| filter.matches(&event.record));
         self.tap.iter().flat_map(|tap| &tap.events).filter(matches).collect()
     }
 

@@ -18,10 +18,7 @@ pub(super) struct TreeNode {
 
 pub(super) fn flatten(pipeline: &Snapshot) -> Vec<TreeNode> {
     let (mut nodes, mut seen) = (Vec::new(), BTreeSet::new());
-    let sources = pipeline
-        .components
-        .iter()
-        .filter(|component| component.kind == Kind::Source);
+    let sources = super::components::of_kind(pipeline, Kind::Source);
     // Components that no source reaches become roots too.
     for root in sources.chain(&pipeline.components) {
         if seen.contains(&root.id) {
@@ -38,24 +35,15 @@ pub(super) fn flatten(pipeline: &Snapshot) -> Vec<TreeNode> {
                 edge,
                 is_repeated,
             });
-            for (index, edge) in edges
-                .into_iter()
-                .rev()
-                .enumerate()
-                .filter(|_| is_new && depth < MAX_DEPTH)
-            {
+            let is_expanded = is_new && depth < MAX_DEPTH;
+            for (index, edge) in edges.into_iter().rev().enumerate().filter(|_| is_expanded) {
                 let (branch, trunk) = if index == 0 {
                     ("\u{2514}\u{2500} ", "   ")
                 } else {
                     ("\u{251c}\u{2500} ", "\u{2502}  ")
                 };
-                stack.push((
-                    &edge.to,
-                    Some(edge.clone()),
-                    indent.clone() + branch,
-                    indent.clone() + trunk,
-                    depth + 1,
-                ));
+                let (prefix, indent) = (indent.clone() + branch, indent.clone() + trunk);
+                stack.push((&edge.to, Some(edge.clone()), prefix, indent, depth + 1));
             }
         }
     }
