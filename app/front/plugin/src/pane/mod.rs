@@ -175,11 +175,7 @@ impl Pane for PluginPane {
         let mut canvas = Canvas { frame, theme };
         canvas.clear(area);
         let Some(picture) = self.picture() else {
-            let role = if self.failure.is_some() {
-                Role::TextError
-            } else {
-                Role::TextDim
-            };
+            let role = if self.is_dead() { Role::TextError } else { Role::TextDim };
             canvas.paragraph(area, &self.notice(), role);
             return None;
         };
@@ -219,7 +215,7 @@ impl Pane for PluginPane {
         let is_sent = events.iter().all(|event| self.plugin.input(event));
         is_sent
             .then_some(())
-            .ok_or_else(|| Refused("the plugin did not accept the input".to_owned()))
+            .ok_or("the plugin did not accept the input".into())
     }
 
     fn actions(&self) -> Vec<ActionSpec<()>> {
