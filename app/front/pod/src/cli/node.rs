@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_command::{Cli, Failure, output, pane, session};
-use qd_core::{Context, Engine, EngineState, Handle, Overflow, RealClock, Record, SourceId, Supervisor, TimeContext};
+use qd_core::{EngineState, Handle, Overflow, RealClock, Record, SourceId, Supervisor, TimeContext};
 use qd_pod_node::{HostConfig, PodHost};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -80,7 +80,7 @@ pub(crate) fn run(cli: &Cli, args: &NodeArgs) -> Result<(), Failure> {
     ];
     let state_dir = match &args.state {
         Some(dir) => absolute(dir).into(),
-        None => session::paths()?.state_dir.join("node"),
+        None => session::paths().state_dir.join("node"),
     };
     let options = settings
         .iter()
@@ -98,18 +98,16 @@ fn serve(config: HostConfig, is_json: bool) -> Result<(), Failure> {
     let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM]).map_err(Failure::failed)?;
     let runtime = qd_command::runtime("qd-node", 2)?;
     let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
-    // The engine waits for its subscriber, which would otherwise miss the first records.
-    let run = |config, cx: Context<PodHost>| async {
-        cx.records().wanted().await;
-        PodHost::run(config, cx).await
-    };
     let node = supervisor
-        .start_with(SourceId::new("node"), config, PodHost::policy(), run)
+        .start_with(
+            SourceId::new("node"),
+            config,
+            PodHost::policy(),
+            super::run_when_subscribed::<PodHost>,
+        )
         .map_err(Failure::failed)?;
-    let (mut records, stopper) = (
-        node.subscribe(RECORD_QUEUE_CAPACITY, Overflow::DropOldest),
-        node.clone(),
-    );
+    let mut records = node.subscribe(RECORD_QUEUE_CAPACITY, Overflow::DropOldest);
+    let stopper = node.clone();
     std::thread::spawn(move || signals.forever().for_each(|_| stopper.stop(STOP_TIMEOUT)));
     runtime.block_on(async {
         let ended = node.wait_state(|state| matches!(state, EngineState::Stopped(_) | EngineState::Crashed(_)));
@@ -144,8 +142,6 @@ fn print_event(record: &Record, is_json: bool) {
         .map(|reason| format!("{names} {reason}: "))
         .unwrap_or_default();
     let time = record.wall().date_time(&TimeContext::local(record.wall()).zone);
-    output::print(&format!(
-        "{time} {level:<5} {}\n",
-        qd_os::text::escape_line(&format!("{subject}{message}"))
-    ));
+    let text = qd_os::text::escape_line(&format!("{subject}{message}"));
+    output::print(&format!("{time} {level:<5} {text}\n"));
 }

@@ -10,11 +10,12 @@ use std::{
 
 use qd_command::{Cli, Failure, output, pane};
 use qd_core::{
-    Context, Engine, EngineHandle, Handle, Overflow, Policy, RealClock, Receiver, Record, Severity, SourceId,
-    Supervisor, Value, supervise::Restart,
+    EngineHandle, Handle, Overflow, Policy, RealClock, Receiver, Record, Severity, SourceId, Supervisor, Value,
+    supervise::Restart,
 };
 use qd_pod::{Command, Manifests, Runner, RunnerConfig};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
+use serde_json::json;
+use signal_hook::consts::SIGPIPE;
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const RECORD_QUEUE_CAPACITY: usize = 512;
@@ -52,11 +53,9 @@ fn load(args: &RunArgs) -> Result<RunnerConfig, Failure> {
     for dir in &args.allow_host_path {
         let invalid = |error| Failure::usage(format!("invalid --allow-host-path {}: {error}", dir.display()));
         // A manifest may name the directory with or without its symbolic links resolved.
-        let names = [
-            dir.canonicalize().map_err(invalid)?,
-            std::path::absolute(dir).map_err(invalid)?,
-        ];
-        config.allowed_host_paths.extend(names);
+        for name in [dir.canonicalize(), std::path::absolute(dir)] {
+            config.allowed_host_paths.push(name.map_err(invalid)?);
+        }
     }
     config.allowed_host_paths.dedup();
     config.check_permissions().map_err(Failure::usage)?;
@@ -66,12 +65,8 @@ fn load(args: &RunArgs) -> Result<RunnerConfig, Failure> {
 pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
     let config = load(args)?;
     // The session cannot read this process's pipes.
-    let is_shared = |path: &PathBuf| {
-        path.is_file()
-            && !["-", "/dev/fd", "/dev/stdin", "/proc"]
-                .iter()
-                .any(|dir| path.starts_with(dir))
-    };
+    let private = ["-", "/dev/fd", "/dev/stdin", "/proc"];
+    let is_shared = |path: &PathBuf| path.is_file() && !private.iter().any(|dir| path.starts_with(dir));
     if !pane::should_open(args.headless || args.json || !args.files.iter().all(is_shared)) {
         return run_headless(config, args.json);
     }
@@ -100,24 +95,21 @@ fn run_headless(mut config: RunnerConfig, is_json: bool) -> Result<(), Failure> 
             .any(|spec| spec.containers.len() + spec.init_containers.as_ref().map_or(0, Vec::len) > 1),
         ..Printer::default()
     };
-    let signals = [SIGINT, SIGTERM]
-        .into_iter()
-        .chain((!qd_command::is_hangup_ignored()).then_some(SIGHUP));
-    let mut signals = signal_hook::iterator::Signals::new(signals).map_err(Failure::failed)?;
+    let mut signals = signal_hook::iterator::Signals::new(qd_command::stop_signals()).map_err(Failure::failed)?;
     let runtime = qd_command::runtime("qd-pod", 1)?;
     let supervisor = Supervisor::new(runtime.handle().clone(), Arc::new(RealClock::new()));
-    // The engine waits for its subscriber, which would otherwise miss the first records.
-    let run = |config, cx: Context<Runner>| async {
-        cx.records().wanted().await;
-        Runner::run(config, cx).await
-    };
     let policy = Policy {
         restart: Restart::Never,
         command_queue: pod_count,
         ..Policy::default()
     };
     let runner = supervisor
-        .start_with(SourceId::new("pod"), config, policy, run)
+        .start_with(
+            SourceId::new("pod"),
+            config,
+            policy,
+            super::run_when_subscribed::<Runner>,
+        )
         .map_err(Failure::failed)?;
     let records = runner.subscribe(RECORD_QUEUE_CAPACITY, Overflow::Block);
     // This thread exits the process, because the main thread may be blocked on a full pipe.
@@ -137,8 +129,7 @@ fn run_headless(mut config: RunnerConfig, is_json: bool) -> Result<(), Failure> 
         return Err(Failure::failed(failure));
     }
     match result {
-        Ok(0) => Ok(()),
-        Ok(code) => Err(Failure::new(code.try_into().unwrap_or(1), "")),
+        Ok(code) => Failure::check_status(code.try_into().unwrap_or(1)),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(Failure::new(128 + SIGPIPE as u8, "")),
         Err(error) => Err(Failure::failed(format!("cannot write the pods' output: {error}"))),
     }
@@ -170,9 +161,7 @@ async fn follow(
         printer.flush()?;
         if snapshot.pods.len() == pod_count && snapshot.pods.iter().all(|pod| pod.is_finished()) {
             for pod in snapshot.pods.iter().filter(|_| printer.is_json) {
-                output::write_json(
-                    &serde_json::json!({"namespace": pod.namespace, "pod": pod.name, "status": pod.status}),
-                )?;
+                output::write_json(&json!({"namespace": pod.namespace, "pod": pod.name, "status": pod.status}))?;
             }
             let mut codes = snapshot.pods.iter().map(|pod| {
                 if unstartable.contains(&pod.uid) {

@@ -4,12 +4,11 @@ mod rows;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use qd_core::{EngineHandle, Handle, Record, WakeGuard, supervise::PendingReply};
+use qd_command::view::{EngineGuard, new_tab, pane_spec, refused};
+use qd_core::{Handle, Record, supervise::PendingReply};
 use qd_kit::{ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Row, Tab, View, format, line};
 use qd_mux::PaneSpec;
-use qd_pane::{
-    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, state_dir,
-};
+use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, state_dir};
 use qd_pod::PodSnapshot;
 use qd_pod_node::{Command, Error, HostConfig, PodHost};
 use qd_ui::Role;
@@ -72,8 +71,7 @@ const AGE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const TABS: &[Tab] = &[Tab::table("Pods", rows::COLUMNS)];
 
 struct PodView {
-    handle: EngineHandle<PodHost>,
-    _guard: WakeGuard,
+    handle: EngineGuard<PodHost>,
     /// The name of the first manifest, or `None` for a node.
     manifest: Option<String>,
     replies: Vec<PendingReply<Result<String, Error>>>,
@@ -90,19 +88,11 @@ enum Action {
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
     let config = HostConfig::from_options(&spec.args, &base_dir(spec), &state_dir(spec, "node"));
-    let config = config.map_err(|error| Refused(error.to_string()))?;
-    let manifest = config
-        .files()
-        .first()
-        .map(|path| path.file_name().unwrap_or_default().display().to_string());
-    let handle = context
-        .supervisor
-        .start::<PodHost>(context.outlet.source().clone(), config, PodHost::policy());
-    let handle = handle.map_err(|error| Refused(error.to_string()))?;
-    context.publish(&handle);
+    let config = config.map_err(refused)?;
+    let first_file = config.files().first();
+    let manifest = first_file.map(|path| path.file_name().unwrap_or_default().display().to_string());
     let view = PodView {
-        _guard: handle.on_change(Arc::clone(&context.wake)),
-        handle,
+        handle: EngineGuard::start(context, config, PodHost::policy(), SHUTDOWN_TIMEOUT)?,
         manifest,
         replies: Vec::new(),
         is_first_update: true,
@@ -113,12 +103,11 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
 /// Returns the log view's locations for a pod's containers.
 fn log_locations(pod: &PodSnapshot, previous: bool) -> Vec<String> {
     let locations = pod.containers.iter().filter_map(|container| {
-        let path = if previous {
-            &container.previous_log
+        let (key, path) = if previous {
+            ("file", &container.previous_log)
         } else {
-            &container.log
+            ("from", &container.log)
         };
-        let key = if previous { "file" } else { "from" };
         Some(format!("pod://{}?{key}={}", container.name, path.as_ref()?.display()))
     });
     locations.collect()
@@ -145,18 +134,14 @@ impl View for PodView {
         let pod = cx.selected();
         let on_pod =
             |key, label, action| ActionSpec::new(key, label, action).require(pod.is_some(), "no pod is selected");
-        let has_logs = |previous| pod.is_none_or(|pod| !log_locations(pod, previous).is_empty());
+        let logs = |key, label, previous, reason| {
+            let has_logs = pod.is_none_or(|pod| !log_locations(pod, previous).is_empty());
+            on_pod(key, label, Action::ShowLogs { previous }).require(has_logs, reason)
+        };
+        let (not_started, not_restarted) = ("no container has started; d shows why", "no container has restarted");
         let mut actions = vec![
-            on_pod("l", "show the logs", Action::ShowLogs { previous: false })
-                .hint("logs")
-                .require(has_logs(false), "no container has started; d shows why"),
-            on_pod(
-                "P",
-                "show the logs of the previous run",
-                Action::ShowLogs { previous: true },
-            )
-            .hint("previous")
-            .require(has_logs(true), "no container has restarted"),
+            logs("l", "show the logs", false, not_started).hint("logs"),
+            logs("P", "show the logs of the previous run", true, not_restarted).hint("previous"),
             on_pod("D", "delete the pod", Action::Delete).hint("delete"),
         ];
         if self.manifest.is_some() {
@@ -168,40 +153,22 @@ impl View for PodView {
 
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
         match (action, cx.selected().cloned()) {
-            (Action::Send(command), _) => self
-                .replies
-                .push(self.handle.call(command).map_err(|error| error.to_string())?),
+            (Action::Send(command), _) => self.replies.push(self.handle.request(command)?),
             (_, None) => return Err("no pod is selected".to_owned()),
             (Action::ShowLogs { previous }, Some(pod)) => {
-                let args = [("path".to_owned(), log_locations(&pod, previous).join("\n"))].into();
-                let spec = Some(PaneSpec {
-                    kind: "logs".to_owned(),
-                    args,
-                    ..PaneSpec::default()
-                });
-                cx.emit(PaneEvent::Do(Box::new(qd_mux::Action::NewTab {
-                    name: Some(pod.name.clone()),
-                    cwd: None,
-                    spec,
-                })));
+                let spec = pane_spec("logs", &[("path", &log_locations(&pod, previous).join("\n"))]);
+                cx.emit(new_tab(pod.name.clone(), spec));
             }
             (Action::Restart, Some(pod)) => {
                 let question = format!("Run pod {} again? Its logs and emptyDir volumes are lost.", pod.name);
                 cx.confirm(Confirm::new(question), Action::Send(Command::Restart(pod.uid.clone())));
             }
             (Action::Delete, Some(pod)) => {
-                let cluster = self
-                    .handle
-                    .snapshot()
-                    .node
-                    .as_ref()
-                    .map(|node| format!(" from the cluster at {}", node.server));
-                let question = format!(
-                    "Delete pod {}/{}{}?",
-                    pod.namespace,
-                    pod.name,
-                    cluster.unwrap_or_default()
-                );
+                let name = format!("{}/{}", pod.namespace, pod.name);
+                let question = match &self.handle.snapshot().node {
+                    Some(node) => format!("Delete pod {name} from the cluster at {}?", node.server),
+                    None => format!("Delete pod {name}?"),
+                };
                 cx.confirm(Confirm::new(question), Action::Send(Command::Delete(pod.uid.clone())));
             }
         }
@@ -209,7 +176,7 @@ impl View for PodView {
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn update(&mut self, cx: &mut Context<Self>) {
@@ -218,11 +185,7 @@ impl View for PodView {
             match pending.try_take() {
                 None => return true,
                 Some(Ok(Err(Error::Manifest(error)))) => {
-                    let lines = error
-                        .to_string()
-                        .lines()
-                        .map(|text| line(text, Role::TextError))
-                        .collect();
+                    let lines = Vec::from_iter(error.to_string().lines().map(|text| line(text, Role::TextError)));
                     cx.show_page("invalid manifest; the pods are unchanged", lines);
                 }
                 Some(Ok(reply)) => cx.report(reply.map_err(|error| error.to_string())),
@@ -255,36 +218,26 @@ impl View for PodView {
     }
 
     fn status(&self, _: &Context<Self>) -> String {
-        let state = self
-            .handle
-            .snapshot()
-            .node
-            .as_ref()
-            .map(|node| match (node.is_connected, node.is_cordoned) {
-                (false, _) => "disconnected, retrying",
-                (true, true) => "connected, cordoned",
-                (true, false) => "connected",
-            });
-        state.unwrap_or_default().to_owned()
+        let state = match &self.handle.snapshot().node {
+            None => "",
+            Some(node) if !node.is_connected => "disconnected, retrying",
+            Some(node) if node.is_cordoned => "connected, cordoned",
+            Some(_) => "connected",
+        };
+        state.to_owned()
     }
 
     fn summary(&self, _: &Context<Self>) -> Option<Line> {
-        let server = self
-            .handle
-            .snapshot()
-            .node
-            .as_ref()
-            .map(|node| line(&node.server, Role::TextDim));
+        let snapshot = self.handle.snapshot();
+        let server = snapshot.node.as_ref().map(|node| line(&node.server, Role::TextDim));
         Some(server.unwrap_or_default())
     }
 
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {
         let pods = &self.handle.snapshot().pods;
         let running = pods.iter().filter(|pod| pod.display_status() == "Running").count();
-        vec![format!(
-            "{running} of {} running",
-            format::plural(pods.len() as u64, "pod")
-        )]
+        let total = format::plural(pods.len() as u64, "pod");
+        vec![format!("{running} of {total} running")]
     }
 
     fn banners(&self) -> Vec<Line> {
@@ -307,20 +260,9 @@ impl SessionHooks for PodView {
     }
 
     fn upgrade_blocker(&self) -> Option<String> {
-        let has_running_pods = self
-            .handle
-            .snapshot()
-            .pods
-            .iter()
-            .any(|pod| !pod.is_finished() && !pod.containers.is_empty());
+        let is_running = |pod: &Arc<PodSnapshot>| !pod.is_finished() && !pod.containers.is_empty();
+        let has_running_pods = self.handle.snapshot().pods.iter().any(is_running);
         let would_rerun = self.manifest.is_some() && self.handle.state().is_running();
         (has_running_pods || would_rerun).then(|| "WASI pods would be killed or run again".to_owned())
-    }
-}
-
-impl Drop for PodView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
     }
 }

@@ -2,8 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use qd_command::view::age_text;
 use qd_core::{Bytes, crash_loop::Instability, filter::FieldType};
-use qd_kit::{Column, Detail, Line, Row, field, format, line};
+use qd_kit::{Column, Detail, Line, Row, field, line};
 use qd_pod::{
     PodSnapshot,
     k8s_openapi::{api::core::v1::ContainerState, apimachinery::pkg::apis::meta::v1::Time},
@@ -53,11 +54,8 @@ fn age(time: Option<&Time>) -> Option<Duration> {
 
 pub(super) fn row(pod: &Arc<PodSnapshot>) -> Row<Arc<PodSnapshot>> {
     let total = pod.pod.spec.as_ref().map_or(0, |spec| {
-        let sidecars = spec
-            .init_containers
-            .iter()
-            .flatten()
-            .filter(|container| container.restart_policy.as_deref() == Some("Always"));
+        let init_containers = spec.init_containers.iter().flatten();
+        let sidecars = init_containers.filter(|container| container.restart_policy.as_deref() == Some("Always"));
         spec.containers.len() + sidecars.count()
     });
     let ready = pod
@@ -77,46 +75,30 @@ pub(super) fn row(pod: &Arc<PodSnapshot>) -> Row<Arc<PodSnapshot>> {
         progress if progress.contains('/') => Role::TextWarn,
         _ => Role::TextError,
     };
+    let restarts = pod
+        .container_statuses()
+        .map(|it| u64::from(it.restart_count.unsigned_abs()));
+    let created = pod.pod.metadata.creation_timestamp.as_ref();
+    let memory = pod.containers.iter().filter_map(|container| container.memory);
     Row::new(format!("{}/{}", pod.namespace, pod.name), Arc::clone(pod))
         .text(&pod.name)
         .text(format!("{}/{total}", ready.count()))
         .text(status)
         .accent(role)
-        .count(
-            pod.container_statuses()
-                .map(|status| u64::from(status.restart_count.unsigned_abs()))
-                .sum::<u64>(),
-        )
-        .value(
-            age(pod
-                .pod
-                .metadata
-                .creation_timestamp
-                .as_ref()
-                .or(pod.status.start_time.as_ref())),
-            short_duration,
-        )
-        .bytes(
-            pod.containers
-                .iter()
-                .filter_map(|container| container.memory)
-                .reduce(u64::saturating_add),
-        )
+        .count(restarts.sum::<u64>())
+        .value(age(created.or(pod.status.start_time.as_ref())), age_text)
+        .bytes(memory.reduce(u64::saturating_add))
         .text(&pod.namespace)
 }
 
-fn short_duration(duration: Duration) -> String {
-    if duration.as_secs() < 60 {
-        format!("{}s", duration.as_secs())
-    } else {
-        format::duration(duration)
-    }
+fn message_lines(message: Option<&str>) -> impl Iterator<Item = Line> {
+    message.unwrap_or_default().lines().map(|text| field("", text))
 }
 
 fn state_lines(label: &str, state: &ContainerState, lines: &mut Vec<Line>) {
     let ago = |time: &Option<Time>| {
         age(time.as_ref())
-            .map(|age| format!(", {} ago", short_duration(age)))
+            .map(|age| format!(", {} ago", age_text(age)))
             .unwrap_or_default()
     };
     let (text, message) = match (&state.waiting, &state.running, &state.terminated) {
@@ -127,41 +109,22 @@ fn state_lines(label: &str, state: &ContainerState, lines: &mut Vec<Line>) {
         (_, Some(running), _) => (format!("started{}", ago(&running.started_at)), &None),
         (_, _, Some(ended)) => {
             let reason = ended.reason.as_deref().unwrap_or("terminated");
-            (
-                format!("{reason}, exit code {}{}", ended.exit_code, ago(&ended.finished_at)),
-                &ended.message,
-            )
+            let text = format!("{reason}, exit code {}{}", ended.exit_code, ago(&ended.finished_at));
+            (text, &ended.message)
         }
         _ => return,
     };
     lines.push(field(label, text));
-    lines.extend(
-        message
-            .iter()
-            .flat_map(|message| message.lines())
-            .map(|text| field("", text)),
-    );
+    lines.extend(message_lines(message.as_deref()));
 }
 
 /// Describes a pod, without the arguments and the environment, which may be secret.
 pub(super) fn detail(pod: &PodSnapshot) -> Detail {
     let mut lines = vec![field("status", pod.display_status())];
-    lines.extend(
-        pod.status
-            .message
-            .iter()
-            .flat_map(|message| message.lines())
-            .map(|text| field("", text)),
-    );
+    lines.extend(message_lines(pod.status.message.as_deref()));
     for (container, status) in pod.containers.iter().zip(pod.container_statuses()) {
-        lines.push(line(
-            format!(
-                "{}container {}",
-                if container.is_init { "init " } else { "" },
-                container.name
-            ),
-            Role::TextInfo,
-        ));
+        let prefix = if container.is_init { "init " } else { "" };
+        lines.push(line(format!("{prefix}container {}", container.name), Role::TextInfo));
         for (label, state) in [("state", &status.state), ("last state", &status.last_state)] {
             state.iter().for_each(|state| state_lines(label, state, &mut lines));
         }
