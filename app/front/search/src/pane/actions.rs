@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use qd_kit::{ActionSpec, Confirm, Prompt, format};
-use qd_pane::PaneEvent;
+use qd_pane::{PaneEvent, Refused};
 use qd_search_live::{Field, Query, engine::Command};
 
 use super::{Context, LOG_TAB, RESULTS_TAB, SAVED_TAB, SearchView, matches::MatchPart};
@@ -73,6 +73,8 @@ impl SearchView {
             .map(|saved| (saved.name.clone(), saved.query.clone()))
             .unwrap_or_default();
         let context = self.list.context;
+        let set_context = |keys, label, lines| list(keys, label, A::SetContext(lines));
+        let change = |keys, label, change: fn(&mut Query)| idle(keys, label, A::ChangeQuery(change));
         vec![
             selected("Enter", "open the match, or fold the file", A::OpenOrFold)
                 .hint("open")
@@ -98,18 +100,9 @@ impl SearchView {
             list("Ctrl-p, [", "recall the previous search", A::History { is_back: true }),
             list("Ctrl-n, ]", "recall the next search", A::History { is_back: false }),
             list("p", "show or hide the preview", A::Preview),
-            list(
-                "C",
-                "show or hide context lines",
-                A::SetContext(if context == 0 { 2 } else { 0 }),
-            ),
-            list(">", "show more context lines", A::SetContext(context + 1)).keys_only(),
-            list(
-                "<",
-                "show fewer context lines",
-                A::SetContext(context.saturating_sub(1)),
-            )
-            .keys_only(),
+            set_context("C", "show or hide context lines", if context == 0 { 2 } else { 0 }),
+            set_context(">", "show more context lines", context + 1).keys_only(),
+            set_context("<", "show fewer context lines", context.saturating_sub(1)).keys_only(),
             selected("n", "go to the next file", A::NextFile { is_forward: true }).keys_only(),
             selected("N", "go to the previous file", A::NextFile { is_forward: false }).keys_only(),
             selected("x", "fold or unfold the file", A::Fold),
@@ -118,26 +111,12 @@ impl SearchView {
             selected("s p", "type the path into a shell", A::ToShell(Path)).short("path"),
             selected("s t", "type the line into a shell", A::ToShell(Text)).short("line"),
             selected("s s", "open a shell in the file's directory", A::NewShell).short("new shell"),
-            idle(
-                "Alt-r",
-                "toggle regular expressions",
-                A::ChangeQuery(|query| query.regex ^= true),
-            ),
-            idle(
-                "Alt-w",
-                "toggle whole words",
-                A::ChangeQuery(|query| query.word ^= true),
-            ),
-            idle(
-                "Alt-c",
-                "cycle case sensitivity",
-                A::ChangeQuery(|query| query.case = query.case.next()),
-            ),
-            idle(
-                "Alt-h",
-                "toggle hidden files",
-                A::ChangeQuery(|query| query.hidden ^= true),
-            ),
+            change("Alt-r", "toggle regular expressions", |query| query.regex ^= true),
+            change("Alt-w", "toggle whole words", |query| query.word ^= true),
+            change("Alt-c", "cycle case sensitivity", |query| {
+                query.case = query.case.next()
+            }),
+            change("Alt-h", "toggle hidden files", |query| query.hidden ^= true),
             idle("Alt-g", "choose files by glob (*.rs !doc/**)", A::Edit(Field::Globs)),
             idle("Alt-t", "choose files by type (rust !js)", A::Edit(Field::Types)),
             list("\\", "clear the query", A::Clear),
@@ -155,7 +134,7 @@ impl SearchView {
         ]
     }
 
-    pub(super) fn run(&mut self, action: SearchAction, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run(&mut self, action: SearchAction, cx: &mut Context) -> Result<(), Refused> {
         let snapshot = self.snapshot();
         match action {
             SearchAction::OpenOrFold
@@ -199,15 +178,9 @@ impl SearchView {
             SearchAction::ToShell(part) => self.send_to_shell(part, cx)?,
             SearchAction::NewShell => self.open_shell(cx)?,
             SearchAction::Replace => {
-                let groups = if self.query.regex {
-                    "$1 and $name insert groups; "
-                } else {
-                    ""
-                };
-                cx.prompt(
-                    Prompt::new("replace with: ", "", format!("{groups}Enter shows a preview")),
-                    action,
-                );
+                let groups = self.query.regex.then_some("$1 and $name insert groups; ");
+                let help = format!("{}Enter shows a preview", groups.unwrap_or_default());
+                cx.prompt(Prompt::new("replace with: ", "", help), action);
             }
             SearchAction::ToggleChange => self.replacement.review.iter_mut().for_each(|review| review.toggle()),
             SearchAction::ConfirmReplace => self
@@ -246,7 +219,7 @@ impl SearchView {
     }
 
     /// Selects the clicked row of the pane, or opens it if it was selected.
-    pub(super) fn click(&mut self, row: u16, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn click(&mut self, row: u16, cx: &mut Context) -> Result<(), Refused> {
         match self.list.drawn.iter().find(|(y, _)| *y == row) {
             Some(&(_, position)) => {
                 self.editing = None;

@@ -26,12 +26,8 @@ fn directories(shell_dir: Option<PathBuf>) -> Vec<Target> {
     let target = |(name, dir): (&str, Option<PathBuf>)| {
         let dir = dir.filter(|dir| dir.is_dir())?;
         let path = dir.to_str()?;
-        Some(Target::new(
-            name,
-            path,
-            SEARCH,
-            Launch::Options(options(&[("path", path)])),
-        ))
+        let launch = Launch::Options(options(&[("path", path)]));
+        Some(Target::new(name, path, SEARCH, launch))
     };
     all.into_iter().filter_map(target).collect()
 }

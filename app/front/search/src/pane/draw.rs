@@ -8,7 +8,7 @@ use qd_kit::{
     format::{duration, grouped, plural},
     indent, line, row_at,
 };
-use qd_pane::Focus;
+use qd_pane::{Focus, Refused};
 use qd_preview::{expand_tabs, mark};
 use qd_search_live::{
     IndexUnavailable, Kind,
@@ -33,12 +33,9 @@ fn file_uri(path: &Path) -> Option<String> {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => char::from(*byte).to_string(),
         _ => format!("%{byte:02X}"),
     };
-    path.is_absolute().then(|| {
-        format!(
-            "file://{}",
-            String::from_iter(path.as_os_str().as_bytes().iter().map(encode))
-        )
-    })
+    let encoded = path.as_os_str().as_bytes().iter().map(encode);
+    path.is_absolute()
+        .then(|| format!("file://{}", String::from_iter(encoded)))
 }
 
 /// Returns an area without its first rows.
@@ -55,7 +52,7 @@ impl SearchView {
         pane: Rect,
         focus: Focus,
         snapshot: &Snapshot,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refused> {
         let mut area = below(pane, QUERY_ROWS);
         self.list.drawn.clear();
         if let Some(review) = &mut self.replacement.review {
@@ -76,11 +73,8 @@ impl SearchView {
                 preview_area = indent(whole, area.w + 2);
             } else if area.h >= 10 {
                 area.h -= area.h / 2;
-                canvas.text(
-                    below(whole, area.h),
-                    &marks.horizontal.repeat(area.w.into()),
-                    Role::PaneFrame,
-                );
+                let border = marks.horizontal.repeat(area.w.into());
+                canvas.text(below(whole, area.h), &border, Role::PaneFrame);
                 preview_area = below(whole, area.h + 1);
             }
             if let Some(selected) = self.list.selected.filter(|_| !preview_area.is_empty()) {
@@ -128,13 +122,8 @@ impl SearchView {
         let digits = rows.iter().map(line_number).max().unwrap_or(0).to_string().len().max(3);
         for (offset, row) in (0..area.h).zip(rows) {
             let area = row_at(area, offset.into());
-            self.draw_row(
-                canvas,
-                indent(area, 2),
-                row,
-                &format!("{:>digits$} ", line_number(row)),
-                snapshot,
-            );
+            let number = format!("{:>digits$} ", line_number(row));
+            self.draw_row(canvas, indent(area, 2), row, &number, snapshot);
             let Some(position) = row.place() else { continue };
             self.list.drawn.push((QUERY_ROWS + offset, position));
             if self.list.marked.contains_key(&position) {
@@ -161,29 +150,16 @@ impl SearchView {
                     area = canvas.text(area, &format!("{}: ", kind.as_str()), Role::TextDim);
                 }
                 area = canvas.styled(area, title, style);
-                canvas.text(
-                    area,
-                    &format!("  {}{}", grouped(group.matches), if *folded { " +" } else { "" }),
-                    Role::TextDim,
-                )
+                let count = format!("  {}{}", grouped(group.matches), if *folded { " +" } else { "" });
+                canvas.text(area, &count, Role::TextDim)
             }
             Row::Line { text, cut, marks, .. } => {
                 area = canvas.text(area, number, Role::TextOk);
-                area = canvas.text(
-                    area,
-                    if *cut { canvas.theme.marks().more_left } else { "" },
-                    Role::TextDim,
-                );
+                let cut_mark = if *cut { canvas.theme.marks().more_left } else { "" };
+                area = canvas.text(area, cut_mark, Role::TextDim);
                 area = canvas.line(area, &mark(&line(text, Role::Text), marks));
-                canvas.text(
-                    area,
-                    if marks.is_empty() {
-                        "  (changed since the search)"
-                    } else {
-                        ""
-                    },
-                    Role::TextWarn,
-                )
+                let note = marks.is_empty().then_some("  (changed since the search)");
+                canvas.text(area, note.unwrap_or_default(), Role::TextWarn)
             }
             Row::Context { text, .. } => canvas.text(area, &format!("{number}{}", expand_tabs(text)), Role::TextDim),
             Row::Gap => canvas.text(area, &format!("{}\u{22ef}", " ".repeat(number.len())), Role::TextDim),
@@ -217,35 +193,25 @@ impl SearchView {
             Some(Err(reason)) if snapshot.elapsed >= SLOW_SEARCH => format!("  index not used (l): {reason}"),
             _ => String::new(),
         };
-        let parts = [
-            // The typed query is invalid, or has no results yet.
-            (
-                snapshot.query != self.query,
-                "previous query: ".to_owned(),
-                Role::TextWarn,
-            ),
-            (true, figures, Role::TextDim),
-            (
-                totals.unlisted > 0,
-                format!("  {} not listed", plural(totals.unlisted, "line")),
-                Role::TextWarn,
-            ),
-            (
-                snapshot.fault_count > 0,
-                format!("  {} skipped (l)", grouped(snapshot.fault_count)),
-                Role::TextWarn,
-            ),
-            (
-                snapshot.state == State::Running,
-                "  Esc stops".to_owned(),
-                Role::TextInfo,
-            ),
-            (true, index, Role::TextDim),
-        ];
+        let mut parts = Line::new();
+        // The typed query is invalid, or has no results yet.
+        if snapshot.query != self.query {
+            parts.push(("previous query: ".to_owned(), Role::TextWarn));
+        }
+        parts.push((figures, Role::TextDim));
+        if totals.unlisted > 0 {
+            let unlisted = plural(totals.unlisted, "line");
+            parts.push((format!("  {unlisted} not listed"), Role::TextWarn));
+        }
+        if snapshot.fault_count > 0 {
+            let skipped = grouped(snapshot.fault_count);
+            parts.push((format!("  {skipped} skipped (l)"), Role::TextWarn));
+        }
+        if snapshot.state == State::Running {
+            parts.push(("  Esc stops".to_owned(), Role::TextInfo));
+        }
+        parts.push((index, Role::TextDim));
         parts
-            .into_iter()
-            .filter_map(|(is_shown, text, role)| is_shown.then_some((text, role)))
-            .collect()
     }
 }
 
@@ -257,24 +223,5 @@ mod tests {
     fn paths_are_written_as_uris() {
         assert_eq!(file_uri(Path::new("/a b/\u{e4}")).unwrap(), "file:///a%20b/%C3%A4");
         assert_eq!(file_uri(Path::new("a")), None);
-    }
-
-    #[test]
-    fn tabs_expand_to_the_next_stop() {
-        assert_eq!(expand_tabs("a\tb\t\tc"), "a   b       c");
-    }
-
-    #[test]
-    fn a_span_is_split_at_matches() {
-        let (plain, found) = (Role::Text, Role::SearchMatch);
-        assert_eq!(
-            split_at_marks("abcdef", plain, 0, &[1..2, 4..6]),
-            [("a", plain), ("b", found), ("cd", plain), ("ef", found)]
-        );
-        assert_eq!(
-            split_at_marks("def", plain, 3, std::slice::from_ref(&(1..4))),
-            [("d", found), ("ef", plain)]
-        );
-        assert_eq!(split_at_marks("abc", plain, 0, &[]), [("abc", plain)]);
     }
 }

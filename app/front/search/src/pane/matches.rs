@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use qd_mux::{Action, OnExit, PaneId, PaneSpec};
+use qd_command::view::new_pane;
+use qd_mux::{OnExit, PaneId, PaneSpec};
 use qd_pane::{PaneEvent, editor_at};
 use qd_search_live::{
     Kind, Position,
@@ -45,14 +46,11 @@ impl Match {
             .results
             .entries(group.id, position.line.unwrap_or(0), 1)
             .pop()?;
-        let listed = snapshot
-            .page
-            .iter()
-            .flat_map(|page| &page.rows)
-            .find_map(|row| match row {
-                Row::Line { place, text, .. } if *place == position => Some(text.clone()),
-                _ => None,
-            });
+        let mut rows = snapshot.page.iter().flat_map(|page| &page.rows);
+        let listed = rows.find_map(|row| match row {
+            Row::Line { place, text, .. } if *place == position => Some(text.clone()),
+            _ => None,
+        });
         Some(Self {
             source: group.source,
             title: source.title(&group.name),
@@ -81,15 +79,9 @@ impl Match {
     /// Decodes a name from [`qd_pane::part_id`].
     fn pane_and_part(&self) -> Option<(PaneId, u32)> {
         let (pane, rest) = self.name.split_first_chunk()?;
-        Some((
-            PaneId(u32::from_be_bytes(*pane)),
-            u32::from_be_bytes(*rest.first_chunk()?),
-        ))
+        let part = u32::from_be_bytes(*rest.first_chunk()?);
+        Some((PaneId(u32::from_be_bytes(*pane)), part))
     }
-}
-
-fn new_pane(spec: PaneSpec) -> PaneEvent {
-    PaneEvent::Do(Box::new(Action::NewPane { spec, direction: None }))
 }
 
 impl SearchView {
@@ -114,12 +106,8 @@ impl SearchView {
         let line = || source.number(&found.name, found.line);
         Ok(match source.kind() {
             Kind::Files => {
-                let path = found
-                    .path
-                    .as_ref()
-                    .ok_or(NO_LOCATION)?
-                    .to_str()
-                    .ok_or("cannot open the file: its name is not valid UTF-8")?;
+                let path = found.path.as_ref().ok_or(NO_LOCATION)?.to_str();
+                let path = path.ok_or("cannot open the file: its name is not valid UTF-8")?;
                 new_pane(PaneSpec {
                     on_exit: OnExit::Close,
                     cwd: self.root.to_str().map(str::to_owned),
@@ -149,13 +137,8 @@ impl SearchView {
             MatchPart::Path => shell_quote(&found.part(part)),
             _ => found.part(part).trim().to_owned(),
         };
-        let mut words = Vec::from_iter(
-            self.list
-                .targets(&self.snapshot())?
-                .iter()
-                .map(word)
-                .filter(|word| !word.is_empty()),
-        );
+        let targets = self.list.targets(&self.snapshot())?;
+        let mut words = Vec::from_iter(targets.iter().map(word).filter(|word| !word.is_empty()));
         words.dedup();
         if words.is_empty() {
             return Err("the line is empty");
@@ -166,12 +149,8 @@ impl SearchView {
     }
 
     pub(super) fn copy(&self, part: MatchPart, cx: &mut Context) -> Result<(), &'static str> {
-        let mut lines = Vec::from_iter(
-            self.list
-                .targets(&self.snapshot())?
-                .iter()
-                .map(|found| found.part(part)),
-        );
+        let targets = self.list.targets(&self.snapshot())?;
+        let mut lines = Vec::from_iter(targets.iter().map(|found| found.part(part)));
         lines.dedup();
         if lines.iter().any(|line| !line.is_empty()) {
             cx.emit(PaneEvent::Copied(lines.join("\n")));

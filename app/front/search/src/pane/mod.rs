@@ -18,10 +18,11 @@ use std::{
     time::Duration,
 };
 
+use qd_command::view::{EngineGuard, refused};
 use qd_core::{
-    EngineHandle, Handle, SourceId, Supervisor, Wake, WakeGuard,
+    Handle, SourceId, Supervisor, Wake,
     filter::FieldType::Text,
-    supervise::{PendingReply, Policy, Restart},
+    supervise::{PendingReply, Policy},
 };
 use qd_kit::{
     ActionSpec, Canvas, Column, Field as FormField, FieldKind, InputError, Line, ResourcePane, Row, Scroll, Tab, View,
@@ -101,7 +102,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         state: state_dir(spec, "search"),
     };
     let mut view = SearchView::start(context.supervisor, Arc::clone(&context.wake), config, root)?;
-    context.publish(&view.handle);
+    context.publish(&*view.handle);
     let option = |name: &str| spec.args.get(name).cloned().unwrap_or_default();
     let query = Query {
         text: option("query"),
@@ -113,11 +114,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     };
     view.editing = query.text.is_empty().then_some(Field::Text);
     view.set_query(query);
-    Ok(Box::new(ResourcePane::new(
-        view,
-        context.time.clone(),
-        Arc::clone(&context.wake),
-    )))
+    let pane = ResourcePane::new(view, context.time.clone(), Arc::clone(&context.wake));
+    Ok(Box::new(pane))
 }
 
 fn root_dir(spec: &PaneSpec) -> Result<PathBuf, Refused> {
@@ -137,9 +135,8 @@ fn root_dir(spec: &PaneSpec) -> Result<PathBuf, Refused> {
 }
 
 struct SearchView {
-    handle: EngineHandle<LiveEngine>,
+    handle: EngineGuard<LiveEngine>,
     wake: Wake,
-    _guard: WakeGuard,
     /// Whether this is the picker, which closes after a match is opened.
     is_picker: bool,
     /// Only the picker acts on it.
@@ -170,16 +167,14 @@ impl SearchView {
     fn start(supervisor: &Supervisor, wake: Wake, config: Config, root: PathBuf) -> Result<Self, Refused> {
         let store = SearchStore::new(&config.state);
         let policy = Policy {
-            restart: Restart::OnFailure,
             stop_deadline: STOP_TIMEOUT,
             ..Policy::default()
         };
         let handle = supervisor
             .start::<LiveEngine>(SourceId::new("search"), config, policy)
-            .map_err(|error| Refused(error.to_string()))?;
+            .map_err(refused)?;
         Ok(Self {
-            _guard: handle.on_change(Arc::clone(&wake)),
-            handle,
+            handle: EngineGuard::new(handle, Arc::clone(&wake), STOP_TIMEOUT),
             wake,
             is_picker: false,
             wants_to_close: false,
@@ -206,8 +201,8 @@ impl SearchView {
     }
 
     /// Sends a command whose result appears in a later snapshot.
-    fn send(&self, command: Command) -> Result<(), String> {
-        self.handle.call(command).map(drop).map_err(|error| error.to_string())
+    fn send(&self, command: Command) -> Result<(), Refused> {
+        self.handle.request(command).map(drop)
     }
 
     fn has_failed(&self) -> bool {
@@ -232,11 +227,8 @@ impl SearchView {
             .map(|fault| (fault.what.clone(), fault.why.clone()));
         let more = snapshot.fault_count.saturating_sub(snapshot.faults.len() as u64);
         let more = (more > 0).then(|| (String::new(), format!("and {more} more")));
-        index
-            .map(|message| ("index".to_owned(), message))
-            .chain(faults)
-            .chain(more)
-            .collect()
+        let index = index.map(|message| ("index".to_owned(), message));
+        index.chain(faults).chain(more).collect()
     }
 }
 
@@ -270,12 +262,12 @@ impl View for SearchView {
     }
 
     fn perform(&mut self, action: SearchAction, cx: &mut Context) -> Result<(), String> {
-        self.run(action, cx)
+        Ok(self.run(action, cx)?)
     }
 
     // The query is drawn from the start, while the engine is still starting.
     fn engine(&self) -> Option<&dyn Handle> {
-        self.has_failed().then_some(&self.handle)
+        self.has_failed().then_some(&*self.handle)
     }
 
     fn restart(&mut self, _: &mut Context) -> Result<(), String> {
@@ -335,12 +327,10 @@ impl View for SearchView {
     }
 
     fn empty_text(&self, tab: usize) -> String {
-        if tab == SAVED_TAB {
-            "no saved searches; m in the results saves one"
-        } else {
-            "no files were skipped"
+        match tab {
+            SAVED_TAB => "no saved searches; m in the results saves one".to_owned(),
+            _ => "no files were skipped".to_owned(),
         }
-        .to_owned()
     }
 
     fn status(&self, _: &Context) -> String {
@@ -362,11 +352,8 @@ impl View for SearchView {
 
     fn summary(&self, _: &Context) -> Option<Line> {
         let snapshot = self.snapshot();
-        Some(
-            self.replacement
-                .summary(&snapshot.replace)
-                .unwrap_or_else(|| self.search_summary(&snapshot)),
-        )
+        let replacement = self.replacement.summary(&snapshot.replace);
+        replacement.or_else(|| Some(self.search_summary(&snapshot)))
     }
 
     fn submit(&mut self, action: &SearchAction, text: &str, cx: &mut Context) -> Result<(), InputError> {
@@ -378,7 +365,7 @@ impl View for SearchView {
                     .map_err(|error| format!("cannot save the search: {error}"))?;
                 cx.info(format!("saved as {name}; ' lists the saved searches"));
             }
-            _ => self.send(Command::Plan(text.to_owned()))?,
+            _ => self.send(Command::Plan(text.to_owned())).map_err(String::from)?,
         }
         Ok(())
     }
@@ -441,12 +428,5 @@ impl SessionHooks for SearchView {
         if state(self) != before {
             cx.emit(PaneEvent::Title(qd_os::text::escape_line(&self.title(cx))));
         }
-    }
-}
-
-impl Drop for SearchView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(STOP_TIMEOUT));
     }
 }

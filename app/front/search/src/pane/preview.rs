@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use qd_kit::{Canvas, indent, row_at};
+use qd_pane::Refused;
 use qd_preview::mark;
 use qd_search_live::Position;
 use qd_tty::Rect;
@@ -28,11 +29,8 @@ impl Preview {
         }
         let group = snapshot.results.group(position.group)?;
         let source = source(snapshot, group.source)?;
-        let line = snapshot
-            .results
-            .entries(group.id, position.line.unwrap_or(0), 1)
-            .first()?
-            .line;
+        let entries = snapshot.results.entries(group.id, position.line.unwrap_or(0), 1);
+        let line = entries.first()?.line;
         let (haystack, path) = (source.again(&group.name)?, source.path(&group.name));
         self.lines.request((snapshot.number, group.id), line, haystack, path);
         self.requested = Some((key, line));
@@ -70,7 +68,7 @@ impl Preview {
 }
 
 impl SearchView {
-    pub(super) fn toggle_preview(&mut self) -> Result<(), String> {
+    pub(super) fn toggle_preview(&mut self) -> Result<(), Refused> {
         self.opens_preview = false;
         if self.preview.take().is_none() {
             let lines = qd_preview::Preview::open(Arc::clone(&self.wake));

@@ -115,9 +115,8 @@ impl SearchView {
         if !self.query.text.is_empty() {
             self.history_index = None;
             let (store, query) = (self.store.clone(), self.query.clone());
-            let _ = std::thread::Builder::new()
-                .name("qd-search-keep".into())
-                .spawn(move || store.remember(&query));
+            let thread = std::thread::Builder::new().name("qd-search-keep".into());
+            let _ = thread.spawn(move || store.remember(&query));
         }
     }
 
@@ -130,15 +129,12 @@ impl SearchView {
             (index, false) => index.map(|index| index + 1),
         };
         let query = index.and_then(|index| history.get(index));
-        self.set_query(
-            query
-                .ok_or(if is_back {
-                    "no earlier search"
-                } else {
-                    "no later search"
-                })?
-                .clone(),
-        );
+        let reason = if is_back {
+            "no earlier search"
+        } else {
+            "no later search"
+        };
+        self.set_query(query.ok_or(reason)?.clone());
         self.history_index = index;
         Ok(())
     }
@@ -157,12 +153,8 @@ impl SearchView {
         let mut rest = row_at(area, 1);
         if let Some(error) = error.filter(|error| error.field == Field::Text) {
             let before = pattern.text().get(start..error.span.start).map_or(0, width);
-            let marks = pattern
-                .text()
-                .get(error.span.clone())
-                .map_or(1, width)
-                .min(usize::from(area.w / 2))
-                .max(1);
+            let span_width = pattern.text().get(error.span.clone()).map_or(1, width);
+            let marks = span_width.min(usize::from(area.w / 2)).max(1);
             let under = indent(rest, input.x - area.x + columns(before).min(area.w.saturating_sub(10)));
             let message = if marks + 1 + width(&error.message) <= usize::from(under.w) {
                 indent(under, columns(marks + 1))
@@ -193,11 +185,8 @@ impl SearchView {
             rest = canvas.text(rest, label, if is_active { Role::InputPrompt } else { Role::TextDim });
             let (visible, _, column) = input.view(rest.w.min(if is_active { 40 } else { 20 }).into());
             cursor = cursor.or(caret(rest, column).filter(|_| is_active));
-            let visible = if input.text().is_empty() && !is_active {
-                "any"
-            } else {
-                &visible
-            };
+            let is_unset = input.text().is_empty() && !is_active;
+            let visible = if is_unset { "any" } else { &visible };
             rest = canvas.text(rest, visible, error.map_or(Role::Text, |_| Role::InputError));
             if let Some(error) = error {
                 rest = canvas.text(indent(rest, 1), &error.message, Role::TextError);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use qd_kit::{Canvas, Confirm, Line, Scroll, format::plural, indent, line, row_at};
-use qd_pane::Focus;
+use qd_pane::{Focus, Refused};
 use qd_preview::expand_tabs;
 use qd_search_live::{
     engine::{Command, Replace},
@@ -40,10 +40,8 @@ impl Replacement {
             0 => String::new(),
             count => format!(", {} cannot be changed", plural(count as u64, "file")),
         };
-        Some(line(
-            format!("{} would change{skipped}", review.extent()),
-            Role::TextWarn,
-        ))
+        let text = format!("{} would change{skipped}", review.extent());
+        Some(line(text, Role::TextWarn))
     }
 }
 
@@ -85,10 +83,8 @@ impl Review {
 
     /// Describes the included changes: `3 lines in 2 files`.
     fn extent(&self) -> String {
-        let files = (0..)
-            .zip(&self.plan.files)
-            .filter(|(file, _)| self.included_count(*file) > 0)
-            .count();
+        let indexes = (0..).take(self.plan.files.len());
+        let files = indexes.filter(|file| self.included_count(*file) > 0).count();
         let lines = self.plan.hunk_count() - self.excluded.len();
         format!("{} in {}", plural(lines as u64, "line"), plural(files as u64, "file"))
     }
@@ -120,10 +116,8 @@ impl Review {
         if self.excluded.len() == self.plan.hunk_count() {
             return Err("all changes are excluded");
         }
-        cx.confirm(
-            Confirm::new(format!("Replace {}?", self.extent())),
-            SearchAction::Apply(self.excluded.clone()),
-        );
+        let question = Confirm::new(format!("Replace {}?", self.extent()));
+        cx.confirm(question, SearchAction::Apply(self.excluded.clone()));
         Ok(())
     }
 
@@ -146,29 +140,15 @@ impl Review {
                 let (is_included, hunk) = (!self.excluded.contains(&(file, hunk)), &plan.hunks[hunk as usize]);
                 let number = format!("{:>4} ", hunk.line);
                 let added = format!("{}+{}", " ".repeat(number.len()), text(&hunk.new));
-                canvas.line(
-                    indent(row, 3),
-                    &[
-                        checkbox(is_included),
-                        (format!("{number}-{}", text(&hunk.old)), Role::DiffRemoved),
-                    ],
-                );
-                canvas.text(
-                    indent(row_at(area, y + 1), 7),
-                    &added,
-                    if is_included { Role::DiffAdded } else { Role::TextDim },
-                );
+                let removed = (format!("{number}-{}", text(&hunk.old)), Role::DiffRemoved);
+                canvas.line(indent(row, 3), &[checkbox(is_included), removed]);
+                let role = if is_included { Role::DiffAdded } else { Role::TextDim };
+                canvas.text(indent(row_at(area, y + 1), 7), &added, role);
             } else {
                 let included = self.included_count(file);
-                let count = format!("  {included} of {}", plan.hunks.len());
-                canvas.line(
-                    indent(row, 1),
-                    &[
-                        checkbox(included > 0),
-                        (plan.title.clone(), Role::TextInfo),
-                        (count, Role::TextDim),
-                    ],
-                );
+                let title = (plan.title.clone(), Role::TextInfo);
+                let count = (format!("  {included} of {}", plan.hunks.len()), Role::TextDim);
+                canvas.line(indent(row, 1), &[checkbox(included > 0), title, count]);
             }
             if index == self.selected {
                 canvas.select(row, focus);
@@ -195,7 +175,7 @@ fn show_report(action: &str, report: &Report, hint: &str, cx: &mut Context) {
 
 impl SearchView {
     /// Opens the review of a new plan, or shows a result once.
-    pub(super) fn update_replacement(&mut self, state: &Replace, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn update_replacement(&mut self, state: &Replace, cx: &mut Context) -> Result<(), Refused> {
         let replacement = &mut self.replacement;
         let is_finished = matches!(state, Replace::Refused(_) | Replace::Applied(_) | Replace::Undone(_));
         if std::mem::replace(&mut replacement.is_reported, is_finished) && is_finished {
@@ -204,11 +184,8 @@ impl SearchView {
         match state {
             Replace::Off | Replace::Working(_) => return Ok(()),
             Replace::Planned(plan) => {
-                if replacement
-                    .seen_plan
-                    .replace(Arc::clone(plan))
-                    .is_some_and(|seen| Arc::ptr_eq(&seen, plan))
-                {
+                let seen = replacement.seen_plan.replace(Arc::clone(plan));
+                if seen.is_some_and(|seen| Arc::ptr_eq(&seen, plan)) {
                     return Ok(());
                 }
                 if plan.hunk_count() > 0 {

@@ -136,14 +136,8 @@ impl ResultList {
     /// Folds all files, or unfolds them if any is folded.
     pub(super) fn fold_all(&mut self, snapshot: &Snapshot) {
         if self.folded.is_empty() {
-            self.folded = Arc::new(
-                snapshot
-                    .results
-                    .groups(0, usize::MAX)
-                    .iter()
-                    .map(|group| group.id)
-                    .collect(),
-            );
+            let groups = snapshot.results.groups(0, usize::MAX);
+            self.folded = Arc::new(groups.iter().map(|group| group.id).collect());
             self.selected = self.selected.map(|selected| heading(selected.group));
         } else {
             self.folded = Arc::default();
@@ -152,9 +146,8 @@ impl ResultList {
     }
 
     pub(super) fn selected_match(&self, snapshot: &Snapshot) -> Result<Match, &'static str> {
-        self.selected
-            .and_then(|selected| Match::load(snapshot, selected))
-            .ok_or("no match is selected")
+        let found = self.selected.and_then(|selected| Match::load(snapshot, selected));
+        found.ok_or("no match is selected")
     }
 
     /// Returns the marked matches in list order, or else the selected one.
@@ -187,14 +180,9 @@ impl ResultList {
     /// Marks the lines from the nearest mark above to the selection.
     pub(super) fn mark_range(&mut self, snapshot: &Snapshot) -> Result<(), &'static str> {
         let end = self.selected.map_or(0, |selected| unfolded_row(snapshot, selected));
-        let marks = self
-            .marked
-            .keys()
-            .map(|position| (unfolded_row(snapshot, *position), *position));
-        let (start, mut position) = marks
-            .filter(|(row, _)| *row < end)
-            .max()
-            .ok_or("mark the start of the range with Space first")?;
+        let marks = self.marked.keys().map(|at| (unfolded_row(snapshot, *at), *at));
+        let nearest = marks.filter(|(row, _)| *row < end).max();
+        let (start, mut position) = nearest.ok_or("mark the start of the range with Space first")?;
         for _ in (start..end).take(MAX_MARKED) {
             position = snapshot.results.step(position, 1, &BTreeSet::new());
             self.mark(snapshot, position);
