@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use qd_command::filter;
+use qd_pane::Refused;
 use qd_vm_host::{OnReboot, QuickConfig};
 
 #[derive(Debug, Clone, Subcommand)]
@@ -25,7 +27,7 @@ pub(crate) enum VmCommand {
     #[command(visible_alias = "ps", alias = "list")]
     Ls {
         #[command(flatten)]
-        only: qd_command::filter::FilterArgs,
+        only: filter::FilterArgs,
         /// Print JSON, including all metrics
         #[arg(long)]
         json: bool,
@@ -82,7 +84,7 @@ pub(crate) struct LinuxArgs {
     pub(crate) place: PlacementArgs,
 }
 
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 #[command(group = clap::ArgGroup::new("guest").multiple(true))]
 pub(crate) struct RunArgs {
     /// VM configuration in Firecracker's JSON format
@@ -126,7 +128,7 @@ pub(crate) struct RunArgs {
 
 impl RunArgs {
     /// Returns the configuration from the flags, if `--kernel` is set.
-    pub(super) fn short(&self) -> Option<QuickConfig> {
+    pub(super) fn quick_config(&self) -> Option<QuickConfig> {
         let path = |p: &PathBuf| p.display().to_string();
         Some(QuickConfig {
             kernel: path(self.kernel.as_ref()?),
@@ -166,10 +168,10 @@ pub(crate) struct JailArgs {
 }
 
 /// Parses a cgroup limit into its file name and value.
-fn limit(text: &str) -> Result<(String, String), String> {
+fn limit(text: &str) -> Result<(String, String), Refused> {
     match text.split_once('=') {
         Some((file, value)) if !file.is_empty() && !file.contains('/') => Ok((file.to_owned(), value.to_owned())),
-        _ => Err("expected FILE=VALUE, such as memory.max=1G".to_owned()),
+        _ => Err("expected FILE=VALUE, such as memory.max=1G".into()),
     }
 }
 

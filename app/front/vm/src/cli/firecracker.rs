@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use clap::Parser;
 use qd_command::{
-    Failure,
+    Failure, ResultExt,
     output::{print, print_stderr},
 };
 use qd_vm_host::{
     Instance, Settings,
-    api::{Api, Paths},
     model::{
         API_VERSION, Action,
         config::{Level, Logger, Metrics},
@@ -19,10 +18,7 @@ use qd_vm_host::{
     vm::Seccomp,
 };
 
-use super::{
-    run::{self},
-    runtime,
-};
+use super::{run, runtime};
 
 /// Firecracker's exit status for invalid arguments.
 const BAD_ARGUMENTS: u8 = 153;
@@ -116,41 +112,36 @@ pub(crate) fn run() -> u8 {
         print(&format!("Firecracker v{API_VERSION}\n"));
         return 0;
     }
-    let result = if flags.snapshot_version || flags.describe_snapshot.is_some() {
-        let version = qd_vm_host::vm::snapshot_version(flags.describe_snapshot.as_deref());
-        version
-            .map(|version| print(&format!("{version}\n")))
-            .map_err(Failure::failed)
-    } else {
-        serve(&flags)
+    let Err(failure) = serve_or_describe(&flags) else {
+        return 0;
     };
-    match result {
-        Ok(()) => 0,
-        Err(f) => {
-            if !f.text.is_empty() {
-                print_stderr(&f.text);
-            }
-            1
-        }
+    if !failure.text.is_empty() {
+        print_stderr(&failure.text);
     }
+    1
+}
+
+fn serve_or_describe(flags: &Flags) -> Result<(), Failure> {
+    if !flags.snapshot_version && flags.describe_snapshot.is_none() {
+        return serve(flags);
+    }
+    let version = qd_vm_host::vm::snapshot_version(flags.describe_snapshot.as_deref());
+    print(&format!("{}\n", version.map_err(Failure::failed)?));
+    Ok(())
 }
 
 fn level(word: &str) -> Result<Level, Failure> {
-    let levels = [
-        ("off", Level::Off),
-        ("error", Level::Error),
-        ("warn", Level::Warning),
-        ("warning", Level::Warning),
-        ("info", Level::Info),
-        ("debug", Level::Debug),
-        ("trace", Level::Trace),
-    ];
-    let found = levels.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word));
-    found.map(|(_, level)| level).ok_or_else(|| {
-        Failure::usage(format!(
+    match word.to_ascii_lowercase().as_str() {
+        "off" => Ok(Level::Off),
+        "error" => Ok(Level::Error),
+        "warn" | "warning" => Ok(Level::Warning),
+        "info" => Ok(Level::Info),
+        "debug" => Ok(Level::Debug),
+        "trace" => Ok(Level::Trace),
+        _ => Err(Failure::usage(format!(
             "invalid log level `{word}`: expected Off, Error, Warn, Info, Debug or Trace"
-        ))
-    })
+        ))),
+    }
 }
 
 fn serve(flags: &Flags) -> Result<(), Failure> {
@@ -165,8 +156,7 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
             "warning: --enable-pci: PCI is unsupported, so devices use MMIO; the guest kernel needs CONFIG_VIRTIO_MMIO",
         );
     }
-    let runtime = runtime()?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         let instance = Instance::new(Settings {
             boot_timer: flags.boot_timer,
             seccomp: if flags.no_seccomp {
@@ -187,24 +177,11 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
         if logger != Logger::default() {
             act(Action::Logger(logger))?;
         }
-        if let Some(path) = &flags.metrics_path {
-            act(Action::Metrics(Metrics {
-                metrics_path: path.clone(),
-            }))?;
+        if let Some(metrics_path) = flags.metrics_path.clone() {
+            act(Action::Metrics(Metrics { metrics_path }))?;
         }
-        let _api = match flags.no_api {
-            true => None,
-            false => {
-                let api = Api::listen(
-                    &flags.api_sock,
-                    &instance,
-                    Paths::Firecracker,
-                    flags.http_api_max_payload_size,
-                );
-                let at = flags.api_sock.display();
-                Some(api.map_err(|e| Failure::failed(format!("cannot bind the API socket {at}: {e}")))?)
-            }
-        };
+        let listen = || run::listen_api(&flags.api_sock, &instance, flags.http_api_max_payload_size);
+        let _api = (!flags.no_api).then(listen).transpose()?;
         if let Some(file) = &flags.config_file {
             instance
                 .configure_from(run::read_config(file)?)
@@ -212,13 +189,11 @@ fn serve(flags: &Flags) -> Result<(), Failure> {
         }
         instance.set_mmds_limit(flags.mmds_size_limit.unwrap_or(flags.http_api_max_payload_size));
         if let Some(file) = &flags.metadata {
-            let at = file.display();
-            let text = qd_os::input::read_text(file, 64 << 20).map_err(|e| Failure::failed(format!("{at}: {e}")))?;
-            let value = serde_json::from_str(&text).map_err(|e| Failure::failed(format!("{at}: {e}")))?;
-            act(Action::PutMmds(value))?;
+            let text = qd_os::input::read_text(file, 64 << 20).context(file.display())?;
+            act(Action::PutMmds(serde_json::from_str(&text).context(file.display())?))?;
         }
         if flags.config_file.is_some() {
-            run::act(&instance, Action::Start).await?;
+            run::start(&instance).await?;
         }
         run::serve(&instance, "").await
     })

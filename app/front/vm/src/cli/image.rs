@@ -75,7 +75,7 @@ impl ImageArgs {
             ..PullOptions::default()
         };
         let image = pull(reference, options)?;
-        let cache = session::paths()?.state_dir.join("vm-images");
+        let cache = session::paths().state_dir.join("vm-images");
         RootArchive::open(&cache, &image, self.user.as_deref()).map_err(Failure::failed)
     }
 }
@@ -109,7 +109,11 @@ fn streams(opens_pane: bool) -> Streams {
 
 /// Returns the configured memory in MiB, after validating the other settings too.
 fn memory_mib(args: &RunArgs) -> Result<u64, Failure> {
-    let config = args.short().unwrap_or_default().config().map_err(Failure::usage)?;
+    let config = args
+        .quick_config()
+        .unwrap_or_default()
+        .config()
+        .map_err(Failure::usage)?;
     Ok(config.machine_config.unwrap_or_default().mem_size_mib)
 }
 
@@ -126,18 +130,14 @@ pub(super) fn boot(cli: &Cli, mut args: RunArgs) -> Result<(), Failure> {
         print_stderr(&format!("warning: {}", linux::EMULATED_KERNEL));
     }
     let emulated_args = if is_emulated { linux::EMULATED_BOOT_ARGS } else { "" };
-    let append = format!(
-        "quiet loglevel=1 {emulated_args} {}",
-        args.append.take().unwrap_or_default()
-    );
+    let own_args = args.append.take().unwrap_or_default();
+    let append = format!("quiet loglevel=1 {emulated_args} {own_args}");
     args.append = Some(append.trim_end().to_owned());
     let chosen_mib = memory_mib(&args)?;
 
     let archive = args.image.open_archive(&reference)?;
-    let (min_mib, default_mib) = (
-        archive.memory_mib() + MIN_SPARE_MIB,
-        archive.memory_mib() + DEFAULT_SPARE_MIB,
-    );
+    let min_mib = archive.memory_mib() + MIN_SPARE_MIB;
+    let default_mib = archive.memory_mib() + DEFAULT_SPARE_MIB;
     if args.memory.is_some() && chosen_mib < min_mib {
         return Err(Failure::usage(format!(
             "{chosen_mib} MiB of memory is too small for {reference}: use --memory {min_mib}M or more (default: {default_mib}M)"
@@ -150,7 +150,11 @@ pub(super) fn boot(cli: &Cli, mut args: RunArgs) -> Result<(), Failure> {
     }
     let initrd = archive.temporary_initrd(&launch).map_err(Failure::failed)?;
     args.initrd = Some(format!("/proc/{}/fd/{}", std::process::id(), initrd.as_raw_fd()).into());
-    let config = args.short().unwrap_or_default().config().map_err(Failure::usage)?;
+    let config = args
+        .quick_config()
+        .unwrap_or_default()
+        .config()
+        .map_err(Failure::usage)?;
     let settings = |id: &str| Settings {
         console: CONSOLE_BYTES,
         ..Settings::new(id, Arc::new(|| ()))
@@ -164,30 +168,21 @@ pub(super) fn boot(cli: &Cli, mut args: RunArgs) -> Result<(), Failure> {
             served.map_err(|failure| Failure::new(GUEST_FAILED, failure.text))?;
             linux::exit_status(instance)
         };
-        match status {
-            Some(0) => Ok(()),
-            Some(status) => Err(Failure::new(status, "")),
-            None => Err(early_stop(instance, is_emulated)),
-        }
+        Failure::check_status(status.ok_or_else(|| early_stop(instance, is_emulated))?)
     })
 }
 
 /// Describes a machine that stopped before its command did.
 fn early_stop(instance: &Instance, is_emulated: bool) -> Failure {
-    match instance.life() {
-        LifecycleState::Ended(StopReason::Stopped) => Failure::new(KILLED, ""),
-        state => {
-            let reason = state.reason().unwrap_or_else(|| state.as_str().to_owned());
-            let advice =
-                if is_emulated && !matches!(state, LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff)) {
-                    linux::EMULATED_KERNEL
-                } else {
-                    "--append loglevel=7 shows the kernel's messages"
-                };
-            Failure::new(
-                GUEST_FAILED,
-                format!("the VM stopped without an exit status: {reason}; {advice}"),
-            )
+    let state = instance.life();
+    let advice = match state {
+        LifecycleState::Ended(StopReason::Stopped) => return Failure::new(KILLED, ""),
+        _ if is_emulated && !matches!(state, LifecycleState::Ended(StopReason::Reset | StopReason::PowerOff)) => {
+            linux::EMULATED_KERNEL
         }
-    }
+        _ => "--append loglevel=7 shows the kernel's messages",
+    };
+    let reason = state.reason().unwrap_or_else(|| state.as_str().to_owned());
+    let message = format!("the VM stopped without an exit status: {reason}; {advice}");
+    Failure::new(GUEST_FAILED, message)
 }

@@ -3,25 +3,19 @@
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qd_command::Failure;
+use qd_command::{Failure, ResultExt};
 use qd_vm_host::{
     Instance, Settings,
     api::{self, Api, Paths},
     jail::Jail,
-    model::Action,
     names,
 };
-use rustix::process::{Pid, Signal, kill_process};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use rustix::process::{Signal, kill_process};
 
-use super::{
-    args::JailArgs,
-    run::{self},
-    runtime, sockets,
-};
+use super::{args::JailArgs, run, runtime, sockets};
 
 const SOCKET: &str = "/run/api.sock";
 /// How often to check for a signal or the child's exit.
@@ -54,11 +48,7 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     for (file, value) in &a.cgroup {
         command.args(["--cgroup", &format!("{file}={value}")]);
     }
-    let signal = Arc::new(AtomicUsize::new(0));
-    for s in [SIGINT, SIGTERM] {
-        signal_hook::flag::register_usize(s, Arc::clone(&signal), usize::try_from(s).unwrap_or(0))
-            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
-    }
+    let is_signalled = qd_command::stop_flag()?;
     // The link lets `qd vm ls` and the other commands find the VM.
     let dir = sockets()?;
     let link = names::socket(&dir, &a.id);
@@ -73,8 +63,8 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
                 Ok(Some(status)) => return status.success(),
                 Err(_) => return false,
             }
-            if signal.swap(0, Ordering::AcqRel) != 0
-                && let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw)
+            if is_signalled.swap(false, Ordering::AcqRel)
+                && let Some(pid) = qd_os::process::to_pid(child.id())
             {
                 // The child may already have exited.
                 let _gone = kill_process(pid, Signal::TERM);
@@ -85,12 +75,9 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     if linked {
         let _gone = std::fs::remove_file(&link);
     }
-    match done {
-        Ok(true) => Ok(()),
-        // The child has already printed the cause.
-        Ok(false) => Err(Failure::new(1, "")),
-        Err(e) => Err(Failure::failed(e)),
-    }
+    // A child that failed has already printed the cause.
+    let has_failed = !done.map_err(Failure::failed)?;
+    Failure::check_status(has_failed.into())
 }
 
 pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
@@ -100,22 +87,17 @@ pub(super) fn run_jailed(a: &JailArgs) -> Result<(), Failure> {
     let boot = config.boot_source.iter_mut();
     let boot = boot.flat_map(|b| std::iter::once(&mut b.kernel_image_path).chain(&mut b.initrd_path));
     for path in boot.chain(config.drives.iter_mut().filter_map(|d| d.path_on_host.as_mut())) {
-        let full = std::path::absolute(&*path).map_err(|e| Failure::failed(format!("{path}: {e}")))?;
+        let full = std::path::absolute(&*path).context(format_args!("{path}"))?;
         *path = full.display().to_string();
     }
     jail(a).enter(config).map_err(Failure::failed)?;
-    let runtime = runtime()?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         let instance = Instance::new(Settings::new(&a.id, Arc::new(|| ())));
         let path = Path::new(SOCKET);
         let _api = Api::listen(path, &instance, Paths::Ours, api::PAYLOAD)
-            .map_err(|e| Failure::failed(format!("cannot bind {SOCKET} in the jail: {e}")))?;
+            .context(format_args!("cannot bind {SOCKET} in the jail"))?;
         instance.configure_from(file).map_err(Failure::failed)?;
-        run::act(&instance, Action::Start).await?;
-        run::serve(
-            &instance,
-            &format!("{}: press Ctrl-] to shut down the guest, twice to kill it", a.id),
-        )
-        .await
+        run::start(&instance).await?;
+        run::serve(&instance, &run::hint(&instance)).await
     })
 }

@@ -28,17 +28,15 @@ const VMS: ControlSockets = ControlSockets {
     check_name: |name| names::check(name).map_err(Failure::usage),
 };
 
-fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>) -> Result<(String, Value), Failure> {
+fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>) -> Result<Value, Failure> {
     let (name, path) = VMS.find(name)?;
-    let response = runtime()?
-        .block_on(client::ask(&path, method, target, body))
-        .map_err(|e| match e {
-            client::ClientError::Gone { .. } => {
-                Failure::failed(format!("VM {name} not found; qd vm ls lists the running ones"))
-            }
-            e => Failure::failed(e),
-        })?;
-    Ok((name, response))
+    let response = runtime()?.block_on(client::ask(&path, method, target, body));
+    response.map_err(|e| match e {
+        client::ClientError::Gone { .. } => {
+            Failure::failed(format!("VM {name} not found; qd vm ls lists the running ones"))
+        }
+        e => Failure::failed(e),
+    })
 }
 
 /// Returns the fields of a VM's state as filter fields.
@@ -84,9 +82,7 @@ pub(super) fn list(as_json: bool, only: &qd_command::filter::FilterArgs) -> Resu
             Some(json!({"id": name, "state": "unresponsive", "reason": reason}))
         })
     }));
-    let states = requests
-        .into_iter()
-        .filter_map(|request| runtime.block_on(request).ok().flatten());
+    let states = requests.into_iter().filter_map(|task| runtime.block_on(task).ok()?);
     let with_fields = |machine: Value| {
         // The table's heading for the ID is NAME.
         let mut fields = machine.clone();
@@ -104,24 +100,21 @@ pub(super) fn list(as_json: bool, only: &qd_command::filter::FilterArgs) -> Resu
         print_json(&Value::Array(all));
         return Ok(());
     }
-    let rows: Vec<Vec<String>> = all
-        .iter()
-        .map(|v| {
-            let up = v["uptime_ms"].as_f64().map(|ms| Duration::from_secs_f64(ms / 1e3));
-            let up = up.map(|d| qd_core::HumanDuration(Duration::from_secs(d.as_secs())).to_string());
-            vec![
-                cell(&v["id"]),
-                cell(&v["vcpus"]),
-                v["mem_size_mib"]
-                    .as_u64()
-                    .map(|mib| format!("{mib} MiB"))
-                    .unwrap_or_default(),
-                up.unwrap_or_default(),
-                cell(&v["pid"]),
-                cell(&v["state"]),
-            ]
-        })
-        .collect();
+    let row = |v: &Value| {
+        let up = v["uptime_ms"].as_f64().map(|ms| Duration::from_secs_f64(ms / 1e3));
+        let up = up.map(|d| qd_core::HumanDuration(Duration::from_secs(d.as_secs())).to_string());
+        let memory = v["mem_size_mib"].as_u64().map(|mib| format!("{mib} MiB"));
+        let [name, vcpus, pid, state] = ["id", "vcpus", "pid", "state"].map(|field| cell(&v[field]));
+        vec![
+            name,
+            vcpus,
+            memory.unwrap_or_default(),
+            up.unwrap_or_default(),
+            pid,
+            state,
+        ]
+    };
+    let rows = Vec::from_iter(all.iter().map(row));
     let table = table(&["NAME", "VCPUS", "MEMORY", "UPTIME", "PID", "STATE"], &rows, 1..6);
     // A reason follows its row, so that it does not widen a column.
     let reasons = all.iter().map(|v| v["reason"].as_str().map(|why| format!(": {why}")));
@@ -137,8 +130,8 @@ pub(super) fn state(w: &TargetArgs, state: &str) -> Result<(), Failure> {
 }
 
 /// `qd vm stop`, `kill` and `restart`.
-pub(super) fn send_command(w: &TargetArgs, what: &str) -> Result<(), Failure> {
-    request(w.name.as_deref(), "PUT", &format!("/qd/{what}"), None).map(drop)
+pub(super) fn send_command(w: &TargetArgs, command: &str) -> Result<(), Failure> {
+    request(w.name.as_deref(), "PUT", &format!("/qd/{command}"), None).map(drop)
 }
 
 pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
@@ -153,8 +146,8 @@ pub(super) fn snapshot(a: &SnapshotArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn metrics(w: &TargetArgs) -> Result<(), Failure> {
-    let (_, v) = request(w.name.as_deref(), "GET", "/qd/state", None)?;
-    print_json(&format_args!("{v:#}"));
+    let state = request(w.name.as_deref(), "GET", "/qd/state", None)?;
+    print_json(&format_args!("{state:#}"));
     Ok(())
 }
 
@@ -164,17 +157,14 @@ pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
         print_data(&format!("{}\n", socket.display()));
         return Ok(());
     };
-    let body = a
-        .body
-        .as_ref()
-        .map(|b| serde_json::from_str::<Value>(b).map_err(|e| Failure::usage(format!("invalid JSON body: {e}"))))
-        .transpose()?;
+    let body = a.body.as_deref().map(serde_json::from_str::<Value>).transpose();
+    let body = body.map_err(|e| Failure::usage(format!("invalid JSON body: {e}")))?;
     if !path.starts_with('/') {
         return Err(Failure::usage(format!(
             "invalid path `{path}`: it must start with a slash"
         )));
     }
-    let (_, response) = request(a.name.as_deref(), &method.to_uppercase(), path, body.as_ref())?;
+    let response = request(a.name.as_deref(), &method.to_uppercase(), path, body.as_ref())?;
     if !response.is_null() {
         print_json(&format_args!("{response:#}"));
     }
@@ -183,14 +173,9 @@ pub(super) fn api(a: &ApiArgs) -> Result<(), Failure> {
 
 pub(super) fn console(w: &TargetArgs) -> Result<(), Failure> {
     let (name, path) = VMS.find(w.name.as_deref())?;
-    let runtime = runtime()?;
-    runtime.block_on(async {
+    let hint = format!("{name}: press Ctrl-] to detach from the console");
+    runtime()?.block_on(async {
         let stream = client::console(&path).await.map_err(Failure::failed)?;
-        terminal::join(
-            stream,
-            &format!("{name}: press Ctrl-] to detach from the console"),
-            EscapeAction::Detach,
-        )
-        .await
+        terminal::join(stream, &hint, EscapeAction::Detach).await
     })
 }

@@ -2,18 +2,13 @@
 
 use std::{
     io::{self, Read, Write},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-        mpsc,
-    },
+    sync::{Arc, atomic::Ordering, mpsc},
     time::Instant,
 };
 
-use qd_command::{Failure, output::print_stderr};
+use qd_command::{Failure, ResultExt, output::print_stderr};
 use qd_vm_host::Instance;
 use qd_vm_image::protocol::{self, Decoder, Message};
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::run::{POLL_INTERVAL, SHUTDOWN_TIMEOUT};
 
@@ -33,11 +28,7 @@ pub(super) async fn relay(instance: &Arc<Instance>) -> Result<Option<u8>, Failur
 }
 
 async fn relay_output(instance: &Arc<Instance>) -> Result<Option<u8>, Failure> {
-    let is_signalled = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&is_signalled))
-            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
-    }
+    let is_signalled = qd_command::stop_flag()?;
     let input_requests = spawn_input(Arc::clone(instance))?;
     let Some(output) = instance.output() else {
         return Ok(None);
@@ -108,6 +99,6 @@ fn spawn_input(instance: Arc<Instance>) -> Result<mpsc::SyncSender<usize>, Failu
         }
     };
     let spawned = std::thread::Builder::new().name("qd-stdin".to_owned()).spawn(respond);
-    spawned.map_err(|e| Failure::failed(format!("cannot start the input thread: {e}")))?;
+    spawned.context("cannot start the input thread")?;
     Ok(sender)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use qd_command::{Cli, Failure, output::print_stderr, pane, session};
+use qd_command::{Cli, Failure, ResultExt, output::print_stderr, pane, session};
 use qd_vm_host::{
     Demo, Instance, LifecycleState, OnReboot, Settings,
     api::{self, Api, Paths},
@@ -15,7 +15,6 @@ use qd_vm_host::{
     names, shelf,
     vm::StopReason,
 };
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::{
     args::{LinuxArgs, PlacementArgs, RestoreArgs, RunArgs},
@@ -32,16 +31,14 @@ fn open_pane(cli: &Cli, place: &PlacementArgs, settings: &[(&str, Option<String>
 }
 
 pub(super) fn absolute_path(path: &Path) -> Result<String, Failure> {
-    let full = std::path::absolute(path).map_err(|e| Failure::failed(format!("{}: {e}", path.display())))?;
-    Ok(full.display().to_string())
+    Ok(std::path::absolute(path).context(path.display())?.display().to_string())
 }
 
 pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
-    let short = a.short();
     // Validate before opening a pane, so that errors are printed here.
-    let config = match (&a.config_file, &short) {
+    let config = match (&a.config_file, a.quick_config()) {
         (Some(file), _) => Some(read_config(file)?),
-        (None, Some(short)) => Some(short.config().map_err(Failure::usage)?.into()),
+        (None, Some(quick)) => Some(quick.config().map_err(Failure::usage)?.into()),
         (None, None) if a.api_sock.is_some() => None,
         (None, None) => {
             return Err(Failure::usage(
@@ -68,6 +65,7 @@ pub(super) fn open_machine_pane(cli: &Cli, a: &RunArgs, image: Option<&str>) -> 
         Ok(pane::list_setting(&all?, ","))
     };
     let path = |p: Option<&std::path::PathBuf>| p.map(|p| absolute_path(p)).transpose();
+    let restarts = a.on_reboot == OnReboot::Restart;
     let settings = [
         ("config", path(a.config_file.as_ref())?),
         ("kernel", path(a.kernel.as_ref())?),
@@ -77,10 +75,7 @@ pub(super) fn open_machine_pane(cli: &Cli, a: &RunArgs, image: Option<&str>) -> 
         ("cpus", a.cpus.clone()),
         ("memory", a.memory.clone()),
         ("append", a.append.clone()),
-        (
-            "on-reboot",
-            (a.on_reboot == OnReboot::Restart).then(|| "restart".to_owned()),
-        ),
+        ("on-reboot", restarts.then(|| "restart".to_owned())),
         ("id", a.id.clone()),
         ("image", image.map(str::to_owned)),
         ("api-sock", path(a.api_sock.as_ref())?),
@@ -93,30 +88,24 @@ pub(super) fn linux(cli: &Cli, a: LinuxArgs) -> Result<(), Failure> {
     let kernel = linux::find_kernel(a.kernel.as_deref()).map_err(Failure::failed)?;
     let archive = linux::busybox_initrd(a.busybox.as_deref()).map_err(Failure::failed)?;
     // A file, so that a pane can boot again after this process has ended.
-    let dir = session::paths()?.state_dir;
+    let dir = session::paths().state_dir;
     let initrd = dir.join("busybox.cpio");
     qd_os::private::create_dir_all(&dir)
         .and_then(|()| qd_os::private::write(&initrd, archive))
-        .map_err(|e| Failure::failed(format!("cannot write {}: {e}", initrd.display())))?;
+        .context(format_args!("cannot write {}", initrd.display()))?;
     let mut append = "quiet".to_owned();
     if host.emulates_guest_kernel().is_ok_and(|is_emulated| is_emulated) {
         print_stderr(&format!("warning: {}", linux::EMULATED_KERNEL));
         append = format!("{append} {}", linux::EMULATED_BOOT_ARGS);
     }
     let arguments = RunArgs {
-        config_file: None,
         kernel: Some(kernel),
         initrd: Some(initrd),
-        drive: Vec::new(),
-        net: Vec::new(),
-        cpus: None,
         memory: Some(a.memory),
         append: Some(append),
         id: Some("linux".to_owned()),
-        api_sock: None,
-        on_reboot: OnReboot::Stop,
         place: a.place,
-        image: Default::default(),
+        ..RunArgs::default()
     };
     run(cli, &arguments)
 }
@@ -152,35 +141,30 @@ pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn boot(instance: &Instance, file: ConfigFile) -> Result<(), Failure> {
-    instance
-        .configure_from(file)
-        .and_then(|()| instance.act(Action::Start))
-        .map(drop)
-        .map_err(Failure::failed)
+    instance.configure_from(file).map_err(Failure::failed)?;
+    instance.act(Action::Start).map(drop).map_err(Failure::failed)
 }
 
-/// Runs a VM on this terminal. `begin` boots or restores it.
+/// Runs a VM on this terminal. `start` boots or restores it.
 fn headless(
     id: &str,
     on_reboot: OnReboot,
     api_sock: Option<&Path>,
-    begin: impl FnOnce(&Instance) -> Result<(), Failure>,
+    start: impl FnOnce(&Instance) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let settings = |id: &str| Settings {
         on_reboot,
         ..Settings::new(id, Arc::new(|| ()))
     };
     with_instance(id, settings, api_sock, async |instance| {
-        begin(instance)?;
+        start(instance)?;
         serve(instance, &hint(instance)).await
     })
 }
 
 pub(super) fn hint(instance: &Instance) -> String {
-    format!(
-        "{}: press Ctrl-] to shut down the guest, twice to kill it",
-        instance.id()
-    )
+    let id = instance.id();
+    format!("{id}: press Ctrl-] to shut down the guest, twice to kill it")
 }
 
 /// Creates an instance in this process, and serves its sockets during `work`. `settings` gets the name that was free.
@@ -190,47 +174,42 @@ pub(super) fn with_instance(
     api_sock: Option<&Path>,
     work: impl AsyncFnOnce(&Arc<Instance>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let runtime = runtime()?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         let dir = sockets()?;
         let fail = |e: std::io::Error| Failure::failed(format!("{}: {e}", dir.display()));
         let (id, path, listener) = names::enter(&dir, id).map_err(fail)?;
         let instance = Instance::new(settings(&id));
         let _own = Api::serve(&path, listener, &instance, Paths::Ours, api::PAYLOAD).map_err(fail)?;
-        let _api = api_sock
-            .map(|p| {
-                Api::listen(p, &instance, Paths::Firecracker, api::PAYLOAD)
-                    .map_err(|e| Failure::failed(format!("cannot bind the API socket {}: {e}", p.display())))
-            })
-            .transpose()?;
+        let listen = |path| listen_api(path, &instance, api::PAYLOAD);
+        let _api = api_sock.map(listen).transpose()?;
         work(&instance).await
     })
 }
 
-/// Runs a slow action, such as a start, on a blocking thread.
-pub(super) async fn act(instance: &Arc<Instance>, action: Action) -> Result<(), Failure> {
-    let me = Arc::clone(instance);
-    let done = tokio::task::spawn_blocking(move || me.act(action)).await;
-    match done.map_err(Failure::failed)? {
-        Ok(_) => Ok(()),
-        Err(why) => Err(Failure::failed(why)),
-    }
+/// Serves Firecracker's API at a path, for requests of up to `max_payload` bytes.
+pub(super) fn listen_api(path: &Path, instance: &Arc<Instance>, max_payload: usize) -> Result<Api, Failure> {
+    let api = Api::listen(path, instance, Paths::Firecracker, max_payload);
+    api.context(format_args!("cannot bind the API socket {}", path.display()))
+}
+
+/// Starts a configured instance. That is slow, so it runs on a blocking thread.
+pub(super) async fn start(instance: &Arc<Instance>) -> Result<(), Failure> {
+    let instance = Arc::clone(instance);
+    let started = tokio::task::spawn_blocking(move || instance.act(Action::Start)).await;
+    started.map_err(Failure::failed)?.map(drop).map_err(Failure::failed)
 }
 
 /// Connects an instance to this terminal until its guest exits. A signal shuts the guest down.
 ///
 /// An empty hint selects Firecracker's behaviour: every key goes to the guest, and a signal ends the process at once.
 pub(super) async fn serve(instance: &Arc<Instance>, hint: &str) -> Result<(), Failure> {
-    let stop = Arc::new(AtomicBool::new(false));
     let is_firecracker = hint.is_empty();
     // Firecracker has no handler. Ours is needed only to restore a terminal's settings.
-    for s in [SIGINT, SIGTERM]
-        .into_iter()
-        .filter(|_| !is_firecracker || std::io::stdin().is_terminal())
-    {
-        signal_hook::flag::register(s, Arc::clone(&stop))
-            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
-    }
+    let needs_handler = !is_firecracker || std::io::stdin().is_terminal();
+    let stop = needs_handler
+        .then(qd_command::stop_flag)
+        .transpose()?
+        .unwrap_or_default();
     let monitor = tokio::spawn(Arc::clone(instance).monitor(|_| ()));
     let is_stopping = Arc::new(AtomicBool::new(false));
     let end = {

@@ -1,46 +1,15 @@
 //! Connects this terminal to a VM's serial console, passing bytes unchanged in both directions.
 
-use std::io::{IsTerminal, Read, Write};
+use std::io::{Read, Write};
 use std::sync::Arc;
 
-use qd_command::{Failure, output::print_stderr};
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
+use qd_command::{Failure, RawModeGuard, ResultExt, output::print_stderr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 /// Ctrl-].
 const ESCAPE_KEY: u8 = 0x1d;
 const READ_BUFFER_BYTES: usize = 64 << 10;
-
-struct RawModeGuard(Option<Termios>);
-
-impl RawModeGuard {
-    /// Enables raw mode if standard input is a terminal.
-    fn enter() -> RawModeGuard {
-        let stdin = std::io::stdin();
-        if !stdin.is_terminal() {
-            return RawModeGuard(None);
-        }
-        let Ok(before) = tcgetattr(&stdin) else {
-            return RawModeGuard(None);
-        };
-        let mut raw = before.clone();
-        raw.make_raw();
-        match tcsetattr(&stdin, OptionalActions::Now, &raw) {
-            Ok(()) => RawModeGuard(Some(before)),
-            Err(_) => RawModeGuard(None),
-        }
-    }
-}
-
-impl Drop for RawModeGuard {
-    fn drop(&mut self) {
-        if let Some(before) = &self.0 {
-            // The terminal may have been closed.
-            let _gone = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
-        }
-    }
-}
 
 /// The effect of Ctrl-].
 pub(super) enum EscapeAction {
@@ -56,27 +25,27 @@ pub(super) async fn join(
     hint: &str,
     on_escape: EscapeAction,
 ) -> Result<(), Failure> {
-    let raw = RawModeGuard::enter();
-    let ours = raw.0.is_some() && !matches!(on_escape, EscapeAction::Forward);
-    if ours {
+    let raw = RawModeGuard::enter().ok();
+    let has_escape_key = raw.is_some() && !matches!(on_escape, EscapeAction::Forward);
+    if has_escape_key {
         print_stderr(&format!("{hint}\r"));
     }
     let (send, mut keys) = mpsc::channel::<Vec<u8>>(16);
     // A terminal read cannot be cancelled, so it runs on a thread that is never joined.
-    let reading = std::thread::Builder::new().name("qd-keys".to_owned()).spawn(move || {
+    let read_keys = move || {
         let mut bytes = vec![0; 4096];
         while let Ok(n @ 1..) = std::io::stdin().read(&mut bytes) {
-            let chunk = bytes.get(..n).unwrap_or_default().to_vec();
-            if send.blocking_send(chunk).is_err() {
+            if send.blocking_send(bytes[..n].to_vec()).is_err() {
                 return;
             }
         }
-    });
-    reading.map_err(|e| Failure::failed(format!("cannot start the input thread: {e}")))?;
+    };
+    let reading = std::thread::Builder::new().name("qd-keys".to_owned()).spawn(read_keys);
+    reading.context("cannot start the input thread")?;
     let (mut read, mut write) = tokio::io::split(stream);
     let typing = async {
         while let Some(bytes) = keys.recv().await {
-            let cut = bytes.iter().position(|b| ours && *b == ESCAPE_KEY);
+            let cut = bytes.iter().position(|b| has_escape_key && *b == ESCAPE_KEY);
             let chunk = bytes.get(..cut.unwrap_or(bytes.len())).unwrap_or_default();
             if write.write_all(chunk).await.is_err() {
                 return;

@@ -1,6 +1,7 @@
 //! The operations on machines and snapshots.
 
 use qd_kit::{ActionSpec, Confirm};
+use qd_pane::Refused;
 use qd_vm_host::{Command, LifecycleState, VmAction, snapshots::SnapshotInfo};
 
 use super::{CONSOLE, Context, MACHINES, SNAPSHOTS, VmView, form};
@@ -62,6 +63,9 @@ impl VmView {
             ("pause", VmAction::Pause)
         };
         let restart = if is_alive { "restart" } else { "start" };
+        let describe = spec("d", "describe: state and metrics", Action::Details(STATE_SECTION));
+        let list = spec("M", "list the machines", Action::ListMachines);
+        let create = spec("+", "create a machine\u{2026}", Action::New);
         let kill = running(machine("D", "kill", VmAction::Kill)).require(tab != SNAPSHOTS, "the snapshot tree is open");
         vec![
             spec("Enter", "show the selected machine's console", Action::ShowConsole)
@@ -69,24 +73,12 @@ impl VmView {
                 .require(tab == MACHINES, "no machine is selected; M lists them"),
             hint_in(&[CONSOLE, MACHINES], pause, running(machine("P", pause, pause_action))),
             hint_in(&[CONSOLE, MACHINES], restart, machine("r", restart, VmAction::Restart)),
-            hint_in(
-                &[CONSOLE],
-                "describe",
-                spec("d", "describe: state and metrics", Action::Details(STATE_SECTION)),
-            ),
+            hint_in(&[CONSOLE], "describe", describe),
             spec("l", "show the API log", Action::Details(API_SECTION)),
-            hint_in(
-                &[CONSOLE],
-                "machines",
-                spec("M", "list the machines", Action::ListMachines),
-            ),
+            hint_in(&[CONSOLE], "machines", list),
             running(machine("W", "take a snapshot", VmAction::Snapshot)),
             spec("x", "show the snapshot tree", Action::ListSnapshots),
-            hint_in(
-                &[CONSOLE, MACHINES],
-                "new",
-                spec("+", "create a machine\u{2026}", Action::New),
-            ),
+            hint_in(&[CONSOLE, MACHINES], "new", create),
             spec("e", "edit and restart\u{2026}", Action::Edit).require(
                 self.configs.contains_key(id),
                 "it is configured elsewhere; r reloads its file",
@@ -106,7 +98,7 @@ impl VmView {
         ]
     }
 
-    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+    pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
         let id = self.target(cx).to_owned();
         match action {
             Action::Machine(action) => {
@@ -161,9 +153,8 @@ impl VmView {
             Action::TypeSize => {
                 let size = self.console_size();
                 if let Some(console) = self.consoles.get(&id) {
-                    console
-                        .instance
-                        .input(format!("stty rows {} cols {}\r", size.rows, size.cols).as_bytes());
+                    let command = format!("stty rows {} cols {}\r", size.rows, size.cols);
+                    console.instance.input(command.as_bytes());
                 }
             }
             Action::ToggleSidebar => self.is_sidebar_enabled ^= true,
@@ -179,7 +170,7 @@ impl VmView {
     }
 
     /// Runs an action at once, or after the user has confirmed the question.
-    fn run_confirmed(&mut self, confirm: Option<Confirm>, action: Action, cx: &mut Context) -> Result<(), String> {
+    fn run_confirmed(&mut self, confirm: Option<Confirm>, action: Action, cx: &mut Context) -> Result<(), Refused> {
         let Some(confirm) = confirm else {
             return self.run(action, cx);
         };

@@ -45,10 +45,8 @@ impl VmView {
             .or_else(|| state.reason());
         let reason = qd_os::text::escape_line(&reason.unwrap_or_default());
         let stopped = |next| {
-            let (cause, keys) = (
-                format!("{}: {reason}", state.as_str()),
-                format!("{next} \u{b7} a actions"),
-            );
+            let cause = format!("{}: {reason}", state.as_str());
+            let keys = format!("{next} \u{b7} a actions");
             let row = format!("{cause} \u{b7} {keys}");
             if qd_ui::width(&row) <= usize::from(width) {
                 row

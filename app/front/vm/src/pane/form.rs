@@ -4,6 +4,7 @@ use std::path::Path;
 
 use qd_kit::{Field, Form};
 use qd_os::atomic::{self, Fsync};
+use qd_pane::Refused;
 use qd_vm_host::{QuickConfig, VmSpec};
 
 use super::options::{self, APPEND, CPUS, DRIVE, ID, INITRD, KERNEL, MEMORY, NET};
@@ -57,22 +58,16 @@ pub(super) fn edit(base_dir: &Path, id: &str, config: &QuickConfig) -> Form {
 }
 
 /// Validates the values and checks that their files can be opened.
-pub(super) fn parse(form: &Form, base_dir: &Path) -> Result<(VmSpec, QuickConfig), String> {
+pub(super) fn parse(form: &Form, base_dir: &Path) -> Result<(VmSpec, QuickConfig), Refused> {
     let value = |option: &str| {
         let index = options::KERNEL_FIELDS.iter().position(|field| field.name == option)?;
         form.value(FIELDS.get(index)?.name)
     };
     let config = options::quick_config(value, base_dir);
     let spec = options::vm_spec(value(ID.name).unwrap_or_default(), &config)?;
-    let drives = config
-        .drives
-        .iter()
-        .map(|drive| drive.strip_suffix(":ro").unwrap_or(drive));
-    for file in [config.kernel.as_str()]
-        .into_iter()
-        .chain(config.initrd.as_deref())
-        .chain(drives)
-    {
+    let drives = config.drives.iter().map(|it| it.strip_suffix(":ro").unwrap_or(it));
+    let boot_files = [config.kernel.as_str()].into_iter().chain(config.initrd.as_deref());
+    for file in boot_files.chain(drives) {
         qd_os::blocking::check_responds(file)
             .and_then(|()| std::fs::File::open(file))
             .map_err(|e| format!("cannot open {file}: {e}"))?;
@@ -114,9 +109,9 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path();
         let mut form = new(dir, dir);
-        assert!(parse(&form, dir).unwrap_err().contains("kernel"));
+        assert!(parse(&form, dir).unwrap_err().0.contains("kernel"));
         form.set("kernel", "k");
-        assert!(parse(&form, dir).unwrap_err().contains("/k: "));
+        assert!(parse(&form, dir).unwrap_err().0.contains("/k: "));
         std::fs::write(dir.join("k"), "x").unwrap();
         let (spec, config) = parse(&form, dir).unwrap();
         assert_eq!((spec.id.as_str(), Path::new(&config.kernel)), ("vm", &*dir.join("k")));

@@ -20,9 +20,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_command::view::{EngineGuard, refused};
 use qd_core::{
-    EngineHandle, SourceId, Wake, WakeGuard,
-    supervise::{Handle, PendingReply, Policy, Restart},
+    SourceId, Wake,
+    supervise::{PendingReply, Policy, Restart},
 };
 use qd_kit::{ResourcePane, View};
 use qd_mux::PaneSpec;
@@ -70,8 +71,7 @@ struct PendingCommand {
 }
 
 struct VmView {
-    handle: EngineHandle<VmEngine>,
-    _guard: WakeGuard,
+    handle: EngineGuard<VmEngine>,
     wake: Wake,
     status: Arc<EngineStatus>,
     consoles: BTreeMap<String, VmConsole>,
@@ -98,7 +98,7 @@ struct VmView {
 }
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
-    let initial = options::parse(spec).map_err(Refused)?;
+    let initial = options::parse(spec)?;
     let current = initial.spec.id.clone();
     let scope = qd_os::handover::scope().unwrap_or_default();
     let suspended = upgrade::SuspendedPane::take(&scope);
@@ -121,13 +121,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         ..Policy::default()
     };
     let source = SourceId::new(spec.name.as_deref().unwrap_or("vm"));
-    let handle = context
-        .supervisor
-        .start::<VmEngine>(source, config, policy)
-        .map_err(|e| Refused(e.to_string()))?;
+    let handle = context.supervisor.start(source, config, policy).map_err(refused)?;
     let mut view = VmView {
-        _guard: handle.on_change(Arc::clone(&context.wake)),
-        handle,
+        handle: EngineGuard::new(handle, Arc::clone(&context.wake), STOP_TIMEOUT),
         wake: Arc::clone(&context.wake),
         status: Arc::default(),
         consoles: BTreeMap::new(),
@@ -150,13 +146,10 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     if let Some(suspended) = suspended {
         view.resume_machines(suspended, &scope);
     }
-    context.publish(&view.handle);
+    context.publish(&*view.handle);
     // The console has no `view` or `filter` option, and a stray one must not cost a guest during an upgrade.
-    Ok(Box::new(ResourcePane::new(
-        view,
-        context.time.clone(),
-        Arc::clone(&context.wake),
-    )))
+    let pane = ResourcePane::new(view, context.time.clone(), Arc::clone(&context.wake));
+    Ok(Box::new(pane))
 }
 
 /// Returns whether no dialog, panel or focused detail view takes the console's keys.
@@ -217,11 +210,8 @@ impl VmView {
     fn poll(&mut self, cx: &mut Context) {
         self.sync();
         for mut command in std::mem::take(&mut self.pending) {
-            match command
-                .reply
-                .try_take()
-                .map(|reply| reply.unwrap_or_else(|e| Err(e.to_string())))
-            {
+            let reply = command.reply.try_take();
+            match reply.map(|reply| reply.unwrap_or_else(|e| Err(e.to_string()))) {
                 None => self.pending.push(command),
                 Some(Ok(name)) if command.names_machine => {
                     (self.current, self.starts_when_shown, self.returns_to_console) = (name, false, true);
@@ -247,12 +237,12 @@ impl VmView {
     }
 
     /// Sends a command. [`Self::poll`] handles its reply.
-    fn send(&mut self, command: Command) -> Result<(), String> {
+    fn send(&mut self, command: Command) -> Result<(), Refused> {
         let names_machine = matches!(
             command,
             Command::Create(_) | Command::Replace(..) | Command::Clone(_) | Command::Restore(_)
         );
-        let reply = self.handle.call(command).map_err(|e| e.to_string())?;
+        let reply = self.handle.request(command)?;
         self.pending.push(PendingCommand { reply, names_machine });
         Ok(())
     }
@@ -301,12 +291,5 @@ impl VmView {
 
     fn is_alive(&self) -> bool {
         self.state(&self.current).is_alive()
-    }
-}
-
-impl Drop for VmView {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(STOP_TIMEOUT));
     }
 }

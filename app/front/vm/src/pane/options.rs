@@ -2,9 +2,10 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use qd_command::view::refused;
 use qd_kit::{Field, FieldKind};
 use qd_mux::PaneSpec;
-use qd_pane::{PaneTemplate, base_dir, option};
+use qd_pane::{PaneTemplate, Refused, base_dir, option};
 use qd_vm_host::{Demo, QuickConfig, Source, VmSpec, names};
 
 /// How long a guest may take to shut down before it is killed.
@@ -93,20 +94,20 @@ pub(super) fn quick_config<'a>(value: impl Fn(&str) -> Option<&'a str>, base_dir
     }
 }
 
-pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, String> {
+pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, Refused> {
     let (value, base) = (|key: &str| option(spec, key), base_dir(spec));
     let config = value("kernel").map(|_| quick_config(value, &base));
     let source = match (value("config"), &config, value("snapshot")) {
-        (Some(_), Some(_), _) => return Err("the `config` and `kernel` options cannot be used together".to_owned()),
+        (Some(_), Some(_), _) => return Err("the `config` and `kernel` options cannot be used together".into()),
         // The option only marks the initrd that `qd vm run --image` has built.
         _ if value("image").is_some() && value("initrd").and(value("kernel")).is_none() => {
-            return Err("a layout cannot boot an image; use the command `qd vm run --image IMAGE`".to_owned());
+            return Err("a layout cannot boot an image; use the command `qd vm run --image IMAGE`".into());
         }
         (Some(file), ..) => Source::File(base.join(file).display().to_string()),
         (_, Some(config), _) => Source::Config(Box::new(config.config()?)),
         (.., Some(dir)) => Source::Snapshot(base.join(dir), split_list(value("net"))),
         _ if value("api-sock").is_some() => Source::Api,
-        _ => Source::Demo(Arc::new(Demo::new().map_err(|e| e.to_string())?)),
+        _ => Source::Demo(Arc::new(Demo::new().map_err(refused)?)),
     };
     let is_demo = matches!(source, Source::Demo(_));
     // A demo guest that is never shown should use no CPU.
@@ -130,7 +131,7 @@ pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, String> {
 }
 
 /// Returns the specification of a machine that starts at once.
-pub(super) fn vm_spec(id: &str, config: &QuickConfig) -> Result<VmSpec, String> {
+pub(super) fn vm_spec(id: &str, config: &QuickConfig) -> Result<VmSpec, Refused> {
     names::check(id)?;
     Ok(VmSpec {
         id: id.to_owned(),

@@ -25,20 +25,14 @@ impl SessionHooks for VmView {
         if !is_console_focused(cx) && Scroll::from_action(action).is_some() {
             return None;
         }
-        Some(
-            self.console_mut()
-                .ok_or_else(no_console)
-                .and_then(|console| console.act(action)),
-        )
+        let console = self.console_mut().ok_or_else(no_console);
+        Some(console.and_then(|console| console.act(action)))
     }
 
     fn poll_events(&mut self, cx: &mut Context) {
         self.poll(cx);
-        for event in self
-            .console_mut()
-            .map(|console| console.take_events())
-            .unwrap_or_default()
-        {
+        let events = self.console_mut().map(|console| console.take_events());
+        for event in events.unwrap_or_default() {
             cx.emit(event);
         }
     }

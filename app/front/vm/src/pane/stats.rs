@@ -93,12 +93,8 @@ impl Rates {
         } else {
             return;
         }
-        let interval = self
-            .newer
-            .uptime
-            .zip(self.older.uptime)
-            .and_then(|(new, old)| new.checked_sub(old));
-        if interval.is_some_and(|interval| (MIN_INTERVAL..=MAX_CHART_INTERVAL).contains(&interval)) {
+        let is_charted = |interval| (MIN_INTERVAL..=MAX_CHART_INTERVAL).contains(&interval);
+        if self.interval().is_some_and(is_charted) {
             for (series, (.., counter)) in self.history.iter().zip(CHARTS) {
                 series.record(self.per_second(|view| Some(counter(view))) as f64);
             }
@@ -108,21 +104,21 @@ impl Rates {
     /// Returns the charts of the CPU and of the kinds of devices that the machine has.
     pub(super) fn charts(&self) -> Vec<Chart> {
         let is_present = [true, !self.newer.drives.is_empty(), !self.newer.nets.is_empty()];
-        let all = CHARTS
-            .iter()
-            .zip(&self.history)
-            .zip(is_present)
-            .filter(|(_, is_present)| *is_present);
+        let all = CHARTS.iter().zip(&self.history).zip(is_present);
+        let all = all.filter(|(_, is_present)| *is_present);
         all.map(|(((title, unit, _), history), _)| Chart::new(title, *unit, Role::TextInfo, history))
             .collect()
+    }
+
+    fn interval(&self) -> Option<Duration> {
+        self.newer.uptime?.checked_sub(self.older.uptime?)
     }
 
     /// Returns a counter's rate, or 0 until two samples have it.
     fn per_second(&self, counter: impl Fn(&View) -> Option<u64>) -> u64 {
         let rate = || {
-            let interval = self.newer.uptime?.checked_sub(self.older.uptime?)?;
             let growth = counter(&self.newer)?.checked_sub(counter(&self.older)?)?;
-            u64::try_from((u128::from(growth) * 1000).checked_div(interval.as_millis())?).ok()
+            u64::try_from((u128::from(growth) * 1000).checked_div(self.interval()?.as_millis())?).ok()
         };
         rate().unwrap_or(0)
     }
@@ -213,11 +209,9 @@ pub(super) fn lines(machine: &VmStatus, rates: &Rates) -> Vec<Line> {
     }
     if state.is_alive() {
         out.push(vec![dim("exits")]);
-        out.extend(
-            EXITS
-                .iter()
-                .filter_map(|(label, count)| counter_row(label, v, rates, |v| Some(count(v)))),
-        );
+        for (label, count) in EXITS {
+            out.extend(counter_row(label, v, rates, |v| Some(count(v))));
+        }
     }
     for (kind, devices) in [("block", &v.drives), ("net", &v.nets)] {
         out.extend(devices.iter().flat_map(|info| device(kind, info, v, rates)));
@@ -270,11 +264,7 @@ pub(super) fn timestamp(at: SystemTime) -> Timestamp {
 }
 
 pub(super) fn request_line(request: &RequestRecord) -> Line {
-    let role = if request.fault.is_some() {
-        Role::TextError
-    } else {
-        Role::TextOk
-    };
+    let role = request.fault.as_ref().map_or(Role::TextOk, |_| Role::TextError);
     let mut line = vec![
         dim(format!("  {} ", timestamp(request.at).time_of_day(&qd_kit::now().zone))),
         (format!("{} ", request.status), role),

@@ -68,13 +68,11 @@ fn snapshot_row(snapshot: &SnapshotInfo) -> Row<String> {
 }
 
 fn snapshot_detail(snapshot: &SnapshotInfo) -> Detail {
+    let taken = stats::timestamp(snapshot.at).date_time(&qd_kit::now().zone);
     let lines = vec![
         field("vm", &snapshot.vm),
         field("parent", snapshot.parent.as_deref().unwrap_or("-")),
-        field(
-            "taken",
-            stats::timestamp(snapshot.at).date_time(&qd_kit::now().zone).to_string(),
-        ),
+        field("taken", taken),
         field("size", Bytes(snapshot.bytes).to_string()),
     ];
     Detail::new(&snapshot.name, lines)
@@ -99,11 +97,11 @@ impl View for VmView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
-        self.run(action, cx)
+        Ok(self.run(action, cx)?)
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn restart(&mut self, _: &mut Context) -> Result<(), String> {
@@ -111,7 +109,7 @@ impl View for VmView {
             self.handle.restart();
             return Ok(());
         }
-        self.send(Command::Tell(self.current.clone(), VmAction::Restart))
+        Ok(self.send(Command::Tell(self.current.clone(), VmAction::Restart))?)
     }
 
     fn update(&mut self, cx: &mut Context) {
@@ -130,15 +128,11 @@ impl View for VmView {
     }
 
     fn rows(&self, tab: usize) -> Vec<Row<String>> {
-        match tab {
-            MACHINES => self
-                .status
-                .machines
-                .iter()
-                .map(|machine| machine_row(machine, &self.current))
-                .collect(),
-            _ => self.status.snapshots.iter().map(snapshot_row).collect(),
+        if tab == MACHINES {
+            let row = |machine| machine_row(machine, &self.current);
+            return self.status.machines.iter().map(row).collect();
         }
+        self.status.snapshots.iter().map(snapshot_row).collect()
     }
 
     fn is_sortable(&self, tab: usize) -> bool {
@@ -146,12 +140,10 @@ impl View for VmView {
     }
 
     fn empty_text(&self, tab: usize) -> String {
-        if tab == SNAPSHOTS {
-            "no snapshots yet; W takes one of a running machine"
-        } else {
-            "no machines; + creates one"
+        match tab {
+            SNAPSHOTS => "no snapshots yet; W takes one of a running machine".to_owned(),
+            _ => "no machines; + creates one".to_owned(),
         }
-        .to_owned()
     }
 
     fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
