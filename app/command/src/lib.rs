@@ -1,5 +1,5 @@
 //! What the commands of all fronts are built from: global flags, errors, output, filters, and requests to sessions and
-//! engines. [`view`] has the same for their panes. It knows neither the server nor any front.
+//! engines. It knows neither the server nor any front.
 
 pub mod action;
 mod cli;
@@ -13,7 +13,6 @@ mod process;
 pub mod rows;
 pub mod session;
 pub mod time;
-pub mod view;
 
 pub use cli::{Cli, parse_millis, parse_seconds};
 pub use extensions::{

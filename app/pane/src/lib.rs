@@ -17,6 +17,7 @@ mod registry;
 mod resource;
 pub mod screen;
 mod terminal;
+pub mod view;
 
 pub use compat::DEFAULT_TIME_CURSOR;
 pub use copy::copied_message;

@@ -2,7 +2,6 @@
 
 use std::{io, path::Path};
 
-use qd_command::view::{pane_spec, refused};
 use qd_core::Wake;
 use qd_host_discovery::{self as discovery, LogSource};
 use qd_host_model::{ProcessId, short_container_id};
@@ -11,7 +10,10 @@ use qd_os::{
     blocking::BlockingCall,
     process::{Field, Stat},
 };
-use qd_pane::{ProcessLogs, Refused};
+use qd_pane::{
+    ProcessLogs, Refused,
+    view::{pane_spec, refused},
+};
 
 pub(crate) const FINDER: ProcessLogs = ProcessLogs::new(|pid, started, wake| {
     let query = LogQuery::from_pid(pid, started)?;

@@ -5,11 +5,13 @@ mod rows;
 use std::{sync::Arc, time::Duration};
 
 use qd_build::{BuildEngine, BuildOptions, BuildRequest, BuildSnapshot, Command, EngineConfig, Phase, Task};
-use qd_command::view::{EngineGuard, new_tab, pane_spec};
 use qd_core::{Handle, Policy, Record};
 use qd_kit::{ActionSpec, Context, Detail, Field, FieldKind, Line, Row, View, format, line};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option};
+use qd_pane::{
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option,
+    view::{EngineGuard, new_tab, pane_spec},
+};
 use qd_ui::Role;
 
 use rows::{CRITICAL_PATH, TARGETS, TASKS};

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use qd_command::view::{new_tab, pane_spec};
 use qd_container::{Command, Container, LogLocation, Operation, Reply};
 use qd_core::Handle;
 use qd_kit::{ActionSpec, Confirm, Marks, PaneEvent, format, line};
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
-use qd_pane::Refused;
+use qd_pane::{
+    Refused,
+    view::{new_tab, pane_spec},
+};
 use qd_ui::Role;
 
 use super::{ContainerView, Context, rows::SORT_CYCLE};

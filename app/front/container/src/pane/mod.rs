@@ -10,14 +10,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_command::view::{EngineGuard, no_match_text};
 use qd_container::{Command, Container, ContainerEngine, ContainerRow, Endpoint, Reply, Snapshot};
 use qd_core::{Filter, Handle, Policy, Record, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, View, format, line,
 };
 use qd_mux::PaneSpec;
-use qd_pane::{Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, option};
+use qd_pane::{
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, option,
+    view::{EngineGuard, no_match_text},
+};
 use qd_tty::Size;
 use qd_ui::Role;
 

@@ -1,9 +1,9 @@
 //! The table of containers.
 
-use qd_command::view::age_text;
 use qd_container::{Container, ContainerRow};
 use qd_core::{Timestamp, filter::FieldType};
 use qd_kit::{Column, Row};
+use qd_pane::view::age_text;
 use qd_ui::Role;
 
 pub(super) const COLUMNS: &[Column] = &[

@@ -9,7 +9,6 @@ use std::{
     sync::{Arc, mpsc},
 };
 
-use qd_command::view::no_match_text;
 use qd_core::{
     Filter, Wake, WakeGuard, WatchCell,
     filter::FieldType::{Keyword, Number, Text},
@@ -21,7 +20,9 @@ use qd_kit::{
 };
 use qd_lint::LintCommand;
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option};
+use qd_pane::{
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option, view::no_match_text,
+};
 use qd_preview::Preview;
 use qd_ui::Role;
 

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use qd_command::view::{EngineGuard, refused};
 use qd_core::{
     Engine, SourceId,
     supervise::{PendingReply, Policy},
@@ -15,7 +14,10 @@ use qd_diagnostics::{Diagnostic, Store};
 use qd_kit::{ActionSpec, Confirm, Detail, Line, format::plural, line};
 use qd_lint::{FixKind, FixScope, LintCommand, LintConfig, LintEngine, LintReply, Preview};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Refused, option, state_dir};
+use qd_pane::{
+    OpenContext, Refused, option, state_dir,
+    view::{EngineGuard, refused},
+};
 use qd_preview::mark;
 use qd_ui::Role;
 

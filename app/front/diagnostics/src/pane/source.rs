@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use qd_command::view::new_pane;
 use qd_diagnostics::Diagnostic;
 use qd_kit::{Line, editor_at, line};
 use qd_mux::{OnExit, PaneSpec};
-use qd_pane::PaneEvent;
+use qd_pane::{PaneEvent, view::new_pane};
 use qd_preview::{Preview, mark};
 use qd_ui::{Role, width};
 

@@ -3,9 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use qd_command::{Failure, filter::FilterArgs, time::TimeArgs, view::refused};
+use qd_command::{Failure, filter::FilterArgs, time::TimeArgs};
 use qd_host_tables::TableKind;
-use qd_pane::Refused;
+use qd_pane::{Refused, view::refused};
 
 /// A shorter interval would make the kernel's 10 ms ticks the main part of every rate.
 const MIN_DURATION: Duration = Duration::from_millis(100);

@@ -2,13 +2,12 @@
 
 use std::{mem, sync::Arc};
 
-use qd_command::view::new_tab;
 use qd_host_model::Process;
 use qd_host_tables::{Column, Item, Scope, Sort, command_line, edge_text};
 use qd_kit::{ActionSpec, PaneEvent, line};
 use qd_mux::PaneSpec;
 use qd_os::text::escape_line;
-use qd_pane::Refused;
+use qd_pane::{Refused, view::new_tab};
 use qd_ui::Role;
 
 use super::{

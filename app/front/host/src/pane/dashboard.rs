@@ -3,7 +3,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_command::view::no_match_text;
 use qd_core::{HumanDuration, Severity};
 use qd_host::{checked_areas, is_problem};
 use qd_host_discovery::Service;
@@ -12,6 +11,7 @@ use qd_host_rules::DETECTION_TIME;
 use qd_host_tables::{Item, Query, Row, Table, TableKind};
 use qd_kit::{Canvas, Chart, Focus, Line, TableAreas, format, indent, line, row_at};
 use qd_os::text::escape_line;
+use qd_pane::view::no_match_text;
 use qd_tty::Rect;
 use qd_ui::{Role, fit, width};
 

@@ -5,13 +5,12 @@ use std::{
     sync::Arc,
 };
 
-use qd_command::view::pane_spec;
 use qd_host_discovery::{Service, ServiceKind};
 use qd_host_model::{HostState, Process, Protocol, container_id, short_container_id};
 use qd_host_tables::Item;
 use qd_kit::ActionSpec;
 use qd_os::text::escape_line;
-use qd_pane::Refused;
+use qd_pane::{Refused, view::pane_spec};
 
 use super::{
     Context, HostView,

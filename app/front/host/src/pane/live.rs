@@ -6,13 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_command::view::refused;
 use qd_host_discovery::{self as discovery, FileKind, ProcessDetails};
 use qd_host_model::{Process, ProcessId};
 use qd_host_tables::Scope;
 use qd_kit::{Choice, Confirm, InputError, Prompt};
 use qd_os::blocking::BlockingCall;
-use qd_pane::Refused;
+use qd_pane::{Refused, view::refused};
 
 use super::{
     Context, HostView, NETWORK,

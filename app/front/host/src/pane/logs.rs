@@ -5,7 +5,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_command::view::new_tab;
 use qd_core::Severity;
 use qd_host_model::{Finding, HostState, Process, ProcessId, container_id};
 use qd_host_tables::{Item, Query, Scope, Table, TableKind};
@@ -14,6 +13,7 @@ use qd_os::{blocking::BlockingCall, text::escape_line};
 use qd_pane::{
     Refused,
     culprit_log::{CulpritLog, LogTarget},
+    view::new_tab,
 };
 
 use super::{

@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_command::view::no_match_text;
 use qd_core::{Filter, Handle, HumanDuration, TimeContext, Timestamp};
 use qd_host::is_problem;
 use qd_host_tables::{Item, Query, Row as TableRow, Table};
@@ -10,6 +9,7 @@ use qd_kit::{
     ActionSpec, Canvas, Chart, Choice, Detail, FilterPrompt, InputError, Line, Row, RowSource, Tab, TableAreas, View,
     format, line,
 };
+use qd_pane::view::no_match_text;
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
 

@@ -1,8 +1,8 @@
 //! The details of an entry, and the kernel's status.
 
-use qd_command::view::known_fields;
 use qd_kernel::{Entry, KernelStatus, Module, Report};
 use qd_kit::{Detail, Line, field, format, line};
+use qd_pane::view::known_fields;
 use qd_ui::Role;
 
 const SECTIONS: &[&str] = &["report", "original"];

@@ -5,7 +5,6 @@ mod rows;
 
 use std::{sync::Arc, time::Duration};
 
-use qd_command::view::{EngineGuard, no_match_text};
 use qd_core::{Filter, Handle, Policy, Record, Timestamp};
 use qd_kernel::{Entry, EntryBuffer, KernelEngine, KernelStatus, Snapshot, Source};
 use qd_kit::{
@@ -15,6 +14,7 @@ use qd_kit::{
 use qd_mux::PaneSpec;
 use qd_pane::{
     OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option,
+    view::{EngineGuard, no_match_text},
 };
 use qd_ui::Role;
 

@@ -2,12 +2,14 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use qd_command::view::{new_tab, pane_spec, refused};
 use qd_kit::{ActionSpec, Choice, Marks, PaneEvent, Prompt};
 use qd_kube::{Command, LogMode, ObjectRef, Operation, Reply, Scope, Target, Tool};
 use qd_mux::{OnExit, PaneSpec};
 use qd_os::text::escape_line;
-use qd_pane::Refused;
+use qd_pane::{
+    Refused,
+    view::{new_tab, pane_spec, refused},
+};
 
 use super::{Context, KubeView, OBJECTS, Position, delete, rows::Item};
 

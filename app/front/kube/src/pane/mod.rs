@@ -7,7 +7,6 @@ mod rows;
 
 use std::{sync::Arc, time::Duration};
 
-use qd_command::view::{EngineGuard, no_match_text, refused};
 use qd_core::{Handle, Policy, supervise::PendingReply};
 use qd_kit::{
     ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format,
@@ -16,7 +15,10 @@ use qd_kit::{
 use qd_kube::{Command, Error, KubeConfig, KubeEngine, ObjectRef, Outage, Reply, RowHealth, Scope, Snapshot, Target};
 use qd_kube_client::{ClientConfig, Error as ClientError};
 use qd_mux::PaneSpec;
-use qd_pane::{Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option};
+use qd_pane::{
+    Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option,
+    view::{EngineGuard, no_match_text, refused},
+};
 use qd_ui::Role;
 
 use actions::Action;

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use qd_command::view::known_fields;
 use qd_core::{Bytes, WakeGuard};
 use qd_kit::{Context, Detail, Line, field, format, line};
 use qd_kv_view::{
     Answer, Change, ChangeStream, ClusterStatus, Command, Entry, Lease, Lock, Node, Region, Reply, Verb, Version,
     VersionKind,
 };
+use qd_pane::view::known_fields;
 use qd_proxy_content::Kind as ValueFormat;
 use qd_ui::Role;
 

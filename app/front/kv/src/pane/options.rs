@@ -2,7 +2,6 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use qd_command::view::refused;
 use qd_core::{
     SourceId,
     supervise::{Backoff, Policy},
@@ -18,6 +17,7 @@ use qd_pane::{
     OpenContext, PaneTemplate, Refused, base_dir,
     choice::{Launch, Target},
     option, state_dir,
+    view::refused,
 };
 
 /// The address in the default layout and the form. It does not count as chosen by the user.

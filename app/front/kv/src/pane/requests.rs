@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use qd_command::view::refused;
 use qd_core::supervise::{CallError, PendingReply};
 use qd_kit::{Confirm, Context, Edited};
 use qd_kv_view::{Answer, Command, CommandError, Entry, Expect, Keyspace, Page, Reply};
-use qd_pane::Refused;
+use qd_pane::{Refused, view::refused};
 
 use super::{
     KvView,

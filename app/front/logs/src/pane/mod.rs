@@ -33,12 +33,13 @@ mod view_state;
 
 use std::{path::PathBuf, sync::Arc};
 
-use qd_command::view::refused;
 use qd_core::{Timestamp, Wake, WakeGuard};
 use qd_kit::{Field, FieldKind, ResourcePane};
 use qd_logs_view::{FilterKind, Options, Pos, Snapshot, View as Logs};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, base_dir, option, state_dir};
+use qd_pane::{
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, base_dir, option, state_dir, view::refused,
+};
 use qd_tty::Size;
 
 pub use options::log_options;

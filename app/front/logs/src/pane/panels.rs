@@ -1,6 +1,5 @@
 //! The panels below the lines, and the details of an entry.
 
-use qd_command::view::known_fields;
 use qd_core::{
     Severity,
     filter::FieldType::{Number, Text},
@@ -11,6 +10,7 @@ use qd_kit::{
     line, now,
 };
 use qd_logs_view::{FilterKind, FilterState, SourceState, Table, columns, plain, pretty};
+use qd_pane::view::known_fields;
 use qd_ui::{Role, width};
 
 use super::{

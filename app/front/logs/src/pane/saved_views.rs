@@ -5,11 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_command::view::refused;
 use qd_core::Severity;
 use qd_logs_view::FilterKind;
 use qd_os::atomic::{self, Fsync};
-use qd_pane::Refused;
+use qd_pane::{Refused, view::refused};
 use serde_json::{Value, json};
 
 use super::{

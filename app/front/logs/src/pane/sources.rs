@@ -8,12 +8,11 @@ use std::{
 
 use parking_lot::Mutex;
 use qd_bus::Bus;
-use qd_command::view::new_pane;
 use qd_core::Overflow;
 use qd_kit::format::plural;
 use qd_logs_view::{LineNumber, Live, Options, SourceState, View, is_location, plain};
 use qd_mux::PaneSpec;
-use qd_pane::Fronts;
+use qd_pane::{Fronts, view::new_pane};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use super::{

@@ -1,9 +1,8 @@
 //! Formatting of values and times, and highlighting of search matches.
 
-use qd_command::view::refused;
 use qd_kit::format::grouped;
 use qd_logs_view::{Field, FieldValue, LineNumber, Span, StyledText, TAB, field_json};
-use qd_pane::Refused;
+use qd_pane::{Refused, view::refused};
 use unicode_width::UnicodeWidthChar;
 
 pub(super) fn value_text(v: &FieldValue<'_>) -> String {

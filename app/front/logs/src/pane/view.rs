@@ -2,7 +2,6 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use qd_command::view::refused;
 use qd_core::{Record, Timestamp, Value};
 use qd_kit::{
     ActionSpec, Canvas, Choice, Cursor, Detail, Focus, InputError, Line, PaneEvent, Prompt, Refused, ResourcePane, Row,
@@ -11,7 +10,7 @@ use qd_kit::{
     line, now,
 };
 use qd_logs_view::{LineNumber, plain};
-use qd_pane::SessionHooks;
+use qd_pane::{SessionHooks, view::refused};
 use qd_tty::{InputEvent, KeyEvent, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Role;
 

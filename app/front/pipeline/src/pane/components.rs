@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use qd_command::view::known_fields;
 use qd_core::{
     Bytes,
     filter::FieldType::{Keyword, Number},
 };
 use qd_kit::{Chart, Column, Detail, Row, Series, Unit, field, format};
 use qd_logs::{ComponentSnapshot, EdgeSnapshot, Kind, Snapshot, State};
+use qd_pane::view::known_fields;
 use qd_ui::Role;
 
 use super::{tap::TapPoint, tree};

@@ -7,7 +7,6 @@ mod tree;
 
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
-use qd_command::view::{EngineGuard, refused};
 use qd_core::{
     Filter, Handle, Overflow, Receiver, Record, Schema, WakeGuard,
     filter::FieldType,
@@ -22,7 +21,10 @@ use qd_logs::{
     engine::{Command, EngineConfig, LoadOptions, LogsEngine, Reply},
 };
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode};
+use qd_pane::{
+    OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode,
+    view::{EngineGuard, refused},
+};
 use qd_ui::Role;
 
 use components::{Item, RateHistory};

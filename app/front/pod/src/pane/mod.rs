@@ -4,11 +4,13 @@ mod rows;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use qd_command::view::{EngineGuard, new_tab, pane_spec, refused};
 use qd_core::{Handle, Record, supervise::PendingReply};
 use qd_kit::{ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Row, Tab, View, format, line};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, state_dir};
+use qd_pane::{
+    OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, state_dir,
+    view::{EngineGuard, new_tab, pane_spec, refused},
+};
 use qd_pod::PodSnapshot;
 use qd_pod_node::{Command, Error, HostConfig, PodHost};
 use qd_ui::Role;

@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_command::view::age_text;
 use qd_core::{Bytes, crash_loop::Instability, filter::FieldType};
 use qd_kit::{Column, Detail, Line, Row, field, line};
+use qd_pane::view::age_text;
 use qd_pod::{
     PodSnapshot,
     k8s_openapi::{api::core::v1::ContainerState, apimachinery::pkg::apis::meta::v1::Time},

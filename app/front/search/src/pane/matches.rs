@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use qd_command::view::new_pane;
 use qd_mux::{OnExit, PaneId, PaneSpec};
-use qd_pane::{PaneEvent, editor_at};
+use qd_pane::{PaneEvent, editor_at, view::new_pane};
 use qd_search_live::{
     Kind, Position,
     paging::{Row, text_of},

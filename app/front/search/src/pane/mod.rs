@@ -18,7 +18,6 @@ use std::{
     time::Duration,
 };
 
-use qd_command::view::{EngineGuard, refused};
 use qd_core::{
     Handle, SourceId, Supervisor, Wake,
     filter::FieldType::Text,
@@ -31,6 +30,7 @@ use qd_kit::{
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{
     Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, state_dir,
+    view::{EngineGuard, refused},
 };
 use qd_search_live::{
     Field, Files, IndexUnavailable, Query, QueryError, Source,

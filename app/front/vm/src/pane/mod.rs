@@ -20,7 +20,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_command::view::{EngineGuard, refused};
 use qd_core::{
     SourceId, Wake,
     supervise::{PendingReply, Policy, Restart},
@@ -29,6 +28,7 @@ use qd_kit::{ResourcePane, View};
 use qd_mux::PaneSpec;
 use qd_pane::{
     OpenContext, Pane, PaneEvent, PaneKind, Refused, TerminalOptions, TimeMode, base_dir, screen, state_dir,
+    view::{EngineGuard, refused},
 };
 use qd_terminal::Scheme;
 use qd_tty::Size;

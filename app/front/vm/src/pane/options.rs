@@ -2,10 +2,9 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use qd_command::view::refused;
 use qd_kit::{Field, FieldKind};
 use qd_mux::PaneSpec;
-use qd_pane::{PaneTemplate, Refused, base_dir, option};
+use qd_pane::{PaneTemplate, Refused, base_dir, option, view::refused};
 use qd_vm_host::{Demo, QuickConfig, Source, VmSpec, names};
 
 /// How long a guest may take to shut down before it is killed.

@@ -4,13 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use qd_bus::Outlet;
-use qd_command::view::{EngineGuard, refused};
 use qd_core::{EngineHandle, Instant, Mono, Policy, SourceId, Timestamp};
 use qd_host::{
     HostConfig, HostEngine, Update, finding_record,
     history::{History, Storage, load_with_changes},
 };
-use qd_pane::{OpenContext, Refused};
+use qd_pane::{
+    OpenContext, Refused,
+    view::{EngineGuard, refused},
+};
 use qd_redact::Redactor;
 
 use super::HostData;

@@ -5,7 +5,8 @@ use std::{fmt::Display, ops::Deref, sync::Arc, time::Duration};
 use qd_core::{Engine, EngineHandle, Handle, Policy, Wake, WakeGuard, supervise::PendingReply};
 use qd_kit::format;
 use qd_mux::{Action, PaneSpec};
-use qd_pane::{OpenContext, PaneEvent, Refused, choice};
+
+use crate::{OpenContext, PaneEvent, Refused, choice};
 
 /// The engine of a pane. Its changes wake the session, and dropping this shuts it down.
 pub struct EngineGuard<E: Engine> {
