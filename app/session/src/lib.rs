@@ -1,67 +1,35 @@
 //! The session server. It passes client input to the model and the panes, and sends each client the newest state. It
 //! must never block on a slow client, a program that floods or an engine that hangs.
+//!
+//! Each folder owns a part of the state, and `session` routes between them. No other module imports `session`.
 
-mod actions;
-mod agent;
-mod archive;
-mod buffers;
 pub mod builtin;
-mod caller;
-mod client;
-mod confirm;
-mod console;
-mod deferred;
-mod detected_tabs;
-mod direct;
-mod env;
-mod events;
-mod input;
-mod jump;
-mod listener;
-mod lists;
-mod loan;
-mod log;
-pub mod logind;
-mod manager;
-mod messages;
-mod mouse;
-mod new_pane;
-mod ops;
+mod chrome;
+mod clients;
+mod error;
+mod event_loop;
+mod invocation;
 mod overlays;
-mod palette;
-mod pane_actions;
-mod pane_events;
+mod panes;
+mod persist;
 mod plugins;
-mod probe;
-mod reactor;
-mod related;
+mod process;
+mod record;
 mod render;
-mod resident;
-mod restore;
+mod replay;
 mod root;
-mod saved_state;
-mod searching;
 mod session;
 mod settings;
-mod settle;
-mod shell_command;
-mod signals;
-mod slots;
-mod storage;
-mod themes;
-mod toasts;
-mod transfer;
+mod status;
 mod upgrade;
-mod views;
 
-pub use archive::{Archive, SavedSession};
-pub use input::LAYOUT_VARIABLE;
-pub use log::SessionLog;
-pub use ops::Replay;
-pub use resident::release_startup_memory_later;
-pub use restore::RestorePolicy;
-pub use saved_state::HolderResources;
-pub use session::{Options, ServeError, TestPanes, Welcome, serve};
-pub use settings::{OPTIONS_VARIABLE, check_layout, check_layout_with_config, layout_dir};
-pub use themes::{configured_theme, find_theme, theme_dir};
+pub use clients::LAYOUT_VARIABLE;
+pub use persist::{Archive, HolderResources, SavedSession};
+pub use process::{SessionLog, logind, release_startup_memory_later};
+pub use replay::Replay;
+pub use session::{ServeError, serve};
+pub use settings::{
+    OPTIONS_VARIABLE, Options, RestorePolicy, TestPanes, Welcome, check_layout, check_layout_with_config,
+    configured_theme, find_theme, layout_dir, theme_dir,
+};
 pub use upgrade::{HANDOVER_FORMAT, handover_formats};

@@ -10,6 +10,8 @@ use qd_terminal::{ScrollbackLimits, Vt};
 use qd_tty::{InputEvent, Rect, Size};
 use qd_ui::{ResolvedTheme, Role};
 
+use crate::error::{Error, Result};
+
 /// A recorded screen, or a message in its place. It takes no input.
 pub struct RecordedScreen {
     screen: Result<Frame, String>,
@@ -46,17 +48,17 @@ impl RecordedScreen {
     /// Replays a track up to a timestamp. It reads the disk, so do not call it on the session's thread.
     #[must_use]
     pub fn play(reader: &Reader, track: Track, at: Timestamp) -> Self {
-        let screen = Self::try_play(reader, track, at).unwrap_or_else(|error| Self::from_message(&error));
+        let screen = Self::try_play(reader, track, at).unwrap_or_else(|error| Self::from_message(&error.to_string()));
         Self {
             status: format!("as at {}", at.time_of_day(&qd_kit::now().zone)),
             ..screen
         }
     }
 
-    fn try_play(reader: &Reader, track: Track, at: Timestamp) -> Result<Self, String> {
+    fn try_play(reader: &Reader, track: Track, at: Timestamp) -> Result<Self> {
         let replay = reader
             .moment(track, at)
-            .map_err(|e| e.to_string())?
+            .map_err(Error::refused)?
             .ok_or("This pane has no recording at this time.")?;
         let (cols, rows, keyframe) = parse_keyframe(&replay.picture).ok_or("The recording is damaged at this time.")?;
         let mut vt = Vt::new(bounded(cols, rows), ScrollbackLimits::default());

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use qd_frame::Frame;
-use qd_mux::PaneId;
+use qd_mux::{Model, PaneId};
 use qd_plugin::PermissionRequest;
 use qd_tty::{Key, KeyEvent, MouseEvent, Rect};
 use qd_ui::{Confirm, ConfirmKind, Outcome, Overlay, ResolvedTheme, Submit};
 
+use super::{Plugins, running};
 use crate::{
-    messages::Level,
-    overlays::{OpenOverlay, Purpose},
-    session::Session,
+    chrome::{Chrome, Level, Purpose},
+    panes::Panes,
 };
 
 /// The pause in typing before the prompt opens, and again before it accepts an answer.
@@ -94,82 +94,85 @@ impl Overlay for PermissionPrompt {
     }
 }
 
-impl Session {
-    /// Opens the next prompt, and closes one that no plugin waits for. Returns the time until one can open.
-    pub(super) fn prompt_due(&mut self) -> Option<Duration> {
-        let mut pending = Vec::from_iter(
-            self.plugins()
-                .filter_map(|(pane, plugin)| Some((pane, plugin.permission_request()?))),
-        );
-        // The engine applies an answer to all instances, so a bar is only denied here if nothing else asks the same.
-        let is_repeated = |request: &PermissionRequest| {
-            self.plugins.denied.contains(request)
-                && pending
-                    .iter()
-                    .all(|(pane, other)| other != request || self.model.is_bar(*pane))
-        };
-        if let Some(request) = pending
-            .iter()
+fn pending(panes: &Panes) -> impl Iterator<Item = (PaneId, PermissionRequest)> {
+    running(panes).filter_map(|(pane, plugin)| Some((pane, plugin.permission_request()?)))
+}
+
+impl Plugins {
+    /// Returns a denied request that only bars repeat. The engine applies an answer to all instances, so a bar is only
+    /// denied again if nothing else asks the same.
+    pub(crate) fn repeated_request(&self, model: &Model, panes: &Panes) -> Option<PermissionRequest> {
+        let is_only_from_bars =
+            |request: &PermissionRequest| pending(panes).all(|(pane, other)| other != *request || model.is_bar(pane));
+        pending(panes)
             .map(|(_, request)| request)
-            .find(|request| is_repeated(request))
-            .cloned()
-        {
-            self.answer_permissions(&request, false);
-            pending.retain(|(_, other)| *other != request);
-        }
+            .find(|request| self.denied.contains(request) && is_only_from_bars(request))
+    }
+
+    /// Opens the next prompt if `has_user`, and closes one that no plugin waits for any more, as for the `answered`
+    /// request. Returns the time until one can open.
+    pub(crate) fn prompt_due(
+        &self,
+        answered: Option<&PermissionRequest>,
+        has_user: bool,
+        panes: &mut Panes,
+        chrome: &mut Chrome,
+    ) -> Option<Duration> {
+        let pending = Vec::from_iter(
+            pending(panes)
+                .map(|(_, request)| request)
+                .filter(|request| Some(request) != answered),
+        );
         let (mut is_open, mut is_stale) = (false, false);
-        let parked = self
-            .clients
-            .values_mut()
-            .filter_map(|client| Some(&mut client.parked_view.as_mut()?.overlays));
-        for overlays in parked.chain([&mut self.overlays]) {
-            overlays.retain(|OpenOverlay { purpose, .. }| {
-                let Purpose::Permissions(shown) = purpose else {
-                    return true;
-                };
-                let is_pending = pending.iter().any(|(_, request)| request == shown);
-                (is_open, is_stale) = (is_open || is_pending, is_stale || !is_pending);
-                is_pending
-            });
-        }
+        chrome.retain_overlays(|open| {
+            let Purpose::Permissions(shown) = &open.purpose else {
+                return true;
+            };
+            let is_pending = pending.contains(shown);
+            (is_open, is_stale) = (is_open || is_pending, is_stale || !is_pending);
+            is_pending
+        });
         if is_stale {
-            self.touch_all();
+            panes.touch_all();
+            chrome.touch();
         }
-        let (_, request) = pending.into_iter().next()?;
-        if is_open || !self.overlays.is_empty() || self.last_typist.is_none() {
-            return None;
-        }
-        let wait = self
-            .plugins
-            .last_key
-            .and_then(|key| TYPING_PAUSE.checked_sub(key.elapsed()));
+        let request = pending
+            .into_iter()
+            .next()
+            .filter(|_| has_user && !is_open && !chrome.has_overlay())?;
+        let wait = self.last_key.and_then(|key| TYPING_PAUSE.checked_sub(key.elapsed()));
         if wait.is_none() {
-            self.open_overlay(Box::new(PermissionPrompt::new(&request)), Purpose::Permissions(request));
+            chrome.open(Purpose::Permissions(request.clone()).with(PermissionPrompt::new(&request)));
         }
         wait
     }
 
-    /// Answers every plugin that waits with this request.
-    pub(crate) fn answer_permissions(&mut self, request: &PermissionRequest, is_granted: bool) {
-        let waiting = self
-            .plugins()
-            .filter(|(_, plugin)| plugin.permission_request().as_ref() == Some(request));
-        let waiting: Vec<PaneId> = waiting.map(|(pane, _)| pane).collect();
-        for pane in waiting {
-            if let Some(plugin) = self
-                .plugin(pane)
-                .filter(|plugin| plugin.permission_request().as_ref() == Some(request))
-            {
+    /// Answers every plugin that waits with this request. Returns the bars that may no longer be shown.
+    pub(crate) fn answer(
+        &mut self,
+        request: &PermissionRequest,
+        is_granted: bool,
+        model: &Model,
+        panes: &Panes,
+    ) -> Vec<PaneId> {
+        let is_waiting = |plugin: &qd_plugin::Plugin| plugin.permission_request().as_ref() == Some(request);
+        let mut bars = Vec::new();
+        for (pane, plugin) in Vec::from_iter(running(panes).filter(|(_, plugin)| is_waiting(plugin))) {
+            if is_waiting(plugin) {
                 plugin.answer_permissions(is_granted);
             }
-            if !is_granted && self.model.is_bar(pane) {
-                self.plugins.bars.insert(pane, false);
-                self.update_bar(pane);
+            if !is_granted && model.is_bar(pane) {
+                self.bars.insert(pane, false);
+                bars.push(pane);
             }
         }
-        if !is_granted && !self.plugins.denied.contains(request) {
-            self.plugins.denied.push(request.clone());
-            self.report(Level::Info, "permissions denied: start-or-reload-plugin asks again");
+        bars
+    }
+
+    pub(crate) fn remember_denial(&mut self, request: &PermissionRequest, chrome: &mut Chrome) {
+        if !self.denied.contains(request) {
+            self.denied.push(request.clone());
+            chrome.report(Level::Info, "permissions denied: start-or-reload-plugin asks again");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Lists the user's sessions for plugins, and moves a client to one of them.
+//! Lists the user's sessions for plugins, and prepares one for a client that moves there.
 
 use std::{
     path::{Path, PathBuf},
@@ -6,15 +6,18 @@ use std::{
     time::{Duration, Instant},
 };
 
+use qd_mux::PaneId;
 use qd_plugin::{PaneInfo, SessionInfo, TabInfo};
-use qd_proto::{ActionRequest, ClientMsg, CreateMode, Purpose, ServerMsg};
+use qd_proto::{ClientMsg, Purpose, ServerMsg};
 use qd_sockets::{SocketDir, check_name, greet};
 
+use super::{Plugins, running};
 use crate::{
-    archive::{Archive, now},
-    client::Client,
-    messages::Level,
-    session::Session,
+    error::Result,
+    invocation::action_request,
+    panes::Panes,
+    persist::{Archive, now},
+    settings::Settings,
 };
 
 /// How often the list is read while a plugin that shows it has the focus.
@@ -44,15 +47,6 @@ fn request(sockets: &SocketDir, name: &str, purpose: Purpose) -> Option<ServerMs
     qd_proto::read_msg(&mut stream).ok()?
 }
 
-fn action(words: &[&str]) -> Purpose {
-    let words = words.iter().map(|word| (*word).to_owned()).collect();
-    Purpose::Action(ActionRequest {
-        words,
-        cwd: None,
-        from_pane: None,
-    })
-}
-
 /// Returns the tabs and panes of another session.
 fn tabs_of(sockets: &SocketDir, name: &str) -> Option<Vec<TabInfo>> {
     #[derive(serde::Deserialize)]
@@ -63,7 +57,7 @@ fn tabs_of(sockets: &SocketDir, name: &str) -> Option<Vec<TabInfo>> {
         title: String,
         focused: bool,
     }
-    let ServerMsg::Action(reply) = request(sockets, name, action(&["list-panes", "--json"]))? else {
+    let ServerMsg::Action(reply) = request(sockets, name, action_request(&["list-panes", "--json"]))? else {
         return None;
     };
     let rows: Vec<Row> = serde_json::from_str(&reply.output).ok()?;
@@ -122,7 +116,7 @@ fn layout_names(dir: &Path) -> Vec<String> {
 }
 
 /// Starts a session without a client.
-fn create_session(name: &str, layout: Option<&str>, cwd: &Path) -> Result<(), String> {
+fn create_session(name: &str, layout: Option<&str>, cwd: &Path) -> Result<()> {
     let mut command = Command::new("/proc/self/exe");
     command
         .args(layout.map(|layout| format!("--layout={layout}")))
@@ -139,120 +133,107 @@ fn create_session(name: &str, layout: Option<&str>, cwd: &Path) -> Result<(), St
     if output.status.success() {
         Ok(())
     } else {
-        Err(error.trim().to_owned())
+        Err(error.trim().into())
     }
 }
 
-impl Session {
-    /// Reads the list once for any plugin that wants it, and again only while a user has such a plugin focused.
-    pub(super) fn sessions_due(&mut self) -> Option<Duration> {
-        let readers = Vec::from_iter(
-            self.plugins()
-                .filter(|(_, plugin)| plugin.wants_sessions())
-                .map(|(pane, _)| pane),
-        );
-        let is_watched = self.last_typist.is_some() && self.model.focused().is_some_and(|pane| readers.contains(&pane));
-        let list = &mut self.plugins.sessions;
-        let age = self.created.elapsed().unwrap_or_default();
-        if !readers.is_empty() && self.last_typist.is_some() && age.abs_diff(list.own_age) >= AGE_INTERVAL {
-            (list.own_age, self.plugins.chrome) = (age, 0);
+/// Returns background work that finds or creates a session and returns its name. `focus` is an action to run there.
+pub(crate) fn prepare_session(
+    name: Option<String>,
+    focus: Option<[String; 2]>,
+    (layout, cwd): (Option<String>, PathBuf),
+    archive: Archive,
+    sockets: SocketDir,
+) -> Result<impl FnOnce() -> Result<String>> {
+    name.as_deref().map_or(Ok(()), check_name)?;
+    Ok(move || {
+        let running = sockets.names().unwrap_or_default();
+        let is_free = |name: &String| !running.contains(name) && archive.newest(name).is_none();
+        let name = name
+            .or_else(|| (1..u32::MAX).map(|number| format!("session-{number}")).find(is_free))
+            .unwrap_or_default();
+        if is_free(&name) {
+            create_session(&name, layout.as_deref(), &cwd)?;
+        } else if let Some([verb, target]) = &focus {
+            request(&sockets, &name, action_request(&[verb, target]));
         }
-        if readers.is_empty() || list.is_reading || list.read_at.is_some() && !is_watched {
-            return None;
+        Ok(name)
+    })
+}
+
+/// The other sessions and the layouts.
+type Listing = (Vec<SessionInfo>, Vec<String>);
+
+impl Plugins {
+    /// Returns the time until the list must be read: once for any plugin that wants it, and again only while a user has
+    /// such a plugin focused.
+    pub(crate) fn listing_due(
+        &mut self,
+        focused: Option<PaneId>,
+        has_user: bool,
+        panes: &Panes,
+        settings: &Settings,
+    ) -> Option<Duration> {
+        let mut readers = running(panes).filter(|(_, plugin)| plugin.wants_sessions()).peekable();
+        readers.peek()?;
+        let (list, age) = (&mut self.sessions, settings.age());
+        if has_user && age.abs_diff(list.own_age) >= AGE_INTERVAL {
+            (list.own_age, self.chrome) = (age, 0);
         }
-        if let Some(wait) = list
-            .read_at
-            .and_then(|time| REFRESH_INTERVAL.checked_sub(time.elapsed()))
-        {
-            return Some(wait);
-        }
-        list.is_reading = true;
-        let (sockets, archive) = (self.options.sockets.clone(), self.archiving.archive().clone());
-        let (name, layout_dir) = (self.name.clone(), self.layout_dir());
-        let read = move || Ok((other_sessions(&sockets, &archive, &name), layout_names(&layout_dir)));
-        self.in_background(read, |session, result| {
-            let (others, layouts) = result.unwrap_or_default();
-            let own_age = session.created.elapsed().unwrap_or_default();
-            session.plugins.sessions = SessionList {
-                others,
-                layouts,
-                own_age,
-                read_at: Some(Instant::now()),
-                is_reading: false,
-            };
-            session.plugins.chrome = 0;
-        });
-        None
+        let is_watched = has_user && readers.any(|(pane, _)| Some(pane) == focused);
+        let wait = list.read_at.map(|time| REFRESH_INTERVAL.saturating_sub(time.elapsed()));
+        (!list.is_reading && (wait.is_none() || is_watched)).then(|| wait.unwrap_or_default())
     }
 
-    pub(super) fn session_infos(&self) -> Vec<SessionInfo> {
-        let list = &self.plugins.sessions;
+    /// Returns background work that reads the list, for [`Plugins::finish_listing`].
+    pub(crate) fn start_listing(
+        &mut self,
+        archive: Archive,
+        settings: &Settings,
+    ) -> impl FnOnce() -> Result<Listing> + use<> {
+        self.sessions.is_reading = true;
+        let (sockets, name, layout_dir) = (
+            settings.sockets().clone(),
+            settings.name().to_owned(),
+            settings.layout_dir(),
+        );
+        move || Ok((other_sessions(&sockets, &archive, &name), layout_names(&layout_dir)))
+    }
+
+    pub(crate) fn finish_listing(&mut self, result: Result<Listing>, settings: &Settings) {
+        let (others, layouts) = result.unwrap_or_default();
+        self.sessions = SessionList {
+            others,
+            layouts,
+            own_age: settings.age(),
+            read_at: Some(Instant::now()),
+            is_reading: false,
+        };
+        self.chrome = 0;
+    }
+
+    pub(super) fn session_infos(&self, name: &str, clients: usize) -> Vec<SessionInfo> {
+        let list = &self.sessions;
         let own = SessionInfo {
-            name: self.name.clone(),
+            name: name.to_owned(),
             is_running: true,
-            clients: self.info().clients,
+            clients: u32::try_from(clients).unwrap_or(u32::MAX),
             age: list.own_age,
             tabs: Vec::new(),
         };
         list.others
             .iter()
-            .filter(|other| other.name != self.name)
+            .filter(|other| other.name != name)
             .cloned()
             .chain([own])
             .collect()
     }
 
     /// Deletes one saved session, or all. Running sessions keep their saved state.
-    pub(super) fn delete_saved_sessions(&mut self, name: Option<&str>) {
-        let saved = self.plugins.sessions.others.iter().filter(|other| !other.is_running);
+    pub(crate) fn delete_saved_sessions(&self, name: Option<&str>, archive: &Archive) {
+        let saved = self.sessions.others.iter().filter(|other| !other.is_running);
         for session in saved.filter(|session| name.is_none_or(|name| name == session.name)) {
-            self.archiving.archive().forget(&session.name);
+            archive.forget(&session.name);
         }
-    }
-
-    pub(super) fn detach_others(&mut self, client: Option<u32>) {
-        let others = self
-            .clients
-            .values()
-            .filter(|other| Client::is_attached(other) && Some(other.id) != client);
-        for other in Vec::from_iter(others.map(|other| other.id)) {
-            self.detach_client(other, "another client took the session over");
-            self.after_client(other, false);
-        }
-    }
-
-    /// Moves a client to a session, which is restored or created if necessary. `focus` is an action to run there first.
-    pub(super) fn switch_session(
-        &mut self,
-        client: u32,
-        name: Option<String>,
-        focus: Option<[String; 2]>,
-        layout: Option<String>,
-        cwd: Option<PathBuf>,
-    ) -> Result<(), String> {
-        name.as_deref()
-            .map_or(Ok(()), check_name)
-            .map_err(|error| error.to_string())?;
-        let (sockets, archive) = (self.options.sockets.clone(), self.archiving.archive().clone());
-        let cwd = cwd.unwrap_or_else(|| self.focused_dir());
-        let prepare = move || {
-            let running = sockets.names().unwrap_or_default();
-            let is_free = |name: &String| !running.contains(name) && archive.newest(name).is_none();
-            let name = name
-                .or_else(|| (1..u32::MAX).map(|number| format!("session-{number}")).find(is_free))
-                .unwrap_or_default();
-            if is_free(&name) {
-                create_session(&name, layout.as_deref(), &cwd)?;
-            } else if let Some([verb, target]) = &focus {
-                request(&sockets, &name, action(&[verb, target]));
-            }
-            Ok((client, name))
-        };
-        self.in_background(prepare, |session, result| match result {
-            Ok((_, name)) if name == session.name => {}
-            Ok((client, name)) => session.switch_client(client, &name, CreateMode::Past),
-            Err(error) => session.report(Level::Error, &error),
-        });
-        Ok(())
     }
 }

@@ -1,10 +1,16 @@
 //! Describes the session's modes, keys, tabs and panes in zellij's terms.
 
-use qd_mux::{Action, Keymap, Mode, Tab, TabId};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use qd_mux::{Action, Keymap, Mode, Model, PaneId, Tab, TabId};
 use qd_plugin::{InputMode, KeyBinding, ModeInfo, PaneInfo, SessionState, TabInfo};
 use qd_tty::{Chord, Key, Mods};
 
-use crate::session::Session;
+use super::{Plugins, is_selectable, plugin, running};
+use crate::{chrome::Chrome, clients::Clients, panes::Panes, root::RootView, settings::Settings};
 
 /// Our modes and zellij's. The first match applies in each direction.
 pub(super) const MODES: [(Mode, InputMode); 13] = [
@@ -132,77 +138,123 @@ fn bindings(keymap: &Keymap) -> Vec<KeyBinding> {
     bindings
 }
 
-impl Session {
-    /// Returns the session as the current client sees it.
-    pub(super) fn session_state(&self) -> SessionState {
-        let mode = ModeInfo {
-            mode: input_mode(self.model.mode()),
-            base_mode: input_mode(self.initial_mode()),
-            bindings: bindings(&self.keymap),
-            session_name: self.name.clone(),
-            simplified_ui: self.plugin_config.is_simplified_ui()
-                || self.config.ascii.is_on()
-                || self.clients.values().any(|client| client.caps.ascii),
-        };
-        let pane_tabs = Vec::from_iter(self.slots.keys().map(|&pane| self.model.pane_tab(pane)));
-        let tabs = self
-            .model
-            .tabs()
-            .iter()
-            .map(|tab| self.describe_tab(tab, &pane_tabs))
-            .collect();
-        SessionState {
-            mode,
-            tabs,
-            sessions: self.session_infos(),
-            layouts: self.plugins.sessions.layouts.clone(),
+impl Plugins {
+    /// Sends each plugin the session as its client sees it, if that may have changed.
+    pub(crate) fn sync(
+        &mut self,
+        model: &mut Model,
+        panes: &Panes,
+        clients: &mut Clients,
+        root: &RootView,
+        settings: &Settings,
+        chrome: &mut Chrome,
+    ) {
+        let running = Vec::from_iter(running(panes).map(|(pane, plugin)| (pane, plugin.is_selectable())));
+        if self.chrome == chrome.generation() && self.running == running {
+            return;
         }
+        let mut by_client: BTreeMap<Option<u32>, Vec<PaneId>> = BTreeMap::new();
+        for (pane, _) in &running {
+            by_client
+                .entry(clients.viewer_of(*pane, model))
+                .or_default()
+                .push(*pane);
+        }
+        let previous = std::mem::take(&mut self.states);
+        for (client, ids) in by_client {
+            clients.select(client, model, chrome);
+            let state = self.session_state(model, panes, clients, root, settings);
+            let state = previous
+                .iter()
+                .find(|known| ***known == state)
+                .cloned()
+                .unwrap_or_else(|| Arc::new(state));
+            let placements = model.placements();
+            for (pane, plugin) in ids.into_iter().filter_map(|pane| Some((pane, plugin(pane, panes)?))) {
+                plugin.sync(pane.0, placements.iter().any(|p| p.pane == pane), &state);
+            }
+            self.states.push(state);
+        }
+        clients.select(None, model, chrome);
+        (self.chrome, self.running) = (chrome.generation(), running);
     }
 
-    /// `pane_tabs` has the tab of each slot, in the slots' order.
-    fn describe_tab(&self, tab: &Tab, pane_tabs: &[Option<TabId>]) -> TabInfo {
-        let is_active = self.model.active_tab().is_some_and(|active| active.id == tab.id);
-        let placements = self.model.placements_of(tab.id);
-        let slots = || {
-            self.slots
-                .iter()
-                .zip(pane_tabs)
-                .filter_map(|(slot, owner)| (*owner == Some(tab.id)).then_some(slot))
+    /// Returns the session as the current client sees it.
+    fn session_state(
+        &self,
+        model: &Model,
+        panes: &Panes,
+        clients: &Clients,
+        root: &RootView,
+        settings: &Settings,
+    ) -> SessionState {
+        let mode = ModeInfo {
+            mode: input_mode(model.mode()),
+            base_mode: input_mode(settings.initial_mode(model)),
+            bindings: bindings(settings.keymap()),
+            session_name: settings.name().to_owned(),
+            simplified_ui: settings.plugins().is_simplified_ui()
+                || settings.config().ascii.is_on()
+                || clients.has_ascii_terminal(),
         };
-        let panes = slots().map(|(&pane, slot)| {
-            let placement = placements.iter().find(|placement| placement.pane == pane);
-            PaneInfo {
-                id: pane.0,
-                title: self.public_title(pane),
-                plugin: slot.spec.plugin_location().map(str::to_owned),
-                command: slot
-                    .spec
-                    .command
-                    .as_ref()
-                    .filter(|_| !self.shows_root_data(pane))
-                    .map(|words| words.join(" ")),
-                is_focused: tab.latest(tab.is_floating(pane)) == Some(pane),
-                is_floating: tab.is_floating(pane),
-                is_hidden: placement.is_none(),
-                is_selectable: self.is_selectable(pane),
-                has_exited: slot.pane.is_dead(),
-                exit_status: slot.exit_code.filter(|_| slot.pane.is_dead()),
-                area: placement.map(|placement| placement.outer).unwrap_or_default(),
-                content: placement.map(|placement| placement.inner).unwrap_or_default(),
-            }
-        });
-        TabInfo {
-            id: tab.id.0,
-            name: self.public_tab_name(tab),
-            is_active,
-            is_fullscreen: tab.fullscreen,
-            is_synced: tab.synced,
-            shows_floating: tab.shows_floating(),
-            has_bell: slots().any(|(_, slot)| slot.bell),
-            swap_layout: tab.arrangement().map(str::to_owned),
-            size: self.model.size(),
-            panes: panes.collect(),
+        let mut by_tab: HashMap<Option<TabId>, Vec<PaneId>> = HashMap::new();
+        panes
+            .iter()
+            .for_each(|(pane, _)| by_tab.entry(model.pane_tab(pane)).or_default().push(pane));
+        let describe = |tab: &Tab| {
+            describe_tab(
+                tab,
+                &by_tab.remove(&Some(tab.id)).unwrap_or_default(),
+                model,
+                panes,
+                root,
+            )
+        };
+        SessionState {
+            mode,
+            tabs: model.tabs().iter().map(describe).collect(),
+            sessions: self.session_infos(settings.name(), clients.attached_count()),
+            layouts: self.sessions.layouts.clone(),
         }
+    }
+}
+
+/// Describes a tab with the panes `ids`.
+fn describe_tab(tab: &Tab, ids: &[PaneId], model: &Model, panes: &Panes, root: &RootView) -> TabInfo {
+    let placements = model.placements_of(tab.id);
+    let describe = |&pane: &PaneId| {
+        let (slot, placement) = (panes.get(pane)?, placements.iter().find(|p| p.pane == pane));
+        let command = slot
+            .spec()
+            .command
+            .as_ref()
+            .filter(|_| !root.shows_root_data(pane, panes));
+        Some(PaneInfo {
+            id: pane.0,
+            title: root.public_title(pane, model, panes),
+            plugin: slot.spec().plugin_location().map(str::to_owned),
+            command: command.map(|words| words.join(" ")),
+            is_focused: tab.latest(tab.is_floating(pane)) == Some(pane),
+            is_floating: tab.is_floating(pane),
+            is_hidden: placement.is_none(),
+            is_selectable: is_selectable(pane, model, panes),
+            has_exited: slot.pane().is_dead(),
+            exit_status: slot.exit_code(),
+            area: placement.map(|placement| placement.outer).unwrap_or_default(),
+            content: placement.map(|placement| placement.inner).unwrap_or_default(),
+        })
+    };
+    TabInfo {
+        id: tab.id.0,
+        name: root.public_tab_name(tab),
+        is_active: model.active_tab().is_some_and(|active| active.id == tab.id),
+        is_fullscreen: tab.fullscreen,
+        is_synced: tab.synced,
+        shows_floating: tab.shows_floating(),
+        has_bell: ids.iter().any(|pane| panes.marks(*pane).bell),
+        swap_layout: tab.arrangement().map(str::to_owned),
+        size: model.size(),
+        panes: ids.iter().filter_map(describe).collect(),
     }
 }
 

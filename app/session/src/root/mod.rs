@@ -1,22 +1,22 @@
-//! The root view: starting and ending the helper, updating the panes that use it, and keeping what it reveals from the
+//! The root view: starting and ending the helper, finding the panes that use it, and keeping what it reveals from the
 //! HTTP service and from plugins. [`qd_root`] has the helper and its protocol.
 
 mod prompt;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use qd_mux::{Extension, PaneId, PaneSpec, Tab, TabId};
-use qd_pane::Fronts;
-use qd_proto::{ActionReply, ServerMsg};
+use qd_core::Wake;
+use qd_mux::{Action, Category, Extension, Invocation, Model, PaneId, PaneOp, PaneSpec, Tab, TabId};
 use qd_root::{Launch, LaunchState};
 use qd_tty::{Key, KeyEvent};
 use qd_ui::{Confirm, ConfirmKind, Role, bars::StatusItem};
 
 use crate::{
-    messages::Level,
-    overlays::{OpenOverlay, Purpose},
-    session::Session,
-    slots::Slot,
+    chrome::{Chrome, Purpose},
+    clients::Clients,
+    error::Result,
+    invocation::{ActionOutput, failure},
+    panes::Panes,
 };
 use prompt::PasswordPrompt;
 
@@ -25,7 +25,7 @@ const KEY: char = '#';
 
 /// The session's bookkeeping for the root view.
 #[derive(Default)]
-pub(crate) struct RootState {
+pub(crate) struct RootView {
     /// The run of sudo or doas that has neither started the helper nor failed yet.
     launch: Option<Launch>,
     /// The `qd action root-view` requests that wait for it.
@@ -38,203 +38,149 @@ pub(crate) struct RootState {
     tabs: BTreeMap<TabId, String>,
 }
 
-fn uses_helper(fronts: Fronts, slot: &Slot) -> bool {
-    fronts.kind(&slot.spec.kind).is_some_and(|kind| kind.uses_root_view)
+fn uses_helper(pane: PaneId, panes: &Panes) -> bool {
+    panes.kind(pane).is_some_and(|kind| kind.uses_root_view)
 }
 
 /// Returns whether a pane could not be opened, and the root view may help.
-fn has_failed_to_open(fronts: Fronts, slot: &Slot) -> bool {
-    fronts
-        .kind(&slot.spec.kind)
-        .is_some_and(|kind| kind.reopens_in_root_view)
-        && slot.pane.is_dead()
-        && !slot.spec.args.contains_key(PaneSpec::SUSPENDED)
+pub(crate) fn has_failed_to_open(pane: PaneId, panes: &Panes) -> bool {
+    let slot = panes.get(pane).filter(|slot| slot.pane().is_dead());
+    slot.is_some_and(|slot| !slot.spec().args.contains_key(PaneSpec::SUSPENDED))
+        && panes.kind(pane).is_some_and(|kind| kind.reopens_in_root_view)
 }
 
-/// Returns whether an overlay is the terminal of sudo or doas.
-pub(crate) fn is_password_prompt(open: &OpenOverlay) -> bool {
-    let overlay: &dyn std::any::Any = &*open.overlay;
-    overlay.is::<PasswordPrompt>()
+/// Returns whether a key that a pane has not used toggles the root view.
+pub(crate) fn is_root_key(key: &KeyEvent, pane: PaneId, panes: &Panes) -> bool {
+    let is_view = panes.get(pane).is_some_and(|slot| slot.navigates()) || has_failed_to_open(pane, panes);
+    is_view && key.chord().key == Key::Char(KEY) && key.chord().mods.is_empty()
 }
 
-impl Session {
-    /// Runs an action. `client` is absent for a request from the command line or a pane.
-    pub(crate) fn root_action(&mut self, client: Option<u32>, action: Extension) -> Result<(), String> {
-        if action == Extension::EndRootView {
-            self.root.launch.iter().for_each(Launch::cancel);
-            qd_root::end();
-            self.poll_root();
-            return Ok(());
-        }
+/// Returns the key and its label, if the root view would show more in the focused pane.
+pub(crate) fn hint(model: &Model, panes: &Panes) -> Option<(String, String)> {
+    let (id, pane) = model.focused().and_then(|id| Some((id, panes.pane(id)?)))?;
+    let is_useful = qd_root::is_offered() && (pane.is_restricted() || has_failed_to_open(id, panes));
+    (is_useful && !pane.prompts()).then(|| (KEY.to_string(), "root view".to_owned()))
+}
+
+/// Returns whether the root view would show more in a pane of the active tab.
+pub(crate) fn is_tab_restricted(model: &Model, panes: &Panes) -> bool {
+    let is_restricted = |id: &PaneId| panes.pane(*id).is_some_and(|pane| pane.is_restricted());
+    qd_root::is_offered()
+        && model
+            .active_tab()
+            .is_some_and(|tab| tab.panes().iter().any(is_restricted))
+}
+
+impl RootView {
+    /// Starts the helper, or offers a user to end it. `client` is absent for a request from the command line or a pane.
+    pub(crate) fn start(
+        &mut self,
+        client: Option<u32>,
+        wake: Wake,
+        clients: &Clients,
+        chrome: &mut Chrome,
+    ) -> Result<()> {
         if qd_root::is_root() {
-            return Err("this session runs as root already".to_owned());
+            return Err("this session runs as root already".into());
         }
         if qd_root::is_active() {
             if client.is_some() {
                 let detail = "Its probes stop, and the logs that only root can read are closed.";
                 let question = Confirm::new("End the root view?", detail, ConfirmKind::YesNo);
-                let end = qd_mux::Action::from(Extension::EndRootView);
-                self.open_overlay(Box::new(question), Purpose::Confirm(vec![end.into()]));
+                chrome.open(Purpose::Confirm(vec![Action::from(Extension::EndRootView).into()]).with(question));
             }
             return Ok(());
         }
-        if self.root.launch.is_some() {
-            return Err("the root view is already waiting for a password".to_owned());
+        if self.launch.is_some() {
+            return Err("the root view is already waiting for a password".into());
         }
-        let launch = Launch::start(self.reactor.waker()).map_err(|e| format!("cannot start the root view: {e}"))?;
-        self.root.launch = Some(launch.clone());
-        self.root.waiting.extend(self.plugins.caller);
-        if self.last_typist.is_some() {
-            self.open_overlay(Box::new(PasswordPrompt::new(launch)), Purpose::View);
+        let launch = Launch::start(wake).map_err(|e| format!("cannot start the root view: {e}"))?;
+        self.launch = Some(launch.clone());
+        self.waiting.extend(clients.requester());
+        if clients.last_typist().is_some() {
+            chrome.open(Purpose::Password.with(PasswordPrompt::new(launch)));
         } else {
             launch.close_input();
         }
         Ok(())
     }
 
+    pub(crate) fn end(&self) {
+        self.launch.iter().for_each(Launch::cancel);
+        qd_root::end();
+    }
+
     /// Returns whether a `qd action` request is answered later, when the helper has started or failed.
-    pub(crate) fn awaits_root(&self, client: u32) -> bool {
-        self.root.waiting.contains(&client)
+    pub(crate) fn is_awaited_by(&self, client: u32) -> bool {
+        self.waiting.contains(&client)
     }
 
-    /// Handles the root view's key in a pane that has not used it. Returns whether it was that key.
-    pub(crate) fn root_key(&mut self, client: u32, pane: PaneId, key: &KeyEvent) -> bool {
-        let is_view = self.navigates(pane)
-            || self
-                .slots
-                .get(&pane)
-                .is_some_and(|slot| has_failed_to_open(self.factories.fronts(), slot));
-        let is_root_key = is_view && key.chord().key == Key::Char(KEY) && key.chord().mods.is_empty();
-        if is_root_key {
-            self.run_actions(client, &[Extension::RootView.into()]);
-        }
-        is_root_key
-    }
-
-    /// Follows the launch and the helper, after a wake-up.
-    pub(crate) fn poll_root(&mut self) {
-        if let Some(launch) = self.root.launch.clone() {
-            self.touch_all();
-            match launch.state() {
-                LaunchState::Waiting => {}
-                LaunchState::Failed(reason) => {
-                    let output = prompt::plain_lines(&launch.output()).join("\n");
-                    self.finish_launch(format!("cannot start the root view: {reason}\n{output}").trim_end());
-                }
-                _ => {
-                    self.close_password_prompts();
-                    self.finish_launch("");
-                }
+    /// Follows the launch, and replies to the waiting requests when it ends. Returns whether there was one.
+    pub(crate) fn poll_launch(&mut self, clients: &mut Clients, chrome: &mut Chrome) -> bool {
+        let Some(launch) = &self.launch else { return false };
+        let error = match launch.state() {
+            LaunchState::Waiting => return true,
+            LaunchState::Failed(reason) => {
+                let output = prompt::plain_lines(&launch.output()).join("\n");
+                format!("cannot start the root view: {reason}\n{output}")
+                    .trim_end()
+                    .to_owned()
             }
-        }
-        if self.root.is_on != qd_root::is_active() {
-            self.switch_root_view();
-        }
-    }
-
-    /// Replies to the waiting requests with an error, or with success if that is empty.
-    fn finish_launch(&mut self, error: &str) {
-        self.root.launch = None;
-        for client in std::mem::take(&mut self.root.waiting) {
-            let reply = ActionReply {
-                status: u8::from(!error.is_empty()),
-                output: String::new(),
-                error: error.to_owned(),
-            };
-            self.answer(client, &ServerMsg::Action(reply));
-            self.after_client(client, false);
-        }
-    }
-
-    /// Closes every client's prompt, which cancels a launch that still waits.
-    pub(crate) fn close_password_prompts(&mut self) {
-        let clients = self.clients.values_mut();
-        let parked = clients.filter_map(|client| Some(&mut client.parked_view.as_mut()?.overlays));
-        for overlays in parked.chain([&mut self.overlays]) {
-            overlays.retain(|open| !is_password_prompt(open));
-        }
-    }
-
-    fn switch_root_view(&mut self) {
-        self.root.is_on = !self.root.is_on;
-        let is_on = self.root.is_on;
-        let (event, text) = if is_on {
-            ("root-view-started", "the root view is on; # ends it")
-        } else {
-            ("root-view-ended", "the root view has ended")
+            _ => {
+                chrome.close_password_prompts();
+                String::new()
+            }
         };
-        self.announce(event, text);
-        self.report(Level::Info, text);
-        let panes = Vec::from_iter(
-            self.slots
-                .iter()
-                .filter(|(_, s)| uses_helper(self.factories.fronts(), s))
-                .map(|(id, _)| *id),
-        );
-        self.root.panes.extend(&panes);
-        for id in panes {
-            let must_reopen = if self
-                .slots
-                .get(&id)
-                .is_some_and(|slot| has_failed_to_open(self.factories.fronts(), slot))
-            {
-                is_on
-            } else {
-                matches!(self.update_pane(id, |pane| pane.root_view_changed()), Ok(Err(_)))
-            };
-            if must_reopen {
-                self.respawn(id);
-            }
+        self.launch = None;
+        for client in self.waiting.drain(..) {
+            clients.reply(client, failure(u8::from(!error.is_empty()), error.clone()));
         }
-        self.touch_all();
+        true
+    }
+
+    /// Notices that the helper has started or ended. Returns whether it runs, and the panes that have to adapt.
+    pub(crate) fn follow_helper(&mut self, panes: &Panes) -> Option<(bool, Vec<PaneId>)> {
+        if self.is_on == qd_root::is_active() {
+            return None;
+        }
+        self.is_on = !self.is_on;
+        let users = Vec::from_iter(panes.iter().map(|(id, _)| id).filter(|id| uses_helper(*id, panes)));
+        self.panes.extend(&users);
+        Some((self.is_on, users))
     }
 
     /// Returns the mark in the status line.
-    pub(crate) fn root_status(&self) -> Option<StatusItem> {
-        self.root.is_on.then(|| StatusItem {
+    pub(crate) fn status(&self) -> Option<StatusItem> {
+        self.is_on.then(|| StatusItem {
             text: format!("{KEY} ROOT"),
             role: Role::TextWarn,
         })
     }
 
-    /// Returns the key and its label, if the root view would show more in the focused pane.
-    pub(crate) fn root_hint(&self) -> Option<(String, String)> {
-        let slot = self.slots.get(&self.model.focused()?)?;
-        let is_useful =
-            qd_root::is_offered() && (slot.pane.is_restricted() || has_failed_to_open(self.factories.fronts(), slot));
-        (is_useful && !slot.pane.prompts()).then(|| (KEY.to_string(), "root view".to_owned()))
-    }
-
-    /// Returns whether the root view would show more in a pane of the active tab.
-    pub(crate) fn is_tab_restricted(&self) -> bool {
-        let is_restricted = |pane: &PaneId| self.slots.get(pane).is_some_and(|slot| slot.pane.is_restricted());
-        qd_root::is_offered() && (self.model.active_tab()).is_some_and(|tab| tab.panes().iter().any(is_restricted))
-    }
-
     /// Returns whether a pane may show what the root view has revealed.
-    pub(crate) fn shows_root_data(&self, pane: PaneId) -> bool {
-        self.root.panes.contains(&pane)
-            || self.root.is_on
-                && self
-                    .slots
-                    .get(&pane)
-                    .is_some_and(|slot| uses_helper(self.factories.fronts(), slot))
+    pub(crate) fn shows_root_data(&self, pane: PaneId, panes: &Panes) -> bool {
+        self.panes.contains(&pane) || self.is_on && uses_helper(pane, panes)
     }
 
     /// Remembers the tab and the pane that the pane `opener` has created, whose names come from its data.
-    pub(crate) fn inherit_root_data(&mut self, opener: PaneId, pane: Option<PaneId>, tab: Option<TabId>) {
-        if let Some(slot) = self.slots.get(&opener).filter(|_| self.shows_root_data(opener)) {
-            self.root.tabs.extend(tab.map(|tab| (tab, slot.spec.kind.clone())));
-            self.root.panes.extend(pane);
-            let tab = tab.and_then(|tab| self.model.tab(tab));
-            self.root.panes.extend(tab.map(|tab| tab.focused));
+    pub(crate) fn inherit(&mut self, opener: PaneId, created: &ActionOutput, model: &Model, panes: &Panes) {
+        if let Some(slot) = panes.get(opener).filter(|_| self.shows_root_data(opener, panes)) {
+            self.tabs
+                .extend(created.created_tab.map(|tab| (tab, slot.spec().kind.clone())));
+            self.panes.extend(created.created_pane);
+            self.panes.extend(
+                created
+                    .created_tab
+                    .and_then(|tab| model.tab(tab))
+                    .map(|tab| tab.focused),
+            );
         }
     }
 
     /// Returns a pane's title for the HTTP service and for plugins.
-    pub(crate) fn public_title(&self, pane: PaneId) -> String {
-        self.model.pane(pane).map_or_else(String::new, |info| {
-            if self.shows_root_data(pane) {
+    pub(crate) fn public_title(&self, pane: PaneId, model: &Model, panes: &Panes) -> String {
+        model.pane(pane).map_or_else(String::new, |info| {
+            if self.shows_root_data(pane, panes) {
                 info.spec.kind.clone()
             } else {
                 info.label().to_owned()
@@ -244,6 +190,59 @@ impl Session {
 
     /// Returns a tab's name for the HTTP service and for plugins.
     pub(crate) fn public_tab_name(&self, tab: &Tab) -> String {
-        self.root.tabs.get(&tab.id).unwrap_or(&tab.name).clone()
+        self.tabs.get(&tab.id).unwrap_or(&tab.name).clone()
+    }
+
+    /// Refuses a plugin's action that would start or end the root view, or read or type into a pane that shows it.
+    pub(crate) fn check_plugin_action(&self, invocation: &Invocation, model: &Model, panes: &Panes) -> Result<()> {
+        let (action, target) = (&invocation.action, invocation.target);
+        let of_tab = || Some(model.tab(target.tab?)?.focused);
+        let pane = target.pane.or_else(of_tab).or_else(|| model.focused());
+        let category = qd_mux::command(action.name()).map(|command| command.category);
+        let uses_contents = matches!(category, Some(Category::Input | Category::Copy | Category::Console))
+            || matches!(action, Action::DumpScreen { .. } | Action::Op(PaneOp::EditScrollback));
+        if Extension::from_action(action).is_some()
+            || uses_contents && pane.is_some_and(|pane| self.shows_root_data(pane, panes))
+        {
+            return Err("permission denied: the root view is not offered to plugins".into());
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{invocation::on_pane, panes::tests::placeholders, settings::tests::settings};
+
+    #[test]
+    fn a_pane_opened_from_root_data_is_hidden_from_plugins() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut model, panes) = placeholders(&settings(dir.path(), ""), &["first", "second", "third"]);
+        (1..=3).for_each(|id| model.set_title(PaneId(id), "sshd".to_owned()));
+        let mut root = RootView {
+            panes: [PaneId(1)].into(),
+            ..RootView::default()
+        };
+        let tab = model.pane_tab(PaneId(2));
+        root.inherit(
+            PaneId(1),
+            &ActionOutput {
+                created_tab: tab,
+                ..ActionOutput::default()
+            },
+            &model,
+            &panes,
+        );
+        assert_eq!(
+            [2, 3].map(|id| root.public_title(PaneId(id), &model, &panes)),
+            ["second", "sshd"]
+        );
+        assert_eq!(root.public_tab_name(model.tab(tab.unwrap()).unwrap()), "first");
+        let may_type = |id| {
+            let invocation = on_pane(PaneId(id), Action::WriteChars("x".to_owned()));
+            root.check_plugin_action(&invocation, &model, &panes).is_ok()
+        };
+        assert_eq!([2, 3].map(may_type), [false, true]);
     }
 }

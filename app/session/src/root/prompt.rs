@@ -6,12 +6,10 @@
 use qd_frame::Frame;
 use qd_root::{Launch, LaunchState};
 use qd_terminal::{KeyModes, encode_key};
-use qd_tty::{CursorShape, Key, KeyEvent, Mods, MouseEvent, Rect};
-use qd_ui::{
-    Outcome, Overlay, ResolvedTheme, Role,
-    pane_frame::{FrameState, PaneFrame},
-    wrap,
-};
+use qd_tty::{CursorShape, Key, KeyEvent, Mods, MouseEvent, Rect, Size};
+use qd_ui::{Outcome, Overlay, ResolvedTheme, Role, wrap};
+
+use crate::chrome::{centered, draw_box, hints};
 
 const MAX_WIDTH: u16 = 64;
 const INTRODUCTION: &str = "Shows other users' processes, logs and containers, the kernel's log and probes, \
@@ -97,21 +95,8 @@ impl Overlay for PasswordPrompt {
         }
         let wanted = u16::try_from(rows.len() + 2).unwrap_or(u16::MAX);
         let height = wanted.min(area.h.saturating_sub(2).max(area.h.min(3)));
-        let outer = Rect::new(
-            area.x + (area.w - width) / 2,
-            area.y + (area.h - height) / 2,
-            width,
-            height,
-        );
-        frame.fill(outer, theme.blank(Role::Background));
-        PaneFrame {
-            title: "root view",
-            right: self.0.program(),
-            state: FrameState::Focused,
-            scroll: None,
-            ticks: &[],
-        }
-        .draw(frame, outer, theme);
+        let outer = centered(area, Size::new(width, height));
+        draw_box(frame, outer, "root view", self.0.program(), theme);
         let hidden = rows.len().saturating_sub(height.saturating_sub(2).into());
         let mut cursor = None;
         for (y, (text, role)) in (outer.y + 1..).zip(&rows[hidden..]) {
@@ -127,10 +112,9 @@ impl Overlay for PasswordPrompt {
     }
 
     fn hints(&self) -> Vec<(String, String)> {
-        let hint = |key: &str, label: &str| (key.to_owned(), label.to_owned());
         match self.failure() {
-            Some(_) => vec![hint("Esc", "close")],
-            None => vec![hint("Enter", "submit"), hint("Esc", "cancel")],
+            Some(_) => hints(&[("Esc", "close")]),
+            None => hints(&[("Enter", "submit"), ("Esc", "cancel")]),
         }
     }
 }

@@ -1,0 +1,98 @@
+//! The overlays that only show text: an action's output, the keys and the messages.
+
+use std::time::SystemTime;
+
+use qd_mux::{Action, Keymap, Mode};
+use qd_ui::{Role, Viewer, ViewerLine};
+
+use crate::chrome::{Level, Messages, OpenOverlay, Purpose};
+
+pub(crate) fn output(action: &Action, text: &str) -> OpenOverlay {
+    let lines = text.lines().map(|line| ViewerLine::new(line, Role::Text));
+    Purpose::View.with(Viewer::new(action.name(), lines.collect()))
+}
+
+pub(crate) fn help(keymap: &Keymap) -> OpenOverlay {
+    let mut lines = Vec::new();
+    let mut push = |text: String, role: Role| lines.push(ViewerLine::new(text, role));
+    if let Some(leader) = keymap.leader() {
+        push(
+            format!("Every key goes to the pane except {leader}, which opens the menu."),
+            Role::Text,
+        );
+        push(
+            format!("{leader} twice sends {leader} itself. / filters this page, q closes it."),
+            Role::Text,
+        );
+        push(String::new(), Role::Text);
+    }
+    for mode in Mode::ALL {
+        let bindings: Vec<_> = keymap.bindings(mode).collect();
+        if bindings.is_empty() {
+            continue;
+        }
+        let route: Vec<String> = keymap
+            .route(mode)
+            .unwrap_or_default()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        let way = if route.is_empty() {
+            String::new()
+        } else {
+            format!("  ({})", route.join(" "))
+        };
+        push(
+            format!("{}{way}", qd_ui::bars::mode_label(mode.word())),
+            Role::PaneTitle,
+        );
+        for (chord, b) in bindings {
+            let names: Vec<String> = b.actions.iter().map(|a| a.words().join(" ")).collect();
+            // A menu's label is more useful than the description of `switch-mode`.
+            let doc = match b.actions.first() {
+                Some(Action::SwitchMode(_)) if !b.label.is_empty() => b.label.as_str(),
+                Some(a) => qd_mux::command(a.name()).map_or("", |c| c.doc),
+                None => "",
+            };
+            let what = if doc.is_empty() {
+                names.join("; ")
+            } else {
+                format!("{doc}  [{}]", names.join("; "))
+            };
+            push(format!("  {:<14} {what}", chord.to_string()), Role::Text);
+        }
+        push(String::new(), Role::Text);
+    }
+    Purpose::View.with(Viewer::new("keys", lines))
+}
+
+pub(crate) fn messages(messages: &Messages) -> OpenOverlay {
+    let mut lines = Vec::new();
+    for m in messages.iter() {
+        let role = match m.level {
+            Level::Info => Role::Text,
+            Level::Warn => Role::TextWarn,
+            Level::Error => Role::TextError,
+        };
+        let stamp = clock_text(m.at);
+        for (i, part) in m.text.lines().enumerate() {
+            let head = if i == 0 { stamp.as_str() } else { "        " };
+            lines.push(ViewerLine::new(format!("{head}  {part}"), role));
+        }
+    }
+    if messages.dropped() > 0 {
+        lines.insert(
+            0,
+            ViewerLine::new(
+                format!("({} older messages were dropped)", messages.dropped()),
+                Role::TextDim,
+            ),
+        );
+    }
+    Purpose::View.with(Viewer::new("messages", lines).at_end())
+}
+
+/// Formats a time as local `HH:MM:SS`.
+fn clock_text(at: SystemTime) -> String {
+    jiff::Zoned::try_from(at).map_or_else(|_| "--:--:--".to_owned(), |at| at.strftime("%H:%M:%S").to_string())
+}

@@ -1,0 +1,225 @@
+//! Panes that open later: lazy ones when they are first shown or addressed, and others when a hung mount responds.
+//! A lazy pane with `choose` first shows a user a choice. Scripts never see that: they get the pane as configured.
+
+use std::{
+    collections::BTreeMap,
+    os::unix::fs::FileTypeExt,
+    path::{Path, PathBuf},
+    sync::mpsc,
+};
+
+use qd_mux::{Model, PaneId, PaneSpec};
+use qd_os::blocking::{BlockingCall, await_file_system, remote_mount};
+use qd_pane::{
+    PaneKind, Refused,
+    choice::{CHOOSE, SAMPLE},
+};
+
+use super::Panes;
+use crate::{
+    builtin::ChoicePane,
+    error::{Error, Result},
+    settings::{INPUT_SETTINGS, Settings, is_path_setting},
+};
+
+/// The option of an engine pane that makes it lazy.
+pub(super) const LAZY: &str = "lazy";
+
+/// Returns whether a pane's boolean option is true.
+pub(super) fn is_set(spec: &PaneSpec, option: &str) -> bool {
+    spec.args.get(option).is_some_and(|value| value == "true")
+}
+
+/// The reason why a pane has not been opened yet.
+pub(super) enum Deferred {
+    /// It has not been shown or addressed.
+    Lazy,
+    /// It shows a choice, which sends the spec to open.
+    Choosing(mpsc::Receiver<PaneSpec>),
+    /// The file system of one of its paths does not respond.
+    Blocked(BlockingCall<Result<(), Refused>>),
+}
+
+/// The next step for a deferred pane.
+pub(crate) enum Startup {
+    /// It has begun to show its choice.
+    Choosing,
+    /// It is to be opened with its spec.
+    Open,
+    /// It is to be opened with the user's choice, whose options are `chosen`.
+    Chosen {
+        original: Box<PaneSpec>,
+        chosen: BTreeMap<String, String>,
+    },
+}
+
+/// Returns the paths that opening a pane touches, and those of them that it reads to the end.
+fn paths(spec: &PaneSpec, kind: Option<&PaneKind>) -> (Vec<PathBuf>, Vec<PathBuf>) {
+    let base = Path::new(spec.cwd.as_deref().unwrap_or_default());
+    let settings = |is_wanted: fn(&str) -> bool| {
+        let values = spec
+            .args
+            .iter()
+            .filter(|(name, _)| is_wanted(name) && spec.kind != PaneSpec::PLUGIN);
+        let values = values.flat_map(|(_, value)| value.split(['\n', ',']));
+        Vec::from_iter(
+            values
+                .filter(|value| !value.contains("://"))
+                .map(|value| base.join(value.trim())),
+        )
+    };
+    let mut touched = settings(is_path_setting);
+    // Other panes must open even from a shell whose directory hangs.
+    if spec.kind == PaneSpec::TERMINAL || kind.is_some_and(|kind| kind.reads_working_dir) && touched.is_empty() {
+        touched.push(base.to_owned());
+    }
+    let program = spec.command.iter().flatten().take(1).map(PathBuf::from);
+    touched.extend(program.filter(|path| path.is_absolute()));
+    (touched, settings(|name| INPUT_SETTINGS.contains(&name)))
+}
+
+/// The reason why a pane's paths cannot be used now.
+pub(super) struct PathProblem {
+    pub(super) error: Error,
+    /// For a path on a hung mount, the call that returns when that responds.
+    pub(super) blocked: Option<BlockingCall<Result<(), Refused>>>,
+}
+
+/// Stores a started choice in the model. A dump or a saved session keeps it, but connects only when the pane is shown.
+pub(crate) fn keep_choice(id: PaneId, mut args: BTreeMap<String, String>, model: &mut Model) {
+    if let Some(spec) = model.pane(id).map(|info| info.spec.clone()) {
+        args.insert(LAZY.to_owned(), "true".to_owned());
+        model.describe(id, PaneSpec { args, ..spec });
+    }
+}
+
+impl Panes {
+    /// Checks on another thread that opening a pane will not block the session.
+    pub(super) fn probe_paths(&self, spec: &PaneSpec, settings: &Settings) -> Result<(), PathProblem> {
+        let (touched, read) = paths(&settings.expand_paths(spec), self.registry.kind(&spec.kind));
+        if touched.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(touched.iter().map(|path| path.display().to_string())).join(", ");
+        let message = format!("cannot open {names}: timed out: the file system does not respond");
+        let checked = touched.clone();
+        let check = move || {
+            checked.iter().for_each(|path| await_file_system(path));
+            let is_pipe = |path: &&PathBuf| path.metadata().is_ok_and(|file| file.file_type().is_fifo());
+            let pipe = read.iter().find(is_pipe);
+            pipe.map_or(Ok(()), |pipe| {
+                Err(Refused(format!("cannot use {}: it is a named pipe", pipe.display())))
+            })
+        };
+        let invalid = |error| PathProblem { error, blocked: None };
+        let wake = self.reactor.waker();
+        let call = match BlockingCall::start(check, move |_| wake()) {
+            Ok(call) => call,
+            // A lack of threads must not prevent a shell.
+            Err(_) if touched.iter().all(|path| remote_mount(path).is_none()) => return Ok(()),
+            Err(error) => return Err(invalid(format!("cannot open {names}: {error}").into())),
+        };
+        match call.wait(&touched) {
+            Some(result) => result.map_err(|error| invalid(error.into())),
+            None => Err(PathProblem {
+                error: message.into(),
+                blocked: Some(call),
+            }),
+        }
+    }
+
+    /// Fails if opening a pane would block the session.
+    pub(crate) fn check_paths(&self, spec: &PaneSpec, settings: &Settings) -> Result<()> {
+        self.probe_paths(spec, settings).map_err(|problem| problem.error)
+    }
+
+    /// Returns the panes that have not been opened yet.
+    pub(crate) fn deferred(&self) -> Vec<PaneId> {
+        self.deferred.iter().copied().collect()
+    }
+
+    pub(crate) fn is_lazy(&self, id: PaneId) -> bool {
+        self.get(id).is_some_and(super::Slot::is_lazy)
+    }
+
+    fn deferral(&self, id: PaneId) -> Option<&Deferred> {
+        self.get(id)?.deferred.as_ref()
+    }
+
+    /// Returns the next step for a pane that is now shown or chosen, or whose paths respond.
+    pub(crate) fn poll_deferred(
+        &mut self,
+        id: PaneId,
+        settings: &Settings,
+        is_shown: impl FnOnce() -> bool,
+    ) -> Option<Startup> {
+        match self.deferral(id)? {
+            Deferred::Lazy => is_shown().then(|| self.show_lazy(id, settings))?,
+            Deferred::Choosing(_) => self.take_choice(id),
+            Deferred::Blocked(call) => call.try_take().map(|_| Startup::Open),
+        }
+    }
+
+    /// Returns the next step for a lazy pane that a user sees. If it has a choice, it now shows that.
+    pub(crate) fn show_lazy(&mut self, id: PaneId, settings: &Settings) -> Option<Startup> {
+        let slot = self
+            .get(id)
+            .filter(|slot| matches!(slot.deferred, Some(Deferred::Lazy)))?;
+        let Some(kind) = self.kind(id).filter(|_| is_set(&slot.spec, CHOOSE)) else {
+            return Some(Startup::Open);
+        };
+        let cwd = settings.expand_paths(&slot.spec).cwd.map(PathBuf::from);
+        let cwd = cwd
+            .or_else(|| std::env::current_dir().ok())
+            .unwrap_or_else(|| "/".into());
+        let shell_dir = self.last_shell.and_then(|shell| self.cwd(shell));
+        let (time, wake) = (self.registry.time().clone(), self.reactor.waker());
+        let choice = ChoicePane::new(settings.fronts(), kind, slot.spec.clone(), cwd, shell_dir, time, wake);
+        let slot = self.get_mut(id)?;
+        (slot.pane, slot.deferred) = (choice.pane, Some(Deferred::Choosing(choice.chosen)));
+        slot.generation += 1;
+        Some(Startup::Choosing)
+    }
+
+    /// Returns the next step if the user has chosen something in a pane.
+    pub(crate) fn take_choice(&mut self, id: PaneId) -> Option<Startup> {
+        let slot = self.slots.get_mut(&id)?;
+        let Some(Deferred::Choosing(choice)) = &slot.deferred else {
+            return None;
+        };
+        let chosen = choice.try_recv().ok()?;
+        if chosen == slot.spec {
+            return Some(Startup::Open);
+        }
+        let original = Box::new(std::mem::replace(&mut slot.spec, chosen));
+        Some(Startup::Chosen {
+            original,
+            chosen: slot.spec.args.clone(),
+        })
+    }
+
+    /// Returns whether a pane shows an external service, and was opened over a choice.
+    pub(crate) fn covers_choice(&self, id: PaneId, model: &Model) -> bool {
+        let covered = model.pane(id).and_then(|info| self.deferral(info.covers?));
+        matches!(covered, Some(Deferred::Choosing(_))) && self.attached_to(id).is_some()
+    }
+
+    /// Removes the choice from the panes of `model` that have been opened, so that a restored session skips it.
+    pub(crate) fn skip_finished_choices(&self, model: &mut Model) {
+        for (id, _) in self.slots.iter().filter(|(_, slot)| !slot.is_lazy()) {
+            if let Some(mut spec) = model.pane(*id).map(|info| info.spec.clone())
+                && spec.args.remove(CHOOSE).is_some()
+            {
+                model.describe(*id, spec);
+            }
+        }
+    }
+
+    /// Appends the label of a running sample to its title.
+    pub(crate) fn label_sample(&self, id: PaneId, title: String) -> String {
+        match self.slots.get(&id) {
+            Some(slot) if slot.deferred.is_none() && is_set(&slot.spec, SAMPLE) => format!("{title} (sample)"),
+            _ => title,
+        }
+    }
+}

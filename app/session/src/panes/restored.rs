@@ -1,0 +1,83 @@
+//! Terminals that are restored from the archive: their scrollback, and the command to type at their prompt.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use qd_mux::{PaneId, PaneSpec};
+
+use super::Panes;
+
+/// How long to wait before typing at a restored shell's prompt: from its start, and from its last output.
+const SHELL_START_DELAY: Duration = Duration::from_secs(3);
+const SHELL_IDLE_DELAY: Duration = Duration::from_millis(250);
+/// The pane argument that names its saved scrollback.
+pub(crate) const PAST: &str = "past";
+/// The argument that holds the command that ran in a shell.
+pub(crate) const TYPED: &str = "typed";
+
+#[derive(Default)]
+pub(super) struct RestoredTerminals {
+    texts: BTreeMap<String, String>,
+    /// The commands to type, with the time for each.
+    typing: BTreeMap<PaneId, (String, Instant)>,
+}
+
+/// A terminal's saved scrollback and command.
+pub(crate) struct SavedTerminal {
+    text: String,
+    command: Option<String>,
+}
+
+impl RestoredTerminals {
+    /// Takes a pane's saved scrollback and command out of its spec.
+    pub(super) fn take(&mut self, spec: &mut PaneSpec) -> SavedTerminal {
+        SavedTerminal {
+            text: spec
+                .args
+                .remove(PAST)
+                .and_then(|key| self.texts.remove(&key))
+                .unwrap_or_default(),
+            command: spec.args.remove(TYPED).filter(|line| !line.contains(char::is_control)),
+        }
+    }
+
+    /// Delays typing until a shell has stopped printing.
+    pub(super) fn delay_typing(&mut self, id: PaneId) {
+        if let Some((_, due)) = self.typing.get_mut(&id) {
+            *due = Instant::now() + SHELL_IDLE_DELAY;
+        }
+    }
+}
+
+impl Panes {
+    /// Stores the scrollback that the panes of a restored layout refer to.
+    pub(crate) fn set_saved_texts(&mut self, texts: BTreeMap<String, String>) {
+        self.restored.texts = texts;
+    }
+
+    /// Shows a terminal's saved scrollback, and schedules typing its last command.
+    pub(crate) fn restore_terminal(&mut self, id: PaneId, saved: SavedTerminal) {
+        let Some(slot) = self.get_mut(id) else { return };
+        if let Some(terminal) = slot.terminal().filter(|_| !saved.text.is_empty()) {
+            terminal.show_past(&saved.text);
+        }
+        let due = Instant::now() + SHELL_START_DELAY;
+        self.restored.typing.extend(saved.command.map(|line| (id, (line, due))));
+    }
+
+    pub(super) fn typing_due(&self) -> Option<Instant> {
+        self.restored.typing.values().map(|(_, due)| *due).min()
+    }
+
+    /// Takes the next command whose shell is ready for it.
+    pub(crate) fn take_typed_command(&mut self) -> Option<(PaneId, String)> {
+        let (&id, _) = self
+            .restored
+            .typing
+            .iter()
+            .find(|(_, (_, due))| Instant::now() >= *due)?;
+        Some((id, self.restored.typing.remove(&id)?.0))
+    }
+}

@@ -1,0 +1,259 @@
+//! Opens panes: terminals with their environment, engines, placeholders, and the terminals of a previous server.
+
+use std::{path::PathBuf, sync::Arc};
+
+use qd_bus::Outlet;
+use qd_mux::{Model, PaneId, PaneSpec, PaneState};
+use qd_pane::{Pane, ProcessOwner, TerminalPane, choice::CHOOSE};
+use qd_terminal::{InheritedTerminal, Link, RestoreMode, ScrollbackLimits, SpawnSpec};
+use qd_tty::Size;
+
+use super::{
+    Panes, Slot,
+    caller::REMOVED,
+    deferred::{Deferred, LAZY, PathProblem, is_set},
+    restored::SavedTerminal,
+};
+use crate::{
+    builtin::{IdlePane, RecordedScreen},
+    chrome::{Chrome, Level},
+    error::Result,
+    settings::Settings,
+};
+
+/// The way in which a new pane starts.
+pub(crate) enum Preparation {
+    /// It waits behind a placeholder.
+    Later(Slot, PaneState),
+    /// It is opened now, unless its paths have this error.
+    Now(PaneSpec, Result<()>, SavedTerminal),
+}
+
+/// Returns the size of a pane's content, which is at least one cell.
+pub(crate) fn size_of(pane: PaneId, model: &Model) -> Size {
+    let tab = model.pane_tab(pane);
+    let inner = tab
+        .and_then(|t| model.placements_of(t).into_iter().find(|p| p.pane == pane))
+        .map_or(Size::new(80, 24), |p| p.content);
+    Size::new(inner.cols.max(1), inner.rows.max(1))
+}
+
+fn default_title(spec: &PaneSpec, settings: &Settings) -> String {
+    match &spec.command {
+        Some(c) => c.join(" "),
+        None if spec.kind != PaneSpec::TERMINAL => spec.kind.clone(),
+        None => {
+            let shell = settings.shell();
+            shell.rsplit('/').next().unwrap_or("shell").to_owned()
+        }
+    }
+}
+
+fn deferred(spec: PaneSpec, text: &str, reason: Deferred) -> Preparation {
+    let slot = Slot::new(Box::new(IdlePane::deferred(&spec.kind, text)), spec);
+    Preparation::Later(
+        Slot {
+            deferred: Some(reason),
+            ..slot
+        },
+        PaneState::Running,
+    )
+}
+
+impl Panes {
+    /// Decides how a pane that the model has added starts.
+    pub(crate) fn prepare(&mut self, id: PaneId, mut spec: PaneSpec, settings: &Settings) -> Preparation {
+        self.callers.assign(id, &spec);
+        if settings.is_replay() {
+            crate::replay::disarm(&mut spec);
+        }
+        if is_set(&spec, PaneSpec::SUSPENDED) {
+            let placeholder = IdlePane::waiting(&spec.kind, &default_title(&spec, settings));
+            return Preparation::Later(Slot::new(Box::new(placeholder), spec), PaneState::Exited);
+        }
+        if (is_set(&spec, LAZY) || is_set(&spec, CHOOSE)) && self.registry.kind(&spec.kind).is_some() {
+            return deferred(spec, "Starts when it is first shown or addressed.", Deferred::Lazy);
+        }
+        spec.args.remove(LAZY);
+        let checked = match self.probe_paths(&spec, settings) {
+            Err(PathProblem {
+                error,
+                blocked: Some(call),
+            }) => {
+                return deferred(
+                    spec,
+                    &format!("{error}. The pane starts when it does."),
+                    Deferred::Blocked(call),
+                );
+            }
+            checked => checked.map_err(|problem| problem.error),
+        };
+        let saved = self.restored.take(&mut spec);
+        Preparation::Now(spec, checked, saved)
+    }
+
+    /// Removes a pane that was suspended, was deferred or had failed to open. Returns the spec that opens it now, and
+    /// the old slot.
+    pub(crate) fn take_for_reopening(&mut self, id: PaneId) -> Option<(PaneSpec, Slot)> {
+        let slot = self.remove(id)?;
+        let mut spec = slot.spec.clone();
+        spec.args
+            .retain(|name, _| ![PaneSpec::SUSPENDED, LAZY, CHOOSE].contains(&name.as_str()));
+        Some((spec, slot))
+    }
+
+    /// Starts a pane's program or engine. `variables` are set in a program's environment, or unset if `None`.
+    pub(crate) fn start(
+        &mut self,
+        id: PaneId,
+        spec: &PaneSpec,
+        size: Size,
+        outlet: &Arc<Outlet>,
+        settings: &Settings,
+        variables: Vec<(String, Option<String>)>,
+    ) -> Result<Box<dyn Pane>> {
+        self.registry.set_socket_dir(settings.sockets().path());
+        match settings.replay() {
+            Some(replay) if settings.fronts().has_history(&spec.kind) => {
+                return Ok(self.registry.make_replayed(spec, size, outlet, replay.recording())?);
+            }
+            Some(_) => return Ok(Box::new(RecordedScreen::from_message(""))),
+            None => {}
+        }
+        if spec.kind == PaneSpec::TERMINAL {
+            let owner = match &self.holder {
+                Some(link) if qd_terminal::can_be_held() => ProcessOwner::Holder(link.clone(), id.0),
+                _ => ProcessOwner::Own,
+            };
+            let spawn = self.spawn_spec(id, spec, size, settings, variables);
+            return Ok(Box::new(TerminalPane::spawn(
+                spawn,
+                settings.terminal_options(),
+                owner,
+            )?));
+        }
+        let spec = settings.expand_paths(spec);
+        let open = || qd_os::handover::with_scope(&id.0.to_string(), || self.registry.make(&spec, size, outlet));
+        // Libraries may panic when the system refuses a thread or a descriptor.
+        let opened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(open));
+        Ok(opened.map_err(|panic| format!("cannot open the pane: {}", qd_pane::panic_message(&*panic)))??)
+    }
+
+    /// Returns the command and environment of a terminal pane.
+    fn spawn_spec(
+        &self,
+        id: PaneId,
+        spec: &PaneSpec,
+        size: Size,
+        settings: &Settings,
+        variables: Vec<(String, Option<String>)>,
+    ) -> SpawnSpec {
+        let config = settings.config();
+        let spec = settings.expand_paths(spec);
+        let caller = self.callers.for_program(id);
+        let edited = spec.args.get(PaneSpec::EDIT).map(|file| {
+            let line = spec.args.get(PaneSpec::LINE).and_then(|l| l.parse().ok());
+            match caller.and_then(|caller| caller.editor.as_deref()) {
+                Some(editor) => qd_kit::editor_command(editor, file, line.unwrap_or(1), 1),
+                None => qd_pane::editor_at(file, line.unwrap_or(1), 1),
+            }
+        });
+        let command = spec.command.clone().or(edited);
+        let mut command = command.unwrap_or_else(|| vec![settings.shell()]);
+        // portable-pty would search PATH for a relative path such as `venv/bin/pytest`.
+        let is_searched = |program: &str| !["/", "./", "../"].iter().any(|start| program.starts_with(start));
+        if let Some(path) = command
+            .first_mut()
+            .filter(|word| word.contains('/') && is_searched(word))
+        {
+            path.insert_str(0, "./");
+        }
+        let mut env: Vec<(String, String)> = config.env.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
+        let mut env_remove: Vec<String> = REMOVED.iter().map(|s| (*s).to_owned()).collect();
+        for (k, v) in variables {
+            match v {
+                Some(v) => env.push((k, v)),
+                None => env_remove.push(k),
+            }
+        }
+        if let Some(caller) = caller {
+            env.extend_from_slice(&caller.set);
+            env_remove.extend_from_slice(&caller.unset);
+        }
+        env.push(("QD_SESSION".to_owned(), self.session.clone()));
+        env.push(("QD_PANE_ID".to_owned(), id.0.to_string()));
+        SpawnSpec {
+            command,
+            cwd: spec.cwd.map(PathBuf::from).or_else(|| settings.options().cwd.clone()),
+            env,
+            env_remove,
+            size,
+            scrollback: ScrollbackLimits {
+                lines: config.scrollback_lines,
+                bytes: config.scrollback_bytes,
+            },
+        }
+    }
+
+    /// Gives an opened pane its slot, and describes it in the model.
+    pub(crate) fn install(&mut self, id: PaneId, slot: Slot, state: PaneState, model: &mut Model, settings: &Settings) {
+        model.set_title(id, default_title(&slot.spec, settings));
+        model.set_pane_state(id, state);
+        model.set_base_mode(id, slot.pane.home());
+        self.insert(id, slot);
+    }
+
+    /// Takes a terminal over from the previous server. Without one, its program waits for Enter.
+    pub(crate) fn adopt(
+        &mut self,
+        id: PaneId,
+        spec: PaneSpec,
+        terminal: Option<(&Link, InheritedTerminal, RestoreMode)>,
+        model: &mut Model,
+        settings: &Settings,
+        chrome: &mut Chrome,
+    ) {
+        let adopt = |(link, terminal, mode)| TerminalPane::adopt(link, terminal, mode, settings.terminal_options());
+        let pane: Box<dyn Pane> = match terminal.map(adopt) {
+            Some(Ok(pane)) => Box::new(pane),
+            Some(Err(error)) => {
+                chrome.report(Level::Error, &error);
+                Box::new(IdlePane::failed(&spec.kind, &error.0))
+            }
+            None => {
+                model.set_pane_state(id, PaneState::Exited);
+                Box::new(IdlePane::waiting(
+                    &spec.kind,
+                    model.pane(id).map_or("", |info| info.label()),
+                ))
+            }
+        };
+        model.set_base_mode(id, pane.home());
+        self.insert(id, Slot::new(pane, spec));
+    }
+
+    /// Restarts a pane's program or engine. Returns false if the pane has none, and must be opened anew.
+    pub(crate) fn restart(&mut self, id: PaneId, model: &mut Model) -> Result<bool> {
+        let slot = self.require(id)?;
+        let (has_crashed, is_terminal) = (slot.crashed.take().is_some(), slot.terminal().is_some());
+        if has_crashed && is_terminal && !slot.pane.is_dead() {
+            // The program still runs. Only drawing failed.
+            slot.generation += 1;
+            return Ok(true);
+        }
+        if slot.pane.is_dead() && !is_terminal {
+            return Ok(false);
+        }
+        self.unwatch(id);
+        let slot = self.require(id)?;
+        let (result, pipe) = (slot.guarded(|pane| pane.restart()), slot.pipe.clone());
+        self.watch(id);
+        if pipe.is_some() {
+            self.pipe(id, pipe)?;
+        }
+        self.recolor(id, model);
+        model.set_pane_state(id, PaneState::Running);
+        result.transpose()?;
+        Ok(true)
+    }
+}

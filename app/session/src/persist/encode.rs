@@ -1,0 +1,179 @@
+//! Encodes the saved state as JSON. The text of each pane is cached, so a change costs little more than copying the rest.
+
+use std::io::Write as _;
+
+use qd_mux::{Model, PaneInfo};
+use serde::{
+    Serialize, Serializer,
+    ser::{Error as _, Impossible, SerializeStruct},
+};
+use serde_json::{Error, Result};
+
+/// Starts the next member of an open object. `key` must need no escaping.
+pub(super) fn write_key(out: &mut Vec<u8>, key: &str) {
+    if out.last() != Some(&b'{') {
+        out.push(b',');
+    }
+    out.extend([b"\"", key.as_bytes(), b"\":"].into_iter().flatten());
+}
+
+pub(super) fn write_member<T: ?Sized + Serialize>(out: &mut Vec<u8>, key: &str, value: &T) -> Result<()> {
+    write_key(out, key);
+    serde_json::to_writer(out, value)
+}
+
+/// The members of an object by ascending ID, each with the value that it was encoded from.
+pub(super) struct MapCache<T>(Vec<(u32, Box<T>, Vec<u8>)>);
+
+impl<T: Serialize> MapCache<T> {
+    pub(super) fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    /// Writes an object of `items`, which ascend by ID. Only those that differ from the last call are encoded.
+    pub(super) fn write<I>(
+        &mut self,
+        out: &mut Vec<u8>,
+        items: impl Iterator<Item = (u32, I)>,
+        is_same: impl Fn(&T, &I) -> bool,
+        to_value: impl Fn(I) -> T,
+    ) -> Result<()> {
+        let capacity = self.0.len() + 1;
+        let mut cached = std::mem::replace(&mut self.0, Vec::with_capacity(capacity))
+            .into_iter()
+            .peekable();
+        out.push(b'{');
+        for (id, item) in items {
+            while cached.next_if(|(old, ..)| *old < id).is_some() {}
+            let member = match cached.next_if(|(old, value, _)| *old == id && is_same(value, &item)) {
+                Some(member) => member,
+                None => {
+                    let (value, mut text) = (Box::new(to_value(item)), Vec::new());
+                    write!(text, "\"{id}\":").map_err(Error::io)?;
+                    serde_json::to_writer(&mut text, &value)?;
+                    (id, value, text)
+                }
+            };
+            out.extend((!self.0.is_empty()).then_some(b','));
+            out.extend_from_slice(&member.2);
+            self.0.push(member);
+        }
+        out.push(b'}');
+        Ok(())
+    }
+}
+
+/// Writes a model as `serde_json` does, but takes its field `panes` from a cache.
+pub(super) fn write_model(out: &mut Vec<u8>, model: &Model, panes: &mut MapCache<PaneInfo>) -> Result<()> {
+    model.serialize(ModelWriter { out, model, panes })
+}
+
+struct ModelWriter<'a> {
+    out: &'a mut Vec<u8>,
+    model: &'a Model,
+    panes: &'a mut MapCache<PaneInfo>,
+}
+
+impl SerializeStruct for ModelWriter<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_field<T: ?Sized + Serialize>(&mut self, key: &'static str, value: &T) -> Result<()> {
+        if key != "panes" {
+            return write_member(self.out, key, value);
+        }
+        write_key(self.out, key);
+        let panes = self.model.panes().map(|info| (info.id.0, info));
+        self.panes
+            .write(self.out, panes, |old, new| old == *new, PaneInfo::clone)
+    }
+
+    fn end(self) -> Result<()> {
+        self.out.push(b'}');
+        Ok(())
+    }
+}
+
+/// Defines the parts of [`Serializer`] that a struct does not use.
+macro_rules! unsupported {
+    ($($kind:ident),*; $($name:ident $(<$t:ident>)? ($($argument:ty),*) -> $ok:ty),*) => {
+        $(type $kind = Never;)*
+        $(fn $name $(<$t: ?Sized + Serialize>)? (self, $(_: $argument),*) -> Result<$ok> {
+            Err(Error::custom("the model is not a struct"))
+        })*
+    };
+}
+
+type Never = Impossible<(), Error>;
+type Name = &'static str;
+
+impl Serializer for ModelWriter<'_> {
+    type Ok = ();
+    type Error = Error;
+    type SerializeStruct = Self;
+
+    fn serialize_struct(self, _: Name, _: usize) -> Result<Self> {
+        self.out.push(b'{');
+        Ok(self)
+    }
+
+    unsupported! {
+        SerializeSeq, SerializeTuple, SerializeTupleStruct, SerializeTupleVariant, SerializeMap, SerializeStructVariant;
+        serialize_bool(bool) -> (), serialize_char(char) -> (), serialize_f32(f32) -> (), serialize_f64(f64) -> (),
+        serialize_i8(i8) -> (), serialize_i16(i16) -> (), serialize_i32(i32) -> (), serialize_i64(i64) -> (),
+        serialize_u8(u8) -> (), serialize_u16(u16) -> (), serialize_u32(u32) -> (), serialize_u64(u64) -> (),
+        serialize_str(&str) -> (), serialize_bytes(&[u8]) -> (), serialize_none() -> (), serialize_some<T>(&T) -> (),
+        serialize_unit() -> (), serialize_unit_struct(Name) -> (), serialize_unit_variant(Name, u32, Name) -> (),
+        serialize_newtype_struct<T>(Name, &T) -> (), serialize_newtype_variant<T>(Name, u32, Name, &T) -> (),
+        serialize_seq(Option<usize>) -> Never, serialize_map(Option<usize>) -> Never, serialize_tuple(usize) -> Never,
+        serialize_tuple_struct(Name, usize) -> Never, serialize_tuple_variant(Name, u32, Name, usize) -> Never,
+        serialize_struct_variant(Name, u32, Name, usize) -> Never
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use qd_mux::{LayoutSpec, PaneId, PaneSpec};
+
+    use super::*;
+
+    #[test]
+    fn a_model_is_encoded_as_by_serde_json_after_every_change() {
+        let (mut model, mut cache) = (Model::new("test", qd_tty::Size::new(80, 24)), MapCache::new());
+        let mut check = |model: &Model| {
+            let mut out = Vec::new();
+            write_model(&mut out, model, &mut cache).unwrap();
+            assert_eq!(String::from_utf8(out).unwrap(), serde_json::to_string(model).unwrap());
+        };
+        check(&model);
+        for _ in 0..12 {
+            model.open(&LayoutSpec::single(PaneSpec::default()));
+            check(&model);
+        }
+        model.set_title(PaneId(3), "a \"title\" {".to_owned());
+        check(&model);
+        for id in [1, 12, 5] {
+            model.remove_pane(PaneId(id));
+            check(&model);
+        }
+    }
+
+    #[test]
+    fn only_changed_members_are_encoded_again() {
+        let (mut cache, mut out, encoded) = (MapCache::new(), Vec::new(), RefCell::new(String::new()));
+        for items in [[(1, 'a'), (2, 'b'), (3, 'c')], [(2, 'x'), (3, 'c'), (4, 'd')]] {
+            let to_value = |letter| {
+                encoded.borrow_mut().push(letter);
+                letter
+            };
+            out.clear();
+            cache.write(&mut out, items.into_iter(), char::eq, to_value).unwrap();
+        }
+        assert_eq!(
+            (encoded.take(), &out[..]),
+            ("abcxd".to_owned(), &br#"{"2":"x","3":"c","4":"d"}"#[..])
+        );
+    }
+}

@@ -1,0 +1,386 @@
+//! Saves the session: in memory for the next server ([`state`]), and on disk for after a reboot ([`archive`]). It also
+//! shows what cannot be stored, for as long as that lasts.
+
+mod archive;
+mod encode;
+mod snapshot;
+mod state;
+
+use std::{
+    os::fd::OwnedFd,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use qd_core::Wake;
+use qd_mux::{LayoutSpec, Model};
+use qd_terminal::InheritedState;
+use qd_ui::{Role, bars::StatusItem};
+
+use crate::{
+    chrome::{Chrome, Level},
+    clients::Clients,
+    error::Result,
+    panes::Panes,
+    process::SessionLog,
+    record::Records,
+    settings::{RestorePolicy, Settings},
+};
+pub(crate) use archive::now;
+pub use archive::{Archive, SavedSession};
+pub(crate) use snapshot::{snapshot, summary};
+pub use state::HolderResources;
+use state::StateFile;
+pub(crate) use state::{SavedSlot, SavedState, one_tab_each, report_takeover};
+
+/// The delay from a change to saving. Saving scrollback costs more, so it is done less often.
+const SAVE_DELAY: Duration = Duration::from_secs(2);
+const SAVE_DELAY_WITH_TEXT: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// On a narrower screen the status line would drop the item with its list.
+const MIN_COLUMNS_FOR_LIST: u16 = 120;
+
+/// The state of the thread that writes a generation.
+#[derive(Default)]
+struct Writer {
+    is_busy: AtomicBool,
+    /// Why its last write failed.
+    error: Mutex<Option<String>>,
+}
+
+/// The state that a previous server has left.
+pub(crate) enum Predecessor {
+    /// There is nothing to continue with.
+    None,
+    /// It has left terminals, but no usable state.
+    TerminalsOnly,
+    Saved(Box<SavedState>),
+}
+
+pub(crate) struct Persistence {
+    /// Whether the session has its layout. Nothing is saved before.
+    is_open: bool,
+    /// Whether the session was terminated by a signal, and so is restored at the next start.
+    was_terminated: bool,
+    /// `None` without a holder.
+    state_file: Option<StateFile>,
+    archive: Archive,
+    /// When the next generation is due, and the last one.
+    due: Option<Instant>,
+    last: SavedSession,
+    writer: Arc<Writer>,
+    wake: Wake,
+    /// The items that cannot be stored, and when to try again.
+    failing: Vec<&'static str>,
+    retry_at: Option<Instant>,
+}
+
+impl Persistence {
+    pub(crate) fn new(state_file: Option<OwnedFd>, wake: Wake, settings: &Settings) -> Self {
+        Self {
+            is_open: false,
+            was_terminated: false,
+            state_file: state_file.map(StateFile::new),
+            archive: Archive::new(&settings.options().state_dir),
+            due: None,
+            last: SavedSession::default(),
+            writer: Arc::default(),
+            wake,
+            failing: Vec::new(),
+            retry_at: None,
+        }
+    }
+
+    pub(crate) fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Starts saving. Returns false if that has started already.
+    pub(crate) fn open(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_open, true)
+    }
+
+    pub(crate) fn mark_terminated(&mut self) {
+        self.was_terminated = true;
+    }
+
+    /// Reads the state of the previous server.
+    pub(crate) fn predecessor(&mut self, was: &InheritedState, has_terminals: bool) -> Predecessor {
+        let Some(file) = &mut self.state_file else {
+            return Predecessor::None;
+        };
+        let Some(saved) = file.load() else {
+            // A server that saved nothing died while opening the layout, so open it again. Continuing with the terminals
+            // it had started would lose the other panes, and then overwrite them in the archive.
+            let was_opening = file.is_empty() && !was.blank;
+            return if has_terminals && !was_opening {
+                Predecessor::TerminalsOnly
+            } else {
+                Predecessor::None
+            };
+        };
+        match saved.model.check() {
+            Ok(()) => Predecessor::Saved(Box::new(saved)),
+            Err(e) => {
+                tracing::warn!("the previous server's state is inconsistent: {e}");
+                Predecessor::TerminalsOnly
+            }
+        }
+    }
+
+    /// Saves the state for the next server, if it has changed.
+    pub(crate) fn save(
+        &mut self,
+        model: &Model,
+        panes: &mut Panes,
+        clients: &Clients,
+        records: &Records,
+        settings: &Settings,
+        chrome: &Chrome,
+    ) {
+        let file = self.state_file.as_mut().filter(|_| self.is_open);
+        if file.is_some_and(|file| file.save(model, panes, clients, records, settings, chrome)) {
+            self.archive_soon(settings);
+        }
+    }
+
+    /// Returns the layout of the saved session of this name, if it should be restored.
+    pub(crate) fn restore(&self, panes: &mut Panes, settings: &Settings, chrome: &mut Chrome) -> Option<LayoutSpec> {
+        let is_requested = settings.options().revive == RestorePolicy::Always;
+        if !is_requested && (settings.options().layout.is_some() || !settings.config().serialize.is_on()) {
+            return None;
+        }
+        let saved = self
+            .archive
+            .newest(settings.name())
+            .filter(|saved| is_requested || !saved.ended)?;
+        let Some(layout) = qd_config::load_layout(&saved.layout, "the session before").layout else {
+            chrome.report(Level::Error, "cannot restore the saved session: its layout is invalid");
+            return None;
+        };
+        panes.set_saved_texts(saved.texts);
+        let ago = qd_kit::format::age(now().saturating_sub(saved.saved));
+        let text = format!("restored the session from {ago} ago; its commands wait for Enter");
+        chrome.report(Level::Info, text);
+        Some(layout)
+    }
+
+    pub(crate) fn archive_soon(&mut self, settings: &Settings) {
+        let config = settings.config();
+        if self.due.is_none() && config.serialize.is_on() && self.is_open && !settings.is_replay() {
+            let delay = if config.serialize_lines > 0 {
+                SAVE_DELAY_WITH_TEXT
+            } else {
+                SAVE_DELAY
+            };
+            self.due = Some(Instant::now() + delay);
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        self.writer.is_busy.load(Ordering::Acquire)
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.writer.error.lock().ok()?.clone()
+    }
+
+    /// Writes a generation on another thread, if that is due. Returns the next deadline.
+    pub(crate) fn archive_due(
+        &mut self,
+        settings: &Settings,
+        snapshot: impl FnOnce() -> SavedSession,
+    ) -> Option<Instant> {
+        if self.due.take_if(|due| Instant::now() >= *due).is_none() {
+            return self.due;
+        }
+        if self.is_busy() {
+            return Some(*self.due.insert(Instant::now() + SAVE_DELAY));
+        }
+        let saved = snapshot();
+        self.last.saved = saved.saved;
+        if saved == self.last && self.problem().is_none() {
+            return None;
+        }
+        self.last = saved.clone();
+        let (archive, writer, wake) = (self.archive.clone(), Arc::clone(&self.writer), Arc::clone(&self.wake));
+        let (name, dir) = (settings.name().to_owned(), settings.options().state_dir.clone());
+        writer.is_busy.store(true, Ordering::Release);
+        let write = move || {
+            let failure = archive
+                .write(&name, &saved)
+                .err()
+                .map(|e| format!("{}: {e}", dir.display()));
+            if let Ok(mut error) = writer.error.lock()
+                && *error != failure
+            {
+                *error = failure;
+                wake();
+            }
+            writer.is_busy.store(false, Ordering::Release);
+        };
+        if std::thread::Builder::new()
+            .name("qd-archive".into())
+            .spawn(write)
+            .is_err()
+        {
+            self.writer.is_busy.store(false, Ordering::Release);
+            self.last = SavedSession::default();
+            self.archive_soon(settings);
+        }
+        self.due
+    }
+
+    /// Writes a generation on this thread, so that it is on the disk when `save-session` returns.
+    pub(crate) fn archive_now(&mut self, settings: &Settings, snapshot: impl FnOnce() -> SavedSession) -> Result<()> {
+        if !settings.config().serialize.is_on() {
+            return Err("session_serialization is off in the configuration".into());
+        }
+        self.await_writer();
+        if self.is_busy() {
+            return Err("the disk is still busy with the previous generation; try again".into());
+        }
+        let saved = snapshot();
+        self.archive
+            .write(settings.name(), &saved)
+            .map_err(|e| format!("cannot save the session to disk: {e}"))?;
+        self.last = saved;
+        Ok(())
+    }
+
+    /// Waits up to a second for a background write to finish.
+    fn await_writer(&self) {
+        let until = Instant::now() + Duration::from_secs(1);
+        while self.is_busy() && Instant::now() < until {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Saves an ending session, or deletes its archive if its last pane was closed.
+    pub(crate) fn archive_end(&self, has_panes: bool, settings: &Settings, snapshot: impl FnOnce() -> SavedSession) {
+        self.await_writer();
+        if !has_panes || settings.is_replay() || !settings.config().serialize.is_on() {
+            return self.archive.forget(settings.name());
+        }
+        if let Err(e) = self.archive.write(
+            settings.name(),
+            &SavedSession {
+                ended: !self.was_terminated,
+                ..snapshot()
+            },
+        ) {
+            tracing::warn!("cannot save the session to disk: {e}");
+        }
+    }
+
+    /// Returns the status line's item while something cannot be stored.
+    pub(crate) fn status(&self, columns: u16) -> Option<StatusItem> {
+        (!self.failing.is_empty()).then(|| StatusItem {
+            text: if columns < MIN_COLUMNS_FOR_LIST {
+                "not saving".to_owned()
+            } else {
+                format!("not saving {}", self.failing.join(", "))
+            },
+            role: Role::TabBell,
+        })
+    }
+
+    /// Reports failures and recoveries once each, and retries. Returns the time until the next attempt.
+    pub(crate) fn storage_due(
+        &mut self,
+        recorder_problem: Option<String>,
+        settings: &Settings,
+        chrome: &mut Chrome,
+    ) -> Option<Duration> {
+        let now = Instant::now();
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            SessionLog::retry();
+            if self.problem().is_some() {
+                self.archive_soon(settings);
+            }
+        }
+        self.report_storage("recording", recorder_problem, chrome);
+        self.report_storage(
+            "layout",
+            self.problem().filter(|_| settings.config().serialize.is_on()),
+            chrome,
+        );
+        self.report_storage("log", SessionLog::problem(), chrome);
+        if self.failing.is_empty() {
+            return None;
+        }
+        Some(*self.retry_at.get_or_insert(now + RETRY_INTERVAL) - now)
+    }
+
+    fn report_storage(&mut self, item: &'static str, problem: Option<String>, chrome: &mut Chrome) {
+        match (problem, self.failing.contains(&item)) {
+            (Some(cause), false) => {
+                let text = format!("cannot save the {item}, will retry: {cause}");
+                // One disk usually fails all three; one toast is enough.
+                if self.failing.is_empty() {
+                    chrome.broadcast(Level::Warn, &text);
+                } else {
+                    chrome.log(Level::Warn, &text);
+                }
+                self.failing.push(item);
+            }
+            (None, true) => {
+                self.failing.retain(|other| *other != item);
+                chrome.log(Level::Info, &format!("saving the {item} again"));
+            }
+            _ => return,
+        }
+        chrome.touch();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::tests::settings;
+
+    #[test]
+    fn only_a_terminated_session_counts_as_lost() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = settings(dir.path(), "");
+        let mut persist = Persistence::new(None, Arc::new(|| ()), &settings);
+        let is_ended = |persist: &Persistence, has_panes| {
+            persist.archive_end(has_panes, &settings, SavedSession::default);
+            persist.archive().newest("test").map(|saved| saved.ended)
+        };
+        assert_eq!(is_ended(&persist, true), Some(true));
+        persist.mark_terminated();
+        assert_eq!(is_ended(&persist, true), Some(false));
+        assert_eq!(is_ended(&persist, false), None);
+    }
+
+    #[test]
+    fn a_storage_failure_is_reported_once_and_shown_while_it_lasts() {
+        let dir = tempfile::tempdir().unwrap();
+        let (settings, mut chrome) = (settings(dir.path(), ""), Chrome::new());
+        let mut persist = Persistence::new(None, Arc::new(|| ()), &settings);
+        for _ in 0..2 {
+            assert!(
+                persist
+                    .storage_due(Some("disk full".to_owned()), &settings, &mut chrome)
+                    .is_some()
+            );
+        }
+        assert_eq!(persist.status(200).unwrap().text, "not saving recording");
+        assert!(persist.storage_due(None, &settings, &mut chrome).is_none() && persist.status(200).is_none());
+        assert_eq!(
+            Vec::from_iter(chrome.messages().iter().map(|message| &message.text)),
+            [
+                "cannot save the recording, will retry: disk full",
+                "saving the recording again"
+            ]
+        );
+    }
+}

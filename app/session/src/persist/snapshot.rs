@@ -1,0 +1,123 @@
+//! Describes the session for the archive: tabs, panes, directories, commands and optionally scrollback. Restored commands
+//! wait for Enter.
+
+use qd_mux::{Model, PaneSpec};
+use qd_recorder::Redaction;
+
+use super::archive::{SavedSession, now};
+use crate::{
+    panes::{PAST, Panes, TYPED},
+    record::{Records, redaction},
+    settings::Settings,
+};
+
+/// Redacts a saved session. While a `redact` rule is invalid, it returns no text at all.
+struct ArchiveRedactor(Option<Redaction>);
+
+impl ArchiveRedactor {
+    /// Redacts scrollback, which contains escape sequences.
+    fn scrollback(&self, text: String) -> String {
+        let Some(rules) = &self.0 else { return String::new() };
+        let mut bytes = text.into_bytes();
+        rules.redactor().mask_lines(&mut bytes);
+        bytes.retain(|byte| *byte != 0);
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// Redacts a line of plain text.
+    fn line(&self, text: &str) -> Option<String> {
+        Some(self.0.as_ref()?.text(text).into_owned())
+    }
+
+    /// Returns a redacted command line that every shell reads as these words.
+    fn command_line(&self, words: &[String]) -> Option<String> {
+        let words = self.0.as_ref()?.redactor().arguments(words);
+        let words: Vec<_> = words.iter().map(|word| qd_os::text::shell_quote(word)).collect();
+        Some(words.join(" "))
+    }
+}
+
+/// Returns the arguments of a process, unless typing them would send control characters.
+fn arguments(pid: u32) -> Option<Vec<String>> {
+    let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    // A program that sets its own title pads it with NULs.
+    let text = text.trim_end_matches('\0');
+    let is_typable = !text.is_empty() && !text.contains(|c: char| c.is_control() && c != '\0');
+    is_typable.then(|| text.split('\0').map(str::to_owned).collect())
+}
+
+/// Returns the session's current state for the archive.
+pub(crate) fn snapshot(live: &Model, panes: &mut Panes, records: &Records, settings: &Settings) -> SavedSession {
+    let mut model = live.clone();
+    panes.skip_finished_choices(&mut model);
+    let mut texts = std::collections::BTreeMap::new();
+    let redactor = ArchiveRedactor(redaction(settings).ok());
+    let lines = u64::from(settings.config().serialize_lines);
+    for (id, s) in panes.iter_mut() {
+        let mut spec = s.spec().clone();
+        // Colours and the frame may have changed since the pane was opened.
+        spec.look = model.pane(id).map_or(spec.look, |p| p.spec.look);
+        let kind = settings.fronts().kind(&spec.kind);
+        if kind.is_some_and(|kind| kind.waits_when_restored(&spec)) {
+            spec.args.insert(PaneSpec::SUSPENDED.to_owned(), "true".to_owned());
+            model.describe(id, spec);
+            continue;
+        }
+        let Some(t) = s.terminal() else { continue };
+        if let Some(cwd) = t.engine().cwd() {
+            spec.cwd = Some(cwd.to_string_lossy().into_owned());
+        }
+        if spec.command.is_some() {
+            spec.args.insert(PaneSpec::SUSPENDED.to_owned(), "true".to_owned());
+        } else {
+            let front = t.engine().foreground_group().filter(|g| Some(*g) != t.engine().pid());
+            let line = front
+                .and_then(arguments)
+                .and_then(|words| redactor.command_line(&words));
+            spec.args.extend(line.map(|line| (TYPED.to_owned(), line)));
+        }
+        if lines > 0 && t.exit().is_none() && !records.is_left_out(id) {
+            let text = redactor.scrollback(t.past_text(lines));
+            if !text.is_empty() {
+                texts.insert(id.0.to_string(), text);
+                spec.args.insert(PAST.to_owned(), id.0.to_string());
+            }
+        }
+        model.describe(id, spec);
+    }
+    // A restored session runs no command by itself, and its terminals get other IDs.
+    let begins = |rule: &qd_mux::Rule, name, with| rule.settings.get(name).is_some_and(|value| value.starts_with(with));
+    model
+        .rules_mut()
+        .retain(|rule| !begins(rule, "to", "exec:") && !begins(rule, "from", "terminal-"));
+    // Restored panes are numbered in the layout's order, which must not depend on the size of the terminal.
+    model.resize(qd_tty::Size::new(0, 0));
+    live.tabs().iter().for_each(|tab| model.apply_breakpoints(tab.id));
+    let layout = qd_config::write_layout(&model.dump_layout());
+    SavedSession {
+        saved: now(),
+        ended: false,
+        layout,
+        texts,
+        summary: summary(live, panes)
+            .iter()
+            .filter_map(|line| redactor.line(line))
+            .collect(),
+    }
+}
+
+/// Describes the session with one line per tab and pane.
+pub(crate) fn summary(model: &Model, panes: &Panes) -> Vec<String> {
+    let mut out = Vec::new();
+    for (i, tab) in model.tabs().iter().enumerate() {
+        out.push(format!("{} {}", i + 1, tab.name));
+        for pane in tab.panes() {
+            let label = model.pane(pane).map(|p| p.label().to_owned()).unwrap_or_default();
+            let cwd = panes.cwd(pane);
+            let cwd = cwd.map(|c| format!("  {}", c.display())).unwrap_or_default();
+            out.push(format!("  {label}{cwd}"));
+        }
+    }
+    out
+}

@@ -1,0 +1,10 @@
+//! The server's process: its log, its memory, its login, and the commands that it runs.
+
+mod log;
+pub mod logind;
+pub(crate) mod probe;
+pub(crate) mod resident;
+pub(crate) mod shell_command;
+
+pub use log::SessionLog;
+pub use resident::release_startup_memory_later;

@@ -1,0 +1,204 @@
+//! Collects the contents of the tab bar and the hint bar.
+
+use std::time::Duration;
+
+use qd_config::Hints;
+use qd_mux::{Action, Extension, Mode, Model};
+use qd_ui::{
+    Role,
+    bars::{Hint, StatusItem, TabItem},
+};
+
+use crate::{chrome::Chrome, clients::Client, panes::Panes, record::Records, root, settings::Settings};
+
+/// The status line shows round trips of at least this length.
+const SLOW_LINK: Duration = Duration::from_millis(50);
+
+/// The contents of the bars, and the title of the client's terminal.
+pub(crate) struct Bars {
+    pub(super) session: String,
+    pub(super) title: String,
+    pub(super) tabs: Vec<TabItem>,
+    pub(super) mode: &'static str,
+    /// The hints, the most useful first. Each one's index selects its actions on a click.
+    pub(super) hints: Vec<Hint>,
+    pub(super) actions: Vec<Vec<Action>>,
+    /// Whether a menu, prompt or overlay depends on the hints.
+    pub(super) needs_hints: bool,
+    pub(super) status: Vec<StatusItem>,
+}
+
+/// Returns the status items that describe the clients, the zoom and unseen errors.
+pub(crate) fn status_items(client: &Client, attached: usize, model: &Model, chrome: &Chrome) -> Vec<StatusItem> {
+    let errors = chrome.messages().unseen_errors();
+    let items = [
+        (
+            client
+                .round_trip(SLOW_LINK)
+                .map(|time| format!("link {} ms", time.as_millis())),
+            Role::BarText,
+        ),
+        ((attached > 1).then(|| format!("{attached} clients")), Role::BarText),
+        (
+            model
+                .active_tab()
+                .filter(|tab| tab.fullscreen)
+                .map(|_| "zoomed".to_owned()),
+            Role::BarText,
+        ),
+        (
+            (errors > 0).then(|| format!("\u{2717} {errors} :messages")),
+            Role::TabBell,
+        ),
+    ];
+    items
+        .into_iter()
+        .filter_map(|(text, role)| Some(StatusItem { text: text?, role }))
+        .collect()
+}
+
+fn tab_items(model: &Model, panes: &Panes) -> Vec<TabItem> {
+    let (active, marks) = (model.active_tab().map(|tab| tab.id), panes.tab_marks(model));
+    let item = |(index, tab): (usize, &qd_mux::Tab)| {
+        let marks = marks.get(&tab.id).copied().unwrap_or_default();
+        TabItem {
+            index,
+            name: if tab.synced {
+                format!("{} (sync)", tab.name)
+            } else {
+                tab.name.clone()
+            },
+            active: active == Some(tab.id),
+            bell: marks.bell,
+            activity: marks.activity,
+            silence: marks.silence,
+        }
+    };
+    (1..).zip(model.tabs()).map(item).collect()
+}
+
+fn outer_title(session: &str, model: &Model) -> String {
+    let pane = model
+        .focused()
+        .and_then(|id| model.pane(id))
+        .map_or("", |info| info.label());
+    let dash = if pane.is_empty() { "" } else { " \u{2014} " };
+    [session, dash, pane]
+        .into_iter()
+        .flat_map(str::chars)
+        .filter(|c| !c.is_control())
+        .take(120)
+        .collect()
+}
+
+impl Bars {
+    /// Collects the bars of the current client, whose ID is `client`.
+    pub(crate) fn new(
+        status: Vec<StatusItem>,
+        client: Option<u32>,
+        model: &Model,
+        panes: &Panes,
+        records: &Records,
+        settings: &Settings,
+        chrome: &Chrome,
+    ) -> Self {
+        let (overlay, rewound) = (
+            chrome.overlays().last().map(|top| &top.overlay),
+            records.rewound_hints(client, model),
+        );
+        let is_prompting = panes.is_prompting(model);
+        let is_menu = !model.mode().is_base() && !matches!(model.mode(), Mode::Copy | Mode::Lock);
+        let mut bars = Self {
+            session: settings.name().to_owned(),
+            title: outer_title(settings.name(), model),
+            tabs: tab_items(model, panes),
+            mode: match (overlay, model.mode()) {
+                (Some(overlay), _) => overlay.mode(),
+                _ if rewound.is_some() => Mode::Nav.word(),
+                (_, Mode::Nav) if is_prompting => Mode::Input.word(),
+                (_, mode) => mode.word(),
+            },
+            hints: Vec::new(),
+            actions: Vec::new(),
+            needs_hints: is_menu || overlay.is_some() || is_prompting,
+            status,
+        };
+        if settings.hints() == Hints::Off || model.bottom_bar().is_none() {
+            return bars;
+        }
+        if let Some(own) = overlay.map(|overlay| overlay.hints()).or(rewound) {
+            bars.hints
+                .extend(own.into_iter().map(|(key, label)| Hint::new(key, label, usize::MAX)));
+        } else {
+            bars.add_pane_hints(model, panes, records);
+            bars.add_key_hints(model, panes, settings);
+        }
+        bars
+    }
+
+    fn add(&mut self, actions: Vec<Action>, key: impl Into<String>, label: impl Into<String>) {
+        self.hints.push(Hint::new(key.into(), label.into(), self.actions.len()));
+        self.actions.push(actions);
+    }
+
+    fn add_pane_hints(&mut self, model: &Model, panes: &Panes, records: &Records) {
+        let (slot, root_hint) = (panes.focused(model), root::hint(model, panes));
+        if model.mode() == Mode::Raw {
+            if slot.is_some_and(|slot| slot.crash().is_some()) {
+                self.add(vec![Action::RerunPane], "r", "restart");
+            } else if slot.is_some_and(|slot| slot.pane().is_dead()) {
+                self.add(vec![Action::RerunPane], "Enter", "rerun");
+                self.add(vec![Action::ClosePane], "Ctrl-c", "close");
+            }
+            if let Some((key, label)) = root_hint {
+                self.add(vec![Extension::RootView.into()], key, label);
+            }
+        } else if model.mode() == Mode::Nav {
+            let mut own = slot.map(|slot| slot.pane().hints()).unwrap_or_default();
+            let has_opener = model.focused().is_some_and(|id| model.opener(id).is_some());
+            if has_opener && own.iter().all(|(key, _)| key != "Esc") {
+                own.insert(own.len().min(1), ("Esc".to_owned(), "back".to_owned()));
+            }
+            own.splice(own.len().min(1)..own.len().min(1), records.history_hints(model, panes));
+            own.splice(own.len().min(1)..own.len().min(1), root_hint);
+            own.into_iter()
+                .for_each(|(key, label)| self.add(Vec::new(), key, label));
+        }
+    }
+
+    fn add_key_hints(&mut self, model: &Model, panes: &Panes, settings: &Settings) {
+        let (mode, keymap) = (model.mode(), settings.keymap());
+        if let Some(leader) = keymap
+            .leader()
+            .filter(|_| matches!(mode, Mode::Raw | Mode::Nav | Mode::Lock))
+        {
+            let label = if mode == Mode::Lock { "twice unlocks" } else { "menu" };
+            self.add(vec![Action::SwitchMode(Mode::Leader)], leader.to_string(), label);
+            if mode == Mode::Raw && settings.hints() == Hints::Full {
+                let [new, tab, copy] = [Mode::New, Mode::Tab, Mode::Copy].map(Action::SwitchMode);
+                let is_dead = panes.focused(model).is_some_and(|slot| slot.pane().is_dead());
+                let root_view = (!is_dead && root::is_tab_restricted(model, panes)).then(|| Extension::RootView.into());
+                for action in
+                    root_view
+                        .into_iter()
+                        .chain([Action::Palette, new, tab, copy, Action::Detach, Action::Help])
+                {
+                    let actions = vec![action];
+                    if let Some((key, binding)) = keymap
+                        .bindings(Mode::Leader)
+                        .find(|(_, binding)| binding.actions == actions)
+                    {
+                        self.add(actions, format!("{leader} {key}"), &binding.label);
+                    }
+                }
+            }
+        }
+        let mut seen = Vec::new();
+        for (key, binding) in keymap.bindings(mode).filter(|(_, binding)| !binding.label.is_empty()) {
+            if !seen.contains(&&binding.label) {
+                seen.push(&binding.label);
+                self.add(binding.actions.clone(), key.to_string(), &binding.label);
+            }
+        }
+    }
+}

@@ -1,0 +1,436 @@
+//! Runs actions. Keys, the palette, the mouse, the `:` line and `qd action` all take this path: destructive actions are
+//! confirmed, the model applies the action, and the session carries out the effects.
+
+use qd_mux::{
+    Action, Arrange, ConsoleOp, Effect, Extension, Invocation, LayoutSource, LayoutSpec, PaneId, PaneOp, PanePosition,
+    PaneSpec, SessionOp, Target,
+};
+use qd_proto::{ActionReply, ActionRequest, CallerEnvironment, CreateMode};
+use qd_tty::{InputEvent, Key, KeyEvent, Mods};
+use serde_json::json;
+
+use super::Session;
+use crate::{
+    chrome::Level,
+    clients::Client,
+    error::{Error, Result},
+    invocation::{self, ActionOutput, on_pane},
+    overlays::{confirm, pickers, prompts, sessions, viewers},
+    persist, record, replay, status,
+};
+
+impl Session {
+    /// Runs a user's actions in order. A failure is shown, and skips the rest unless the keymap is sticky.
+    pub(super) fn run_actions(&mut self, client: u32, actions: &[Action]) {
+        for action in actions {
+            if !self.run_invocation(client, &action.clone().into()) && !self.settings.keymap().is_sticky() {
+                return;
+            }
+        }
+    }
+
+    /// Runs an action, or asks for confirmation if it would lose something. Returns false if it failed.
+    pub(super) fn run_invocation(&mut self, client: u32, invocation: &Invocation) -> bool {
+        let Some(question) = confirm::danger(invocation, self.settings.name(), &self.model, &self.panes) else {
+            return self.run_confirmed(client, invocation);
+        };
+        self.chrome.open(question);
+        true
+    }
+
+    pub(super) fn run_confirmed(&mut self, client: u32, invocation: &Invocation) -> bool {
+        let result = self.perform(Some(client), invocation.clone());
+        let Some(done) = self.chrome.check(result) else {
+            return false;
+        };
+        self.finish_action(None);
+        if !done.output.is_empty() {
+            self.chrome.open(viewers::output(&invocation.action, &done.output));
+        }
+        true
+    }
+
+    /// Runs a command by name, prompting for a required argument.
+    pub(super) fn run_named(&mut self, client: u32, name: &str) {
+        match (
+            Action::parse(name, &[]),
+            qd_mux::command(name).filter(|command| !command.runs_bare()),
+        ) {
+            (Ok(action), _) => self.run_actions(client, &[action]),
+            (Err(_), Some(command)) => self.chrome.open(prompts::argument(command)),
+            (Err(error), None) => self.chrome.report(Level::Error, error),
+        }
+    }
+
+    pub(super) fn run_line(&mut self, client: u32, line: &str) {
+        let line = line.trim();
+        if line.is_empty() {
+            return;
+        }
+        self.chrome.remember_command(line);
+        let words = qd_mux::split_words(line).map_err(Error::refused);
+        match words.and_then(|words| Invocation::parse(&words).map_err(Error::refused)) {
+            Ok(invocation) => drop(self.run_invocation(client, &invocation)),
+            Err(error) => self.chrome.report(Level::Error, format!(":{line}: {error}")),
+        }
+    }
+
+    /// Runs a `qd action` request. Returns `None` if the reply comes later.
+    pub(super) fn run_request(
+        &mut self,
+        client: u32,
+        request: &ActionRequest,
+        caller: Option<CallerEnvironment>,
+    ) -> Option<ActionReply> {
+        let mut i = match Invocation::parse(&request.words) {
+            Ok(invocation) => invocation,
+            Err(error) => return Some(invocation::failure(2, error.to_string())),
+        };
+        // A pane that does not take the focus opens next to the pane that sent the request.
+        if invocation::opens_unfocused(&i.action) && i.target == Target::default() {
+            i.target.pane = request.from_pane.map(PaneId).filter(|pane| self.panes.contains(*pane));
+        }
+        if let Some(dir) = &request.cwd {
+            invocation::resolve_paths(&mut i.action, dir.as_ref());
+        }
+        self.clients.set_requester(Some(client));
+        if let Some(id) = self
+            .model
+            .focused()
+            .filter(|_| invocation::needs_engine(&i, self.clients.has_user()))
+        {
+            self.start_if_lazy(id);
+        }
+        let (first_tab, mut lazy) = (self.model.active_tab().map(|tab| tab.id), self.panes.deferred());
+        lazy.retain(|id| self.panes.is_lazy(*id));
+        self.panes.begin_request(caller);
+        let result = self.perform(None, i.clone());
+        let created = result.as_ref().ok().and_then(|done| done.created_pane);
+        let mut reply = invocation::reply_to(request, &i.action, result);
+        self.panes
+            .end_request(&mut reply)
+            .into_iter()
+            .for_each(|id| self.remove_pane(id));
+        // A script gets the lazy panes of the tab that it went to as they are configured.
+        let (tab, name) = (self.model.active_tab().map(|tab| tab.id), i.action.name());
+        if tab != first_tab || name.starts_with("go-to-tab") || name == "focus-pane-id" {
+            lazy.retain(|id| self.model.pane_tab(*id) == tab);
+            lazy.into_iter().for_each(|id| self.start_if_lazy(id));
+        }
+        self.clients.set_requester(None);
+        // Save before replying, so that an acknowledged change survives a crash.
+        self.save_state();
+        if self.finish_action(Some(client)) || self.plugins.delay_reply(client) || self.root.is_awaited_by(client) {
+            return None;
+        }
+        let Some((pane, until)) = created
+            .zip(invocation::wait_condition(&i.action))
+            .filter(|_| reply.status == 0)
+        else {
+            return Some(reply);
+        };
+        self.clients.wait_for(client, pane, until);
+        None
+    }
+
+    /// Starts the last action's background part, if any. The result goes to the `waiting` client, or else to a toast.
+    pub(super) fn finish_action(&mut self, waiting: Option<u32>) -> bool {
+        let Some(task) = self.event_loop.take_task() else {
+            return false;
+        };
+        self.in_background(task, move |session, result| match (waiting, result) {
+            (Some(client), result) => session.clients.reply(client, invocation::reply(result)),
+            (None, Ok(message)) => session.chrome.report(Level::Info, message),
+            (None, Err(error)) => session.chrome.report(Level::Error, error),
+        });
+        true
+    }
+
+    /// Applies an action to the model and carries out the effects.
+    pub(super) fn perform(&mut self, client: Option<u32>, mut i: Invocation) -> Result<ActionOutput> {
+        invocation::open_first_floating(&mut i, &self.model);
+        if self.settings.is_replay() && !replay::allows(&i.action) {
+            return Err(Error::ReadOnly);
+        }
+        if let Some(cwd @ None) = invocation::cwd_of(&mut i.action) {
+            *cwd = self
+                .model
+                .focused()
+                .and_then(|id| self.panes.cwd(id))
+                .map(|dir| dir.to_string_lossy().into_owned());
+        }
+        self.model.set_zellij_navigation(self.settings.keymap().is_sticky());
+        let (mut done, mut effects, mut delegated) = (ActionOutput::default(), Vec::new(), Vec::new());
+        for effect in self.model.apply(&i)? {
+            match effect {
+                Effect::Delegate(action) => delegated.push(action),
+                Effect::Created { pane, tab } => {
+                    (done.created_pane, done.created_tab) = (done.created_pane.or(pane), done.created_tab.or(tab));
+                }
+                other => effects.push(other),
+            }
+        }
+        self.run_effects(effects);
+        // An action on a pane that names only a tab means that tab's focused pane.
+        i.target.pane = i.target.pane.or_else(|| Some(self.model.tab(i.target.tab?)?.focused));
+        if let Some(pane) = i.target.pane.filter(|_| !delegated.is_empty()) {
+            self.start_if_lazy(pane);
+        }
+        for action in delegated {
+            done.output.push_str(&self.delegated(client, &action, i.target)?);
+        }
+        Ok(done)
+    }
+
+    /// Runs an action that the model has left to the session, and returns its output.
+    fn delegated(&mut self, client: Option<u32>, action: &Action, target: Target) -> Result<String> {
+        let pane = self.panes.resolve(target.pane, &self.model);
+        match action {
+            Action::Plugin(op) => return self.plugin_op(client, op, target),
+            Action::Op(op) => return self.pane_op(*op, target),
+            Action::Arrange(op) => return self.arrange(op, pane),
+            Action::Console(op) => {
+                if let ConsoleOp::Add(rule) = op {
+                    let ends = ["from", "to"].map(|end| self.records.find_source(rule.settings.get(end)?));
+                    ends.into_iter().flatten().for_each(|id| self.start_if_lazy(id));
+                }
+                return self.console_op(op, pane?);
+            }
+            Action::Session(op) => match Extension::from_action(action) {
+                Some(extension) => self.root_action(client, extension)?,
+                None => return self.session_op(client, op, pane),
+            },
+            Action::SendLeader => {
+                let leader = self.settings.keymap().leader().ok_or("there is no leader key")?;
+                self.update_pane(pane?, |pane| pane.act(&Action::SendKeys(vec![leader])))??;
+            }
+            Action::RerunPane => self.restart_pane(pane?)?,
+            Action::DumpScreen { path, full, styling } => match (pane?, path.clone()) {
+                (id, path) if self.panes.has_history(id) => self.dump_rebuilt(id, path),
+                (id, path) if self.settings.is_replay() => self.event_loop.set_task(self.records.dump(id, path)?),
+                (id, path) => return self.panes.dump(id, path, *full, *styling),
+            },
+            Action::PaneMenu => self.open_pane_menu(pane?)?,
+            Action::Detach => match client {
+                Some(id) => self.detach_client(id, "detached"),
+                None if !self.clients.has_attached() => return Err(Error::NoClient),
+                None => {
+                    for id in self.clients.ids(Client::is_attached) {
+                        self.detach_client(id, "detached from the command line");
+                    }
+                }
+            },
+            Action::Quit => self.end_session(None),
+            Action::ReloadConfig => self.reload(),
+            Action::SetTheme(name) => self.set_theme(name.clone())?,
+            Action::CycleHints => self.settings.cycle_hints(),
+            Action::DumpLayout => return Ok(qd_config::write_layout(&self.model.dump_layout())),
+            Action::ListPanes(f) => return Ok(status::list_panes(*f, &mut self.model, &self.panes, &self.clients)),
+            Action::ListTabs(f) => return Ok(status::list_tabs(*f, &self.model)),
+            Action::ListClients(f) => return Ok(status::list_clients(*f, &self.model, &self.clients)),
+            Action::ListCommands(f) => return Ok(status::list_commands(*f)),
+            Action::Messages if !self.clients.has_attached() => {
+                return Ok(self
+                    .chrome
+                    .messages()
+                    .iter()
+                    .map(|message| format!("{}\n", message.text))
+                    .collect());
+            }
+            Action::Palette
+            | Action::CommandLine
+            | Action::Help
+            | Action::Messages
+            | Action::PanePicker
+            | Action::TabPicker
+            | Action::SessionPicker
+            | Action::ThemePicker
+            | Action::LeaderPicker
+            | Action::LastPicker
+            | Action::SearchEverything
+            | Action::NewPanePicker
+            | Action::RenamePanePrompt
+            | Action::RenameTabPrompt => self.open_view(action)?,
+            _ => self.update_pane(pane?, |pane| pane.act(action))??,
+        }
+        Ok(String::new())
+    }
+
+    /// Views open their own menu on `a`. Terminals and recorded screens get the session's, and others handle the action.
+    fn open_pane_menu(&mut self, id: PaneId) -> Result<()> {
+        let slot = self.panes.get(id).ok_or(Error::PaneNotFound(id))?;
+        if !self.is_rewound(id) && slot.spec().kind != PaneSpec::TERMINAL {
+            if !slot.navigates() {
+                return Ok(self.update_pane(id, |pane| pane.act(&Action::PaneMenu))??);
+            }
+            if self.input_to(id, &InputEvent::Key(KeyEvent::new(Key::Char('a'), Mods::empty()))) {
+                return Ok(());
+            }
+        }
+        self.chrome.open(pickers::pane_menu());
+        Ok(())
+    }
+
+    /// Runs `dump-screen` for a pane with a history, also if no client shows it.
+    fn dump_rebuilt(&mut self, id: PaneId, path: Option<String>) {
+        let post = self.event_loop.poster();
+        let request = move |reply: std::sync::mpsc::Sender<_>| {
+            post(Box::new(move |session| drop(reply.send(session.rebuilt_text(id)))))
+        };
+        self.event_loop
+            .set_task(Box::new(move || record::await_dump(request, path)));
+    }
+
+    fn pane_op(&mut self, op: PaneOp, target: Target) -> Result<String> {
+        match op {
+            PaneOp::EditScrollback => {
+                let id = self.panes.resolve(target.pane, &self.model)?;
+                let editor = self.panes.scrollback_editor(id, &self.model, &self.settings)?;
+                self.perform(
+                    None,
+                    on_pane(
+                        id,
+                        invocation::open(editor, PanePosition::InPlace { close_replaced: false }),
+                    ),
+                )?;
+            }
+            PaneOp::SaveSession => self.save_session()?,
+            PaneOp::AreFloatingPanesVisible => {
+                let tab = invocation::target_tab(target, &self.model).ok_or(Error::NoTab)?;
+                return Ok(format!("{}\n", tab.shows_floating()));
+            }
+            PaneOp::QueryTabNames => {
+                return Ok(self.model.tabs().iter().map(|tab| format!("{}\n", tab.name)).collect());
+            }
+            PaneOp::SetDarkTheme | PaneOp::SetLightTheme | PaneOp::ToggleTheme => {
+                self.set_theme(self.settings.theme_variant(op)?)?
+            }
+            // The model handles the others.
+            _ => {}
+        }
+        Ok(String::new())
+    }
+
+    pub(super) fn save_session(&mut self) -> Result<()> {
+        let snapshot = || persist::snapshot(&self.model, &mut self.panes, &self.records, &self.settings);
+        self.persist.archive_now(&self.settings, snapshot)
+    }
+
+    fn arrange(&mut self, op: &Arrange, pane: Result<PaneId>) -> Result<String> {
+        let mut output = String::new();
+        match op {
+            Arrange::OverrideLayout { from, surplus, scope } => {
+                let layout = self.read_layout(from)?;
+                self.change_model(|model| model.override_layout(&layout, *surplus, *scope));
+            }
+            Arrange::NewTab { name, cwd, from } => {
+                let mut layout = self.read_layout(from)?;
+                layout.set_cwd(cwd.as_ref());
+                if let Some(first) = layout.tabs.first_mut().filter(|_| name.is_some()) {
+                    first.name.clone_from(name);
+                }
+                let effects = self.model.open(&layout);
+                output.extend(effects.iter().filter_map(|effect| match effect {
+                    Effect::Created { tab: Some(tab), .. } => Some(format!("{tab}\n")),
+                    _ => None,
+                }));
+                self.run_effects(effects);
+            }
+            Arrange::Pipe(command) => self.panes.pipe(pane?, command.clone())?,
+            Arrange::CurrentTab(format) => output = status::current_tab(*format, &self.model)?,
+            // The model handles the others.
+            _ => {}
+        }
+        Ok(output)
+    }
+
+    /// Reads a layout, reports its warnings, and holds back the tabs that depend on the machine.
+    pub(super) fn read_layout(&mut self, source: &LayoutSource) -> Result<LayoutSpec> {
+        let (mut layout, warnings) = self.settings.layout(source)?;
+        self.chrome.report_warnings("the layout", warnings);
+        self.panes.hold_detected_tabs(&mut layout, &self.model);
+        self.detect_tabs();
+        Ok(layout)
+    }
+
+    fn session_op(&mut self, client: Option<u32>, op: &SessionOp, pane: Result<PaneId>) -> Result<String> {
+        match op {
+            SessionOp::ListBuffers => return Ok(self.chrome.buffers().list()),
+            SessionOp::BufferPicker => self.chrome.buffers().picker().map(|picker| self.chrome.open(picker))?,
+            SessionOp::PasteBuffer(index) => {
+                let (pane, data) = (pane?, self.chrome.buffers().get(*index)?.into());
+                match client.filter(|_| self.model.focused() == Some(pane)) {
+                    // A client's paste is guarded like one from its terminal.
+                    Some(client) => self.on_paste(client, data),
+                    None => self.input_to_synced(pane, &InputEvent::Paste(data)),
+                }
+            }
+            SessionOp::Rename(name) => self.rename_session(name)?,
+            SessionOp::RenamePrompt => self.chrome.open(prompts::rename_session(self.settings.name())),
+            SessionOp::Switch(name) => {
+                qd_sockets::check_name(name)?;
+                if name == self.settings.name() {
+                    return Err("already in this session".into());
+                }
+                let client = client.or(self.clients.last_typist()).ok_or(Error::NoClient)?;
+                self.switch_client(client, name, CreateMode::New);
+            }
+        }
+        Ok(String::new())
+    }
+
+    /// Ends the running session with this name (default: this one).
+    pub(super) fn end_session(&mut self, name: Option<&str>) {
+        match name.filter(|name| *name != self.settings.name()) {
+            Some(other) => sessions::send_request(other, qd_proto::Purpose::Kill, &self.settings, &mut self.chrome),
+            None => self.event_loop.end("the session was ended"),
+        }
+    }
+
+    /// Renames this session. The old name leads here until another session claims it.
+    pub(super) fn rename_session(&mut self, new: &str) -> Result<()> {
+        let old = self.settings.name().to_owned();
+        if new != old {
+            self.clients.rename_claim(new, &mut self.settings)?;
+            self.persist.archive().rename(&old, new);
+            self.take_name(new);
+            self.emit("session-renamed", |_, _| json!({ "before": old }));
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_name(&mut self, name: &str) {
+        self.settings.set_name(name);
+        self.model.set_name(name);
+        self.records.configure(&self.settings, &mut self.chrome);
+        self.chrome.touch();
+    }
+
+    /// Reloads the configuration and applies it to every part.
+    pub(super) fn reload(&mut self) {
+        let is_valid = self.settings.reload(&mut self.chrome);
+        self.records.configure(&self.settings, &mut self.chrome);
+        self.settings.adapt_theme(self.clients.is_light(), &mut self.chrome);
+        self.renderer.set_theme(self.settings.theme());
+        self.panes.configure(&self.settings);
+        let frames = self.settings.frames();
+        self.change_model(|model| model.set_frames(frames));
+        if is_valid {
+            self.chrome.report(Level::Info, "the configuration was reread");
+        }
+        self.touch_all();
+    }
+
+    fn set_theme(&mut self, name: String) -> Result<()> {
+        self.preview_theme(&name)?;
+        self.settings.keep_theme(name);
+        Ok(())
+    }
+
+    pub(super) fn preview_theme(&mut self, name: &str) -> Result<()> {
+        self.settings.preview_theme(name)?;
+        self.renderer.set_theme(self.settings.theme());
+        self.touch_all();
+        Ok(())
+    }
+}

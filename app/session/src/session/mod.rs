@@ -1,0 +1,610 @@
+//! The router: the only code that sees all parts of the session, and only through their methods.
+//!
+//! It runs on one thread with one epoll set. Each round handles input, then a bounded read of each PTY, then due frames.
+//! It never waits for a client, a program or a disk. This file has that loop, and the server's start and end.
+
+mod actions;
+mod input;
+mod overlays;
+mod panes;
+mod plugins;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use qd_mux::{LayoutSource, LayoutSpec, Model, PaneId, PaneSpec};
+use qd_pane::Fronts;
+use qd_proto::ServerMsg;
+use qd_sockets::Claim;
+use qd_terminal::{InheritedState, InheritedTerminal, Link, RestoreMode};
+use qd_tty::{InputEvent, Size};
+use serde_json::{Value, json};
+use tracing::{debug, info};
+
+use crate::{
+    chrome::{Chrome, Level},
+    clients::{Boost, Client, Clients},
+    error::Result,
+    event_loop::{EventLoop, Interest, Ready, RunState, Signal, Timeout, Token},
+    panes::{PANE_TURN, Panes},
+    persist::{self, HolderResources, Persistence, Predecessor, SavedSlot, SavedState},
+    plugins::Plugins,
+    record::Records,
+    render::{self, Bars, Renderer},
+    root::RootView,
+    settings::{Options, Settings},
+    status,
+    upgrade::{self, Upgrade},
+};
+
+/// How long to wait for programs to end when the session ends.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long engines may take to stop. A guest has to write its files first.
+const ENGINE_STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest sleep while a client is attached.
+const IDLE_ATTACHED: Duration = Duration::from_secs(1);
+/// The shortest interval of a pane's timed redraws.
+const SHORTEST_DUE: Duration = Duration::from_millis(10);
+
+/// An error that stops the server.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// A system call of the event loop failed.
+    #[error("the session's event loop failed: {0}")]
+    Loop(#[from] io::Error),
+    /// No built-in theme can be read.
+    #[error("none of the built-in themes can be read: this build is broken")]
+    Theme,
+}
+
+struct Session {
+    model: Model,
+    settings: Settings,
+    panes: Panes,
+    chrome: Chrome,
+    renderer: Renderer,
+    records: Records,
+    plugins: Plugins,
+    root: RootView,
+    persist: Persistence,
+    upgrade: Upgrade,
+    event_loop: EventLoop<Self>,
+    /// Dropped last, since that frees the session's name.
+    clients: Clients,
+}
+
+/// Serves a session on the claim's socket until it ends. The socket and the lock are then removed. Fails when the event
+/// loop cannot be set up or fails.
+pub fn serve(
+    fronts: Fronts,
+    options: Options,
+    claim: Claim,
+    resources: Option<HolderResources>,
+) -> Result<(), ServeError> {
+    qd_os::memory::limit_retention();
+    qd_root::offer();
+    let link = resources.as_ref().map(|h| h.link.clone());
+    let mut session = Session::new(fronts, options, claim, resources)?;
+    let served = session.run();
+    if let RunState::Upgrading { exe, form } = session.event_loop.state().clone() {
+        session.hand_over(&exe, form);
+        // Its resources now belong to the next server.
+        std::mem::forget(session);
+        return served;
+    }
+    if served.is_ok() {
+        session.clients.stop_listening();
+    }
+    drop(session);
+    // This must come last: the holder restarts a server that exits before it.
+    if let Some(link) = link.filter(|_| served.is_ok()) {
+        link.bye();
+    }
+    served
+}
+
+impl Session {
+    fn new(
+        fronts: Fronts,
+        options: Options,
+        claim: Claim,
+        resources: Option<HolderResources>,
+    ) -> Result<Self, ServeError> {
+        let (event_loop, mut chrome) = (EventLoop::new()?, Chrome::new());
+        let settings = Settings::load(fronts, options, &mut chrome).ok_or(ServeError::Theme)?;
+        let mut model = Model::new(
+            settings.name(),
+            settings.options().detached.unwrap_or(Size::new(80, 24)),
+        );
+        model.set_mode(settings.config().default_mode);
+        model.set_frames(settings.frames());
+        let (state_file, previous) = resources.map(|r| (r.state, (r.link, r.was, r.held))).unzip();
+        let (holder, reactor) = (previous.as_ref().map(|(link, ..)| link.clone()), event_loop.reactor());
+        let panes = Panes::new(&settings, reactor.clone(), Some(event_loop.console()), holder.clone());
+        let mut session = Self {
+            records: Records::new(panes.registry(), &settings),
+            clients: Clients::new(claim, reactor.clone(), &settings)?,
+            persist: Persistence::new(state_file, event_loop.waker(), &settings),
+            upgrade: Upgrade::new(holder),
+            renderer: Renderer::default(),
+            plugins: Plugins::default(),
+            root: RootView::default(),
+            model,
+            settings,
+            panes,
+            chrome,
+            event_loop,
+        };
+        session.start(previous)?;
+        Ok(session)
+    }
+
+    fn start(&mut self, previous: Option<(Link, InheritedState, Vec<InheritedTerminal>)>) -> io::Result<()> {
+        if self.settings.take_first_run() {
+            self.chrome.tour_next(self.settings.keymap(), self.settings.fronts());
+        }
+        self.records.configure(&self.settings, &mut self.chrome);
+        if let Some((link, was, held)) = previous {
+            self.event_loop
+                .reactor()
+                .add(link.fd(), Token::Holder, Interest::Read)?;
+            self.upgrade.receive_descriptors(&mut self.clients);
+            self.resume(&link, &was, held);
+            self.upgrade.finish(&mut self.panes, &mut self.chrome);
+        }
+        self.clients.restore_socket(&mut self.settings);
+        if !self.persist.is_open() {
+            self.clients.link_own_agent();
+            if let Some(warning) = crate::process::logind::process_warning() {
+                self.chrome.report(Level::Error, warning);
+            }
+        }
+        if self.settings.options().detached.is_some() {
+            self.open_layout();
+        }
+        Ok(())
+    }
+
+    /// Continues the previous server's session.
+    fn resume(&mut self, link: &Link, was: &InheritedState, held: Vec<InheritedTerminal>) {
+        let mut held = BTreeMap::from_iter(held.into_iter().map(|terminal| (terminal.key(), terminal)));
+        let slots = match self.persist.predecessor(was, !held.is_empty()) {
+            Predecessor::None => return held.into_values().for_each(|terminal| link.refuse(terminal)),
+            Predecessor::TerminalsOnly => persist::one_tab_each(&held, &mut self.model),
+            Predecessor::Saved(saved) => self.restore_state(*saved),
+        };
+        self.persist.open();
+        let (count, mode) = (
+            held.len(),
+            if was.blank {
+                RestoreMode::Nothing
+            } else {
+                RestoreMode::Everything
+            },
+        );
+        for (id, SavedSlot { spec, key, pipe }) in slots.into_iter().map(|(id, slot)| (PaneId(id), slot)) {
+            if self.model.pane(id).is_none() {
+                continue;
+            }
+            let terminal = key
+                .and_then(|key| held.remove(&key))
+                .map(|terminal| (link, terminal, mode));
+            if terminal.is_some() || spec.kind == PaneSpec::TERMINAL {
+                self.records.connect(id, &spec, &self.settings);
+                self.panes
+                    .adopt(id, spec, terminal, &mut self.model, &self.settings, &mut self.chrome);
+                self.after_pane(id);
+            } else {
+                // An engine restarts from its own persistent state.
+                self.spawn(id, spec);
+            }
+            self.panes.recolor(id, &self.model);
+            if let Some(error) = pipe.and_then(|command| self.panes.pipe(id, Some(command)).err()) {
+                self.chrome.report(Level::Warn, error);
+            }
+        }
+        // Terminals started after the last save belong to no pane.
+        held.into_values().for_each(|terminal| link.refuse(terminal));
+        self.model.set_mode(self.settings.initial_mode(&self.model));
+        self.relayout();
+        self.reap_all();
+        persist::report_takeover(was, count, &self.records, &mut self.chrome);
+        if was.refused.is_some() {
+            self.upgrade.mark_refused();
+        }
+    }
+
+    /// Gives each part its share of the saved state. Returns the panes to open.
+    fn restore_state(&mut self, saved: SavedState) -> BTreeMap<u32, SavedSlot> {
+        self.settings.set_created(saved.created);
+        self.model = saved.model;
+        let name = self.model.name().to_owned();
+        if name != self.settings.name() && qd_sockets::check_name(&name).is_ok() {
+            self.clients.adopt_name(&name, &self.settings);
+            self.take_name(&name);
+        }
+        self.panes.set_last_shell(saved.last_shell);
+        self.panes.set_pending_tabs(saved.pending_tabs);
+        saved
+            .command_history
+            .iter()
+            .for_each(|line| self.chrome.remember_command(line));
+        self.clients.restore_variables(saved.env);
+        self.clients.restore_views(saved.views);
+        self.records.restore_names(saved.names);
+        self.sync_rules();
+        saved.slots
+    }
+
+    /// Opens the first panes, unless that has happened.
+    fn open_layout(&mut self) {
+        if !self.persist.open() {
+            return;
+        }
+        if self.settings.is_welcome() {
+            let list = self.session_list();
+            return self.chrome.open(list);
+        }
+        if let Some(replay) = self.settings.replay().cloned() {
+            self.records.move_cursor(Some(replay.start()));
+            let layout = replay.layout(self.settings.fronts(), &mut self.chrome);
+            self.change_model(|model| model.open(&layout));
+            for (id, slot) in self.panes.iter() {
+                self.model
+                    .set_title(id, slot.spec().args.get("title").cloned().unwrap_or_default());
+            }
+            replay.report(&mut self.chrome);
+            return self.records.move_cursor(Some(replay.start()));
+        }
+        let restored = self.persist.restore(&mut self.panes, &self.settings, &mut self.chrome);
+        let is_new = restored.is_none();
+        let layout = restored
+            .map_or_else(|| self.read_layout(&LayoutSource::Usual), Ok)
+            .unwrap_or_else(|error| {
+                self.chrome.report(Level::Error, error);
+                LayoutSpec::single(PaneSpec::default())
+            });
+        self.change_model(|model| model.open(&layout));
+        self.start_background_plugins();
+        if is_new {
+            let text = format!(
+                "qd {} started the session {}",
+                env!("CARGO_PKG_VERSION"),
+                self.settings.name()
+            );
+            self.records.announce("started", &text);
+        }
+    }
+
+    fn run(&mut self) -> Result<(), ServeError> {
+        info!(session = %self.settings.name(), "serving");
+        self.upgrade.holder().inspect(|link| link.ready());
+        let (mut ready, mut timeout, mut round) = (Vec::new(), Timeout(Some(Duration::ZERO)), 0u64);
+        while self.event_loop.is_running() {
+            self.event_loop.wait(&timeout, &mut ready)?;
+            round += 1;
+            // Clients come first, so a key never waits for a flood.
+            for r in &ready {
+                match r.token {
+                    Token::Client(id) => self.on_client(id, r.readable, r.writable),
+                    Token::Tty(id) => self.on_tty(id),
+                    Token::Keys(id) => self.on_keys(id),
+                    Token::Listener => {
+                        debug!(round, "a client connects");
+                        self.clients.accept(&mut self.settings, &mut self.chrome);
+                    }
+                    Token::Wake => self.on_wake(),
+                    Token::Signal => self.on_signal(),
+                    Token::Holder => self.on_holder(),
+                    Token::Pane(_) => {}
+                }
+            }
+            self.read_panes(&ready);
+            timeout = self.finish_round();
+        }
+        self.shut_down();
+        Ok(())
+    }
+
+    /// Reads the panes being typed into, and draws their echo before the others are read. Those get short turns while a
+    /// user types.
+    fn read_panes(&mut self, ready: &[Ready]) {
+        let now = Instant::now();
+        let panes = ready.iter().filter_map(|r| {
+            if let Token::Pane(id) = r.token {
+                Some((PaneId(id), *r))
+            } else {
+                None
+            }
+        });
+        let (first, rest): (Vec<_>, Vec<_>) =
+            panes.partition(|(id, _)| self.panes.get(*id).is_some_and(|slot| slot.is_echoing(now)));
+        let budget = self.panes.turn_bytes(now);
+        first.iter().for_each(|(id, r)| self.on_pane(*id, *r, PANE_TURN));
+        if !first.is_empty() {
+            self.render(&mut Timeout::default());
+            self.panes.end_hold();
+        }
+        for (id, r) in rest {
+            if !self.panes.pause_if_typing(id, now) {
+                self.on_pane(id, r, budget);
+            }
+        }
+    }
+
+    /// Runs everything that is due. Returns how long the loop may sleep.
+    fn finish_round(&mut self) -> Timeout {
+        let mut timeout = Timeout::default();
+        self.tick(&mut timeout);
+        self.start_deferred();
+        while let Some(finish) = self.event_loop.next_completion() {
+            finish(self);
+        }
+        let now = Instant::now();
+        timeout.limit_to(self.follow_time(now));
+        timeout.limit_to(
+            self.records
+                .evaluate_rules(now, &mut self.clients, &self.settings, &mut self.chrome),
+        );
+        let (keymap, fronts) = (self.settings.keymap(), self.settings.fronts());
+        timeout.limit_to(self.chrome.tour_due(now, self.clients.has_attached(), keymap, fronts));
+        self.serve_plugins(&mut timeout);
+        if self.event_loop.is_running()
+            && let Some(next) = self.upgrade.take_drained()
+        {
+            self.event_loop.stop(next);
+        }
+        timeout.limit_to(self.upgrade.close_unclaimed());
+        timeout.limit(
+            self.persist
+                .storage_due(self.records.problem(), &self.settings, &mut self.chrome),
+        );
+        timeout.limit(self.clients.accept_due());
+        self.render(&mut timeout);
+        self.record(&mut timeout);
+        self.clients.send_screens(&self.panes, &mut timeout);
+        self.save_state();
+        let snapshot = || persist::snapshot(&self.model, &mut self.panes, &self.records, &self.settings);
+        timeout.limit_to(self.persist.archive_due(&self.settings, snapshot));
+        while let Some((id, line)) = self.panes.take_typed_command() {
+            // Bypasses input synchronization, since each shell has its own command.
+            self.input_to(id, &InputEvent::Paste(line.into_bytes()));
+        }
+        timeout.limit_to(self.panes.due(&self.settings));
+        timeout
+    }
+
+    /// Runs the timers of the panes and the configuration.
+    fn tick(&mut self, timeout: &mut Timeout) {
+        let now = Instant::now();
+        self.panes.resume_paused(now);
+        self.panes.kill_orphans(now);
+        let is_focused = |id| self.model.focused() == Some(id) || self.clients.has_other_focus(id, &self.model);
+        if let Some(trim) = self.panes.settle(now, is_focused) {
+            self.in_background(trim, |session, took| session.panes.finish_trim(took));
+        }
+        timeout.limit_to(self.event_loop.release_memory(now));
+        for id in self
+            .panes
+            .mark_silence(now, &self.settings, |id| self.clients.shows(id, &self.model))
+        {
+            self.emit_pane(
+                "pane-silent",
+                id,
+                json!({ "seconds": self.settings.config().monitor_silence }),
+            );
+            self.chrome.touch();
+        }
+        self.panes.touch_due(&self.model, now);
+        if self.settings.take_change() {
+            self.reload();
+        }
+        if self.clients.has_attached() {
+            self.settings.start_check(now, || self.event_loop.waker());
+        }
+    }
+
+    fn on_wake(&mut self) {
+        self.event_loop.reactor().clear_wake();
+        self.poll_root();
+        while let Some((page, reply)) = self.event_loop.next_page_request() {
+            let text = status::page(
+                page,
+                &mut self.model,
+                &self.panes,
+                &self.clients,
+                &self.root,
+                &self.settings,
+            );
+            // The HTTP client may have disconnected.
+            let _gone = reply.send(text);
+        }
+        self.panes
+            .touch_engines()
+            .into_iter()
+            .for_each(|id| self.after_pane(id));
+        self.poll_search();
+    }
+
+    /// Handles the holder's exit notifications, or its own exit.
+    fn on_holder(&mut self) {
+        if let Some(link) = self.upgrade.holder().filter(|link| !link.process_messages()) {
+            self.event_loop.reactor().remove(link.fd());
+            self.chrome
+                .broadcast(Level::Error, &qd_terminal::LinkError::Gone.to_string());
+        }
+        self.reap_all();
+    }
+
+    fn on_signal(&mut self) {
+        for signal in self.event_loop.take_signals() {
+            match signal {
+                Signal::Child => {
+                    self.reap_all();
+                    qd_terminal::reap_orphans();
+                }
+                Signal::RestoreSocket => self.clients.restore_socket(&mut self.settings),
+                Signal::Terminate => {
+                    // A system shutdown sends SIGTERM too.
+                    self.persist.mark_terminated();
+                    self.event_loop.end("the server received a signal to stop");
+                }
+            }
+        }
+    }
+
+    /// Sends every frame that is due, and limits `timeout` to the next.
+    fn render(&mut self, timeout: &mut Timeout) {
+        let (now, ids, mut drawn) = (Instant::now(), self.clients.ids(Client::is_attached), Vec::new());
+        for &id in &ids {
+            self.select_client(Some(id));
+            timeout.limit(self.chrome.expire_toasts(now));
+            let Some((client, screen)) = self.clients.get(id).zip(self.renderer.screen(id)) else {
+                continue;
+            };
+            if let Some(boost) = screen.next_frame(client, now, &self.model, &self.panes, &self.chrome, timeout) {
+                let is_native = |id: &PaneId| {
+                    self.panes
+                        .get(*id)
+                        .is_some_and(|slot| slot.pane().fd().is_none() && slot.crash().is_none())
+                };
+                drawn.extend(self.model.focused().filter(is_native));
+                self.send_frame(id, boost, now);
+            }
+        }
+        if !ids.is_empty() {
+            timeout.limit(IDLE_ATTACHED);
+            // The lower bound keeps a slow client from making the loop spin.
+            let next = self.panes.timed_redraws(&self.model).map(|(_, at)| at).min();
+            timeout.limit(next.map(|at| at.saturating_duration_since(now).max(SHORTEST_DUE)));
+        }
+        self.select_client(None);
+        // A native pane collects its data while it draws, which can change its title and hints.
+        let generation = self.chrome.generation();
+        drawn.into_iter().for_each(|pane| self.after_pane(pane));
+        timeout.limit((self.chrome.generation() != generation).then_some(SHORTEST_DUE));
+    }
+
+    fn send_frame(&mut self, id: u32, boost: Boost, now: Instant) {
+        let (model, current, attached) = (&self.model, self.clients.current(), self.clients.attached_count());
+        let Some((client, screen)) = self.clients.get_mut(id).zip(self.renderer.screen(id)) else {
+            return;
+        };
+        let composed = screen.draw_panes(
+            (boost, now),
+            current,
+            model,
+            &mut self.panes,
+            &mut self.records,
+            &self.chrome,
+        );
+        if composed.is_whole {
+            let mut status = render::status_items(client, attached, model, &self.chrome);
+            status.extend(self.persist.status(client.size().cols));
+            status.extend(self.records.time_status(client.size().cols, &self.panes));
+            status.extend(self.root.status());
+            let bars = Bars::new(
+                status,
+                current,
+                model,
+                &self.panes,
+                &self.records,
+                &self.settings,
+                &self.chrome,
+            );
+            let title = screen.draw_chrome(bars, model, &mut self.chrome);
+            title.iter().for_each(|title| client.push_extra(title.as_bytes()));
+        }
+        let connection = screen.send(composed, client, &self.chrome);
+        self.after_client(id, connection);
+    }
+
+    fn record(&mut self, timeout: &mut Timeout) {
+        let Self {
+            model,
+            panes,
+            clients,
+            settings,
+            chrome,
+            ..
+        } = self;
+        self.records.record(model, panes, clients, settings, chrome, timeout);
+    }
+
+    fn save_state(&mut self) {
+        let Self {
+            model,
+            panes,
+            clients,
+            records,
+            settings,
+            chrome,
+            ..
+        } = self;
+        self.persist.save(model, panes, clients, records, settings, chrome);
+    }
+
+    fn touch_all(&mut self) {
+        self.panes.touch_all();
+        self.chrome.touch();
+    }
+
+    /// Runs `work` on a new thread, then `then` with its result on the session's thread.
+    fn in_background<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+        then: impl FnOnce(&mut Self, Result<T>) + Copy + Send + 'static,
+    ) {
+        if let Err(error) = self.event_loop.spawn(work, then) {
+            then(self, Err(error));
+        }
+    }
+
+    /// Sends an event and returns the number of receivers. `data` is only called if there are any.
+    fn emit(&mut self, name: &str, data: impl FnOnce(&Clients, &Model) -> Value) -> usize {
+        self.clients.emit(name, &self.settings, &mut self.chrome, |clients| {
+            data(clients, &self.model)
+        })
+    }
+
+    /// Leaves everything to the next server. Nothing of the session may be dropped after this: that would end its programs.
+    fn hand_over(&mut self, exe: &Path, form: Option<u8>) {
+        self.clients.release_reserve();
+        let losses = upgrade::suspend_engines(&mut self.panes);
+        // Keys and requests that have arrived meanwhile.
+        self.clients.retire_replacement();
+        self.clients
+            .ids(|_| true)
+            .into_iter()
+            .for_each(|id| self.on_client(id, true, true));
+        self.records.close();
+        self.panes.terminals().for_each(|terminal| terminal.hand_over(form));
+        self.chrome.touch();
+        self.save_state();
+        self.upgrade.hand_over(exe, &losses, &self.clients);
+        let exe = exe.to_string_lossy().into_owned();
+        self.clients
+            .send_last_to_all(&ServerMsg::Upgraded { exe }, SHUTDOWN_TIMEOUT);
+    }
+
+    fn shut_down(&mut self) {
+        let RunState::Ending(reason) = self.event_loop.state().clone() else {
+            return;
+        };
+        info!(session = %self.settings.name(), %reason, "ending");
+        self.emit("session-ended", |_, _| json!({ "reason": reason }));
+        qd_root::end();
+        let has_panes = self.panes.iter().len() > 0;
+        let snapshot = || persist::snapshot(&self.model, &mut self.panes, &self.records, &self.settings);
+        self.persist.archive_end(has_panes, &self.settings, snapshot);
+        self.clients
+            .send_last_to_all(&ServerMsg::Ended { reason }, SHUTDOWN_TIMEOUT);
+        self.panes.close_all(SHUTDOWN_TIMEOUT);
+        self.panes.registry().shut_down(ENGINE_STOP_TIMEOUT);
+        self.records.close();
+    }
+}

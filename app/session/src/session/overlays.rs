@@ -1,0 +1,398 @@
+//! Opens overlays and routes their results. The actions on records and time are here too, since most use the timeline.
+
+use std::{sync::Arc, time::Instant};
+
+use qd_core::{Record, Timestamp};
+use qd_mux::{Action, ConsoleOp, PaneId, PaneSpec};
+use qd_recorder::Query;
+use qd_tty::InputEvent;
+use qd_ui::{Outcome, Submit};
+
+use super::Session;
+use crate::{
+    builtin::{Timeline, TimelineRequest},
+    chrome::{Level, OpenOverlay, Purpose},
+    error::Result,
+    event_loop::Timeout,
+    invocation::action_request,
+    overlays::{
+        new_pane::{self, PaneForm},
+        palette::{self, Entry},
+        pickers, prompts,
+        search::SearchOverlay,
+        sessions, viewers,
+    },
+    persist, record,
+};
+
+impl Session {
+    /// Runs an action that only opens an overlay.
+    pub(super) fn open_view(&mut self, action: &Action) -> Result<()> {
+        if !self.clients.has_attached() {
+            return Err("no client is attached to show it".into());
+        }
+        let overlay = match self.chrome.resolve_picker(action)? {
+            Action::Palette => {
+                let pane = self.model.focused().filter(|id| !self.is_rewound(*id));
+                palette::open(pane, &self.model, &mut self.panes, self.settings.keymap(), &self.chrome)
+            }
+            Action::CommandLine => prompts::command_line(self.chrome.command_history()),
+            Action::Help => viewers::help(self.settings.keymap()),
+            Action::Messages => {
+                self.chrome.mark_messages_seen();
+                viewers::messages(self.chrome.messages())
+            }
+            Action::PanePicker => pickers::panes(&self.model, &self.panes),
+            Action::TabPicker => pickers::tabs(&self.model),
+            Action::SessionPicker => self.session_list(),
+            Action::ThemePicker => {
+                self.settings.keep_theme(self.settings.theme().name().to_owned());
+                pickers::themes(&self.settings)
+            }
+            Action::LeaderPicker => pickers::leaders(self.settings.keymap()),
+            Action::NewPanePicker => new_pane::kinds(&self.panes),
+            Action::RenameTabPrompt => prompts::rename_tab(&self.model),
+            Action::RenamePanePrompt => {
+                let Some(prompt) = prompts::rename_pane(&self.model) else {
+                    return Ok(());
+                };
+                prompt
+            }
+            Action::SearchEverything => {
+                let dir = self.panes.focused_dir(&self.model, &self.settings);
+                SearchOverlay::open(
+                    dir,
+                    self.records.past_sessions(&self.settings),
+                    &self.model,
+                    &mut self.panes,
+                )?
+            }
+            _ => return Ok(()),
+        };
+        self.chrome.open(overlay);
+        Ok(())
+    }
+
+    pub(super) fn session_list(&self) -> OpenOverlay {
+        sessions::list(
+            &persist::summary(&self.model, &self.panes),
+            self.persist.archive(),
+            &self.settings,
+        )
+    }
+
+    pub(super) fn overlay_outcome(&mut self, client: u32, outcome: Outcome) {
+        match outcome {
+            Outcome::Ignored => {}
+            Outcome::Changed => {
+                let picker = self
+                    .chrome
+                    .overlays()
+                    .last()
+                    .filter(|top| matches!(top.purpose, Purpose::Theme));
+                let theme = picker.and_then(|top| top.overlay.current()).map(str::to_owned);
+                if let Some(name) = theme.filter(|name| name != self.settings.theme().name()) {
+                    let _ = self.preview_theme(&name);
+                }
+                self.poll_search();
+                self.poll_timeline(client);
+                self.chrome.touch();
+            }
+            Outcome::Close => {
+                if self
+                    .chrome
+                    .pop()
+                    .is_some_and(|closed| matches!(closed.purpose, Purpose::Theme))
+                {
+                    let _ = self.preview_theme(&self.settings.config().theme.clone());
+                }
+                if !self.chrome.has_overlay() && self.settings.is_welcome() {
+                    self.event_loop.end("no session was chosen");
+                }
+                self.touch_all();
+            }
+            Outcome::Submit(Submit::Copy(text)) => self.copy_out(&text),
+            Outcome::Submit(_) if self.chrome.top_as::<PaneForm>().is_some() => self.submit_pane_form(),
+            Outcome::Submit(result) => {
+                if let Some(closed) = self.chrome.pop() {
+                    self.touch_all();
+                    self.submitted(client, closed.purpose, result);
+                }
+            }
+        }
+    }
+
+    fn submitted(&mut self, client: u32, purpose: Purpose, result: Submit) {
+        if let Some(invocation) = purpose.action(&result) {
+            self.run_invocation(client, &invocation);
+            return;
+        }
+        match (purpose, result) {
+            (Purpose::Palette, Submit::Pick { ids, .. }) => {
+                ids.iter().for_each(|id| self.run_palette_entry(client, id))
+            }
+            (Purpose::Kind, Submit::Pick { ids, .. }) => ids.iter().for_each(|id| self.choose_template(client, id)),
+            (Purpose::Offer, Submit::Pick { ids, .. }) => match ids.concat().strip_prefix(':') {
+                Some(begun) => self.chrome.open(prompts::begun_command(begun)),
+                None => self.run_line(client, &ids.concat()),
+            },
+            (Purpose::CommandLine, Submit::Text(text)) => self.run_line(client, &text),
+            (Purpose::Argument(name), Submit::Text(text)) => self.run_line(client, &format!("{name} {text}")),
+            (Purpose::Session, Submit::Pick { ids, verb }) => {
+                let choose = |id| sessions::choose(id, verb, self.settings.name(), &mut self.chrome);
+                if let Some((name, mode)) = ids.first().map(String::as_str).and_then(choose) {
+                    self.switch_client(client, name, mode);
+                }
+            }
+            (Purpose::RenameSession(old), Submit::Text(name)) if old == self.settings.name() => {
+                let renamed = self.rename_session(&name);
+                self.chrome.check(renamed);
+            }
+            (Purpose::RenameSession(old), Submit::Text(name)) => {
+                let request = action_request(&["rename-session", &name]);
+                sessions::send_request(&old, request, &self.settings, &mut self.chrome);
+            }
+            (Purpose::EndSession(name), Submit::Confirmed) => self.end_session(Some(&name)),
+            (Purpose::ForgetSession(name), Submit::Confirmed) => self.persist.archive().forget(&name),
+            (Purpose::Leader, Submit::Pick { ids, .. }) => self.settings.choose_leader(&ids.concat(), &mut self.chrome),
+            (Purpose::Search(id, direction), Submit::Text(text)) => {
+                self.chrome
+                    .check(self.panes.search(id, &text, direction, &mut self.model));
+            }
+            (Purpose::Confirm(invocations), Submit::Confirmed) => {
+                for invocation in invocations {
+                    self.run_confirmed(client, &invocation);
+                }
+            }
+            (Purpose::Permissions(request), answer) => self.answer_permissions(&request, answer == Submit::Confirmed),
+            (Purpose::Paste(id, data), Submit::Confirmed) => self.input_to_synced(id, &InputEvent::Paste(data)),
+            _ => {}
+        }
+    }
+
+    fn run_palette_entry(&mut self, client: u32, id: &str) {
+        match palette::choose(id, &mut self.chrome) {
+            Entry::Command(name) => self.run_named(client, name),
+            Entry::Template(template) => self.choose_template(client, template),
+            Entry::PaneAction(pane, label) => {
+                let result = self.update_pane(pane, |pane| pane.run_action(label));
+                if self.chrome.check(result) == Some(false) {
+                    self.chrome
+                        .toast(Level::Warn, format!("`{label}` is no longer available"));
+                }
+            }
+        }
+    }
+
+    /// Opens the form of a row of the "new pane" list, or its pane if it has no fields.
+    fn choose_template(&mut self, client: u32, id: &str) {
+        let (kind, template) = id.split_once(' ').unwrap_or((id, ""));
+        let mut spec = PaneSpec {
+            kind: kind.to_owned(),
+            ..PaneSpec::default()
+        };
+        let Some(kind) = self.panes.registry().kind(kind).filter(|_| !self.settings.is_replay()) else {
+            return self.run_actions(client, &[Action::NewPane { spec, direction: None }]);
+        };
+        let dir = self.panes.focused_dir(&self.model, &self.settings);
+        spec.cwd = Some(dir.to_string_lossy().into_owned());
+        if let Some(form) = new_pane::form(kind, template, dir) {
+            self.chrome.open(form);
+        } else if let Err(error) = self.add_pane(spec) {
+            self.chrome.report(Level::Error, error);
+        }
+    }
+
+    /// Opens the pane that the form describes. If that fails, the form stays open and shows the error.
+    fn submit_pane_form(&mut self) {
+        let Some((spec, form)) = self
+            .chrome
+            .top_as::<PaneForm>()
+            .map(|form| form.spec())
+            .zip(self.chrome.pop())
+        else {
+            return;
+        };
+        if let Err(error) = self.add_pane(spec).map_err(|error| error.to_string()) {
+            self.chrome.list(Level::Warn, &error);
+            self.chrome.open(form);
+            if let Some(form) = self.chrome.top_as::<PaneForm>() {
+                form.set_error(error);
+            }
+        }
+    }
+
+    /// Handles the events of the search overlay, and closes it when the user is done.
+    pub(super) fn poll_search(&mut self) {
+        let Some((events, is_done)) = self.chrome.top_as().map(SearchOverlay::poll) else {
+            return;
+        };
+        self.chrome.touch();
+        if is_done {
+            self.chrome.pop();
+            self.touch_all();
+        }
+        if let Some(focused) = self.model.focused() {
+            events.into_iter().for_each(|event| self.on_pane_event(focused, event));
+        }
+    }
+
+    pub(super) fn console_op(&mut self, op: &ConsoleOp, pane: PaneId) -> Result<String> {
+        match op {
+            ConsoleOp::Timeline(filter) => self.open_timeline(filter, |_| {})?,
+            ConsoleOp::Around => self.show_around(self.panes.pane(pane).and_then(|pane| pane.selected_time()))?,
+            ConsoleOp::GoToAlert => self.show_around(Some(self.records.alert_time(&self.settings)?))?,
+            ConsoleOp::Time(text) => self.records.set_time(text)?,
+            ConsoleOp::TimeMenu => self.chrome.open(Purpose::Offer.with(pickers::TimeMenu)),
+            ConsoleOp::TimePrompt => self
+                .chrome
+                .open(prompts::text("time (12:03:41, 5m, A..B, live): ", ConsoleOp::Time)),
+            ConsoleOp::Back => {
+                let pane = self.records.go_back(&self.panes)?;
+                self.perform(None, Action::FocusPane(pane).into())?;
+            }
+            ConsoleOp::NotePrompt => self.chrome.open(prompts::text("note: ", ConsoleOp::Note)),
+            ConsoleOp::Note(text) => self.event_loop.set_task(self.records.note(text)?),
+            ConsoleOp::Export { path, from, to } => {
+                let (path, range) = (
+                    record::export_path(path, &self.settings)?,
+                    (from.as_deref(), to.as_deref()),
+                );
+                self.records.force_keyframes();
+                self.record(&mut Timeout::default());
+                let task = self
+                    .records
+                    .export(pane, path, range, &self.model, &self.panes, &self.settings)?;
+                self.event_loop.set_task(task);
+            }
+            ConsoleOp::ToggleRecording => {
+                if let Some(is_recorded) = self.records.toggle(pane) {
+                    self.panes.set_recorded(pane, is_recorded, &mut self.model);
+                }
+            }
+            ConsoleOp::Add(rule) => {
+                let Self {
+                    model,
+                    panes,
+                    settings,
+                    chrome,
+                    ..
+                } = self;
+                self.records
+                    .add_rule(rule.clone(), pane, model, panes.registry(), settings, chrome)?;
+            }
+            ConsoleOp::RemovePipe(number) => self.remove_rule(&self.records.pipe_settings(number)?),
+            ConsoleOp::RemoveAlert(name) => self.remove_rule(&self.records.alert_settings(name)?),
+            ConsoleOp::Pipes => self.chrome.open(self.records.board(&self.settings)),
+            ConsoleOp::PipePicker => {
+                let title = format!("pipe {} to", self.records.source_of(pane));
+                self.chrome
+                    .open(pickers::offer(&title, self.records.pipe_offers(pane, &self.panes)));
+            }
+            ConsoleOp::Status => return Ok(format!("{}\n", self.records.console_status())),
+            ConsoleOp::Filter(text) => self.filter_pane(pane, text)?,
+            ConsoleOp::SaveView(name) => {
+                let filter = self
+                    .chrome
+                    .top_as::<Timeline>()
+                    .map(|timeline| timeline.filter().to_owned());
+                let filter = filter.or_else(|| self.panes.pane(pane)?.current_filter());
+                self.event_loop
+                    .set_task(record::save_view(filter, name, &self.settings)?);
+            }
+            ConsoleOp::ViewPicker => self.chrome.open(pickers::saved_views(&self.settings)),
+            ConsoleOp::TourNext => self.chrome.tour_next(self.settings.keymap(), self.settings.fronts()),
+            ConsoleOp::TourSkip => self.chrome.skip_tour(),
+        }
+        self.chrome.touch();
+        Ok(String::new())
+    }
+
+    fn remove_rule(&mut self, settings: &qd_bus::Settings) {
+        self.model.rules_mut().retain(|rule| rule.settings != *settings);
+        self.sync_rules();
+    }
+
+    /// Filters the timeline if that is open, else a pane's rows, else the pane's records in the timeline.
+    fn filter_pane(&mut self, id: PaneId, text: &str) -> Result<()> {
+        if let Some(timeline) = self.chrome.top_as::<Timeline>() {
+            return Ok(timeline.set_filter(text).map_err(|e| e.render(text))?);
+        }
+        if self.panes.pane(id).is_some_and(|pane| pane.current_filter().is_some()) {
+            return self.call_pane(id, |pane| pane.apply_filter(text));
+        }
+        let own = Query::source_term(self.records.source_of(id));
+        let filter = if text.contains(" OR ") {
+            format!("{own} ({text})")
+        } else {
+            format!("{own} {text}")
+        };
+        self.open_timeline(&filter, |_| {})
+    }
+
+    /// Returns whether the current client sees a pane's recorded screen.
+    pub(super) fn is_rewound(&self, id: PaneId) -> bool {
+        self.records.is_rewound(id, self.clients.current(), &self.model)
+    }
+
+    /// Handles a change of the time cursor, which any pane may have moved.
+    pub(super) fn notice_time(&mut self) {
+        if self
+            .records
+            .notice_time(self.clients.current(), &self.model, &self.panes)
+        {
+            self.touch_all();
+        }
+    }
+
+    /// Loads the recorded screens of visible panes. Returns the next deadline.
+    pub(super) fn follow_time(&mut self, now: Instant) -> Option<Instant> {
+        self.records.release_cursor(&self.clients);
+        self.notice_time();
+        if let Some((at, load)) = self.records.load_stills(|id| self.clients.shows(id, &self.model)) {
+            self.in_background(load, move |session, played| {
+                session.records.show_stills(at, played, &mut session.model);
+                session.touch_all();
+            });
+        }
+        self.records.tick(now, &mut self.chrome)
+    }
+
+    pub(super) fn open_timeline(&mut self, filter: &str, prepare: impl FnOnce(&mut Timeline)) -> Result<()> {
+        let post = self.event_loop.poster();
+        let redraw = Arc::new(move || post(Box::new(|session| session.chrome.touch())));
+        self.records
+            .open_timeline(filter, redraw, &self.model, &mut self.chrome, prepare)
+    }
+
+    fn show_around(&mut self, at: Option<Timestamp>) -> Result<()> {
+        self.open_timeline("", self.records.around(at, &self.model, &self.panes))
+    }
+
+    fn poll_timeline(&mut self, client: u32) {
+        for request in self.chrome.top_as().map(Timeline::requests).unwrap_or_default() {
+            match request {
+                TimelineRequest::Reveal(record) => {
+                    let result = self.reveal(&record);
+                    self.chrome.check(result);
+                }
+                TimelineRequest::Range => self.records.toggle_range(),
+                TimelineRequest::Export => self.chrome.open(prompts::begun_command("export incident.qdb")),
+                TimelineRequest::SaveView => self
+                    .chrome
+                    .open(prompts::text("save the filter as: ", ConsoleOp::SaveView)),
+                TimelineRequest::Do(op) => self.run_actions(client, &[op.into()]),
+            }
+        }
+    }
+
+    /// Closes the timeline, and shows a record in its pane.
+    fn reveal(&mut self, record: &Record) -> Result<()> {
+        self.chrome.pop();
+        let Some(id) = self.records.go_to_record(record, &self.panes)? else {
+            return Ok(());
+        };
+        self.perform(None, Action::FocusPane(id).into())?;
+        self.call_pane(id, |pane| pane.reveal(record))
+    }
+}

@@ -1,0 +1,132 @@
+//! Finds and parses layouts, and the plugins that they name.
+
+use std::path::{Path, PathBuf};
+
+use qd_config::{Config, LoadedConfig, PluginConfig};
+use qd_mux::LayoutSpec;
+use qd_pane::Fronts;
+
+use crate::error::Result;
+
+/// The size limit of layouts, themes and saved views.
+pub(crate) const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// A layout and its warnings.
+pub(super) type FoundLayout = (LayoutSpec, Vec<String>);
+
+/// Returns the directory of the user's layouts.
+#[must_use]
+pub fn layout_dir(config: &Config, default: &Path) -> PathBuf {
+    config
+        .layout_dir
+        .as_deref()
+        .map_or_else(|| default.to_owned(), qd_os::path::expand)
+}
+
+/// Checks that a layout can be opened, and returns its warnings. Fails when the layout does not exist or is invalid.
+pub fn check_layout(fronts: Fronts, name: Option<&str>, dir: &Path) -> Result<Vec<String>, String> {
+    check_layout_with_config(fronts, name, dir, &qd_config::parse("", ""))
+}
+
+/// Like [`check_layout`], with the plugin aliases of a configuration.
+pub fn check_layout_with_config(
+    fronts: Fronts,
+    name: Option<&str>,
+    dir: &Path,
+    loaded: &LoadedConfig,
+) -> Result<Vec<String>, String> {
+    find_layout(fronts, name, dir, &plugin_config(fronts, loaded, None))
+        .map(|(_, warnings)| warnings)
+        .map_err(|e| e.to_string())
+}
+
+/// Returns a configuration's plugin settings. Relative locations start at `cwd` (default: the working directory).
+pub(super) fn plugin_config(fronts: Fronts, loaded: &LoadedConfig, cwd: Option<PathBuf>) -> PluginConfig {
+    let base_dir = cwd.or_else(|| std::env::current_dir().ok()).unwrap_or_default();
+    let has_plugins = fronts.kind(qd_mux::PaneSpec::PLUGIN).is_some();
+    PluginConfig::parse(
+        &loaded.source,
+        base_dir,
+        if has_plugins { is_installed } else { |_| false },
+    )
+}
+
+/// Finds a layout by path, in the user's directory or among the built-in ones. Built-in layouts omit the panes of
+/// engines that this build lacks.
+pub(super) fn find_layout(
+    fronts: Fronts,
+    name: Option<&str>,
+    dir: &Path,
+    plugins: &PluginConfig,
+) -> Result<FoundLayout> {
+    let name = name.unwrap_or("default");
+    let is_path = name.contains('/') || name.ends_with(".kdl");
+    let paths = [name.into(), qd_os::path::expand(name), dir.join(name)]
+        .into_iter()
+        .filter(|_| is_path);
+    for file in &paths.chain([dir.join(format!("{name}.kdl"))]).collect::<Vec<_>>() {
+        let read = qd_os::blocking::check_responds(file).and_then(|()| qd_os::input::read_text(file, MAX_FILE_BYTES));
+        let text = match read {
+            Ok(t) => t,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
+            Err(e) => return Err(format!("cannot read the layout {}: {e}", file.display()).into()),
+        };
+        let mut found = parse_layout(&text, &file.to_string_lossy(), plugins)?;
+        with_arrangements(&mut found, file, plugins)?;
+        return Ok(found);
+    }
+    match qd_config::builtin_layout(name) {
+        Some(text) => {
+            let (mut layout, findings) = parse_layout(text, name, plugins)?;
+            layout.remove_kinds(&|kind| fronts.missing_engine_error(kind).is_some());
+            Ok((layout, findings))
+        }
+        None if name.contains('/') => Err(format!("there is no layout file {name}").into()),
+        None => Err(format!(
+            "there is no layout \u{201c}{name}\u{201d} in {} and none built in",
+            dir.display()
+        )
+        .into()),
+    }
+}
+
+/// Adds the swap layouts of `NAME.swap.kdl`, as zellij does.
+fn with_arrangements(found: &mut FoundLayout, layout: &Path, plugins: &PluginConfig) -> Result<()> {
+    let file = layout.with_extension("swap.kdl");
+    let text = match qd_os::input::read_text(&file, MAX_FILE_BYTES) {
+        Ok(t) => t,
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(e) => return Err(format!("cannot read the layouts in {}: {e}", file.display()).into()),
+    };
+    let loaded = qd_config::load_arrangements_with_plugins(&text, &file.to_string_lossy(), plugins);
+    let findings = loaded.diagnostics.iter().map(|d| d.render(&text));
+    let Some(more) = loaded.layout else {
+        return Err(findings.collect::<Vec<_>>().join("\n").into());
+    };
+    found.1.extend(findings);
+    found.0.swap_tiled.extend(more.swap_tiled);
+    found.0.swap_floating.extend(more.swap_floating);
+    Ok(())
+}
+
+/// Parses a layout and returns it with its warnings.
+pub(super) fn parse_layout(text: &str, file: &str, plugins: &PluginConfig) -> Result<FoundLayout> {
+    let loaded = qd_config::load_layout_with_plugins(text, file, plugins);
+    match loaded.layout {
+        Some(l) => Ok((l, loaded.diagnostics.iter().map(|d| d.render(text)).collect())),
+        None => Err(loaded
+            .diagnostics
+            .iter()
+            .map(|d| d.render(text))
+            .collect::<Vec<_>>()
+            .join("\n")
+            .into()),
+    }
+}
+
+/// Returns whether a plugin's file exists.
+pub(crate) fn is_installed(location: &str) -> bool {
+    let path = location.strip_prefix("file:").map(qd_os::path::expand);
+    path.is_none_or(|path| qd_os::blocking::check_responds(&path).is_ok())
+        && qd_plugin::is_installed(location, Path::new("/"))
+}

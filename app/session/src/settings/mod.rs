@@ -1,0 +1,394 @@
+//! The session's name, options and configuration, which is reloaded when its file changes.
+
+mod layouts;
+mod options;
+mod paths;
+mod themes;
+
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use qd_config::{Config, Hints, LoadedConfig, PluginConfig, Severity};
+use qd_core::Wake;
+use qd_mux::{Frames, Keymap, LayoutSource, Mode, Model, PaneOp};
+use qd_os::blocking::BlockingCall;
+use qd_pane::{CopyOnSelect, Fronts, TerminalOptions};
+use qd_sockets::{SocketDir, SocketError};
+use qd_ui::Theme;
+
+use crate::{
+    chrome::{Chrome, Level},
+    error::Result,
+    replay::Replay,
+};
+use layouts::{FoundLayout, find_layout, parse_layout, plugin_config};
+pub(crate) use layouts::{MAX_FILE_BYTES, is_installed};
+pub use layouts::{check_layout, check_layout_with_config, layout_dir};
+pub use options::{Options, RestorePolicy, TestPanes, Welcome};
+pub(crate) use paths::{INPUT_SETTINGS, is_path_setting};
+pub use themes::{configured_theme, find_theme, theme_dir};
+
+/// The environment variable that passes the options of `qd options` to a new session, as configuration text.
+pub const OPTIONS_VARIABLE: &str = "QD_OPTIONS";
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Loads the configuration of this session: the file, and the options that it was started with.
+fn load_config(path: &Path) -> LoadedConfig {
+    let mut loaded = qd_config::load(path);
+    if let Ok(text) = std::env::var(OPTIONS_VARIABLE)
+        && loaded.override_options(&text).is_err()
+    {
+        tracing::warn!("{OPTIONS_VARIABLE} has invalid options");
+    }
+    loaded
+}
+
+fn stamp(path: &Path) -> Option<SystemTime> {
+    std::fs::metadata(path).and_then(|m| m.modified()).ok()
+}
+
+fn report_diagnostics(loaded: &LoadedConfig, chrome: &mut Chrome) {
+    let (errors, warnings): (Vec<_>, Vec<_>) = loaded.diagnostics.iter().partition(|d| d.severity == Severity::Error);
+    chrome.report_warnings(
+        "the configuration",
+        warnings.iter().map(|d| d.render(&loaded.source)).collect(),
+    );
+    for error in errors {
+        chrome.report(Level::Error, error.render(&loaded.source).trim_end());
+    }
+}
+
+/// Returns the configured theme, or its light or dark variant if the terminal reported its background.
+fn theme_of(config: &Config, light: Option<bool>, chrome: &mut Chrome) -> Option<Theme> {
+    let name = match light {
+        Some(true) => config.theme_light.as_ref(),
+        Some(false) => config.theme_dark.as_ref(),
+        None => None,
+    };
+    let theme = configured_theme(config, name.unwrap_or(&config.theme));
+    theme
+        .inspect_err(|text| chrome.log(Level::Error, text))
+        .ok()
+        .or_else(|| Theme::builtin("ansi16"))
+}
+
+pub(crate) struct Settings {
+    options: Options,
+    fronts: Fronts,
+    /// When the session was created, and when this server started.
+    created: SystemTime,
+    started: Instant,
+    config: Config,
+    keymap: Keymap,
+    theme: Theme,
+    hints: Hints,
+    plugins: PluginConfig,
+    /// The modification time of the configuration file, its unfinished check, and the time of the next one.
+    stamp: Option<SystemTime>,
+    check: Option<BlockingCall<Option<SystemTime>>>,
+    next_check: Instant,
+}
+
+impl Settings {
+    /// Loads the configuration and reports its problems. Returns `None` if not even a built-in theme can be read.
+    pub(crate) fn load(fronts: Fronts, options: Options, chrome: &mut Chrome) -> Option<Self> {
+        let (loaded, now) = (load_config(&options.config_path), Instant::now());
+        let theme = theme_of(&loaded.config, None, chrome)?;
+        report_diagnostics(&loaded, chrome);
+        Some(Self {
+            fronts,
+            created: SystemTime::now(),
+            started: now,
+            theme,
+            hints: loaded.config.hints,
+            plugins: plugin_config(fronts, &loaded, options.cwd.clone()),
+            config: loaded.config,
+            keymap: loaded.keymap,
+            stamp: stamp(&options.config_path),
+            check: None,
+            next_check: now,
+            options,
+        })
+    }
+
+    /// Reloads the configuration. Invalid settings are reported and keep their defaults. Returns whether all were valid.
+    pub(crate) fn reload(&mut self, chrome: &mut Chrome) -> bool {
+        let loaded = load_config(&self.options.config_path);
+        report_diagnostics(&loaded, chrome);
+        let is_valid = !loaded.has_errors();
+        self.plugins = plugin_config(self.fronts, &loaded, self.options.cwd.clone());
+        (self.hints, self.config, self.keymap) = (loaded.config.hints, loaded.config, loaded.keymap);
+        is_valid
+    }
+
+    /// Reads the configuration's modification time on another thread, since the home directory can hang.
+    pub(crate) fn start_check(&mut self, now: Instant, waker: impl FnOnce() -> Wake) {
+        if now < self.next_check {
+            return;
+        }
+        self.next_check = now + CHECK_INTERVAL;
+        if self.check.is_none() {
+            let (path, known, wake) = (self.options.config_path.clone(), self.stamp, waker());
+            let finished = move |found| {
+                if found != known {
+                    wake();
+                }
+            };
+            self.check = BlockingCall::start(move || stamp(&path), finished).ok();
+        }
+    }
+
+    /// Returns whether a check has finished and found the file changed.
+    pub(crate) fn take_change(&mut self) -> bool {
+        let Some(found) = self.check.as_ref().and_then(BlockingCall::try_take) else {
+            return false;
+        };
+        self.check = None;
+        std::mem::replace(&mut self.stamp, found) != found
+    }
+
+    pub(crate) fn options(&self) -> &Options {
+        &self.options
+    }
+
+    pub(crate) fn fronts(&self) -> Fronts {
+        self.fronts
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) fn keymap(&self) -> &Keymap {
+        &self.keymap
+    }
+
+    pub(crate) fn plugins(&self) -> &PluginConfig {
+        &self.plugins
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.options.name
+    }
+
+    pub(crate) fn set_name(&mut self, name: &str) {
+        name.clone_into(&mut self.options.name);
+    }
+
+    pub(crate) fn replay(&self) -> Option<&Replay> {
+        self.options.replay.as_ref()
+    }
+
+    pub(crate) fn is_replay(&self) -> bool {
+        self.options.replay.is_some()
+    }
+
+    pub(crate) fn is_welcome(&self) -> bool {
+        self.options.welcome == Welcome::Yes
+    }
+
+    pub(crate) fn sockets(&self) -> &SocketDir {
+        &self.options.sockets
+    }
+
+    /// Creates the directory of the sockets again, which may move it.
+    pub(crate) fn reopen_sockets(&mut self) -> Result<(), SocketError> {
+        self.options.sockets.reopen().map(|dir| self.options.sockets = dir)
+    }
+
+    /// Returns the session's creation time, since the Unix epoch.
+    pub(crate) fn created(&self) -> Duration {
+        self.created.duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    pub(crate) fn set_created(&mut self, unix_seconds: u64) {
+        self.created = UNIX_EPOCH + Duration::from_secs(unix_seconds);
+    }
+
+    pub(crate) fn age(&self) -> Duration {
+        self.created.elapsed().unwrap_or_default()
+    }
+
+    pub(crate) fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    pub(crate) fn frames(&self) -> Frames {
+        if self.config.pane_frames.is_on() {
+            Frames::On
+        } else {
+            Frames::Off
+        }
+    }
+
+    /// Returns the mode that a client starts in.
+    pub(crate) fn initial_mode(&self, model: &Model) -> Mode {
+        match self.config.default_mode {
+            Mode::Lock => Mode::Lock,
+            _ => model.base_mode(),
+        }
+    }
+
+    pub(crate) fn terminal_options(&self) -> TerminalOptions {
+        let on = self.config.copy_on_select.is_on();
+        TerminalOptions {
+            copy_on_select: if on { CopyOnSelect::Yes } else { CopyOnSelect::No },
+            copy_keys: self.config.copy_keys,
+        }
+    }
+
+    pub(crate) fn layout_dir(&self) -> PathBuf {
+        layout_dir(&self.config, &self.options.layout_dir)
+    }
+
+    pub(crate) fn layout(&self, source: &LayoutSource) -> Result<FoundLayout> {
+        let name = match source {
+            LayoutSource::Usual => self.options.layout.as_deref().or(self.config.default_layout.as_deref()),
+            LayoutSource::Named(name) => Some(name.as_str()),
+            LayoutSource::Text(text) => return parse_layout(text, "layout", &self.plugins),
+        };
+        find_layout(self.fronts, name, &self.layout_dir(), &self.plugins)
+    }
+
+    pub(crate) fn hints(&self) -> Hints {
+        self.hints
+    }
+
+    pub(crate) fn cycle_hints(&mut self) {
+        self.hints = match self.hints {
+            Hints::Full => Hints::Short,
+            Hints::Short => Hints::Off,
+            Hints::Off => Hints::Full,
+        };
+    }
+
+    pub(crate) fn theme(&self) -> &Theme {
+        &self.theme
+    }
+
+    pub(crate) fn theme_names(&self) -> Vec<String> {
+        themes::theme_names(&self.config)
+    }
+
+    /// Switches to the configured theme for a light or dark terminal.
+    pub(crate) fn adapt_theme(&mut self, light: Option<bool>, chrome: &mut Chrome) {
+        if let Some(theme) = theme_of(&self.config, light, chrome) {
+            self.theme = theme;
+        }
+    }
+
+    /// Switches to a theme. The configuration keeps its own until [`Settings::keep_theme`].
+    pub(crate) fn preview_theme(&mut self, name: &str) -> Result<()> {
+        self.theme = configured_theme(&self.config, name)?;
+        Ok(())
+    }
+
+    pub(crate) fn keep_theme(&mut self, name: String) {
+        self.config.theme = name;
+    }
+
+    /// Returns the name of the theme that `set-dark-theme`, `set-light-theme` or `toggle-theme` switches to.
+    pub(crate) fn theme_variant(&self, op: PaneOp) -> Result<String> {
+        let is_light = self.config.theme_light.as_ref() == Some(&self.config.theme);
+        let (name, option) = if op == PaneOp::SetDarkTheme || op == PaneOp::ToggleTheme && is_light {
+            (&self.config.theme_dark, "theme_dark")
+        } else {
+            (&self.config.theme_light, "theme_light")
+        };
+        Ok(name
+            .clone()
+            .ok_or_else(|| format!("{option} is not set in the configuration"))?)
+    }
+
+    /// Returns whether the user has never run a session, and records that they now have.
+    pub(crate) fn take_first_run(&self) -> bool {
+        let marker = self.options.state_dir.join("greeted");
+        if marker.exists() || self.options.replay.is_some() || self.options.config_path.exists() {
+            return false;
+        }
+        if let Err(e) =
+            qd_os::private::create_dir_all(&self.options.state_dir).and_then(|()| qd_os::private::write(&marker, ""))
+        {
+            tracing::warn!("cannot write {}: {e}", marker.display());
+        }
+        true
+    }
+
+    /// Sets the leader for this session, and saves it if there is no configuration file yet.
+    pub(crate) fn choose_leader(&mut self, key: &str, chrome: &mut Chrome) {
+        let Ok(chord) = key.parse() else { return };
+        self.keymap.set_leader(Some(chord));
+        self.config.leader = Some(chord);
+        let path = self.options.config_path.clone();
+        let line = format!("keybinds leader=\"{key}\" {{\n}}\n");
+        let text = if path.exists() {
+            format!(
+                "{key} opens the menu in this session. To keep it: {} in {}",
+                line.trim().replace('\n', " "),
+                path.display()
+            )
+        } else {
+            let made = path
+                .parent()
+                .map_or(Ok(()), std::fs::create_dir_all)
+                .and_then(|()| std::fs::write(&path, line));
+            self.stamp = stamp(&path);
+            match made {
+                Ok(()) => format!("{key} opens the menu, written to {}", path.display()),
+                Err(e) => format!(
+                    "{key} opens the menu in this session; cannot write {}: {e}",
+                    path.display()
+                ),
+            }
+        };
+        chrome.report(Level::Info, text);
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// Returns the settings of a session named `test` that keeps everything in `dir`.
+    pub(crate) fn settings(dir: &Path, config: &str) -> Settings {
+        std::fs::write(dir.join("config.kdl"), config).unwrap();
+        let options = Options {
+            name: "test".to_owned(),
+            sockets: SocketDir::open(&dir.join("run")).unwrap(),
+            config_path: dir.join("config.kdl"),
+            state_dir: dir.join("state"),
+            layout_dir: dir.join("layouts"),
+            layout: None,
+            cwd: Some(dir.to_owned()),
+            detached: None,
+            test_panes: TestPanes::Hidden,
+            revive: RestorePolicy::Lost,
+            welcome: Welcome::No,
+            replay: None,
+        };
+        Settings::load(Fronts::default(), options, &mut Chrome::new()).unwrap()
+    }
+
+    #[test]
+    fn an_invalid_setting_is_reported_and_the_others_are_reloaded() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut settings, mut chrome) = (settings(dir.path(), ""), Chrome::new());
+        assert_eq!(settings.frames(), Frames::On);
+        std::fs::write(dir.path().join("config.kdl"), "pane_frames #false\nframe_rate \"fast\"").unwrap();
+        assert!(!settings.reload(&mut chrome));
+        assert_eq!((settings.frames(), chrome.messages().unseen_errors()), (Frames::Off, 1));
+    }
+
+    #[test]
+    fn toggling_alternates_between_the_theme_variants() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut settings = settings(dir.path(), "theme_light \"ansi16\"");
+        let light = settings.theme_variant(PaneOp::ToggleTheme).unwrap();
+        assert_eq!(light, "ansi16");
+        settings.keep_theme(light);
+        let error = settings.theme_variant(PaneOp::ToggleTheme).unwrap_err();
+        assert_eq!(error.to_string(), "theme_dark is not set in the configuration");
+    }
+}
