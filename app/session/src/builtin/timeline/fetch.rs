@@ -200,6 +200,10 @@ fn load(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use qd_recorder::Recorder;
+
     use qd_core::{Instant, Mono, Severity, SourceId};
 
     use super::*;
