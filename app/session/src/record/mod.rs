@@ -237,7 +237,7 @@ pub(crate) mod tests {
         );
         let mut records = Records::new(&registry, &settings);
         for (name, above) in [("valid", "0"), ("invalid", "many")] {
-            let values = [("name", name), ("above", above), ("within", "1m")];
+            let values = [("name", name), ("above", above), ("filter", "level:error")];
             let settings = values.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
             model.rules_mut().push(Rule {
                 kind: RuleKind::Alert,
