@@ -170,7 +170,13 @@ impl Session {
                 other => effects.push(other),
             }
         }
-        self.run_effects(effects);
+        // A new pane changes only the layout of its own tab.
+        let adds_pane = matches!(i.action, Action::NewPane { .. } | Action::Arrange(Arrange::Open(_)));
+        let only = done
+            .created_pane
+            .filter(|_| adds_pane)
+            .and_then(|pane| self.model.pane_tab(pane));
+        self.run_effects_in(only, effects);
         // An action on a pane that names only a tab means that tab's focused pane.
         i.target.pane = i.target.pane.or_else(|| Some(self.model.tab(i.target.tab?)?.focused));
         if let Some(pane) = i.target.pane.filter(|_| !delegated.is_empty()) {

@@ -178,14 +178,12 @@ impl Session {
             Predecessor::Saved(saved) => self.restore_state(*saved),
         };
         self.persist.open();
-        let (count, mode) = (
-            held.len(),
-            if was.blank {
-                RestoreMode::Nothing
-            } else {
-                RestoreMode::Everything
-            },
-        );
+        let count = held.len();
+        let mode = if was.blank {
+            RestoreMode::Nothing
+        } else {
+            RestoreMode::Everything
+        };
         for (id, SavedSlot { spec, key, pipe }) in slots.into_iter().map(|(id, slot)| (PaneId(id), slot)) {
             if self.model.pane(id).is_none() {
                 continue;
@@ -210,7 +208,7 @@ impl Session {
         // Terminals started after the last save belong to no pane.
         held.into_values().for_each(|terminal| link.refuse(terminal));
         self.model.set_mode(self.settings.initial_mode(&self.model));
-        self.relayout();
+        self.relayout(None);
         self.reap_all();
         persist::report_takeover(was, count, &self.records, &mut self.chrome);
         if was.refused.is_some() {
@@ -314,12 +312,9 @@ impl Session {
     /// user types.
     fn read_panes(&mut self, ready: &[Ready]) {
         let now = Instant::now();
-        let panes = ready.iter().filter_map(|r| {
-            if let Token::Pane(id) = r.token {
-                Some((PaneId(id), *r))
-            } else {
-                None
-            }
+        let panes = ready.iter().filter_map(|r| match r.token {
+            Token::Pane(id) => Some((PaneId(id), *r)),
+            _ => None,
         });
         let (first, rest): (Vec<_>, Vec<_>) =
             panes.partition(|(id, _)| self.panes.get(*id).is_some_and(|slot| slot.is_echoing(now)));

@@ -1,7 +1,7 @@
 //! Carries out the model's effects on panes, and routes the panes' output, events and exits.
 
 use qd_frame::{ColorDepth, Frame};
-use qd_mux::{Action, Effect, Mode, Model, OnExit, PaneId, PaneSpec, PaneState};
+use qd_mux::{Action, Effect, Mode, Model, OnExit, PaneId, PaneSpec, PaneState, TabId};
 use qd_pane::{Focus, Pane, PaneEvent};
 use qd_tty::InputEvent;
 use qd_ui::{Glyphs, ResolvedTheme};
@@ -31,6 +31,11 @@ impl Session {
     }
 
     pub(super) fn run_effects(&mut self, effects: Vec<Effect>) {
+        self.run_effects_in(None, effects);
+    }
+
+    /// Carries out the effects of a change to the layout of one tab (default: any).
+    pub(super) fn run_effects_in(&mut self, tab: Option<TabId>, effects: Vec<Effect>) {
         // Before the panes, so that a pipe has their first records.
         self.sync_rules();
         for effect in effects {
@@ -44,7 +49,7 @@ impl Session {
                     self.emit_pane("pane-closed", pane, json!({}));
                     self.close(pane);
                 }
-                Effect::Relayout => self.relayout(),
+                Effect::Relayout => self.relayout(tab),
                 Effect::TabChanged => {
                     self.emit("tab-focused", |clients, model| {
                         let (tab, name) = model.active_tab().map(|tab| (tab.id.0, &tab.name)).unzip();
@@ -69,17 +74,20 @@ impl Session {
             .sync_rules(&mut self.model, self.panes.registry(), &self.settings, &mut self.chrome);
     }
 
-    /// Gives every pane its size.
-    pub(super) fn relayout(&mut self) {
-        self.clients
-            .for_each_tab(&mut self.model, |model, tab| self.panes.resize_tab(tab, model));
+    /// Gives the panes of one tab (default: all) their sizes.
+    pub(super) fn relayout(&mut self, only: Option<TabId>) {
+        self.clients.for_each_tab(&mut self.model, |model, tab| {
+            if only.is_none_or(|only| only == tab) {
+                self.panes.resize_tab(tab, model);
+            }
+        });
         self.touch_all();
     }
 
     /// Resizes every tab to the clients that show it.
     pub(super) fn fit_to_clients(&mut self) {
         if self.clients.fit_tabs(&mut self.model) {
-            self.relayout();
+            self.relayout(None);
         }
     }
 
@@ -198,7 +206,7 @@ impl Session {
     pub(super) fn respawn(&mut self, id: PaneId) {
         if let Some((spec, _dropped_afterwards)) = self.panes.take_for_reopening(id) {
             self.spawn(id, spec);
-            self.relayout();
+            self.relayout(None);
         }
     }
 
