@@ -17,7 +17,7 @@ pub(crate) struct Float {
 }
 
 /// A tab: a name, and panes that share the screen.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Tab {
     /// The tab's ID.
     pub id: TabId,

@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc};
 use qd_frame::Frame;
 use qd_mux::Model;
 use qd_pane::{Focus, Pane, PaneEvent};
-use qd_search_live::{Kind, Source, Texts};
+use qd_search_source::{Kind, Source, Texts};
 use qd_tty::{InputEvent, KeyEvent, MouseEvent, Rect, Size};
 use qd_ui::{Outcome, Overlay, ResolvedTheme, Role};
 

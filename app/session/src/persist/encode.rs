@@ -1,8 +1,8 @@
-//! Encodes the saved state as JSON. The text of each pane is cached, so a change costs little more than copying the rest.
+//! Encodes the saved state as JSON. The text of each pane and tab is cached, so a change costs little more than copying the rest.
 
 use std::io::Write as _;
 
-use qd_mux::{Model, PaneInfo};
+use qd_mux::{Model, PaneInfo, Tab};
 use serde::{
     Serialize, Serializer,
     ser::{Error as _, Impossible, SerializeStruct},
@@ -22,15 +22,24 @@ pub(super) fn write_member<T: ?Sized + Serialize>(out: &mut Vec<u8>, key: &str, 
     serde_json::to_writer(out, value)
 }
 
-/// The members of an object by ascending ID, each with the value that it was encoded from.
-pub(super) struct MapCache<T>(Vec<(u32, Box<T>, Vec<u8>)>);
+/// The members of an object by ascending ID, or of an array by index, each with the value that it was encoded from.
+pub(super) struct MemberCache<T> {
+    members: Vec<(u32, Box<T>, Vec<u8>)>,
+    is_object: bool,
+}
 
-impl<T: Serialize> MapCache<T> {
-    pub(super) fn new() -> Self {
-        Self(Vec::new())
+impl<T: Serialize> MemberCache<T> {
+    pub(super) fn object() -> Self {
+        let (members, is_object) = (Vec::new(), true);
+        Self { members, is_object }
     }
 
-    /// Writes an object of `items`, which ascend by ID. Only those that differ from the last call are encoded.
+    pub(super) fn array() -> Self {
+        let (members, is_object) = (Vec::new(), false);
+        Self { members, is_object }
+    }
+
+    /// Writes `items`, which ascend by ID. Only those that differ from the last call are encoded.
     pub(super) fn write<I>(
         &mut self,
         out: &mut Vec<u8>,
@@ -38,40 +47,45 @@ impl<T: Serialize> MapCache<T> {
         is_same: impl Fn(&T, &I) -> bool,
         to_value: impl Fn(I) -> T,
     ) -> Result<()> {
-        let capacity = self.0.len() + 1;
-        let mut cached = std::mem::replace(&mut self.0, Vec::with_capacity(capacity))
+        let capacity = self.members.len() + 1;
+        let mut cached = std::mem::replace(&mut self.members, Vec::with_capacity(capacity))
             .into_iter()
             .peekable();
-        out.push(b'{');
+        out.push(if self.is_object { b'{' } else { b'[' });
         for (id, item) in items {
             while cached.next_if(|(old, ..)| *old < id).is_some() {}
             let member = match cached.next_if(|(old, value, _)| *old == id && is_same(value, &item)) {
                 Some(member) => member,
                 None => {
                     let (value, mut text) = (Box::new(to_value(item)), Vec::new());
-                    write!(text, "\"{id}\":").map_err(Error::io)?;
+                    if self.is_object {
+                        write!(text, "\"{id}\":").map_err(Error::io)?;
+                    }
                     serde_json::to_writer(&mut text, &value)?;
                     (id, value, text)
                 }
             };
-            out.extend((!self.0.is_empty()).then_some(b','));
+            out.extend((!self.members.is_empty()).then_some(b','));
             out.extend_from_slice(&member.2);
-            self.0.push(member);
+            self.members.push(member);
         }
-        out.push(b'}');
+        out.push(if self.is_object { b'}' } else { b']' });
         Ok(())
     }
 }
 
-/// Writes a model as `serde_json` does, but takes its field `panes` from a cache.
-pub(super) fn write_model(out: &mut Vec<u8>, model: &Model, panes: &mut MapCache<PaneInfo>) -> Result<()> {
-    model.serialize(ModelWriter { out, model, panes })
+/// The encoded panes and tabs of a model.
+pub(super) type ModelCache = (MemberCache<PaneInfo>, MemberCache<Tab>);
+
+/// Writes a model as `serde_json` does, but takes its fields `panes` and `tabs` from a cache.
+pub(super) fn write_model(out: &mut Vec<u8>, model: &Model, cache: &mut ModelCache) -> Result<()> {
+    model.serialize(ModelWriter { out, model, cache })
 }
 
 struct ModelWriter<'a> {
     out: &'a mut Vec<u8>,
     model: &'a Model,
-    panes: &'a mut MapCache<PaneInfo>,
+    cache: &'a mut ModelCache,
 }
 
 impl SerializeStruct for ModelWriter<'_> {
@@ -79,13 +93,22 @@ impl SerializeStruct for ModelWriter<'_> {
     type Error = Error;
 
     fn serialize_field<T: ?Sized + Serialize>(&mut self, key: &'static str, value: &T) -> Result<()> {
-        if key != "panes" {
-            return write_member(self.out, key, value);
+        let Self {
+            out,
+            model,
+            cache: (panes, tabs),
+        } = self;
+        write_key(out, key);
+        match key {
+            "panes" => panes.write(
+                out,
+                model.panes().map(|info| (info.id.0, info)),
+                |a, b| a == *b,
+                PaneInfo::clone,
+            ),
+            "tabs" => tabs.write(out, (0..).zip(model.tabs()), |a, b| a == *b, Tab::clone),
+            _ => serde_json::to_writer(out, value),
         }
-        write_key(self.out, key);
-        let panes = self.model.panes().map(|info| (info.id.0, info));
-        self.panes
-            .write(self.out, panes, |old, new| old == *new, PaneInfo::clone)
     }
 
     fn end(self) -> Result<()> {
@@ -141,7 +164,8 @@ mod tests {
 
     #[test]
     fn a_model_is_encoded_as_by_serde_json_after_every_change() {
-        let (mut model, mut cache) = (Model::new("test", qd_tty::Size::new(80, 24)), MapCache::new());
+        let mut model = Model::new("test", qd_tty::Size::new(80, 24));
+        let mut cache = (MemberCache::object(), MemberCache::array());
         let mut check = |model: &Model| {
             let mut out = Vec::new();
             write_model(&mut out, model, &mut cache).unwrap();
@@ -162,7 +186,7 @@ mod tests {
 
     #[test]
     fn only_changed_members_are_encoded_again() {
-        let (mut cache, mut out, encoded) = (MapCache::new(), Vec::new(), RefCell::new(String::new()));
+        let (mut cache, mut out, encoded) = (MemberCache::object(), Vec::new(), RefCell::new(String::new()));
         for items in [[(1, 'a'), (2, 'b'), (3, 'c')], [(2, 'x'), (3, 'c'), (4, 'd')]] {
             let to_value = |letter| {
                 encoded.borrow_mut().push(letter);

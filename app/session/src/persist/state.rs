@@ -8,12 +8,12 @@ use std::{
     os::{fd::OwnedFd, unix::fs::FileExt},
 };
 
-use qd_mux::{Effect, LayoutSpec, Model, PaneId, PaneInfo, PaneSpec};
+use qd_mux::{Effect, LayoutSpec, Model, PaneId, PaneSpec};
 use qd_terminal::{InheritedState, InheritedTerminal, Link};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::encode::{MapCache, write_key, write_member, write_model};
+use super::encode::{MemberCache, ModelCache, write_key, write_member, write_model};
 use crate::{
     chrome::{Chrome, Level},
     clients::{Clients, Variables},
@@ -79,8 +79,8 @@ pub(super) struct StateFile {
     next: Vec<u8>,
     /// The generation of the chrome that was last saved.
     generation: u64,
-    panes: MapCache<PaneInfo>,
-    slots: MapCache<SavedSlot>,
+    model: ModelCache,
+    slots: MemberCache<SavedSlot>,
 }
 
 impl StateFile {
@@ -91,8 +91,8 @@ impl StateFile {
             last: Vec::new(),
             next: Vec::new(),
             generation: 0,
-            panes: MapCache::new(),
-            slots: MapCache::new(),
+            model: (MemberCache::object(), MemberCache::array()),
+            slots: MemberCache::object(),
         }
     }
 
@@ -137,7 +137,7 @@ impl StateFile {
             out.push(b'{');
             write_member(out, "created", &settings.created().as_secs())?;
             write_key(out, "model");
-            write_model(out, model, &mut self.panes)?;
+            write_model(out, model, &mut self.model)?;
             write_key(out, "slots");
             let slots = panes
                 .iter_mut()

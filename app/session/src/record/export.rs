@@ -13,7 +13,7 @@ use qd_mux::{Action, Model, OnExit, PaneId, PaneSpec};
 use qd_os::atomic::{Fsync, StagedFile, unique_path};
 use qd_pane::Pane as _;
 use qd_recorder::{Query, Reader, Redaction, bundle, export};
-use qd_search_live::{Kind, Source, Text, Texts};
+use qd_search_source::{Kind, Source, Text, Texts};
 
 use super::{Records, redaction};
 use crate::{
