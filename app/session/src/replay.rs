@@ -150,9 +150,7 @@ impl Replay {
     pub fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
     }
-}
 
-impl Replay {
     pub(crate) fn recording(&self) -> &Recording {
         &self.recording
     }

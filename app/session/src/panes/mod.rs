@@ -396,6 +396,17 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_reopened_pane_repeats_no_generation() {
+        let dir = tempfile::tempdir().unwrap();
+        let ((_, mut panes), id) = (placeholders(&settings(dir.path(), ""), &["a"]), PaneId(1));
+        panes.touch(id);
+        let before = panes.get(id).unwrap().generation(panes.epoch());
+        let (spec, _) = panes.take_for_reopening(id).unwrap();
+        panes.insert(id, Slot::new(Box::new(IdlePane::deferred("a", "reopened")), spec));
+        assert!(panes.get(id).unwrap().generation(panes.epoch()) > before);
+    }
+
+    #[test]
     fn a_panic_crashes_only_its_pane() {
         let dir = tempfile::tempdir().unwrap();
         let (_, mut panes) = placeholders(&settings(dir.path(), ""), &["a", "b"]);

@@ -96,6 +96,8 @@ impl Panes {
     /// the old slot.
     pub(crate) fn take_for_reopening(&mut self, id: PaneId) -> Option<(PaneSpec, Slot)> {
         let slot = self.remove(id)?;
+        // The next slot counts from 1. Subscribers would miss its screen if it repeated a generation of this one.
+        self.epoch += slot.generation;
         let mut spec = slot.spec.clone();
         spec.args
             .retain(|name, _| ![PaneSpec::SUSPENDED, LAZY, CHOOSE].contains(&name.as_str()));
