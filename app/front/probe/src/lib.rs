@@ -16,6 +16,11 @@ pub const FRONT: Front = Front::new(
     &[&Commands::new::<cli::ProbeCommands>(), &Check::new("probes", probes)],
 );
 
+/// Replaces a missing or empty text with `-`.
+fn or_dash(text: Option<String>) -> String {
+    text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
+}
+
 fn probes() -> CheckResult {
     use qd_probe_loader::{Capability, LoadError};
     match qd_probe_loader::kernel_btf().and_then(|_| qd_probe_loader::require(&Capability::TRACING)) {

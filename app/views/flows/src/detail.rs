@@ -6,7 +6,10 @@ use qd_proxy_content::{Body, Kind, Limits, Rules, escape, show, show_websocket};
 use qd_proxy_telemetry::{Message, export::redact_flow, flow::FlowProtocol};
 use qd_ui::Role;
 
-use crate::{StoredFlow, export, rows::status_role};
+use crate::{
+    StoredFlow, export,
+    rows::{status_role, status_text},
+};
 
 /// Only a flow with fetches has the last one.
 const SECTIONS: &[&str] = &["request", "response", "timing", "raw", "fetches"];
@@ -28,8 +31,7 @@ pub(crate) fn build(flow: &StoredFlow, section: usize, format: Option<Kind>, tim
     let lines = match section {
         REQUEST => request(flow, format),
         RESPONSE => response(flow, format),
-        TIMING if let Some(origin) = &flow.origin => origin.timing(flow.record()),
-        TIMING => timing(),
+        TIMING => timing_section(flow, timing),
         FETCHES => fetches(flow),
         _ => raw(flow),
     };
@@ -44,6 +46,17 @@ pub(crate) fn build(flow: &StoredFlow, section: usize, format: Option<Kind>, tim
     }
 }
 
+/// Returns the start of a flow, the lines of its origin or else of `timing`, and its comment.
+fn timing_section(flow: &StoredFlow, timing: &dyn Fn() -> Vec<Line>) -> Vec<Line> {
+    let record = flow.record();
+    let mut lines = vec![field("started", record.started.date_time(&qd_kit::now().zone))];
+    lines.extend(flow.origin.as_ref().map_or_else(timing, |origin| origin.timing(record)));
+    if flow.running().is_none() && !record.notes.comment.is_empty() {
+        lines.push(field("comment", &record.notes.comment));
+    }
+    lines
+}
+
 /// Returns the body format that follows the current one.
 pub(crate) fn next_format(flow: &StoredFlow, section: usize, current: Option<Kind>) -> Kind {
     let message = if section == REQUEST {
@@ -52,19 +65,13 @@ pub(crate) fn next_format(flow: &StoredFlow, section: usize, current: Option<Kin
         &flow.record().response
     };
     let current = current.unwrap_or_else(|| show_body(message, None).kind);
-    Kind::ALL
-        .iter()
-        .skip_while(|kind| **kind != current)
-        .nth(1)
-        .copied()
-        .unwrap_or(Kind::ALL[0])
+    let mut from_current = Kind::ALL.iter().skip_while(|kind| **kind != current);
+    from_current.nth(1).copied().unwrap_or(Kind::ALL[0])
 }
 
 pub(crate) fn plain(lines: Vec<Line>) -> Vec<String> {
-    lines
-        .into_iter()
-        .map(|spans| spans.into_iter().map(|(text, _)| text).collect())
-        .collect()
+    let text = |spans: Line| spans.into_iter().map(|(text, _)| text).collect();
+    lines.into_iter().map(text).collect()
 }
 
 pub(crate) fn request_text(flow: &StoredFlow) -> Vec<String> {
@@ -78,17 +85,14 @@ pub(crate) fn response_text(flow: &StoredFlow) -> Vec<String> {
 /// Returns the status and the request of a fetch.
 fn fetch_heading(fetch: &StoredFlow) -> Line {
     let status = fetch.record().status;
-    let cause = Some(&fetch.record().error).filter(|cause| !cause.is_empty());
+    let cause = match fetch.record().error.as_str() {
+        "" => String::new(),
+        cause => format!(" {cause}"),
+    };
     vec![
         ("fetch ".to_owned(), Role::TextDim),
-        (
-            status.map_or_else(|| "-".to_owned(), |status| status.to_string()),
-            status_role(status),
-        ),
-        (
-            cause.map(|cause| format!(" {cause}")).unwrap_or_default(),
-            Role::TextWarn,
-        ),
+        (status_text(status), status_role(status)),
+        (cause, Role::TextWarn),
         (format!(" {}", fetch.title()), Role::Text),
     ]
 }
@@ -99,21 +103,16 @@ pub(crate) fn fetches(flow: &StoredFlow) -> Vec<Line> {
     for fetch in flow.fetches() {
         let record = fetch.record();
         lines.push(fetch_heading(&fetch));
-        lines.push(field(
-            "duration",
-            record.duration.map_or_else(|| "not finished".to_owned(), duration),
-        ));
+        let took = record.duration.map_or_else(|| "not finished".to_owned(), duration);
+        lines.push(field("duration", took));
         if !record.endpoint.is_empty() {
             let attempts = qd_kit::format::plural(fetch.attempts().into(), "attempt");
             lines.push(field("endpoint", format!("{}, {attempts}", escape(&record.endpoint))));
         }
         for section in [response(&fetch, None), request(&fetch, None)] {
             lines.push(Vec::new());
-            lines.extend(
-                section
-                    .into_iter()
-                    .map(|spans| [line("  ", Role::Text), spans].concat()),
-            );
+            let indent = |spans| [line("  ", Role::Text), spans].concat();
+            lines.extend(section.into_iter().map(indent));
         }
         lines.push(Vec::new());
     }
@@ -171,10 +170,8 @@ fn message(flow: &StoredFlow, message: &Message, format: Option<Kind>) -> Vec<Li
     if flow.running().is_some() && !is_websocket {
         lines.push(line("the body is shown when the flow has finished", Role::TextDim));
     } else if flow.origin.is_some() && message.body.is_empty() && message.size > 0 {
-        let text = format!(
-            "{}, not captured: sent with sendfile or splice, or lost",
-            Bytes(message.size)
-        );
+        let size = Bytes(message.size);
+        let text = format!("{size}, not captured: sent with sendfile or splice, or lost");
         lines.push(line(text, Role::TextDim));
     } else {
         lines.extend(body(message, format, is_websocket));
@@ -200,17 +197,12 @@ fn request(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
 fn response(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
     let (record, fetches) = (flow.record(), flow.fetches());
     let mut lines = Vec::from_iter(fetches.iter().take(MAX_NAMED_FETCHES).map(fetch_heading));
-    if fetches.len() > MAX_NAMED_FETCHES {
-        lines.push(line(
-            format!("and {} more", fetches.len() - MAX_NAMED_FETCHES),
-            Role::TextDim,
-        ));
+    if let more @ 1.. = fetches.len().saturating_sub(MAX_NAMED_FETCHES) {
+        lines.push(line(format!("and {more} more"), Role::TextDim));
     }
     if !record.error.is_empty() {
-        lines.push(line(
-            escape(&format!("{}: {}", record.error, flow.error_detail())),
-            Role::TextError,
-        ));
+        let text = format!("{}: {}", record.error, flow.error_detail());
+        lines.push(line(escape(&text), Role::TextError));
     }
     let Some(status) = record.status else {
         lines.push(match flow.running() {
@@ -221,12 +213,10 @@ fn response(flow: &StoredFlow, format: Option<Kind>) -> Vec<Line> {
         return lines;
     };
     let mut first = line(status.to_string(), status_role(record.status));
-    first.extend(record.grpc.map(|code| {
-        (
-            format!("  grpc {} {}", code.0, code.name().unwrap_or("unknown")),
-            Role::Text,
-        )
-    }));
+    if let Some(code) = record.grpc {
+        let name = code.name().unwrap_or("unknown");
+        first.push((format!("  grpc {} {name}", code.0), Role::Text));
+    }
     lines.push(first);
     if record.response.headers.is_empty() && !record.error.is_empty() && flow.origin.is_none() {
         lines.push(line("the proxy generated this response", Role::TextDim));
@@ -243,11 +233,7 @@ fn raw(flow: &StoredFlow) -> Vec<Line> {
         content_type: "text/plain",
         ..Body::default()
     };
-    let format = if std::str::from_utf8(&bytes).is_ok() {
-        Kind::Text
-    } else {
-        Kind::Hex
-    };
+    let format = std::str::from_utf8(&bytes).map_or(Kind::Hex, |_| Kind::Text);
     let view = show(&body, Some(format), &Rules::default(), BODY_LIMITS);
     // The escaped CR of a line ending is noise.
     view.lines

@@ -13,14 +13,8 @@ const MAX_LINES: usize = 1500;
 const DIFF_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub(crate) fn lines(old: &StoredFlow, new: &StoredFlow) -> Vec<Line> {
-    let [old_text, new_text] = [old, new].map(|flow| {
-        [
-            detail::request_text(flow),
-            vec![String::new()],
-            detail::response_text(flow),
-        ]
-        .concat()
-    });
+    let text = |flow| [detail::request_text(flow), detail::response_text(flow)].join(&String::new());
+    let (old_text, new_text) = (text(old), text(new));
     let mut lines = vec![
         line(format!("- {}", old.title()), Role::DiffRemoved),
         line(format!("+ {}", new.title()), Role::DiffAdded),
@@ -29,10 +23,8 @@ pub(crate) fn lines(old: &StoredFlow, new: &StoredFlow) -> Vec<Line> {
     let limit = |text: &[String]| text.len().min(MAX_LINES);
     lines.extend(diff(&old_text[..limit(&old_text)], &new_text[..limit(&new_text)]));
     if old_text.len().max(new_text.len()) > MAX_LINES {
-        lines.push(line(
-            format!("only the first {MAX_LINES} lines were compared"),
-            Role::TextWarn,
-        ));
+        let text = format!("only the first {MAX_LINES} lines were compared");
+        lines.push(line(text, Role::TextWarn));
     }
     lines
 }

@@ -3,6 +3,7 @@
 use qd_core::Fields;
 use qd_kit::Refused;
 use qd_os::text::{escape_controls, shell_quote};
+use qd_pane::view::refused;
 use qd_proxy_telemetry::{
     Message,
     export::{decode_body, har_entry, har_file, redact_flow},
@@ -35,6 +36,7 @@ pub(crate) struct Copied {
 
 /// Formats a flow. `listener` is the address that accepted it, if known.
 pub(crate) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>) -> Result<Copied, Refused> {
+    let is_truncated = |message: &Message| message.size > message.body.len() as u64;
     // Parts that are not copied are removed, so that their secrets are not counted.
     let (mut record, mut warning) = (flow.record().clone(), None);
     match format {
@@ -51,11 +53,7 @@ pub(crate) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>
             warning = decode_body(&mut record.response).map(|problem| format!("the body is {problem}"));
         }
         CopyFormat::Url => (record.request, record.response) = Default::default(),
-        CopyFormat::Raw
-            if [&record.request, &record.response]
-                .iter()
-                .any(|m| m.size > m.body.len() as u64) =>
-        {
+        CopyFormat::Raw if is_truncated(&record.request) || is_truncated(&record.response) => {
             warning = Some("a body is truncated to the part that was captured".to_owned());
         }
         CopyFormat::Raw | CopyFormat::Har => {}
@@ -64,10 +62,7 @@ pub(crate) fn copy(flow: &StoredFlow, format: CopyFormat, listener: Option<&str>
     let mut redactions = redacted.count;
     let bytes = match format {
         CopyFormat::Curl => curl(&redacted.value, flow.http_version(), listener).into_bytes(),
-        CopyFormat::Har => har_file([har_entry(&record)])
-            .map_err(|error| error.to_string())?
-            .value
-            .into_bytes(),
+        CopyFormat::Har => har_file([har_entry(&record)]).map_err(refused)?.value.into_bytes(),
         CopyFormat::Raw => raw(&redacted.value, flow.http_version()),
         CopyFormat::Body => {
             redactions = qd_redact::count_markers(&redacted.value.response.body);
@@ -105,10 +100,8 @@ fn check_reproducible(flow: &mut FlowRecord, is_running: bool) -> Result<(), Ref
     let declared = request
         .header("content-length")
         .and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
-    let (kept, size) = (
-        request.body.len() as u64,
-        declared.unwrap_or(request.size).max(request.size),
-    );
+    let kept = request.body.len() as u64;
+    let size = declared.unwrap_or(request.size).max(request.size);
     if is_running && (size > 0 || request.header("transfer-encoding").is_some()) {
         Err("the body is available when the request has ended".into())
     } else if size > kept {
@@ -164,10 +157,8 @@ fn curl(flow: &FlowRecord, version: &str, listener: Option<&str>) -> String {
         _ => {}
     }
     let mut host = flow.host.clone();
-    match listener
-        .map(|address| address.replace("0.0.0.0:", "127.0.0.1:"))
-        .as_deref()
-    {
+    let listener = listener.map(|address| address.replace("0.0.0.0:", "127.0.0.1:"));
+    match listener.as_deref() {
         Some(address) if let Some(path) = address.strip_prefix("unix:") => add(&["--unix-socket", path]),
         Some(address) if address == host => {}
         // The certificate is checked against the name in the URL.
@@ -223,25 +214,18 @@ fn curl(flow: &FlowRecord, version: &str, listener: Option<&str>) -> String {
 
 /// Escapes the control characters that would act on a terminal when pasted. Line endings and tabs stay.
 fn clipboard_text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes)
-        .split("\r\n")
-        .map(escape_controls)
-        .collect::<Vec<_>>()
-        .join("\r\n")
+    let text = String::from_utf8_lossy(bytes);
+    Vec::from_iter(text.split("\r\n").map(escape_controls)).join("\r\n")
 }
 
 fn write_message(out: &mut Vec<u8>, m: &Message) {
     for (name, value) in &m.headers {
-        out.extend_from_slice(name.as_bytes());
-        out.extend_from_slice(b": ");
-        out.extend_from_slice(value);
-        out.extend_from_slice(b"\r\n");
+        out.extend([name.as_bytes(), b": ", value, b"\r\n"].concat());
     }
     out.extend_from_slice(b"\r\n");
     out.extend_from_slice(&m.body);
     for (name, value) in &m.trailers {
-        out.extend_from_slice(format!("\r\n{name}: ").as_bytes());
-        out.extend_from_slice(value);
+        out.extend([b"\r\n", name.as_bytes(), b": ", value].concat());
     }
 }
 

@@ -22,6 +22,6 @@ pub use errors::response_cause;
 pub use flow_list::RowFormat;
 pub use paths::{PATHS_TAB, PathStats};
 pub use qd_proxy_telemetry::Flow as FlowRecord;
-pub use rows::{FlowItem, endpoint_name, flow_row, rates};
+pub use rows::{FlowItem, endpoint_name, flow_row, rates, summary_line};
 pub use store::{FlowCounts, FlowStore};
 pub use stored_flow::{CapturedFlow, FlowOrigin, StoredFlow};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use qd_kit::{Row, Series, format};
+use qd_kit::{Line, Row, Series, format, line};
 use qd_ui::Role;
 
 use crate::{StoredFlow, paths::PathStats};
@@ -36,12 +36,23 @@ pub(crate) fn status_role(status: Option<u16>) -> Role {
     }
 }
 
+/// Formats a status, or `-` if there was no response.
+pub(crate) fn status_text(status: Option<u16>) -> String {
+    status.map_or_else(|| "-".to_owned(), |status| status.to_string())
+}
+
+/// Returns a status line: `text`, followed by each labelled count that is not zero.
+pub fn summary_line(mut text: String, counts: &[(u64, &str)], is_warning: bool) -> Line {
+    for (n, label) in counts.iter().filter(|(n, _)| *n > 0) {
+        text += &format!(" \u{b7} {} {label}", format::count(*n));
+    }
+    line(text, if is_warning { Role::TextWarn } else { Role::TextDim })
+}
+
 /// Returns an endpoint's address without the directories of a unix socket.
 pub fn endpoint_name(address: &str) -> String {
-    match address
-        .strip_prefix("unix:")
-        .or_else(|| address.starts_with('/').then_some(address))
-    {
+    let bare_path = address.starts_with('/').then_some(address);
+    match address.strip_prefix("unix:").or(bare_path) {
         Some(path) => format!("unix:{}", path.rsplit('/').next().unwrap_or(path)),
         None => address.to_owned(),
     }
@@ -53,14 +64,8 @@ pub fn flow_row(flow: &Arc<StoredFlow>) -> Row<FlowItem> {
     let (status, accent) = match (flow.running(), record.grpc, record.status) {
         (Some(running), ..) => (running.stage_name().to_owned(), Role::TextInfo),
         (None, Some(code), _) if code.0 != 0 => (format!("grpc {}", code.0), Role::TextError),
-        (None, _, status) => (
-            status.map_or_else(|| "-".to_owned(), |code| code.to_string()),
-            if status.is_none() && flow.origin.is_some() && !flow.is_failed {
-                Role::TextDim
-            } else {
-                status_role(status)
-            },
-        ),
+        (None, _, None) if flow.origin.is_some() && !flow.is_failed => (status_text(None), Role::TextDim),
+        (None, _, status) => (status_text(status), status_role(status)),
     };
     let role = match flow.running() {
         _ if flow.is_failed => Role::TextError,
@@ -114,5 +119,16 @@ mod tests {
     fn socket_directories_are_omitted() {
         assert_eq!(endpoint_name("unix:/run/user/0/x/console-1"), "unix:console-1");
         assert_eq!(endpoint_name("10.0.0.1:80"), "10.0.0.1:80");
+    }
+
+    #[test]
+    fn a_summary_leaves_out_counts_of_zero() {
+        let counts = [(2, "errors"), (0, "pending"), (7, "marked")];
+        let text = "9 requests \u{b7} 2 errors \u{b7} 7 marked";
+        assert_eq!(
+            summary_line("9 requests".to_owned(), &counts, false),
+            line(text, Role::TextDim)
+        );
+        assert_eq!(summary_line("none".to_owned(), &[], true), line("none", Role::TextWarn));
     }
 }

@@ -57,7 +57,7 @@ pub trait FlowOrigin: std::fmt::Debug + Send + Sync {
     fn is_outbound(&self) -> bool;
     /// Explains the record's `error`.
     fn error_detail(&self) -> &'static str;
-    /// Returns the timing section of the details.
+    /// Returns the timing details between the flow's start and its comment.
     fn timing(&self, record: &FlowRecord) -> Vec<qd_kit::Line>;
 }
 
@@ -176,11 +176,9 @@ impl StoredFlow {
     pub(crate) fn fetches(&self) -> Vec<StoredFlow> {
         let mut all = Vec::new();
         for fetch in self.source.iter().flat_map(|flow| flow.fetches()) {
-            let is_running = fetch.attempts().is_none();
-            let fetch = if is_running {
-                Self::from_running(fetch)
-            } else {
-                Self::new(fetch)
+            let fetch = match fetch.attempts() {
+                None => Self::from_running(fetch),
+                Some(_) => Self::new(fetch),
             };
             let nested = fetch.fetches();
             all.push(fetch);
@@ -246,13 +244,10 @@ impl StoredFlow {
 
     /// Returns why no endpoint responded, or an empty text.
     pub fn error_detail(&self) -> String {
-        if let Some(origin) = &self.origin {
-            return origin.error_detail().to_owned();
+        match (&self.origin, &self.source) {
+            (Some(origin), _) => origin.error_detail().to_owned(),
+            (None, source) => source.as_ref().and_then(|flow| flow.error_detail()).unwrap_or_default(),
         }
-        self.source
-            .as_ref()
-            .and_then(|flow| flow.error_detail())
-            .unwrap_or_default()
     }
 
     /// Returns the protocol, such as `HTTP/1.1`.
@@ -293,13 +288,10 @@ impl Fields for &StoredFlow {
             return origin.field(self.record(), name);
         }
         // Simple fields need no record. An existing record takes precedence, since it may have been annotated.
-        let direct = || {
-            self.source
-                .as_deref()
-                .filter(|_| self.record.get().is_none())?
-                .field(name)
-        };
-        direct().unwrap_or_else(|| self.record().field(name))
+        let source = self.source.as_deref().filter(|_| self.record.get().is_none());
+        source
+            .and_then(|flow| flow.field(name))
+            .unwrap_or_else(|| self.record().field(name))
     }
 
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {

@@ -19,7 +19,7 @@ use std::{
 };
 
 use clap::Args;
-use qd_command::{Cli, Failure, filter::FilterArgs, output, pane};
+use qd_command::{Cli, Failure, ResultExt, filter::FilterArgs, output, pane};
 use qd_core::{Fields, Filter, Schema, parse_duration};
 use qd_os::text::escape_line;
 use qd_probe::protocol::{EXIT_NO_PERMISSION, SUPERVISED_FLAG, Status};
@@ -164,15 +164,13 @@ pub(super) fn load_failure(error: LoadError) -> Failure {
     if qd_root::is_root() || arguments.iter().any(|word| word.starts_with(SUPERVISED_FLAG)) {
         return Failure::new(EXIT_NO_PERMISSION, error);
     }
-    Failure::new(
-        EXIT_NO_PERMISSION,
-        format!("{error}; run: {}", qd_probe::sudo_command(arguments)),
-    )
+    let advice = qd_probe::sudo_command(arguments);
+    Failure::new(EXIT_NO_PERMISSION, format!("{error}; run: {advice}"))
 }
 
 /// One run of a probe: its output, its stop conditions and its totals.
 pub(super) struct Run {
-    args: OutputArgs,
+    pub(super) args: OutputArgs,
     filter: Filter,
     is_interrupted: Arc<AtomicBool>,
     buffer: Vec<u8>,
@@ -191,8 +189,7 @@ impl Run {
         let filter = args.filter.compile(schema)?;
         qd_command::filter::refuse_doubtful(&filter)?;
         qd_command::rows::refuse_sort(&filter)?;
-        let is_interrupted = watch_interrupts(args.supervised.is_some())
-            .map_err(|error| Failure::failed(format!("cannot handle signals: {error}")))?;
+        let is_interrupted = watch_interrupts(args.supervised.is_some()).context("cannot handle signals")?;
         let now = Instant::now();
         Ok(Self {
             args: args.clone(),
@@ -222,8 +219,7 @@ impl Run {
             command.stdout(io::stderr());
         }
         let child = command.args(arguments).spawn();
-        self.command =
-            Some(child.map_err(|error| Failure::failed(format!("cannot run {}: {error}", program.display())))?);
+        self.command = Some(child.context(format!("cannot run {}", program.display()))?);
         Ok(())
     }
 
@@ -240,6 +236,10 @@ impl Run {
         self.report(&Status::Notice { text: text.clone() }, &text);
     }
 
+    pub(super) fn notices(&self, texts: impl IntoIterator<Item = impl Display>) {
+        texts.into_iter().for_each(|text| self.notice(text));
+    }
+
     fn report(&self, status: &Status, text: &str) {
         match serde_json::to_string(status) {
             Ok(json) if self.args.supervised.is_some() => drop(io::stderr().write_all((json + "\n").as_bytes())),
@@ -253,11 +253,8 @@ impl Run {
     }
 
     fn is_count_reached(&self) -> bool {
-        self.args
-            .count
-            .into_iter()
-            .chain(self.filter.limit())
-            .any(|count| self.printed >= count)
+        let mut limits = self.args.count.into_iter().chain(self.filter.limit());
+        limits.any(|count| self.printed >= count)
     }
 
     /// Prints an event as JSON, and counts it.
@@ -304,10 +301,7 @@ impl Run {
                 }
             }
         }
-        let is_time_up = self
-            .args
-            .duration
-            .is_some_and(|limit| self.attached_at.elapsed() >= limit);
+        let is_time_up = matches!(self.args.duration, Some(limit) if self.attached_at.elapsed() >= limit);
         let is_interrupted = self.is_interrupted.load(Ordering::Relaxed);
         !(is_time_up
             || is_interrupted
@@ -337,13 +331,14 @@ impl Run {
         }
         let text = format!("{reason}; {totals}, {total} lost");
         self.report(&Status::Ended { reason }, &text);
-        match self.output_error.take() {
-            Some(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Failure::failed(format!("cannot write the output: {error}")))
-            }
-            _ => Ok(()),
-        }
+        check_output(self.output_error.take())
     }
+}
+
+/// Fails on an error of standard output, unless its reader has gone.
+pub(super) fn check_output(error: Option<io::Error>) -> Result<(), Failure> {
+    let error = error.filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
+    error.map_or(Ok(()), Err).context("cannot write the output")
 }
 
 impl Drop for Run {

@@ -50,19 +50,18 @@ pub(super) fn run(
     let mut run = Run::new(&args.output, &kind.schema())?;
     let source = start(&args.target()).map_err(load_failure)?;
     run.attached(args)?;
-    print_events(run, kind, args.output.json, source)
+    print_events(run, kind, source)
 }
 
 pub(super) fn run_xdp(cli: &Cli, args: &XdpArgs) -> Result<(), Failure> {
     if args.output.opens_pane() {
-        return args
-            .output
-            .open_pane(cli, xdp::KIND.name, &[("interface", Some(args.interface.clone()))]);
+        let settings = [("interface", Some(args.interface.clone()))];
+        return args.output.open_pane(cli, xdp::KIND.name, &settings);
     }
     let mut run = Run::new(&args.output, &xdp::KIND.schema())?;
     let source = xdp::start(&args.interface).map_err(load_failure)?;
     run.announce(format!("packets into {}", args.interface), None);
-    print_events(run, xdp::KIND, args.output.json, source)
+    print_events(run, xdp::KIND, source)
 }
 
 pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
@@ -81,7 +80,7 @@ pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
     let mut run = Run::new(&args.output, &object::KIND.schema())?;
     let source = object::start(&file, args.interface.as_deref()).map_err(load_failure)?;
     run.announce(args.file.file_name().unwrap_or_default().display().to_string(), None);
-    print_events(run, object::KIND, args.output.json, source)
+    print_events(run, object::KIND, source)
 }
 
 fn list(file: &ObjectFile, is_json: bool) -> Result<(), Failure> {
@@ -109,24 +108,20 @@ fn list(file: &ObjectFile, is_json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_events(run: Run, kind: EventKind, is_json: bool, mut source: Box<dyn EventSource>) -> Result<(), Failure> {
+fn print_events(run: Run, kind: EventKind, mut source: Box<dyn EventSource>) -> Result<(), Failure> {
     let mut printer = Printer {
         run,
         kind,
         layout: layout(kind),
-        is_json,
         local_time: TimeContext::local(RealClock::new().now().wall),
         histograms: Histograms::default(),
     };
-    if !is_json {
+    if !printer.run.args.json {
         let header = printer.line("TIME", |column| column.name.to_uppercase());
         printer.run.write(&(header + "\n"));
     }
     loop {
-        source
-            .take_notices()
-            .into_iter()
-            .for_each(|notice| printer.run.notice(notice));
+        printer.run.notices(source.take_notices());
         if !printer.run.tick(source.as_mut()) {
             break;
         }
@@ -135,10 +130,7 @@ fn print_events(run: Run, kind: EventKind, is_json: bool, mut source: Box<dyn Ev
             .map_err(load_failure)?;
     }
     source.finish(&mut |record| printer.print(&record));
-    source
-        .take_notices()
-        .into_iter()
-        .for_each(|notice| printer.run.notice(notice));
+    printer.run.notices(source.take_notices());
     printer.print_histograms();
     printer.run.finish(source.as_ref())
 }
@@ -162,7 +154,6 @@ struct Printer {
     run: Run,
     kind: EventKind,
     layout: TableLayout,
-    is_json: bool,
     local_time: TimeContext,
     /// The sum of the printed lines of `block`.
     histograms: Histograms,
@@ -173,7 +164,7 @@ impl Printer {
         if !self.run.accepts(record) {
             return;
         }
-        if self.is_json {
+        if self.run.args.json {
             return self.run.print_json(&qd_probe::to_json(record));
         }
         let date_time = record.wall().date_time(&self.local_time.zone);
@@ -185,9 +176,7 @@ impl Printer {
 
     fn line(&self, time: &str, cell: impl Fn(&EventField) -> String) -> String {
         let mut cells = vec![time.to_owned()];
-        for column in self.kind.columns() {
-            cells.push(cell(column));
-        }
+        cells.extend(self.kind.columns().map(cell));
         self.layout.line(&cells)
     }
 

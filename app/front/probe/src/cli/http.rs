@@ -10,6 +10,7 @@ use qd_proxy_telemetry::{Flow, export::redact_flow};
 use serde_json::{Value, json};
 
 use super::common::{CommonArgs, Run, load_failure};
+use crate::or_dash;
 
 const STATS_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -51,7 +52,6 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
     }
     let mut printer = Printer {
         run,
-        is_json: common.output.json,
         is_supervised: common.output.supervised.is_some(),
         has_tls: args.tls,
         printed: 0,
@@ -72,7 +72,6 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
 
 struct Printer {
     run: Run,
-    is_json: bool,
     /// Whether a pane reads the output. Its lines are `{"flow": …}` with the whole flow, and `{"stats": …}`.
     is_supervised: bool,
     has_tls: bool,
@@ -91,7 +90,7 @@ impl Printer {
             (flow.host, flow.path) = redact_url(&flow.host, &flow.path);
             if self.is_supervised {
                 self.run.write(&format!("{{\"flow\":\"{}\"}}\n", observed.encode()));
-            } else if self.is_json {
+            } else if self.run.args.json {
                 self.run.print_json(&to_json(&observed));
             } else {
                 self.run.print_line(&to_line(&observed));
@@ -132,10 +131,7 @@ impl Printer {
         let stats = probe.stats();
         self.stats(stats.clone());
         if !self.is_supervised {
-            [stats.undecoded(), stats.losses()]
-                .into_iter()
-                .flatten()
-                .for_each(|text| self.run.notice(text));
+            self.run.notices(stats.undecoded().into_iter().chain(stats.losses()));
         }
         let plural = if self.printed == 1 { "" } else { "s" };
         self.run
@@ -183,7 +179,7 @@ fn to_json(ObservedFlow { flow, observation }: &ObservedFlow) -> Value {
 }
 
 fn to_line(ObservedFlow { flow, observation }: &ObservedFlow) -> String {
-    let or_dash = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
+    let millis = flow.duration.map(|duration| duration.as_secs_f64() * 1e3);
     let url = if flow.method == "CONNECT" {
         &flow.path
     } else {
@@ -195,10 +191,7 @@ fn to_line(ObservedFlow { flow, observation }: &ObservedFlow) -> String {
         observation.role.as_str(),
         or_dash(flow.status.map(|status| status.to_string())),
         flow.method,
-        or_dash(
-            flow.duration
-                .map(|duration| format!("{:.1}ms", duration.as_secs_f64() * 1e3))
-        ),
+        or_dash(millis.map(|millis| format!("{millis:.1}ms"))),
         or_dash(observation.has_size().then(|| Bytes(flow.response.size).to_string())),
         or_dash(flow.src.map(|src| src.to_string())),
         or_dash(Some(flow.endpoint.clone())),

@@ -7,12 +7,12 @@ use std::{
     time::Duration,
 };
 
-use qd_command::{Cli, Failure, output};
+use qd_command::{Cli, Failure, ResultExt, output};
 use qd_core::{Fields, Schema, ValueRef, filter::FieldType};
 use qd_os::text::escape_line;
 use qd_probe_profile::{CallTree, DEFAULT_FREQUENCY, FrameKind, MAX_FREQUENCY, Profile, Profiler, Stack, percent};
 
-use super::common::{CommonArgs, POLL_INTERVAL, Run, load_failure};
+use super::common::{CommonArgs, POLL_INTERVAL, Run, check_output, load_failure};
 
 const DEFAULT_DURATION: Duration = Duration::from_secs(10);
 const DEFAULT_ROWS: u64 = 25;
@@ -84,12 +84,8 @@ fn schema() -> Schema {
 
 pub(super) fn run(cli: &Cli, args: &ProfileArgs) -> Result<(), Failure> {
     if args.common.opens_pane() && !args.folded && args.output_file.is_none() {
-        let file = args
-            .file
-            .as_deref()
-            .map(std::path::absolute)
-            .transpose()
-            .map_err(Failure::failed)?;
+        let file = args.file.as_deref().map(std::path::absolute);
+        let file = file.transpose().map_err(Failure::failed)?;
         let frequency = Some(args.frequency).filter(|frequency| *frequency != DEFAULT_FREQUENCY);
         let settings = [
             ("frequency", frequency.map(|frequency| frequency.to_string())),
@@ -98,19 +94,12 @@ pub(super) fn run(cli: &Cli, args: &ProfileArgs) -> Result<(), Failure> {
         return args.common.open_pane(cli, "profile", &settings);
     }
     let Some(path) = &args.file else { return sample(args) };
-    let tree = CallTree::from_folded_file(path)
-        .map_err(|error| Failure::failed(format!("cannot read {}: {error}", path.display())))?;
+    let tree = CallTree::from_folded_file(path).context(format!("cannot read {}", path.display()))?;
     let profile = Profile::from(tree);
-    profile
-        .warnings()
-        .iter()
-        .for_each(|warning| output::print_stderr(warning));
-    match output::write_data(report(args, &profile.tree).as_bytes()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(Failure::failed(format!("cannot write the output: {error}")))
-        }
-        _ => Ok(()),
+    for warning in profile.warnings() {
+        output::print_stderr(&warning);
     }
+    check_output(output::write_data(report(args, &profile.tree).as_bytes()).err())
 }
 
 fn sample(args: &ProfileArgs) -> Result<(), Failure> {
@@ -121,13 +110,8 @@ fn sample(args: &ProfileArgs) -> Result<(), Failure> {
     let mut run = Run::new(&limits, &schema())?;
     let mut profiler = Profiler::start(&args.common.target(), args.frequency).map_err(load_failure)?;
     // An unwritable path fails before the sampling, and an existing file keeps its contents until the end.
-    let open = |path| {
-        File::options()
-            .append(true)
-            .create(true)
-            .open(path)
-            .map_err(|error| write_failure(path, &error))
-    };
+    let append = |path| File::options().append(true).create(true).open(path);
+    let open = |path| append(path).context(cannot_write(path));
     let file = args.output_file.as_deref().map(open).transpose()?;
     run.attached(&args.common)?;
     if !profiler.has_kernel_symbols() {
@@ -170,30 +154,27 @@ fn sample(args: &ProfileArgs) -> Result<(), Failure> {
     collect(&mut profiler, &mut run);
 
     if let Some((file, path)) = file.zip(args.output_file.as_deref()) {
-        replace_contents(&file, &profile.tree).map_err(|error| write_failure(path, &error))?;
+        replace_contents(&file, &profile.tree).context(cannot_write(path))?;
     }
     if !limits.json {
         run.write(&report(args, &profile.tree));
     }
     let broken = profile.quality.as_ref().and_then(|quality| quality.broken_percent());
-    let broken = broken
-        .map(|share| format!(", {share:.0}% of user stacks broken"))
-        .unwrap_or_default();
+    let broken = broken.map_or_else(String::new, |share| format!(", {share:.0}% of user stacks broken"));
     let (plural, seconds) = (if samples == 1 { "" } else { "s" }, profile.elapsed_ms as f64 / 1000.0);
     let totals = format!(
         "{samples} sample{plural} in {seconds:.1} s at {} Hz{broken}",
         args.frequency
     );
     run.finish_with(&profiler, &totals)?;
-    profile
-        .warnings()
-        .iter()
-        .for_each(|warning| output::print_stderr(&escape_line(warning)));
+    for warning in profile.warnings() {
+        output::print_stderr(&escape_line(&warning));
+    }
     Ok(())
 }
 
-fn write_failure(path: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("cannot write {}: {error}", path.display()))
+fn cannot_write(path: &Path) -> String {
+    format!("cannot write {}", path.display())
 }
 
 fn replace_contents(file: &File, tree: &CallTree) -> io::Result<()> {
@@ -222,9 +203,6 @@ fn report(args: &ProfileArgs, tree: &CallTree) -> String {
             escape_line(name),
         ]
     });
-    output::table(
-        &["SELF", "TOTAL", "SAMPLES", "KIND", "FUNCTION"],
-        &Vec::from_iter(rows),
-        0..3,
-    )
+    let header = ["SELF", "TOTAL", "SAMPLES", "KIND", "FUNCTION"];
+    output::table(&header, &Vec::from_iter(rows), 0..3)
 }

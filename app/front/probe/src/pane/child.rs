@@ -3,12 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{
-    EngineHandle, Handle, Record, WakeGuard,
+    Handle, Record,
     supervise::{Policy, Restart},
 };
 use qd_kit::{ActionSpec, Context, Line, PaneEvent, Series, View, format, line};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Refused, option};
+use qd_pane::{
+    OpenContext, Refused, option,
+    view::{EngineGuard, refused},
+};
 use qd_probe::{Phase, ProbeCommand, ProbeConfig, ProbeEngine, ProbeState};
 use qd_ui::Role;
 
@@ -26,8 +29,7 @@ pub(crate) enum ChildAction {
 
 /// A running `qd probe`. Dropping it stops the child.
 pub(crate) struct ProbeChild {
-    handle: EngineHandle<ProbeEngine>,
-    _guard: WakeGuard,
+    handle: EngineGuard<ProbeEngine>,
     /// The target as the pane's options give it, until the child describes it.
     requested_target: String,
     sudo_command: String,
@@ -70,21 +72,20 @@ impl ProbeChild {
             restart: Restart::Never,
             ..Policy::default()
         };
-        let handle = context
-            .supervisor
-            .start::<ProbeEngine>(context.outlet.source().clone(), config, policy);
-        let handle = handle.map_err(|error| Refused(error.to_string()))?;
+        let source = context.outlet.source().clone();
+        let handle = context.supervisor.start::<ProbeEngine>(source, config, policy);
+        let handle = handle.map_err(refused)?;
         let rate = Series::default();
         rate.record_total(0);
         let (series, snapshots, wake) = (rate.clone(), handle.snapshots().clone(), Arc::clone(&context.wake));
-        let guard = handle.on_change(Arc::new(move || {
+        let on_change = move || {
             series.record_total(snapshots.load().events);
             wake();
-        }));
-        context.publish(&handle);
+        };
+        let handle = EngineGuard::new(handle, Arc::new(on_change), SHUTDOWN_TIMEOUT);
+        context.publish(&*handle);
         Ok(Self {
             handle,
-            _guard: guard,
             requested_target: targets.join(", "),
             sudo_command,
             is_built_in,
@@ -98,7 +99,7 @@ impl ProbeChild {
 
     /// Returns the value for [`View::engine`].
     pub(crate) fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     /// Returns `probe ▸ NAME ▸ TARGET`.
@@ -126,14 +127,14 @@ impl ProbeChild {
 
     /// Returns the text of a view without data. `waiting` is that of a probe which is attached.
     pub(crate) fn empty_text(&self, waiting: &str) -> String {
-        match &self.state().phase {
+        let state = self.state();
+        match &state.phase {
             Phase::Starting => "loading the probe".to_owned(),
             Phase::Attached => waiting.to_owned(),
             Phase::Ended(reason) => format!("no events: {reason}"),
-            Phase::Failed {
-                message,
-                needs_privileges: true,
-            } => format!("{}. {}", message.replace('\n', " "), self.denial_advice()),
+            Phase::Failed { message, .. } if is_denied(&state) => {
+                format!("{}. {}", message.replace('\n', " "), self.denial_advice())
+            }
             Phase::Failed { message, .. } => message.clone(),
         }
     }
@@ -154,8 +155,7 @@ impl ProbeChild {
     /// Starts a denied probe again when the root view has started. One that the helper runs ends with it.
     pub(crate) fn root_view_changed(&self) -> Result<(), Refused> {
         if self.is_built_in && qd_root::is_active() && is_denied(&self.state()) {
-            let started = self.handle.call(ProbeCommand::Start { uses_sudo: false });
-            drop(started.map_err(|error| Refused(error.to_string()))?);
+            drop(self.handle.request(ProbeCommand::Start { uses_sudo: false })?);
         }
         Ok(())
     }
@@ -196,44 +196,25 @@ impl ProbeChild {
                 .require(!messages(&state).is_empty(), "there are none"),
             ActionSpec::new("", "copy the sudo command", ChildAction::CopySudoCommand),
         ];
-        root_view
-            .into_iter()
-            .chain(actions)
-            .map(|action| action.map(&wrap))
-            .collect()
+        let all = root_view.into_iter().chain(actions);
+        all.map(|action| action.map(&wrap)).collect()
     }
 
     pub(crate) fn perform<V: View>(&self, action: ChildAction, cx: &mut Context<V>) -> Result<(), Refused> {
-        let send = |command| self.handle.call(command).map(drop).map_err(|error| error.to_string());
+        let send = |command| self.handle.request(command).map(drop);
         match action {
             ChildAction::Start { uses_sudo } => send(ProbeCommand::Start { uses_sudo })?,
             ChildAction::Stop => send(ProbeCommand::Stop)?,
             ChildAction::ShowMessages => cx.show_page("probe messages", messages(&self.state())),
             ChildAction::StartRootView => cx.emit(PaneEvent::Do(Box::new(qd_mux::Extension::RootView.into()))),
-            ChildAction::CopySudoCommand => {
-                cx.emit(PaneEvent::Clipboard(self.sudo_command.clone().into_bytes()));
-                cx.info("copied");
-            }
+            ChildAction::CopySudoCommand => super::copy(&self.sudo_command, cx),
         }
         Ok(())
     }
 }
 
-impl Drop for ProbeChild {
-    fn drop(&mut self) {
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(SHUTDOWN_TIMEOUT));
-    }
-}
-
 fn is_denied(state: &ProbeState) -> bool {
-    matches!(
-        state.phase,
-        Phase::Failed {
-            needs_privileges: true,
-            ..
-        }
-    )
+    matches!(state.phase, Phase::Failed { needs_privileges, .. } if needs_privileges)
 }
 
 fn messages(state: &ProbeState) -> Vec<Line> {
@@ -242,9 +223,6 @@ fn messages(state: &ProbeState) -> Vec<Line> {
         _ => "",
     };
     let notices = state.notices.iter().map(|notice| line(notice, Role::TextWarn));
-    error
-        .lines()
-        .map(|text| line(text, Role::TextError))
-        .chain(notices)
-        .collect()
+    let errors = error.lines().map(|text| line(text, Role::TextError));
+    errors.chain(notices).collect()
 }

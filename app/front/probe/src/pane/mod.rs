@@ -5,7 +5,7 @@ mod events;
 mod http;
 mod profile;
 
-use qd_kit::{Field, FieldKind};
+use qd_kit::{Context, Field, FieldKind, PaneEvent, View};
 use qd_mux::PaneSpec;
 use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, option};
 use qd_probe::EventKind;
@@ -82,6 +82,11 @@ pub(crate) const KIND: PaneKind = {
     kind.traces_processes = true;
     kind
 };
+
+fn copy<V: View>(text: &str, cx: &mut Context<V>) {
+    cx.emit(PaneEvent::Clipboard(text.as_bytes().to_vec()));
+    cx.info("copied");
+}
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
     match option(spec, "probe").unwrap_or("exec") {

@@ -9,13 +9,14 @@ use std::{
     time::Duration,
 };
 
+use clap::ValueEnum;
 use qd_command::{
-    Cli, Failure, control,
+    Cli, Failure, ResultExt, control,
     output::{print, print_stderr},
     pane,
 };
 use qd_core::{
-    EngineHandle, EngineState, Handle, RealClock, SourceId, Supervisor, Timestamp,
+    EngineHandle, Handle, RealClock, SourceId, Supervisor, Timestamp,
     supervise::{Policy, Restart},
 };
 use qd_proxy::{
@@ -63,8 +64,7 @@ impl ProxyArgs {
 
     fn source(&self) -> Result<Source, Failure> {
         if let Some(file) = &self.config {
-            let full = std::path::absolute(file).map_err(|e| Failure::failed(format!("{}: {e}", file.display())))?;
-            return Ok(Source::File(full));
+            return Ok(Source::File(std::path::absolute(file).context(file.display())?));
         }
         let parts = |list: &[String]| -> Vec<String> {
             let split = list.iter().flat_map(|l| l.split(','));
@@ -84,25 +84,25 @@ impl ProxyArgs {
     }
 }
 
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        print_stderr(&format!("warning: {warning}"));
+    }
+}
+
 pub(super) fn check(a: &CheckArgs) -> Result<(), Failure> {
     let mut read = Source::File(a.file.clone()).read().map_err(Failure::failed)?;
     read.warnings
         .extend(workers::check(&read.plan).map_err(Failure::failed)?);
-    for w in &read.warnings {
-        print_stderr(&format!("warning: {w}"));
-    }
+    print_warnings(&read.warnings);
     if a.deny_warnings && !read.warnings.is_empty() {
-        return Err(Failure::failed(format!(
-            "{} warnings treated as errors (--deny-warnings)",
-            read.warnings.len()
-        )));
+        let text = format!("{} warnings treated as errors (--deny-warnings)", read.warnings.len());
+        return Err(Failure::failed(text));
     }
     let endpoints: usize = read.plan.clusters.iter().map(|c| c.endpoints.len()).sum();
+    let (file, listeners, clusters) = (a.file.display(), read.plan.listeners.len(), read.plan.clusters.len());
     print(&format!(
-        "{}: {} listeners, {} clusters, {endpoints} endpoints\n",
-        a.file.display(),
-        read.plan.listeners.len(),
-        read.plan.clusters.len()
+        "{file}: {listeners} listeners, {clusters} clusters, {endpoints} endpoints\n"
     ));
     Ok(())
 }
@@ -118,9 +118,7 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         Source::Short(_) | Source::ShortWithFilters(..) => Failure::usage(e),
         Source::File(_) => Failure::failed(e),
     })?;
-    read.warnings
-        .iter()
-        .for_each(|w| print_stderr(&format!("warning: {w}")));
+    print_warnings(&read.warnings);
     if pane::should_open(a.headless) {
         workers::check(&read.plan).map_err(Failure::failed)?;
         if let Some(warning) = a.pane_warning() {
@@ -148,14 +146,11 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
     let session = SessionOptions::default();
     let log = session.workers().log();
     let run = move |config, cx| ProxyEngine::run_in_session(config, session.clone(), cx);
-    let handle = supervisor
-        .start_with(SourceId::new(name.as_str()), config, policy, run)
-        .map_err(|e| Failure::from_error(&e))?;
+    let handle = supervisor.start_with(SourceId::new(name.as_str()), config, policy, run)?;
     let signal = Arc::new(AtomicUsize::new(0));
     for s in [SIGHUP, SIGINT, SIGTERM] {
         let number = usize::try_from(s).unwrap_or(0);
-        signal_hook::flag::register_usize(s, Arc::clone(&signal), number)
-            .map_err(|e| Failure::failed(format!("cannot install signal handlers: {e}")))?;
+        signal_hook::flag::register_usize(s, Arc::clone(&signal), number).context("cannot install signal handlers")?;
     }
     let result = runtime.block_on(serve(a, &source, &handle, &name, &signal, log));
     supervisor.shutdown_blocking(deadline + Duration::from_secs(3));
@@ -167,15 +162,11 @@ fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
     let mut settings = match source {
         Source::File(path) => vec![("config", Some(path.display().to_string()))],
         Source::Short(short) | Source::ShortWithFilters(short, _) => {
-            let mode = match a.mode {
-                ModeArg::Reverse => "reverse",
-                ModeArg::Forward => "forward",
-                ModeArg::Opaque => "opaque",
-            };
+            let mode = a.mode.to_possible_value().map(|mode| mode.get_name().to_owned());
             vec![
                 ("listen", Some(short.listen.join(","))),
                 ("to", pane::list_setting(&short.to, ",")),
-                ("mode", Some(mode.to_owned())),
+                ("mode", mode),
                 ("admin", short.admin.clone()),
                 ("balance", short.balance.clone()),
             ]
@@ -194,15 +185,14 @@ async fn serve(
     signal: &Arc<AtomicUsize>,
     log: LogReader,
 ) -> Result<(), Failure> {
-    loop {
-        match &*handle.state() {
-            EngineState::Running { .. } => break,
-            state => {
-                if let Some(f) = state.failure() {
-                    return Err(Failure::failed(&f.message));
-                }
-            }
-        }
+    let check_failure = || {
+        handle
+            .state()
+            .failure()
+            .map_or(Ok(()), |f| Err(Failure::failed(&f.message)))
+    };
+    while !handle.state().is_running() {
+        check_failure()?;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let dir = control::socket_dir("proxy")?;
@@ -219,25 +209,22 @@ async fn serve(
     }
     tokio::spawn(print_worker_log(log));
     if std::io::stdout().is_terminal() && !a.quiet {
-        let Ok(Reply::Tap(mut tap)) = handle
-            .ask(Command::Tap(TapRequest {
-                queue: TAP_QUEUE_LEN,
-                body: 0,
-            }))
-            .await
-        else {
+        let request = TapRequest {
+            queue: TAP_QUEUE_LEN,
+            body: 0,
+        };
+        let Ok(Reply::Tap(mut tap)) = handle.ask(Command::Tap(request)).await else {
             return Err(Failure::failed("unexpected response from the proxy"));
         };
         tokio::spawn(async move {
             let mut lost = 0;
             while let Some(flow) = tap.next().await {
-                let dropped = tap.dropped();
-                if dropped > lost {
+                let skipped = tap.dropped() - lost;
+                if skipped > 0 {
                     print(&format!(
-                        "{} requests were skipped: the output could not keep up\n",
-                        dropped - lost
+                        "{skipped} requests were skipped: the output could not keep up\n"
                     ));
-                    lost = dropped;
+                    lost += skipped;
                 }
                 print(&line(&flow.to_record()));
             }
@@ -248,9 +235,7 @@ async fn serve(
     let mut last_check = tokio::time::Instant::now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if let Some(f) = handle.state().failure() {
-            return Err(Failure::failed(&f.message));
-        }
+        check_failure()?;
         let got = i32::try_from(signal.swap(0, Ordering::AcqRel)).unwrap_or(0);
         if matches!(got, SIGINT | SIGTERM) {
             print_stderr("shutting down: draining open connections");
@@ -299,8 +284,7 @@ pub(super) fn line(flow: &qd_proxy::telemetry::Flow) -> String {
     let status = flow.status.map_or_else(|| "-".to_owned(), |s| s.to_string());
     let took = flow
         .duration
-        .map(|d| format!("{:.1}ms", d.as_secs_f64() * 1e3))
-        .unwrap_or_default();
+        .map_or_else(String::new, |d| format!("{:.1}ms", d.as_secs_f64() * 1e3));
     let error = match flow.error.as_str() {
         "" => String::new(),
         word => format!("  {word}"),

@@ -1,6 +1,6 @@
 //! The pane's actions.
 
-use std::sync::Arc;
+use std::{error::Error, path::Path, sync::Arc};
 
 use qd_flows::{
     FlowAction, FlowBrowser, FlowItem, FlowRecord, LIVE, StoredFlow, file_path, on_finished, selected_flow,
@@ -48,10 +48,8 @@ pub(super) enum Action {
     Edit(EditTarget),
     SendEdited(EditTarget, Arc<EditedMessage>),
     Kill(u64),
-    Drain {
-        id: u64,
-        address: Arc<str>,
-    },
+    /// Holds the endpoint's ID and address.
+    Drain(u64, Arc<str>),
     Close(u64),
     CacheRoute(Arc<str>),
 }
@@ -60,6 +58,18 @@ impl From<FlowAction> for Action {
     fn from(action: FlowAction) -> Self {
         Self::Flow(action)
     }
+}
+
+fn read_har(path: &Path) -> Result<Vec<FlowRecord>, Box<dyn Error>> {
+    qd_os::blocking::check_responds(path)?;
+    let file = std::fs::metadata(path)?;
+    if !file.is_file() {
+        return Err("not a regular file".into());
+    }
+    if file.len() > MAX_HAR_BYTES {
+        return Err("the file is larger than 256 MiB".into());
+    }
+    Ok(serde_json::from_slice::<Har>(&std::fs::read(path)?)?.flows())
 }
 
 impl ProxyView {
@@ -152,11 +162,9 @@ impl ProxyView {
                 action,
             ),
             Action::InjectFault => {
-                let route = cx
-                    .selected()
-                    .filter(|item| matches!(item, Item::Route(_)))
-                    .and_then(Item::filter);
-                let text = format!("abort 503 50% for 30s {}", route.unwrap_or_default());
+                let route = cx.selected().filter(|item| matches!(item, Item::Route(_)));
+                let filter = route.and_then(Item::filter).unwrap_or_default();
+                let text = format!("abort 503 50% for 30s {filter}");
                 cx.prompt(Prompt::new("fault: ", text.trim_end(), rules::FAULT_HELP), action);
             }
             Action::Hold => cx.prompt(Prompt::new("hold: ", "request for 60s ", rules::HOLD_HELP), action),
@@ -191,11 +199,9 @@ impl ProxyView {
             Action::ReplayFlow(flow) => self.replay(&flow, None, cx)?,
             Action::SendEdited(target, message) => self.send_edited(&target, &message, cx)?,
             Action::Kill(id) => self.release(id, Release::Kill)?,
-            Action::Drain { id, address } => {
-                self.call(
-                    Command::Drain(id, Drain::Begin),
-                    format!("{address} receives no new requests"),
-                )?;
+            Action::Drain(id, address) => {
+                let success = format!("{address} receives no new requests");
+                self.call(Command::Drain(id, Drain::Begin), success)?;
             }
             Action::Close(id) => self.call(Command::Close(id), format!("closed connection {id}"))?,
             _ => return self.run_on_selection(action, cx),
@@ -225,20 +231,12 @@ impl ProxyView {
                 cx.confirm(Confirm::new(question), Action::Kill(held.view.id));
             }
             (Action::Disconnect, Item::Endpoint(view)) if view.draining => {
-                self.call(
-                    Command::Drain(view.id, Drain::End),
-                    format!("{} receives requests again", view.address),
-                )?;
+                let success = format!("{} receives requests again", view.address);
+                self.call(Command::Drain(view.id, Drain::End), success)?;
             }
             (Action::Disconnect, Item::Endpoint(view)) => {
                 let question = format!("drain {}? It will get no new requests.", view.address);
-                cx.confirm(
-                    Confirm::new(question),
-                    Action::Drain {
-                        id: view.id,
-                        address: view.address,
-                    },
-                );
+                cx.confirm(Confirm::new(question), Action::Drain(view.id, view.address));
             }
             (Action::Disconnect, Item::Connection { id, peer }) => {
                 let from = peer.map(|peer| format!(" from {peer}")).unwrap_or_default();
@@ -280,28 +278,13 @@ impl ProxyView {
 
     fn listener_of(&self, flow: &StoredFlow) -> Option<String> {
         let (name, snapshot) = (&engine_flow(flow)?.listener, self.handle.snapshot());
-        snapshot
-            .listeners
-            .iter()
-            .find(|listener| listener.name == *name)
-            .map(|listener| listener.address.clone())
+        let listener = snapshot.listeners.iter().find(|listener| listener.name == *name)?;
+        Some(listener.address.clone())
     }
 
     fn load(&self, text: &str) -> Result<String, Refused> {
         let path = file_path(text)?;
-        let failure = |error: &dyn std::fmt::Display| Refused(format!("cannot load {}: {error}", path.display()));
-        qd_os::blocking::check_responds(&path).map_err(|error| failure(&error))?;
-        let file = std::fs::metadata(&path).map_err(|error| failure(&error))?;
-        if !file.is_file() {
-            return Err(failure(&"not a regular file"));
-        }
-        if file.len() > MAX_HAR_BYTES {
-            return Err(failure(&"the file is larger than 256 MiB"));
-        }
-        let bytes = std::fs::read(&path).map_err(|error| failure(&error))?;
-        let flows = serde_json::from_slice::<Har>(&bytes)
-            .map_err(|error| failure(&error))?
-            .flows();
+        let flows = read_har(&path).map_err(|error| format!("cannot load {}: {error}", path.display()))?;
         let message = format!("loaded {} from {}", plural(flows.len() as u64, "flow"), path.display());
         self.store.load(flows);
         Ok(message)

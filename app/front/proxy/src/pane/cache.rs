@@ -51,10 +51,10 @@ pub(super) fn parse_purge(text: &str) -> Result<CacheCommand, Refused> {
             _ => return Err(format!("unexpected `{word}`: expected at most one route and one URL").into()),
         }
     }
-    let is_empty = purge == Purge::default();
-    (!is_empty)
-        .then_some(CacheCommand::Purge(purge))
-        .ok_or_else(|| format!("enter {PURGE_HELP}").into())
+    if purge == Purge::default() {
+        return Err(format!("enter {PURGE_HELP}").into());
+    }
+    Ok(CacheCommand::Purge(purge))
 }
 
 /// Applies settings such as `ttl 10s stale-if-error 1h` to `config`. Returns `None` for `off`.
@@ -95,31 +95,23 @@ impl ProxyView {
     }
 
     pub(super) fn cache_prompt(&self, route: &str) -> Prompt {
-        let text = self
-            .cache_config(route)
-            .map_or("ttl 10s stale-if-error 1h".to_owned(), |config| {
-                let seconds = |time: Duration| format!("{}s", time.as_secs_f64());
-                let ttl = config
-                    .default_ttl
-                    .map(|ttl| format!("ttl {} ", seconds(ttl)))
-                    .unwrap_or_default();
-                let cookies = if config.ignore_cookies { " ignore-cookies" } else { "" };
-                format!("{ttl}stale-if-error {}{cookies}", seconds(config.stale_if_error))
-            });
-        Prompt::new(
-            format!("cache {}: ", format::filter_value(route)),
-            &text,
-            CONFIGURE_HELP,
-        )
+        let seconds = |time: Duration| format!("{}s", time.as_secs_f64());
+        let describe = |config: &CacheConfig| {
+            let ttl = config.default_ttl.map(|ttl| format!("ttl {} ", seconds(ttl)));
+            let (ttl, stale) = (ttl.unwrap_or_default(), seconds(config.stale_if_error));
+            let cookies = if config.ignore_cookies { " ignore-cookies" } else { "" };
+            format!("{ttl}stale-if-error {stale}{cookies}")
+        };
+        let current = self.cache_config(route).map(describe);
+        let text = current.as_deref().unwrap_or("ttl 10s stale-if-error 1h");
+        Prompt::new(format!("cache {}: ", format::filter_value(route)), text, CONFIGURE_HELP)
     }
 
     /// Returns the command for the text of [`ProxyView::cache_prompt`], and its success message.
     pub(super) fn cache_command(&self, route: &Arc<str>, text: &str) -> Result<(CacheCommand, String), Refused> {
         let config = parse_settings(text, self.cache_config(route).cloned().unwrap_or_default())?;
-        let success = format!(
-            "the cache of route {route} is {}",
-            if config.is_some() { "on" } else { "off" }
-        );
+        let state = if config.is_some() { "on" } else { "off" };
+        let success = format!("the cache of route {route} is {state}");
         Ok((CacheCommand::Configure(Arc::clone(route), config), success))
     }
 }

@@ -73,12 +73,10 @@ pub(super) async fn probe(handle: EngineHandle<ProxyEngine>, path: String) {
     handle.wait_state(EngineState::is_running).await;
     tokio::time::sleep(FIRST_PROBE_DELAY).await;
     loop {
-        flow.host = handle
-            .snapshot()
-            .listeners
-            .first()
-            .map(|listener| listener.address.clone())
-            .unwrap_or_default();
+        flow.host = match handle.snapshot().listeners.first() {
+            Some(listener) => listener.address.clone(),
+            None => String::new(),
+        };
         if let Ok(address) = flow.host.parse() {
             let _shown_as_flow = send(address, &flow, PROBE_INTERVAL).await;
         }

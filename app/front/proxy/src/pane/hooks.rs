@@ -16,10 +16,7 @@ impl SessionHooks for ProxyView {
     }
 
     fn apply_filter(pane: &mut ResourcePane<Self>, text: &str) -> Result<(), Refused> {
-        pane.view
-            .flows
-            .set_filter(text)
-            .map_err(|error| Refused(error.message))?;
+        pane.view.flows.set_filter(text).map_err(|error| error.message)?;
         pane.cx.warn_of_filter_order(text);
         Ok(())
     }

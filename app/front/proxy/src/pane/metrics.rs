@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use qd_core::{EngineHandle, Handle, Wake, WakeGuard};
+use qd_core::{EngineHandle, Wake};
 use qd_flows::{FlowStore, rates};
 use qd_kit::{Chart, Series, Unit, format};
 use qd_proxy::{BUCKETS, ProxyEngine, Snapshot, Totals};
@@ -23,20 +23,16 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    /// Records every snapshot of an engine, and calls `wake` after each of its changes.
-    pub(super) fn subscribe(
-        handle: &EngineHandle<ProxyEngine>,
-        store: FlowStore,
-        wake: Wake,
-    ) -> (Arc<Self>, WakeGuard) {
+    /// Also returns the callback for the engine's changes, which records the new snapshot and then calls `wake`.
+    pub(super) fn new(handle: &EngineHandle<ProxyEngine>, store: FlowStore, wake: Wake) -> (Arc<Self>, Wake) {
         let metrics = Arc::new(Self::default());
         metrics.record(handle, &store);
         let (shared, engine) = (Arc::clone(&metrics), handle.clone());
-        let guard = handle.on_change(Arc::new(move || {
+        let on_change = move || {
             shared.record(&engine, &store);
             wake();
-        }));
-        (metrics, guard)
+        };
+        (metrics, Arc::new(on_change))
     }
 
     fn record(&self, handle: &EngineHandle<ProxyEngine>, store: &FlowStore) {
@@ -64,12 +60,8 @@ impl Metrics {
     }
 
     pub(super) fn headline(&self) -> Vec<String> {
-        let p99 = self
-            .latency
-            .latest(1)
-            .pop()
-            .flatten()
-            .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let seconds = self.latency.latest(1).pop().flatten();
+        let p99 = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         let mut figures = rates(&self.requests, &self.errors);
         figures.extend(p99.map(|p99| format!("p99 <{}", format::duration(p99))));
         figures
@@ -86,10 +78,7 @@ impl Metrics {
     /// Returns each endpoint's recent traffic by its ID.
     pub(super) fn sparklines(&self) -> BTreeMap<u64, String> {
         let endpoints = self.endpoints.lock();
-        let rates: Vec<_> = endpoints
-            .values()
-            .map(|series| series.latest(SPARKLINE_SECONDS))
-            .collect();
+        let rates = Vec::from_iter(endpoints.values().map(|series| series.latest(SPARKLINE_SECONDS)));
         endpoints.keys().copied().zip(sparklines(&rates)).collect()
     }
 }
@@ -105,12 +94,8 @@ fn p99_between(before: &Totals, after: &Totals) -> Option<f64> {
 
 /// Draws all series on one scale, so that their shares can be compared.
 fn sparklines(all: &[Vec<Option<f64>>]) -> Vec<String> {
-    let max = all
-        .iter()
-        .flatten()
-        .flatten()
-        .copied()
-        .fold(f64::MIN_POSITIVE, f64::max);
+    let values = all.iter().flatten().flatten();
+    let max = values.copied().fold(f64::MIN_POSITIVE, f64::max);
     let bar = |value: &Option<f64>| BARS[((value.unwrap_or(0.0) / max * 8.0).ceil() as usize).min(8)];
     all.iter().map(|values| values.iter().map(bar).collect()).collect()
 }

@@ -23,20 +23,23 @@ use std::{
 };
 
 use qd_core::{
-    EngineHandle, Handle, Policy, SourceId, Wake, WakeGuard,
+    EngineHandle, Policy, SourceId, Wake,
     supervise::{PendingReply, Restart},
 };
 use qd_flows::{FlowBrowser, FlowStore};
 use qd_kit::Tab;
 use qd_mux::PaneSpec;
-use qd_pane::{Fronts, OpenContext, Pane, PaneKind, Refused, TimeMode};
+use qd_pane::{
+    Fronts, OpenContext, Pane, PaneKind, Refused, TimeMode,
+    view::{EngineGuard, refused},
+};
 use qd_proxy::{
     CacheView, HeldFlow, Options, ProxyEngine, SessionOptions,
     control::{Control, StoredFlows},
     engine::{EngineConfig, Reply},
     source::{POLL_INTERVAL, Source},
 };
-use tokio::task::AbortHandle;
+use tokio::task::JoinHandle;
 
 use metrics::Metrics;
 
@@ -80,7 +83,7 @@ impl Reporter {
 
 struct ProxyView {
     fronts: Fronts,
-    handle: EngineHandle<ProxyEngine>,
+    handle: EngineGuard<ProxyEngine>,
     runtime: tokio::runtime::Handle,
     session: SessionOptions,
     /// `None` for a pane that runs one Worker.
@@ -102,8 +105,7 @@ struct ProxyView {
     calls: Vec<(PendingReply<Reply>, String)>,
     reporter: Reporter,
     reports: mpsc::Receiver<Result<String, String>>,
-    tasks: Vec<AbortHandle>,
-    _guard: WakeGuard,
+    tasks: Vec<JoinHandle<()>>,
     _control: Option<Control>,
     _console: Option<console::Service>,
 }
@@ -111,12 +113,9 @@ struct ProxyView {
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
     let (access, admin_access) = options::access(spec)?;
     let probe = options::probe(spec)?;
-    let service = context
-        .session
-        .console
-        .as_ref()
-        .filter(|_| options::leads_to_console(spec));
-    let service = service
+    let console = context.session.console.as_ref();
+    let service = console
+        .filter(|_| options::leads_to_console(spec))
         .map(|console| console::Service::start(context.runtime, options::host_check(spec, access), Arc::clone(console)))
         .transpose()
         .map_err(|error| Refused(format!("cannot start the session's HTTP service: {error}")))?;
@@ -145,7 +144,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let engine_session = session.clone();
     let run = move |config, cx| ProxyEngine::run_in_session(config, engine_session.clone(), cx);
     let handle = context.supervisor.start_with(SourceId::new(name), config, policy, run);
-    let handle = handle.map_err(|error| Refused(error.to_string()))?;
+    let handle = handle.map_err(refused)?;
 
     let store = FlowStore::new(Arc::clone(&context.wake));
     let (sender, reports) = mpsc::channel();
@@ -157,20 +156,17 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let (workers, collect_log) = worker::WorkerState::new(session.workers(), Arc::clone(&context.wake));
     tasks.push(context.runtime.spawn(collect_log));
     if let Some(source) = source.as_ref().filter(|source| source.path().is_some()) {
-        tasks.push(
-            context
-                .runtime
-                .spawn(watch_config(source.clone(), handle.clone(), reporter.clone())),
-        );
+        let watch = watch_config(source.clone(), handle.clone(), reporter.clone());
+        tasks.push(context.runtime.spawn(watch));
     }
     tasks.extend(probe.map(|path| context.runtime.spawn(client::probe(handle.clone(), path))));
-    let (metrics, guard) = Metrics::subscribe(&handle, store.clone(), Arc::clone(&context.wake));
+    let (metrics, wake) = Metrics::new(&handle, store.clone(), Arc::clone(&context.wake));
+    let handle = EngineGuard::new(handle, wake, STOP_TIMEOUT);
     let sockets = context.session.sockets.as_ref().map(|dir| dir.join("proxy"));
     let mut view = ProxyView {
         fronts: context.fronts,
         _control: sockets.and_then(|dir| listen_for_control(context, &dir, name, &handle, &store)),
         _console: service,
-        _guard: guard,
         handle,
         runtime: context.runtime.clone(),
         session,
@@ -193,7 +189,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         calls: Vec::new(),
         reporter,
         reports,
-        tasks: tasks.iter().map(tokio::task::JoinHandle::abort_handle).collect(),
+        tasks,
     };
 
     // The `filter` option selects flows, whichever tab `view` opens.
@@ -211,7 +207,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     if let Some(warning) = loaded.warnings.first() {
         pane.cx.error(warning.replace('\n', " "));
     }
-    let (handle, outlet) = (&pane.view.handle, context.outlet);
+    let (handle, outlet) = (&*pane.view.handle, context.outlet);
     context.publish(handle);
     outlet
         .bus()
@@ -258,8 +254,6 @@ async fn reload(source: &Source, handle: &EngineHandle<ProxyEngine>) -> Result<S
 
 impl Drop for ProxyView {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
-        // Dropping the future does not cancel the shutdown.
-        drop(self.handle.shutdown(STOP_TIMEOUT));
+        self.tasks.iter().for_each(JoinHandle::abort);
     }
 }

@@ -3,7 +3,7 @@
 use qd_kit::{Field, FieldKind};
 use qd_mux::PaneSpec;
 use qd_os::access::Access;
-use qd_pane::{PaneTemplate, Refused, base_dir, option};
+use qd_pane::{PaneTemplate, Refused, base_dir, option, view::refused};
 use qd_proxy::{
     config::{Bind, Mode, ShortConfig},
     source::{LoadedPlan, Source},
@@ -56,9 +56,9 @@ pub(super) const TEMPLATES: &[PaneTemplate] = &[
 /// Returns the path that the pane requests periodically, if any.
 pub(super) fn probe(spec: &PaneSpec) -> Result<Option<String>, Refused> {
     match spec.args.get("probe") {
-        Some(path) if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) => Err(Refused(
-            format!("invalid `probe` value `{path}`: expected a path such as /healthz"),
-        )),
+        Some(path) if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Err(format!("invalid `probe` value `{path}`: expected a path such as /healthz").into())
+        }
         path => Ok(path.cloned()),
     }
 }
@@ -93,15 +93,12 @@ pub(super) fn worker(spec: &PaneSpec) -> Result<Option<(String, LoadedPlan)>, Re
     let Some(path) = option(spec, "worker") else {
         return Ok(None);
     };
-    if let Some(other) = ["config", "to", "mode"]
-        .into_iter()
-        .find(|key| option(spec, key).is_some())
-    {
-        return Err(Refused(format!(
-            "the `worker` option cannot be combined with `{other}`"
-        )));
+    for other in ["config", "to", "mode"] {
+        if option(spec, other).is_some() {
+            return Err(format!("the `worker` option cannot be combined with `{other}`").into());
+        }
     }
-    let plan = qd_proxy::workers::dev_plan(&spec.args, &base_dir(spec)).map_err(|error| Refused(error.to_string()))?;
+    let plan = qd_proxy::workers::dev_plan(&spec.args, &base_dir(spec)).map_err(refused)?;
     let loaded = LoadedPlan {
         deadline: plan.deadline,
         plan,
@@ -116,9 +113,7 @@ pub(super) fn source(spec: &PaneSpec, console: Option<&str>) -> Result<(Source, 
     let value = |key: &str| option(spec, key);
     if let Some(file) = value("config") {
         if value("to").is_some() || value("listen").is_some() {
-            return Err(Refused(
-                "the `config` option cannot be combined with `listen` or `to`".to_owned(),
-            ));
+            return Err("the `config` option cannot be combined with `listen` or `to`".into());
         }
         let path = base_dir(spec).join(qd_os::path::expand(file));
         return Ok((Source::File(path.clone()), path.display().to_string()));
@@ -143,8 +138,8 @@ pub(super) fn source(spec: &PaneSpec, console: Option<&str>) -> Result<(Source, 
     let to = match to {
         _ if forward => Vec::new(),
         CONSOLE => {
-            let missing = || Refused("this session has no HTTP service; set `to` to an address".to_owned());
-            vec![format!("unix:{}", console.ok_or_else(missing)?)]
+            let socket = console.ok_or("this session has no HTTP service; set `to` to an address")?;
+            vec![format!("unix:{socket}")]
         }
         to => split_list(to),
     };

@@ -56,12 +56,8 @@ impl EditedMessage {
         let (head_end, body_start) = separator.unwrap_or((text.len(), text.len()));
         let (head, body) = (String::from_utf8_lossy(&text[..head_end]), &text[body_start..]);
         let mut lines = head.lines();
-        let start_line: Vec<_> = lines
-            .next()
-            .unwrap_or_default()
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect();
+        let words = lines.next().unwrap_or_default().split_whitespace();
+        let start_line = Vec::from_iter(words.map(str::to_owned));
         if start_line.len() < 2 {
             return Err("invalid first line: expected `GET /path` or `HTTP/1.1 200`".into());
         }
@@ -94,15 +90,11 @@ impl EditedMessage {
         let is_framing = |name: &[u8]| {
             name.eq_ignore_ascii_case(b"content-length") || name.eq_ignore_ascii_case(b"transfer-encoding")
         };
+        let headers = self.headers.iter().filter(|(name, _)| !is_framing(name));
         Ok(RequestEdit {
             method: self.start_line[0].clone().into(),
             target: self.start_line[1].clone().into(),
-            headers: self
-                .headers
-                .iter()
-                .filter(|(name, _)| !is_framing(name))
-                .cloned()
-                .collect(),
+            headers: headers.cloned().collect(),
             body: Some(self.body.clone()),
         })
     }
@@ -122,11 +114,8 @@ impl EditedMessage {
         let mut record = FlowRecord::default();
         (record.method, record.path) = (self.start_line[0].clone(), self.start_line[1].clone());
         record.host = text(self.host().unwrap_or_default());
-        record.request.headers = self
-            .headers
-            .iter()
-            .map(|(name, value)| (text(name), value.clone()))
-            .collect();
+        let headers = self.headers.iter().map(|(name, value)| (text(name), value.clone()));
+        record.request.headers = headers.collect();
         record.request.body.clone_from(&self.body);
         record
     }
@@ -147,21 +136,12 @@ pub(super) fn is_idempotent(method: &str) -> bool {
 }
 
 pub(super) fn edit_flow(flow: Arc<StoredFlow>, cx: &mut Context) -> Result<(), Refused> {
-    let FlowRecord {
-        method,
-        path,
-        host,
-        request,
-        ..
-    } = flow.record();
-    let host = request
-        .header("host")
-        .is_none()
-        .then_some((&b"Host"[..], host.as_bytes()));
-    let headers = host
-        .into_iter()
-        .chain(request.headers.iter().map(|(name, value)| (name.as_bytes(), &**value)));
-    let text = editor_text(&format!("{method} {path} HTTP/1.1"), headers, &request.body);
+    let (record, request) = (flow.record(), &flow.record().request);
+    let host = (&b"Host"[..], record.host.as_bytes());
+    let missing_host = request.header("host").is_none().then_some(host);
+    let headers = request.headers.iter().map(|(name, value)| (name.as_bytes(), &**value));
+    let start_line = format!("{} {} HTTP/1.1", record.method, record.path);
+    let text = editor_text(&start_line, missing_host.into_iter().chain(headers), &request.body);
     Ok(cx.edit_secret(EDITOR_FILE, text, Action::Edit(EditTarget::Replay(flow)))?)
 }
 

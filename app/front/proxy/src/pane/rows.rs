@@ -312,22 +312,15 @@ pub(super) fn connection_row(connection: &ConnView) -> Row<Item> {
 /// Returns the method and target of a held flow.
 pub(super) fn held_request(held: &HeldFlow) -> String {
     let head = held.flow.request();
-    format!(
-        "{} {}",
-        String::from_utf8_lossy(head.method()),
-        String::from_utf8_lossy(head.target())
-    )
+    [head.method(), head.target()].map(String::from_utf8_lossy).join(" ")
 }
 
 /// Returns the row of a flow that resumes automatically in `seconds_left`.
 pub(super) fn held_row(held: &Arc<HeldFlow>, seconds_left: f64) -> Row<Item> {
+    let response = held.answer.as_ref().map(|head| format!("response {}", head.status));
     Row::new(held.view.id.to_string(), Item::Held(Arc::clone(held)))
         .text(held_request(held))
-        .text(
-            held.answer
-                .as_ref()
-                .map_or_else(|| "request".to_owned(), |head| format!("response {}", head.status)),
-        )
+        .text(response.as_deref().unwrap_or("request"))
         .accent(Role::TextInfo)
         .bytes(held.view.body as u64)
         .duration(Duration::try_from_secs_f64(seconds_left).ok())

@@ -36,11 +36,8 @@ pub(super) fn parse_fault(text: &str) -> Result<Fault, Refused> {
         Some("delay") => FaultAction::Delay(parse_duration("delay", words.next())?),
         Some("abort") => {
             let status = words.next().ok_or("expected a status such as 503 after `abort`")?;
-            FaultAction::Abort(
-                status
-                    .parse()
-                    .map_err(|_| format!("invalid status `{status}`: expected 200-599"))?,
-            )
+            let invalid = |_| format!("invalid status `{status}`: expected 200-599");
+            FaultAction::Abort(status.parse().map_err(invalid)?)
         }
         Some("reset") => FaultAction::Reset,
         Some(other) => {

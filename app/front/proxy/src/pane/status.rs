@@ -1,6 +1,6 @@
 //! The texts around the tables: the status line, banners, and explanations of empty tabs.
 
-use qd_flows::{LIVE, endpoint_name};
+use qd_flows::{LIVE, endpoint_name, summary_line};
 use qd_kit::{
     Line,
     format::{count, plural},
@@ -24,19 +24,13 @@ pub(super) fn addresses(snapshot: &Snapshot) -> String {
 pub(super) fn banners(snapshot: &Snapshot) -> Vec<Line> {
     let mut lines = Vec::new();
     for fault in &snapshot.faults {
-        let route = fault
-            .route
-            .as_ref()
-            .map(|route| format!(" on {route}"))
-            .unwrap_or_default();
+        let route = fault.route.as_ref().map_or(String::new(), |name| format!(" on {name}"));
         let text = format!(
             "{} for {:.0}%{route}, injected into {} of {} requests, expires in {:.0} s",
             fault.action, fault.percent, fault.injected, fault.matched, fault.expires
         );
-        lines.push(vec![
-            (format!("fault {}: ", fault.id), Role::TextError),
-            (text, Role::TextWarn),
-        ]);
+        let label = format!("fault {}: ", fault.id);
+        lines.push(vec![(label, Role::TextError), (text, Role::TextWarn)]);
     }
     if !snapshot.holds.is_empty() {
         let mut text = format!("{} held", plural(snapshot.held.len() as u64, "flow"));
@@ -78,12 +72,9 @@ fn endpoint_summary(endpoint: &EndpointView) -> String {
         let (failed, all) = (count(endpoint.connect_failures), count(endpoint.connects));
         parts.push(format!("{failed} of {all} connection attempts failed"));
     }
-    parts.extend(
-        endpoint
-            .health_error
-            .iter()
-            .map(|error| format!("health check failed: {error}")),
-    );
+    if let Some(error) = &endpoint.health_error {
+        parts.push(format!("health check failed: {error}"));
+    }
     format!("{}: {}", endpoint_name(&endpoint.address), parts.join(SEPARATOR))
 }
 
@@ -92,10 +83,8 @@ impl ProxyView {
         let snapshot = self.handle.snapshot();
         for listener in &snapshot.listeners {
             if let Some(error) = &listener.tls_problem {
-                return line(
-                    format!("{} keeps its old certificate: {error}", listener.name),
-                    Role::TextWarn,
-                );
+                let text = format!("{} keeps its old certificate: {error}", listener.name);
+                return line(text, Role::TextWarn);
             }
         }
         if let Some(Item::Endpoint(endpoint)) = cx.selected() {
@@ -107,11 +96,8 @@ impl ProxyView {
         }
         let totals = self.store.counts();
         let (total, stored, dropped) = (totals.total, totals.stored, totals.dropped);
-        let ejected = snapshot
-            .endpoints
-            .iter()
-            .filter(|endpoint| endpoint.breaker != "closed")
-            .count() as u64;
+        let is_ejected = |endpoint: &&EndpointView| endpoint.breaker != "closed";
+        let ejected = snapshot.endpoints.iter().filter(is_ejected).count() as u64;
         let requests = plural(totals.requests, "request");
         let connections = plural(snapshot.connection_count as u64, "open connection");
         let errors = match totals.errors {
@@ -123,37 +109,15 @@ impl ProxyView {
             text += &format!("{SEPARATOR}{summary}");
         }
         let ejected_label = format!("of {} endpoints ejected", snapshot.endpoints.len());
+        let refused = snapshot.listeners.iter().map(|listener| listener.refused).sum();
         let counts = [
             (ejected, ejected_label.as_str()),
-            (
-                snapshot.listeners.iter().map(|listener| listener.refused).sum(),
-                "connections refused",
-            ),
+            (refused, "connections refused"),
             (if total > stored { stored } else { 0 }, "newest flows stored"),
             (dropped, "flows not captured"),
             (self.flows.mark_count() as u64, "marked"),
         ];
-        for (n, label) in counts.into_iter().filter(|(n, _)| *n > 0) {
-            text += &format!("{SEPARATOR}{} {label}", count(n));
-        }
-        line(
-            text,
-            if ejected > 0 || dropped > 0 {
-                Role::TextWarn
-            } else {
-                Role::TextDim
-            },
-        )
-    }
-
-    pub(super) fn frame_status(&self, cx: &Context) -> String {
-        let dropped = self.store.counts().dropped;
-        let missed = if dropped > 0 {
-            format!(" {} missed", count(dropped))
-        } else {
-            String::new()
-        };
-        self.flows.frame_status(&missed, cx)
+        summary_line(text, &counts, ejected > 0 || dropped > 0)
     }
 
     pub(super) fn empty_reason(&self, tab: usize) -> String {

@@ -46,11 +46,8 @@ fn waterfall(timings: &Timings, is_reused: bool, width: usize) -> Vec<Line> {
     }
     if let Some(connected) = timings.connected {
         let tls_start = connected.saturating_sub(timings.upstream_handshake.unwrap_or_default());
-        phase(
-            if is_reused { "pool" } else { "connecting" },
-            start + at,
-            start + tls_start.max(at),
-        );
+        let name = if is_reused { "pool" } else { "connecting" };
+        phase(name, start + at, start + tls_start.max(at));
         if tls_start < connected {
             phase("upstream TLS", start + tls_start, start + connected);
         }
@@ -96,30 +93,16 @@ pub(super) fn lines(flow: &StoredFlow, width: u16) -> Vec<Line> {
     let address = record.src.map_or_else(|| "local".to_owned(), |src| src.to_string());
     let connection = source.map(|source| format!(", connection {}", source.connection));
     let client = field("client", address + &connection.unwrap_or_default());
-    let mut lines = vec![field("started", record.started.date_time(&qd_kit::now().zone))];
     if let Some(running) = flow.running().and(source) {
         let elapsed = field("duration", format!("{} so far", duration(running.elapsed())));
-        lines.extend([
-            elapsed,
-            field("state", describe_stage(running.stage())),
-            listener,
-            client,
-        ]);
-        return lines;
+        let state = field("state", describe_stage(running.stage()));
+        return vec![elapsed, state, listener, client];
     }
-    lines.extend([
-        field(
-            "duration",
-            record.duration.map_or_else(|| "unknown".to_owned(), duration),
-        ),
-        Vec::new(),
-    ]);
+    let took = record.duration.map_or_else(|| "unknown".to_owned(), duration);
+    let mut lines = vec![field("duration", took), Vec::new()];
     if let Some(outcome) = outcome {
-        lines.extend(waterfall(
-            &outcome.timings,
-            outcome.reused,
-            width.saturating_sub(26).clamp(8, 80).into(),
-        ));
+        let bar_width = width.saturating_sub(26).clamp(8, 80).into();
+        lines.extend(waterfall(&outcome.timings, outcome.reused, bar_width));
         lines.push(Vec::new());
     }
     let attempts = match flow.attempts() {
@@ -137,21 +120,15 @@ pub(super) fn lines(flow: &StoredFlow, width: u16) -> Vec<Line> {
             (None, 0) => "no response".to_owned(),
             (None, status) => status.to_string(),
         };
-        let (elapsed, start) = (
-            duration(attempt.ended.saturating_sub(attempt.began)),
-            duration(attempt.began),
-        );
+        let elapsed = duration(attempt.ended.saturating_sub(attempt.began));
+        let start = duration(attempt.began);
         let text = format!("{}  {result} after {elapsed}, started at {start}", attempt.endpoint);
         lines.push(field(&format!("  attempt {number}"), text));
     }
+    let cluster = outcome.and_then(|outcome| outcome.cluster.as_deref());
     lines.extend([
         optional("endpoint", &record.endpoint),
-        optional(
-            "cluster",
-            outcome
-                .and_then(|outcome| outcome.cluster.as_deref())
-                .unwrap_or_default(),
-        ),
+        optional("cluster", cluster.unwrap_or_default()),
         optional("route", &record.route),
         listener,
         client,
@@ -160,9 +137,6 @@ pub(super) fn lines(flow: &StoredFlow, width: u16) -> Vec<Line> {
         field("sent", Bytes(record.request.size).to_string()),
         field("received", Bytes(record.response.size).to_string()),
     ]);
-    if !record.notes.comment.is_empty() {
-        lines.push(field("comment", &record.notes.comment));
-    }
     lines
 }
 

@@ -6,10 +6,10 @@ use qd_core::{Handle, Timestamp};
 use qd_flows::{FlowBrowser, FlowItem, FlowView, LIVE, StoredFlow};
 use qd_kit::{
     ActionSpec, Chart, Choice, Detail, Edited, FilterPrompt, InputError, Line, Refused, Row, RowSource, Tab, View,
-    field, line,
+    field, format, line,
 };
 use qd_proxy::{
-    CacheCommand, Snapshot,
+    CacheCommand, RouteView, Snapshot,
     engine::{Command, Reply},
 };
 use qd_tty::Size;
@@ -30,8 +30,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 impl ProxyView {
     /// Sends a command to the engine. `success` is shown when it has been carried out.
     pub(super) fn call(&mut self, command: Command, success: impl Into<String>) -> Result<(), Refused> {
-        let pending = self.handle.call(command).map_err(|error| error.to_string())?;
-        self.calls.push((pending, success.into()));
+        self.calls.push((self.handle.request(command)?, success.into()));
         Ok(())
     }
 
@@ -56,11 +55,8 @@ impl ProxyView {
                 }
                 Some(Ok(Reply::Purged(result))) => {
                     self.caches_requested = None;
-                    cx.report(
-                        result
-                            .map(|n| format!("entries purged: {n}"))
-                            .map_err(|error| error.to_string()),
-                    );
+                    let message = result.map(|n| format!("entries purged: {n}"));
+                    cx.report(message.map_err(|error| error.to_string()));
                 }
                 Some(Ok(Reply::Applied(result))) => {
                     self.caches_requested = None;
@@ -115,7 +111,7 @@ impl View for ProxyView {
     }
 
     fn engine(&self) -> Option<&dyn Handle> {
-        Some(&self.handle)
+        Some(&*self.handle)
     }
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
@@ -154,10 +150,7 @@ impl View for ProxyView {
         self.receive_replies(cx);
         self.flows.fit_columns(&mut self.tabs, !self.caches.is_empty(), cx);
         self.update_held(&snapshot, cx);
-        let is_current = self
-            .caches_requested
-            .as_ref()
-            .is_some_and(|at| Arc::ptr_eq(at, &snapshot));
+        let is_current = matches!(&self.caches_requested, Some(at) if Arc::ptr_eq(at, &snapshot));
         if !is_current && self.handle.state().is_running() && self.call(Command::Cache(CacheCommand::List), "").is_ok()
         {
             self.caches_requested = Some(Arc::clone(&snapshot));
@@ -185,10 +178,8 @@ impl View for ProxyView {
         let snapshot = self.handle.snapshot();
         match tab {
             ROUTES => {
-                let routes = snapshot
-                    .routes
-                    .iter()
-                    .filter(|route| &*route.name != NO_ROUTE || route.requests > 0);
+                let is_listed = |route: &&RouteView| &*route.name != NO_ROUTE || route.requests > 0;
+                let routes = snapshot.routes.iter().filter(is_listed);
                 // A listener's HTTP and TCP routes can have the same name. The second is listed once it has traffic.
                 let mut names = std::collections::HashSet::new();
                 let routes = routes.filter(|route| names.insert((&route.listener, &route.name)) || route.requests > 0);
@@ -241,12 +232,8 @@ impl View for ProxyView {
             return Some(detail);
         }
         let (row, columns) = (cx.selected_row()?, rows::COLUMNS.get(cx.tab())?.iter().enumerate());
-        Some(Detail::new(
-            row.cell_text(0),
-            columns
-                .map(|(index, (name, ..))| field(name, row.cell_text(index)))
-                .collect(),
-        ))
+        let fields = columns.map(|(index, (name, ..))| field(name, row.cell_text(index)));
+        Some(Detail::new(row.cell_text(0), fields.collect()))
     }
 
     fn detail_version(&self, cx: &Context) -> Option<u64> {
@@ -281,7 +268,12 @@ impl View for ProxyView {
     }
 
     fn status(&self, cx: &Context) -> String {
-        self.frame_status(cx)
+        match self.store.counts().dropped {
+            0 => self.flows.frame_status("", cx),
+            dropped => self
+                .flows
+                .frame_status(&format!(" {} missed", format::count(dropped)), cx),
+        }
     }
 
     fn summary(&self, cx: &Context) -> Option<Line> {
@@ -295,10 +287,8 @@ impl View for ProxyView {
     fn overview(&self, _: Size, cx: &Context) -> Vec<Line> {
         match cx.main_tab() {
             ROUTES | ENDPOINTS if !cx.rows().is_empty() => {
-                vec![line(
-                    " avg/s, success and percentiles cover the last minute",
-                    Role::TextDim,
-                )]
+                let note = " avg/s, success and percentiles cover the last minute";
+                vec![line(note, Role::TextDim)]
             }
             tab => self.flows.overview(tab),
         }

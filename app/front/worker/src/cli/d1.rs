@@ -26,10 +26,8 @@ pub(super) fn run(command: &D1Command) -> Result<(), Failure> {
             if matches!(verb, MigrationsCommand::Apply(_)) {
                 let migrations = database.migrations(dir, table).map_err(Failure::failed)?;
                 for migration in migrations.iter().filter(|migration| migration.applied_at.is_none()) {
-                    if database
-                        .apply_migration(dir, table, &migration.name)
-                        .map_err(Failure::failed)?
-                    {
+                    let is_applied = database.apply_migration(dir, table, &migration.name);
+                    if is_applied.map_err(Failure::failed)? {
                         output::print_stderr(&format!("applied {}", migration.name));
                     }
                 }
@@ -53,20 +51,15 @@ fn open(args: &DatabaseArgs) -> Result<(Database, D1Binding), Failure> {
     (settings.env, settings.state_dir) = (args.env.clone(), args.persist_to.clone());
     let project = Project::read(&settings).map_err(Failure::failed)?;
     let name = &args.database;
-    let Some(binding) = project
-        .databases
-        .iter()
-        .find(|d1| d1.binding == *name || d1.name.as_ref() == Some(name))
-    else {
+    let is_named = |d1: &&D1Binding| d1.binding == *name || d1.name.as_ref() == Some(name);
+    let Some(binding) = project.databases.iter().find(is_named) else {
         let known = Vec::from_iter(project.databases.iter().map(|d1| d1.binding.as_str())).join(", ");
         return Err(Failure::failed(format!(
             "D1 database `{name}` not found: the project has [{known}]"
         )));
     };
-    Ok((
-        project.open_database(binding).map_err(Failure::failed)?,
-        binding.clone(),
-    ))
+    let database = project.open_database(binding).map_err(Failure::failed)?;
+    Ok((database, binding.clone()))
 }
 
 /// Prints a table for each statement that returns rows, or wrangler's JSON.

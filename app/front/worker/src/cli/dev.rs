@@ -1,14 +1,6 @@
 //! `qd worker dev`: a proxy with one route to a Worker, in a pane or in the foreground.
 
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::Path, sync::atomic::Ordering, time::Duration};
 
 use qd_command::{
     Cli, Failure,
@@ -23,7 +15,6 @@ use qd_proxy::{
 };
 use qd_worker::Project;
 use serde_json::json;
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::args::DevArgs;
 
@@ -66,46 +57,30 @@ pub(super) fn run(cli: &Cli, args: &DevArgs) -> Result<(), Failure> {
         ("origin", args.origin.clone()),
         ("state-dir", args.persist_to.as_deref().and_then(absolute)),
     ];
-    let mut options = BTreeMap::from_iter(
-        options
-            .into_iter()
-            .filter_map(|(key, value)| Some((key.to_owned(), value?))),
-    );
-    options.extend(
-        settings
-            .vars
-            .into_iter()
-            .map(|(name, value)| (format!("var.{name}"), value)),
-    );
+    let to_entry = |(key, value): (&str, Option<String>)| Some((key.to_owned(), value?));
+    let mut options = BTreeMap::from_iter(options.into_iter().filter_map(to_entry));
+    for (name, value) in settings.vars {
+        options.insert(format!("var.{name}"), value);
+    }
     let plan = workers::dev_plan(&options, &project.root).map_err(Failure::usage)?;
     if in_pane {
-        project
-            .warnings
-            .iter()
-            .for_each(|warning| print_stderr(&format!("warning: {warning}")));
+        super::print_warnings(&project);
         let options = Vec::from_iter(options.iter().map(|(key, value)| (key.as_str(), Some(value.clone()))));
         return pane::open(cli, "proxy", &options, None, args.direction.as_deref());
     }
     qd_command::raise_descriptor_limit();
-    let stop = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&stop))
-            .map_err(|error| Failure::failed(format!("cannot install signal handlers: {error}")))?;
-    }
+    let stop = qd_command::stop_flag()?;
     let runtime = qd_command::runtime("qd-worker", 1)?;
     let result = runtime.block_on(async {
-        let proxy = Proxy::start(&plan, Options { workers: 1 }).map_err(|error| Failure::from_error(&error))?;
+        let proxy = Proxy::start(&plan, Options { workers: 1 })?;
         // The output has its own task, so that a full pipe does not delay the exit.
         let printer = tokio::spawn(report(proxy.clone(), args.clone(), options["listen"].clone()));
         while !stop.load(Ordering::Acquire) && !printer.is_finished() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let _ = tokio::time::timeout(2 * SHUTDOWN_TIMEOUT, proxy.stop(SHUTDOWN_TIMEOUT)).await;
-        if printer.is_finished() {
-            Err(Failure::new(1, ""))
-        } else {
-            Ok(())
-        }
+        // It ends only after it has printed why the first load failed.
+        Failure::check_status(printer.is_finished().into())
     });
     runtime.shutdown_background();
     result
@@ -133,11 +108,8 @@ async fn report(proxy: Proxy, args: DevArgs, listen: String) {
             body: 0,
         })
     });
-    let mut address = Some(
-        proxy
-            .address("main")
-            .map_or(listen, |address| format!("http://{address}")),
-    );
+    let url = proxy.address("main").map(|address| format!("http://{address}"));
+    let mut address = Some(url.unwrap_or(listen));
     let (time, mut dropped) = (TimeContext::local(Timestamp(0)), 0);
     loop {
         let flow = tokio::select! {

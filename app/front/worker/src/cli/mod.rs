@@ -42,14 +42,17 @@ fn read_project(settings: &Settings) -> Result<Project, Failure> {
     Ok(project)
 }
 
+fn print_warnings(project: &Project) {
+    for warning in &project.warnings {
+        print_stderr(&format!("warning: {warning}"));
+    }
+}
+
 fn check(args: &CheckArgs) -> Result<(), Failure> {
     let settings = args.project.settings();
     let project = read_project(&settings)?;
     qd_worker::check(&settings).map_err(Failure::failed)?;
-    project
-        .warnings
-        .iter()
-        .for_each(|warning| print_stderr(&format!("warning: {warning}")));
+    print_warnings(&project);
     let main = project.main.as_ref().unwrap_or(&project.root).display().to_string();
     let bindings = project.bindings().into_iter();
     if args.json {

@@ -167,10 +167,8 @@ impl FlowBrowser {
         flow: &StoredFlow,
         change: impl FnOnce(&mut FlowRecord),
     ) -> Result<Arc<StoredFlow>, Refused> {
-        let new = self
-            .store
-            .annotate(flow.seq, change)
-            .ok_or("the flow is no longer stored")?;
+        let new = self.store.annotate(flow.seq, change);
+        let new = new.ok_or("the flow is no longer stored")?;
         self.lists.replace(&new);
         self.detail_version += 1;
         Ok(new)

@@ -29,7 +29,7 @@ pub trait FlowView: View<Action: From<FlowAction>> {
     /// Returns the flow or the path of a row, if it has one.
     fn flow_item(item: &Self::Item) -> Option<&FlowItem>;
 
-    /// Returns the timing section of the details of a flow that has no [`FlowOrigin`](crate::FlowOrigin).
+    /// Returns the timing details between the start and the comment, for a flow without an [origin](crate::FlowOrigin).
     fn timing(_flow: &StoredFlow, _width: u16) -> Vec<Line> {
         Vec::new()
     }
@@ -115,11 +115,8 @@ impl FlowBrowser {
 
     /// Returns whether a listed flow has not finished.
     pub fn has_running(&self) -> bool {
-        self.lists
-            .live
-            .running
-            .iter()
-            .any(|flow| flow.captured_duration().is_none())
+        let running = &self.lists.live.running;
+        running.iter().any(|flow| flow.captured_duration().is_none())
     }
 
     /// Returns the rows of Live or Errors.
@@ -247,11 +244,8 @@ impl FlowBrowser {
             return Vec::new();
         }
         // The listed flows are already narrowed by the unfinished term.
-        FilterPrompt::complete(
-            text,
-            &self.lists.schema,
-            self.store.flows().iter().rev().map(|flow| &**flow),
-        )
+        let flows = self.store.flows();
+        FilterPrompt::complete(text, &self.lists.schema, flows.iter().rev().map(|flow| &**flow))
     }
 
     /// Lists the new flows, and ranks the paths while they are shown.
@@ -264,10 +258,8 @@ impl FlowBrowser {
         if let Some(seq) = self.lists.update(selected_flow(cx).filter(|_| !cx.is_following(LIVE))) {
             cx.select(seq.to_string());
         }
-        let is_evicted = self
-            .list(cx.tab())
-            .zip(selected_flow(cx))
-            .is_some_and(|(list, flow)| list.has_evicted(flow));
+        let selected = self.list(cx.tab()).zip(selected_flow(cx));
+        let is_evicted = selected.is_some_and(|(list, flow)| list.has_evicted(flow));
         if is_evicted && cx.is_detail_open() {
             cx.close_detail();
             cx.error("the flow is no longer stored");
@@ -290,11 +282,8 @@ impl FlowBrowser {
             return;
         };
         let flows = &self.lists.live.finished;
-        let flow = flows
-            .iter()
-            .rev()
-            .find(|flow| flow.record().started <= at)
-            .or(flows.front());
+        let started = flows.iter().rfind(|flow| flow.record().started <= at);
+        let flow = started.or(flows.front());
         cx.show_tab(LIVE);
         cx.select(flow.map_or(0, |flow| flow.seq).to_string());
     }
@@ -345,16 +334,8 @@ impl FlowBrowser {
             "" => count(total),
             filter => format::filter_status(filter, self.lists.live.finished.len() as u64, total),
         };
-        let tab = if cx.main_tab() == self.errors_tab {
-            self.errors_tab
-        } else {
-            LIVE
-        };
-        let mode = if cx.is_following(tab) {
-            "\u{25cf}follow"
-        } else {
-            "paused"
-        };
+        let is_following = cx.is_following(self.list(cx.main_tab()).map_or(LIVE, |_| cx.main_tab()));
+        let mode = if is_following { "\u{25cf}follow" } else { "paused" };
         format!("{flows}{lost} {mode}")
     }
 
@@ -369,16 +350,8 @@ impl FlowBrowser {
         if !self.is_filtered(tab) || self.filter().is_empty() {
             return None;
         }
-        let stored = self.store.read(|state| {
-            if tab != self.errors_tab {
-                state.flows.len()
-            } else {
-                state.errors.len()
-            }
-        });
-        Some(format!(
-            "0 of {} match the filter \u{b7} Esc clears it",
-            format::grouped(stored as u64)
-        ))
+        let (flows, errors) = self.store.read(|state| (state.flows.len(), state.errors.len()));
+        let stored = if tab == self.errors_tab { errors } else { flows };
+        Some(qd_pane::view::no_match_text(stored as u64))
     }
 }

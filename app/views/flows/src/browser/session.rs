@@ -31,7 +31,7 @@ impl FlowBrowser {
 
     /// Opens the flow of a record on the bus. The time is needed because IDs start again when an engine restarts.
     pub fn reveal<V: FlowView>(&mut self, id: u64, end: Timestamp, cx: &mut Context<V>) -> Result<(), Refused> {
-        let missing = || Refused("the flow is no longer stored; only its record remains".to_owned());
+        let missing = || "the flow is no longer stored; only its record remains".into();
         let is_same = |flow: &StoredFlow| flow.engine_id() == Some(id) && flow.end_time() == end;
         let matches = |flow: &StoredFlow| is_same(flow) || flow.fetches().iter().any(is_same);
         self.open_flow(matches, cx).map(drop).ok_or_else(missing)
@@ -43,22 +43,18 @@ impl FlowBrowser {
             Text::later(qd_pane::part_id(pane, search_part(&flow)), flow.title(), move || {
                 let fetches = detail::plain(detail::fetches(&flow));
                 let lines = [detail::request_text(&flow), detail::response_text(&flow), fetches].concat();
-                (
-                    (lines.join("\n") + "\n").into_bytes(),
-                    (1..=lines.len() as u64).collect(),
-                )
+                let numbers = (1..=lines.len() as u64).collect();
+                ((lines.join("\n") + "\n").into_bytes(), numbers)
             })
         };
-        Arc::new(Texts::new(
-            Kind::Bodies,
-            self.store.flows().into_iter().map(text).collect(),
-        ))
+        let texts = self.store.flows().into_iter().map(text).collect();
+        Arc::new(Texts::new(Kind::Bodies, texts))
     }
 
     /// Opens a search result.
     pub fn go_to<V: FlowView>(&mut self, part: Option<u32>, line: u64, cx: &mut Context<V>) -> Result<(), Refused> {
         let flow = self.open_flow(|flow| Some(search_part(flow)) == part, cx);
-        let flow = flow.ok_or_else(|| Refused("the flow is no longer stored".to_owned()))?;
+        let flow = flow.ok_or("the flow is no longer stored")?;
         let line = usize::try_from(line.saturating_sub(1)).unwrap_or(0);
         let in_response = line.checked_sub(detail::request_text(&flow).len());
         let in_fetches = in_response.and_then(|line| line.checked_sub(detail::response_text(&flow).len()));
@@ -78,14 +74,9 @@ impl FlowBrowser {
         let store = self.store.clone();
         Box::new(move || {
             let records = store.records();
-            let file = har_file(
-                records
-                    .iter()
-                    .filter(|flow| (from..=to).contains(&flow.started))
-                    .map(har_entry),
-            );
-            file.map(|file| file.value.into_bytes())
-                .map_err(|error| error.to_string())
+            let in_period = records.iter().filter(|flow| (from..=to).contains(&flow.started));
+            let file = har_file(in_period.map(har_entry)).map_err(|error| error.to_string())?;
+            Ok(file.value.into_bytes())
         })
     }
 }

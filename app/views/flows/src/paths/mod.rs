@@ -248,22 +248,15 @@ impl PathTable {
 
     /// Names the requests that the figures cover, unless there are none.
     pub(crate) fn summary(&self) -> Option<String> {
-        let Ranking {
-            rows,
-            paths,
-            requests,
-            oldest,
-        } = &self.ranking;
-        let since = format::clock(oldest.filter(|_| *requests > 0)?);
-        let cut = if rows.len() < *paths {
-            format!("the first {} of ", rows.len())
-        } else {
-            String::new()
-        };
+        let ranking = &self.ranking;
+        let since = format::clock(ranking.oldest.filter(|_| ranking.requests > 0)?);
+        let mut paths = format::plural(ranking.paths as u64, "path");
+        if ranking.rows.len() < ranking.paths {
+            paths = format!("the first {} of {paths}", ranking.rows.len());
+        }
+        let requests = format::plural(ranking.requests, "request");
         Some(format!(
-            "{cut}{} in {} since {since} \u{b7} by errors, then p99",
-            format::plural(*paths as u64, "path"),
-            format::plural(*requests, "request"),
+            "{paths} in {requests} since {since} \u{b7} by errors, then p99"
         ))
     }
 }

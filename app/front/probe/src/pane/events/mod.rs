@@ -12,7 +12,7 @@ use qd_kit::{
     line,
 };
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneEvent, Refused, SessionHooks, base_dir, option};
+use qd_pane::{OpenContext, Pane, Refused, SessionHooks, base_dir, option, view::no_match_text};
 use qd_probe::{EventKind, block, object, xdp};
 use qd_redact::Redactor;
 use qd_tty::Size;
@@ -53,32 +53,23 @@ fn arguments(spec: &PaneSpec, kind: EventKind) -> Result<Vec<String>, Refused> {
         name if name == xdp::KIND.name => (None, required("interface")?.to_owned()),
         name if name == object::KIND.name => {
             let interface = option(spec, "interface").map(|name| format!("--interface={name}"));
-            (
-                interface,
-                base_dir(spec)
-                    .join(qd_os::path::expand(required("file")?))
-                    .display()
-                    .to_string(),
-            )
+            let file = base_dir(spec).join(qd_os::path::expand(required("file")?));
+            (interface, file.display().to_string())
         }
         _ => return Ok(Vec::new()),
     };
-    if let Some(key) = ["pid", "uid", "cgroup"]
-        .into_iter()
-        .find(|key| option(spec, key).is_some())
-    {
-        return Err(Refused(format!("the {} probe cannot filter by `{key}`", kind.name)));
+    for key in ["pid", "uid", "cgroup"] {
+        if option(spec, key).is_some() {
+            return Err(Refused(format!("the {} probe cannot filter by `{key}`", kind.name)));
+        }
     }
     Ok(options.into_iter().chain(["--".to_owned(), operand]).collect())
 }
 
 pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec, kind: EventKind) -> Result<Box<dyn Pane>, Refused> {
     let store = Arc::new(Mutex::new(EventStore::default()));
-    let (shared, source, clock) = (
-        Arc::clone(&store),
-        context.outlet.source().clone(),
-        Arc::clone(context.outlet.bus().clock()),
-    );
+    let (shared, source) = (Arc::clone(&store), context.outlet.source().clone());
+    let clock = Arc::clone(context.outlet.bus().clock());
     let receive = move |line: &str| {
         let record = kind.parse(line, &source, clock.now())?;
         shared.lock().push(record.clone());
@@ -99,12 +90,6 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec, kind: EventKind) 
         filter: String::new(),
     };
     Ok(Box::new(context.pane(view, spec)?))
-}
-
-impl EventView {
-    fn is_block(&self) -> bool {
-        self.rows.kind.name == block::KIND.name
-    }
 }
 
 impl View for EventView {
@@ -132,10 +117,7 @@ impl View for EventView {
             Action::Child(action) => self.child.perform(action, cx)?,
             Action::Copy => {
                 let json = qd_probe::to_json(cx.selected().ok_or("no event is selected")?).to_string();
-                cx.emit(PaneEvent::Clipboard(
-                    qd_os::text::escape_json_controls(&json).as_bytes().to_vec(),
-                ));
-                cx.info("copied");
+                super::copy(&qd_os::text::escape_json_controls(&json), cx);
             }
         }
         Ok(())
@@ -163,10 +145,7 @@ impl View for EventView {
 
     fn empty_text(&self, _: usize) -> String {
         if self.total > 0 {
-            return format!(
-                "0 of {} match the filter \u{b7} Esc clears it",
-                format::grouped(self.total)
-            );
+            return no_match_text(self.total);
         }
         self.child.empty_text("attached; no events yet")
     }
@@ -201,13 +180,10 @@ impl View for EventView {
 
     fn row_filter(&self, cx: &Context<Self>) -> Option<String> {
         let record = cx.selected()?;
-        let term = |name| {
-            Some(format!(
-                "{name}:{}",
-                format::filter_value(&record.get(name)?.to_string())
-            ))
-        };
-        ROW_FILTER_FIELDS.into_iter().find_map(term)
+        let (name, value) = ROW_FILTER_FIELDS
+            .into_iter()
+            .find_map(|name| Some((name, record.get(name)?)))?;
+        Some(format!("{name}:{}", format::filter_value(&value.to_string())))
     }
 
     fn status(&self, _: &Context<Self>) -> String {
@@ -231,10 +207,8 @@ impl View for EventView {
             (state.unrecorded > 0).then(|| format!("{} not recorded", format::grouped(state.unrecorded))),
         ];
         let text = parts.into_iter().flatten().collect::<Vec<_>>().join(" \u{b7} ");
-        state
-            .target
-            .as_ref()
-            .map(|_| line(text, if state.lost > 0 { Role::TextWarn } else { Role::TextDim }))
+        let role = if state.lost > 0 { Role::TextWarn } else { Role::TextDim };
+        state.target.is_some().then(|| line(text, role))
     }
 
     fn banners(&self) -> Vec<Line> {
@@ -242,22 +216,16 @@ impl View for EventView {
     }
 
     fn overview(&self, size: Size, cx: &Context<Self>) -> Vec<Line> {
-        let Some(disk) = cx
-            .selected()
-            .and_then(|record| record.get("disk"))
-            .map(ToString::to_string)
-        else {
+        let Some(disk) = cx.selected().and_then(|record| record.get("disk")) else {
             return Vec::new();
         };
-        let store = self.store.lock();
+        let (disk, store) = (disk.to_string(), self.store.lock());
         let found = store.histograms.iter().find(|(name, _)| *name == disk);
-        found
-            .map(|(_, histogram)| rows::histogram(&disk, histogram, size))
-            .unwrap_or_default()
+        found.map_or_else(Vec::new, |(_, histogram)| rows::histogram(&disk, histogram, size))
     }
 
     fn charts(&self, _: &Context<Self>) -> Vec<Chart> {
-        let has_chart = self.total > 0 && !self.is_block();
+        let has_chart = self.total > 0 && self.rows.kind.name != block::KIND.name;
         Vec::from_iter(has_chart.then(|| Chart::new("events/s", Unit::Number, Role::TextInfo, &self.child.rate)))
     }
 }
@@ -277,10 +245,8 @@ impl SessionHooks for EventView {
 
     /// Searches whole events, since cutting or wrapping a command can make its secrets unrecognisable.
     fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
-        let (redactor, first) = (
-            Redactor::configured(),
-            cx.selected_index().saturating_sub(MAX_VISIBLE_ROWS),
-        );
+        let redactor = Redactor::configured();
+        let first = cx.selected_index().saturating_sub(MAX_VISIBLE_ROWS);
         let nearby = self.rows.events.iter().skip(first).take(2 * MAX_VISIBLE_ROWS);
         let records = cx.selected().into_iter().chain(nearby.map(|event| &event.record));
         let mut secrets = Vec::new();

@@ -75,11 +75,8 @@ impl RowSource<Record> for EventRows {
 
 pub(super) fn detail(kind: EventKind, record: &Record, width: u16) -> Detail {
     let mut lines = vec![field("time", record.wall().date_time(&qd_kit::now().zone))];
-    lines.extend(
-        kind.fields
-            .iter()
-            .filter_map(|known| Some(field(known.name, record.get(known.name)?.to_string()))),
-    );
+    let describe = |known: &EventField| Some(field(known.name, record.get(known.name)?.to_string()));
+    lines.extend(kind.fields.iter().filter_map(describe));
     let mut histogram = Histogram::default();
     histogram.add(record);
     lines.extend(bars(&histogram, width));
@@ -89,11 +86,8 @@ pub(super) fn detail(kind: EventKind, record: &Record, width: u16) -> Detail {
 fn bars(histogram: &Histogram, width: u16) -> Vec<Line> {
     let rows = histogram.rows(usize::from(width).saturating_sub(HISTOGRAM_LABEL_WIDTH + 1));
     let bar = |row: qd_probe::HistogramRow| {
-        let label = format!(
-            "{:>9} {:>9} ",
-            format!("< {}", HumanDuration(row.bound)),
-            format::count(row.count)
-        );
+        let bound = format!("< {}", HumanDuration(row.bound));
+        let label = format!("{bound:>9} {:>9} ", format::count(row.count));
         vec![(label, Role::Text), ("\u{2588}".repeat(row.bar), Role::TextInfo)]
     };
     rows.into_iter().map(bar).collect()
@@ -103,15 +97,10 @@ fn bars(histogram: &Histogram, width: u16) -> Vec<Line> {
 pub(super) fn histogram(disk: &str, histogram: &Histogram, size: Size) -> Vec<Line> {
     let bars = bars(histogram, size.cols);
     let hidden = bars.len().saturating_sub(usize::from(size.rows).saturating_sub(1));
-    let mut heading = format!(
-        "{disk}: {} since the start",
-        format::plural(histogram.count(), "request")
-    );
+    let requests = format::plural(histogram.count(), "request");
+    let mut heading = format!("{disk}: {requests} since the start");
     if hidden > 0 {
         heading += &format!(" \u{b7} no room for {}", format::plural(hidden as u64, "faster bucket"));
     }
-    [line(heading, Role::TextDim)]
-        .into_iter()
-        .chain(bars.into_iter().skip(hidden))
-        .collect()
+    [&[line(heading, Role::TextDim)], &bars[hidden..]].concat()
 }

@@ -6,7 +6,7 @@ mod rows;
 use std::{sync::Arc, time::Duration};
 
 use qd_core::{Handle, Record, Timestamp, Value};
-use qd_flows::{FlowAction, FlowBrowser, FlowItem, FlowView, rates, selected_flow};
+use qd_flows::{FlowAction, FlowBrowser, FlowItem, FlowView, RowFormat, rates, selected_flow, summary_line};
 use qd_kit::{
     ActionSpec, Chart, Choice, Context, Detail, InputError, Line, Row, RowSource, Tab, Unit, View,
     format::{count, plural},
@@ -53,28 +53,18 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
     let has_tls = match option(spec, "tls") {
         None | Some("false") => false,
         Some("true") => true,
-        Some(other) => {
-            return Err(Refused(format!(
-                "invalid `tls` option `{other}`: expected true or false"
-            )));
-        }
+        Some(other) => return Err(format!("invalid `tls` option `{other}`: expected true or false").into()),
     };
     let mut arguments = Vec::from_iter(option(spec, "port").map(|port| format!("--port={port}")));
     arguments.extend(has_tls.then(|| "--tls".to_owned()));
-    let feed = Arc::new(Feed::new(
-        context.outlet.source().clone(),
-        Arc::clone(context.outlet.bus().clock()),
-    ));
+    let clock = Arc::clone(context.outlet.bus().clock());
+    let feed = Arc::new(Feed::new(context.outlet.source().clone(), clock));
     let receiver = Arc::clone(&feed);
+    let format: RowFormat = (rows::COLUMNS, rows::row);
     let view = HttpView {
         child: ProbeChild::start(context, spec, "http", arguments, move |line| receiver.receive(line))?,
-        flows: FlowBrowser::new(
-            feed.store.clone(),
-            context.runtime,
-            [ERRORS, PATHS],
-            [(rows::COLUMNS, rows::row), (rows::COLUMNS, rows::row)],
-        )
-        .with_schema(qd_probe_http::schema()),
+        flows: FlowBrowser::new(feed.store.clone(), context.runtime, [ERRORS, PATHS], [format; 2])
+            .with_schema(qd_probe_http::schema()),
         feed,
         tabs: rows::tabs(),
         has_tls,
@@ -198,19 +188,14 @@ impl View for HttpView {
     fn empty_text(&self, tab: usize) -> String {
         if self.feed.requests.total() == 0 {
             let unseen = "Not seen: HTTP/2, HTTP/3, Go's TLS, rustls and io_uring";
-            return self
-                .child
-                .empty_text(&format!("No request yet. {unseen}. {}", self.tls_text()));
+            let waiting = format!("No request yet. {unseen}. {}", self.tls_text());
+            return self.child.empty_text(&waiting);
         }
-        let text = self.flows.empty_text(tab);
-        text.unwrap_or_else(|| {
-            if tab == ERRORS {
-                "no failed requests"
-            } else {
-                "no requests"
-            }
-            .to_owned()
-        })
+        match self.flows.empty_text(tab) {
+            Some(text) => text,
+            None if tab == ERRORS => "no failed requests".to_owned(),
+            None => "no requests".to_owned(),
+        }
     }
 
     fn detail(&self, width: u16, cx: &Context<Self>) -> Option<Detail> {
@@ -261,24 +246,14 @@ impl View for HttpView {
             return Some(Vec::new());
         };
         let (total, stored) = (self.feed.requests.total(), self.feed.store.counts().stored);
-        let mut text = format!("{}, {} lost", plural(total, "request"), count(stats.lost_requests));
+        let text = format!("{}, {} lost", plural(total, "request"), count(stats.lost_requests));
         let errors = self.feed.errors.total();
         let counts = [
             (errors, if errors == 1 { "error" } else { "errors" }),
             (stats.pending, "pending"),
             (if total > stored { stored } else { 0 }, "newest stored"),
         ];
-        for (n, label) in counts.into_iter().filter(|(n, _)| *n > 0) {
-            text += &format!(" \u{b7} {} {label}", count(n));
-        }
-        Some(line(
-            text,
-            if stats.lost_requests > 0 {
-                Role::TextWarn
-            } else {
-                Role::TextDim
-            },
-        ))
+        Some(summary_line(text, &counts, stats.lost_requests > 0))
     }
 
     fn metrics(&self, _: &Context<Self>) -> Vec<String> {

@@ -10,6 +10,8 @@ use qd_flows::{ColumnSpec, FlowItem, FlowOrigin, FlowRecord, PATHS_TAB, StoredFl
 use qd_kit::{Column, Line, Row, Tab, field, format};
 use qd_probe_http::{Incomplete, Observation, Role};
 
+use crate::or_dash;
+
 pub(super) const ERRORS: usize = 1;
 pub(super) const PATHS: usize = 2;
 
@@ -42,11 +44,7 @@ pub(super) fn tabs() -> Vec<Tab> {
 
 pub(super) fn row(flow: &Arc<StoredFlow>) -> Row<FlowItem> {
     let (record, fields) = (flow.record(), &**flow);
-    let text = |name| {
-        Fields::field(&fields, name)
-            .map(|value| value.text().into_owned())
-            .unwrap_or_default()
-    };
+    let text = |name| Fields::field(&fields, name).map_or_else(String::new, |value| value.text().into_owned());
     flow_row(flow)
         .duration(record.duration)
         .bytes(Fields::field(&fields, "size").map(|_| record.response.size))
@@ -79,14 +77,12 @@ impl FlowOrigin for Origin {
     }
 
     fn timing(&self, record: &FlowRecord) -> Vec<Line> {
-        let or_dash = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
         let size = |is_known: bool, size| or_dash(is_known.then(|| Bytes(size).to_string()));
         let role = match self.0.role {
             Role::Server => "server: it received the request",
             Role::Client => "client: it sent the request",
         };
-        let mut lines = vec![
-            field("started", record.started.date_time(&qd_kit::now().zone)),
+        vec![
             field("first byte", or_dash(self.0.waiting.map(format::duration))),
             field("duration", or_dash(record.duration.map(format::duration))),
             Vec::new(),
@@ -97,10 +93,6 @@ impl FlowOrigin for Origin {
             field("version", self.http_version()),
             field("request", size(!self.0.is_request_partial, record.request.size)),
             field("response", size(self.0.has_size(), record.response.size)),
-        ];
-        if !record.notes.comment.is_empty() {
-            lines.push(field("comment", &record.notes.comment));
-        }
-        lines
+        ]
     }
 }

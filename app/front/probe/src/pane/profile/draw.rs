@@ -70,12 +70,10 @@ fn filled(theme: &ResolvedTheme, name: &str, base: Role, emphasis: Emphasis) -> 
     let hash = name
         .bytes()
         .fold(0_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    let second = if base == Role::TextWarn {
-        Role::TextError
-    } else {
-        Role::Text
+    let (second, spread) = match base {
+        Role::TextWarn => (Role::TextError, 75),
+        _ => (Role::Text, 12),
     };
-    let spread = if base == Role::TextWarn { 75 } else { 12 };
     let shade = mix(color(second), color(base), (hash >> 8) % spread)?;
     // Ordinary frames are toned down, so that the selection stands out in white, or in black on a light theme.
     let surface = rgb_of(plain.bg)?;
@@ -217,10 +215,8 @@ impl Painter<'_> {
             format!("{} of all", share(node.total_samples, tree.samples())),
         ];
         if let Some(caller) = node.parent.filter(|_| node.depth > 1) {
-            figures.push(format!(
-                "{} of caller",
-                share(node.total_samples, tree.node(caller).total_samples)
-            ));
+            let of_caller = share(node.total_samples, tree.node(caller).total_samples);
+            figures.push(format!("{of_caller} of caller"));
         }
         figures.push(format!("self {}", share(node.self_samples, tree.samples())));
         [format!("{name}{note}"), figures.join(" \u{b7} ")]
@@ -268,11 +264,8 @@ pub(super) fn draw(
         let rest = canvas.text(indent(footer(0), 1), &samples, Role::TextInfo);
         canvas.text(indent(rest, 1), &name, Role::Text);
     } else {
-        canvas.text(
-            footer(0),
-            &canvas.theme.marks().horizontal.repeat(area.w.into()),
-            Role::TextDim,
-        );
+        let rule = canvas.theme.marks().horizontal.repeat(area.w.into());
+        canvas.text(footer(0), &rule, Role::TextDim);
         let depth = blocks.iter().map(|block| block.depth + 1).max().unwrap_or_default();
         let hidden = [
             ("\u{2191}", graph.top),
@@ -287,19 +280,11 @@ pub(super) fn draw(
                 w: area.w.saturating_sub(width(&hidden) as u16 + 1),
                 ..footer(0)
             };
-            canvas.text(
-                indent(room, 1),
-                &format!(" zoomed to {zoomed} \u{b7} Esc goes back "),
-                Role::TextDim,
-            );
+            let text = format!(" zoomed to {zoomed} \u{b7} Esc goes back ");
+            canvas.text(indent(room, 1), &text, Role::TextDim);
         }
-        let name_area = indent(
-            Rect {
-                h: name_rows as u16,
-                ..footer(1)
-            },
-            1,
-        );
+        let h = name_rows as u16;
+        let name_area = indent(Rect { h, ..footer(1) }, 1);
         if name_rows == 1 {
             canvas.text(name_area, &name, Role::Text);
         } else {

@@ -64,13 +64,9 @@ impl FlameGraph {
 
     /// Moves to callees for positive `rows` and to callers for negative ones, as far as there are any.
     pub(super) fn move_vertically(&mut self, tree: &CallTree, rows: i64) {
-        let guide = [self.trail, self.zoomed()]
-            .into_iter()
-            .filter(|id| is_within(tree, *id, self.selected))
-            .filter(|id| is_within(tree, *id, self.zoomed()))
-            .map(|id| tree.path(id))
-            .next()
-            .unwrap_or_default();
+        let is_below = |id: &NodeId| is_within(tree, *id, self.selected) && is_within(tree, *id, self.zoomed());
+        let guide = [self.trail, self.zoomed()].into_iter().find(is_below);
+        let guide = guide.map(|id| tree.path(id)).unwrap_or_default();
         for _ in 0..rows.unsigned_abs() {
             let node = tree.node(self.selected);
             let next = if rows < 0 {

@@ -14,7 +14,7 @@ use qd_kit::{
     Tab, View, format, indent, line,
 };
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneEvent, Refused, SessionHooks, base_dir, option};
+use qd_pane::{OpenContext, Pane, Refused, SessionHooks, base_dir, option};
 use qd_probe_profile::{CallTree, FrameKind, MAX_FREQUENCY, NodeId, Profile};
 use qd_tty::{InputEvent, MouseButton, MouseKind, Rect, Size};
 use qd_ui::Role;
@@ -80,14 +80,10 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
     } else {
         let frequency = option(spec, "frequency");
         if let Some(text) = frequency.filter(|text| !text.parse().is_ok_and(|hz| (1..=MAX_FREQUENCY).contains(&hz))) {
-            return Err(Refused(format!(
-                "invalid `frequency` option `{text}`: expected 1-{MAX_FREQUENCY}"
-            )));
+            return Err(format!("invalid `frequency` option `{text}`: expected 1-{MAX_FREQUENCY}").into());
         }
-        let (arguments, store) = (
-            Vec::from_iter(frequency.map(|hz| format!("--frequency={hz}"))),
-            store.clone(),
-        );
+        let arguments = Vec::from_iter(frequency.map(|hz| format!("--frequency={hz}")));
+        let store = store.clone();
         Origin::Probe(ProbeChild::start(context, spec, "profile", arguments, move |line| {
             store.add_line(line);
             None
@@ -201,10 +197,8 @@ impl View for ProfileView {
         match &self.origin {
             Origin::Probe(child) => child.title("profile"),
             Origin::File(path, _) => {
-                format!(
-                    "probe \u{25b8} profile \u{25b8} {}",
-                    path.file_name().unwrap_or_default().display()
-                )
+                let name = path.file_name().unwrap_or_default();
+                format!("probe \u{25b8} profile \u{25b8} {}", name.display())
             }
         }
     }
@@ -235,11 +229,8 @@ impl View for ProfileView {
                 spec("Enter", "show the function in the flame graph", Action::ShowInGraph).hint("graph"),
             )]
         };
-        actions.push(with_name(spec(
-            "*",
-            "filter by this function",
-            Action::FilterByFunction,
-        )));
+        let filter = spec("*", "filter by this function", Action::FilterByFunction);
+        actions.push(with_name(filter));
         actions.push(with_name(spec("y", "copy the function's name", Action::Copy)));
         if let Some(child) = self.child() {
             let pause = spec("f", "follow new samples, or pause", Action::TogglePause);
@@ -299,8 +290,7 @@ impl View for ProfileView {
             }
             Action::Copy => {
                 let name = self.selected_name(cx).ok_or("no function is selected")?;
-                cx.emit(PaneEvent::Clipboard(name.as_bytes().to_vec()));
-                cx.info("copied");
+                super::copy(name, cx);
             }
         }
         self.receive();
@@ -368,11 +358,8 @@ impl View for ProfileView {
 
     fn complete_filter(&self, text: &str, _: &Context<Self>) -> Vec<Choice> {
         let names = self.tree().functions().iter().skip(1);
-        FilterPrompt::complete(
-            text,
-            &search::schema(),
-            names.map(|function| FrameFields(&function.name)),
-        )
+        let frames = names.map(|function| FrameFields(&function.name));
+        FilterPrompt::complete(text, &search::schema(), frames)
     }
 
     fn filter_help(&self, _: usize) -> &'static str {
@@ -381,13 +368,10 @@ impl View for ProfileView {
 
     fn status(&self, _: &Context<Self>) -> String {
         let filter = self.search.is_active().then(|| format!("[{}]", self.search.text));
-        let phase = self.child().map(|child| {
-            if self.is_paused {
-                "paused".to_owned()
-            } else {
-                child.status()
-            }
-        });
+        let phase = match self.child() {
+            Some(_) if self.is_paused => Some("paused".to_owned()),
+            child => child.map(ProbeChild::status),
+        };
         Vec::from_iter(filter.into_iter().chain(phase)).join(" ")
     }
 
@@ -402,21 +386,14 @@ impl View for ProfileView {
         }
         if let Some(quality) = &profile.quality {
             let role = |is_notable| if is_notable { Role::TextWarn } else { Role::TextDim };
-            let broken = quality
-                .broken_percent()
-                .map_or("-".to_owned(), |share| format!("{share:.0}%"));
-            parts.push((
-                format!("{} lost", format::grouped(quality.lost)),
-                role(quality.lost > 0),
-            ));
+            let broken = crate::or_dash(quality.broken_percent().map(|share| format!("{share:.0}%")));
+            let lost = format::grouped(quality.lost);
+            parts.push((format!("{lost} lost"), role(quality.lost > 0)));
             parts.push((format!("broken stacks {broken}"), role(quality.hint().is_some())));
         }
         if cx.tab() != GRAPH && cx.rows().len() == 2 * table::MAX_ROWS {
-            let all = table::matching(self.tree(), &self.search).count() as u64;
-            parts.push((
-                format!("top {} of {}", cx.rows().len(), format::grouped(all)),
-                Role::TextDim,
-            ));
+            let all = format::grouped(table::matching(self.tree(), &self.search).count() as u64);
+            parts.push((format!("top {} of {all}", cx.rows().len()), Role::TextDim));
         }
         let separated = parts
             .into_iter()
@@ -429,10 +406,8 @@ impl View for ProfileView {
         let Some(frequency) = profile.frequency.filter(|_| profile.elapsed_ms > 0) else {
             return Vec::new();
         };
-        let samples = profile
-            .tree
-            .samples()
-            .saturating_add(profile.quality.as_ref().map_or(0, |quality| quality.lost));
+        let lost = profile.quality.as_ref().map_or(0, |quality| quality.lost);
+        let samples = profile.tree.samples().saturating_add(lost);
         let cores = samples as f64 * 1000.0 / (f64::from(frequency) * profile.elapsed_ms as f64);
         vec![
             format!("{} s", profile.elapsed_ms / 1000),
@@ -445,19 +420,11 @@ impl View for ProfileView {
         let has_data = self.tree().samples() > 0;
         let mut banners = match &self.origin {
             Origin::Probe(child) => child.banners(has_data),
-            Origin::File(_, error) => error
-                .iter()
-                .filter(|_| has_data)
-                .map(|text| line(text, Role::TextError))
-                .collect(),
+            Origin::File(_, Some(error)) if has_data => vec![line(error, Role::TextError)],
+            Origin::File(..) => Vec::new(),
         };
-        banners.extend(
-            self.shown
-                .profile
-                .warnings()
-                .into_iter()
-                .map(|text| line(text, Role::TextWarn)),
-        );
+        let warnings = self.shown.profile.warnings();
+        banners.extend(warnings.into_iter().map(|text| line(text, Role::TextWarn)));
         banners
     }
 

@@ -68,10 +68,8 @@ impl ProfileStore {
         let (store, path) = (self.clone(), path.to_owned());
         self.spawn(wake, move || {
             let tree = CallTree::from_folded_file(&path);
-            store.replace(
-                tree.map_err(|error| format!("cannot read {}: {error}", path.display()))?
-                    .into(),
-            );
+            let tree = tree.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            store.replace(tree.into());
             Ok(String::new())
         })
     }

@@ -75,19 +75,13 @@ pub(super) fn widest_frame(tree: &CallTree, function: usize) -> Option<NodeId> {
     let frames = tree
         .nodes()
         .filter(|(id, node)| node.function == function && !tree.is_process(*id));
-    frames
-        .min_by_key(|(_, node)| Reverse(node.total_samples))
-        .map(|(id, _)| id)
+    let (id, _) = frames.min_by_key(|(_, node)| Reverse(node.total_samples))?;
+    Some(id)
 }
 
 fn figures(tree: &CallTree, name: &str, total: u64, own: u64) -> Vec<Line> {
-    let samples = |count| {
-        format!(
-            "{} \u{b7} {}",
-            share(count, tree.samples()),
-            format::plural(count, "sample")
-        )
-    };
+    let all = tree.samples();
+    let samples = |count| format!("{} \u{b7} {}", share(count, all), format::plural(count, "sample"));
     vec![
         line(FrameKind::split(name).0, Role::Text),
         field("total", samples(total)),

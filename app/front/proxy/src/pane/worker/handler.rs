@@ -50,10 +50,8 @@ pub(super) struct Draft {
 
 impl WorkerState {
     pub(super) fn handler_of(&self, worker: &str) -> Option<RouteHandler> {
-        self.workers
-            .handlers()
-            .into_iter()
-            .find(|handler| handler.worker == worker)
+        let mut handlers = self.workers.handlers().into_iter();
+        handlers.find(|handler| handler.worker == worker)
     }
 
     fn handler_for(&self, route: &RouteKey) -> Option<RouteHandler> {
@@ -111,10 +109,8 @@ impl ProxyView {
         };
         let key = RouteKey { listener, name };
         // A handler has one key, whichever of its listeners the row belongs to.
-        let listener = self
-            .workers
-            .handler_for(&key)
-            .map_or(key.listener, |handler| handler.listener);
+        let handler = self.workers.handler_for(&key);
+        let listener = handler.map_or(key.listener, |handler| handler.listener);
         Ok(RouteKey { listener, ..key })
     }
 
@@ -149,19 +145,16 @@ impl ProxyView {
     pub(super) fn apply_handler(&self, route: RouteKey, code: Arc<str>) {
         let (workers, reporter) = (self.workers.workers.clone(), self.reporter.clone());
         let drafts = Arc::clone(&self.workers.drafts);
+        let draft = Draft {
+            route: route.clone(),
+            code: Arc::clone(&code),
+            error: None,
+        };
         {
             let mut drafts = drafts.lock();
             drafts.retain(|draft| draft.route != route);
             drafts.truncate(MAX_DRAFTS - 1);
-            let (route, code) = (route.clone(), Arc::clone(&code));
-            drafts.insert(
-                0,
-                Draft {
-                    route,
-                    code,
-                    error: None,
-                },
-            );
+            drafts.insert(0, draft);
         }
         self.runtime.spawn_blocking(move || {
             let error = workers.set_handler(&route.listener, &route.name, &code).err();

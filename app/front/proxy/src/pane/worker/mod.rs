@@ -152,16 +152,14 @@ fn worker_row(worker: WorkerView) -> Row<Item> {
         "failed" => Role::TextError,
         _ => Role::TextWarn,
     };
+    let error = last_error(&worker).unwrap_or("-");
     Row::new(worker.name.clone(), Item::Worker(Box::new(worker.clone())))
         .text(&worker.name)
         .text(worker.state)
         .accent(accent)
         .count(worker.requests)
         .count(worker.exceptions + worker.overruns)
-        .cell(
-            last_error(&worker).map_or("-", first_line),
-            last_error(&worker).unwrap_or("-"),
-        )
+        .cell(first_line(error), error)
         .count(worker.reloads)
 }
 
@@ -180,17 +178,14 @@ fn event_row(event: &Arc<WorkerEvent>) -> Row<Item> {
 pub(super) fn detail(item: &Item) -> Option<Detail> {
     let (title, mut lines, text) = match item {
         Item::Worker(worker) => {
-            let counts = [
-                ("requests", worker.requests),
-                ("exceptions", worker.exceptions),
-                ("overruns", worker.overruns),
-                ("reloads", worker.reloads),
-            ];
-            let mut lines = vec![
+            let lines = vec![
                 field("state", worker.state),
                 field("main", worker.main.to_string_lossy()),
+                field("requests", format::count(worker.requests)),
+                field("exceptions", format::count(worker.exceptions)),
+                field("overruns", format::count(worker.overruns)),
+                field("reloads", format::count(worker.reloads)),
             ];
-            lines.extend(counts.map(|(name, n)| field(name, format::count(n))));
             (worker.name.clone(), lines, last_error(worker).unwrap_or_default())
         }
         Item::WorkerEvent(event) => {
@@ -242,10 +237,7 @@ impl ProxyView {
                     on_exit: qd_mux::OnExit::Close,
                     ..PaneSpec::command(qd_kit::editor_at(&worker.main.to_string_lossy(), line.into(), 1))
                 };
-                cx.emit(qd_pane::PaneEvent::Do(Box::new(qd_mux::Action::NewPane {
-                    spec,
-                    direction: None,
-                })));
+                cx.emit(qd_pane::view::new_pane(spec));
             }
             (WorkerAction::Open, _) => self.open_handler(cx)?,
             (WorkerAction::Reload, Some(worker)) => {
