@@ -46,7 +46,8 @@ fn checksum(before: Option<u64>, line: &str) -> u64 {
 /// Saves an online backup, renaming the file into place once it is complete. Returns the key count and timestamp.
 /// Fails if the cluster is unreachable or the file cannot be written.
 pub async fn save(client: &Client, path: &Path) -> Result<(u64, Ts), BackupError> {
-    let partial = path.with_added_extension("partial");
+    // With a fixed name, one of two concurrent saves could publish the unfinished file of the other.
+    let partial = qd_os::atomic::unique_path(path);
     let staged = StagedFile::create(partial.clone()).map_err(failed(&partial))?;
     let saved = write(client, staged.file(), &partial).await?;
     let destination = path.to_owned();
