@@ -32,13 +32,9 @@ pub(crate) struct ActionOutput {
 }
 
 pub(crate) fn on_pane(pane: impl Into<Option<PaneId>>, action: Action) -> Invocation {
-    Invocation {
-        action,
-        target: Target {
-            pane: pane.into(),
-            tab: None,
-        },
-    }
+    let pane = pane.into();
+    let target = Target { pane, tab: None };
+    Invocation { action, target }
 }
 
 /// Returns the request to open a pane that takes the focus.
@@ -87,19 +83,13 @@ pub(crate) fn resolve_paths(action: &mut Action, dir: &Path) {
         _ => {}
     }
     match action {
-        Action::Arrange(
-            Arrange::OverrideLayout {
-                from: LayoutSource::Named(name),
-                ..
+        Action::Arrange(Arrange::OverrideLayout { from, .. } | Arrange::NewTab { from, .. }) => {
+            if let LayoutSource::Named(name) = from
+                && !name.starts_with(['~', '$'])
+                && (name.contains('/') || name.ends_with(".kdl") && dir.join(&*name).exists())
+            {
+                *name = join(name);
             }
-            | Arrange::NewTab {
-                from: LayoutSource::Named(name),
-                ..
-            },
-        ) if !name.starts_with(['~', '$'])
-            && (name.contains('/') || name.ends_with(".kdl") && dir.join(&*name).exists()) =>
-        {
-            *name = join(name);
         }
         Action::Plugin(op) => resolve_plugin_paths(op, dir),
         Action::DumpScreen { path: Some(path), .. } | Action::Console(ConsoleOp::Export { path, .. }) => {

@@ -148,10 +148,8 @@ impl Chrome {
             self.report(Level::Warn, only.trim_end());
         } else if !warnings.is_empty() {
             warnings.iter().for_each(|text| self.log(Level::Warn, text.trim_end()));
-            self.toast(
-                Level::Warn,
-                format!("{source} has {} warnings; see :messages", warnings.len()),
-            );
+            let count = warnings.len();
+            self.toast(Level::Warn, format!("{source} has {count} warnings; see :messages"));
         }
     }
 
@@ -184,9 +182,8 @@ impl Chrome {
         if self.current.toasts.expire(millis) == qd_ui::Turnover::Gone {
             self.touch();
         }
-        Some(Duration::from_millis(
-            self.current.toasts.next_expiry()?.saturating_sub(millis).max(1),
-        ))
+        let left = self.current.toasts.next_expiry()?.saturating_sub(millis);
+        Some(Duration::from_millis(left.max(1)))
     }
 
     pub(crate) fn open(&mut self, overlay: OpenOverlay) {

@@ -70,29 +70,18 @@ impl Subscription {
 
 impl Clients {
     pub(crate) fn subscribe(&mut self, id: u32, wants: Subscribe) {
-        self.listen(
-            id,
-            Subscription {
-                wants,
-                ..Subscription::default()
-            },
-        );
+        self.listen(id, wants, None);
     }
 
     /// Makes a client the sender of a pipe's messages.
     pub(crate) fn open_pipe(&mut self, id: u32, name: String, from: Option<u32>) {
-        self.listen(
-            id,
-            Subscription {
-                pipe: Some((name, from)),
-                ..Subscription::default()
-            },
-        );
+        self.listen(id, Subscribe::default(), Some((name, from)));
     }
 
-    fn listen(&mut self, id: u32, subscription: Subscription) {
+    fn listen(&mut self, id: u32, wants: Subscribe, pipe: Option<(String, Option<u32>)>) {
         if let Some(c) = self.all.get_mut(&id) {
-            c.subscription = Some(Box::new(subscription));
+            let subscription = c.subscription.insert(Box::default());
+            (subscription.wants, subscription.pipe) = (wants, pipe);
             c.stage = Stage::Listening;
         }
     }
@@ -150,11 +139,7 @@ impl Clients {
 
     fn run_hook(&mut self, hook: &Hook, event: &Value, line: &str, chrome: &mut Chrome) {
         if let Some(text) = &hook.notify {
-            let text = if text.is_empty() {
-                "{event} {title}"
-            } else {
-                text.as_str()
-            };
+            let text = if text.is_empty() { "{event} {title}" } else { text };
             self.notify(Level::Info, &fill_template(text, event), chrome);
         }
         if let Some(run) = &hook.run {
@@ -171,25 +156,15 @@ impl Clients {
         let text: String = text.chars().filter(|c| !c.is_control()).take(1024).collect();
         chrome.broadcast(level, &text);
         // Text that begins with a number would be one of ConEmu's commands.
-        let space = if text.starts_with(|c: char| c.is_ascii_digit()) {
-            " "
-        } else {
-            ""
-        };
-        for client in self
-            .all
-            .values_mut()
-            .filter(|client| client.is_attached() && !client.caps.ascii)
-        {
-            client.push_extra(format!("\x1b]9;{space}{text}\x1b\\").as_bytes());
+        let is_ambiguous = text.starts_with(|c: char| c.is_ascii_digit());
+        let sequence = format!("\x1b]9;{}{text}\x1b\\", if is_ambiguous { " " } else { "" });
+        for client in self.attached_mut().filter(|client| !client.caps.ascii) {
+            client.push_extra(sequence.as_bytes());
         }
     }
 
     pub(crate) fn ring_bell(&mut self) {
-        self.all
-            .values_mut()
-            .filter(|client| client.is_attached())
-            .for_each(|client| client.push_extra(b"\x07"));
+        self.attached_mut().for_each(|client| client.push_extra(b"\x07"));
     }
 
     /// Sends changed screens to subscribers, or limits `timeout` to when they are due.
@@ -199,16 +174,9 @@ impl Clients {
                 continue;
             };
             let state = |pane: &u32| Some((PaneId(*pane), panes.get(PaneId(*pane))?.generation(panes.epoch())));
-            let (states, now) = (
-                Vec::from_iter(subscription.wants.panes.iter().filter_map(state)),
-                Instant::now(),
-            );
-            let changed = Vec::from_iter(
-                states
-                    .iter()
-                    .filter(|state| !subscription.sent.contains(state))
-                    .map(|state| state.0),
-            );
+            let states = Vec::from_iter(subscription.wants.panes.iter().filter_map(state));
+            let unsent = states.iter().filter(|state| !subscription.sent.contains(state));
+            let (changed, now) = (Vec::from_iter(unsent.map(|state| state.0)), Instant::now());
             if changed.is_empty() {
                 continue;
             }
@@ -217,10 +185,8 @@ impl Clients {
                 continue;
             }
             (subscription.sent, subscription.next) = (states, Some(now + SCREEN_INTERVAL));
-            for (pane, text) in changed
-                .into_iter()
-                .filter_map(|pane| Some((pane, panes.pane(pane)?.screen_text())))
-            {
+            let screen = |pane| Some((pane, panes.pane(pane)?.screen_text()));
+            for (pane, text) in changed.into_iter().filter_map(screen) {
                 let event = json!({ "event": "pane-screen", "pane": pane.0, "lines": Vec::from_iter(text.lines()) });
                 self.send_event(id, &event.to_string());
             }

@@ -81,15 +81,16 @@ impl Clients {
     }
 
     pub(crate) fn ids(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<u32> {
-        self.all
-            .values()
-            .filter(|client| is_wanted(client))
-            .map(|client| client.id)
-            .collect()
+        let wanted = self.all.values().filter(|client| is_wanted(client));
+        wanted.map(|client| client.id).collect()
     }
 
     fn interactive(&self) -> impl DoubleEndedIterator<Item = &Client> {
         self.all.values().filter(|client| client.is_interactive())
+    }
+
+    fn attached_mut(&mut self) -> impl Iterator<Item = &mut Client> {
+        self.all.values_mut().filter(|client| client.is_attached())
     }
 
     /// Returns whether a client can type.
@@ -141,11 +142,8 @@ impl Clients {
             self.add_view(id, model, settings, chrome);
             self.follow_agent();
         }
-        let layout = attach
-            .env
-            .iter()
-            .find(|(name, _)| name == LAYOUT_VARIABLE)
-            .and_then(|(_, value)| value.as_ref());
+        let variable = attach.env.iter().find(|(name, _)| name == LAYOUT_VARIABLE);
+        let layout = variable.and_then(|(_, value)| value.as_ref());
         if let Some(layout) = layout.filter(|layout| settings.options().layout.as_ref() != Some(layout)) {
             self.select(Some(id), model, chrome);
             let layout = qd_os::text::shell_quote(layout);
@@ -168,11 +166,9 @@ impl Clients {
     pub(crate) fn remove(&mut self, id: u32) -> bool {
         let was_attached = self.all.remove(&id).is_some_and(|client| {
             self.reactor.remove(&client.stream);
-            client
-                .direct
-                .iter()
-                .filter(|direct| direct.watched)
-                .for_each(|direct| self.reactor.remove(direct.fd()));
+            if let Some(direct) = client.direct.as_ref().filter(|direct| direct.watched) {
+                self.reactor.remove(direct.fd());
+            }
             client.is_attached()
         });
         self.refill_reserve();
@@ -261,12 +257,12 @@ pub(crate) mod tests {
             clients.add_view(id, &mut model, &settings, &mut chrome);
             peer
         });
-        assert!(clients.fit_tabs(&mut model) && !clients.fit_tabs(&mut model));
+        assert!(!clients.fit_tabs(&mut model).is_empty() && clients.fit_tabs(&mut model).is_empty());
         assert_eq!(model.size(), Size::new(90, 20));
 
         clients.select(Some(2), &mut model, &mut chrome);
         model.open(&LayoutSpec::single(PaneSpec::default()));
-        assert!(clients.fit_tabs(&mut model) && clients.has_other_focus(PaneId(1), &model));
+        assert!(!clients.fit_tabs(&mut model).is_empty() && clients.has_other_focus(PaneId(1), &model));
         assert_eq!((model.size(), model.focused()), (Size::new(90, 40), Some(PaneId(2))));
         clients.remove_view(2, &mut model, &mut chrome);
         assert_eq!(

@@ -21,11 +21,7 @@ impl Client {
     /// Returns its active tab and focused pane.
     pub(super) fn focus(&self, model: &Model) -> (Option<TabId>, Option<PaneId>) {
         let tab = self.tab(model);
-        let own = self
-            .parked_view
-            .as_ref()
-            .zip(tab)
-            .and_then(|(view, tab)| view.focused(tab));
+        let own = self.parked_view.as_ref().and_then(|view| view.focused(tab?));
         (tab, own.or_else(|| Some(model.tab(tab?)?.focused)))
     }
 }
@@ -64,13 +60,10 @@ impl Clients {
     pub(crate) fn views(&self, model: &Model, settings: &Settings) -> BTreeMap<String, View> {
         let views = self.interactive().filter_map(|client| {
             let view = client.parked_view.clone().unwrap_or_else(|| model.view());
+            let focused = client.focus(model).1.and_then(|pane| model.pane(pane));
             let mode = match settings.initial_mode(model) {
                 Mode::Lock => Mode::Lock,
-                _ => client
-                    .focus(model)
-                    .1
-                    .and_then(|pane| model.pane(pane))
-                    .map_or(Mode::Raw, |pane| pane.home),
+                _ => focused.map_or(Mode::Raw, |pane| pane.home),
             };
             Some((client.tty.clone()?, view.with_mode(mode)))
         });
@@ -141,13 +134,9 @@ impl Clients {
     /// Returns the client that shows a pane's tab, or else the one that typed last.
     pub(crate) fn viewer_of(&self, pane: PaneId, model: &Model) -> Option<u32> {
         let tab = model.pane_tab(pane);
-        let viewers = self
-            .interactive()
-            .filter(|client| client.tab(model) == tab)
-            .map(|client| client.id);
-        viewers
-            .max_by_key(|id| Some(*id) == self.last_typist)
-            .or(self.last_typist)
+        let viewers = self.interactive().filter(|client| client.tab(model) == tab);
+        let viewer = viewers.max_by_key(|client| Some(client.id) == self.last_typist);
+        viewer.map(|client| client.id).or(self.last_typist)
     }
 
     fn take_tab_size(&self, model: &mut Model) {
@@ -168,31 +157,33 @@ impl Clients {
         self.take_tab_size(model);
     }
 
-    /// Gives each tab the size of the smallest client that shows it. Others keep theirs. Returns whether any has changed.
-    pub(crate) fn fit_tabs(&mut self, model: &mut Model) -> bool {
+    /// Gives each tab the size of the smallest client that shows it. Others keep theirs. Returns the resized tabs.
+    pub(crate) fn fit_tabs(&mut self, model: &mut Model) -> Vec<TabId> {
         if model.tabs().is_empty() {
             // The layout is opened at the size of the first client.
             let _ = self.interactive().next().map(|client| model.resize(client.size));
-            return false;
+            return Vec::new();
         }
         let viewers = Vec::from_iter(self.interactive().map(|client| (client.tab(model), client.size)));
-        let size = |tab: TabId| {
-            let sizes = viewers
-                .iter()
-                .filter(|(shown, _)| *shown == Some(tab))
-                .map(|(_, size)| *size);
+        let (previous, mut resized) = (std::mem::take(&mut self.tab_sizes), Vec::new());
+        for tab in model.tabs().iter().map(|tab| tab.id) {
+            let sizes = viewers.iter().filter(|(shown, _)| *shown == Some(tab));
+            let sizes = sizes.map(|(_, size)| *size);
             let least = sizes.reduce(|a, b| Size::new(a.cols.min(b.cols), a.rows.min(b.rows)));
-            least
-                .or_else(|| self.tab_sizes.get(&tab).copied())
-                .unwrap_or(model.size())
-        };
-        let sizes = model.tabs().iter().map(|tab| (tab.id, size(tab.id))).collect();
-        let is_changed = std::mem::replace(&mut self.tab_sizes, sizes) != self.tab_sizes;
-        if is_changed {
-            self.for_each_tab(model, Model::apply_breakpoints);
-        } else {
-            self.take_tab_size(model);
+            let before = previous.get(&tab).copied();
+            let size = least.or(before).unwrap_or(model.size());
+            self.tab_sizes.insert(tab, size);
+            resized.extend((before != Some(size)).then_some(tab));
         }
-        is_changed
+        if resized.is_empty() {
+            self.take_tab_size(model);
+        } else {
+            self.for_each_tab(model, |model, tab| {
+                if resized.contains(&tab) {
+                    model.apply_breakpoints(tab);
+                }
+            });
+        }
+        resized
     }
 }

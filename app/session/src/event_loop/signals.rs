@@ -26,9 +26,8 @@ pub(crate) enum Signal {
 #[derive(Debug)]
 pub(crate) struct Signals {
     pub(super) read: UnixStream,
-    child: Arc<AtomicBool>,
-    term: Arc<AtomicBool>,
-    restore: Arc<AtomicBool>,
+    /// Each signal, and whether it has been received.
+    flags: [(Signal, Arc<AtomicBool>); 3],
 }
 
 impl Signals {
@@ -36,35 +35,20 @@ impl Signals {
         let (read, write) = UnixStream::pair()?;
         read.set_nonblocking(true)?;
         write.set_nonblocking(true)?;
-        let child = Arc::new(AtomicBool::new(false));
-        let term = Arc::new(AtomicBool::new(false));
-        let restore = Arc::new(AtomicBool::new(false));
-        for (signal, received) in [(SIGCHLD, &child), (SIGTERM, &term), (SIGINT, &term), (SIGURG, &restore)] {
+        let flags = [Signal::Child, Signal::Terminate, Signal::RestoreSocket].map(|signal| (signal, Arc::default()));
+        let [(_, child), (_, term), (_, restore)] = &flags;
+        for (signal, received) in [(SIGCHLD, child), (SIGTERM, term), (SIGINT, term), (SIGURG, restore)] {
             flag::register(signal, Arc::clone(received))?;
             low_level::pipe::register(signal, write.try_clone()?)?;
         }
-        Ok(Self {
-            read,
-            child,
-            term,
-            restore,
-        })
+        Ok(Self { read, flags })
     }
 
     /// Returns the signals received since the last call.
     pub(crate) fn take(&self) -> Vec<Signal> {
         let mut buf = [0; 256];
         while matches!((&self.read).read(&mut buf), Ok(n) if n > 0) {}
-        let mut out = Vec::new();
-        if self.child.swap(false, Ordering::SeqCst) {
-            out.push(Signal::Child);
-        }
-        if self.term.swap(false, Ordering::SeqCst) {
-            out.push(Signal::Terminate);
-        }
-        if self.restore.swap(false, Ordering::SeqCst) {
-            out.push(Signal::RestoreSocket);
-        }
-        out
+        let received = self.flags.iter().filter(|(_, flag)| flag.swap(false, Ordering::SeqCst));
+        received.map(|(signal, _)| *signal).collect()
     }
 }

@@ -11,17 +11,9 @@ use crate::{
 /// Returns the question before several lines go to a program that would run them.
 pub(crate) fn paste(id: PaneId, data: Vec<u8>) -> OpenOverlay {
     let text = String::from_utf8_lossy(&data);
-    let first = text
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .chars()
-        .take(60)
-        .collect::<String>();
-    let question = format!(
-        "Paste {} lines? The program did not ask for bracketed paste and may run them.",
-        text.lines().count()
-    );
+    let first = String::from_iter(text.lines().next().unwrap_or_default().chars().take(60));
+    let count = text.lines().count();
+    let question = format!("Paste {count} lines? The program did not ask for bracketed paste and may run them.");
     let c = Confirm::new(question, format!("First line: {first}"), ConfirmKind::YesNo);
     Purpose::Paste(id, data).with(c)
 }
@@ -65,10 +57,8 @@ fn would_lose(action: &Action, pane: Option<PaneId>, session: &str, model: &Mode
         }
         Action::Quit => {
             let n = panes.count(model);
-            return Some(format!(
-                "End the session {session} with {n} pane{}?",
-                if n == 1 { "" } else { "s" }
-            ));
+            let plural = if n == 1 { "" } else { "s" };
+            return Some(format!("End the session {session} with {n} pane{plural}?"));
         }
         _ => return None,
     };
@@ -79,9 +69,8 @@ fn would_lose(action: &Action, pane: Option<PaneId>, session: &str, model: &Mode
 /// Returns the name of a shell's first child, or of the process itself if the pane runs a command.
 fn foreground_child(pid: u32, is_command: bool) -> Option<String> {
     let name = |pid: &str| {
-        std::fs::read_to_string(format!("/proc/{pid}/comm"))
-            .ok()
-            .map(|s| s.trim().to_owned())
+        let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+        Some(name.trim().to_owned())
     };
     if is_command {
         return name(&pid.to_string());

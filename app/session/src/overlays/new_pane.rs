@@ -110,10 +110,8 @@ impl Overlay for PaneForm {
 
 pub(crate) fn kinds(panes: &Panes) -> OpenOverlay {
     let terminal = item(PaneSpec::TERMINAL, PaneSpec::TERMINAL, "a shell");
-    Purpose::Kind.with(picker(
-        "new pane",
-        std::iter::once(terminal).chain(template_items(panes)),
-    ))
+    let items = std::iter::once(terminal).chain(template_items(panes));
+    Purpose::Kind.with(picker("new pane", items))
 }
 
 /// Returns a row for each template, and for each kind without one. IDs are `KIND TEMPLATE` or `KIND`.
@@ -121,11 +119,8 @@ pub(super) fn template_items(panes: &Panes) -> impl Iterator<Item = PickItem> + 
     panes.registry().pane_kinds().flat_map(|kind| {
         let plain = || item(kind.name, kind.name, kind.description);
         let templates = kind.templates.iter().map(move |template| {
-            item(
-                format!("{} {}", kind.name, template.name),
-                template.name,
-                template.description,
-            )
+            let id = format!("{} {}", kind.name, template.name);
+            item(id, template.name, template.description)
         });
         templates.chain(kind.templates.is_empty().then(plain))
     })
@@ -133,29 +128,19 @@ pub(super) fn template_items(panes: &Panes) -> impl Iterator<Item = PickItem> + 
 
 /// Returns the form of a template, unless it has no fields.
 pub(crate) fn form(kind: &PaneKind, template: &str, dir: PathBuf) -> Option<OpenOverlay> {
-    let template = kind
-        .templates
-        .iter()
-        .find(|own| own.name == template && !own.fields.is_empty())?;
+    let mut templates = kind.templates.iter();
+    let template = templates.find(|own| own.name == template && !own.fields.is_empty())?;
     Some(Purpose::PaneForm.with(PaneForm::new(kind.name, template, dir)))
 }
 
 /// Numbers a pane whose kind needs a name of its own, if another pane has that kind's name.
 pub(crate) fn make_name_unique(spec: &mut PaneSpec, panes: &Panes) {
-    let is_taken = |name: &str| {
-        panes
-            .iter()
-            .any(|(_, slot)| slot.spec().name.as_ref().unwrap_or(&slot.spec().kind) == name)
-    };
-    if panes
-        .registry()
-        .kind(&spec.kind)
-        .is_some_and(|kind| kind.needs_unique_name)
-        && is_taken(&spec.kind)
-    {
-        spec.name = (2..)
-            .map(|number| format!("{}-{number}", spec.kind))
-            .find(|name| !is_taken(name));
+    let specs = || panes.iter().map(|(_, slot)| slot.spec());
+    let is_taken = |name: &str| specs().any(|other| other.name.as_ref().unwrap_or(&other.kind) == name);
+    let kind = panes.registry().kind(&spec.kind);
+    if kind.is_some_and(|kind| kind.needs_unique_name) && is_taken(&spec.kind) {
+        let mut names = (2..).map(|number| format!("{}-{number}", spec.kind));
+        spec.name = names.find(|name| !is_taken(name));
     }
 }
 

@@ -20,10 +20,8 @@ fn in_use(is_used: bool) -> String {
 pub(crate) fn panes(model: &Model, panes: &Panes) -> OpenOverlay {
     let mut items = Vec::new();
     for (number, tab) in (1..).zip(model.tabs()) {
-        let placements = model
-            .placements_of(tab.id)
-            .into_iter()
-            .filter(|p| !model.is_bar(p.pane));
+        let placements = model.placements_of(tab.id).into_iter();
+        let placements = placements.filter(|p| !model.is_bar(p.pane));
         items.extend(placements.filter_map(|p| model.pane(p.pane)).map(|info| PickItem {
             group: format!("{number} {}", tab.name),
             preview: panes.pane(info.id).map(|pane| pane.screen_text()),
@@ -44,10 +42,8 @@ pub(crate) fn tabs(model: &Model) -> OpenOverlay {
 
 pub(crate) fn themes(settings: &Settings) -> OpenOverlay {
     let current = settings.theme().name();
-    let items = settings
-        .theme_names()
-        .into_iter()
-        .map(|name| item(&name, &name, in_use(name == current)));
+    let names = settings.theme_names();
+    let items = names.iter().map(|name| item(name, name, in_use(name == current)));
     Purpose::Theme.with(picker("themes", items).with_current(current))
 }
 

@@ -36,10 +36,10 @@ pub(crate) fn begun_command(line: &str) -> OpenOverlay {
 }
 
 pub(crate) fn argument(command: &'static qd_mux::Command) -> OpenOverlay {
-    let label = command
-        .args
-        .first()
-        .map_or_else(|| command.name.to_owned(), |a| format!("{} {}: ", command.name, a.name));
+    let label = match command.args.first() {
+        Some(argument) => format!("{} {}: ", command.name, argument.name),
+        None => command.name.to_owned(),
+    };
     prompt(&label, "", "run", Purpose::Argument(command.name))
 }
 
@@ -50,30 +50,18 @@ pub(crate) fn text(label: &str, op: fn(String) -> ConsoleOp) -> OpenOverlay {
 
 pub(crate) fn rename_pane(model: &Model) -> Option<OpenOverlay> {
     let pane = model.pane(model.focused()?)?;
-    Some(prompt(
-        "pane name: ",
-        pane.name.as_deref().unwrap_or_default(),
-        "rename",
-        Purpose::RenamePane(pane.id),
-    ))
+    let name = pane.name.as_deref().unwrap_or_default();
+    Some(prompt("pane name: ", name, "rename", Purpose::RenamePane(pane.id)))
 }
 
 pub(crate) fn rename_tab(model: &Model) -> OpenOverlay {
-    prompt(
-        "tab name: ",
-        model.active_tab().map_or("", |tab| &tab.name),
-        "rename",
-        Purpose::RenameTab,
-    )
+    let name = model.active_tab().map_or("", |tab| &tab.name);
+    prompt("tab name: ", name, "rename", Purpose::RenameTab)
 }
 
 pub(crate) fn rename_session(name: &str) -> OpenOverlay {
-    prompt(
-        "session name: ",
-        name,
-        "rename",
-        Purpose::RenameSession(name.to_owned()),
-    )
+    let purpose = Purpose::RenameSession(name.to_owned());
+    prompt("session name: ", name, "rename", purpose)
 }
 
 pub(crate) fn search(id: PaneId, is_backwards: bool) -> OpenOverlay {

@@ -79,10 +79,8 @@ impl SearchOverlay {
     pub(crate) fn open(root: PathBuf, past: Arc<dyn Source>, model: &Model, panes: &mut Panes) -> Result<OpenOverlay> {
         let (mut sources, mut commands) = (Vec::new(), Vec::new());
         for (id, slot) in panes.iter_mut().filter(|(_, slot)| slot.crash().is_none()) {
-            let tab = model
-                .pane_tab(id)
-                .and_then(|tab| model.tab(tab))
-                .map_or("", |tab| &tab.name);
+            let tab = model.pane_tab(id).and_then(|tab| model.tab(tab));
+            let tab = tab.map_or("", |tab| &tab.name);
             let title = format!("{} (pane {id}, {tab})", model.pane(id).map_or("", |info| info.label()));
             sources.extend(slot.guarded(|pane| pane.source(id, &title)).flatten());
             commands.extend(slot.guarded(|pane| pane.terminal()?.commands(id, &title)).flatten());
@@ -91,10 +89,8 @@ impl SearchOverlay {
             sources.push(Arc::new(Texts::new(Kind::History, commands)));
         }
         let pane = panes.registry().search(sources, past, root)?;
-        Ok(Purpose::View.with(Self {
-            pane,
-            inner: Rect::default(),
-        }))
+        let inner = Rect::default();
+        Ok(Purpose::View.with(Self { pane, inner }))
     }
 
     /// Takes the events for the focused pane, and returns whether the user is done.

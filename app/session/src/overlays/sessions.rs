@@ -27,10 +27,8 @@ pub(crate) fn list(summary: &[String], archive: &Archive, settings: &Settings) -
     let mut items = Vec::new();
     for name in &running {
         if name != settings.name() {
-            let lines = saved
-                .iter()
-                .find(|(other, _)| other == name)
-                .map_or(&[][..], |(_, saved)| &saved.summary);
+            let own = saved.iter().find(|(other, _)| other == name);
+            let lines = own.map_or(&[][..], |(_, saved)| &saved.summary);
             items.push(row(RUNNING_PREFIX, name, String::new(), "running", lines));
         } else if !settings.is_welcome() {
             items.push(row(RUNNING_PREFIX, name, "this one".to_owned(), "running", summary));
@@ -78,16 +76,8 @@ pub(crate) fn choose<'a>(
         ),
         (Some(_), None) => {}
         (None, Some(name)) if name == own_name => chrome.toast(Level::Info, "already in this session"),
-        (None, Some(name)) => {
-            return Some((
-                name,
-                if running.is_some() {
-                    CreateMode::No
-                } else {
-                    CreateMode::Past
-                },
-            ));
-        }
+        (None, Some(name)) if running.is_some() => return Some((name, CreateMode::No)),
+        (None, Some(name)) => return Some((name, CreateMode::Past)),
     }
     None
 }

@@ -16,36 +16,25 @@ pub(crate) fn help(keymap: &Keymap) -> OpenOverlay {
     let mut lines = Vec::new();
     let mut push = |text: String, role: Role| lines.push(ViewerLine::new(text, role));
     if let Some(leader) = keymap.leader() {
-        push(
-            format!("Every key goes to the pane except {leader}, which opens the menu."),
-            Role::Text,
-        );
-        push(
-            format!("{leader} twice sends {leader} itself. / filters this page, q closes it."),
-            Role::Text,
-        );
-        push(String::new(), Role::Text);
+        let menu = format!("Every key goes to the pane except {leader}, which opens the menu.");
+        let usage = format!("{leader} twice sends {leader} itself. / filters this page, q closes it.");
+        for line in [menu, usage, String::new()] {
+            push(line, Role::Text);
+        }
     }
     for mode in Mode::ALL {
         let bindings: Vec<_> = keymap.bindings(mode).collect();
         if bindings.is_empty() {
             continue;
         }
-        let route: Vec<String> = keymap
-            .route(mode)
-            .unwrap_or_default()
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let route = Vec::from_iter(keymap.route(mode).unwrap_or_default().iter().map(ToString::to_string));
         let way = if route.is_empty() {
             String::new()
         } else {
             format!("  ({})", route.join(" "))
         };
-        push(
-            format!("{}{way}", qd_ui::bars::mode_label(mode.word())),
-            Role::PaneTitle,
-        );
+        let label = qd_ui::bars::mode_label(mode.word());
+        push(format!("{label}{way}"), Role::PaneTitle);
         for (chord, b) in bindings {
             let names: Vec<String> = b.actions.iter().map(|a| a.words().join(" ")).collect();
             // A menu's label is more useful than the description of `switch-mode`.
@@ -81,13 +70,8 @@ pub(crate) fn messages(messages: &Messages) -> OpenOverlay {
         }
     }
     if messages.dropped() > 0 {
-        lines.insert(
-            0,
-            ViewerLine::new(
-                format!("({} older messages were dropped)", messages.dropped()),
-                Role::TextDim,
-            ),
-        );
+        let text = format!("({} older messages were dropped)", messages.dropped());
+        lines.insert(0, ViewerLine::new(text, Role::TextDim));
     }
     Purpose::View.with(Viewer::new("messages", lines).at_end())
 }

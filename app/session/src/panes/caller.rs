@@ -147,8 +147,12 @@ impl Panes {
         if !errors.is_empty() {
             (reply.status, reply.error) = (EXIT_NOT_STARTED, errors.join("\n"));
         }
-        ids.retain(|id| self.get(*id).is_some_and(|slot| slot.spec.on_exit == OnExit::Close));
+        ids.retain(|id| self.closes_on_exit(*id));
         ids
+    }
+
+    pub(crate) fn closes_on_exit(&self, id: PaneId) -> bool {
+        self.get(id).is_some_and(|slot| slot.spec.on_exit == OnExit::Close)
     }
 
     /// Reports a pane that could not be opened to the current request.

@@ -15,7 +15,7 @@ use qd_pane::{
     choice::{CHOOSE, SAMPLE},
 };
 
-use super::Panes;
+use super::{Panes, Slot};
 use crate::{
     builtin::ChoicePane,
     error::{Error, Result},
@@ -57,16 +57,11 @@ pub(crate) enum Startup {
 fn paths(spec: &PaneSpec, kind: Option<&PaneKind>) -> (Vec<PathBuf>, Vec<PathBuf>) {
     let base = Path::new(spec.cwd.as_deref().unwrap_or_default());
     let settings = |is_wanted: fn(&str) -> bool| {
-        let values = spec
-            .args
-            .iter()
-            .filter(|(name, _)| is_wanted(name) && spec.kind != PaneSpec::PLUGIN);
-        let values = values.flat_map(|(_, value)| value.split(['\n', ',']));
-        Vec::from_iter(
-            values
-                .filter(|value| !value.contains("://"))
-                .map(|value| base.join(value.trim())),
-        )
+        let is_read = |name: &str| is_wanted(name) && spec.kind != PaneSpec::PLUGIN;
+        let args = spec.args.iter().filter(|(name, _)| is_read(name));
+        let values = args.flat_map(|(_, value)| value.split(['\n', ',']));
+        let local = values.filter(|value| !value.contains("://"));
+        Vec::from_iter(local.map(|value| base.join(value.trim())))
     };
     let mut touched = settings(is_path_setting);
     // Other panes must open even from a shell whose directory hangs.
@@ -139,7 +134,7 @@ impl Panes {
     }
 
     pub(crate) fn is_lazy(&self, id: PaneId) -> bool {
-        self.get(id).is_some_and(super::Slot::is_lazy)
+        self.get(id).is_some_and(Slot::is_lazy)
     }
 
     fn deferral(&self, id: PaneId) -> Option<&Deferred> {
@@ -162,16 +157,13 @@ impl Panes {
 
     /// Returns the next step for a lazy pane that a user sees. If it has a choice, it now shows that.
     pub(crate) fn show_lazy(&mut self, id: PaneId, settings: &Settings) -> Option<Startup> {
-        let slot = self
-            .get(id)
-            .filter(|slot| matches!(slot.deferred, Some(Deferred::Lazy)))?;
+        let is_waiting = |slot: &&Slot| matches!(slot.deferred, Some(Deferred::Lazy));
+        let slot = self.get(id).filter(is_waiting)?;
         let Some(kind) = self.kind(id).filter(|_| is_set(&slot.spec, CHOOSE)) else {
             return Some(Startup::Open);
         };
         let cwd = settings.expand_paths(&slot.spec).cwd.map(PathBuf::from);
-        let cwd = cwd
-            .or_else(|| std::env::current_dir().ok())
-            .unwrap_or_else(|| "/".into());
+        let cwd = cwd.or_else(|| std::env::current_dir().ok()).unwrap_or("/".into());
         let shell_dir = self.last_shell.and_then(|shell| self.cwd(shell));
         let (time, wake) = (self.registry.time().clone(), self.reactor.waker());
         let choice = ChoicePane::new(settings.fronts(), kind, slot.spec.clone(), cwd, shell_dir, time, wake);
@@ -192,10 +184,8 @@ impl Panes {
             return Some(Startup::Open);
         }
         let original = Box::new(std::mem::replace(&mut slot.spec, chosen));
-        Some(Startup::Chosen {
-            original,
-            chosen: slot.spec.args.clone(),
-        })
+        let chosen = slot.spec.args.clone();
+        Some(Startup::Chosen { original, chosen })
     }
 
     /// Returns whether a pane shows an external service, and was opened over a choice.
@@ -207,9 +197,9 @@ impl Panes {
     /// Removes the choice from the panes of `model` that have been opened, so that a restored session skips it.
     pub(crate) fn skip_finished_choices(&self, model: &mut Model) {
         for (id, _) in self.slots.iter().filter(|(_, slot)| !slot.is_lazy()) {
-            if let Some(mut spec) = model.pane(*id).map(|info| info.spec.clone())
-                && spec.args.remove(CHOOSE).is_some()
-            {
+            if let Some(info) = model.pane(*id).filter(|info| info.spec.args.contains_key(CHOOSE)) {
+                let mut spec = info.spec.clone();
+                spec.args.remove(CHOOSE);
                 model.describe(*id, spec);
             }
         }

@@ -1,9 +1,12 @@
 //! The panes' input and output: polling their PTYs, and collecting their events and exits.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Bound,
+    time::{Duration, Instant},
+};
 
 use qd_mux::{Mode, Model, PaneId};
-use qd_pane::{PaneEvent, TerminalPane};
+use qd_pane::{Pane, PaneEvent, TerminalPane};
 use qd_terminal::{ExitStatus, ReadStatus};
 use qd_tty::InputEvent;
 use tracing::warn;
@@ -75,11 +78,9 @@ impl Panes {
 
     /// Marks the live panes without a descriptor for redrawing, and returns them.
     pub(crate) fn touch_engines(&mut self) -> Vec<PaneId> {
-        let is_polled = |id: &PaneId| {
-            self.pane(*id)
-                .is_some_and(|pane| pane.fd().is_none() && !pane.is_dead())
-        };
-        let ids = Vec::from_iter(self.unwatched.iter().copied().filter(is_polled));
+        let is_live = |pane: &dyn Pane| pane.fd().is_none() && !pane.is_dead();
+        let unwatched = self.unwatched.iter().copied();
+        let ids = Vec::from_iter(unwatched.filter(|id| self.pane(*id).is_some_and(is_live)));
         ids.iter().for_each(|id| self.touch(*id));
         ids
     }
@@ -111,10 +112,8 @@ impl Panes {
         if !self.throttle.must_wait(id, now) {
             return false;
         }
-        let fd = self
-            .get(id)
-            .filter(|slot| slot.is_watched)
-            .and_then(|slot| slot.pane.fd());
+        let watched = self.get(id).filter(|slot| slot.is_watched);
+        let fd = watched.and_then(|slot| slot.pane.fd());
         let is_paused = fd.is_some_and(|fd| self.reactor.modify(fd, Token::Pane(id.0), Interest::Nothing).is_ok());
         self.throttle.paused.extend(is_paused.then_some(id));
         is_paused
@@ -202,14 +201,11 @@ impl Panes {
             if terminal.wants_write() {
                 terminal.flush();
             }
-            let wants_write = terminal.wants_write();
+            let (wants_write, token) = (terminal.wants_write(), Token::Pane(id.0));
             if wants_write != slot.is_writing
                 && slot.is_watched
                 && let Some(fd) = slot.pane.fd()
-                && self
-                    .reactor
-                    .modify(fd, Token::Pane(id.0), interest(wants_write))
-                    .is_ok()
+                && self.reactor.modify(fd, token, interest(wants_write)).is_ok()
             {
                 slot.is_writing = wants_write;
             }
@@ -229,14 +225,12 @@ impl Panes {
 
     /// Returns the first pane after `after` whose program has just exited, and reads the output that remains in its PTY.
     pub(crate) fn next_exited(&mut self, after: Option<PaneId>) -> Option<PaneId> {
-        let start = after.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
-        let (id, terminal) = self
-            .slots
-            .range_mut((start, std::ops::Bound::Unbounded))
-            .find_map(|(id, slot)| {
-                let terminal = slot.terminal().filter(|terminal| terminal.exit().is_none())?;
-                terminal.poll_exit().map(|_| (*id, terminal))
-            })?;
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut slots = self.slots.range_mut((start, Bound::Unbounded));
+        let (id, terminal) = slots.find_map(|(id, slot)| {
+            let terminal = slot.terminal().filter(|terminal| terminal.exit().is_none())?;
+            terminal.poll_exit().map(|_| (*id, terminal))
+        })?;
         (0..=DRAIN_TURNS).find(|_| terminal.read_turn(PANE_TURN).more != ReadStatus::Pending);
         self.unwatch(id);
         Some(id)

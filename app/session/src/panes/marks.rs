@@ -99,12 +99,8 @@ impl Panes {
     /// Returns the combined marks of each tab that has any.
     pub(crate) fn tab_marks(&self, model: &Model) -> HashMap<TabId, Marks> {
         let mut tabs = HashMap::<TabId, Marks>::new();
-        for (tab, marks) in self
-            .marks
-            .marked
-            .iter()
-            .filter_map(|(id, marks)| Some((model.pane_tab(*id)?, marks)))
-        {
+        for (id, marks) in &self.marks.marked {
+            let Some(tab) = model.pane_tab(*id) else { continue };
             let all = tabs.entry(tab).or_default();
             all.bell |= marks.bell;
             all.activity |= marks.activity;

@@ -94,15 +94,11 @@ impl Panes {
             state: Some(options.state_dir.join("engines").join(&options.name)),
             logs: settings.config().logs.clone(),
         };
+        let time = TimeCursor::default();
+        let registry = PaneRegistry::new(settings.fronts(), reactor.waker(), kinds, context, time);
         Self {
             slots: BTreeMap::new(),
-            registry: PaneRegistry::new(
-                settings.fronts(),
-                reactor.waker(),
-                kinds,
-                context,
-                TimeCursor::default(),
-            ),
+            registry,
             reactor,
             session: options.name.clone(),
             holder,
@@ -139,14 +135,10 @@ impl Panes {
 
     fn remove(&mut self, id: PaneId) -> Option<Slot> {
         let slot = self.slots.remove(&id)?;
-        for set in [
-            &mut self.unwatched,
-            &mut self.plugins,
-            &mut self.deferred,
-            &mut self.without_scheme,
-        ] {
-            set.remove(&id);
-        }
+        self.unwatched.remove(&id);
+        self.plugins.remove(&id);
+        self.deferred.remove(&id);
+        self.without_scheme.remove(&id);
         self.changed.retain(|other| *other != id);
         self.marks.forget(id);
         Some(slot)
@@ -168,13 +160,8 @@ impl Panes {
 
     /// Returns when the first of the panes' timers expires.
     pub(crate) fn due(&self, settings: &Settings) -> Option<Instant> {
-        let timers = [
-            self.resume_due(),
-            self.settle_due(),
-            self.silence_due(settings),
-            self.typing_due(),
-        ];
-        timers.into_iter().flatten().min()
+        let timers = [self.resume_due(), self.settle_due(), self.typing_due()];
+        timers.into_iter().flatten().chain(self.silence_due(settings)).min()
     }
 
     /// Kills the programs of closed panes that have ignored the hangup for too long.
@@ -258,10 +245,8 @@ impl Panes {
 
     /// Returns the number of panes, without plugin bars and background plugins.
     pub(crate) fn count(&self, model: &Model) -> usize {
-        self.slots
-            .keys()
-            .filter(|id| !model.is_bar(**id) && !model.is_hidden(**id))
-            .count()
+        let is_counted = |id: &&PaneId| !model.is_bar(**id) && !model.is_hidden(**id);
+        self.slots.keys().filter(is_counted).count()
     }
 
     /// Returns the kind of an engine's pane.

@@ -100,14 +100,9 @@ impl Panes {
         } else {
             slot.spec.args.insert(PaneSpec::RECORD.to_owned(), "false".to_owned());
         }
-        let look = model.pane(id).map_or(slot.spec.look, |info| info.spec.look);
-        model.describe(
-            id,
-            PaneSpec {
-                look,
-                ..slot.spec.clone()
-            },
-        );
+        let mut spec = slot.spec.clone();
+        spec.look = model.pane(id).map_or(spec.look, |info| info.spec.look);
+        model.describe(id, spec);
     }
 
     /// Returns the state that decides which commands are enabled.
@@ -151,11 +146,8 @@ impl Panes {
 
     /// Returns the last focused shell that still runs, else one in the active tab, else any.
     pub(crate) fn find_shell(&self, model: &Model) -> Option<PaneId> {
-        let shells = || {
-            self.iter()
-                .filter(|(_, slot)| slot.is_shell() && slot.is_alive())
-                .map(|(id, _)| id)
-        };
+        let is_running = |slot: &Slot| slot.is_shell() && slot.is_alive();
+        let shells = || self.iter().filter(|(_, slot)| is_running(slot)).map(|(id, _)| id);
         let tab = model.active_tab().map(|tab| tab.id);
         (shells().find(|id| Some(*id) == self.last_shell))
             .or_else(|| shells().find(|id| model.pane_tab(*id) == tab))
@@ -180,9 +172,8 @@ impl Panes {
 
     /// Returns the action that opens the logs of a pane's selected or traced process, if it has one.
     pub(crate) fn process_logs(&self, id: PaneId) -> Option<Result<qd_mux::Action>> {
-        let slot = self
-            .get(id)
-            .filter(|_| self.kind(id).is_some_and(|kind| kind.traces_processes))?;
+        self.kind(id).filter(|kind| kind.traces_processes)?;
+        let slot = self.get(id)?;
         let traced = slot.spec.args.get("pid").and_then(|pid| pid.parse().ok());
         let started = slot.spec.args.get("started").and_then(|ticks| ticks.parse().ok());
         let selected = slot.pane.selected_pid().filter(|pid| Some(*pid) != traced);
@@ -228,9 +219,8 @@ impl Panes {
         if model.mode() != Mode::Copy && model.focused() == Some(id) {
             model.set_mode(Mode::Copy);
         }
-        Ok(self
-            .screen(id)
-            .map_or(Ok(()), |screen| screen.search(text, direction))?)
+        let Some(screen) = self.screen(id) else { return Ok(()) };
+        Ok(screen.search(text, direction)?)
     }
 
     /// Runs `dump-screen` on the live screen.

@@ -33,12 +33,9 @@ pub(crate) struct SavedTerminal {
 impl RestoredTerminals {
     /// Takes a pane's saved scrollback and command out of its spec.
     pub(super) fn take(&mut self, spec: &mut PaneSpec) -> SavedTerminal {
+        let key = spec.args.remove(PAST);
         SavedTerminal {
-            text: spec
-                .args
-                .remove(PAST)
-                .and_then(|key| self.texts.remove(&key))
-                .unwrap_or_default(),
+            text: key.and_then(|key| self.texts.remove(&key)).unwrap_or_default(),
             command: spec.args.remove(TYPED).filter(|line| !line.contains(char::is_control)),
         }
     }
@@ -73,11 +70,8 @@ impl Panes {
 
     /// Takes the next command whose shell is ready for it.
     pub(crate) fn take_typed_command(&mut self) -> Option<(PaneId, String)> {
-        let (&id, _) = self
-            .restored
-            .typing
-            .iter()
-            .find(|(_, (_, due))| Instant::now() >= *due)?;
+        let typing = &self.restored.typing;
+        let (&id, _) = typing.iter().find(|(_, (_, due))| Instant::now() >= *due)?;
         Some((id, self.restored.typing.remove(&id)?.0))
     }
 }

@@ -92,11 +92,8 @@ impl Panes {
     /// Returns when [`Panes::settle`] has work.
     pub(super) fn settle_due(&self) -> Option<Instant> {
         let state = &self.settling;
-        state
-            .due
-            .into_iter()
-            .chain(state.next_trim.filter(|_| state.needs_trim))
-            .min()
+        let trim_due = state.next_trim.filter(|_| state.needs_trim);
+        state.due.into_iter().chain(trim_due).min()
     }
 
     /// Releases memory if that is due. May return background work, whose result goes to [`Panes::finish_trim`].
@@ -140,12 +137,8 @@ impl Panes {
         }
         let due = |id: &PaneId| self.slots.get(id)?.idle.due;
         state.timed.retain(|id| due(id).is_some());
-        state.due = state
-            .timed
-            .iter()
-            .filter_map(due)
-            .min()
-            .map(|due| due.max(Instant::now() + TURN_PAUSE));
+        let next = state.timed.iter().filter_map(due).min();
+        state.due = next.map(|due| due.max(Instant::now() + TURN_PAUSE));
     }
 }
 

@@ -116,6 +116,11 @@ impl Slot {
         !self.pane.is_dead() && self.crashed.is_none()
     }
 
+    /// Returns whether it has no PTY and has not crashed.
+    pub(crate) fn is_native(&self) -> bool {
+        self.pane.fd().is_none() && self.crashed.is_none()
+    }
+
     pub(super) fn is_shell(&self) -> bool {
         self.spec.kind == PaneSpec::TERMINAL && self.spec.command.is_none()
     }

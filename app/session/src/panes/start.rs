@@ -42,22 +42,14 @@ fn default_title(spec: &PaneSpec, settings: &Settings) -> String {
     match &spec.command {
         Some(c) => c.join(" "),
         None if spec.kind != PaneSpec::TERMINAL => spec.kind.clone(),
-        None => {
-            let shell = settings.shell();
-            shell.rsplit('/').next().unwrap_or("shell").to_owned()
-        }
+        None => settings.shell().rsplit('/').next().unwrap_or("shell").to_owned(),
     }
 }
 
 fn deferred(spec: PaneSpec, text: &str, reason: Deferred) -> Preparation {
-    let slot = Slot::new(Box::new(IdlePane::deferred(&spec.kind, text)), spec);
-    Preparation::Later(
-        Slot {
-            deferred: Some(reason),
-            ..slot
-        },
-        PaneState::Running,
-    )
+    let mut slot = Slot::new(Box::new(IdlePane::deferred(&spec.kind, text)), spec);
+    slot.deferred = Some(reason);
+    Preparation::Later(slot, PaneState::Running)
 }
 
 impl Panes {
@@ -80,11 +72,8 @@ impl Panes {
                 error,
                 blocked: Some(call),
             }) => {
-                return deferred(
-                    spec,
-                    &format!("{error}. The pane starts when it does."),
-                    Deferred::Blocked(call),
-                );
+                let text = format!("{error}. The pane starts when it does.");
+                return deferred(spec, &text, Deferred::Blocked(call));
             }
             checked => checked.map_err(|problem| problem.error),
         };
@@ -128,11 +117,8 @@ impl Panes {
                 _ => ProcessOwner::Own,
             };
             let spawn = self.spawn_spec(id, spec, size, settings, variables);
-            return Ok(Box::new(TerminalPane::spawn(
-                spawn,
-                settings.terminal_options(),
-                owner,
-            )?));
+            let terminal = TerminalPane::spawn(spawn, settings.terminal_options(), owner)?;
+            return Ok(Box::new(terminal));
         }
         let spec = settings.expand_paths(spec);
         let open = || qd_os::handover::with_scope(&id.0.to_string(), || self.registry.make(&spec, size, outlet));
@@ -164,9 +150,9 @@ impl Panes {
         let mut command = command.unwrap_or_else(|| vec![settings.shell()]);
         // portable-pty would search PATH for a relative path such as `venv/bin/pytest`.
         let is_searched = |program: &str| !["/", "./", "../"].iter().any(|start| program.starts_with(start));
-        if let Some(path) = command
-            .first_mut()
-            .filter(|word| word.contains('/') && is_searched(word))
+        if let Some(path) = command.first_mut()
+            && path.contains('/')
+            && is_searched(path)
         {
             path.insert_str(0, "./");
         }
@@ -224,10 +210,8 @@ impl Panes {
             }
             None => {
                 model.set_pane_state(id, PaneState::Exited);
-                Box::new(IdlePane::waiting(
-                    &spec.kind,
-                    model.pane(id).map_or("", |info| info.label()),
-                ))
+                let label = model.pane(id).map_or("", |info| info.label());
+                Box::new(IdlePane::waiting(&spec.kind, label))
             }
         };
         model.set_base_mode(id, pane.home());

@@ -135,11 +135,8 @@ fn encode(past: &SavedSession) -> io::Result<Vec<u8>> {
 
 fn decode(bytes: &[u8]) -> Option<SavedSession> {
     let end = bytes.iter().take(80).position(|b| *b == b'\n')?;
-    let head = std::str::from_utf8(&bytes[..end])
-        .ok()?
-        .strip_prefix(FORM)?
-        .trim_start();
-    let (length, sum) = head.split_once(' ')?;
+    let head = str::from_utf8(&bytes[..end]).ok()?.strip_prefix(FORM)?;
+    let (length, sum) = head.trim_start().split_once(' ')?;
     let body = bytes.get(end + 1..)?;
     let whole = length.parse() == Ok(body.len()) && u32::from_str_radix(sum, 16) == Ok(crc32c::crc32c(body));
     whole.then(|| serde_json::from_slice(body).ok()).flatten()

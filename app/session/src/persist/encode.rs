@@ -48,9 +48,8 @@ impl<T: Serialize> MemberCache<T> {
         to_value: impl Fn(I) -> T,
     ) -> Result<()> {
         let capacity = self.members.len() + 1;
-        let mut cached = std::mem::replace(&mut self.members, Vec::with_capacity(capacity))
-            .into_iter()
-            .peekable();
+        let previous = std::mem::replace(&mut self.members, Vec::with_capacity(capacity));
+        let mut cached = previous.into_iter().peekable();
         out.push(if self.is_object { b'{' } else { b'[' });
         for (id, item) in items {
             while cached.next_if(|(old, ..)| *old < id).is_some() {}
@@ -93,20 +92,12 @@ impl SerializeStruct for ModelWriter<'_> {
     type Error = Error;
 
     fn serialize_field<T: ?Sized + Serialize>(&mut self, key: &'static str, value: &T) -> Result<()> {
-        let Self {
-            out,
-            model,
-            cache: (panes, tabs),
-        } = self;
+        let (out, (panes, tabs)) = (&mut *self.out, &mut *self.cache);
         write_key(out, key);
+        let infos = self.model.panes().map(|info| (info.id.0, info));
         match key {
-            "panes" => panes.write(
-                out,
-                model.panes().map(|info| (info.id.0, info)),
-                |a, b| a == *b,
-                PaneInfo::clone,
-            ),
-            "tabs" => tabs.write(out, (0..).zip(model.tabs()), |a, b| a == *b, Tab::clone),
+            "panes" => panes.write(out, infos, |a, b| a == *b, PaneInfo::clone),
+            "tabs" => tabs.write(out, (0..).zip(self.model.tabs()), |a, b| a == *b, Tab::clone),
             _ => serde_json::to_writer(out, value),
         }
     }

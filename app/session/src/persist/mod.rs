@@ -157,10 +157,8 @@ impl Persistence {
         if !is_requested && (settings.options().layout.is_some() || !settings.config().serialize.is_on()) {
             return None;
         }
-        let saved = self
-            .archive
-            .newest(settings.name())
-            .filter(|saved| is_requested || !saved.ended)?;
+        let newest = self.archive.newest(settings.name());
+        let saved = newest.filter(|saved| is_requested || !saved.ended)?;
         let Some(layout) = qd_config::load_layout(&saved.layout, "the session before").layout else {
             chrome.report(Level::Error, "cannot restore the saved session: its layout is invalid");
             return None;
@@ -214,10 +212,8 @@ impl Persistence {
         let (name, dir) = (settings.name().to_owned(), settings.options().state_dir.clone());
         writer.is_busy.store(true, Ordering::Release);
         let write = move || {
-            let failure = archive
-                .write(&name, &saved)
-                .err()
-                .map(|e| format!("{}: {e}", dir.display()));
+            let written = archive.write(&name, &saved);
+            let failure = written.err().map(|e| format!("{}: {e}", dir.display()));
             if let Ok(mut error) = writer.error.lock()
                 && *error != failure
             {
@@ -226,11 +222,8 @@ impl Persistence {
             }
             writer.is_busy.store(false, Ordering::Release);
         };
-        if std::thread::Builder::new()
-            .name("qd-archive".into())
-            .spawn(write)
-            .is_err()
-        {
+        let thread = std::thread::Builder::new().name("qd-archive".into());
+        if thread.spawn(write).is_err() {
             self.writer.is_busy.store(false, Ordering::Release);
             self.last = SavedSession::default();
             self.archive_soon(settings);
@@ -269,13 +262,9 @@ impl Persistence {
         if !has_panes || settings.is_replay() || !settings.config().serialize.is_on() {
             return self.archive.forget(settings.name());
         }
-        if let Err(e) = self.archive.write(
-            settings.name(),
-            &SavedSession {
-                ended: !self.was_terminated,
-                ..snapshot()
-            },
-        ) {
+        let mut saved = snapshot();
+        saved.ended = !self.was_terminated;
+        if let Err(e) = self.archive.write(settings.name(), &saved) {
             tracing::warn!("cannot save the session to disk: {e}");
         }
     }
@@ -307,11 +296,8 @@ impl Persistence {
             }
         }
         self.report_storage("recording", recorder_problem, chrome);
-        self.report_storage(
-            "layout",
-            self.problem().filter(|_| settings.config().serialize.is_on()),
-            chrome,
-        );
+        let archive_problem = self.problem().filter(|_| settings.config().serialize.is_on());
+        self.report_storage("layout", archive_problem, chrome);
         self.report_storage("log", SessionLog::problem(), chrome);
         if self.failing.is_empty() {
             return None;

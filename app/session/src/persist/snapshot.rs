@@ -72,9 +72,7 @@ pub(crate) fn snapshot(live: &Model, panes: &mut Panes, records: &Records, setti
             spec.args.insert(PaneSpec::SUSPENDED.to_owned(), "true".to_owned());
         } else {
             let front = t.engine().foreground_group().filter(|g| Some(*g) != t.engine().pid());
-            let line = front
-                .and_then(arguments)
-                .and_then(|words| redactor.command_line(&words));
+            let line = front.and_then(|pid| redactor.command_line(&arguments(pid)?));
             spec.args.extend(line.map(|line| (TYPED.to_owned(), line)));
         }
         if lines > 0 && t.exit().is_none() && !records.is_left_out(id) {
@@ -95,15 +93,13 @@ pub(crate) fn snapshot(live: &Model, panes: &mut Panes, records: &Records, setti
     model.resize(qd_tty::Size::new(0, 0));
     live.tabs().iter().for_each(|tab| model.apply_breakpoints(tab.id));
     let layout = qd_config::write_layout(&model.dump_layout());
+    let summary = summary(live, panes);
     SavedSession {
         saved: now(),
         ended: false,
         layout,
         texts,
-        summary: summary(live, panes)
-            .iter()
-            .filter_map(|line| redactor.line(line))
-            .collect(),
+        summary: summary.iter().filter_map(|line| redactor.line(line)).collect(),
     }
 }
 

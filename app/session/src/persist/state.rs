@@ -211,10 +211,8 @@ pub(crate) fn report_takeover(was: &InheritedState, count: usize, records: &Reco
         None => "with an unknown status".to_owned(),
     };
     let build = env!("CARGO_PKG_VERSION");
-    records.announce(
-        "resumed",
-        &format!("qd {build} took the session over; the previous server ended {how}"),
-    );
+    let text = format!("qd {build} took the session over; the previous server ended {how}");
+    records.announce("resumed", &text);
     if let Some(exe) = &was.refused {
         let exe = exe.display();
         let text = format!("{exe} failed to start: qd {build} continues with {count} programs; see the log");

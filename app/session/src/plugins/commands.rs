@@ -24,10 +24,8 @@ impl Plugins {
     pub(crate) fn parse_action(&mut self, words: &[String]) -> Result<Option<Invocation>> {
         let invocation = Invocation::parse(words).map_err(Error::refused)?;
         if invocation.action == Action::TogglePaneFrames {
-            if self
-                .frames_toggled
-                .is_some_and(|time| time.elapsed() < FRAME_TOGGLE_INTERVAL)
-            {
+            let is_recent = |time: Instant| time.elapsed() < FRAME_TOGGLE_INTERVAL;
+            if self.frames_toggled.is_some_and(is_recent) {
                 return Ok(None);
             }
             self.frames_toggled = Some(Instant::now());

@@ -42,11 +42,8 @@ pub(crate) fn instances(wanted: &PaneSpec, model: &Model, panes: &Panes) -> Vec<
             own => own == Some(value),
         })
     };
-    let mut ids = Vec::from_iter(
-        panes
-            .plugins()
-            .filter(|id| panes.get(*id).is_some_and(|slot| is_instance(slot.spec()))),
-    );
+    let mut ids = Vec::from_iter(panes.plugins());
+    ids.retain(|id| panes.get(*id).is_some_and(|slot| is_instance(slot.spec())));
     ids.sort_by_key(|pane| !is_in_active_tab(*pane, model));
     ids
 }
@@ -90,10 +87,8 @@ impl Plugins {
         let Some(spec) = message.plugin.clone().map(|spec| settings.plugins().resolve(spec)) else {
             return running(panes).any(|(pane, _)| message.pane.is_none_or(|wanted| wanted == pane));
         };
-        let (instances, location) = (
-            instances(&spec, model, panes),
-            spec.plugin_location().unwrap_or_default(),
-        );
+        let instances = instances(&spec, model, panes);
+        let location = spec.plugin_location().unwrap_or_default();
         let problem = if message.launch_new || instances.is_empty() {
             check_startable(&spec, panes).err()
         } else {
@@ -127,16 +122,11 @@ pub(crate) fn list(model: &Model, panes: &Panes, settings: &Settings) -> Result<
         lines.push(format!("{:<4} {place:<10} {state:<9} {location}", pane.0));
     }
     for grant in grants(settings)? {
-        lines.push(format!(
-            "granted to file:{}: {}",
-            grant.path.display(),
-            grant.permissions.join(", ")
-        ));
+        let (path, permissions) = (grant.path.display(), grant.permissions.join(", "));
+        lines.push(format!("granted to file:{path}: {permissions}"));
     }
-    Ok(lines
-        .iter()
-        .map(|line| line.replace(char::is_control, "\u{fffd}") + "\n")
-        .collect())
+    let printable = |line: &String| line.replace(char::is_control, "\u{fffd}") + "\n";
+    Ok(lines.iter().map(printable).collect())
 }
 
 /// Deletes a plugin's grants. Returns the panes to restart, since a running plugin keeps its permissions.

@@ -60,10 +60,8 @@ fn running(panes: &Panes) -> impl Iterator<Item = (PaneId, &Plugin)> {
 }
 
 fn location(pane: PaneId, panes: &Panes) -> &str {
-    panes
-        .get(pane)
-        .and_then(|slot| slot.spec().plugin_location())
-        .unwrap_or_default()
+    let location = panes.get(pane).and_then(|slot| slot.spec().plugin_location());
+    location.unwrap_or_default()
 }
 
 fn is_selectable(pane: PaneId, model: &Model, panes: &Panes) -> bool {
@@ -112,10 +110,8 @@ impl Plugins {
         let is_visible = is_allowed && plugin(pane, panes).is_some();
         let effects = Some(model.set_bar_visible(pane, is_visible)).filter(|effects| !effects.is_empty())?;
         if is_allowed && !is_visible {
-            chrome.report(
-                Level::Error,
-                format!("the plugin bar {location} stopped: {}", bar.status()),
-            );
+            let text = format!("the plugin bar {location} stopped: {}", bar.status());
+            chrome.report(Level::Error, text);
         }
         Some(effects)
     }

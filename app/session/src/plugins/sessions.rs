@@ -91,10 +91,9 @@ fn other_sessions(sockets: &SocketDir, archive: &Archive, own_name: &str) -> Vec
         if let Some(ServerMsg::Info(info)) = request(sockets, name, Purpose::Info) {
             (session.clients, session.age) = (info.clients, age(info.created));
             // An action would make a session that still waits for its first client open its layout.
-            session.tabs = (info.tabs > 0)
-                .then(|| tabs_of(sockets, name))
-                .flatten()
-                .unwrap_or_default();
+            if info.tabs > 0 {
+                session.tabs = tabs_of(sockets, name).unwrap_or_default();
+            }
         }
         sessions.push(session);
     }
@@ -117,16 +116,13 @@ fn layout_names(dir: &Path) -> Vec<String> {
 
 /// Starts a session without a client.
 fn create_session(name: &str, layout: Option<&str>, cwd: &Path) -> Result<()> {
-    let mut command = Command::new("/proc/self/exe");
-    command
+    let output = Command::new("/proc/self/exe")
         .args(layout.map(|layout| format!("--layout={layout}")))
-        .args(["attach", "--create-background", name]);
-    command
+        .args(["attach", "--create-background", name])
         .current_dir(cwd)
         .env_remove("QD_SESSION")
         .env_remove("QD_PANE_ID")
-        .stdin(Stdio::null());
-    let output = command
+        .stdin(Stdio::null())
         .output()
         .map_err(|error| format!("cannot create the session {name}: {error}"))?;
     let error = String::from_utf8_lossy(&output.stderr);
@@ -192,11 +188,8 @@ impl Plugins {
         settings: &Settings,
     ) -> impl FnOnce() -> Result<Listing> + use<> {
         self.sessions.is_reading = true;
-        let (sockets, name, layout_dir) = (
-            settings.sockets().clone(),
-            settings.name().to_owned(),
-            settings.layout_dir(),
-        );
+        let (sockets, name) = (settings.sockets().clone(), settings.name().to_owned());
+        let layout_dir = settings.layout_dir();
         move || Ok((other_sessions(&sockets, &archive, &name), layout_names(&layout_dir)))
     }
 
@@ -221,12 +214,8 @@ impl Plugins {
             age: list.own_age,
             tabs: Vec::new(),
         };
-        list.others
-            .iter()
-            .filter(|other| other.name != name)
-            .cloned()
-            .chain([own])
-            .collect()
+        let others = list.others.iter().filter(|other| other.name != name);
+        others.cloned().chain([own]).collect()
     }
 
     /// Deletes one saved session, or all. Running sessions keep their saved state.

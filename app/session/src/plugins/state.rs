@@ -48,21 +48,15 @@ const RENAMED: &[(&str, &[&str])] = &[
 ];
 
 fn input_mode(mode: Mode) -> InputMode {
-    MODES
-        .iter()
-        .find(|(ours, _)| *ours == mode)
-        .map_or(InputMode::Normal, |(_, theirs)| *theirs)
+    let pair = MODES.iter().find(|(ours, _)| *ours == mode);
+    pair.map_or(InputMode::Normal, |(_, theirs)| *theirs)
 }
 
 fn camel_case(word: &str) -> String {
     let capitalize = |part: &str| {
         let mut chars = part.chars();
-        chars
-            .next()
-            .map(|first| first.to_ascii_uppercase())
-            .into_iter()
-            .chain(chars)
-            .collect::<String>()
+        let first = chars.next().map(|first| first.to_ascii_uppercase());
+        String::from_iter(first.into_iter().chain(chars))
     };
     word.split('-').map(capitalize).collect()
 }
@@ -75,11 +69,8 @@ fn zellij_actions(action: &Action) -> Vec<String> {
     vec![match action {
         Action::SwitchMode(mode) if *mode != Mode::New => format!("SwitchToMode {:?}", input_mode(*mode)),
         Action::Plugin(qd_mux::PluginOp::Launch(_, request)) => {
-            format!(
-                "{} {}",
-                camel_case(action.name()),
-                request.spec.plugin_location().unwrap_or_default()
-            )
+            let location = request.spec.plugin_location().unwrap_or_default();
+            format!("{} {location}", camel_case(action.name()))
         }
         // A pane that runs something is not what zellij's `NewPane` and `NewTab` open.
         Action::NewPane { spec, .. } | Action::NewTab { spec: Some(spec), .. }
@@ -88,13 +79,8 @@ fn zellij_actions(action: &Action) -> Vec<String> {
             "Run".to_owned()
         }
         _ => {
-            let words = action.words();
-            Vec::from_iter(
-                words
-                    .iter()
-                    .map(|word| camel_case(word.trim_start_matches("--direction="))),
-            )
-            .join(" ")
+            let convert = |word: &String| camel_case(word.trim_start_matches("--direction="));
+            Vec::from_iter(action.words().iter().map(convert)).join(" ")
         }
     }]
 }
@@ -103,12 +89,9 @@ fn zellij_actions(action: &Action) -> Vec<String> {
 fn bindings(keymap: &Keymap) -> Vec<KeyBinding> {
     let mut bindings = Vec::new();
     for &(ours, mode) in &MODES[..DISTINCT_MODES] {
-        for (key, binding) in keymap.bindings(ours) {
+        for (&key, binding) in keymap.bindings(ours) {
             let mut actions = binding.actions.clone();
-            if matches!(
-                actions.first(),
-                Some(Action::RenamePanePrompt | Action::RenameTabPrompt)
-            ) {
+            if let Some(Action::RenamePanePrompt | Action::RenameTabPrompt) = actions.first() {
                 actions.truncate(1);
             } else if actions.len() > 1 && actions.last() == Some(&Action::SwitchMode(ours)) {
                 actions.pop();
@@ -116,11 +99,7 @@ fn bindings(keymap: &Keymap) -> Vec<KeyBinding> {
                 actions.push(Action::SwitchMode(Mode::Raw));
             }
             let actions = actions.iter().flat_map(zellij_actions).collect();
-            bindings.push(KeyBinding {
-                mode,
-                key: *key,
-                actions,
-            });
+            bindings.push(KeyBinding { mode, key, actions });
         }
         let implicit = match ours {
             Mode::Raw => keymap.leader().map(|leader| (leader, Mode::Leader)),
@@ -128,11 +107,8 @@ fn bindings(keymap: &Keymap) -> Vec<KeyBinding> {
             _ => Some((Chord::new(Key::Esc, Mods::empty()), Mode::Raw)),
         };
         if let Some((key, next)) = implicit.filter(|(key, _)| keymap.get(ours, key).is_none()) {
-            bindings.push(KeyBinding {
-                mode,
-                key,
-                actions: zellij_actions(&Action::SwitchMode(next)),
-            });
+            let actions = zellij_actions(&Action::SwitchMode(next));
+            bindings.push(KeyBinding { mode, key, actions });
         }
     }
     bindings
@@ -155,20 +131,15 @@ impl Plugins {
         }
         let mut by_client: BTreeMap<Option<u32>, Vec<PaneId>> = BTreeMap::new();
         for (pane, _) in &running {
-            by_client
-                .entry(clients.viewer_of(*pane, model))
-                .or_default()
-                .push(*pane);
+            let viewer = clients.viewer_of(*pane, model);
+            by_client.entry(viewer).or_default().push(*pane);
         }
         let previous = std::mem::take(&mut self.states);
         for (client, ids) in by_client {
             clients.select(client, model, chrome);
             let state = self.session_state(model, panes, clients, root, settings);
-            let state = previous
-                .iter()
-                .find(|known| ***known == state)
-                .cloned()
-                .unwrap_or_else(|| Arc::new(state));
+            let known = previous.iter().find(|known| ***known == state);
+            let state = known.cloned().unwrap_or_else(|| Arc::new(state));
             let placements = model.placements();
             for (pane, plugin) in ids.into_iter().filter_map(|pane| Some((pane, plugin(pane, panes)?))) {
                 plugin.sync(pane.0, placements.iter().any(|p| p.pane == pane), &state);
@@ -202,13 +173,8 @@ impl Plugins {
             .iter()
             .for_each(|(pane, _)| by_tab.entry(model.pane_tab(pane)).or_default().push(pane));
         let describe = |tab: &Tab| {
-            describe_tab(
-                tab,
-                &by_tab.remove(&Some(tab.id)).unwrap_or_default(),
-                model,
-                panes,
-                root,
-            )
+            let ids = by_tab.remove(&Some(tab.id)).unwrap_or_default();
+            describe_tab(tab, &ids, model, panes, root)
         };
         SessionState {
             mode,
@@ -224,11 +190,8 @@ fn describe_tab(tab: &Tab, ids: &[PaneId], model: &Model, panes: &Panes, root: &
     let placements = model.placements_of(tab.id);
     let describe = |&pane: &PaneId| {
         let (slot, placement) = (panes.get(pane)?, placements.iter().find(|p| p.pane == pane));
-        let command = slot
-            .spec()
-            .command
-            .as_ref()
-            .filter(|_| !root.shows_root_data(pane, panes));
+        let command = slot.spec().command.as_ref();
+        let command = command.filter(|_| !root.shows_root_data(pane, panes));
         Some(PaneInfo {
             id: pane.0,
             title: root.public_title(pane, model, panes),

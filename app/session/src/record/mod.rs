@@ -99,10 +99,8 @@ impl Records {
     }
 
     pub(crate) fn find_source(&self, name: &str) -> Option<PaneId> {
-        self.names
-            .iter()
-            .find(|(_, source)| *source == name)
-            .map(|(id, _)| PaneId(*id))
+        let (id, _) = self.names.iter().find(|(_, source)| *source == name)?;
+        Some(PaneId(*id))
     }
 
     fn track(&self, id: PaneId) -> Option<Track> {
@@ -174,16 +172,11 @@ impl Records {
             return;
         }
         let what = typed.unwrap_or_else(|| slot.spec().fallback_title());
-        let record = track.outlet.record(if exit.is_some_and(|code| code != 0) {
-            Severity::Warn
-        } else {
-            Severity::Info
-        });
+        let has_failed = exit.is_some_and(|code| code != 0);
+        let severity = if has_failed { Severity::Warn } else { Severity::Info };
         let how = exit.map_or_else(|| "ended".to_owned(), |code| format!("exit {code}"));
-        let record = record
-            .field("event", "command-ended")
-            .field("exit", exit)
-            .field("duration", lasted);
+        let record = track.outlet.record(severity).field("event", "command-ended");
+        let record = record.field("exit", exit).field("duration", lasted);
         track.outlet.publish([record.body(format!("{what} ({how})")).finish()]);
     }
 }

@@ -62,10 +62,8 @@ impl Records {
         if settings.is_welcome() || settings.is_replay() {
             return;
         }
-        let (config, redaction) = (
-            settings.config(),
-            redaction(settings).inspect(|rules| rules.redactor().install()),
-        );
+        let config = settings.config();
+        let redaction = redaction(settings).inspect(|rules| rules.redactor().install());
         self.recorder.start_error = None;
         if let Err(e) = &redaction {
             // No recording is better than one with the secrets that the rule was written for.
@@ -75,10 +73,8 @@ impl Records {
             self.tracks.values_mut().for_each(PaneTrack::stop);
             return self.bus.set_recorder(None);
         };
-        let (bytes, age) = (
-            config.recorder_bytes as u64,
-            Duration::from_secs(3600) * config.recorder_hours,
-        );
+        let bytes = config.recorder_bytes as u64;
+        let age = Duration::from_secs(3600) * config.recorder_hours;
         let options = qd_recorder::Settings {
             limits: Limits { bytes, age },
             redaction,
@@ -129,10 +125,8 @@ impl Records {
         if let Some(recording) = &self.replay {
             return Ok(recording.clone());
         }
-        let writer = self
-            .bus
-            .recorder()
-            .ok_or("the recorder is off: recorder #true in the configuration starts it")?;
+        let writer = self.bus.recorder();
+        let writer = writer.ok_or("the recorder is off: recorder #true in the configuration starts it")?;
         Ok(Recording {
             path: self.recorder.path.clone(),
             writer: Some(writer),
@@ -160,11 +154,8 @@ impl Records {
             panes.list_all_changed();
         }
         panes.visit_changed(|id, slot| {
-            let Some(track) = self
-                .tracks
-                .get_mut(&id)
-                .filter(|track| track.has_screen && !slot.is_lazy())
-            else {
+            let track = self.tracks.get_mut(&id);
+            let Some(track) = track.filter(|track| track.has_screen && !slot.is_lazy()) else {
                 return false;
             };
             if let Some(terminal) = slot.terminal() {
@@ -172,12 +163,10 @@ impl Records {
                 timeout.limit(due.map(|at| at - now));
                 return due.is_some();
             }
-            match slot
-                .crash()
-                .is_none()
-                .then(|| track.follow_engine(slot.generation(epoch), now))
-                .flatten()
-            {
+            if slot.crash().is_some() {
+                return true;
+            }
+            match track.follow_engine(slot.generation(epoch), now) {
                 Some(at) if at > now => timeout.limit(at - now),
                 Some(_) => stale.push(id),
                 None => {}
@@ -210,13 +199,8 @@ impl Records {
                     && (p.content.cols >= 18 || slot.spec().kind == PaneSpec::PLUGIN)
                     && p.content.rows >= 3
                 {
-                    track.draw(
-                        slot,
-                        p.content,
-                        model.pane(p.pane).map_or("", |info| info.label()),
-                        &theme,
-                        &recorder,
-                    );
+                    let title = model.pane(p.pane).map_or("", |info| info.label());
+                    track.draw(slot, p.content, title, &theme, &recorder);
                 }
             }
         });
@@ -232,11 +216,8 @@ impl Records {
         if self.recorder.start_error.is_some() {
             self.configure(settings, chrome);
         }
-        let (gaps, stats) = self
-            .bus
-            .recorder()
-            .map(|recorder| (recorder.gaps(), recorder.stats()))
-            .unwrap_or_default();
+        let counts = self.bus.recorder().map(|recorder| (recorder.gaps(), recorder.stats()));
+        let (gaps, stats) = counts.unwrap_or_default();
         let state = &mut self.recorder;
         let trouble = stats.trouble.or_else(|| state.start_error.clone());
         if state.trouble != trouble {
@@ -246,20 +227,15 @@ impl Records {
             state.outage = Some((self.bus.clock().now().wall, cause.clone()));
         }
         if state.trouble.is_none() && gaps > std::mem::replace(&mut state.gaps, gaps) {
-            let lost = stats
-                .records_lost
-                .saturating_sub(std::mem::replace(&mut state.records_lost, stats.records_lost));
+            let lost_before = std::mem::replace(&mut state.records_lost, stats.records_lost);
+            let lost = stats.records_lost.saturating_sub(lost_before);
             let text = match state.outage.take() {
                 Some((since, cause)) => format!("recording resumed after a gap since {since}: {cause}"),
                 None => "recording resumed after a gap: its file was removed or could not be written".to_owned(),
             };
             self.request_keyframes();
-            let record = self
-                .outlet
-                .record(Severity::Warn)
-                .field("event", "recording-gap")
-                .field("lost", lost);
-            self.outlet.publish([record.body(text).finish()]);
+            let record = self.outlet.record(Severity::Warn).field("event", "recording-gap");
+            self.outlet.publish([record.field("lost", lost).body(text).finish()]);
         }
     }
 }

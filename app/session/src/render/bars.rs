@@ -31,30 +31,21 @@ pub(crate) struct Bars {
 /// Returns the status items that describe the clients, the zoom and unseen errors.
 pub(crate) fn status_items(client: &Client, attached: usize, model: &Model, chrome: &Chrome) -> Vec<StatusItem> {
     let errors = chrome.messages().unseen_errors();
-    let items = [
-        (
-            client
-                .round_trip(SLOW_LINK)
-                .map(|time| format!("link {} ms", time.as_millis())),
-            Role::BarText,
-        ),
-        ((attached > 1).then(|| format!("{attached} clients")), Role::BarText),
-        (
-            model
-                .active_tab()
-                .filter(|tab| tab.fullscreen)
-                .map(|_| "zoomed".to_owned()),
-            Role::BarText,
-        ),
-        (
-            (errors > 0).then(|| format!("\u{2717} {errors} :messages")),
-            Role::TabBell,
-        ),
-    ];
+    let mut items = Vec::new();
+    let mut push = |text, role| items.push(StatusItem { text, role });
+    if let Some(time) = client.round_trip(SLOW_LINK) {
+        push(format!("link {} ms", time.as_millis()), Role::BarText);
+    }
+    if attached > 1 {
+        push(format!("{attached} clients"), Role::BarText);
+    }
+    if model.active_tab().is_some_and(|tab| tab.fullscreen) {
+        push("zoomed".to_owned(), Role::BarText);
+    }
+    if errors > 0 {
+        push(format!("\u{2717} {errors} :messages"), Role::TabBell);
+    }
     items
-        .into_iter()
-        .filter_map(|(text, role)| Some(StatusItem { text: text?, role }))
-        .collect()
 }
 
 fn tab_items(model: &Model, panes: &Panes) -> Vec<TabItem> {
@@ -78,17 +69,11 @@ fn tab_items(model: &Model, panes: &Panes) -> Vec<TabItem> {
 }
 
 fn outer_title(session: &str, model: &Model) -> String {
-    let pane = model
-        .focused()
-        .and_then(|id| model.pane(id))
-        .map_or("", |info| info.label());
+    let focused = model.focused().and_then(|id| model.pane(id));
+    let pane = focused.map_or("", |info| info.label());
     let dash = if pane.is_empty() { "" } else { " \u{2014} " };
-    [session, dash, pane]
-        .into_iter()
-        .flat_map(str::chars)
-        .filter(|c| !c.is_control())
-        .take(120)
-        .collect()
+    let chars = [session, dash, pane].into_iter().flat_map(str::chars);
+    chars.filter(|c| !c.is_control()).take(120).collect()
 }
 
 impl Bars {
@@ -102,10 +87,8 @@ impl Bars {
         settings: &Settings,
         chrome: &Chrome,
     ) -> Self {
-        let (overlay, rewound) = (
-            chrome.overlays().last().map(|top| &top.overlay),
-            records.rewound_hints(client, model),
-        );
+        let overlay = chrome.overlays().last().map(|top| &top.overlay);
+        let rewound = records.rewound_hints(client, model);
         let is_prompting = panes.is_prompting(model);
         let is_menu = !model.mode().is_base() && !matches!(model.mode(), Mode::Copy | Mode::Lock);
         let mut bars = Self {
@@ -168,26 +151,18 @@ impl Bars {
 
     fn add_key_hints(&mut self, model: &Model, panes: &Panes, settings: &Settings) {
         let (mode, keymap) = (model.mode(), settings.keymap());
-        if let Some(leader) = keymap
-            .leader()
-            .filter(|_| matches!(mode, Mode::Raw | Mode::Nav | Mode::Lock))
-        {
+        if let (Mode::Raw | Mode::Nav | Mode::Lock, Some(leader)) = (mode, keymap.leader()) {
             let label = if mode == Mode::Lock { "twice unlocks" } else { "menu" };
             self.add(vec![Action::SwitchMode(Mode::Leader)], leader.to_string(), label);
             if mode == Mode::Raw && settings.hints() == Hints::Full {
                 let [new, tab, copy] = [Mode::New, Mode::Tab, Mode::Copy].map(Action::SwitchMode);
                 let is_dead = panes.focused(model).is_some_and(|slot| slot.pane().is_dead());
                 let root_view = (!is_dead && root::is_tab_restricted(model, panes)).then(|| Extension::RootView.into());
-                for action in
-                    root_view
-                        .into_iter()
-                        .chain([Action::Palette, new, tab, copy, Action::Detach, Action::Help])
-                {
+                let common = [Action::Palette, new, tab, copy, Action::Detach, Action::Help];
+                for action in root_view.into_iter().chain(common) {
                     let actions = vec![action];
-                    if let Some((key, binding)) = keymap
-                        .bindings(Mode::Leader)
-                        .find(|(_, binding)| binding.actions == actions)
-                    {
+                    let mut bindings = keymap.bindings(Mode::Leader);
+                    if let Some((key, binding)) = bindings.find(|(_, binding)| binding.actions == actions) {
                         self.add(actions, format!("{leader} {key}"), &binding.label);
                     }
                 }

@@ -42,10 +42,8 @@ pub(crate) struct Renderer(BTreeMap<u32, Screen>);
 
 impl Renderer {
     pub(crate) fn add(&mut self, id: u32, client: &Client, settings: &Settings) {
-        self.0.insert(
-            id,
-            Screen::new(client.size(), client.caps(), client.is_interactive(), settings),
-        );
+        let screen = Screen::new(client.size(), client.caps(), client.is_interactive(), settings);
+        self.0.insert(id, screen);
     }
 
     pub(crate) fn remove(&mut self, id: u32) {
@@ -73,11 +71,8 @@ impl Renderer {
 }
 
 fn resolve(theme: &Theme, caps: Capabilities) -> ResolvedTheme {
-    ResolvedTheme::new(
-        theme,
-        caps.paint.depth,
-        if caps.ascii { Glyphs::Ascii } else { Glyphs::Unicode },
-    )
+    let glyphs = if caps.ascii { Glyphs::Ascii } else { Glyphs::Unicode };
+    ResolvedTheme::new(theme, caps.paint.depth, glyphs)
 }
 
 /// One client's last frame.
@@ -176,10 +171,8 @@ impl Screen {
     ) -> Composed {
         let (placements, epoch) = (model.placements(), panes.epoch());
         // A menu's bar that lies over a full-screen pane must be redrawn with it.
-        let is_covered = chrome.has_overlay()
-            || model
-                .bottom_bar()
-                .is_some_and(|bar| !bar.intersect(model.area()).is_empty());
+        let overlaps = |bar: Rect| !bar.intersect(model.area()).is_empty();
+        let is_covered = chrome.has_overlay() || model.bottom_bar().is_some_and(overlaps);
         let is_whole = self.drawn_chrome != chrome.generation() || is_covered;
         if is_whole {
             self.frame.clear();
@@ -211,10 +204,8 @@ impl Screen {
                 (false, true) => "marked",
                 (false, false) => "",
             };
-            let (is_rewound, marks) = (
-                records.is_rewound(p.pane, client, model),
-                [records.time_mark(p.pane, client, model, panes), marks],
-            );
+            let is_rewound = records.is_rewound(p.pane, client, model);
+            let marks = [records.time_mark(p.pane, client, model, panes), marks];
             let has_bell = !is_rewound && panes.marks(p.pane).bell;
             let Some(slot) = panes.get_mut(p.pane) else { continue };
             let has_rest = !is_rewound && !is_spoilt && drawn == Some(generation - 1);
@@ -232,9 +223,8 @@ impl Screen {
             changed = Some(if changed.is_none() { rows } else { ALL_ROWS });
             self.drawn.insert(p.pane, slot.generation(epoch));
             if p.focused {
-                self.frame.set_cursor(
-                    cursor.filter(|(x, y, _)| !placements[i + 1..].iter().any(|p| p.outer.contains(*x, *y))),
-                );
+                let is_hidden = |x, y| placements[i + 1..].iter().any(|p| p.outer.contains(x, y));
+                self.frame.set_cursor(cursor.filter(|(x, y, _)| !is_hidden(*x, *y)));
             }
         }
         Composed {
@@ -257,12 +247,10 @@ impl Screen {
             hints: &bars.hints,
             right: &bars.status,
         };
-        let tab_hits = model
-            .tab_bar()
-            .map(|row| tab_bar.draw(&mut self.frame, row.intersect(area), &self.theme));
-        let hint_hits = model
-            .bottom_bar()
-            .map(|row| hint_bar.draw(&mut self.frame, row.intersect(area), &self.theme));
+        let (frame, theme) = (&mut self.frame, &self.theme);
+        let [top, bottom] = [model.tab_bar(), model.bottom_bar()].map(|row| Some(row?.intersect(area)));
+        let tab_hits = top.map(|row| tab_bar.draw(frame, row, theme));
+        let hint_hits = bottom.map(|row| hint_bar.draw(frame, row, theme));
         self.drawn_chrome = chrome.generation();
         self.shade_rest(model.size());
         let mut border = toasts::bottom_border(&model.placements(), model.area().intersect(area));
@@ -276,11 +264,8 @@ impl Screen {
         let hint_hits = self.reserve_toast_rows(border, &bars, model, chrome).or(hint_hits);
         // Read-only clients cannot click, and a bar that is not drawn takes no clicks.
         if self.is_interactive {
-            chrome.mouse().set_hits(
-                tab_hits.unwrap_or_default(),
-                hint_hits.unwrap_or_default(),
-                bars.actions,
-            );
+            let (tab_hits, hint_hits) = (tab_hits.unwrap_or_default(), hint_hits.unwrap_or_default());
+            chrome.mouse().set_hits(tab_hits, hint_hits, bars.actions);
         }
         (std::mem::replace(&mut self.title, bars.title) != self.title).then(|| format!("\x1b]2;{}\x1b\\", self.title))
     }
@@ -288,10 +273,8 @@ impl Screen {
     /// Shades the part of the screen that is outside the tab's size.
     fn shade_rest(&mut self, tab: Size) {
         let dot = qd_tty::Sym::from_char(if self.caps.ascii { '.' } else { '\u{b7}' });
-        let (cell, Size { cols, rows }) = (
-            self.theme.on(Role::TextDim, Role::Background).cell(dot),
-            self.frame.size(),
-        );
+        let cell = self.theme.on(Role::TextDim, Role::Background).cell(dot);
+        let Size { cols, rows } = self.frame.size();
         if cols > tab.cols {
             self.frame.fill(Rect::new(tab.cols, 0, cols - tab.cols, rows), cell);
         }
@@ -304,9 +287,8 @@ impl Screen {
     /// Draws the toasts, and sends what differs from the last frame.
     pub(crate) fn send(&mut self, composed: Composed, client: &mut Client, chrome: &Chrome) -> Connection {
         // A pane that was redrawn has also redrawn its border.
-        chrome
-            .visible_toasts()
-            .draw_in(&self.toast_rows, &mut self.frame, &self.theme);
+        let toasts = chrome.visible_toasts();
+        toasts.draw_in(&self.toast_rows, &mut self.frame, &self.theme);
         if !self.is_interactive {
             // A read-only client's screen may be smaller than the session's.
             let (size, hints) = (self.frame.size(), [Hint::new("q", "leave", usize::MAX)]);
@@ -316,11 +298,8 @@ impl Screen {
                 hints: &hints,
                 right: &[],
             };
-            bar.draw(
-                &mut self.frame,
-                Rect::new(0, size.rows.saturating_sub(1), size.cols, 1),
-                &self.theme,
-            );
+            let last_row = Rect::new(0, size.rows.saturating_sub(1), size.cols, 1);
+            bar.draw(&mut self.frame, last_row, &self.theme);
         }
         client.send_frame(|out| {
             self.painter.paint_rows(&self.frame, composed.rows, out);

@@ -139,12 +139,8 @@ fn draw_dividers(frame: &mut Frame, p: &Placement, theme: &ResolvedTheme) {
         frame.fill(r, style.cell(qd_tty::Sym::from_char(down)));
     }
     if p.inner.bottom() < p.outer.bottom() {
-        let r = Rect::new(
-            p.outer.x,
-            p.inner.bottom(),
-            p.outer.w,
-            p.outer.bottom() - p.inner.bottom(),
-        );
+        let top = p.inner.bottom();
+        let r = Rect::new(p.outer.x, top, p.outer.w, p.outer.bottom() - top);
         frame.fill(r, style.cell(qd_tty::Sym::from_char(across)));
     }
 }
@@ -153,9 +149,6 @@ fn draw_crash(canvas: &mut Canvas<'_>, area: Rect, message: &str) {
     canvas.clear(area);
     let rows = canvas.paragraph(area, &format!("This pane crashed: {message}"), Role::TextError);
     let rest = Rect::new(area.x, area.y + rows, area.w, area.h - rows);
-    canvas.paragraph(
-        rest,
-        "r restarts it. Its program keeps running, and nothing is lost.",
-        Role::TextDim,
-    );
+    let advice = "r restarts it. Its program keeps running, and nothing is lost.";
+    canvas.paragraph(rest, advice, Role::TextDim);
 }

@@ -34,11 +34,8 @@ impl Screen {
         match (visible(model.bottom_bar()), visible(model.tab_bar())) {
             (Some(bar), _) if self.is_interactive && !bars.needs_hints => {
                 let columns = |text: &str| u16::try_from(width(&self.theme.text(text)) + 2).unwrap_or(u16::MAX);
-                let status_columns = bars
-                    .status
-                    .iter()
-                    .map(|item| columns(&item.text))
-                    .fold(0, u16::saturating_add);
+                let widths = bars.status.iter().map(|item| columns(&item.text));
+                let status_columns = widths.fold(0, u16::saturating_add);
                 let row = qd_kit::indent(bar, columns(qd_ui::bars::mode_label(bars.mode)) + 1);
                 // The status items stay if they take no space from the text.
                 let beside_status = Rect {

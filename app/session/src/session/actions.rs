@@ -52,10 +52,8 @@ impl Session {
 
     /// Runs a command by name, prompting for a required argument.
     pub(super) fn run_named(&mut self, client: u32, name: &str) {
-        match (
-            Action::parse(name, &[]),
-            qd_mux::command(name).filter(|command| !command.runs_bare()),
-        ) {
+        let needs_argument = qd_mux::command(name).filter(|command| !command.runs_bare());
+        match (Action::parse(name, &[]), needs_argument) {
             (Ok(action), _) => self.run_actions(client, &[action]),
             (Err(_), Some(command)) => self.chrome.open(prompts::argument(command)),
             (Err(error), None) => self.chrome.report(Level::Error, error),
@@ -94,10 +92,8 @@ impl Session {
             invocation::resolve_paths(&mut i.action, dir.as_ref());
         }
         self.clients.set_requester(Some(client));
-        if let Some(id) = self
-            .model
-            .focused()
-            .filter(|_| invocation::needs_engine(&i, self.clients.has_user()))
+        if invocation::needs_engine(&i, self.clients.has_user())
+            && let Some(id) = self.model.focused()
         {
             self.start_if_lazy(id);
         }
@@ -107,10 +103,9 @@ impl Session {
         let result = self.perform(None, i.clone());
         let created = result.as_ref().ok().and_then(|done| done.created_pane);
         let mut reply = invocation::reply_to(request, &i.action, result);
-        self.panes
-            .end_request(&mut reply)
-            .into_iter()
-            .for_each(|id| self.remove_pane(id));
+        for id in self.panes.end_request(&mut reply) {
+            self.remove_pane(id);
+        }
         // A script gets the lazy panes of the tab that it went to as they are configured.
         let (tab, name) = (self.model.active_tab().map(|tab| tab.id), i.action.name());
         if tab != first_tab || name.starts_with("go-to-tab") || name == "focus-pane-id" {
@@ -123,10 +118,8 @@ impl Session {
         if self.finish_action(Some(client)) || self.plugins.delay_reply(client) || self.root.is_awaited_by(client) {
             return None;
         }
-        let Some((pane, until)) = created
-            .zip(invocation::wait_condition(&i.action))
-            .filter(|_| reply.status == 0)
-        else {
+        let awaited = created.zip(invocation::wait_condition(&i.action));
+        let Some((pane, until)) = awaited.filter(|_| reply.status == 0) else {
             return Some(reply);
         };
         self.clients.wait_for(client, pane, until);
@@ -153,11 +146,8 @@ impl Session {
             return Err(Error::ReadOnly);
         }
         if let Some(cwd @ None) = invocation::cwd_of(&mut i.action) {
-            *cwd = self
-                .model
-                .focused()
-                .and_then(|id| self.panes.cwd(id))
-                .map(|dir| dir.to_string_lossy().into_owned());
+            let inherited = self.model.focused().and_then(|id| self.panes.cwd(id));
+            *cwd = inherited.map(|dir| dir.to_string_lossy().into_owned());
         }
         self.model.set_zellij_navigation(self.settings.keymap().is_sticky());
         let (mut done, mut effects, mut delegated) = (ActionOutput::default(), Vec::new(), Vec::new());
@@ -170,13 +160,13 @@ impl Session {
                 other => effects.push(other),
             }
         }
-        // A new pane changes only the layout of its own tab.
-        let adds_pane = matches!(i.action, Action::NewPane { .. } | Action::Arrange(Arrange::Open(_)));
-        let only = done
-            .created_pane
-            .filter(|_| adds_pane)
-            .and_then(|pane| self.model.pane_tab(pane));
-        self.run_effects_in(only, effects);
+        // A new pane or tab leaves the layout of the other tabs as it is.
+        let adds_pane = matches!(
+            i.action,
+            Action::NewPane { .. } | Action::NewTab { .. } | Action::Arrange(Arrange::Open(_))
+        );
+        let added = done.created_pane.filter(|_| adds_pane);
+        self.run_effects_in(added.and_then(|pane| self.model.pane_tab(pane)), effects);
         // An action on a pane that names only a tab means that tab's focused pane.
         i.target.pane = i.target.pane.or_else(|| Some(self.model.tab(i.target.tab?)?.focused));
         if let Some(pane) = i.target.pane.filter(|_| !delegated.is_empty()) {
@@ -236,12 +226,8 @@ impl Session {
             Action::ListClients(f) => return Ok(status::list_clients(*f, &self.model, &self.clients)),
             Action::ListCommands(f) => return Ok(status::list_commands(*f)),
             Action::Messages if !self.clients.has_attached() => {
-                return Ok(self
-                    .chrome
-                    .messages()
-                    .iter()
-                    .map(|message| format!("{}\n", message.text))
-                    .collect());
+                let messages = self.chrome.messages().iter();
+                return Ok(messages.map(|message| format!("{}\n", message.text)).collect());
             }
             Action::Palette
             | Action::CommandLine
@@ -292,13 +278,8 @@ impl Session {
             PaneOp::EditScrollback => {
                 let id = self.panes.resolve(target.pane, &self.model)?;
                 let editor = self.panes.scrollback_editor(id, &self.model, &self.settings)?;
-                self.perform(
-                    None,
-                    on_pane(
-                        id,
-                        invocation::open(editor, PanePosition::InPlace { close_replaced: false }),
-                    ),
-                )?;
+                let open = invocation::open(editor, PanePosition::InPlace { close_replaced: false });
+                self.perform(None, on_pane(id, open))?;
             }
             PaneOp::SaveSession => self.save_session()?,
             PaneOp::AreFloatingPanesVisible => {

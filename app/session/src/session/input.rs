@@ -20,6 +20,12 @@ use crate::{
     root, status,
 };
 
+/// Returns whether a read-only client leaves with this event.
+fn ends_watching(event: &InputEvent) -> bool {
+    let is_quit = |key: &KeyEvent| key.key == Key::Char('q') || key.key == Key::Char('c') && key.mods == Mods::CTRL;
+    matches!(event, InputEvent::Key(key) if key.kind == KeyKind::Press && is_quit(key))
+}
+
 impl Session {
     pub(super) fn on_client(&mut self, id: u32, is_readable: bool, is_writable: bool) {
         let Some(client) = self.clients.get_mut(id) else { return };
@@ -30,20 +36,13 @@ impl Session {
                 match incoming {
                     Incoming::Message(message, caller) => self.on_message(id, message, caller),
                     Incoming::Control(request) => {
-                        let Self {
-                            model,
-                            panes,
-                            clients,
-                            chrome,
-                            ..
-                        } = self;
+                        let (state, chrome) = (self.event_loop.state(), &mut self.chrome);
                         let response =
                             self.upgrade
-                                .control(request, self.event_loop.state(), model, panes, clients, chrome);
-                        clients
-                            .get_mut(id)
-                            .into_iter()
-                            .for_each(|client| client.send_last_line(&response));
+                                .control(request, state, &self.model, &self.panes, &self.clients, chrome);
+                        if let Some(client) = self.clients.get_mut(id) {
+                            client.send_last_line(&response);
+                        }
                     }
                 }
             }
@@ -55,10 +54,9 @@ impl Session {
 
     /// Handles a client's terminal that is writable again or closed.
     pub(super) fn on_tty(&mut self, id: u32) {
-        let Some(connection) = self.clients.get_mut(id).map(Client::resume_write) else {
-            return;
-        };
-        self.after_client(id, connection);
+        if let Some(connection) = self.clients.get_mut(id).map(Client::resume_write) {
+            self.after_client(id, connection);
+        }
     }
 
     /// Handles input on a lent terminal.
@@ -132,11 +130,7 @@ impl Session {
                 }
             }
             (Stage::Attached(AttachMode::ReadOnly), ClientMsg::Input(events)) => {
-                let is_quit = |k: &KeyEvent| k.key == Key::Char('q') || k.key == Key::Char('c') && k.mods == Mods::CTRL;
-                if events
-                    .iter()
-                    .any(|e| matches!(e, InputEvent::Key(k) if k.kind == KeyKind::Press && is_quit(k)))
-                {
+                if events.iter().any(ends_watching) {
                     self.detach_client(id, "watched the session");
                 }
             }
@@ -223,13 +217,8 @@ impl Session {
     /// Sends a client to another session.
     pub(super) fn switch_client(&mut self, id: u32, name: &str, make: CreateMode) {
         self.clients.remove_view(id, &mut self.model, &mut self.chrome);
-        self.clients.send_last(
-            id,
-            &ServerMsg::Switch {
-                session: name.to_owned(),
-                make,
-            },
-        );
+        let session = name.to_owned();
+        self.clients.send_last(id, &ServerMsg::Switch { session, make });
         self.after_client(id, Connection::Open);
         self.after_leaving();
     }
@@ -341,9 +330,8 @@ impl Session {
     fn key_to_pane(&mut self, client: u32, key: &KeyEvent) {
         let Some(id) = self.model.focused() else { return };
         if self.is_rewound(id) {
-            let result = self
-                .records
-                .rewound_key(id, key, self.clients.current(), &self.model, &mut self.chrome);
+            let viewer = self.clients.current();
+            let result = self.records.rewound_key(id, key, viewer, &self.model, &mut self.chrome);
             if !self.finish_time_key(client, result) {
                 self.shared_verb(client, id, key);
             }
@@ -398,11 +386,10 @@ impl Session {
             && is_live
             && let Some(action) = self.panes.process_logs(pane)
         {
-            return self
-                .chrome
-                .check(action)
-                .into_iter()
-                .for_each(|action| self.perform_for_pane(pane, action));
+            if let Some(action) = self.chrome.check(action) {
+                self.perform_for_pane(pane, action);
+            }
+            return;
         }
         match (verb.action, verb.key) {
             (Some(action), _) => self.run_named(client, action),
@@ -440,15 +427,11 @@ impl Session {
         }
         let Some(id) = self.model.focused() else { return };
         let is_guarded = self.settings.config().paste_guard.is_on();
+        let is_risky = |screen: &mut dyn qd_pane::Screen| screen.paste_needs_confirmation(&data);
         if self.is_rewound(id) {
             self.chrome
                 .toast(Level::Warn, "cannot paste into a recorded screen: Esc returns to live");
-        } else if is_guarded
-            && self
-                .panes
-                .screen(id)
-                .is_some_and(|screen| screen.paste_needs_confirmation(&data))
-        {
+        } else if is_guarded && self.panes.screen(id).is_some_and(is_risky) {
             self.chrome.open(confirm::paste(id, data));
         } else {
             self.input_to_synced(id, &InputEvent::Paste(data));

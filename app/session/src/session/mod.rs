@@ -30,7 +30,7 @@ use crate::{
     clients::{Boost, Client, Clients},
     error::Result,
     event_loop::{EventLoop, Interest, Ready, RunState, Signal, Timeout, Token},
-    panes::{PANE_TURN, Panes},
+    panes::{PANE_TURN, Panes, Slot},
     persist::{self, HolderResources, Persistence, Predecessor, SavedSlot, SavedState},
     plugins::Plugins,
     record::Records,
@@ -116,10 +116,8 @@ impl Session {
     ) -> Result<Self, ServeError> {
         let (event_loop, mut chrome) = (EventLoop::new()?, Chrome::new());
         let settings = Settings::load(fronts, options, &mut chrome).ok_or(ServeError::Theme)?;
-        let mut model = Model::new(
-            settings.name(),
-            settings.options().detached.unwrap_or(Size::new(80, 24)),
-        );
+        let size = settings.options().detached.unwrap_or(Size::new(80, 24));
+        let mut model = Model::new(settings.name(), size);
         model.set_mode(settings.config().default_mode);
         model.set_frames(settings.frames());
         let (state_file, previous) = resources.map(|r| (r.state, (r.link, r.was, r.held))).unzip();
@@ -149,9 +147,8 @@ impl Session {
         }
         self.records.configure(&self.settings, &mut self.chrome);
         if let Some((link, was, held)) = previous {
-            self.event_loop
-                .reactor()
-                .add(link.fd(), Token::Holder, Interest::Read)?;
+            let reactor = self.event_loop.reactor();
+            reactor.add(link.fd(), Token::Holder, Interest::Read)?;
             self.upgrade.receive_descriptors(&mut self.clients);
             self.resume(&link, &was, held);
             self.upgrade.finish(&mut self.panes, &mut self.chrome);
@@ -188,9 +185,7 @@ impl Session {
             if self.model.pane(id).is_none() {
                 continue;
             }
-            let terminal = key
-                .and_then(|key| held.remove(&key))
-                .map(|terminal| (link, terminal, mode));
+            let terminal = key.and_then(|key| Some((link, held.remove(&key)?, mode)));
             if terminal.is_some() || spec.kind == PaneSpec::TERMINAL {
                 self.records.connect(id, &spec, &self.settings);
                 self.panes
@@ -208,7 +203,7 @@ impl Session {
         // Terminals started after the last save belong to no pane.
         held.into_values().for_each(|terminal| link.refuse(terminal));
         self.model.set_mode(self.settings.initial_mode(&self.model));
-        self.relayout(None);
+        self.relayout(|_| true);
         self.reap_all();
         persist::report_takeover(was, count, &self.records, &mut self.chrome);
         if was.refused.is_some() {
@@ -227,10 +222,9 @@ impl Session {
         }
         self.panes.set_last_shell(saved.last_shell);
         self.panes.set_pending_tabs(saved.pending_tabs);
-        saved
-            .command_history
-            .iter()
-            .for_each(|line| self.chrome.remember_command(line));
+        for line in &saved.command_history {
+            self.chrome.remember_command(line);
+        }
         self.clients.restore_variables(saved.env);
         self.clients.restore_views(saved.views);
         self.records.restore_names(saved.names);
@@ -260,20 +254,16 @@ impl Session {
         }
         let restored = self.persist.restore(&mut self.panes, &self.settings, &mut self.chrome);
         let is_new = restored.is_none();
-        let layout = restored
-            .map_or_else(|| self.read_layout(&LayoutSource::Usual), Ok)
-            .unwrap_or_else(|error| {
-                self.chrome.report(Level::Error, error);
-                LayoutSpec::single(PaneSpec::default())
-            });
+        let layout = restored.map_or_else(|| self.read_layout(&LayoutSource::Usual), Ok);
+        let layout = layout.unwrap_or_else(|error| {
+            self.chrome.report(Level::Error, error);
+            LayoutSpec::single(PaneSpec::default())
+        });
         self.change_model(|model| model.open(&layout));
         self.start_background_plugins();
         if is_new {
-            let text = format!(
-                "qd {} started the session {}",
-                env!("CARGO_PKG_VERSION"),
-                self.settings.name()
-            );
+            let (build, name) = (env!("CARGO_PKG_VERSION"), self.settings.name());
+            let text = format!("qd {build} started the session {name}");
             self.records.announce("started", &text);
         }
     }
@@ -341,12 +331,9 @@ impl Session {
         }
         let now = Instant::now();
         timeout.limit_to(self.follow_time(now));
-        timeout.limit_to(
-            self.records
-                .evaluate_rules(now, &mut self.clients, &self.settings, &mut self.chrome),
-        );
-        let (keymap, fronts) = (self.settings.keymap(), self.settings.fronts());
-        timeout.limit_to(self.chrome.tour_due(now, self.clients.has_attached(), keymap, fronts));
+        let (settings, chrome) = (&self.settings, &mut self.chrome);
+        timeout.limit_to(self.records.evaluate_rules(now, &mut self.clients, settings, chrome));
+        timeout.limit_to(chrome.tour_due(now, self.clients.has_attached(), settings.keymap(), settings.fronts()));
         self.serve_plugins(&mut timeout);
         if self.event_loop.is_running()
             && let Some(next) = self.upgrade.take_drained()
@@ -354,10 +341,8 @@ impl Session {
             self.event_loop.stop(next);
         }
         timeout.limit_to(self.upgrade.close_unclaimed());
-        timeout.limit(
-            self.persist
-                .storage_due(self.records.problem(), &self.settings, &mut self.chrome),
-        );
+        let problem = self.records.problem();
+        timeout.limit(self.persist.storage_due(problem, &self.settings, &mut self.chrome));
         timeout.limit(self.clients.accept_due());
         self.render(&mut timeout);
         self.record(&mut timeout);
@@ -383,15 +368,10 @@ impl Session {
             self.in_background(trim, |session, took| session.panes.finish_trim(took));
         }
         timeout.limit_to(self.event_loop.release_memory(now));
-        for id in self
-            .panes
-            .mark_silence(now, &self.settings, |id| self.clients.shows(id, &self.model))
-        {
-            self.emit_pane(
-                "pane-silent",
-                id,
-                json!({ "seconds": self.settings.config().monitor_silence }),
-            );
+        let is_shown = |id| self.clients.shows(id, &self.model);
+        for id in self.panes.mark_silence(now, &self.settings, is_shown) {
+            let seconds = self.settings.config().monitor_silence;
+            self.emit_pane("pane-silent", id, json!({ "seconds": seconds }));
             self.chrome.touch();
         }
         self.panes.touch_due(&self.model, now);
@@ -407,21 +387,14 @@ impl Session {
         self.event_loop.reactor().clear_wake();
         self.poll_root();
         while let Some((page, reply)) = self.event_loop.next_page_request() {
-            let text = status::page(
-                page,
-                &mut self.model,
-                &self.panes,
-                &self.clients,
-                &self.root,
-                &self.settings,
-            );
+            let (model, settings) = (&mut self.model, &self.settings);
+            let text = status::page(page, model, &self.panes, &self.clients, &self.root, settings);
             // The HTTP client may have disconnected.
             let _gone = reply.send(text);
         }
-        self.panes
-            .touch_engines()
-            .into_iter()
-            .for_each(|id| self.after_pane(id));
+        for id in self.panes.touch_engines() {
+            self.after_pane(id);
+        }
         self.poll_search();
     }
 
@@ -462,11 +435,7 @@ impl Session {
                 continue;
             };
             if let Some(boost) = screen.next_frame(client, now, &self.model, &self.panes, &self.chrome, timeout) {
-                let is_native = |id: &PaneId| {
-                    self.panes
-                        .get(*id)
-                        .is_some_and(|slot| slot.pane().fd().is_none() && slot.crash().is_none())
-                };
+                let is_native = |id: &PaneId| self.panes.get(*id).is_some_and(Slot::is_native);
                 drawn.extend(self.model.focused().filter(is_native));
                 self.send_frame(id, boost, now);
             }
@@ -489,28 +458,14 @@ impl Session {
         let Some((client, screen)) = self.clients.get_mut(id).zip(self.renderer.screen(id)) else {
             return;
         };
-        let composed = screen.draw_panes(
-            (boost, now),
-            current,
-            model,
-            &mut self.panes,
-            &mut self.records,
-            &self.chrome,
-        );
+        let (panes, records) = (&mut self.panes, &mut self.records);
+        let composed = screen.draw_panes((boost, now), current, model, panes, records, &self.chrome);
         if composed.is_whole {
             let mut status = render::status_items(client, attached, model, &self.chrome);
             status.extend(self.persist.status(client.size().cols));
-            status.extend(self.records.time_status(client.size().cols, &self.panes));
+            status.extend(records.time_status(client.size().cols, panes));
             status.extend(self.root.status());
-            let bars = Bars::new(
-                status,
-                current,
-                model,
-                &self.panes,
-                &self.records,
-                &self.settings,
-                &self.chrome,
-            );
+            let bars = Bars::new(status, current, model, panes, records, &self.settings, &self.chrome);
             let title = screen.draw_chrome(bars, model, &mut self.chrome);
             title.iter().for_each(|title| client.push_extra(title.as_bytes()));
         }
@@ -519,28 +474,15 @@ impl Session {
     }
 
     fn record(&mut self, timeout: &mut Timeout) {
-        let Self {
-            model,
-            panes,
-            clients,
-            settings,
-            chrome,
-            ..
-        } = self;
-        self.records.record(model, panes, clients, settings, chrome, timeout);
+        let (model, panes, chrome) = (&mut self.model, &mut self.panes, &mut self.chrome);
+        self.records
+            .record(model, panes, &self.clients, &self.settings, chrome, timeout);
     }
 
     fn save_state(&mut self) {
-        let Self {
-            model,
-            panes,
-            clients,
-            records,
-            settings,
-            chrome,
-            ..
-        } = self;
-        self.persist.save(model, panes, clients, records, settings, chrome);
+        let (model, panes, clients) = (&self.model, &mut self.panes, &self.clients);
+        self.persist
+            .save(model, panes, clients, &self.records, &self.settings, &self.chrome);
     }
 
     fn touch_all(&mut self) {
@@ -572,10 +514,9 @@ impl Session {
         let losses = upgrade::suspend_engines(&mut self.panes);
         // Keys and requests that have arrived meanwhile.
         self.clients.retire_replacement();
-        self.clients
-            .ids(|_| true)
-            .into_iter()
-            .for_each(|id| self.on_client(id, true, true));
+        for id in self.clients.ids(|_| true) {
+            self.on_client(id, true, true);
+        }
         self.records.close();
         self.panes.terminals().for_each(|terminal| terminal.hand_over(form));
         self.chrome.touch();

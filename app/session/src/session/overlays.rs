@@ -25,6 +25,10 @@ use crate::{
     persist, record,
 };
 
+fn is_theme_picker(open: &OpenOverlay) -> bool {
+    matches!(open.purpose, Purpose::Theme)
+}
+
 impl Session {
     /// Runs an action that only opens an overlay.
     pub(super) fn open_view(&mut self, action: &Action) -> Result<()> {
@@ -52,20 +56,14 @@ impl Session {
             Action::LeaderPicker => pickers::leaders(self.settings.keymap()),
             Action::NewPanePicker => new_pane::kinds(&self.panes),
             Action::RenameTabPrompt => prompts::rename_tab(&self.model),
-            Action::RenamePanePrompt => {
-                let Some(prompt) = prompts::rename_pane(&self.model) else {
-                    return Ok(());
-                };
-                prompt
-            }
+            Action::RenamePanePrompt => match prompts::rename_pane(&self.model) {
+                Some(prompt) => prompt,
+                None => return Ok(()),
+            },
             Action::SearchEverything => {
                 let dir = self.panes.focused_dir(&self.model, &self.settings);
-                SearchOverlay::open(
-                    dir,
-                    self.records.past_sessions(&self.settings),
-                    &self.model,
-                    &mut self.panes,
-                )?
+                let past = self.records.past_sessions(&self.settings);
+                SearchOverlay::open(dir, past, &self.model, &mut self.panes)?
             }
             _ => return Ok(()),
         };
@@ -74,22 +72,15 @@ impl Session {
     }
 
     pub(super) fn session_list(&self) -> OpenOverlay {
-        sessions::list(
-            &persist::summary(&self.model, &self.panes),
-            self.persist.archive(),
-            &self.settings,
-        )
+        let summary = persist::summary(&self.model, &self.panes);
+        sessions::list(&summary, self.persist.archive(), &self.settings)
     }
 
     pub(super) fn overlay_outcome(&mut self, client: u32, outcome: Outcome) {
         match outcome {
             Outcome::Ignored => {}
             Outcome::Changed => {
-                let picker = self
-                    .chrome
-                    .overlays()
-                    .last()
-                    .filter(|top| matches!(top.purpose, Purpose::Theme));
+                let picker = self.chrome.overlays().last().filter(|top| is_theme_picker(top));
                 let theme = picker.and_then(|top| top.overlay.current()).map(str::to_owned);
                 if let Some(name) = theme.filter(|name| name != self.settings.theme().name()) {
                     let _ = self.preview_theme(&name);
@@ -99,11 +90,7 @@ impl Session {
                 self.chrome.touch();
             }
             Outcome::Close => {
-                if self
-                    .chrome
-                    .pop()
-                    .is_some_and(|closed| matches!(closed.purpose, Purpose::Theme))
-                {
+                if self.chrome.pop().is_some_and(|closed| is_theme_picker(&closed)) {
                     let _ = self.preview_theme(&self.settings.config().theme.clone());
                 }
                 if !self.chrome.has_overlay() && self.settings.is_welcome() {
@@ -205,12 +192,8 @@ impl Session {
 
     /// Opens the pane that the form describes. If that fails, the form stays open and shows the error.
     fn submit_pane_form(&mut self) {
-        let Some((spec, form)) = self
-            .chrome
-            .top_as::<PaneForm>()
-            .map(|form| form.spec())
-            .zip(self.chrome.pop())
-        else {
+        let spec = self.chrome.top_as::<PaneForm>().map(|form| form.spec());
+        let Some((spec, form)) = spec.zip(self.chrome.pop()) else {
             return;
         };
         if let Err(error) = self.add_pane(spec).map_err(|error| error.to_string()) {
@@ -254,15 +237,12 @@ impl Session {
             ConsoleOp::NotePrompt => self.chrome.open(prompts::text("note: ", ConsoleOp::Note)),
             ConsoleOp::Note(text) => self.event_loop.set_task(self.records.note(text)?),
             ConsoleOp::Export { path, from, to } => {
-                let (path, range) = (
-                    record::export_path(path, &self.settings)?,
-                    (from.as_deref(), to.as_deref()),
-                );
+                let path = record::export_path(path, &self.settings)?;
+                let range = (from.as_deref(), to.as_deref());
                 self.records.force_keyframes();
                 self.record(&mut Timeout::default());
-                let task = self
-                    .records
-                    .export(pane, path, range, &self.model, &self.panes, &self.settings)?;
+                let (model, panes) = (&self.model, &self.panes);
+                let task = self.records.export(pane, path, range, model, panes, &self.settings)?;
                 self.event_loop.set_task(task);
             }
             ConsoleOp::ToggleRecording => {
@@ -271,15 +251,9 @@ impl Session {
                 }
             }
             ConsoleOp::Add(rule) => {
-                let Self {
-                    model,
-                    panes,
-                    settings,
-                    chrome,
-                    ..
-                } = self;
+                let (model, registry, chrome) = (&mut self.model, self.panes.registry(), &mut self.chrome);
                 self.records
-                    .add_rule(rule.clone(), pane, model, panes.registry(), settings, chrome)?;
+                    .add_rule(rule.clone(), pane, model, registry, &self.settings, chrome)?;
             }
             ConsoleOp::RemovePipe(number) => self.remove_rule(&self.records.pipe_settings(number)?),
             ConsoleOp::RemoveAlert(name) => self.remove_rule(&self.records.alert_settings(name)?),
@@ -292,10 +266,8 @@ impl Session {
             ConsoleOp::Status => return Ok(format!("{}\n", self.records.console_status())),
             ConsoleOp::Filter(text) => self.filter_pane(pane, text)?,
             ConsoleOp::SaveView(name) => {
-                let filter = self
-                    .chrome
-                    .top_as::<Timeline>()
-                    .map(|timeline| timeline.filter().to_owned());
+                let timeline = self.chrome.top_as::<Timeline>();
+                let filter = timeline.map(|timeline| timeline.filter().to_owned());
                 let filter = filter.or_else(|| self.panes.pane(pane)?.current_filter());
                 self.event_loop
                     .set_task(record::save_view(filter, name, &self.settings)?);
@@ -337,10 +309,8 @@ impl Session {
 
     /// Handles a change of the time cursor, which any pane may have moved.
     pub(super) fn notice_time(&mut self) {
-        if self
-            .records
-            .notice_time(self.clients.current(), &self.model, &self.panes)
-        {
+        let viewer = self.clients.current();
+        if self.records.notice_time(viewer, &self.model, &self.panes) {
             self.touch_all();
         }
     }

@@ -1,7 +1,10 @@
 //! Carries out the model's effects on panes, and routes the panes' output, events and exits.
 
+use std::sync::Arc;
+
+use qd_bus::Outlet;
 use qd_frame::{ColorDepth, Frame};
-use qd_mux::{Action, Effect, Mode, Model, OnExit, PaneId, PaneSpec, PaneState, TabId};
+use qd_mux::{Action, Effect, Mode, Model, PaneId, PaneSpec, PaneState, TabId};
 use qd_pane::{Focus, Pane, PaneEvent};
 use qd_tty::InputEvent;
 use qd_ui::{Glyphs, ResolvedTheme};
@@ -49,7 +52,7 @@ impl Session {
                     self.emit_pane("pane-closed", pane, json!({}));
                     self.close(pane);
                 }
-                Effect::Relayout => self.relayout(tab),
+                Effect::Relayout => self.relayout(|other| tab.is_none_or(|tab| tab == other)),
                 Effect::TabChanged => {
                     self.emit("tab-focused", |clients, model| {
                         let (tab, name) = model.active_tab().map(|tab| (tab.id.0, &tab.name)).unzip();
@@ -74,10 +77,10 @@ impl Session {
             .sync_rules(&mut self.model, self.panes.registry(), &self.settings, &mut self.chrome);
     }
 
-    /// Gives the panes of one tab (default: all) their sizes.
-    pub(super) fn relayout(&mut self, only: Option<TabId>) {
+    /// Gives the panes of the chosen tabs their sizes.
+    pub(super) fn relayout(&mut self, is_chosen: impl Fn(TabId) -> bool) {
         self.clients.for_each_tab(&mut self.model, |model, tab| {
-            if only.is_none_or(|only| only == tab) {
+            if is_chosen(tab) {
                 self.panes.resize_tab(tab, model);
             }
         });
@@ -86,8 +89,9 @@ impl Session {
 
     /// Resizes every tab to the clients that show it.
     pub(super) fn fit_to_clients(&mut self) {
-        if self.clients.fit_tabs(&mut self.model) {
-            self.relayout(None);
+        let resized = self.clients.fit_tabs(&mut self.model);
+        if !resized.is_empty() {
+            self.relayout(|tab| resized.contains(&tab));
         }
     }
 
@@ -145,18 +149,9 @@ impl Session {
     }
 
     /// Starts a pane's program or engine.
-    fn open_pane(
-        &mut self,
-        id: PaneId,
-        spec: &PaneSpec,
-        outlet: &std::sync::Arc<qd_bus::Outlet>,
-    ) -> Result<Box<dyn Pane>> {
-        if self
-            .panes
-            .registry()
-            .kind(&spec.kind)
-            .is_some_and(|kind| kind.has_control_socket)
-        {
+    fn open_pane(&mut self, id: PaneId, spec: &PaneSpec, outlet: &Arc<Outlet>) -> Result<Box<dyn Pane>> {
+        let kind = self.panes.registry().kind(&spec.kind);
+        if kind.is_some_and(|kind| kind.has_control_socket) {
             // A control socket needs a directory, and a name that no running engine has.
             self.clients.restore_socket(&mut self.settings);
             self.settings.sockets().link_engines();
@@ -206,7 +201,7 @@ impl Session {
     pub(super) fn respawn(&mut self, id: PaneId) {
         if let Some((spec, _dropped_afterwards)) = self.panes.take_for_reopening(id) {
             self.spawn(id, spec);
-            self.relayout(None);
+            self.relayout(|_| true);
         }
     }
 
@@ -242,9 +237,8 @@ impl Session {
     /// Opens the deferred panes that are now shown or chosen, or whose paths respond.
     pub(super) fn start_deferred(&mut self) {
         for id in self.panes.deferred() {
-            let step = self
-                .panes
-                .poll_deferred(id, &self.settings, || self.clients.shows(id, &self.model));
+            let is_shown = || self.clients.shows(id, &self.model);
+            let step = self.panes.poll_deferred(id, &self.settings, is_shown);
             self.continue_startup(id, step);
         }
     }
@@ -353,10 +347,8 @@ impl Session {
         self.after_pane(id);
         if turn.has_output {
             self.persist.archive_soon(&self.settings);
-            if self
-                .panes
-                .mark_output(id, &self.settings, || self.clients.shows(id, &self.model))
-            {
+            let is_shown = || self.clients.shows(id, &self.model);
+            if self.panes.mark_output(id, &self.settings, is_shown) {
                 self.chrome.touch();
             }
         }
@@ -388,10 +380,7 @@ impl Session {
         if self.model.pane(id).is_some_and(|pane| pane.state != PaneState::Exited) {
             self.records.record_end(id, code, None, &mut self.panes);
         }
-        let closes = self
-            .panes
-            .get(id)
-            .is_some_and(|slot| slot.spec().on_exit == OnExit::Close);
+        let closes = self.panes.closes_on_exit(id);
         self.after_pane(id);
         if closes {
             self.remove_pane(id);
@@ -433,11 +422,8 @@ impl Session {
             }
             PaneEvent::Clipboard(data) => self.copy_out(&String::from_utf8_lossy(&data)),
             PaneEvent::ClipboardQuery => {
-                if let Some(screen) = self
-                    .panes
-                    .screen(id)
-                    .filter(|_| self.settings.config().osc52_read.is_on())
-                {
+                let is_allowed = self.settings.config().osc52_read.is_on();
+                if let Some(screen) = self.panes.screen(id).filter(|_| is_allowed) {
                     screen.answer_clipboard(self.chrome.buffers().newest().as_bytes());
                 }
             }
@@ -518,10 +504,8 @@ impl Session {
         };
         if self.jump_to(shell) {
             self.records.move_cursor(None);
-            self.input_to_synced(
-                shell,
-                &InputEvent::Paste(text.replace(char::is_control, "").into_bytes()),
-            );
+            let line = text.replace(char::is_control, "");
+            self.input_to_synced(shell, &InputEvent::Paste(line.into_bytes()));
         }
     }
 
@@ -549,12 +533,8 @@ impl Session {
             // The opener would read it as an option.
             Some(_) if url.starts_with(['-', '+']) => self.copy_out(url),
             Some(command) => {
-                shell_command::run(
-                    &format!("{command} \"$1\""),
-                    &[url],
-                    &self.clients.variables(),
-                    Vec::new(),
-                );
+                let line = format!("{command} \"$1\"");
+                shell_command::run(&line, &[url], &self.clients.variables(), Vec::new());
                 self.chrome.toast(Level::Info, format!("opening {url}"));
             }
             None => {

@@ -33,13 +33,11 @@ impl Session {
                 // A command runs in the view of the client that shows the plugin.
                 let client = self.clients.viewer_of(pane, &self.model);
                 self.select_client(client);
-                responses.push((
-                    request.responder,
-                    self.run_plugin_command(pane, client, request.command),
-                ));
-                client
-                    .into_iter()
-                    .for_each(|client| self.after_client(client, Connection::Open));
+                let result = self.run_plugin_command(pane, client, request.command);
+                responses.push((request.responder, result));
+                if let Some(client) = client {
+                    self.after_client(client, Connection::Open);
+                }
                 self.select_client(None);
             }
             self.update_bar(pane);
@@ -52,38 +50,26 @@ impl Session {
         }
         self.plugins.answer_pipes(&self.panes, &mut self.clients);
         let repeated = self.plugins.repeated_request(&self.model, &self.panes);
-        repeated
-            .iter()
-            .for_each(|request| self.answer_permissions(request, false));
+        if let Some(request) = &repeated {
+            self.answer_permissions(request, false);
+        }
         let has_user = self.clients.last_typist().is_some();
-        timeout.limit(
-            self.plugins
-                .prompt_due(repeated.as_ref(), has_user, &mut self.panes, &mut self.chrome),
-        );
-        match self
-            .plugins
-            .listing_due(self.model.focused(), has_user, &self.panes, &self.settings)
-        {
+        let (panes, chrome) = (&mut self.panes, &mut self.chrome);
+        timeout.limit(self.plugins.prompt_due(repeated.as_ref(), has_user, panes, chrome));
+        let focused = self.model.focused();
+        match self.plugins.listing_due(focused, has_user, panes, &self.settings) {
             Some(Duration::ZERO) => {
-                let list = self
-                    .plugins
-                    .start_listing(self.persist.archive().clone(), &self.settings);
+                let archive = self.persist.archive().clone();
+                let list = self.plugins.start_listing(archive, &self.settings);
                 self.in_background(list, |session, result| {
                     session.plugins.finish_listing(result, &session.settings)
                 });
             }
             wait => timeout.limit(wait),
         }
-        let Self {
-            model,
-            panes,
-            clients,
-            root,
-            settings,
-            chrome,
-            ..
-        } = self;
-        self.plugins.sync(model, panes, clients, root, settings, chrome);
+        let (model, clients, chrome) = (&mut self.model, &mut self.clients, &mut self.chrome);
+        self.plugins
+            .sync(model, &self.panes, clients, &self.root, &self.settings, chrome);
         // After the new state, so that a query which follows a command sees its effect.
         for (responder, result) in responses {
             responder.respond(result.map_err(|error| error.to_string()));
@@ -91,10 +77,8 @@ impl Session {
     }
 
     fn update_bar(&mut self, pane: PaneId) {
-        if let Some(effects) = self
-            .plugins
-            .update_bar(pane, &mut self.model, &self.panes, &mut self.chrome)
-        {
+        let (model, chrome) = (&mut self.model, &mut self.chrome);
+        if let Some(effects) = self.plugins.update_bar(pane, model, &self.panes, chrome) {
             self.run_effects(effects);
         }
     }
@@ -127,10 +111,7 @@ impl Session {
             Command::SwitchMode(mode) => return self.perform_for_plugin(client, plugins::mode_action(mode)?.into()),
             Command::CloseSelf => drop(self.perform(None, on_pane(pane, Action::ClosePane))?),
             Command::HideSelf => self.model.hide_pane(pane).map(|effects| self.run_effects(effects))?,
-            Command::ShowSelf { float } => self
-                .model
-                .show_pane(pane, float)
-                .map(|effects| self.run_effects(effects))?,
+            Command::ShowSelf { float } => self.show_pane(pane, float)?,
             Command::SwitchSession {
                 name,
                 tab,
@@ -161,12 +142,8 @@ impl Session {
                 .delete_saved_sessions(name.as_deref(), self.persist.archive()),
             Command::SaveSession => self.save_session()?,
             Command::DisconnectOtherClients => {
-                for other in self
-                    .clients
-                    .ids(Client::is_attached)
-                    .into_iter()
-                    .filter(|id| Some(*id) != client)
-                {
+                let attached = self.clients.ids(Client::is_attached);
+                for other in attached.into_iter().filter(|id| Some(*id) != client) {
                     self.detach_client(other, "another client took the session over");
                     self.after_client(other, Connection::Open);
                 }
@@ -210,10 +187,9 @@ impl Session {
     }
 
     pub(super) fn plugin_op(&mut self, client: Option<u32>, op: &PluginOp, target: Target) -> Result<String> {
-        self.settings
-            .fronts()
-            .missing_engine_error(PaneSpec::PLUGIN)
-            .map_or(Ok(()), Err)?;
+        if let Some(error) = self.settings.fronts().missing_engine_error(PaneSpec::PLUGIN) {
+            return Err(error.into());
+        }
         let mut op = op.clone();
         resolve_plugin_paths(&mut op, &self.panes.focused_dir(&self.model, &self.settings));
         match op {
@@ -247,19 +223,21 @@ impl Session {
                 if moves {
                     self.model.hide_pane(pane).map(|effects| self.run_effects(effects))?;
                 }
-                let effects = self
-                    .model
-                    .show_pane(pane, matches!(request.spot, PanePosition::Floating { .. }))?;
-                self.run_effects(effects);
+                self.show_pane(pane, matches!(request.spot, PanePosition::Floating { .. }))?;
                 Ok(pane)
             }
             Launch::Open => {
                 let action = Action::Arrange(Arrange::Open(request));
-                self.perform(None, Invocation { action, target })?
-                    .created_pane
-                    .ok_or(Error::NoPane)
+                let done = self.perform(None, Invocation { action, target })?;
+                done.created_pane.ok_or(Error::NoPane)
             }
         }
+    }
+
+    fn show_pane(&mut self, pane: PaneId, float: bool) -> Result<()> {
+        let effects = self.model.show_pane(pane, float)?;
+        self.run_effects(effects);
+        Ok(())
     }
 
     fn restart_plugins(&mut self, ids: &[PaneId]) -> Result<()> {
@@ -282,15 +260,9 @@ impl Session {
         let mut warnings = Vec::new();
         for spec in Vec::from_iter(self.settings.plugins().background()) {
             // zellij's default configuration names one of its own plugins.
-            let is_optional = spec
-                .plugin_location()
-                .is_some_and(|location| location.starts_with("zellij:"));
-            warnings.extend(
-                self.start_hidden(&spec)
-                    .err()
-                    .filter(|_| !is_optional)
-                    .map(|error| error.to_string()),
-            );
+            let is_optional = spec.plugin_location().is_some_and(|name| name.starts_with("zellij:"));
+            let error = self.start_hidden(&spec).err().filter(|_| !is_optional);
+            warnings.extend(error.map(|error| error.to_string()));
         }
         self.chrome.report_warnings("load_plugins", warnings);
     }
@@ -322,9 +294,8 @@ impl Session {
 
     pub(super) fn root_action(&mut self, client: Option<u32>, action: Extension) -> Result<()> {
         if action != Extension::EndRootView {
-            return self
-                .root
-                .start(client, self.event_loop.waker(), &self.clients, &mut self.chrome);
+            let wake = self.event_loop.waker();
+            return self.root.start(client, wake, &self.clients, &mut self.chrome);
         }
         self.root.end();
         self.poll_root();

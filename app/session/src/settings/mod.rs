@@ -51,10 +51,8 @@ fn stamp(path: &Path) -> Option<SystemTime> {
 
 fn report_diagnostics(loaded: &LoadedConfig, chrome: &mut Chrome) {
     let (errors, warnings): (Vec<_>, Vec<_>) = loaded.diagnostics.iter().partition(|d| d.severity == Severity::Error);
-    chrome.report_warnings(
-        "the configuration",
-        warnings.iter().map(|d| d.render(&loaded.source)).collect(),
-    );
+    let warnings = warnings.iter().map(|d| d.render(&loaded.source));
+    chrome.report_warnings("the configuration", warnings.collect());
     for error in errors {
         chrome.report(Level::Error, error.render(&loaded.source).trim_end());
     }
@@ -68,10 +66,8 @@ fn theme_of(config: &Config, light: Option<bool>, chrome: &mut Chrome) -> Option
         None => None,
     };
     let theme = configured_theme(config, name.unwrap_or(&config.theme));
-    theme
-        .inspect_err(|text| chrome.log(Level::Error, text))
-        .ok()
-        .or_else(|| Theme::builtin("ansi16"))
+    let theme = theme.inspect_err(|text| chrome.log(Level::Error, text));
+    theme.ok().or_else(|| Theme::builtin("ansi16"))
 }
 
 pub(crate) struct Settings {
@@ -323,24 +319,17 @@ impl Settings {
         self.config.leader = Some(chord);
         let path = self.options.config_path.clone();
         let line = format!("keybinds leader=\"{key}\" {{\n}}\n");
+        let file = path.display();
         let text = if path.exists() {
-            format!(
-                "{key} opens the menu in this session. To keep it: {} in {}",
-                line.trim().replace('\n', " "),
-                path.display()
-            )
+            let line = line.trim().replace('\n', " ");
+            format!("{key} opens the menu in this session. To keep it: {line} in {file}")
         } else {
-            let made = path
-                .parent()
-                .map_or(Ok(()), std::fs::create_dir_all)
-                .and_then(|()| std::fs::write(&path, line));
+            let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+            let written = created.and_then(|()| std::fs::write(&path, line));
             self.stamp = stamp(&path);
-            match made {
-                Ok(()) => format!("{key} opens the menu, written to {}", path.display()),
-                Err(e) => format!(
-                    "{key} opens the menu in this session; cannot write {}: {e}",
-                    path.display()
-                ),
+            match written {
+                Ok(()) => format!("{key} opens the menu, written to {file}"),
+                Err(e) => format!("{key} opens the menu in this session; cannot write {file}: {e}"),
             }
         };
         chrome.report(Level::Info, text);

@@ -66,18 +66,14 @@ pub(crate) fn list_panes(format: Format, model: &mut Model, panes: &Panes, clien
 
 fn tab_rows(model: &Model) -> Vec<Value> {
     let active = model.active_tab().map(|t| t.id);
-    model
-        .tabs()
-        .iter()
-        .enumerate()
-        .map(|(i, t)| {
-            json!({
-                "id": t.id.0, "position": i + 1, "name": t.name, "active": active == Some(t.id),
-                "panes": t.panes().len(), "fullscreen": t.fullscreen, "floating_panes": t.floating(),
-                "floating_panes_visible": t.shows_floating(), "synced": t.synced, "layout": t.arrangement(),
-            })
+    let row = |(position, t): (usize, &qd_mux::Tab)| {
+        json!({
+            "id": t.id.0, "position": position, "name": t.name, "active": active == Some(t.id),
+            "panes": t.panes().len(), "fullscreen": t.fullscreen, "floating_panes": t.floating(),
+            "floating_panes_visible": t.shows_floating(), "synced": t.synced, "layout": t.arrangement(),
         })
-        .collect()
+    };
+    (1..).zip(model.tabs()).map(row).collect()
 }
 
 pub(crate) fn list_tabs(format: Format, model: &Model) -> String {
@@ -96,10 +92,8 @@ pub(crate) fn current_tab(format: Format, model: &Model) -> Result<String> {
 }
 
 pub(crate) fn list_clients(format: Format, model: &Model, clients: &Clients) -> String {
-    let rows = clients
-        .ids(Client::is_attached)
-        .into_iter()
-        .map(|id| clients.describe(id, model));
+    let attached = clients.ids(Client::is_attached);
+    let rows = attached.into_iter().map(|id| clients.describe(id, model));
     format_list(&Action::ListClients(format), &Vec::from_iter(rows))
 }
 

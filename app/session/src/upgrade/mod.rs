@@ -47,11 +47,8 @@ const SCOPE: &str = "session";
 /// Returns the output of `qd handover-formats`: the format, then `no-ENGINE` for each engine that this build leaves out.
 #[must_use]
 pub fn handover_formats(fronts: qd_pane::Fronts) -> String {
-    let missing = fronts
-        .missing_engines()
-        .into_iter()
-        .map(|engine| format!(" no-{engine}"));
-    HANDOVER_FORMAT.to_owned() + &missing.collect::<String>()
+    let missing = fronts.missing_engines().into_iter();
+    HANDOVER_FORMAT.to_owned() + &String::from_iter(missing.map(|engine| format!(" no-{engine}")))
 }
 
 struct Draining {
@@ -79,11 +76,8 @@ fn handover_obstacle(exe: &Path, panes: &Panes, clients: &Clients) -> Option<Str
     }
     let formats = probe::output(Command::new(exe).arg("handover-formats"), PROBE_TIMEOUT).unwrap_or_default();
     let (exe, fronts) = (exe.display(), panes.registry().fronts());
-    let is_used = |engine: &&str| {
-        panes
-            .iter()
-            .any(|(_, slot)| fronts.engine_of(&slot.spec().kind) == *engine)
-    };
+    let kinds = || panes.iter().map(|(_, slot)| &slot.spec().kind);
+    let is_used = |engine: &&str| kinds().any(|kind| fronts.engine_of(kind) == *engine);
     let mut missing = formats.split_whitespace().filter_map(|word| word.strip_prefix("no-"));
     if let Some(engine) = missing.find(is_used) {
         return Some(format!("would stop or restart, because {exe} has no {engine} engine"));
@@ -99,22 +93,15 @@ fn blockers(obstacle: Option<&String>, model: &Model, panes: &Panes) -> Vec<Stri
         let kind = panes.registry().kind(slot.pane().kind());
         let is_running = !slot.pane().is_dead() && !slot.is_deferred();
         let has_state = is_running && kind.is_some_and(|kind| kind.has_handover_state);
-        if let Some(reason) = obstacle
-            .filter(|_| has_state)
-            .cloned()
-            .or_else(|| slot.pane().upgrade_blocker())
-        {
+        let obstacle = obstacle.filter(|_| has_state).cloned();
+        if let Some(reason) = obstacle.or_else(|| slot.pane().upgrade_blocker()) {
             let label = model.pane(id).map(|pane| pane.label()).unwrap_or_default();
-            by_reason
-                .entry(reason)
-                .or_default()
-                .push(format!("pane {} ({label})", id.0));
+            let blocked = by_reason.entry(reason).or_default();
+            blocked.push(format!("pane {} ({label})", id.0));
         }
     }
-    by_reason
-        .iter()
-        .map(|(reason, panes)| format!("{}: {reason}", panes.join(", ")))
-        .collect()
+    let describe = |(reason, panes): (String, Vec<String>)| format!("{}: {reason}", panes.join(", "));
+    by_reason.into_iter().map(describe).collect()
 }
 
 /// Stores the panes' filters and engines for the next server, and stops the engines. Returns what was lost.
@@ -227,12 +214,9 @@ impl Upgrade {
         if obstacle.is_none() {
             handover::begin();
         }
-        self.draining = Some(Draining {
-            done: panes
-                .registry()
-                .drain(if is_forced { FORCED_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT }),
-            next: RunState::Upgrading { exe, form },
-        });
+        let timeout = if is_forced { FORCED_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
+        let (done, next) = (panes.registry().drain(timeout), RunState::Upgrading { exe, form });
+        self.draining = Some(Draining { done, next });
         Ok(())
     }
 
@@ -292,12 +276,9 @@ impl Upgrade {
             {
                 chrome.log(Level::Warn, &format!("cannot restore the filter of pane {}: {e}", id.0));
             }
-            self.losses.extend(
-                slot.pane()
-                    .upgrade_losses()
-                    .iter()
-                    .map(|loss| format!("pane {}: {loss}", id.0)),
-            );
+            for loss in slot.pane().upgrade_losses() {
+                self.losses.push(format!("pane {}: {loss}", id.0));
+            }
         }
         self.losses.iter().for_each(|loss| chrome.report(Level::Error, loss));
     }

@@ -27,9 +27,8 @@ const BATCH: usize = 253;
 
 /// Sends named descriptors without waiting for a reader.
 pub(super) fn send(mut stream: UnixStream, descriptors: &[(String, OwnedFd)]) -> io::Result<()> {
-    let names = memory_file(&serde_json::to_vec(&Vec::from_iter(
-        descriptors.iter().map(|(name, _)| name),
-    ))?)?;
+    let names = Vec::from_iter(descriptors.iter().map(|(name, _)| name));
+    let names = memory_file(&serde_json::to_vec(&names)?)?;
     let all: Vec<_> = std::iter::once(names.as_fd())
         .chain(descriptors.iter().map(|(_, fd)| fd.as_fd()))
         .collect();
@@ -38,12 +37,8 @@ pub(super) fn send(mut stream: UnixStream, descriptors: &[(String, OwnedFd)]) ->
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(BATCH))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(batch));
-        sendmsg(
-            &stream,
-            &[IoSlice::new(b".")],
-            &mut control,
-            SendFlags::DONTWAIT | SendFlags::NOSIGNAL,
-        )?;
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        sendmsg(&stream, &[IoSlice::new(b".")], &mut control, flags)?;
     }
     Ok(())
 }
