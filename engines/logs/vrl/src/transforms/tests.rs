@@ -3,9 +3,10 @@ mod bounds;
 use std::sync::{Arc, atomic::AtomicBool};
 
 use bytes::Bytes;
+use qd_logs_config::ConfigError;
 use qd_logs_model::{
     Delivery, Globals, Line, Lines, LogSchema, Metric, MetricKind, MetricValue, Origin, ProxySettings, TagValue,
-    Telemetry, Token, Transform, TransformOut, telemetry::Reading,
+    Telemetry, Token, Transform, TransformConfig, TransformOut, telemetry::Reading,
 };
 use serde_json::json;
 
