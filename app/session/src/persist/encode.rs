@@ -24,7 +24,7 @@ pub(super) fn write_member<T: ?Sized + Serialize>(out: &mut Vec<u8>, key: &str, 
 
 /// The members of an object by ascending ID, or of an array by index, each with the value that it was encoded from.
 pub(super) struct MemberCache<T> {
-    members: Vec<(u32, Box<T>, Vec<u8>)>,
+    members: Vec<(u32, T, Vec<u8>)>,
     is_object: bool,
 }
 
@@ -47,27 +47,27 @@ impl<T: Serialize> MemberCache<T> {
         is_same: impl Fn(&T, &I) -> bool,
         to_value: impl Fn(I) -> T,
     ) -> Result<()> {
-        let capacity = self.members.len() + 1;
-        let previous = std::mem::replace(&mut self.members, Vec::with_capacity(capacity));
-        let mut cached = previous.into_iter().peekable();
+        let mut count = 0;
         out.push(if self.is_object { b'{' } else { b'[' });
         for (id, item) in items {
-            while cached.next_if(|(old, ..)| *old < id).is_some() {}
-            let member = match cached.next_if(|(old, value, _)| *old == id && is_same(value, &item)) {
-                Some(member) => member,
-                None => {
-                    let (value, mut text) = (Box::new(to_value(item)), Vec::new());
-                    if self.is_object {
-                        write!(text, "\"{id}\":").map_err(Error::io)?;
-                    }
-                    serde_json::to_writer(&mut text, &value)?;
-                    (id, value, text)
+            let removed = self.members[count..].iter().take_while(|(old, ..)| *old < id).count();
+            if removed > 0 {
+                self.members.drain(count..count + removed);
+            }
+            let cached = self.members.get(count).filter(|(old, ..)| *old == id);
+            if cached.is_none_or(|(_, value, _)| !is_same(value, &item)) {
+                let (end, value, mut text) = (count + usize::from(cached.is_some()), to_value(item), Vec::new());
+                if self.is_object {
+                    write!(text, "\"{id}\":").map_err(Error::io)?;
                 }
-            };
-            out.extend((!self.members.is_empty()).then_some(b','));
-            out.extend_from_slice(&member.2);
-            self.members.push(member);
+                serde_json::to_writer(&mut text, &value)?;
+                self.members.splice(count..end, [(id, value, text)]);
+            }
+            out.extend((count > 0).then_some(b','));
+            out.extend_from_slice(&self.members[count].2);
+            count += 1;
         }
+        self.members.truncate(count);
         out.push(if self.is_object { b'}' } else { b']' });
         Ok(())
     }
