@@ -157,9 +157,9 @@ impl Store {
             )));
         }
         disk::create_private(&self.directory, &["blobs", "entries", "tmp"])?;
-        let lock = fs::File::open(&self.directory)?;
+        let lock = qd_os::lock::LockGuard(fs::File::open(&self.directory)?);
         // Without locks, a concurrent eviction can only cause a miss.
-        let _ = lock.lock_shared();
+        let _ = lock.0.lock_shared();
         let mut journal = fs::File::options()
             .append(true)
             .create(true)
@@ -192,8 +192,8 @@ impl Store {
         if estimate <= self.max_size && rest.is_empty() && journal.len() < MAX_JOURNAL_LENGTH {
             return Ok(());
         }
-        let lock = fs::File::open(&self.directory)?;
-        if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+        let lock = qd_os::lock::LockGuard(fs::File::open(&self.directory)?);
+        if matches!(lock.0.try_lock(), Err(fs::TryLockError::WouldBlock)) {
             // The build that is writing will evict when it ends.
             return Ok(());
         }
