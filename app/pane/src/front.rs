@@ -157,6 +157,7 @@ impl Fronts {
 }
 
 #[cfg(test)]
+#[allow(unreachable_pub, reason = "`extension!` defines public types")]
 mod tests {
     use super::*;
 

@@ -6,6 +6,8 @@ use std::path::Path;
 pub use qd_config::saved_view;
 pub use qd_kit::format::age;
 use qd_panes::FRONTS;
+#[cfg(feature = "logs")]
+pub use qd_panes::log_options;
 pub use qd_panes::{HISTORY_STREAMS, missing_engine_error, missing_engines};
 pub use qd_session::{
     Archive, HANDOVER_FORMAT, HolderResources, LAYOUT_VARIABLE, OPTIONS_VARIABLE, Options, Replay, RestorePolicy,
