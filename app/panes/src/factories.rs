@@ -30,7 +30,8 @@ impl Factories {
         sources: Vec<Arc<dyn qd_search_source::Source>>,
         root: std::path::PathBuf,
     ) -> Result<crate::SearchPane, Refused> {
-        crate::SearchPane::everything(&self.0, sources, root)
+        let (wake, time) = (Arc::clone(self.0.wake()), self.time().clone());
+        crate::SearchPane::everything(self.0.supervisor()?, wake, time, sources, root)
     }
 
     pub fn set_socket_dir(&mut self, dir: &Path) {

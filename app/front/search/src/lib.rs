@@ -2,9 +2,12 @@
 
 mod pane;
 
+use std::{path::PathBuf, sync::Arc};
+
 pub use pane::SearchPane;
 use qd_command::{Cli, Commands, DropIn, Failure};
-use qd_pane::Front;
+use qd_pane::{Front, SessionSearch};
+use qd_search_live::{Files, ShellHistory};
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
@@ -13,9 +16,23 @@ pub const FRONT: Front = Front::new(
         &Commands::new::<SearchCommands>(),
         &RIPGREP,
         &pane::DIRECTORIES,
-        &pane::EVERYTHING,
+        &EVERYTHING,
     ],
 );
+
+const EVERYTHING: SessionSearch = SessionSearch::new(|registry, mut sources, past, root| {
+    let var = |name: &str| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
+    if let Some(home) = var("HOME") {
+        sources.push(Arc::new(ShellHistory::new(&home, var("HISTFILE").as_deref())));
+    }
+    sources.extend([Arc::new(Files::indexed(&root)), past]);
+    let (supervisor, wake, time) = (
+        registry.supervisor()?,
+        Arc::clone(registry.wake()),
+        registry.time().clone(),
+    );
+    Ok(Box::new(SearchPane::everything(supervisor, wake, time, sources, root)?))
+});
 
 /// qd's parser would take ripgrep's `-s` for `--session`.
 const RIPGREP: DropIn = DropIn::new("rg", Some("search"), |is_rg, arguments| {

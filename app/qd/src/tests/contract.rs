@@ -384,11 +384,16 @@ fn a_key_means_the_same_in_every_kind() {
 
 #[test]
 fn no_pane_imports_the_registry() {
-    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+    let app = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut paths = Vec::from(["front", "views", "pane"].map(|dir| app.join(dir)));
     while let Some(path) = paths.pop() {
         if let Ok(entries) = path.read_dir() {
-            paths.extend(entries.map(|entry| entry.unwrap().path()));
-        } else if !["src/lib.rs", "src/registry.rs", "src/compat.rs"]
+            paths.extend(
+                entries
+                    .map(|entry| entry.unwrap().path())
+                    .filter(|path| !path.ends_with("examples")),
+            );
+        } else if !["pane/src/lib.rs", "pane/src/registry.rs"]
             .iter()
             .any(|own| path.ends_with(own))
         {

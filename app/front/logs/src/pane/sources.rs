@@ -273,10 +273,16 @@ mod tests {
     }
 
     fn context(runtime: &tokio::runtime::Runtime) -> SourceContext {
-        let (fronts, kinds) = (Fronts::default(), qd_pane::TestKinds::Hidden);
-        let registry =
-            qd_pane::PaneRegistry::new(fronts, Arc::new(|| ()), kinds, Default::default(), Default::default());
-        let (runtime, bus) = (runtime.handle().clone(), Arc::clone(registry.bus()));
+        let channel = qd_core::Hub::default();
+        let channels = Box::new(move |name: &str| {
+            if name == "open-test" {
+                channel.clone()
+            } else {
+                Default::default()
+            }
+        });
+        let bus = Bus::new(Arc::new(qd_core::RealClock::new()), channels, Arc::new(|| ()));
+        let (runtime, fronts) = (runtime.handle().clone(), Fronts::default());
         SourceContext { runtime, fronts, bus }
     }
 

@@ -42,7 +42,6 @@ use qd_ui::edit::LineEdit;
 
 use actions::SearchAction;
 pub(crate) use choice::DIRECTORIES;
-pub(crate) use picker::EVERYTHING;
 pub use picker::SearchPane;
 use preview::Preview;
 use replace::Replacement;

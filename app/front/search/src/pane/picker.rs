@@ -2,12 +2,13 @@
 
 use std::{path::PathBuf, sync::Arc, time::Instant};
 
+use qd_core::{Supervisor, Wake};
 use qd_frame::Frame;
 use qd_kit::{ActionSpec, ResourcePane};
 use qd_mux::{Action, Mode, PaneSpec};
-use qd_pane::{Cursor, Focus, Pane, PaneEvent, PaneRegistry, Refused, SessionSearch, state_dir};
+use qd_pane::{Cursor, Focus, Pane, PaneEvent, Refused, TimeCursor, state_dir};
 use qd_search_live::{
-    Files, ShellHistory, Source,
+    Source,
     engine::{Config, State},
 };
 use qd_tty::{InputEvent, Key, KeyKind, Rect, Size};
@@ -15,27 +16,23 @@ use qd_ui::ResolvedTheme;
 
 use super::{Context, SearchView};
 
-pub(crate) const EVERYTHING: SessionSearch = SessionSearch::new(|registry, mut sources, past, root| {
-    let var = |name: &str| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
-    if let Some(home) = var("HOME") {
-        sources.push(Arc::new(ShellHistory::new(&home, var("HISTFILE").as_deref())));
-    }
-    sources.extend([Arc::new(Files::indexed(&root)), past]);
-    Ok(Box::new(SearchPane::everything(registry, sources, root)?))
-});
-
 /// A search over any sources, which closes after a match is opened.
 pub struct SearchPane(ResourcePane<SearchView>);
 
 impl SearchPane {
     /// Starts a search over these sources. Relative names start at `root`.
-    pub fn everything(registry: &PaneRegistry, sources: Vec<Arc<dyn Source>>, root: PathBuf) -> Result<Self, Refused> {
-        let (wake, time) = (Arc::clone(registry.wake()), registry.time().clone());
+    pub fn everything(
+        supervisor: &Supervisor,
+        wake: Wake,
+        time: TimeCursor,
+        sources: Vec<Arc<dyn Source>>,
+        root: PathBuf,
+    ) -> Result<Self, Refused> {
         let config = Config {
             sources,
             state: state_dir(&PaneSpec::default(), "search"),
         };
-        let mut view = SearchView::start(registry.supervisor()?, Arc::clone(&wake), config, root)?;
+        let mut view = SearchView::start(supervisor, Arc::clone(&wake), config, root)?;
         (view.is_picker, view.opens_preview) = (true, true);
         Ok(Self(ResourcePane::new(view, time, wake)))
     }
