@@ -148,8 +148,8 @@ fn cut_the_power(house: &House) {
         .filter_map(|p| p["pid"].as_i64())
         .map(|p| p as i32)
         .collect();
-    all.push(house.server_pid("main"));
-    // The holder first, since it would start another server.
+    all.insert(0, house.server_pid("main"));
+    // The holder would start another server, and the server would end the session when it sees its shells exit.
     kill_process(holder, Signal::KILL).expect("the holder is there");
     for pid in all {
         let _ = kill_process(Pid::from_raw(pid).expect("a pid"), Signal::KILL);
