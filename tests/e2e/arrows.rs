@@ -303,7 +303,9 @@ fn routines_of_qd_os_are_not_written_again() {
     for (name, dir) in crates_in("app").into_iter().chain(crates_in("engines")) {
         for (path, code) in sources_below(&dir.join("src")).into_iter().filter(|_| name != "qd-os") {
             read += 1;
-            let found = rules.iter().filter(|(text, shared)| code.contains(text) && !code.contains(shared));
+            let found = rules
+                .iter()
+                .filter(|(text, shared)| code.contains(text) && !code.contains(shared));
             copies.extend(found.map(|(text, shared)| format!("{}: {text}: use {shared} of qd-os", path.display())));
         }
     }
@@ -405,8 +407,8 @@ fn only_the_machine_knows_kvm() {
 
 #[test]
 fn every_crate_takes_the_workspace_lints() {
-    let manifests =
-        ["app", "app/oci/.package", "engines", "tests/api", "tests/support"].map(|dir| files_below(&root().join(dir), "Cargo.toml"));
+    let manifests = ["app", "app/oci/.package", "engines", "tests/api", "tests/support"]
+        .map(|dir| files_below(&root().join(dir), "Cargo.toml"));
     let manifests = manifests.concat();
     assert!(manifests.len() > crates_in("").len());
     for manifest in manifests {
