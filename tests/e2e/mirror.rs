@@ -67,7 +67,8 @@ impl Mirror {
                 let blank = spacer || b.c == ' ' || b.c == '\t';
                 let mut text = if blank { String::new() } else { b.c.to_string() };
                 text.extend(b.zerowidth().unwrap_or_default());
-                let ours = a.contents().trim_end_matches(' ');
+                // A blank is left out on both sides, also below a combining mark.
+                let ours = a.contents().trim_matches(' ');
                 // The foreground colour and weight of an empty cell are invisible.
                 let empty = text.is_empty() && !a.inverse();
                 let fg = |c: Plain| if empty { None } else { c };

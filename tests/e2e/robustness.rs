@@ -206,7 +206,8 @@ fn noise_is_survived_and_reset_helps() {
     let house = House::new();
     let t = house.term(&[], 100, 30);
     t.wait_prompt();
-    t.line("head -c 40000000 /dev/urandom; touch over");
+    // One run in fifty has a title in its noise, which `reset` keeps. So there always is one, with a mark on a blank.
+    t.line(r"head -c 40000000 /dev/urandom; printf '\030\033]2;a \314\226b\007'; touch over");
     until("the noise is over", || house.path().join("over").exists().then_some(()));
     // The terminal answered queries in the random output, and the shell must not run those answers. An interrupt
     // discards input typed near it, so this retries.
