@@ -25,6 +25,6 @@ fn main() {
     if env::var_os("CARGO_FEATURE_LINT").is_some() {
         let is_glibc = env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|name| name == "gnu");
         let open = if is_glibc { "open64" } else { "open" };
-        println!("cargo::rustc-link-arg-bins=-Wl,--wrap={open},--wrap=write,--wrap=close");
+        println!("cargo::rustc-link-arg-bin=qd=-Wl,--wrap={open},--wrap=write,--wrap=close");
     }
 }

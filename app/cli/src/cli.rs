@@ -39,7 +39,7 @@ pub(crate) enum SessionCommand {
     /// Delete the saved state of a session, so that it cannot be restored. Its recording stays.
     #[command(alias = "d")]
     DeleteSession {
-        /// Session name
+        /// Session name, or ssh://user@host/session
         name: String,
         /// Stop the session first if it is running
         #[arg(short, long)]
@@ -105,7 +105,7 @@ pub(crate) enum SessionCommand {
 pub(crate) enum ToolCommand {
     /// Open an incident bundle, or the recording of a session, as a read-only session.
     Replay {
-        /// Bundle file or session name
+        /// Bundle file or session name; ssh://user@host/ before either reads it from there
         file: String,
         /// Time to start at, such as 12:03:41, or 5m for five minutes before the end
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
@@ -161,10 +161,15 @@ pub(crate) struct AttachArgs {
     /// Like --install, but copy FILE, such as a build for another architecture.
     #[arg(long, value_name = "FILE", conflicts_with = "remote_qd")]
     pub(crate) install_from: Option<PathBuf>,
+    /// Option for ssh, such as ProxyJump=gate; repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) ssh_option: Vec<String>,
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LsArgs {
+    /// List the sessions of ssh://user@host instead
+    pub(crate) host: Option<String>,
     /// Print only the session names (also -s)
     #[arg(short = 'q', long)]
     pub(crate) short: bool,
@@ -185,7 +190,7 @@ pub(crate) struct LsArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct KillArgs {
-    /// Names of the sessions to stop
+    /// Names of the sessions to stop, or ssh://user@host/session
     #[arg(required_unless_present = "all")]
     pub(crate) names: Vec<String>,
     /// Stop all sessions
@@ -244,7 +249,7 @@ pub(crate) struct BridgeArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct UpgradeArgs {
-    /// Sessions to upgrade (default: all)
+    /// Sessions to upgrade (default: all); ssh://user@host/session upgrades to that host's qd
     pub(crate) names: Vec<String>,
     /// qd executable to upgrade to (default: this one)
     #[arg(long, value_name = "PROGRAM")]

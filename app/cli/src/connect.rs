@@ -13,6 +13,7 @@ use qd_command::{
     Cli, Failure, ResultExt, action,
     output::{self, print, print_stderr},
     pane::Launcher,
+    remote::InputFile,
     session::{DEFAULT_SESSION, current_session, only_session, paths, sockets},
     time,
 };
@@ -23,7 +24,7 @@ use qd_sockets::{SocketDir, SocketError};
 use crate::{
     attach::{Attachment, SessionLocation},
     cli::{AttachArgs, LsArgs, RunArgs, ServerArgs},
-    remote::{Host, Installer},
+    remote::{self, Host, Installer},
     require_terminal, serve,
 };
 
@@ -82,13 +83,16 @@ pub(crate) fn open(cli: &Cli) -> Result<(), Failure> {
     let args = AttachArgs {
         name: Some(name),
         create: true,
+        remote_qd: remote::DEFAULT_PROGRAM.to_owned(),
         ..AttachArgs::default()
     };
     attach(cli, &args)
 }
 
 pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
-    if let Some((mut host, session)) = a.name.as_ref().and_then(|n| Host::parse(n, &a.remote_qd, cli)) {
+    let name = a.name.as_ref().or(cli.session.as_ref()).map_or("", String::as_str);
+    if let Some((mut host, session)) = Host::parse(name, &a.remote_qd, cli)? {
+        host.destination.options.clone_from(&a.ssh_option);
         host.offer_install(Installer::from_args(a));
         return attach_remote(cli, a, host, session, AttachMode::Interactive);
     }
@@ -147,7 +151,7 @@ fn attach_remote(
         create_mode(a)
     };
     let name = session
-        .or_else(|| cli.session.clone())
+        .or_else(|| cli.session.clone().filter(|name| !name.starts_with(qd_ssh::SCHEME)))
         .unwrap_or_else(|| DEFAULT_SESSION.to_owned());
     qd_sockets::check_name(&name).map_err(Failure::usage)?;
     if a.create_background {
@@ -170,9 +174,13 @@ pub(crate) fn welcome(cli: &Cli) -> Result<(), Failure> {
 }
 
 pub(crate) fn replay(cli: &Cli, file: &str, at: Option<String>) -> Result<(), Failure> {
-    let found = [file.into(), qd_recorder::recording_path(&paths().state_dir, file)]
-        .into_iter()
-        .find(|path| path.is_file());
+    let input = InputFile::open_recording(file.as_ref())?;
+    let found = [
+        input.path().to_owned(),
+        qd_recorder::recording_path(&paths().state_dir, file),
+    ]
+    .into_iter()
+    .find(|path| path.is_file());
     let path =
         found.ok_or_else(|| Failure::failed(format!("cannot replay {file}: file or recorded session not found")))?;
     // Open it here first: the server has no terminal to report errors on.
@@ -231,7 +239,7 @@ impl Launcher for LocalLauncher {
 }
 
 pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<(), Failure> {
-    if let Some((host, session)) = name.and_then(|n| Host::parse(n, remote_qd, cli)) {
+    if let Some((host, session)) = Host::parse(name.or(cli.session.as_deref()).unwrap_or(""), remote_qd, cli)? {
         return attach_remote(cli, &AttachArgs::default(), host, session, AttachMode::ReadOnly);
     }
     require_terminal()?;
@@ -277,7 +285,7 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     cli.session = Some(name.to_owned());
     command
         .args(serve::server_args(&cli, args, "hold"))
-        .env_remove(crate::remote::CONFIG_VARIABLE)
+        .env_remove(remote::CONFIG_VARIABLE)
         .env_remove(qd_session::OPTIONS_VARIABLE)
         .envs(cli.options.as_ref().map(|text| (qd_session::OPTIONS_VARIABLE, text)));
     let Some((listener, lock)) = claim.into_parts() else {

@@ -4,8 +4,10 @@ use clap::Parser;
 use qd_command::{Cli, Command, Failure, FlagMeaning, ShortFlag, action, output::print};
 
 use crate::{
-    cli::{PipeArgs, SessionCommand, StartupCommand, ToolCommand},
-    connect, doctor, events, records, remote, serve, sessions, setup, upgrade,
+    cli::{PipeArgs, SessionCommand, StartupCommand, ToolCommand, UpgradeArgs},
+    connect, doctor, events, records,
+    remote::{self, forward},
+    serve, sessions, setup, upgrade,
 };
 
 impl Command for SessionCommand {
@@ -18,14 +20,17 @@ impl Command for SessionCommand {
             Self::Subscribe(args) => events::subscribe(cli, &args),
             Self::Pipe(args) => events::pipe(cli, args),
             Self::Watch { name, remote_qd } => connect::watch(cli, name.as_deref(), &remote_qd),
-            Self::Ls(args) => connect::list(&args),
+            Self::Ls(args) => args.host.as_deref().map_or_else(|| connect::list(&args), forward::list),
             Self::Kill(args) if args.all => connect::kill(sessions::running()?),
-            Self::Kill(args) => connect::kill(args.names),
+            Self::Kill(args) => connect::kill(forward::for_sessions(&["kill"], args.names)?),
             Self::KillAllSessions { yes } => sessions::kill_all(yes),
-            Self::DeleteSession { name, force } => sessions::delete(&name, force),
+            Self::DeleteSession { name, force } => {
+                let local = forward::for_sessions(&["delete-session", "--force"][..=usize::from(force)], vec![name])?;
+                local.iter().try_for_each(|name| sessions::delete(name, force))
+            }
             Self::DeleteAllSessions { yes, force } => sessions::delete_all(yes, force),
             Self::Options { words } => sessions::start_with_options(cli, &words),
-            Self::Upgrade(args) => upgrade::run(cli.fronts, &args),
+            Self::Upgrade(args) => upgrade_everywhere(cli, args),
             Self::Run(args) => connect::run(cli, args),
             Self::Edit { words } => action::run(cli, [vec!["edit".to_owned()], words].concat()),
             // zellij has `pipe` as an action too; it reads standard input, so it cannot run in the server.
@@ -35,6 +40,18 @@ impl Command for SessionCommand {
             Self::Action { words } => action::run(cli, words),
         }
     }
+}
+
+fn upgrade_everywhere(cli: &Cli, mut args: UpgradeArgs) -> Result<(), Failure> {
+    let exe = args.exe.iter().map(|path| format!("--exe={}", path.display()));
+    let flags = Vec::from_iter(exe.chain(args.force.then(|| "--force".to_owned())));
+    let command = Vec::from_iter(["upgrade"].into_iter().chain(flags.iter().map(String::as_str)));
+    let means_all = args.names.is_empty();
+    args.names = forward::for_sessions(&command, args.names)?;
+    if args.names.is_empty() && !means_all {
+        return Ok(());
+    }
+    upgrade::run(cli.fronts, &args)
 }
 
 impl Command for ToolCommand {

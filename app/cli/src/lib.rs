@@ -105,6 +105,11 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
     let Some(name) = matches.subcommand_name() else {
         return connect::open(&cli);
     };
+    if !["attach", "watch"].contains(&name)
+        && let Some(result) = remote::forward::command_line(&cli)
+    {
+        return result;
+    }
     let mut owners = parser::all_commands(fronts).filter(|commands| (commands.has)(name));
     let result = owners.find_map(|commands| (commands.run)(&cli, &matches).ok());
     result.unwrap_or_else(|| Err(Failure::usage(format!("invalid arguments for `qd {name}`"))))

@@ -12,6 +12,7 @@ use clap::Args;
 use qd_command::{
     Cli, Failure, control, filter,
     output::{self, print, print_stderr},
+    remote::InputFile,
     rows, session,
     time::TimeArgs,
 };
@@ -52,7 +53,7 @@ pub(crate) struct RecordsArgs {
     /// Print one JSON object per line
     #[arg(short, long)]
     json: bool,
-    /// Recording or bundle to read (default: the session's recording)
+    /// Recording or bundle to read, or ssh://user@host/path (default: the session's recording)
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Export the range from --since (default: 1h) to --until as a bundle, which --file can read on any host
@@ -108,8 +109,9 @@ fn open_session(name: &str) -> Result<Reader, Failure> {
 
 pub(crate) fn run(cli: &Cli, args: &RecordsArgs) -> Result<(), Failure> {
     let session = cli.session_name();
-    let reader = match &args.file {
-        Some(file) => open_file(file)?,
+    let file = args.file.as_deref().map(InputFile::open_recording).transpose()?;
+    let reader = match &file {
+        Some(file) => open_file(file.path())?,
         None => open_session(session.as_deref().unwrap_or(session::DEFAULT_SESSION))?,
     };
     if args.bundle.is_none() {

@@ -16,7 +16,7 @@ use crate::{pane::Launcher, session};
 #[command(name = "qd", version, max_term_width = 100)]
 #[non_exhaustive]
 pub struct Cli {
-    /// Session name (default: the current session). Write -s before an engine's command
+    /// Session name, or ssh://user@host/session (default: the current session). Write -s before an engine's command
     #[arg(short, long, global = true, value_name = "NAME")]
     pub session: Option<String>,
     /// Configuration file (default: $XDG_CONFIG_HOME/quarterdeck/config.kdl)

@@ -10,6 +10,7 @@ pub mod filter;
 pub mod output;
 pub mod pane;
 mod process;
+pub mod remote;
 pub mod rows;
 pub mod session;
 pub mod time;

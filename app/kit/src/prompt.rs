@@ -16,6 +16,9 @@ use crate::{
 };
 
 const MAX_CHOICE_ROWS: usize = 6;
+const MAX_NOTE_ROWS: usize = 3;
+/// The rows for a question that must be read whole, such as one with a fingerprint.
+const MAX_QUESTION_ROWS: usize = 12;
 
 /// The reason why an input is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -105,6 +108,8 @@ pub struct Prompt {
     chosen: usize,
     /// The input before the chosen completion was applied.
     uncompleted: LineEdit,
+    is_question: bool,
+    pub(crate) is_secret: bool,
 }
 
 impl Prompt {
@@ -116,6 +121,21 @@ impl Prompt {
             input: LineEdit::new(text),
             ..Self::default()
         }
+    }
+
+    /// Creates a prompt for another program's question, which may have several lines.
+    pub fn question(label: impl Into<String>, question: impl Into<String>) -> Self {
+        Self {
+            is_question: true,
+            ..Self::new(label, "", question)
+        }
+    }
+
+    /// Keeps the input off the screen and out of the history.
+    #[must_use]
+    pub fn secret(mut self) -> Self {
+        self.is_secret = true;
+        self
     }
 
     /// Returns the input.
@@ -194,10 +214,12 @@ impl Prompt {
             .error
             .as_ref()
             .map_or((&self.help, Role::TextDim), |error| (&error.message, Role::TextError));
-        (
-            wrap_text(text, width.saturating_sub(1)).into_iter().take(3).collect(),
-            role,
-        )
+        let width = width.saturating_sub(1);
+        if self.is_question && self.error.is_none() {
+            let rows = text.lines().flat_map(|line| wrap_text(line, width));
+            return (rows.take(MAX_QUESTION_ROWS).collect(), Role::TextWarn);
+        }
+        (wrap_text(text, width).into_iter().take(MAX_NOTE_ROWS).collect(), role)
     }
 
     /// Returns the number of rows that it needs at this width.
@@ -227,7 +249,9 @@ impl Prompt {
         let used = row.w - row.w.min(8);
         let rest = canvas.text(Rect { w: used, ..row }, &self.label, Role::TextInfo);
         let span = self.error.as_ref().and_then(|error| error.span.clone());
-        draw_input(canvas, indent(row, used - rest.w), &self.input, span)
+        let hidden = LineEdit::default();
+        let shown = if self.is_secret { &hidden } else { &self.input };
+        draw_input(canvas, indent(row, used - rest.w), shown, span)
     }
 }
 

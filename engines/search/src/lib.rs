@@ -62,6 +62,15 @@ pub fn search(args: impl IntoIterator<Item = OsString>, name: &str) -> u8 {
     ended(index::run(args, &program), &report)
 }
 
+/// Returns the paths in a ripgrep command line, without the pattern. There are none if it is invalid.
+pub fn paths(args: &[OsString]) -> Vec<OsString> {
+    let Ok(low) = flags::parse(args.iter().cloned()) else {
+        return Vec::new();
+    };
+    let has_pattern = low.patterns.is_empty() && matches!(low.mode, flags::low::Mode::Search(_));
+    low.positional.into_iter().skip(usize::from(has_pattern)).collect()
+}
+
 fn ended(result: Result<u8, Error>, report: &report::Report) -> u8 {
     match result {
         Ok(code) => code,

@@ -1,22 +1,19 @@
 //! Copies a qd binary into the user's home on a host that has none.
 //!
-//! A single ssh connection is used, so a password is asked for once. The host reports its platform, then reads a
-//! checksum and the binary, which has no symbols and is compressed if the host has gzip. The copy gets its name only
-//! when the checksum matches and it runs there.
+//! The host reports its platform, then reads a checksum and the binary, which has no symbols and is compressed if the
+//! host has gzip. The copy gets its name only when the checksum matches and it runs there.
 
 use std::{
     io::{self, BufRead, BufReader, IsTerminal, Read, Write},
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    path::PathBuf,
+    process::{Child, Stdio},
 };
 
-use flate2::{Compression, write::GzEncoder};
 use qd_command::{Failure, ResultExt, output::print_stderr};
 use qd_core::Bytes;
 use qd_os::text::{escape_controls, shell_quote};
-use sha2::{Digest, Sha256};
+use qd_ssh::{Connection, Executable};
 
-use super::symbols;
 use crate::cli::AttachArgs;
 
 /// Starts the line on which [`SCRIPT`] reports the system, the architecture, the decoder and the destination.
@@ -37,8 +34,6 @@ const SCRIPT: &str = concat!(
 );
 /// Bytes that the remote shell's start-up files may print before the report.
 const MAX_PREAMBLE: u64 = 1 << 20;
-/// Higher levels take longer than they save on all but slow links.
-const COMPRESSION: Compression = Compression::new(3);
 
 /// Which binary to copy, and whether the user has agreed already.
 #[derive(Debug, Clone)]
@@ -63,8 +58,8 @@ impl Installer {
         }
     }
 
-    /// Installs on `host`. `ssh` is the command that connects to it, without the remote command.
-    pub(super) fn run(&self, host: &str, ssh: Command) -> Result<(), Failure> {
+    /// Installs on `host`.
+    pub(super) fn run(&self, host: &str, ssh: &Connection) -> Result<(), Failure> {
         let not_installed = |advice| Err(Failure::failed(format!("qd is not installed on {host}{advice}")));
         if !self.is_confirmed && !io::stdin().is_terminal() {
             return not_installed(": add --install to copy this binary there");
@@ -80,12 +75,12 @@ impl Installer {
     }
 
     /// Runs [`SCRIPT`] on the host. Returns the destination, or `None` if the user declined.
-    fn copy(&self, host: &str, mut ssh: Command) -> Result<Option<String>, Failure> {
-        let (binary, architecture) = read_binary(&self.binary)?;
-        ssh.arg(format!("exec sh -c {}", shell_quote(SCRIPT)));
+    fn copy(&self, host: &str, connection: &Connection) -> Result<Option<String>, Failure> {
+        let binary = Executable::read(&self.binary)?;
+        let mut ssh = connection.command(&["-C"], &format!("exec sh -c {}", shell_quote(SCRIPT)));
         let started = ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = started.context("cannot start ssh")?;
-        let sent = self.send(host, &mut child, &binary, architecture);
+        let sent = self.send(host, &mut child, &binary);
         // Closing its input ends the script, also when nothing was sent.
         drop(child.stdin.take());
         let status = child.wait()?;
@@ -96,7 +91,8 @@ impl Installer {
     }
 
     /// Checks the host, asks the user and sends the binary. Returns the destination, or `None` if the user declined.
-    fn send(&self, host: &str, ssh: &mut Child, binary: &[u8], architecture: &str) -> Result<Option<String>, Failure> {
+    fn send(&self, host: &str, ssh: &mut Child, binary: &Executable) -> Result<Option<String>, Failure> {
+        let architecture = binary.architecture;
         let target = ssh.stdout.as_mut().and_then(read_target);
         let target = target.ok_or_else(|| Failure::failed("the host did not report its platform"))?;
         if target.system != "Linux" {
@@ -111,50 +107,20 @@ impl Installer {
                 target.architecture
             )));
         }
-        let what = format!("{} to {}", Bytes(binary.len() as u64), target.path);
+        let what = format!("{} to {}", Bytes(binary.bytes.len() as u64), target.path);
         if !self.is_confirmed && !confirm(&format!("qd is not installed on {host}. Copy this binary ({what})?")) {
             return Ok(None);
         }
         print_stderr(&format!("copying {what}"));
-        let checksum: String = Sha256::digest(binary)
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
         if let Some(input) = &mut ssh.stdin {
             // A write fails when the script has ended, and its exit status has the reason.
-            let _ended = writeln!(input, "{checksum}").and_then(|()| write_binary(input, binary, target.has_gzip));
+            let _ended = writeln!(input, "{}", binary.checksum()).and_then(|()| match target.has_gzip {
+                true => binary.write_compressed(input),
+                false => input.write_all(&binary.bytes),
+            });
         }
         Ok(Some(target.path))
     }
-}
-
-fn write_binary(mut output: impl Write, binary: &[u8], is_compressed: bool) -> io::Result<()> {
-    if !is_compressed {
-        return output.write_all(binary);
-    }
-    let mut encoder = GzEncoder::new(output, COMPRESSION);
-    encoder.write_all(binary)?;
-    encoder.try_finish()
-}
-
-/// Returns a binary's bytes without its symbols, and its architecture as `uname -m` spells it.
-fn read_binary(path: &Path) -> Result<(Vec<u8>, &'static str), Failure> {
-    let failed = |e: io::Error| Failure::failed(format!("cannot read {}: {e}", path.display()));
-    let mut file = std::fs::File::open(path).map_err(failed)?;
-    let mut bytes = Vec::new();
-    (&mut file).take(20).read_to_end(&mut bytes).map_err(failed)?;
-    // 64-bit little-endian ELF; `e_machine` is at offset 18.
-    let architecture = match bytes.as_slice() {
-        [0x7f, b'E', b'L', b'F', 2, 1, .., 62, 0] => "x86_64",
-        [0x7f, b'E', b'L', b'F', 2, 1, .., 183, 0] => "aarch64",
-        _ => {
-            let message = format!("{} is not a Linux executable for x86_64 or aarch64", path.display());
-            return Err(Failure::failed(message));
-        }
-    };
-    file.read_to_end(&mut bytes).map_err(failed)?;
-    symbols::remove(&mut bytes);
-    Ok((bytes, architecture))
 }
 
 fn read_target(output: impl Read) -> Option<Target> {

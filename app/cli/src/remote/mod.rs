@@ -1,8 +1,8 @@
 //! Remote sessions. The system's ssh runs `qd bridge` on the host, which connects its standard input and output to the
 //! session's socket. Keys, agents, jump hosts and passwords are left to ssh.
 
+pub(crate) mod forward;
 mod install;
-mod symbols;
 
 use std::{
     io::{Read, Write},
@@ -12,10 +12,15 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use qd_command::{Cli, Failure, session};
+use qd_command::{
+    Cli, Failure,
+    remote::{FIND_QD, NOT_FOUND},
+    session,
+};
 use qd_os::text::{escape_controls, shell_quote};
 use qd_proto::{CreateMode, Hello, Purpose};
 use qd_sockets::{SocketDir, SocketError};
+use qd_ssh::{CONNECT_TIMEOUT, Connection, Destination, Url};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     net::{RecvFlags, recv},
@@ -26,13 +31,7 @@ pub(crate) use install::Installer;
 use crate::{cli::BridgeArgs, connect};
 
 const EXIT_NO_SESSION: u8 = 3;
-/// A shell's exit status for a command that is not found.
-const NOT_FOUND: i32 = 127;
-const DEFAULT_PROGRAM: &str = "qd";
-/// Runs the default program. The PATH of a remote command rarely includes the directory that [`Installer`] copies to.
-const FIND_PROGRAM: &str =
-    r#"command -v qd >/dev/null || PATH=$PATH:$HOME/.local/bin; command -v qd >/dev/null || exit 127; exec qd "$@""#;
-const SCHEME: &str = "ssh://";
+pub(crate) const DEFAULT_PROGRAM: &str = "qd";
 /// Carries `--config` to the other host. Unlike the flag, it is ignored where the file does not exist.
 pub(crate) const CONFIG_VARIABLE: &str = "QD_FORWARDED_CONFIG";
 /// Bytes that a remote shell may print before qd starts.
@@ -47,8 +46,7 @@ pub(crate) enum ConnectError {
 
 /// A remote host, reached over ssh.
 pub(crate) struct Host {
-    /// `ssh://user@host:port`, as ssh takes it.
-    address: String,
+    pub(crate) destination: Destination,
     /// The remote shell command, up to qd's subcommand.
     command: String,
     /// `--remote-qd`.
@@ -60,17 +58,18 @@ pub(crate) struct Host {
 
 impl Host {
     /// Splits `ssh://user@host:port/session` into host and session. Returns `None` for a plain session name.
-    pub(crate) fn parse(text: &str, program: &str, cli: &Cli) -> Option<(Self, Option<String>)> {
-        let rest = text.strip_prefix(SCHEME)?;
-        let (host, session) = rest.split_once('/').unwrap_or((rest, ""));
+    pub(crate) fn parse(text: &str, program: &str, cli: &Cli) -> Result<Option<(Self, Option<String>)>, Failure> {
+        let Some(url) = Url::parse(text) else { return Ok(None) };
+        let [destination] = <[_; 1]>::try_from(url.destinations().map_err(Failure::usage)?)
+            .map_err(|all| Failure::usage(format!("cannot attach to {} hosts at once: use qd fleet", all.len())))?;
         let host = Self {
-            address: format!("{SCHEME}{host}"),
+            destination,
             command: remote_command(program, cli),
             program: program.to_owned(),
             installer: None,
             child: None,
         };
-        Some((host, Some(session.to_owned()).filter(|s| !s.is_empty())))
+        Ok(Some((host, url.session().map(str::to_owned))))
     }
 
     /// Lets the first connection install qd if the host has none, unless `--remote-qd` names a program.
@@ -84,12 +83,12 @@ impl Host {
             let message = format!("{} was not found on {}", self.program, self.name());
             return Err(Failure::failed(message));
         };
-        installer.run(self.name(), self.ssh_to_host(&["-C"]))
+        installer.run(&self.name(), &self.connection())
     }
 
     /// Returns the address without its scheme.
-    pub(crate) fn name(&self) -> &str {
-        self.address.strip_prefix(SCHEME).unwrap_or(&self.address)
+    pub(crate) fn name(&self) -> String {
+        self.destination.to_string()
     }
 
     /// Connects to a session on the host. ssh may prompt for a password.
@@ -150,20 +149,13 @@ impl Host {
         }
     }
 
-    fn ssh_to_host(&self, options: &[&str]) -> Command {
-        let mut ssh = Command::new("ssh");
-        ssh.args(["-T", "-e", "none", "-o", "ConnectTimeout=15"]);
-        // ssh refuses a command for a host that has one configured. scp overrides it in the same way.
-        ssh.args(["-o", "RemoteCommand=none"]);
-        ssh.args(options).args(["--", &self.address]);
-        ssh
+    fn connection(&self) -> Connection {
+        Connection::new(&self.destination, qd_ssh::Purpose::Login, CONNECT_TIMEOUT)
     }
 
     fn ssh(&self, subcommand: &str, session: &str) -> Command {
-        // Detects a link that is cut silently.
-        let mut ssh = self.ssh_to_host(&["-o", "ServerAliveInterval=3", "-o", "ServerAliveCountMax=3"]);
-        ssh.arg(format!("{} {subcommand} {}", self.command, shell_quote(session)));
-        ssh
+        let remote = format!("{} {subcommand} {}", self.command, shell_quote(session));
+        self.connection().command(&[], &remote)
     }
 
     fn end(&mut self) {
@@ -187,7 +179,7 @@ fn remote_command(program: &str, cli: &Cli) -> String {
         command += &format!(" env {CONFIG_VARIABLE}={}", shell_quote(&config.to_string_lossy()));
     }
     if program == DEFAULT_PROGRAM {
-        command += &format!(" sh -c {} qd", shell_quote(FIND_PROGRAM));
+        command += &format!(" sh -c {} qd", shell_quote(&format!("{FIND_QD}; exec qd \"$@\"")));
     } else {
         command += &format!(" {program}");
     }

@@ -12,7 +12,7 @@ use qd_command::{
     FlagMeaning::Foreign,
     ShortFlag, control,
     filter::{self, FilterArgs},
-    output, pane, rows,
+    output, pane, remote, rows,
     time::TimeArgs,
 };
 use qd_core::{Bytes, TimeContext};
@@ -50,8 +50,8 @@ enum KernelCommand {
 
 #[derive(Debug, Clone, Args)]
 struct SourceArgs {
-    /// Saved dmesg, syslog, journalctl, pstore or console output, or - for standard input (default: piped input,
-    /// else this machine)
+    /// Saved dmesg, syslog, journalctl, pstore or console output, also as ssh://host/path, or - for standard input
+    /// (default: piped input, else this machine)
     file: Option<PathBuf>,
     /// Read the serial console of a running VM (see qd vm ls)
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
@@ -115,7 +115,24 @@ impl qd_command::Command for KernelCommands {
     ];
 
     fn run(self, cli: &Cli) -> Result<(), Failure> {
-        let Self::Kernel(args) = self;
+        let Self::Kernel(mut args) = self;
+        let source = match &mut args.command {
+            Some(KernelCommand::Reports(log)) => &mut log.source,
+            Some(KernelCommand::Modules { source, .. } | KernelCommand::Status(source)) => source,
+            None => &mut args.log.source,
+        };
+        let copy = source.file.as_deref().filter(|path| remote::is_remote(path));
+        let copy = copy.map(remote::InputFile::open).transpose()?;
+        if let Some(copy) = &copy {
+            source.file = Some(copy.path().to_owned());
+            // The copy neither grows nor outlives this command.
+            args.headless = true;
+            if args.log.follow || matches!(&args.command, Some(KernelCommand::Reports(log)) if log.follow) {
+                return Err(Failure::usage(
+                    "--follow is unsupported for ssh://; qd logs view follows it",
+                ));
+            }
+        }
         run(cli, &args)
     }
 

@@ -2,7 +2,7 @@
 
 mod pane;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{ffi::OsString, os::unix::process::CommandExt, path::PathBuf, sync::Arc};
 
 pub use pane::SearchPane;
 use qd_command::{Cli, Commands, DropIn, Failure};
@@ -38,10 +38,24 @@ const EVERYTHING: SessionSearch = SessionSearch::new(|registry, mut sources, pas
 const RIPGREP: DropIn = DropIn::new("rg", Some("search"), |is_rg, arguments| {
     if is_rg {
         qd_search::rg(arguments, "rg").into()
+    } else if arguments.iter().any(is_remote) && qd_search::paths(&arguments).iter().any(is_remote) {
+        // The fleet's front searches other hosts.
+        let mut qd = std::process::Command::new("/proc/self/exe");
+        let error = qd
+            .arg0("qd")
+            .args(["fleet", "search-locations", "--"])
+            .args(arguments)
+            .exec();
+        qd_command::output::print_stderr(&format!("cannot start qd fleet: {error}"));
+        2.into()
     } else {
         qd_search::search(arguments, "qd search").into()
     }
 });
+
+fn is_remote(argument: &OsString) -> bool {
+    qd_command::remote::is_remote(argument.as_ref())
+}
 
 #[derive(clap::Subcommand)]
 enum SearchCommands {
@@ -52,7 +66,7 @@ enum SearchCommands {
     Search {
         /// The flags, the pattern and the paths.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENT")]
-        arguments: Vec<std::ffi::OsString>,
+        arguments: Vec<OsString>,
     },
 }
 

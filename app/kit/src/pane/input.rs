@@ -201,7 +201,7 @@ impl<V: View> ResourcePane<V> {
             Modal::Menu(_) | Modal::Page(_) => return true,
         };
         prompt.error = result.err();
-        if prompt.error.is_none() && !prompt.text().trim().is_empty() {
+        if prompt.error.is_none() && !prompt.is_secret && !prompt.text().trim().is_empty() {
             let history = self.cx.history.entry(prompt.label.clone()).or_default();
             history.retain(|text| text != prompt.text());
             history.push(prompt.text().to_owned());

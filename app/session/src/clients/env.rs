@@ -59,6 +59,7 @@ impl AgentLink {
                     .iter()
                     .filter(|link| link.as_os_str().len() <= MAX_SOCKET_PATH);
                 self.path = short.find(|link| replace_link(link, agent).is_ok()).cloned();
+                self.path.as_deref().inspect(|link| qd_ssh::set_agent(link));
             }
         }
     }
@@ -98,6 +99,7 @@ impl Clients {
     pub(crate) fn restore_variables(&mut self, variables: Variables) {
         self.variables.extend(variables);
         self.agent.path = self.variables.remove(AGENT_VARIABLE).flatten().map(PathBuf::from);
+        self.agent.path.as_deref().inspect(|link| qd_ssh::set_agent(link));
     }
 
     /// Refreshes the configured variables from a client's, and records its agent. A bridge sends them on a second

@@ -3,14 +3,17 @@
 
 mod child;
 mod commands;
+mod remote;
 mod ssh;
 
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use qd_core::Wake;
 use qd_core::follow::{FollowStatus, ReplayFilter, follow};
+use qd_core::{Timestamp, Wake};
+use qd_ssh::{Destination, Url};
 use rustix::process::{Pid, Signal};
 use tokio::net::unix::pipe::Sender;
 use tokio::sync::Notify;
@@ -34,15 +37,15 @@ pub fn is_location(text: &str) -> bool {
 #[derive(Debug)]
 enum CommandSpec {
     Command(Position),
-    /// ssh with its options and destination, and the remote path.
-    Ssh(Vec<String>, String),
+    /// A host and a path there.
+    Ssh(Destination, String),
 }
 
 impl CommandSpec {
     fn argv(&self) -> Vec<String> {
         match self {
             CommandSpec::Command(position) => position.argv(true),
-            CommandSpec::Ssh(argv, _) => argv.clone(),
+            CommandSpec::Ssh(..) => words(&["ssh"]),
         }
     }
 }
@@ -51,18 +54,7 @@ fn words(list: &[&str]) -> Vec<String> {
     list.iter().map(|word| (*word).to_owned()).collect()
 }
 
-/// Removes the brackets of an IPv6 address in `[user@]host`, which ssh does not accept. Returns `None` if they
-/// enclose anything else.
-fn ssh_destination(text: &str) -> Option<String> {
-    let Some((user, host)) = text.strip_suffix(']').and_then(|rest| rest.rsplit_once('[')) else {
-        return Some(text.to_owned());
-    };
-    let address = host.split_once('%').map_or(host, |(address, _zone)| address);
-    let is_valid = (user.is_empty() || user.ends_with('@')) && address.parse::<std::net::Ipv6Addr>().is_ok();
-    is_valid.then(|| format!("{user}{host}"))
-}
-
-fn command_spec(location: &str) -> Result<CommandSpec> {
+fn command_spec(location: &str, since: Option<Timestamp>) -> Result<CommandSpec> {
     let error_for = |reason: &str| Error::Location {
         location: location.to_owned(),
         reason: reason.to_owned(),
@@ -87,26 +79,13 @@ fn command_spec(location: &str) -> Result<CommandSpec> {
         "journal" => {
             let mut request = qd_root::JournalRequest::default();
             rest.clone_into(&mut request.unit);
-            Ok(CommandSpec::Command(Position::Journal(request)))
+            Ok(CommandSpec::Command(Position::Journal(request, since)))
         }
         "ssh" => {
-            let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-            if authority.is_empty() || path.is_empty() {
-                return Err(error_for("expected ssh://host/path or ssh://user@host:port/path"));
-            }
-            let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-                Some((host, port)) if port.parse::<u16>().is_ok() && !host.is_empty() => (host, Some(port)),
-                Some(_) => return Err(error_for("invalid port: expected 0-65535")),
-                None => (authority, None),
-            };
-            // ssh cannot prompt here, so it needs a key or an agent.
-            let mut argv = words(&["ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=15"]);
-            argv.extend(words(&["-o", "ServerAliveInterval=5", "-o", "RemoteCommand=none"]));
-            if let Some(port) = port {
-                argv.extend(words(&["-p", port]));
-            }
-            argv.push(ssh_destination(host).ok_or_else(|| error_for("invalid IPv6 address"))?);
-            Ok(CommandSpec::Ssh(argv, format!("/{path}")))
+            let url = Url::parse(location).filter(|url| url.path.len() > 1);
+            let url = url.ok_or_else(|| error_for("expected ssh://host/path or ssh://user@host:port/path"))?;
+            let destination = Destination::parse(url.hosts).map_err(|error| error_for(&error.to_string()))?;
+            Ok(CommandSpec::Ssh(destination, url.path.to_owned()))
         }
         other => Err(error_for(&format!(
             "unsupported scheme `{other}://`: expected docker://name, journal://unit, ssh://host/path or, in a log pane, container://name, kube://namespace/pod or pane://name"
@@ -120,6 +99,8 @@ pub(crate) struct PipeState {
     changed: Wake,
     /// The process group of the running program. Its leader is reaped only after this is cleared.
     group: Mutex<Option<Pid>>,
+    /// Whether only the leader is killed, because the group may have the proxy of a shared connection.
+    spares_group: AtomicBool,
     stderr_lines: Mutex<Vec<String>>,
     ended: Mutex<Option<String>>,
     closed: Notify,
@@ -132,6 +113,7 @@ impl PipeState {
             status: FollowStatus::new(Arc::clone(&changed)),
             changed,
             group: Mutex::default(),
+            spares_group: AtomicBool::new(false),
             stderr_lines: Mutex::default(),
             ended: Mutex::default(),
             closed: Notify::new(),
@@ -156,15 +138,17 @@ impl PipeState {
 
     fn kill_group(&self) {
         let mut group = self.group.lock();
-        if let Some(pid) = group.take() {
-            qd_os::process::signal_group(pid, Signal::KILL);
+        match (group.take(), self.spares_group.swap(false, Ordering::Relaxed)) {
+            (Some(pid), false) => qd_os::process::signal_group(pid, Signal::KILL),
+            (Some(pid), true) => rustix::process::kill_process(pid, Signal::KILL).unwrap_or_default(),
+            (None, _) => {}
         }
     }
 
     fn push_stderr(&self, line: &[u8]) {
         let text = String::from_utf8_lossy(line);
         let text = clip(text.trim_end(), MAX_STDERR_LINE_BYTES);
-        if text.is_empty() {
+        if text.is_empty() || qd_ssh::is_noise(text) {
             return;
         }
         let mut list = self.stderr_lines.lock();
@@ -221,9 +205,15 @@ impl Read for Outcome {
     }
 }
 
-/// Starts to read a location, and returns its text. Unless it `follows`, that ends with what the log has now.
-pub(crate) fn start(location: &str, follows: bool, state: &Arc<PipeState>) -> Result<Box<dyn Read + Send>> {
-    let spec = command_spec(location)?;
+/// Starts to read a location, and returns its text. Unless it `follows`, that ends with what the log has now. A
+/// journal is read from `since`.
+pub(crate) fn start(
+    location: &str,
+    since: Option<Timestamp>,
+    follows: bool,
+    state: &Arc<PipeState>,
+) -> Result<Box<dyn Read + Send>> {
+    let spec = command_spec(location, since)?;
     let name = spec.argv().into_iter().next().unwrap_or_default();
     let error_for = |reason: String| Error::Location {
         location: location.to_owned(),
@@ -251,7 +241,7 @@ pub(crate) fn start(location: &str, follows: bool, state: &Arc<PipeState>) -> Re
         };
         match spec {
             CommandSpec::Command(position) => follow(&mut CommandLog::new(position, output), &status).await,
-            CommandSpec::Ssh(argv, path) => follow(&mut RemoteFile::new(argv, path, output), &status).await,
+            CommandSpec::Ssh(host, path) => follow(&mut RemoteFile::new(host, path, output), &status).await,
         }
     };
     let run = move || {
@@ -275,7 +265,7 @@ mod tests {
     use super::*;
 
     fn argv(location: &str) -> Vec<String> {
-        command_spec(location).map(|spec| spec.argv()).unwrap_or_default()
+        command_spec(location, None).map(|spec| spec.argv()).unwrap_or_default()
     }
 
     #[test]
@@ -283,8 +273,17 @@ mod tests {
         assert_eq!(argv("docker://web-1"), ["docker", "logs", "-ft", "web-1"]);
         assert_eq!(argv("journal://nginx").last().unwrap(), "--unit=nginx");
         assert!(!argv("journal://").iter().any(|w| w.starts_with("--unit")));
-        let ssh = argv("ssh://ops@web-3:2222/var/log/it's.log");
-        assert_eq!(ssh[8..], ["-o", "RemoteCommand=none", "-p", "2222", "ops@web-3"]);
+        let since = command_spec("journal://", Some(Timestamp(5_900_000_000)))
+            .unwrap()
+            .argv();
+        assert_eq!(since.last().unwrap(), "--since=@5");
+        let Ok(CommandSpec::Ssh(host, path)) = command_spec("ssh://ops@[::1]:2222/var/log/it's.log", None) else {
+            panic!("not a remote file");
+        };
+        assert_eq!(
+            [host.host(), &host.to_string(), &path],
+            ["::1", "ops@[::1]:2222", "/var/log/it's.log"]
+        );
     }
 
     #[test]
@@ -302,21 +301,9 @@ mod tests {
             "ssh://host/a\nb",
             "gopher://x",
         ] {
-            let error = command_spec(bad).unwrap_err().to_string();
+            let error = command_spec(bad, None).unwrap_err().to_string();
             assert!(error.contains(bad.split('\n').next().unwrap()), "{error}");
         }
         assert!(is_location("docker://x") && !is_location("/var/log/x") && !is_location("a/b://x"));
-    }
-
-    #[test]
-    fn an_ipv6_host_is_passed_without_brackets() {
-        for (location, expected) in [
-            ("ssh://[::1]/x", "::1"),
-            ("ssh://ops@[::1]/x", "ops@::1"),
-            ("ssh://[::1]:2222/x", "-p 2222 ::1"),
-        ] {
-            let ssh = argv(location);
-            assert_eq!(ssh[10..].join(" "), expected);
-        }
     }
 }

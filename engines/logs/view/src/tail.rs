@@ -1,4 +1,4 @@
-//! Yields each line appended to a view's logs once, regardless of filters.
+//! Yields each line appended to a view's logs once.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,6 +6,7 @@ use qd_core::Timestamp;
 
 use crate::error::Result;
 use crate::index::BLOCK;
+use crate::mask::{Mask, Neighbours};
 use crate::row::{LineNumber, Pos, Row};
 use crate::source::{Kind, Source};
 use crate::view::View;
@@ -19,6 +20,7 @@ pub struct Tail {
     since: Timestamp,
     /// The generation and next unread offset of each source.
     done: HashMap<u32, (u32, u64)>,
+    is_filtered: bool,
 }
 
 impl Tail {
@@ -31,7 +33,31 @@ impl Tail {
             view,
             since: now.before(std::time::Duration::from_secs(1)),
             done,
+            is_filtered: false,
         }
+    }
+
+    /// Makes it skip the lines that the view's filters hide.
+    #[must_use]
+    pub fn filtered(mut self) -> Tail {
+        self.is_filtered = true;
+        self
+    }
+
+    /// Returns the time from which the lines of programs and compressed files are new.
+    pub fn since(&self) -> Timestamp {
+        self.since
+    }
+
+    /// Returns the name of each plain file, with the offset from which its lines are new.
+    pub fn offsets(&self) -> HashMap<String, u64> {
+        let offset = |source: &std::sync::Arc<Source>| match &source.kind {
+            Kind::File(store) if store.load().spill.is_none() => {
+                Some((source.name.clone(), self.done.get(&source.id)?.1))
+            }
+            _ => None,
+        };
+        self.view.shared().sources().iter().filter_map(offset).collect()
     }
 
     /// Calls `each` with the log's name for up to `most` new complete lines per log. Returns the approximate number of
@@ -73,6 +99,24 @@ impl Tail {
         }
         for block in *done / BLOCK..index.blocks {
             let lines = self.view.shared().lines(source, &index, block)?;
+            let mut mask = Mask::All;
+            if self.is_filtered {
+                let shared = self.view.shared();
+                let read = |block: Option<u64>| {
+                    block
+                        .filter(|block| *block < index.blocks)
+                        .map(|block| shared.lines(source, &index, block))
+                        .transpose()
+                };
+                let (before, after) = (read(block.checked_sub(1))?, read(Some(block + 1))?);
+                let around = Neighbours {
+                    before: before.as_deref(),
+                    after: after.as_deref(),
+                };
+                mask = shared.set().combine(lines.list.len(), &mut |matcher| {
+                    matcher.by_lines(source, &lines, around)
+                });
+            }
             for (n, line) in lines.list.iter().enumerate() {
                 let offset = lines.offset + u64::from(line.start);
                 let (end, time) = (offset + u64::from(line.len), source.timestamp(line.time));
@@ -84,7 +128,7 @@ impl Tail {
                     return Ok(most == 0);
                 }
                 *done = end + 1;
-                if has_past && time.is_some_and(|t| t < self.since) {
+                if !mask.get(n) || has_past && time.is_some_and(|t| t < self.since) {
                     continue;
                 }
                 most -= 1;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use qd_core::follow::FollowState;
-use qd_core::{Record, Severity, WatchCell};
+use qd_core::{Record, Severity, Timestamp, WatchCell};
 
 use crate::directory::Directory;
 use crate::error::{Error, Result};
@@ -68,7 +68,7 @@ pub struct SourceState {
     /// Lines that are indexed.
     pub lines: u64,
     /// The earliest and latest indexed timestamp, with the clock offset applied.
-    pub span: Option<(qd_core::Timestamp, qd_core::Timestamp)>,
+    pub span: Option<(Timestamp, Timestamp)>,
     /// The length in bytes, or for a live source the total number of records received.
     pub len: u64,
     /// Whether the source is fully indexed.
@@ -166,6 +166,14 @@ struct Handle {
     shared: Arc<Shared>,
 }
 
+pub(crate) struct WeakView(std::sync::Weak<Handle>);
+
+impl WeakView {
+    pub(crate) fn upgrade(&self) -> Option<View> {
+        self.0.upgrade().map(View)
+    }
+}
+
 impl Drop for Handle {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
@@ -224,24 +232,32 @@ impl View {
 
     /// Adds `docker://name`, `journal://unit` (`journal://` for all units), `ssh://host/path`, or a path as for
     /// [`View::add_path`]. A scheme runs the matching program until the source is removed, and again whenever it
-    /// ends. A view for queries runs it once.
+    /// ends. A view for queries runs it once. An `ssh://` location may have ranges of hosts and wildcards.
     pub fn add_location(&self, text: &str) -> Result<Vec<u32>> {
-        if !crate::program::is_location(text) {
-            return self.add_path(Path::new(text));
+        match qd_ssh::Url::parse(text) {
+            Some(url) => self.add_remote(text, url),
+            None if crate::program::is_location(text) => Ok(vec![self.add_program(text, None)?]),
+            None => self.add_path(Path::new(text)),
         }
+    }
+
+    /// Adds a unit's journal, or with an empty name all of it, without the entries from before the second of `since`.
+    pub fn add_journal(&self, unit: &str, since: Timestamp) -> Result<u32> {
+        self.add_program(&format!("journal://{unit}"), Some(since))
+    }
+
+    pub(crate) fn add_program(&self, location: &str, since: Option<Timestamp>) -> Result<u32> {
         let running = PipeState::new(self.change_callback());
-        let reader = crate::program::start(text, !self.shared().is_for_queries, &running)?;
-        match self.add_reader(text, reader) {
-            Ok(id) => {
-                self.shared().programs.lock().push((id, running));
-                self.shared().notify_growth();
-                Ok(vec![id])
-            }
-            Err(error) => {
-                running.close();
-                Err(error)
-            }
-        }
+        let reader = crate::program::start(location, since, !self.shared().is_for_queries, &running)?;
+        let id = self.add_reader(location, reader).inspect_err(|_| running.close())?;
+        self.shared().programs.lock().push((id, running));
+        self.shared().notify_growth();
+        Ok(id)
+    }
+
+    /// Returns a handle that does not keep the view open.
+    pub(crate) fn downgrade(&self) -> WeakView {
+        WeakView(Arc::downgrade(&self.0))
     }
 
     /// Adds a log that is followed, like a program's output, until the other end of `reader` closes. Returns its ID.

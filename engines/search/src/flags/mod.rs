@@ -6,7 +6,5 @@ mod table;
 mod values;
 
 pub(crate) use low::LowArgs;
-#[cfg(test)]
-pub(crate) use parse::parse;
-pub(crate) use parse::read;
+pub(crate) use parse::{parse, read};
 pub(crate) use table::{Completion, Flag, Group, all};

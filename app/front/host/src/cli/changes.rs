@@ -67,6 +67,8 @@ pub(super) fn to_json(change: &Change) -> serde_json::Value {
 fn load(path: &Path, at: Option<&str>) -> Result<(Arc<HostState>, Arc<[Change]>), Failure> {
     let failure = |cause: &str| Failure::failed(escape_line(&format!("cannot read {}: {cause}", path.display())));
     let unreadable = |error: qd_recorder::RecorderError| Failure::failed(escape_line(&error.to_string()));
+    let file = qd_command::remote::InputFile::open_recording(path)?;
+    let path = file.path();
     if !path.exists() {
         return Err(failure("not found"));
     }

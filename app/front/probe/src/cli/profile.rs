@@ -83,7 +83,8 @@ fn schema() -> Schema {
 }
 
 pub(super) fn run(cli: &Cli, args: &ProfileArgs) -> Result<(), Failure> {
-    if args.common.opens_pane() && !args.folded && args.output_file.is_none() {
+    let is_remote = args.file.as_deref().is_some_and(qd_command::remote::is_remote);
+    if args.common.opens_pane() && !args.folded && !is_remote && args.output_file.is_none() {
         let file = args.file.as_deref().map(std::path::absolute);
         let file = file.transpose().map_err(Failure::failed)?;
         let frequency = Some(args.frequency).filter(|frequency| *frequency != DEFAULT_FREQUENCY);
@@ -94,7 +95,8 @@ pub(super) fn run(cli: &Cli, args: &ProfileArgs) -> Result<(), Failure> {
         return args.common.open_pane(cli, "profile", &settings);
     }
     let Some(path) = &args.file else { return sample(args) };
-    let tree = CallTree::from_folded_file(path).context(format!("cannot read {}", path.display()))?;
+    let file = qd_command::remote::InputFile::open(path)?;
+    let tree = CallTree::from_folded_file(file.path()).context(format!("cannot read {}", path.display()))?;
     let profile = Profile::from(tree);
     for warning in profile.warnings() {
         output::print_stderr(&warning);

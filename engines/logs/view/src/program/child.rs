@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,9 +59,10 @@ pub(super) fn is_cut(line: &[u8]) -> bool {
 }
 
 impl Child {
-    /// Starts `argv`. Its stderr becomes the source's notes, unless `merges_stderr` makes it a part of the output.
-    pub(super) fn spawn(argv: &[String], merges_stderr: bool, state: &Arc<PipeState>) -> io::Result<Child> {
-        let program = argv.first().cloned().unwrap_or_default();
+    /// Starts a command that leads a process group. Its stderr becomes the source's notes, unless `merges_stderr` makes
+    /// it a part of the output.
+    pub(super) fn spawn(mut command: Command, merges_stderr: bool, state: &Arc<PipeState>) -> io::Result<Child> {
+        let program = command.get_program().display().to_string();
         let ((its_stdin, stdin), (stdout, its_stdout)) = (io::pipe()?, io::pipe()?);
         let (stderr, its_stderr) = io::pipe()?;
         let its_stderr = if merges_stderr {
@@ -69,12 +70,10 @@ impl Child {
         } else {
             its_stderr
         };
-        let process = Command::new(&program)
-            .args(argv.iter().skip(1))
+        let process = command
             .stdin(Stdio::from(its_stdin))
             .stdout(its_stdout)
             .stderr(its_stderr)
-            .process_group(0)
             .spawn()
             .map_err(|error| io::Error::other(format!("cannot start {program}: {error}")))?;
         *state.group.lock() = Some(Pid::from_child(&process));

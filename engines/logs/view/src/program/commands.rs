@@ -1,5 +1,7 @@
 //! The logs that `docker logs` and `journalctl` print. Each new run of the program continues the last one.
 
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::Arc;
 
 use qd_core::Timestamp;
@@ -17,8 +19,12 @@ const DOCKER_CHUNK_BYTES: usize = 16 << 10;
 /// The program, and the position in its log.
 #[derive(Debug)]
 pub(super) enum Position {
-    Docker { container: String, filter: ReplayFilter },
-    Journal(JournalRequest),
+    Docker {
+        container: String,
+        filter: ReplayFilter,
+    },
+    /// With the time before which entries are not needed.
+    Journal(JournalRequest, Option<Timestamp>),
 }
 
 impl Position {
@@ -30,7 +36,16 @@ impl Position {
                 argv.push(container.clone());
                 argv
             }
-            Position::Journal(request) => [words(&["journalctl"]), request.arguments(follows)].concat(),
+            Position::Journal(request, since) => {
+                let since = since.filter(|_| request.cursor.is_none());
+                let since = since.map(|time| format!("--since=@{}", time.0.max(0) / 1_000_000_000));
+                [
+                    words(&["journalctl"]),
+                    request.arguments(follows),
+                    Vec::from_iter(since),
+                ]
+                .concat()
+            }
         }
     }
 }
@@ -72,7 +87,7 @@ impl CommandLog {
                 Some((_, start)) => text.extend_from_slice(&line[start..]),
                 None => return self.output.state.push_stderr(line),
             },
-            Position::Journal(request) => {
+            Position::Journal(request, _) => {
                 if let Some(found) = crate::journal::convert(line, text) {
                     request.cursor = Some(found);
                 }
@@ -108,11 +123,16 @@ impl LogSource for CommandLog {
         let (state, follows) = (Arc::clone(&self.output.state), self.output.follows);
         let is_docker = matches!(self.position, Position::Docker { .. });
         let child = match (&self.position, qd_root::current()) {
-            (Position::Journal(request), Some(helper)) if follows => {
+            (Position::Journal(request, _), Some(helper)) if follows => {
                 let (child, pipes) = helper.journal(request.clone())?;
                 Child::new("journalctl".to_owned(), Process::Root(child), pipes, &state)?
             }
-            (position, _) => Child::spawn(&position.argv(follows), is_docker, &state)?,
+            (position, _) => {
+                let argv = position.argv(follows);
+                let mut command = Command::new(&argv[0]);
+                command.args(&argv[1..]).process_group(0);
+                Child::spawn(command, is_docker, &state)?
+            }
         };
         if let Position::Docker { filter, .. } = &mut self.position {
             filter.rewind();
@@ -139,7 +159,7 @@ impl LogSource for CommandLog {
             Position::Docker { .. } => {
                 self.has_opened || !error.to_string().to_lowercase().contains("no such container")
             }
-            Position::Journal(request) => request.cursor.is_some() || self.lines == 0 && !is_refusal,
+            Position::Journal(request, _) => request.cursor.is_some() || self.lines == 0 && !is_refusal,
         };
         Retry::when(self.output.follows && can_resume)
     }

@@ -5,13 +5,17 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use memchr::{memchr, memmem};
 use qd_core::follow::{FollowState, FollowStatus, LOGIN_RETRY, LogSource, ReadEnd};
 use qd_core::retry::Retry;
 use qd_os::text::shell_quote;
+use qd_ssh::{CONNECT_TIMEOUT, Connection, Destination, Purpose};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::Output;
@@ -90,7 +94,7 @@ impl Shell {
 }
 
 pub(super) struct RemoteFile {
-    argv: Vec<String>,
+    host: Destination,
     path: String,
     output: Output,
     /// The offset in the file that was read last, which may have been rotated since.
@@ -103,17 +107,29 @@ pub(super) struct RemoteFile {
     has_connected: bool,
 }
 
+/// Returns the lock under which the files of one host connect in turn. The first opens the shared connection, and sshd
+/// drops logins that come all at once.
+fn login_lock(host: &Destination) -> Arc<Mutex<()>> {
+    static LOCKS: parking_lot::Mutex<Vec<(Destination, Arc<Mutex<()>>)>> = parking_lot::Mutex::new(Vec::new());
+    let mut locks = LOCKS.lock();
+    locks.retain(|(_, lock)| Arc::strong_count(lock) > 1);
+    let known = locks.iter().find(|(other, _)| other == host);
+    known.map(|(_, lock)| Arc::clone(lock)).unwrap_or_else(|| {
+        let lock = Arc::default();
+        locks.push((host.clone(), Arc::clone(&lock)));
+        lock
+    })
+}
+
 /// Returns a rotated file's name without its number or date.
 fn shape(path: &str) -> String {
     without_compression(path).replace(|c: char| c.is_ascii_digit(), "")
 }
 
 impl RemoteFile {
-    /// `argv` is ssh with its options and destination.
-    pub(super) fn new(mut argv: Vec<String>, path: String, output: Output) -> RemoteFile {
-        argv.push("exec sh".to_owned());
+    pub(super) fn new(host: Destination, path: String, output: Output) -> RemoteFile {
         RemoteFile {
-            argv,
+            host,
             path,
             output,
             offset: 0,
@@ -260,8 +276,12 @@ impl LogSource for RemoteFile {
     type Error = ProgramError;
 
     async fn read(&mut self, status: &FollowStatus) -> Result<ReadEnd> {
+        let login = login_lock(&self.host);
+        let turn = login.lock().await;
+        // ssh cannot prompt here, so it needs a key, an agent or an open shared connection.
+        let ssh = Connection::new(&self.host, Purpose::Read, CONNECT_TIMEOUT).background(None, Some("exec sh"));
         let mut shell = Shell {
-            child: Child::spawn(&self.argv, false, &self.output.state)?,
+            child: Child::spawn(ssh, false, &self.output.state)?,
             marker: format!("%qd{:016x}%", RandomState::new().hash_one(0u8)),
             buffer: Vec::new(),
             timeout: RESPONSE_TIMEOUT,
@@ -269,6 +289,8 @@ impl LogSource for RemoteFile {
         };
         // This discards what the login shell prints.
         shell.run("true", RESPONSE_TIMEOUT).await?;
+        drop(turn);
+        self.output.state.spares_group.store(true, Ordering::Relaxed);
         self.has_connected = true;
         status.set(FollowState::Following);
         let mut interval = MIN_POLL_INTERVAL;
@@ -293,14 +315,8 @@ impl LogSource for RemoteFile {
     }
 
     fn retry(&self, error: &ProgramError) -> Retry {
-        let message = error.to_string();
-        let refusals = [
-            "Permission denied",
-            "Host key verification failed",
-            "authentication failures",
-        ];
         // ssh's own failures have the status 255. Any other means that the account runs no commands.
-        let is_refused = refusals.iter().any(|text| message.contains(text))
+        let is_refused = qd_ssh::is_refusal(&error.to_string())
             || !self.has_connected
                 && matches!(
                     error,

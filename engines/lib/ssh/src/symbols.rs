@@ -24,7 +24,7 @@ const SHT_SYMTAB: usize = 2;
 const SHF_ALLOC: usize = 2;
 
 /// Cuts off what is not loaded. A file without symbols stays as it is, and so does one with invalid headers.
-pub(super) fn remove(file: &mut Vec<u8>) {
+pub(crate) fn remove(file: &mut Vec<u8>) {
     if let Some((loaded, tail, section_table)) = plan(file) {
         file.truncate(loaded);
         file.extend(tail);

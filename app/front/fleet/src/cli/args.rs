@@ -1,0 +1,273 @@
+//! The arguments of `qd fleet`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use qd_command::{Failure, filter::FilterArgs, parse_seconds, time::TimeArgs};
+use qd_fleet::{Selection, Settings};
+
+use crate::text::is_path;
+
+#[derive(Debug, Clone, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Without a command, this opens the fleet pane, or prints the findings if the output is not a terminal.\n\
+                  The exit status is 3 if a host, or a part of its answer, is missing.\n\n\
+                  Examples:\n  qd fleet web{1..40} db1\n  qd fleet logs -i hosts.ini web /var/log/nginx --level error\n  \
+                  qd fleet run 'web*' -- uname -r"
+)]
+pub(crate) struct FleetArgs {
+    #[command(subcommand)]
+    pub(super) command: Option<FleetCommand>,
+    #[command(flatten)]
+    pub(super) findings: TableArgs,
+    /// Log for the pane's timeline: a file, directory, pattern or journal://[unit]; repeatable (default: the usual logs)
+    #[arg(long, value_name = "PATH")]
+    pub(super) path: Vec<String>,
+    /// Print the findings instead of opening a pane
+    #[arg(long)]
+    pub(super) headless: bool,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum FleetCommand {
+    /// Print what is wrong on which hosts, with equal findings folded
+    Findings(TableArgs),
+    /// Print the hosts' log entries merged by corrected time, or count them; filters run on the hosts
+    Logs(LogsArgs),
+    /// Search the hosts' files for a regular expression
+    Search(SearchArgs),
+    /// Print a Markdown report on the fleet and on each host
+    Report(HostArgs),
+    /// Print how hosts differ from their group in kernel, packages, listeners and failed units
+    Differences(TableArgs),
+    /// Run a command on each host and fold equal output; exits with 1 if it fails anywhere
+    Run(RunArgs),
+    /// Print the selected hosts without connecting to them
+    Hosts(TableArgs),
+    /// Open a login shell through the shared connection
+    #[command(hide = true)]
+    Shell {
+        /// The host, as [user@]host[:port]
+        host: String,
+        /// Option for ssh; repeatable
+        #[arg(long, value_name = "KEY=VALUE")]
+        ssh_option: Vec<String>,
+    },
+    /// Run a `qd search` whose paths are ssh:// locations
+    #[command(hide = true)]
+    SearchLocations {
+        /// The arguments of qd search
+        #[arg(last = true)]
+        arguments: Vec<String>,
+    },
+}
+
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Hosts and connections")]
+pub(super) struct ConnectArgs {
+    /// File that lists hosts, or - for standard input; repeatable
+    #[arg(long, value_name = "FILE")]
+    pub(super) file: Vec<PathBuf>,
+    /// Ansible inventory, among whose hosts and groups HOSTS then chooses; repeatable
+    #[arg(short, long, value_name = "FILE")]
+    pub(super) inventory: Vec<PathBuf>,
+    /// Hosts to leave out; repeatable
+    #[arg(short = 'x', long, value_name = "HOSTS")]
+    exclude: Vec<String>,
+    /// Maximum number of hosts that connect, or run a command, at once (default: 64)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) parallel: Option<u16>,
+    /// Time for a host to connect and start a shell, in seconds or with a unit (default: 15s)
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    pub(super) connect_timeout: Option<Duration>,
+    /// Time for a connected host to answer, in seconds or with a unit (default: 60s, and none for run)
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    pub(super) timeout: Option<Duration>,
+    /// Copy the collector to hosts without qd, without confirmation
+    #[arg(long, conflicts_with = "no_install")]
+    install: bool,
+    /// Never copy the collector; hosts without qd show only load, full disks and logs
+    #[arg(long)]
+    no_install: bool,
+    /// Collector to copy, such as one for another architecture; repeatable (default: qd-collector beside qd, or qd)
+    #[arg(long, value_name = "FILE")]
+    pub(super) collector: Vec<PathBuf>,
+    /// Work as root through sudo; its password is asked for once
+    #[arg(long)]
+    pub(super) sudo: bool,
+}
+
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let duration = parse_seconds(text).map_err(|error| error.message)?;
+    Some(duration)
+        .filter(|duration| !duration.is_zero())
+        .ok_or_else(|| "expected more than 0".to_owned())
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(super) struct HostArgs {
+    /// Hosts as [user@]host[:port], with ranges (web{1..40}, web[1-3,7]), patterns over ssh's configuration (web*), or
+    /// groups of an inventory
+    pub(super) hosts: Vec<String>,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct TableArgs {
+    #[command(flatten)]
+    pub(super) filter: FilterArgs,
+    #[command(flatten)]
+    pub(super) hosts: HostArgs,
+}
+
+const HOSTS_AND_PATHS: &str =
+    "Hosts as in qd fleet, and the paths to read there, which start with / or ~/ and may have wildcards";
+
+#[derive(Debug, Clone, Args)]
+#[command(mut_arg("hosts", |arg| arg.value_name("HOSTS|PATH").help(HOSTS_AND_PATHS)))]
+pub(super) struct LogsArgs {
+    /// Log to read: a file, directory, pattern or journal://[unit]; repeatable (default: the journal, /var/log, and the
+    /// logs that processes have open)
+    #[arg(long, value_name = "PATH")]
+    pub(super) path: Vec<String>,
+    /// Keep only entries that match this filter; repeatable
+    #[arg(short, long, value_name = "FILTER", allow_hyphen_values = true)]
+    pub(super) filter: Vec<String>,
+    /// Exclude entries that match this filter; repeatable
+    #[arg(short = 'F', long, value_name = "FILTER")]
+    pub(super) filter_out: Vec<String>,
+    /// Minimum log level, such as warn (default: all levels)
+    #[arg(long, value_name = "LEVEL")]
+    pub(super) level: Option<qd_core::Severity>,
+    #[command(flatten)]
+    pub(super) time: TimeArgs,
+    /// Print only the newest N entries (default: all, or 20 with --follow)
+    #[arg(long, value_name = "N", conflicts_with_all = ["count", "by", "patterns"], value_parser = clap::value_parser!(u32).range(..=100_000))]
+    pub(super) tail: Option<u32>,
+    /// Maximum number of results, from the start (0 prints all)
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 0)]
+    pub(super) limit: usize,
+    /// Keep printing new entries
+    #[arg(long, conflicts_with_all = ["count", "by", "patterns", "until"])]
+    pub(super) follow: bool,
+    /// Print the number of matching entries on each host
+    #[arg(long)]
+    pub(super) count: bool,
+    /// Count entries grouped by these fields, which may include `host`, `level` and `source`
+    #[arg(short, long, value_name = "FIELD", value_delimiter = ',')]
+    pub(super) by: Vec<String>,
+    /// Group entries into patterns, with their counts and hosts
+    #[arg(long, conflicts_with_all = ["count", "by"])]
+    pub(super) patterns: bool,
+    #[command(flatten)]
+    pub(super) hosts: HostArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+#[command(mut_arg("hosts", |arg| arg.value_name("HOSTS|PATH").help(HOSTS_AND_PATHS)))]
+pub(super) struct SearchArgs {
+    /// Regular expression
+    pub(super) pattern: String,
+    /// File, directory or pattern to search; repeatable (default: /var/log)
+    #[arg(long, value_name = "PATH")]
+    pub(super) path: Vec<String>,
+    /// Match regardless of case
+    #[arg(long)]
+    pub(super) ignore_case: bool,
+    /// Treat the pattern as literal text
+    #[arg(short = 'F', long)]
+    pub(super) fixed_strings: bool,
+    #[command(flatten)]
+    pub(super) hosts: HostArgs,
+    /// More of ripgrep's flags, such as -z or -g '*.log'
+    #[arg(last = true, value_name = "FLAG")]
+    pub(super) flags: Vec<String>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct RunArgs {
+    #[command(flatten)]
+    pub(super) hosts: HostArgs,
+    /// A program and its arguments, or one argument with a line for the host's shell
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    pub(super) command: Vec<String>,
+}
+
+impl ConnectArgs {
+    pub(super) fn may_install(&self) -> Option<bool> {
+        (self.install || self.no_install).then_some(self.install)
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        let mut settings = Settings::new(qd_pane::executable().into());
+        settings.parallel = self.parallel.map_or(settings.parallel, usize::from);
+        settings.connect_timeout = self.connect_timeout.unwrap_or(settings.connect_timeout);
+        settings.timeout = self.timeout.or(settings.timeout);
+        (settings.may_install, settings.uses_sudo) = (self.may_install(), self.sudo);
+        settings.collectors.clone_from(&self.collector);
+        settings
+    }
+}
+
+impl HostArgs {
+    /// Returns the selection. A list that only this process can read is part of its patterns.
+    pub(super) fn selection(&self) -> Result<Selection, Failure> {
+        let mut selection = Selection::default();
+        selection.patterns.clone_from(&self.hosts);
+        for hosts in &self.connect.exclude {
+            selection
+                .patterns
+                .extend(qd_ssh::ranges::split(hosts, ',').map(|part| format!("!{part}")));
+        }
+        for path in &self.connect.file {
+            let path = if path.as_os_str() == "-" {
+                "/dev/stdin".into()
+            } else {
+                std::path::absolute(path)?
+            };
+            match path.is_file() && !path.starts_with("/dev") && !path.starts_with("/proc") {
+                true => selection.files.push(path),
+                false => selection
+                    .patterns
+                    .extend(Selection::read_file(&path).map_err(Failure::usage)?),
+            }
+        }
+        selection.inventories = self
+            .connect
+            .inventory
+            .iter()
+            .map(std::path::absolute)
+            .collect::<Result<_, _>>()?;
+        Ok(selection)
+    }
+
+    /// Moves the paths out of the operands, also those of `ssh://HOSTS/PATH`, and returns them after `paths`.
+    pub(super) fn take_paths(&mut self, mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
+        paths.extend(self.hosts.extract_if(.., |word| is_path(word)));
+        let urls = self.hosts.iter().filter_map(|word| qd_ssh::Url::parse(word));
+        let mut own = Vec::from_iter(urls.map(|url| url.path.to_owned()).filter(|path| path.len() > 1));
+        own.dedup();
+        if own.len() > 1 {
+            return Err(Failure::usage(
+                "locations with different paths are unsupported: all hosts read the same paths",
+            ));
+        }
+        for word in &mut self.hosts {
+            *word = qd_ssh::Url::parse(word)
+                .map_or(word.as_str(), |url| url.hosts)
+                .to_owned();
+        }
+        paths.extend(own);
+        match paths.iter().find(|path| !is_path(path)) {
+            Some(path) => Err(Failure::usage(format!(
+                "invalid path `{path}`: expected one that starts with / or ~/"
+            ))),
+            None => Ok(paths),
+        }
+    }
+}

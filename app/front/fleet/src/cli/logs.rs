@@ -1,0 +1,369 @@
+//! `qd fleet logs`: merges the hosts' entries by time, or adds up their counts and patterns.
+
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, VecDeque},
+    io::{BufWriter, IsTerminal, Write},
+    time::Duration,
+};
+
+use futures::StreamExt;
+use qd_command::{Failure, output};
+use qd_core::Timestamp;
+use qd_fleet::{Group, GroupCounter};
+use qd_fleet_collector::{
+    logs::Filters,
+    protocol::{LogEntry, LogGroup, LogOutput, LogQuery, LogSummary, Message},
+};
+use qd_os::text::{escape_controls, escape_line};
+use serde_json::json;
+use tokio::sync::mpsc::{self, Receiver};
+
+use super::{
+    args::LogsArgs,
+    request::{INTERRUPTED, Notes, Request},
+};
+
+const HOST: &str = "host";
+const FOLLOW_TAIL: u32 = 20;
+/// New entries are held this long, so that those of slower hosts can be put before them.
+const REORDER_DELAY: Duration = Duration::from_millis(400);
+const MAX_REORDERED: usize = 10_000;
+
+/// The results of one host.
+struct Source {
+    messages: Receiver<Message>,
+    summary: Option<LogSummary>,
+    /// The time of its last entry that has one.
+    position: Timestamp,
+}
+
+impl Source {
+    /// Returns the next entry or group before the summary.
+    async fn next(&mut self) -> Option<Message> {
+        match self.messages.recv().await? {
+            Message::Summary(summary) => self.summary = Some(*summary),
+            other => return Some(other),
+        }
+        None
+    }
+
+    async fn next_entry(&mut self) -> Option<LogEntry> {
+        loop {
+            if let Message::Entry(entry) = self.next().await? {
+                self.position = entry.time.unwrap_or(self.position);
+                return Some(*entry);
+            }
+        }
+    }
+}
+
+/// Prints entries until the limit is reached or the output is closed.
+struct Printer<'a> {
+    request: &'a Request,
+    out: BufWriter<std::io::Stdout>,
+    is_json: bool,
+    is_terminal: bool,
+    left: usize,
+    result: std::io::Result<()>,
+    /// The hosts that had an entry cut.
+    cut: std::collections::BTreeSet<usize>,
+}
+
+impl Printer<'_> {
+    fn is_done(&self) -> bool {
+        self.left == 0 || self.result.is_err()
+    }
+
+    fn print(&mut self, index: usize, entry: &LogEntry) {
+        if self.is_done() {
+            return;
+        }
+        let host = self.request.name(index);
+        let text = if self.is_json {
+            let mut object = json!(entry);
+            (object[HOST], object["time"]) = (host.into(), entry.time.map(|time| time.to_string()).into());
+            output::json_line(&object)
+        } else {
+            // Every line has its host, so that none can pass for another host's.
+            String::from_iter(entry.text.split('\n').map(|line| format!("{host}: {line}\n")))
+        };
+        let text = if self.is_terminal {
+            escape_controls(&text)
+        } else {
+            text.as_str().into()
+        };
+        (self.left, self.result) = (self.left - 1, self.out.write_all(text.as_bytes()));
+        self.cut.extend(entry.is_cut.then_some(index));
+    }
+
+    fn flush(&mut self) {
+        if self.result.is_ok() {
+            self.result = self.out.flush();
+        }
+    }
+}
+
+fn build_query(args: &mut LogsArgs) -> Result<LogQuery, Failure> {
+    let mut query = LogQuery::default();
+    query.paths = args.hosts.take_paths(args.path.clone())?;
+    query.filters = args.filter.iter().cloned().chain(args.time.to_filter()?).collect();
+    query.exclusions.clone_from(&args.filter_out);
+    (query.level, query.follows, query.has_fields) = (args.level, args.follow, args.hosts.json);
+    let default_tail = (args.follow && args.time.since.is_none()).then_some(FOLLOW_TAIL);
+    (query.tail, query.now) = (args.tail.or(default_tail).map(|count| count as usize), qd_kit::now().at);
+    if args.count && args.by.is_empty() {
+        args.by.push(HOST.to_owned());
+    }
+    query.output = match &args.by[..] {
+        _ if args.patterns => LogOutput::Patterns,
+        [] => LogOutput::Entries,
+        fields => LogOutput::Counts(fields.iter().filter(|field| *field != HOST).cloned().collect()),
+    };
+    Filters::new(&query).map_err(Failure::usage)?;
+    Ok(query)
+}
+
+pub(super) fn run(mut args: LogsArgs) -> Result<(), Failure> {
+    let query = build_query(&mut args)?;
+    let (request, mut sources) = (Request::start(&args.hosts)?, Vec::new());
+    let tasks = request.spawn(|_, host| {
+        let ((results, messages), query) = (mpsc::channel(32), query.clone());
+        sources.push(Source {
+            messages,
+            summary: None,
+            position: Timestamp(i64::MIN),
+        });
+        async move { host.query_logs(query, &results).await }
+    });
+    let mut printer = Printer {
+        request: &request,
+        out: BufWriter::new(std::io::stdout()),
+        is_json: args.hosts.json,
+        is_terminal: std::io::stdout().is_terminal(),
+        left: if args.limit == 0 { usize::MAX } else { args.limit },
+        result: Ok(()),
+        cut: Default::default(),
+    };
+    let mut omitted = 0;
+    if query.output == LogOutput::Entries {
+        request.wait(merge(&mut sources, query.tail, &mut printer));
+    } else {
+        omitted = print_groups(&request, &mut sources, &args);
+    }
+    printer.flush();
+    let (mut own, mut tasks, mut ended) = (summarise(&mut sources), tasks, Vec::new());
+    let (matched, mistake) = (own.1, own.2.take());
+    if args.follow && !printer.is_done() {
+        // What is missing is reported now, since the command has no end.
+        request
+            .fold(&std::mem::take(&mut own.0.warnings))
+            .iter()
+            .chain(&request.fold(&own.0.missing))
+            .for_each(|line| output::print_stderr(line));
+        request.wait(follow(&mut sources, &mut tasks, &mut printer, &mut ended));
+    }
+    drop(sources);
+    let is_finished_early = printer.is_done();
+    if is_finished_early {
+        tasks.abort_all();
+    }
+    let mut notes = request.collect(tasks, |_, ()| {});
+    // A host that the user's limit or Ctrl-C has stopped is not missing.
+    notes
+        .missing
+        .retain(|(_, reason)| reason != INTERRUPTED || !is_finished_early && !args.follow);
+    notes.missing.extend(own.0.missing.into_iter().chain(ended));
+    notes.missing.extend(
+        printer
+            .cut
+            .iter()
+            .map(|index| (*index, "entries longer than 32 KiB were cut".to_owned())),
+    );
+    notes.warnings = own.0.warnings;
+    output::is_still_open(printer.result)?;
+    drop(printer.out);
+    if args.hosts.json {
+        request.print_missing_lines(&notes);
+    }
+    let finished = request.finish(&notes);
+    match mistake.filter(|_| matched == 0 && !args.follow) {
+        Some(mistake) => Err(Failure::usage(format!("invalid filter: {mistake}"))),
+        None if omitted > 0 => Err(Failure::new(
+            3,
+            format!("{omitted} entries in further groups are not listed"),
+        )),
+        None => finished,
+    }
+}
+
+/// Returns the notes of all summaries, the number of matches, and a probable mistake in a filter.
+fn summarise(sources: &mut [Source]) -> (Notes, u64, Option<String>) {
+    let (mut notes, mut matched, mut mistake) = (Notes::default(), 0_u64, None);
+    for (index, summary) in sources
+        .iter_mut()
+        .enumerate()
+        .filter_map(|(index, source)| Some((index, source.summary.take()?)))
+    {
+        notes
+            .missing
+            .extend(summary.omissions.into_iter().map(|text| (index, text)));
+        notes
+            .warnings
+            .extend(summary.warnings.into_iter().map(|text| (index, text)));
+        (matched, mistake) = (matched.saturating_add(summary.matched), mistake.or(summary.mistake));
+    }
+    (notes, matched, mistake)
+}
+
+/// Prints the entries up to the summaries in the order of their times. Each host sends its own in that order.
+async fn merge(sources: &mut [Source], tail: Option<usize>, printer: &mut Printer<'_>) {
+    let (mut heads, mut order, mut newest) = (Vec::new(), BinaryHeap::new(), VecDeque::new());
+    for (index, source) in sources.iter_mut().enumerate() {
+        heads.push(source.next_entry().await);
+        order.extend(heads[index].is_some().then_some(Reverse((source.position, index))));
+    }
+    while let Some(Reverse((_, index))) = order.pop().filter(|_| !printer.is_done()) {
+        if let Some(entry) = heads[index].take() {
+            match tail {
+                Some(_) => newest.push_back((index, entry)),
+                None => printer.print(index, &entry),
+            }
+            newest.drain(..newest.len().saturating_sub(tail.unwrap_or(0)));
+        }
+        heads[index] = sources[index].next_entry().await;
+        order.extend(
+            heads[index]
+                .is_some()
+                .then_some(Reverse((sources[index].position, index))),
+        );
+    }
+    newest.iter().for_each(|(index, entry)| printer.print(*index, entry));
+}
+
+type Tasks = tokio::task::JoinSet<(usize, Result<(), qd_fleet::HostError>)>;
+
+/// Prints new entries until all hosts have ended. Each of those is reported at once, and added to `ended`.
+async fn follow(
+    sources: &mut [Source],
+    tasks: &mut Tasks,
+    printer: &mut Printer<'_>,
+    ended: &mut Vec<(usize, String)>,
+) {
+    let streams = sources.iter_mut().enumerate().map(|(index, source)| {
+        futures::stream::poll_fn(move |cx| source.messages.poll_recv(cx).map(|message| Some((index, message?))))
+    });
+    let (mut messages, mut held) = (
+        futures::stream::select_all(streams),
+        Vec::<(usize, Box<LogEntry>)>::new(),
+    );
+    let mut due = tokio::time::Instant::now();
+    while !printer.is_done() && !(tasks.is_empty() && messages.is_empty() && held.is_empty()) {
+        tokio::select! {
+            Some(Ok((index, Err(error)))) = tasks.join_next() => {
+                output::print_stderr(&format!("{}: {error}", printer.request.name(index)));
+                ended.push((index, error.to_string()));
+            }
+            Some((index, message)) = messages.next(), if held.len() < MAX_REORDERED => match message {
+                Message::Entry(entry) => {
+                    due = if held.is_empty() { tokio::time::Instant::now() + REORDER_DELAY } else { due };
+                    held.push((index, entry));
+                }
+                Message::Skipped { lines } => {
+                    output::print_stderr(&format!("{}: about {lines} lines came too fast, and were skipped", printer.request.name(index)));
+                    let note = (index, "lines were skipped".to_owned());
+                    ended.extend(Some(note).filter(|note| !ended.contains(note)));
+                }
+                _ => {}
+            },
+            () = tokio::time::sleep_until(due), if !held.is_empty() => {
+                held.sort_by_key(|(_, entry)| entry.time);
+                held.drain(..).for_each(|(index, entry)| printer.print(index, &entry));
+                printer.flush();
+            }
+            else => {}
+        }
+    }
+}
+
+/// Prints the sums of all hosts. Returns the number of entries in groups that were too many to keep.
+fn print_groups(request: &Request, sources: &mut [Source], args: &LogsArgs) -> u64 {
+    let (mut counter, host_column) = (GroupCounter::default(), args.by.iter().position(|field| field == HOST));
+    let width = if args.patterns {
+        1
+    } else {
+        args.by.len() - usize::from(host_column.is_some())
+    };
+    request.wait(async {
+        for (index, source) in sources.iter_mut().enumerate() {
+            while let Some(message) = source.next().await {
+                let Message::Group(mut group) = message else { continue };
+                group.values.resize(width, String::new());
+                host_column.inspect(|column| group.values.insert(*column, request.name(index).to_owned()));
+                counter.add(index, *group);
+            }
+        }
+    });
+    let mut groups = counter.sorted();
+    groups.truncate(if args.limit == 0 { usize::MAX } else { args.limit });
+    let names = if args.patterns {
+        vec!["pattern".to_owned()]
+    } else {
+        args.by.clone()
+    };
+    let hosts =
+        |group: &Group| Vec::from_iter(group.counts.iter().map(|(index, count)| (request.name(*index), *count)));
+    if args.hosts.json {
+        for group in groups {
+            let LogGroup {
+                count,
+                level,
+                first,
+                last,
+                filter,
+                values,
+                ..
+            } = &group.total;
+            let [first, last] = [first, last].map(|time| time.map(|time| time.to_string()));
+            let mut object = if args.patterns {
+                json!({"level": level, "first": first, "last": last, "filter": filter})
+            } else {
+                json!({})
+            };
+            names
+                .iter()
+                .zip(values)
+                .for_each(|(name, value)| object[name] = value.as_str().into());
+            (object["count"], object["hosts"]) = ((*count).into(), hosts(group).into_iter().collect());
+            output::print_json(&object);
+        }
+        return counter.omitted();
+    }
+    let row = |group: &Group| {
+        let folded = host_column
+            .is_none()
+            .then(|| qd_ssh::ranges::fold(hosts(group).into_iter().map(|(name, _)| name)));
+        let level = args
+            .patterns
+            .then(|| group.total.level.map_or("-", |level| level.name()).to_owned());
+        let values = group.total.values.iter().map(|value| escape_line(value));
+        Vec::from_iter(
+            [group.total.count.to_string()]
+                .into_iter()
+                .chain(folded)
+                .chain(level)
+                .chain(values),
+        )
+    };
+    let first = ["count"]
+        .into_iter()
+        .chain(host_column.is_none().then_some("hosts"))
+        .chain(args.patterns.then_some("level"));
+    let header = Vec::from_iter(first.chain(names.iter().map(String::as_str)).map(str::to_uppercase));
+    output::print_data(&output::table(
+        &header,
+        &Vec::from_iter(groups.into_iter().map(row)),
+        0..1,
+    ));
+    counter.omitted()
+}

@@ -1,0 +1,134 @@
+//! `qd fleet run`: runs a command on every host, and folds equal output as `clush -b` does.
+
+use std::collections::HashMap;
+
+use qd_command::{Failure, output};
+use qd_fleet::RunOutput;
+use qd_os::text::shell_quote;
+use qd_ssh::ranges;
+use serde_json::json;
+
+use super::{
+    args::RunArgs,
+    request::{self, INTERRUPTED, Request},
+};
+
+/// The most bytes of distinct output that are kept.
+const MAX_TOTAL_BYTES: usize = 512 << 20;
+const RULE: &str = "---------------";
+
+/// Returns the line for the host's shell. Several words stay the words that they are.
+fn command_line(words: &[String]) -> String {
+    match words {
+        [line] => line.clone(),
+        _ => Vec::from_iter(words.iter().map(|word| shell_quote(word))).join(" "),
+    }
+}
+
+/// Groups hosts by a part of their results, the largest group first.
+fn group<'a, K: Eq + std::hash::Hash>(
+    results: &'a HashMap<RunOutput, Vec<usize>>,
+    key: impl Fn(&'a RunOutput) -> K,
+) -> Vec<(K, Vec<usize>)> {
+    let mut groups = HashMap::<K, Vec<usize>>::new();
+    results
+        .iter()
+        .for_each(|(output, hosts)| groups.entry(key(output)).or_default().extend(hosts));
+    let mut groups = Vec::from_iter(groups);
+    groups.iter_mut().for_each(|(_, hosts)| hosts.sort_unstable());
+    groups.sort_by_key(|(_, hosts)| (std::cmp::Reverse(hosts.len()), hosts[0]));
+    groups
+}
+
+pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
+    let mut settings = args.hosts.connect.settings();
+    settings.timeout = args.hosts.connect.timeout;
+    let (request, command) = (
+        Request::new(request::resolve(&args.hosts)?, settings)?,
+        command_line(&args.command),
+    );
+    let tasks = request.spawn(|_, host| {
+        let command = command.clone();
+        async move { host.run(&command).await }
+    });
+    let (mut results, mut bytes) = (HashMap::<RunOutput, Vec<usize>>::new(), 0);
+    let mut notes = request.collect(tasks, |index, mut result| {
+        let size = if results.contains_key(&result) {
+            0
+        } else {
+            result.stdout.len() + result.stderr.len()
+        };
+        if bytes + size > MAX_TOTAL_BYTES {
+            (result.stdout, result.stderr) = (Vec::new(), Vec::new());
+            result.problem = Some("the output was dropped: all hosts together printed more than 512 MiB".to_owned());
+        } else {
+            bytes += size;
+        }
+        results.entry(result).or_default().push(index);
+    });
+    for (_, reason) in notes.missing.iter_mut().filter(|(_, reason)| reason == INTERRUPTED) {
+        reason.push_str("; the command may still be running");
+    }
+    for (result, hosts) in &results {
+        notes
+            .missing
+            .extend(hosts.iter().filter_map(|index| Some((*index, result.problem.clone()?))));
+        let status = result.status.filter(|status| *status != 0);
+        notes.warnings.extend(
+            hosts
+                .iter()
+                .filter_map(|index| Some((*index, format!("exit status {}", status?)))),
+        );
+    }
+    let names = |hosts: &[usize]| Vec::from_iter(hosts.iter().map(|index| request.name(*index)));
+    if args.hosts.json {
+        let to_json = |(result, hosts): (&RunOutput, Vec<usize>)| {
+            json!({
+                "hosts": names(&hosts),
+                "status": result.status,
+                "stdout": String::from_utf8_lossy(&result.stdout),
+                "stderr": String::from_utf8_lossy(&result.stderr),
+            })
+        };
+        let groups = Vec::from_iter(group(&results, |result| result).into_iter().map(to_json));
+        output::print_json(&json!({"results": groups, "missing": request.missing_json(&notes)}));
+    } else {
+        let groups = group(&results, |result| &result.stdout);
+        // Hosts that print nothing are shown only beside those that do.
+        for (text, hosts) in groups.iter().filter(|(text, _)| !text.is_empty() || groups.len() > 1) {
+            let end = if text.is_empty() || text.ends_with(b"\n") {
+                ""
+            } else {
+                "\n"
+            };
+            output::print_data(&format!(
+                "{RULE}\n{} ({})\n{RULE}\n",
+                ranges::fold(names(hosts)),
+                hosts.len()
+            ));
+            output::print_data(text);
+            output::print(end);
+        }
+        for (text, hosts) in group(&results, |result| &result.stderr) {
+            let hosts = ranges::fold(names(&hosts));
+            String::from_utf8_lossy(text)
+                .lines()
+                .for_each(|line| output::print_stderr(&format!("{hosts}: {line}")));
+        }
+    }
+    let has_failed = !notes.warnings.is_empty();
+    request.finish(&notes)?;
+    Failure::check_status(has_failed.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_word_is_shell_text_and_several_are_quoted() {
+        let line = |words: &[&str]| command_line(&Vec::from_iter(words.iter().map(|word| (*word).to_owned())));
+        assert_eq!(line(&["df | tail -1"]), "df | tail -1");
+        assert_eq!(line(&["grep", "a b", "$HOME;"]), "grep 'a b' '$HOME;'");
+    }
+}

@@ -1,0 +1,143 @@
+//! The fleet pane: hosts, their folded findings, their differences, and one timeline of their logs.
+
+mod actions;
+mod detail;
+mod rows;
+mod view;
+
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
+
+use qd_core::Policy;
+use qd_fleet::{FleetConfig, FleetEngine, LogRequest, Question, Selection, Settings, Snapshot};
+use qd_kit::{Field, FieldKind, Tab};
+use qd_mux::PaneSpec;
+use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, base_dir, option, view::EngineGuard};
+
+use crate::cli::args::parse_timeout;
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new("fleet", "many hosts at once, through ssh", open);
+    kind.templates = &[PaneTemplate {
+        name: "fleet",
+        description: "show which of many hosts have which problem",
+        fields: &[
+            Field::new(
+                "hosts",
+                FieldKind::Text,
+                "Names, ranges, patterns over ssh's configuration, or an inventory's groups: web{1..40} db*",
+            ),
+            Field::new("inventory", FieldKind::Path, "Ansible inventory (optional)"),
+        ],
+    }];
+    kind.time_mode = TimeMode::Recorded;
+    // A restored session must not log in to hosts unasked.
+    kind.needs_confirmation = |_| true;
+    kind
+};
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+const HOSTS: usize = 0;
+const FINDINGS: usize = 1;
+const DIFFERENCES: usize = 2;
+const LOGS: usize = 3;
+const PATTERNS: usize = 4;
+const TABS: &[Tab] = &[
+    Tab::table("Hosts", rows::HOST_COLUMNS).table_first(),
+    Tab::table("Findings", rows::FINDING_COLUMNS),
+    Tab::table("Differences", rows::DIFFERENCE_COLUMNS),
+    Tab::table("Logs", rows::LOG_COLUMNS).following(),
+    Tab::table("Patterns", rows::PATTERN_COLUMNS),
+];
+
+struct FleetView {
+    handle: EngineGuard<FleetEngine>,
+    snapshot: Arc<Snapshot>,
+    /// The hosts as the user named them.
+    subject: String,
+    /// Changes with the rows of each tab.
+    versions: [u64; TABS.len()],
+    /// The tab that is shown.
+    tab: usize,
+    marks: BTreeSet<usize>,
+    /// The selected key while the user has not moved. It stays on the first row, where the culprits appear.
+    pinned: Option<String>,
+    /// The host whose differences are listed, instead of all.
+    compared: Option<usize>,
+    has_compared: bool,
+    /// The hosts of the timeline, instead of all.
+    log_hosts: Option<Vec<usize>>,
+    log_paths: Vec<String>,
+    log_filter: String,
+    entries: rows::Entries,
+    /// The queries of the tabs `LOGS` and `PATTERNS` that the engine runs.
+    requests: [Option<LogRequest>; 2],
+    /// The question that is on the screen.
+    question: Option<Question>,
+}
+
+fn lines<'s>(spec: &'s PaneSpec, key: &str) -> impl Iterator<Item = &'s str> {
+    option(spec, key)
+        .into_iter()
+        .flat_map(str::lines)
+        .filter(|line| !line.is_empty())
+}
+
+/// Parses an option, if it is set.
+fn parse<T, E: ToString>(spec: &PaneSpec, key: &str, parse: fn(&str) -> Result<T, E>) -> Result<Option<T>, Refused> {
+    let invalid = |error: E| Refused(format!("invalid `{key}` option: {}", error.to_string()));
+    option(spec, key).map(parse).transpose().map_err(invalid)
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let paths = |key| Vec::from_iter(lines(spec, key).map(|path| base_dir(spec).join(qd_os::path::expand(path))));
+    let mut selection = Selection::default();
+    selection.patterns = lines(spec, "hosts")
+        .flat_map(str::split_whitespace)
+        .map(str::to_owned)
+        .collect();
+    (selection.files, selection.inventories) = (paths("file"), paths("inventory"));
+    let files = selection.files.iter().chain(&selection.inventories);
+    let files = files.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
+    // A shell has expanded the ranges that the user typed.
+    let is_name = |word: &&str| qd_ssh::Destination::parse(word).is_ok();
+    let (names, others): (Vec<_>, Vec<_>) = selection.patterns.iter().map(String::as_str).partition(is_name);
+    let folded = (!names.is_empty()).then(|| qd_ssh::ranges::fold(names));
+    let subject = Vec::from_iter(
+        folded
+            .into_iter()
+            .chain(others.into_iter().map(str::to_owned))
+            .chain(files),
+    )
+    .join(" ");
+    if subject.is_empty() {
+        return Err("a fleet pane needs `hosts`, `file` or `inventory`".into());
+    }
+    let mut settings = Settings::new(PathBuf::from(qd_pane::executable()));
+    (settings.is_interactive, settings.collectors) = (true, paths("collector"));
+    settings.may_install = parse(spec, "install", str::parse)?;
+    settings.uses_sudo = parse(spec, "sudo", str::parse)?.unwrap_or(false);
+    settings.parallel =
+        parse(spec, "parallel", str::parse::<std::num::NonZeroU16>)?.map_or(settings.parallel, |n| n.get().into());
+    settings.connect_timeout = parse(spec, "connect_timeout", parse_timeout)?.unwrap_or(settings.connect_timeout);
+    settings.timeout = parse(spec, "timeout", parse_timeout)?.or(settings.timeout);
+    let config = FleetConfig::new(selection, settings);
+    let view = FleetView {
+        handle: EngineGuard::start(context, config, Policy::default(), SHUTDOWN_TIMEOUT)?,
+        snapshot: Arc::default(),
+        subject,
+        versions: Default::default(),
+        tab: HOSTS,
+        marks: BTreeSet::new(),
+        pinned: Some(String::new()),
+        compared: None,
+        has_compared: false,
+        log_hosts: None,
+        log_paths: lines(spec, "logs").map(str::to_owned).collect(),
+        log_filter: String::new(),
+        entries: rows::Entries::default(),
+        requests: [None, None],
+        question: None,
+    };
+    Ok(Box::new(context.pane(view, spec)?))
+}

@@ -1,0 +1,108 @@
+//! Joins rows into entries, and keeps the newest ones.
+
+use std::collections::VecDeque;
+
+use qd_logs_view::{Row, field_json};
+
+use crate::protocol::{LogEntry, MAX_ENTRY_BYTES, clip};
+
+/// The entries that are kept unparsed. Each holds on to a block of its log.
+const MAX_UNPARSED: usize = 1024;
+
+/// The rows of an entry. Most matches are dropped again, so they are parsed only when they are sent.
+pub(super) struct RawEntry {
+    head: Row,
+    continuation: String,
+}
+
+impl RawEntry {
+    pub(super) fn source(&self) -> u32 {
+        self.head.pos.source
+    }
+
+    pub(super) fn parse(self, source: &str, has_fields: bool) -> LogEntry {
+        let text = self.head.text();
+        let parsed = self.head.parse(&text);
+        let body = parsed.unescaped.as_deref().or(text.get(parsed.body.clone()));
+        let mut entry = LogEntry {
+            time: self.head.time,
+            level: self.head.level,
+            source: source.to_owned(),
+            text: [&*text, &self.continuation].concat(),
+            body: body.filter(|body| !body.is_empty()).unwrap_or(&text).to_owned(),
+            ..LogEntry::default()
+        };
+        entry.is_cut = clip(&mut entry.text, MAX_ENTRY_BYTES) | clip(&mut entry.body, MAX_ENTRY_BYTES) | self.head.cut;
+        let fields = parsed
+            .fields
+            .iter()
+            .map(|field| (field.name.to_string(), field_json(&field.value)));
+        entry.fields = (has_fields && !entry.is_cut).then(|| fields.collect());
+        // The names of nested fields repeat their parents, so they can be far longer than the line.
+        let size = |fields: &serde_json::Map<_, _>| fields.keys().map(String::len).sum::<usize>();
+        entry.is_cut |= entry.fields.take_if(|fields| size(fields) > MAX_ENTRY_BYTES).is_some();
+        entry
+    }
+}
+
+/// The entry whose rows are being read.
+#[derive(Default)]
+pub(super) struct Joiner(Option<RawEntry>);
+
+impl Joiner {
+    /// Adds a row, and returns the entry before it if that is complete.
+    pub(super) fn push(&mut self, row: &Row) -> Option<RawEntry> {
+        match &mut self.0 {
+            Some(entry) if row.continues && entry.source() == row.pos.source => {
+                if entry.continuation.len() <= MAX_ENTRY_BYTES {
+                    entry.continuation.extend(["\n", &row.text()]);
+                }
+                None
+            }
+            _ => self.0.replace(RawEntry {
+                head: row.clone(),
+                continuation: String::new(),
+            }),
+        }
+    }
+
+    pub(super) fn finish(&mut self) -> Option<RawEntry> {
+        self.0.take()
+    }
+}
+
+/// The last entries that were added.
+pub(super) struct Newest {
+    limit: usize,
+    older: VecDeque<LogEntry>,
+    newer: VecDeque<RawEntry>,
+    pub(super) dropped: u64,
+}
+
+impl Newest {
+    pub(super) fn new(limit: usize) -> Self {
+        Self {
+            limit,
+            older: VecDeque::new(),
+            newer: VecDeque::new(),
+            dropped: 0,
+        }
+    }
+
+    pub(super) fn push(&mut self, entry: RawEntry, parse: &dyn Fn(RawEntry) -> LogEntry) {
+        self.newer.push_back(entry);
+        if self.older.len() + self.newer.len() > self.limit {
+            self.dropped += 1;
+            if self.older.pop_front().is_none() {
+                self.newer.pop_front();
+            }
+        }
+        if self.newer.len() > MAX_UNPARSED {
+            self.older.extend(self.newer.pop_front().map(parse));
+        }
+    }
+
+    pub(super) fn into_entries(self, parse: &dyn Fn(RawEntry) -> LogEntry) -> impl Iterator<Item = LogEntry> {
+        self.older.into_iter().chain(self.newer.into_iter().map(parse))
+    }
+}

@@ -1,0 +1,294 @@
+//! Runs a query on logs. qd runs the same code on the text of a host that has no collector.
+
+mod entries;
+mod filters;
+mod sources;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::HashMap,
+    io::{self, Cursor},
+    time::Duration,
+};
+
+use entries::{Joiner, Newest, RawEntry};
+pub use filters::{Filters, schema};
+use jiff::tz::TimeZone;
+use qd_core::Timestamp;
+use qd_logs_patterns::PatternCounter;
+pub use qd_logs_view::MAX_GROUPS;
+use qd_logs_view::{Aggregate, Options, Row, Tail, View};
+use sources::Sources;
+pub use sources::{
+    DEFAULT_FILES, JOURNAL, JOURNAL_COPIES, JOURNAL_FILES, JOURNAL_PERIOD, JOURNAL_WARNING, is_compressed,
+};
+
+use crate::protocol::{LogGroup, LogOutput, LogQuery, LogSummary, MAX_TEXT_BYTES, Message, clip};
+
+const FOLLOWS_PER_SECOND: usize = 4;
+/// The most lines that are read from one log before the others get their turn.
+const MAX_BATCH_LINES: usize = 10_000;
+/// The longest value or pattern of a group, in bytes.
+const MAX_VALUE_BYTES: usize = 4 << 10;
+/// The most omissions, and the most warnings, in a summary.
+pub const MAX_NOTES: usize = 20;
+
+/// The failure of a query.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A filter cannot be used.
+    #[error("invalid filter: {0}")]
+    Filter(String),
+    /// A log cannot be read.
+    #[error(transparent)]
+    Read(#[from] qd_logs_view::Error),
+    /// The results cannot be sent.
+    #[error("cannot send the results: {0}")]
+    Send(#[from] io::Error),
+}
+
+/// The receiver of a query's results.
+pub trait Sink {
+    /// Sends or buffers a message.
+    fn send(&mut self, message: Message) -> io::Result<()>;
+
+    /// Sends what is buffered.
+    fn flush(&mut self) -> io::Result<()>;
+}
+
+impl Sink for Vec<Message> {
+    fn send(&mut self, message: Message) -> io::Result<()> {
+        self.push(message);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn open(view: &View, sources: &Sources, journal_start: Timestamp, omissions: &mut Vec<String>) {
+    let files = sources.files.iter().map(|path| view.add_path(path).err());
+    let journals = sources
+        .units
+        .iter()
+        .map(|unit| view.add_journal(unit, journal_start).err());
+    omissions.extend(files.chain(journals).flatten().map(|error| error.to_string()));
+}
+
+/// Runs a query on this machine. One that follows returns only on an error.
+pub(crate) fn run(query: &LogQuery, sink: &mut dyn Sink) -> Result<(), Error> {
+    let (filters, mut summary) = (Filters::new(query)?, LogSummary::default());
+    let on_host = |time: Timestamp| Timestamp(time.0.saturating_add(query.clock_offset));
+    let mut sources = Sources::find(query, filters.since.map(on_host), &mut summary);
+    if filters.since.is_none() && !sources.units.is_empty() {
+        summary.warnings.push(JOURNAL_WARNING.to_owned());
+    }
+    let past = View::for_queries(Options::default())?;
+    // The tail starts first, so that no line falls between the two. The past then leaves out what the tail returns.
+    let mut tail = None;
+    let all_files = sources.files.clone();
+    if query.follows {
+        sources.files.retain(|path| !is_compressed(&path.to_string_lossy()));
+        let live = View::new(Options::default())?;
+        open(
+            &live,
+            &sources,
+            on_host(query.now.before(Duration::from_secs(5))),
+            &mut Vec::new(),
+        );
+        filters.apply(&live, query)?;
+        tail = Some((Tail::new(live.clone(), query.now).filtered(), live));
+    }
+    sources.files = all_files;
+    let journal_start = on_host(filters.since.unwrap_or(query.now.before(JOURNAL_PERIOD)));
+    open(&past, &sources, journal_start, &mut summary.omissions);
+    let boundary = tail.as_ref().map(|(tail, _)| (tail.offsets(), tail.since()));
+    let is_past = |source: &str, row: &Row| match &boundary {
+        Some((offsets, since)) if !is_compressed(source) => {
+            (offsets.get(source)).map_or(row.time < Some(*since), |offset| row.offset < *offset)
+        }
+        _ => true,
+    };
+    send_results(&past, query, &filters, summary, &is_past, sink)?;
+    drop(past);
+    tail.map_or(Ok(()), |(tail, live)| follow(tail, &live, query, sink))
+}
+
+/// Runs a query on the texts of logs, each with its name. `zone` is that of times which name none.
+pub fn run_on_texts(
+    query: &LogQuery,
+    texts: Vec<(String, Vec<u8>)>,
+    zone: TimeZone,
+    summary: LogSummary,
+    sink: &mut dyn Sink,
+) -> Result<(), Error> {
+    let view = View::for_queries(Options {
+        zone,
+        ..Options::default()
+    })?;
+    for (name, text) in texts {
+        view.add_reader(&name, Box::new(Cursor::new(text)))?;
+    }
+    send_results(&view, query, &Filters::new(query)?, summary, &|_, _| true, sink)
+}
+
+fn names(view: &View) -> HashMap<u32, String> {
+    let snapshot = view.snapshot();
+    snapshot
+        .sources
+        .iter()
+        .map(|source| (source.id, source.name.clone()))
+        .collect()
+}
+
+fn send_results(
+    view: &View,
+    query: &LogQuery,
+    filters: &Filters,
+    mut summary: LogSummary,
+    is_wanted: &dyn Fn(&str, &Row) -> bool,
+    sink: &mut dyn Sink,
+) -> Result<(), Error> {
+    filters.apply(view, query)?;
+    let groups = match &query.output {
+        LogOutput::Entries => send_entries(view, query, is_wanted, &mut summary, sink).map(|()| Vec::new()),
+        LogOutput::Counts(fields) => count(view, fields, &mut summary),
+        LogOutput::Patterns => find_patterns(view, &mut summary),
+    };
+    for mut group in groups? {
+        summary.matched += group.count;
+        group
+            .values
+            .iter_mut()
+            .for_each(|value| _ = clip(value, MAX_VALUE_BYTES));
+        sink.send(Message::Group(Box::new(group)))?;
+    }
+    for source in &view.snapshot().sources {
+        let named = |text: &String| format!("{}: {text}", source.name);
+        summary.omissions.extend(source.omissions.iter().map(named));
+        summary.warnings.extend(source.warnings.iter().map(named));
+        if filters.has_bounds && !source.has_times && source.len > 0 && !query.paths.is_empty() {
+            summary.warnings.push(format!(
+                "{}: it has no timestamps, so time filters do not apply",
+                source.name
+            ));
+        }
+    }
+    summary.mistake = filters.mistake();
+    for notes in [&mut summary.omissions, &mut summary.warnings] {
+        if let count @ 2.. = (notes.len() + 1).saturating_sub(MAX_NOTES) {
+            notes.splice(MAX_NOTES - 1.., [format!("{count} more logs have a problem")]);
+        }
+        notes.iter_mut().for_each(|note| _ = clip(note, MAX_TEXT_BYTES));
+    }
+    sink.send(Message::Summary(Box::new(summary)))?;
+    Ok(sink.flush()?)
+}
+
+fn send_entries(
+    view: &View,
+    query: &LogQuery,
+    is_wanted: &dyn Fn(&str, &Row) -> bool,
+    summary: &mut LogSummary,
+    sink: &mut dyn Sink,
+) -> Result<(), Error> {
+    let names = names(view);
+    let name = |id: u32| names.get(&id).map_or("", String::as_str);
+    let parse = |entry: RawEntry| {
+        let source = name(entry.source());
+        entry.parse(source, query.has_fields)
+    };
+    let (mut joiner, mut newest, mut sent) = (Joiner::default(), query.tail.map(Newest::new), Ok(()));
+    let mut add = |entry: Option<RawEntry>| {
+        summary.matched += u64::from(entry.is_some());
+        match (entry, &mut newest) {
+            (Some(entry), Some(newest)) => newest.push(entry, &parse),
+            (Some(entry), None) if sent.is_ok() => sent = sink.send(Message::Entry(Box::new(parse(entry)))),
+            _ => {}
+        }
+        sent.is_ok()
+    };
+    view.each(&|| false, &mut |row| {
+        Ok(!is_wanted(name(row.pos.source), row) || add(joiner.push(row)))
+    })?;
+    add(joiner.finish());
+    sent?;
+    let mut kept = newest.into_iter().flat_map(|newest| newest.into_entries(&parse));
+    Ok(kept.try_for_each(|entry| sink.send(Message::Entry(Box::new(entry))))?)
+}
+
+fn count(view: &View, fields: &[String], summary: &mut LogSummary) -> Result<Vec<LogGroup>, Error> {
+    let aggregate = Aggregate {
+        by: fields.to_vec(),
+        ..Aggregate::default()
+    };
+    let table = view.aggregate(&aggregate, &|| false)?;
+    summary.omissions.extend(table.note);
+    let group = |row: &Vec<qd_core::Value>| {
+        let (qd_core::Value::Uint(count), values) = row.split_last()? else {
+            return None;
+        };
+        Some(LogGroup {
+            values: values.iter().map(ToString::to_string).collect(),
+            count: *count,
+            ..LogGroup::default()
+        })
+    };
+    Ok(table.rows.iter().filter_map(group).collect())
+}
+
+fn find_patterns(view: &View, summary: &mut LogSummary) -> Result<Vec<LogGroup>, Error> {
+    let mut counter = PatternCounter::default();
+    view.each(&|| false, &mut |row| {
+        counter.add(row);
+        Ok(true)
+    })?;
+    let report = counter.report(None);
+    if report.ungrouped > 0 {
+        summary.omissions.push(format!(
+            "{} entries are in no pattern: there are too many",
+            report.ungrouped
+        ));
+    }
+    let group = |pattern: qd_logs_patterns::PatternSummary| LogGroup {
+        values: vec![pattern.template],
+        count: pattern.count,
+        level: pattern.level,
+        first: pattern.first,
+        last: pattern.last,
+        filter: Some(pattern.filter)
+            .filter(|text| text.len() <= MAX_VALUE_BYTES)
+            .unwrap_or_default(),
+    };
+    Ok(report.patterns.into_iter().map(group).collect())
+}
+
+fn follow(mut tail: Tail, view: &View, query: &LogQuery, sink: &mut dyn Sink) -> Result<(), Error> {
+    let limit = query
+        .max_rate
+        .map_or(usize::MAX, |rate| rate.div_ceil(FOLLOWS_PER_SECOND));
+    loop {
+        let (mut joiner, mut rows, mut newest) = (Joiner::default(), Vec::new(), Newest::new(limit));
+        let (skipped, has_more) = tail.read(MAX_BATCH_LINES, |_, row| rows.extend(joiner.push(&row)));
+        rows.extend(joiner.finish());
+        let names = if rows.is_empty() { HashMap::new() } else { names(view) };
+        let parse = |entry: RawEntry| {
+            let source = names.get(&entry.source()).map_or("", String::as_str);
+            entry.parse(source, query.has_fields)
+        };
+        rows.into_iter().for_each(|entry| newest.push(entry, &parse));
+        if let lines @ 1.. = skipped + newest.dropped {
+            sink.send(Message::Skipped { lines })?;
+        }
+        for entry in newest.into_entries(&parse) {
+            sink.send(Message::Entry(Box::new(entry)))?;
+        }
+        sink.flush()?;
+        if !has_more || query.max_rate.is_some() {
+            std::thread::sleep(Duration::from_secs(1) / FOLLOWS_PER_SECOND as u32);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Finds the logs that a query reads.
+
+use std::{
+    collections::HashSet,
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use qd_core::Timestamp;
+
+use crate::protocol::{LogQuery, LogSummary};
+
+/// The start of a journal's location.
+pub const JOURNAL: &str = "journal://";
+/// The files that are read if a query names none.
+pub const DEFAULT_FILES: [&str; 7] = [
+    "/var/log/*.log",
+    "/var/log/*/*.log",
+    "/var/log/*/*_log",
+    "/var/log/syslog",
+    "/var/log/messages",
+    "/var/log/secure",
+    "/var/log/maillog",
+];
+/// The files in `/var/log` to which a syslog daemon copies the journal.
+pub const JOURNAL_COPIES: [&str; 10] = [
+    "syslog",
+    "messages",
+    "secure",
+    "maillog",
+    "auth.log",
+    "kern.log",
+    "daemon.log",
+    "user.log",
+    "cron.log",
+    "mail.log",
+];
+/// Files of which one is readable if the system's journal is.
+pub const JOURNAL_FILES: [&str; 2] = ["/run/log/journal/*/system.journal", "/var/log/journal/*/system.journal"];
+/// How much of a journal is read if a query has no start.
+pub const JOURNAL_PERIOD: Duration = Duration::from_secs(3600);
+/// The warning about that limit.
+pub const JOURNAL_WARNING: &str = "only the journal's last hour was read; set a start time for more";
+/// The most files in one query, newest first.
+const MAX_FILES: usize = 256;
+
+/// The logs of a query.
+#[derive(Default)]
+pub(super) struct Sources {
+    pub(super) files: Vec<PathBuf>,
+    /// The units of journals. An empty name is the whole journal.
+    pub(super) units: Vec<String>,
+}
+
+/// Returns whether a file's name is that of an archive.
+pub fn is_compressed(name: &str) -> bool {
+    [".gz", ".zst", ".xz", ".bz2"]
+        .iter()
+        .any(|suffix| name.ends_with(suffix))
+}
+
+fn matching(pattern: &str) -> Vec<PathBuf> {
+    glob::glob(pattern).into_iter().flatten().flatten().collect()
+}
+
+fn is_text(path: &Path) -> io::Result<bool> {
+    let mut head = Vec::new();
+    File::open(path)?.take(512).read_to_end(&mut head)?;
+    // A file that was truncated while open starts with NULs alone, and UTF-16 has a byte order mark.
+    let start = head.iter().position(|byte| *byte != 0).unwrap_or(head.len());
+    let is_utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
+    Ok(is_compressed(&path.to_string_lossy()) || is_utf16 || !head[start..].contains(&0))
+}
+
+/// Returns the logs that the processes of this mount namespace have open.
+fn open_logs() -> Vec<PathBuf> {
+    let own = fs::read_link("/proc/self/ns/mnt").ok();
+    let is_neighbour = |pid: &u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok() == own;
+    let neighbours = qd_os::process::pids().filter(is_neighbour);
+    let descriptors =
+        neighbours.flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().take(4096));
+    let targets = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+    let is_log = |path: &PathBuf| path.is_absolute() && qd_host_discovery::is_log_name(&path.to_string_lossy());
+    targets.filter(is_log).collect()
+}
+
+impl Sources {
+    /// Finds a query's logs. `since` is on the host's clock.
+    pub(super) fn find(query: &LogQuery, since: Option<Timestamp>, summary: &mut LogSummary) -> Self {
+        let mut sources = Self::default();
+        // Each file, and whether it was named itself.
+        let mut files = Vec::new();
+        if query.paths.is_empty() {
+            files.extend(sources.add_defaults(since).into_iter().map(|path| (path, false)));
+        }
+        for text in &query.paths {
+            if let Some(unit) = text.strip_prefix(JOURNAL) {
+                sources.units.push(unit.to_owned());
+                continue;
+            }
+            let home = text.strip_prefix("~/").zip(std::env::home_dir());
+            let path = home.map_or_else(|| PathBuf::from(text), |(rest, home)| home.join(rest));
+            let found = if path.exists() {
+                Vec::new()
+            } else {
+                matching(&path.to_string_lossy())
+            };
+            for path in if found.is_empty() { vec![path] } else { found } {
+                match fs::read_dir(&path) {
+                    Ok(entries) => files.extend(entries.flatten().map(|entry| (entry.path(), false))),
+                    Err(_) => files.push((path, true)),
+                }
+            }
+        }
+        let unreadable = sources.add_files(files, since, summary);
+        if query.paths.is_empty() && !unreadable.is_empty() {
+            summary
+                .warnings
+                .push("some logs need sudo, and were not read".to_owned());
+        } else {
+            summary.omissions.extend(unreadable);
+        }
+        if query.paths.is_empty() && sources.files.is_empty() && sources.units.is_empty() {
+            summary
+                .warnings
+                .push("no readable log was found; name a path".to_owned());
+        }
+        sources
+    }
+
+    /// Adds the journal if it is readable, and returns the usual files.
+    fn add_defaults(&mut self, since: Option<Timestamp>) -> Vec<PathBuf> {
+        let mut files = Vec::from_iter(DEFAULT_FILES.into_iter().flat_map(matching).chain(open_logs()));
+        let mut journals = JOURNAL_FILES.into_iter().flat_map(matching);
+        if Path::new("/run/systemd/journal").exists() && journals.any(|path| File::open(path).is_ok()) {
+            self.units.push(String::new());
+            files.retain(|path| {
+                !JOURNAL_COPIES
+                    .iter()
+                    .any(|name| *path == Path::new("/var/log").join(name))
+            });
+        }
+        files.sort();
+        files.dedup();
+        let rotated = |path: &PathBuf| matching(&(glob::Pattern::escape(&path.to_string_lossy()) + "[.-][0-9]*"));
+        files.extend(Vec::from_iter(
+            files.iter().filter(|_| since.is_some()).flat_map(rotated),
+        ));
+        // A descriptor's file may be gone.
+        files.retain(|path| path.is_file());
+        files
+    }
+
+    /// Adds each text file once, unless it has not changed since the start. Returns why others cannot be read.
+    fn add_files(
+        &mut self,
+        files: Vec<(PathBuf, bool)>,
+        since: Option<Timestamp>,
+        summary: &mut LogSummary,
+    ) -> Vec<String> {
+        // A log's times may be in a zone that is ahead of the one in which they are read.
+        let oldest = since.map(|since| since.before(Duration::from_secs(14 * 3600)).0 / 1_000_000_000);
+        let (mut seen, mut found, mut unreadable) = (HashSet::new(), Vec::new(), Vec::new());
+        for (path, is_named) in files {
+            let is_archive = |path: &Path| is_compressed(&path.to_string_lossy());
+            let checked = fs::metadata(&path).and_then(|info| match info.is_file() {
+                false if is_named && info.is_dir() => Err(io::ErrorKind::PermissionDenied.into()),
+                false if is_named => Err(io::Error::other("not a regular file")),
+                false => Ok(None),
+                true if is_archive(&path) && Some(info.mtime()) < oldest => Ok(None),
+                true => Ok((is_text(&path)? || is_named).then_some(info)),
+            });
+            match checked {
+                Ok(Some(info)) if seen.insert((info.dev(), info.ino())) => found.push((info.mtime(), path)),
+                Ok(_) => {}
+                Err(error) => unreadable.push(format!("cannot read {}: {error}", path.display())),
+            }
+        }
+        found.sort_by_key(|(modified, _)| std::cmp::Reverse(*modified));
+        if let count @ 1.. = found.len().saturating_sub(MAX_FILES) {
+            summary.omissions.push(format!(
+                "{count} files were left out: only the newest {MAX_FILES} are read"
+            ));
+        }
+        self.files = found.into_iter().take(MAX_FILES).map(|(_, path)| path).collect();
+        self.files.sort();
+        unreadable
+    }
+}

@@ -1,0 +1,310 @@
+//! The messages between qd and a collector: one JSON object per line.
+//!
+//! Versions may differ. qd ignores the messages and fields that it does not know. A collector refuses a request with an
+//! unknown field, since ignoring it could change the result, so a new field must be left out while it has its default.
+
+use qd_core::{Severity, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// The longest line, in bytes.
+pub const MAX_MESSAGE_BYTES: usize = 1 << 20;
+/// The most findings in a status.
+pub const MAX_FINDINGS: usize = 40;
+/// The most sentences of evidence in a finding, and the most notices in a status.
+pub const MAX_SENTENCES: usize = 12;
+/// The longest text in a status, in bytes.
+pub const MAX_TEXT_BYTES: usize = 500;
+/// The longest log entry, in bytes.
+pub const MAX_ENTRY_BYTES: usize = 32 << 10;
+
+/// A request of qd.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum Request {
+    /// Returns [`Message::Clock`], also during a query. It keeps the collector from exiting.
+    Clock,
+    /// Returns [`Message::Status`] at once. The first one starts the sampling.
+    Status {
+        /// Whether the connection lasts only seconds, which allows costlier evidence.
+        is_brief: bool,
+    },
+    /// Returns [`Message::Report`] about the last status.
+    Report,
+    /// Returns a query's results and [`Message::Summary`], and then new entries if it follows.
+    Logs(Box<LogQuery>),
+}
+
+/// A message of a collector.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "message", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Message {
+    /// The first message.
+    Hello {
+        /// The collector's version.
+        version: String,
+    },
+    /// The host's clock.
+    Clock {
+        /// The current time there.
+        time: Timestamp,
+    },
+    /// The state of the host.
+    Status(Box<Status>),
+    /// The host's report.
+    Report {
+        /// Markdown.
+        text: String,
+    },
+    /// An entry that matches.
+    Entry(Box<LogEntry>),
+    /// The number of entries with the same values or pattern.
+    Group(Box<LogGroup>),
+    /// The end of a query's results.
+    Summary(Box<LogSummary>),
+    /// New lines were left out, because they came too fast.
+    Skipped {
+        /// Their approximate number.
+        lines: u64,
+    },
+    /// A request failed.
+    Error {
+        /// The cause.
+        text: String,
+    },
+    /// A message of a later version.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The state of a host. Shares are in percent.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Status {
+    /// The host's clock when this was sent.
+    pub time: Timestamp,
+    /// Its own name.
+    pub hostname: String,
+    /// The busy share of all CPUs.
+    pub cpu: Option<f32>,
+    /// The share of memory that is not available.
+    pub memory: Option<f32>,
+    /// The used share of the fullest writable file system.
+    pub disk: Option<f32>,
+    /// That file system's mount point.
+    pub mount: String,
+    /// Whether the host has been observed long enough for the absence of findings to mean something.
+    pub is_settled: bool,
+    /// The active findings, worst first.
+    pub findings: Vec<Finding>,
+    /// What could not be seen.
+    pub notices: Vec<String>,
+}
+
+/// A problem of a host. The fields are those of `qd_host_model::Finding`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the host's model documents them")]
+pub struct Finding {
+    pub rule: String,
+    pub subject: String,
+    pub severity: Severity,
+    pub summary: String,
+    pub evidence: Vec<String>,
+    pub advice: Option<String>,
+    pub culprit_name: Option<String>,
+    pub culprit_pid: Option<u32>,
+    pub unit: Option<String>,
+    pub since: Option<Timestamp>,
+}
+
+/// Shortens text to a number of bytes, and returns whether it was longer.
+pub fn clip(text: &mut String, max_bytes: usize) -> bool {
+    let is_long = text.len() > max_bytes;
+    if is_long {
+        text.truncate(text.floor_char_boundary(max_bytes));
+        text.push('\u{2026}');
+        text.shrink_to_fit();
+    }
+    is_long
+}
+
+impl Status {
+    /// Applies the limits, and escapes control characters. Both sides call it.
+    pub fn sanitize(&mut self) {
+        self.notices.truncate(MAX_SENTENCES);
+        if let count @ 1.. = self.findings.len().saturating_sub(MAX_FINDINGS) {
+            self.findings.truncate(MAX_FINDINGS);
+            self.notices.insert(0, format!("{count} more findings are not listed."));
+        }
+        self.notices.shrink_to_fit();
+        self.findings.shrink_to_fit();
+        let of_findings = self.findings.iter_mut().flat_map(|finding| {
+            finding.evidence.truncate(MAX_SENTENCES);
+            finding.evidence.shrink_to_fit();
+            let optional = [&mut finding.advice, &mut finding.culprit_name, &mut finding.unit];
+            let texts = [&mut finding.rule, &mut finding.subject, &mut finding.summary].into_iter();
+            texts.chain(optional.into_iter().flatten()).chain(&mut finding.evidence)
+        });
+        for text in of_findings
+            .chain(&mut self.notices)
+            .chain([&mut self.hostname, &mut self.mount])
+        {
+            if !text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+                *text = qd_os::text::escape_line(text);
+            }
+            clip(text, MAX_TEXT_BYTES);
+        }
+        for share in [&mut self.cpu, &mut self.memory, &mut self.disk] {
+            *share = share.filter(|share| (0.0..=100.0).contains(share));
+        }
+    }
+}
+
+/// What a query returns.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LogOutput {
+    /// The entries, in the order of their times.
+    #[default]
+    Entries,
+    /// Their number, for each combination of these fields' values.
+    Counts(Vec<String>),
+    /// Their number, for each pattern.
+    Patterns,
+}
+
+/// A query on a host's logs.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct LogQuery {
+    /// Files, directories, patterns and `journal://[unit]`. Without any, the host's usual logs are read.
+    pub paths: Vec<String>,
+    /// Filters that must all match.
+    pub filters: Vec<String>,
+    /// Filters that must not match.
+    pub exclusions: Vec<String>,
+    /// The minimum level.
+    pub level: Option<Severity>,
+    /// What to return.
+    pub output: LogOutput,
+    /// Whether entries have their fields.
+    pub has_fields: bool,
+    /// Returns only this many of the newest entries.
+    pub tail: Option<usize>,
+    /// Whether new entries follow the summary.
+    pub follows: bool,
+    /// The most new entries per second. Others are skipped and counted.
+    pub max_rate: Option<usize>,
+    /// The value of the field `host` in filters.
+    pub host: String,
+    /// The time of qd's clock, from which filters count back.
+    pub now: Timestamp,
+    /// The time zone of times in filters, as a name or an offset.
+    pub zone: String,
+    /// The nanoseconds by which the host's clock is ahead. Times are corrected before they are filtered.
+    pub clock_offset: i64,
+}
+
+/// An entry of a log, with the lines that continue it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LogEntry {
+    /// The corrected time.
+    pub time: Option<Timestamp>,
+    /// The level.
+    pub level: Option<Severity>,
+    /// The file or journal.
+    pub source: String,
+    /// The lines as they were written. They may have control characters.
+    pub text: String,
+    /// The first line without its time and level.
+    pub body: String,
+    /// The parsed fields, if they were requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fields: Option<serde_json::Map<String, serde_json::Value>>,
+    /// Whether the text was longer than [`MAX_ENTRY_BYTES`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_cut: bool,
+}
+
+/// Entries with the same values or pattern.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LogGroup {
+    /// The fields' values, or the pattern alone.
+    pub values: Vec<String>,
+    /// The number of entries.
+    pub count: u64,
+    /// A pattern's highest level.
+    pub level: Option<Severity>,
+    /// The time of a pattern's first entry.
+    pub first: Option<Timestamp>,
+    /// The time of its last one.
+    pub last: Option<Timestamp>,
+    /// A filter for a pattern's entries.
+    pub filter: String,
+}
+
+/// What a query has read and left out.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LogSummary {
+    /// The number of entries that match.
+    pub matched: u64,
+    /// Logs or parts of them that were asked for and not read.
+    pub omissions: Vec<String>,
+    /// Guesses, and the limits of the default logs.
+    pub warnings: Vec<String>,
+    /// The probable mistake in a filter that matched nothing.
+    pub mistake: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_messages_are_ignored_and_later_requests_refused() {
+        let message = |text| serde_json::from_str::<Message>(text).unwrap();
+        assert!(matches!(message(r#"{"message":"later","a":[1]}"#), Message::Unknown));
+        let Message::Status(status) = message(r#"{"message":"status","cpu":7,"later":1}"#) else {
+            panic!("not a status");
+        };
+        assert_eq!((status.cpu, status.is_settled), (Some(7.0), false));
+        let request = serde_json::from_str::<Request>;
+        assert!(request(r#"{"logs":{"paths":["/a"]}}"#).is_ok() && request(r#""clock""#).is_ok());
+        assert!(request(r#"{"logs":{"later":1}}"#).is_err() && request(r#""later""#).is_err());
+    }
+
+    #[test]
+    fn a_status_is_bounded_and_escaped() {
+        let finding = Finding {
+            summary: format!("\x1b]52;c;x\x07\n{}", "é".repeat(9000)),
+            evidence: vec![String::new(); 99],
+            ..Finding::default()
+        };
+        let mut status = Status {
+            cpu: Some(1e30),
+            findings: vec![finding; 45],
+            ..Status::default()
+        };
+        status.sanitize();
+        assert_eq!((status.cpu, status.findings.len()), (None, MAX_FINDINGS));
+        assert_eq!(status.notices, ["5 more findings are not listed."]);
+        let Finding { summary, evidence, .. } = &status.findings[0];
+        assert!(
+            summary.starts_with("\\x1b]52;c;x\\x07\\n") && summary.len() <= MAX_TEXT_BYTES + 3,
+            "{summary}"
+        );
+        assert_eq!(evidence.len(), MAX_SENTENCES);
+    }
+}

@@ -1,0 +1,412 @@
+//! The hosts, groups and variables of Ansible inventories.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use qd_ssh::{Destination, ranges};
+use qd_tree::{Files, Format, Node, NodeValue};
+
+use super::{ALL, Result, SelectionError, invalid, matches, read_text, variables};
+
+pub(super) type Variables = BTreeMap<String, String>;
+
+#[derive(Default)]
+pub(super) struct Group {
+    pub(super) parents: BTreeSet<String>,
+    pub(super) variables: Variables,
+}
+
+#[derive(Default)]
+struct Host {
+    groups: BTreeSet<String>,
+    variables: Variables,
+}
+
+#[derive(Default)]
+pub(super) struct Inventory {
+    /// The hosts in the order of their first mention.
+    names: Vec<String>,
+    hosts: HashMap<String, Host>,
+    pub(super) groups: BTreeMap<String, Group>,
+    /// The directories that may have `group_vars` and `host_vars`, and what was read there.
+    directories: Vec<PathBuf>,
+    stored: HashMap<PathBuf, std::result::Result<Variables, String>>,
+    pub(super) warnings: BTreeSet<String>,
+}
+
+fn parse_tree(path: &Path, text: &str) -> Result<Node> {
+    let mut files = Files::default();
+    let id = files.add(path.display().to_string(), text).unwrap_or_default();
+    let format = if text.trim_start().starts_with("{\"") {
+        Format::Json
+    } else {
+        Format::Yaml
+    };
+    // A vault's value is kept as text, since only the variables of connections are used.
+    qd_tree::parse(
+        &text.replace("!vault", "      ").replace("!unsafe", "       "),
+        format,
+        id,
+    )
+    .map_err(|errors| {
+        let line = errors.first().and_then(|error| files.position(error.span?));
+        let reason = errors.first().map(|error| error.message.clone()).unwrap_or_default();
+        invalid(path, line.map(|position| position.line as usize), reason)
+    })
+}
+
+/// Returns the scalar values of a table that concern connections.
+fn scalars(node: Option<&Node>) -> Variables {
+    let entry = |(key, value): &(qd_tree::Key, Node)| {
+        let text = match &value.value {
+            NodeValue::Int(number) => number.to_string(),
+            // `ansible-inventory` wraps the values of plugins.
+            _ => value.get("__ansible_unsafe").unwrap_or(value).as_str()?.to_owned(),
+        };
+        key.name.starts_with("ansible_").then(|| (key.name.clone(), text))
+    };
+    node.and_then(Node::entries)
+        .unwrap_or_default()
+        .iter()
+        .filter_map(entry)
+        .collect()
+}
+
+impl Inventory {
+    pub(super) fn load(paths: &[PathBuf]) -> Result<Self> {
+        let mut inventory = Self::default();
+        for path in paths {
+            let info = path
+                .metadata()
+                .map_err(|error| invalid(path, None, format!("cannot read it: {error}")))?;
+            let is_executable = info.permissions().mode() & 0o111 != 0;
+            let text = match read_text(path) {
+                Err(_) if info.is_dir() || is_executable => None,
+                text => Some(text?),
+            };
+            let text =
+                text.filter(|text| !(is_executable && text.starts_with("#!") || text.starts_with("$ANSIBLE_VAULT")));
+            let is_read = text.map_or(Ok(false), |text| inventory.add_text(path, &text))?;
+            if is_read {
+                inventory.directories.extend(
+                    std::path::absolute(path)
+                        .ok()
+                        .and_then(|path| Some(path.parent()?.to_owned())),
+                );
+            } else {
+                inventory.add_tree(path, &parse_tree(path, &list(path)?)?)?;
+            }
+            if inventory.names.is_empty() {
+                return Err(invalid(path, None, "it names no host"));
+            }
+        }
+        Ok(inventory)
+    }
+
+    /// Reads INI, YAML or JSON. Returns false for what only Ansible can read.
+    fn add_text(&mut self, path: &Path, text: &str) -> Result<bool> {
+        let first = text
+            .lines()
+            .map(str::trim)
+            .find(|line| !line.is_empty() && !line.starts_with(['#', ';']));
+        let first = first
+            .unwrap_or_default()
+            .split(" #")
+            .next()
+            .unwrap_or_default()
+            .trim_end();
+        let has_key = first
+            .split_whitespace()
+            .next()
+            .is_some_and(|word| word.ends_with(':') && !word.ends_with("::"));
+        match path.extension().and_then(|extension| extension.to_str()) {
+            Some("toml") => return Ok(false),
+            Some("yml" | "yaml" | "json") => {}
+            _ if has_key || first.starts_with("---") || first.starts_with('{') => {}
+            _ => return super::ini::read(self, path, text).map(|()| true),
+        }
+        let tree = parse_tree(path, text)?;
+        if tree.get("plugin").is_some_and(|plugin| plugin.as_str().is_some()) {
+            return Ok(false);
+        }
+        self.add_tree(path, &tree).map(|()| true)
+    }
+
+    /// Reads the YAML format, or the output of `ansible-inventory --list`.
+    fn add_tree(&mut self, path: &Path, tree: &Node) -> Result<()> {
+        let groups = tree
+            .entries()
+            .ok_or_else(|| invalid(path, None, "expected a table of groups"))?;
+        for (key, group) in groups.iter().filter(|(key, _)| key.name != "_meta") {
+            self.add_group(&key.name, group)
+                .map_err(|reason| invalid(path, None, reason))?;
+        }
+        let of_hosts = tree.get("_meta").and_then(|meta| meta.get("hostvars")?.entries());
+        for (key, variables) in of_hosts.unwrap_or_default() {
+            if let Some(host) = self.hosts.get_mut(&key.name) {
+                host.variables.extend(scalars(Some(variables)));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_group(&mut self, name: &str, node: &Node) -> std::result::Result<(), String> {
+        fn members<'a>(node: Option<&'a Node>) -> Vec<(&'a str, Option<&'a Node>)> {
+            match node.map(|node| &node.value) {
+                Some(NodeValue::Table(all)) => all.iter().map(|(key, node)| (&*key.name, Some(node))).collect(),
+                Some(NodeValue::Array(all)) => all.iter().filter_map(|node| Some((node.as_str()?, None))).collect(),
+                Some(NodeValue::String(only)) => vec![(only, None)],
+                _ => Vec::new(),
+            }
+        }
+        let mut keys = node
+            .entries()
+            .unwrap_or_default()
+            .iter()
+            .map(|(key, _)| key.name.as_str());
+        if let Some(key) = keys.find(|key| !["hosts", "children", "vars"].contains(key)) {
+            return Err(format!(
+                "unknown key `{key}` in group `{name}`: expected hosts, children or vars"
+            ));
+        }
+        let group = self.groups.entry(name.to_owned()).or_default();
+        group.variables.extend(scalars(node.get("vars")));
+        // A script may print a group as the list of its hosts.
+        let hosts = node.get("hosts").or(Some(node).filter(|node| node.entries().is_none()));
+        for (pattern, variables) in members(hosts) {
+            self.add_hosts(pattern, name, scalars(variables))?;
+        }
+        for (child, node) in members(node.get("children")) {
+            self.groups
+                .entry(child.to_owned())
+                .or_default()
+                .parents
+                .insert(name.to_owned());
+            node.map_or(Ok(()), |node| self.add_group(child, node))?;
+        }
+        Ok(())
+    }
+
+    /// Adds the hosts of a pattern such as `web[01:10]:2222` to a group.
+    pub(super) fn add_hosts(
+        &mut self,
+        pattern: &str,
+        group: &str,
+        variables: Variables,
+    ) -> std::result::Result<(), String> {
+        for text in ranges::expand(pattern).map_err(|error| error.to_string())? {
+            let parsed = Destination::parse(&text).ok().filter(|_| !text.contains('@'));
+            let name = parsed.as_ref().map_or(text.as_str(), Destination::host);
+            if name.contains(|c: char| c.is_control() || c == '\u{fffd}') {
+                return Err(format!("invalid host {name:?}"));
+            }
+            if !self.has_host(name) {
+                self.names.push(name.to_owned());
+            }
+            let host = self.hosts.entry(name.to_owned()).or_default();
+            host.groups.insert(group.to_owned());
+            let port = parsed.as_ref().and_then(Destination::port);
+            host.variables
+                .extend(port.map(|port| ("ansible_port".to_owned(), port.to_string())));
+            host.variables.extend(variables.clone());
+        }
+        self.groups.entry(group.to_owned()).or_default();
+        if self.names.len() > 10 * ranges::MAX_HOSTS {
+            return Err(format!("it has more than {} hosts", 10 * ranges::MAX_HOSTS));
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_host(&self, name: &str) -> bool {
+        self.hosts.contains_key(name)
+    }
+
+    /// Returns whether any inventory has put a host into this group.
+    pub(super) fn is_defined(&self, group: &str) -> bool {
+        self.hosts.values().any(|host| host.groups.contains(group))
+    }
+
+    /// Returns a host's groups with all their ancestors.
+    pub(super) fn groups_of(&self, name: &str) -> BTreeSet<&str> {
+        let mut open = Vec::from_iter(self.hosts.get(name).into_iter().flat_map(|host| &host.groups));
+        let mut found = BTreeSet::from([ALL]);
+        while let Some(group) = open.pop() {
+            if found.insert(group) {
+                open.extend(self.groups.get(group).into_iter().flat_map(|group| &group.parents));
+            }
+        }
+        found.remove("ungrouped");
+        found.extend((found.len() == 1).then_some("ungrouped"));
+        found
+    }
+
+    /// Returns the hosts that a name or pattern of hosts or groups stands for.
+    pub(super) fn find(&self, term: &str) -> Result<Vec<String>> {
+        let (bare, mut found) = (term.trim_start_matches('@'), Vec::new());
+        if self.has_host(bare) {
+            return Ok(vec![bare.to_owned()]);
+        }
+        // To Ansible, `web[0:2]` is the first three hosts of a group, and not a range of names.
+        if bare
+            .split_once('[')
+            .is_some_and(|(group, _)| self.groups.contains_key(group))
+            && !bare.contains(['-', ','])
+        {
+            return Err(SelectionError::Subscript(term.to_owned()));
+        }
+        for pattern in ranges::expand(bare)? {
+            if self.has_host(&pattern) {
+                found.push(pattern);
+                continue;
+            }
+            let in_group = |name: &str| self.groups_of(name).iter().any(|group| matches(&pattern, group));
+            let before = found.len();
+            found.extend(
+                self.names
+                    .iter()
+                    .filter(|name| matches(&pattern, name) || in_group(name))
+                    .cloned(),
+            );
+            if found.len() == before && !self.groups.contains_key(&pattern) {
+                return Err(SelectionError::Unknown(pattern));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the length of the longest chain of a group's parents. A cycle ends it.
+    fn depth(&self, group: &str, known: &mut HashMap<String, usize>) -> usize {
+        if let Some(depth) = known.get(group) {
+            return *depth;
+        }
+        known.insert(group.to_owned(), 0);
+        let parents = self.groups.get(group).into_iter().flat_map(|group| &group.parents);
+        let deepest = parents
+            .take(if known.len() < 1000 { usize::MAX } else { 0 })
+            .map(|parent| self.depth(parent, known))
+            .max();
+        let depth = if group == ALL { 0 } else { deepest.unwrap_or(0) + 1 };
+        known.insert(group.to_owned(), depth);
+        depth
+    }
+
+    /// Returns the variables in `KIND/NAME`, which is a file or a directory of files beside each inventory.
+    fn stored(&mut self, kind: &str, name: &str) -> std::result::Result<Variables, String> {
+        let mut all = Variables::new();
+        for base in self.directories.iter().filter(|_| !name.contains('/')) {
+            let base = base.join(kind).join(name);
+            let warnings = &mut self.warnings;
+            all.extend(
+                self.stored
+                    .entry(base)
+                    .or_insert_with_key(|base| read_variables(base, warnings))
+                    .clone()?,
+            );
+        }
+        Ok(all)
+    }
+
+    /// Applies a host's variables in Ansible's order of precedence.
+    pub(super) fn destination(&mut self, name: &str) -> std::result::Result<Destination, String> {
+        let (mut groups, mut depths) = (
+            Vec::from_iter(self.groups_of(name).into_iter().map(str::to_owned)),
+            HashMap::new(),
+        );
+        let own = |group: &String| self.groups.get(group).map(|group| &group.variables);
+        let priority = |group| {
+            own(group)
+                .and_then(|own| own.get("ansible_group_priority")?.parse().ok())
+                .unwrap_or(1_i64)
+        };
+        let keys = HashMap::<String, _>::from_iter(
+            groups
+                .iter()
+                .map(|it| (it.clone(), (self.depth(it, &mut depths), priority(it)))),
+        );
+        groups.sort_by_key(|group| keys[group]);
+        let mut all = Variables::from_iter(
+            groups
+                .iter()
+                .filter_map(own)
+                .flatten()
+                .map(|(key, value)| (key.clone(), value.clone())),
+        );
+        for group in &groups {
+            all.extend(self.stored("group_vars", group)?);
+        }
+        all.extend(
+            self.hosts
+                .get(name)
+                .map(|host| host.variables.clone())
+                .unwrap_or_default(),
+        );
+        all.extend(self.stored("host_vars", name)?);
+        variables::destination(name, &all, &mut self.warnings)
+    }
+}
+
+fn read_variables(base: &Path, warnings: &mut BTreeSet<String>) -> std::result::Result<Variables, String> {
+    let extensions = ["", "yml", "yaml", "json"];
+    let found = extensions
+        .iter()
+        .map(|it| base.with_added_extension(it))
+        .find(|path| path.exists());
+    let (mut open, mut all) = (Vec::from_iter(found), Variables::new());
+    while let Some(path) = open.pop() {
+        if let Ok(entries) = path.read_dir() {
+            let is_used = |path: &PathBuf| {
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                let extension = path.extension().unwrap_or_default().to_string_lossy();
+                !name.starts_with('.') && !name.ends_with('~') && extensions.contains(&&*extension)
+            };
+            let files = BTreeSet::from_iter(entries.flatten().map(|entry| entry.path()).filter(is_used));
+            open.extend(files.into_iter().rev());
+            continue;
+        }
+        let text = read_text(&path).map_err(|error| error.to_string())?;
+        if text.starts_with("$ANSIBLE_VAULT") {
+            warnings.insert(format!("{} is encrypted, so its variables are ignored", path.display()));
+        } else if text.contains("ansible_") {
+            all.extend(scalars(Some(
+                &parse_tree(&path, &text).map_err(|error| error.to_string())?,
+            )));
+        }
+    }
+    Ok(all)
+}
+
+/// Runs `ansible-inventory --list`.
+fn list(path: &Path) -> Result<String> {
+    let mut command = Command::new("ansible-inventory");
+    command
+        .arg("--list")
+        .arg("--inventory")
+        .arg(std::path::absolute(path).unwrap_or(path.to_owned()));
+    // Without these, it prints an empty inventory for one that it cannot read.
+    command.envs(
+        [
+            "ANSIBLE_INVENTORY_UNPARSED_FAILED",
+            "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED",
+        ]
+        .map(|name| (name, "true")),
+    );
+    let needed = "directories, scripts, plugins and vaults need ansible-inventory";
+    let output = command.stdin(Stdio::null()).output();
+    let output = output.map_err(|error| invalid(path, None, format!("{needed}, which cannot be started: {error}")))?;
+    if !output.status.success() {
+        let messages = String::from_utf8_lossy(&output.stderr);
+        return Err(invalid(
+            path,
+            None,
+            format!("ansible-inventory failed: {:.1000}", messages.trim()),
+        ));
+    }
+    let compact = serde_json::from_slice::<serde_json::Value>(&output.stdout);
+    Ok(compact
+        .map_err(|error| invalid(path, None, format!("invalid output of ansible-inventory: {error}")))?
+        .to_string())
+}

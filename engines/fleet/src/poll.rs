@@ -1,0 +1,289 @@
+//! Reads a host's state, from its collector or else with shell tools.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use qd_core::{Severity, Timestamp};
+use qd_fleet_collector::protocol::{Finding, MAX_MESSAGE_BYTES, Message, Request, Status};
+use qd_os::text::shell_quote;
+
+use crate::{
+    Host, HostState, Phase,
+    link::{Budget, Channel, ClockEstimate, Collector, Platform, Result, SETUP_TIMEOUT, unexpected},
+    state::finding,
+};
+
+/// The threshold of the host's rule `disk-full`.
+const FULL_PERCENT: f32 = 95.0;
+/// How often an older qd diagnoses its host, which takes seconds.
+const OLD_QD_INTERVAL: Duration = Duration::from_secs(30);
+/// `df -l` leaves out network mounts, which may hang.
+const VITALS: &str = r#"echo "name $(uname -n)"; head -n 1 /proc/stat; grep -E '^Mem(Total|Available):' /proc/meminfo
+grep -E '^[^ ]+ [^ ]+ [^ ]+ ro[, ]' /proc/mounts | sed 's/^/ro /'
+if df -Pkl / >/dev/null; then df -Pkl; else df -Pk; fi | sed 's/^/df /'"#;
+
+enum Source {
+    Collector(Collector),
+    Shell(Shell),
+}
+
+/// The session through which a host is polled.
+pub(crate) struct Poller {
+    source: Source,
+    state: HostState,
+    is_brief: bool,
+    pub(crate) platform: Arc<Platform>,
+    sudo_failure: Option<String>,
+}
+
+struct Shell {
+    channel: Channel,
+    clock: ClockEstimate,
+    /// The busy and the total CPU time at the last poll.
+    cpu: Option<(u64, u64)>,
+    /// The findings of an older qd, unless it failed, and when it was run.
+    diagnosis: Option<(Option<Vec<Finding>>, Instant)>,
+}
+
+/// Measures a host's clock, and returns the offset of its time zone in seconds.
+pub(crate) async fn read_clock(channel: &mut Channel, clock: &mut ClockEstimate) -> Result<i32> {
+    let (sent, started) = (crate::now(), Instant::now());
+    let output = channel.run("date '+%s %z %N'", 100, SETUP_TIMEOUT).await?;
+    let text = String::from_utf8_lossy(&output);
+    let mut words = text.split_whitespace().map(|word| word.parse::<i64>().ok());
+    // busybox's date has no nanoseconds.
+    let [seconds, zone, nanos] = [(); 3].map(|()| words.next().flatten());
+    if let Some(seconds) = seconds {
+        let time = Timestamp(seconds.saturating_mul(1_000_000_000).saturating_add(nanos.unwrap_or(0)));
+        clock.add(
+            sent,
+            started.elapsed(),
+            time,
+            Duration::from_secs(nanos.is_none().into()),
+        );
+    }
+    let zone = zone.unwrap_or(0).clamp(-2359, 2359) as i32;
+    Ok(zone / 100 * 3600 + zone % 100 * 60)
+}
+
+/// Parses the output of [`VITALS`], and updates the CPU times.
+fn parse_vitals(text: &str, last_cpu: &mut Option<(u64, u64)>) -> Status {
+    let rest = |key: &'static str| text.lines().filter_map(move |line| line.strip_prefix(key));
+    let numbers = |key| {
+        Vec::from_iter(
+            rest(key)
+                .flat_map(str::split_whitespace)
+                .map_while(|word| word.parse::<u64>().ok()),
+        )
+    };
+    let mut status = Status::default();
+    status.hostname = rest("name ").next().unwrap_or_default().to_owned();
+    if let [user, nice, system, idle, iowait, irq, softirq, steal, ..] = numbers("cpu ")[..] {
+        let busy = [user, nice, system, irq, softirq, steal]
+            .into_iter()
+            .fold(0, u64::saturating_add);
+        let total = busy.saturating_add(idle).saturating_add(iowait);
+        let share = |(old_busy, old_total)| {
+            100.0 * busy.saturating_sub(old_busy) as f32 / total.saturating_sub(old_total) as f32
+        };
+        status.cpu = last_cpu.replace((busy, total)).map(share);
+    }
+    if let ([total], [available]) = (&numbers("MemTotal:")[..], &numbers("MemAvailable:")[..]) {
+        status.memory = Some(100.0 * total.saturating_sub(*available) as f32 / *total as f32);
+    }
+    let read_only = rest("ro ").filter_map(|line| Some(line.split(' ').nth(1)?.replace("\\040", " ")));
+    let read_only = std::collections::HashSet::<String>::from_iter(read_only);
+    for (before, mount) in rest("df ").filter_map(|line| line.split_once("% ")) {
+        let share = before.rsplit(' ').next().and_then(|word| word.parse::<f32>().ok());
+        let Some(share) = share.filter(|_| !read_only.contains(mount.trim())) else {
+            continue;
+        };
+        let mount = mount.trim();
+        if status.disk < Some(share) {
+            (status.disk, status.mount) = (Some(share.min(100.0)), mount.to_owned());
+        }
+        if share >= FULL_PERCENT {
+            let severity = if share > 99.0 { Severity::Error } else { Severity::Warn };
+            status.findings.push(finding(
+                "disk-full",
+                mount,
+                severity,
+                format!("{mount} is {share} % full"),
+            ));
+        }
+    }
+    status
+}
+
+/// Parses the output of `qd host findings --json`.
+fn parse_findings(output: &[u8]) -> Option<Vec<Finding>> {
+    let mut all: Vec<serde_json::Map<_, _>> = serde_json::from_slice(output).ok()?;
+    all.retain(|object| object.get("active").is_some_and(|active| *active == true));
+    let convert = |mut object: serde_json::Map<String, serde_json::Value>| {
+        let since = object
+            .remove("since")
+            .and_then(|time| time.as_str()?.parse::<jiff::Timestamp>().ok());
+        let mut finding: Finding = serde_json::from_value(object.into()).ok()?;
+        finding.since = since.and_then(|time| Some(Timestamp(time.as_nanosecond().try_into().ok()?)));
+        Some(finding)
+    };
+    all.into_iter().map(convert).collect()
+}
+
+impl Shell {
+    /// Returns the status, and whether it has the findings of all rules.
+    async fn poll(&mut self, old_qd: Option<&str>) -> Result<(Status, bool)> {
+        let is_due = self
+            .diagnosis
+            .as_ref()
+            .is_none_or(|(_, at)| at.elapsed() > OLD_QD_INTERVAL);
+        if let Some(program) = old_qd.filter(|_| is_due && self.cpu.is_some()) {
+            let script = format!("{} host findings --json", shell_quote(program));
+            let output = self.channel.run(&script, MAX_MESSAGE_BYTES, SETUP_TIMEOUT).await?;
+            self.diagnosis = Some((parse_findings(&output), Instant::now()));
+        }
+        read_clock(&mut self.channel, &mut self.clock).await?;
+        let is_first = self.cpu.is_none();
+        let output = self.channel.run(VITALS, MAX_MESSAGE_BYTES, SETUP_TIMEOUT).await?;
+        let mut status = parse_vitals(&String::from_utf8_lossy(&output), &mut self.cpu);
+        self.cpu.get_or_insert_default();
+        status.is_settled = !is_first;
+        let findings = self.diagnosis.as_ref().and_then(|(findings, _)| findings.clone());
+        let is_diagnosed = findings.map(|findings| status.findings = findings).is_some();
+        Ok((status, is_diagnosed))
+    }
+}
+
+impl Poller {
+    pub(crate) async fn poll(&mut self) -> Result<&HostState> {
+        let state = &mut self.state;
+        let (mut status, clock) = match &mut self.source {
+            Source::Collector(collector) => {
+                let is_brief = self.is_brief;
+                let Message::Status(status) = collector.call(&Request::Status { is_brief }).await? else {
+                    return Err(unexpected());
+                };
+                state.phase = if status.is_settled { Phase::Up } else { Phase::Checking };
+                (*status, &collector.clock)
+            }
+            Source::Shell(shell) => {
+                let (status, is_diagnosed) = shell.poll(self.platform.old_qd.as_deref()).await?;
+                state.phase = if is_diagnosed { Phase::Up } else { Phase::Basic };
+                state.program = if is_diagnosed { "an older qd" } else { "shell tools" }.to_owned();
+                state.reason = self.platform.program.clone().err().filter(|_| !is_diagnosed);
+                (status, &shell.clock)
+            }
+        };
+        status.notices.splice(..0, self.sudo_failure.clone());
+        state.round_trip = clock.round_trip();
+        state.set_status(status, clock.offset());
+        Ok(state)
+    }
+
+    /// Returns the time until the next poll. Shell tools cost the host more than the collector does.
+    pub(crate) fn interval(&self) -> Duration {
+        Duration::from_secs(match self.source {
+            _ if !self.state.status.is_settled => 1,
+            Source::Collector(_) => 2,
+            Source::Shell(_) => 5,
+        })
+    }
+}
+
+impl Host {
+    pub(crate) async fn poller(&self, is_brief: bool) -> Result<Poller> {
+        let (channel, platform) = self.prepare().await?;
+        let (mut state, sudo_failure) = (HostState::new(Arc::clone(&self.target)), self.sudo_failure());
+        state.is_root = platform.is_root || self.shared.sudo.is_on() && sudo_failure.is_none();
+        state.needs_collector = platform.needs_copy;
+        let source = match &platform.program {
+            Ok(program) => {
+                let collector = Collector::start(channel, program).await?;
+                state.program = format!(
+                    "{} {}",
+                    if platform.is_own { "qd" } else { "collector" },
+                    collector.version
+                );
+                Source::Collector(collector)
+            }
+            Err(_) => Source::Shell(Shell {
+                channel,
+                clock: ClockEstimate::default(),
+                cpu: None,
+                diagnosis: None,
+            }),
+        };
+        Ok(Poller {
+            source,
+            state,
+            is_brief,
+            platform,
+            sudo_failure,
+        })
+    }
+
+    async fn settle(&self) -> Result<Poller> {
+        let mut poller = self.poller(true).await?;
+        let wait = async {
+            while !poller.poll().await?.status.is_settled {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+            Ok(())
+        };
+        Budget::new(self.shared.settings.timeout).spend(wait).await?;
+        Ok(poller)
+    }
+
+    /// Observes the host until its findings are reliable, which takes 4 to 10 seconds.
+    pub async fn diagnose(&self) -> Result<HostState> {
+        Ok(self.settle().await?.state)
+    }
+
+    /// Like [`Host::diagnose`], with the host's report in Markdown if it has a collector.
+    pub async fn report(&self) -> Result<(HostState, Option<String>)> {
+        let mut poller = self.settle().await?;
+        let Source::Collector(collector) = &mut poller.source else {
+            return Ok((poller.state, None));
+        };
+        let Message::Report { text } = collector.call(&Request::Report).await? else {
+            return Err(unexpected());
+        };
+        Ok((poller.state, Some(qd_os::text::escape_controls(&text).into_owned())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shell_tools_give_the_load_and_full_disks() {
+        let text = "name web1\ncpu  130 0 20 250 0 0 0 0 0 0\nMemTotal: 1000 kB\nMemAvailable: 250 kB\n\
+            ro /dev/loop0 /snap/a\\040b squashfs ro,nodev 0 0\ndf Filesystem 1024-blocks Used Available Capacity Mounted on\n\
+            df /dev/loop0 9 9 0 100% /snap/a b\ndf /dev/sda1 100 97 3  97% /var/my data\ndf /dev/sda2 100 5 95 5% /\n";
+        let status = parse_vitals(text, &mut Some((100, 200)));
+        assert_eq!(
+            [status.cpu, status.memory, status.disk],
+            [Some(25.0), Some(75.0), Some(97.0)]
+        );
+        let findings = Vec::from_iter(status.findings.iter().map(|it| (it.summary.as_str(), it.severity)));
+        assert_eq!(findings, [("/var/my data is 97 % full", Severity::Warn)]);
+    }
+
+    #[test]
+    fn the_findings_of_an_older_qd_are_read() {
+        let output =
+            br#"[{"active":true,"rule":"oom-kill","severity":"error","since":"1970-01-01T00:00:01Z","unit":null,
+            "culprit_pid":7,"ended":null},{"active":false,"rule":"old"}]"#;
+        let [only] = &parse_findings(output).unwrap()[..] else {
+            panic!("not one")
+        };
+        assert_eq!(
+            (&*only.rule, only.culprit_pid, only.since),
+            ("oom-kill", Some(7), Some(Timestamp(1_000_000_000)))
+        );
+        assert_eq!(parse_findings(b""), None);
+    }
+}

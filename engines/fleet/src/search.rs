@@ -1,0 +1,101 @@
+//! Searches the files of a host.
+
+use qd_fleet_collector::{COMMAND, protocol::MAX_MESSAGE_BYTES};
+use qd_os::text::shell_quote;
+use tokio::sync::mpsc::Sender;
+
+use crate::{
+    Host, HostError,
+    link::{Budget, Result},
+    printable,
+    run::own_messages,
+};
+
+const MAX_ERRORS: usize = 20;
+
+/// A search with ripgrep's command line.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct SearchRequest {
+    /// ripgrep's flags and the pattern.
+    pub arguments: Vec<String>,
+    /// The files and directories, which may have wildcards.
+    pub paths: Vec<String>,
+    /// The same for `grep`, if it can stand in on a host without qd. It prints `PATH`, NUL, `LINE:TEXT`.
+    pub grep_arguments: Option<Vec<String>>,
+}
+
+/// How a search ended.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct SearchSummary {
+    /// Whether anything matched.
+    pub has_match: bool,
+    /// Why files could not be searched.
+    pub errors: Vec<String>,
+    /// Why `grep` stood in.
+    pub warning: Option<String>,
+}
+
+impl Host {
+    /// Sends the lines of the output, which may have control characters.
+    pub async fn search(&self, request: &SearchRequest, lines: &Sender<Vec<u8>>) -> Result<SearchSummary> {
+        let (mut channel, platform) = self.prepare().await?;
+        let mut summary = SearchSummary::default();
+        let (program, arguments) = match (&platform.program, &platform.old_qd, &request.grep_arguments) {
+            (Ok(program), ..) => (
+                format!("{} {COMMAND} search --no-config", shell_quote(program)),
+                &request.arguments,
+            ),
+            (_, Some(program), _) => (
+                format!("{} search --no-config", shell_quote(program)),
+                &request.arguments,
+            ),
+            (Err(reason), _, Some(arguments)) => {
+                summary.warning = Some(format!(
+                    "searched with grep, also in hidden and ignored files: {reason}"
+                ));
+                ("grep -rnHI --null".to_owned(), arguments)
+            }
+            (Err(reason), ..) => return Err(HostError::Request(reason.clone())),
+        };
+        let arguments = arguments.iter().map(|word| shell_quote(word).into_owned());
+        let words = Vec::from_iter(arguments.chain(request.paths.iter().map(|path| qd_ssh::quote_glob(path))));
+        let script = format!(
+            "echo {} >&2; exec {program} {} </dev/null\n",
+            channel.marker,
+            words.join(" ")
+        );
+        channel.send(script.as_bytes()).await?;
+        let mut budget = Budget::new(self.shared.settings.timeout);
+        while let Some(line) = budget.spend(channel.read_line(16 * MAX_MESSAGE_BYTES)).await? {
+            summary.has_match = true;
+            if lines.send(line).await.is_err() {
+                return Ok(summary);
+            }
+        }
+        match channel.exit_status().await {
+            Some(code @ (0 | 1)) => summary.has_match = code == 0,
+            Some(2) => {
+                let messages = own_messages(&channel).0;
+                let errors = messages
+                    .split(|byte| *byte == b'\n')
+                    .map(printable)
+                    .filter(|line| !line.is_empty());
+                summary.errors = errors
+                    .map(|line| line.trim_start_matches("qd search: ").to_owned())
+                    .collect();
+                if let count @ 1.. = summary.errors.len().saturating_sub(MAX_ERRORS) {
+                    summary
+                        .errors
+                        .splice(MAX_ERRORS.., [format!("{count} or more other errors")]);
+                }
+                summary
+                    .errors
+                    .extend(summary.errors.is_empty().then(|| "the search failed".to_owned()));
+            }
+            _ => return Err(channel.failure().await),
+        }
+        Ok(summary)
+    }
+}

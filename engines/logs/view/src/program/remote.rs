@@ -1,0 +1,133 @@
+//! Turns an `ssh://` location with ranges and wildcards into a source for each file on each host.
+
+use std::io::{self, BufRead, BufReader, Read};
+use std::process::Stdio;
+
+use qd_ssh::{CONNECT_TIMEOUT, Connection, Destination, Purpose, Url, has_wildcard, quote_glob};
+
+use crate::error::{Error, Result};
+use crate::view::View;
+
+/// The most hosts in one location, and the most files that a pattern may match on one. Each file needs an ssh.
+const MAX_HOSTS: usize = 64;
+const MAX_FILES: usize = 64;
+const MAX_LISTING_BYTES: u64 = 1 << 20;
+/// Starts each line of a listing, and ends it.
+const MARKER: &str = "qd-file:";
+
+/// The files of a host, or why there are none.
+type Listing = std::result::Result<Vec<String>, String>;
+
+/// An input that only fails, so that a query reports it as left out.
+struct Failed(String);
+
+impl Read for Failed {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        Err(io::Error::other(self.0.clone()))
+    }
+}
+
+fn list(destination: &Destination, pattern: &str) -> Listing {
+    let script = format!(
+        "echo; for f in {}; do if [ -f \"$f\" ]; then printf '{MARKER}%s\\n' \"$f\"; fi; done; echo {MARKER}",
+        quote_glob(pattern)
+    );
+    let remote = format!("exec sh -c {}", qd_os::text::shell_quote(&script));
+    let mut ssh = Connection::new(destination, Purpose::Read, CONNECT_TIMEOUT).background(None, Some(&remote));
+    let started = ssh
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
+    let mut child = started.map_err(|error| format!("cannot start ssh: {error}"))?;
+    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+    let (sender, listed) = std::sync::mpsc::channel();
+    let read = move || {
+        let lines = BufReader::new(stdout?.take(MAX_LISTING_BYTES)).split(b'\n');
+        let mut files = Vec::new();
+        for line in lines.map_while(io::Result::ok) {
+            match String::from_utf8_lossy(&line).strip_prefix(MARKER) {
+                Some("") => return sender.send(Ok(files)).ok(),
+                file => files.extend(file.filter(|file| file.starts_with('/')).map(str::to_owned)),
+            }
+        }
+        let mut message = String::new();
+        stderr?.take(MAX_LISTING_BYTES).read_to_string(&mut message).ok()?;
+        let cause = message.lines().next_back().unwrap_or("the connection was lost");
+        sender.send(Err(format!("ssh failed: {cause:.300}"))).ok()
+    };
+    let reading = std::thread::Builder::new().spawn(read);
+    let listed = reading.ok().and_then(|_| listed.recv_timeout(CONNECT_TIMEOUT * 2).ok());
+    let _has_exited = child.kill();
+    let _killed_or_done = child.wait();
+    match listed.unwrap_or_else(|| Err("ssh timed out".to_owned()))? {
+        files if files.is_empty() => Err("no file matches".to_owned()),
+        files if files.len() > MAX_FILES => Err(format!("{} files match, but the limit is {MAX_FILES}", files.len())),
+        files => Ok(files),
+    }
+}
+
+impl View {
+    pub(crate) fn add_remote(&self, text: &str, url: Url<'_>) -> Result<Vec<u32>> {
+        let invalid = |reason: String| Error::Location {
+            location: text.to_owned(),
+            reason,
+        };
+        let hosts = url.destinations().map_err(|error| invalid(error.to_string()))?;
+        if hosts.len() > MAX_HOSTS {
+            return Err(invalid(format!("more than {MAX_HOSTS} hosts: use qd fleet logs")));
+        }
+        let name = |host: &Destination, path: &str| format!("ssh://{host}{path}");
+        let is_directory = url.path.len() > 1 && url.path.ends_with('/');
+        if !has_wildcard(url.path) && !is_directory {
+            let add = |host| self.add_program(&name(host, url.path), None);
+            return hosts.iter().map(add).collect();
+        }
+        let pattern = url.path.to_owned() + if is_directory { "*" } else { "" };
+        let cannot_start = |error: io::Error| invalid(format!("cannot start a thread: {error}"));
+        let (mut ids, mut listings) = (Vec::new(), Vec::new());
+        for host in hosts {
+            let (pattern, location) = (pattern.clone(), name(&host, url.path));
+            let locations = move || {
+                Ok(Vec::from_iter(
+                    list(&host, &pattern)?.iter().map(|file| name(&host, file)),
+                ))
+            };
+            if self.shared().is_for_queries {
+                listings.push((
+                    location,
+                    std::thread::Builder::new().spawn(locations).map_err(cannot_start)?,
+                ));
+                continue;
+            }
+            // This source stands for the files until they are known, and stays to show why there are none.
+            let (id, pipe) = self.add_pipe(&location, Box::new(io::empty()))?;
+            let view = self.downgrade();
+            let replace = move || {
+                let (found, view): (Listing, _) = (locations(), view.upgrade()?);
+                view.shared().source(id).ok()?;
+                let add = |file: &String| {
+                    view.add_program(file, None)
+                        .map(drop)
+                        .map_err(|error| error.to_string())
+                };
+                match found.and_then(|files| files.iter().try_for_each(add)) {
+                    Ok(()) => view.remove(id).ok()?,
+                    Err(reason) => pipe.finish(reason),
+                }
+                Some(())
+            };
+            std::thread::Builder::new().spawn(replace).map_err(cannot_start)?;
+            ids.push(id);
+        }
+        for (location, listing) in listings {
+            match listing.join().unwrap_or_else(|_| Err("the listing failed".to_owned())) {
+                Ok(files) => files
+                    .iter()
+                    .try_for_each(|file| self.add_program(file, None).map(|id| ids.push(id)))?,
+                Err(reason) => ids.push(self.add_reader(&location, Box::new(Failed(reason)))?),
+            }
+        }
+        Ok(ids)
+    }
+}
