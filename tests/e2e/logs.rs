@@ -324,7 +324,7 @@ fn logs_of_containers_the_journal_and_other_hosts_are_opened() {
     // A failure is shown with its cause.
     t.send("ossh://ops@web-9:2222/var/log/a b.log\r");
     t.wait_text("ssh failed: exit status 255: Permission denied (publickey).");
-    assert!(pid("ssh.args").ends_with("-p 2222 ops@web-9 exec sh"));
+    assert!(pid("ssh.args").ends_with("-p 2222 -- ops@web-9 exec sh"));
     t.send("x");
     t.wait_text("ssh failed: exit status 255");
     // Removing a source stops its program and that program's children.

@@ -33,6 +33,7 @@ mod direct_input;
 mod exhaustion;
 mod first_screen;
 mod firsts;
+mod fleet;
 mod habits;
 mod harness;
 mod host;

@@ -97,6 +97,7 @@ const FAILED: &[State] = &[
 ];
 const DISCONNECTED: &[State] = &[
     ("container", "socket not found"),
+    ("fleet hosts=127.0.0.1:1", "down"),
     ("kernel vm=missing", "not found"),
     ("kube kubeconfig=kubeconfig", "cannot reach"),
     ("kv pd=127.0.0.1:1", "cannot connect"),

@@ -30,6 +30,7 @@ BENCHMARKS = [
     Suite("pod", f"{BENCH}/pod.py", programs=("clang",)),
     script("build", ("node", "npm", "git"), needs_root=True),
     script("lint", ("ruff",)),
+    script("fleet", ("sshd", "ssh", "ip", "clush"), needs_root=True),
     script("recorder"),
     Suite("recorder-loss", f"{BENCH}/recorder.py --loss", f"{BENCH}/recorder.py --loss --full"),
     script("scale", ("prlimit",)),

@@ -6,7 +6,7 @@ use tokio::sync::Semaphore;
 
 use crate::{
     Host, Questions, Target,
-    link::{Askpass, Installer, Jumps, Sudo},
+    link::{Askpass, Installer, Logins, Sudo},
 };
 
 /// Each query without a collector has a host's logs in memory.
@@ -65,7 +65,7 @@ pub(crate) struct Shared {
     pub(crate) shell_queries: Semaphore,
     pub(crate) questions: Questions,
     pub(crate) askpass: Option<Askpass>,
-    pub(crate) jumps: Jumps,
+    pub(crate) logins: Logins,
     pub(crate) installer: Installer,
     pub(crate) sudo: Sudo,
 }
@@ -94,7 +94,7 @@ impl Fleet {
             reconnects: Semaphore::new(parallel.div_ceil(4)),
             shell_queries: Semaphore::new(MAX_SHELL_QUERIES),
             askpass: askpass.transpose()?,
-            jumps: Jumps::default(),
+            logins: Logins::default(),
             installer: Installer::new(&settings).map_err(io::Error::other)?,
             sudo: Sudo::new(settings.uses_sudo),
             questions,

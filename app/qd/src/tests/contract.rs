@@ -67,6 +67,11 @@ fn fixture(kind: &str) -> Fixture {
             &["Enter", "Space", "D"],
         ),
         "diagnostics" => (&[("ruff", "./ruff")], "F401", &["1 p", "1 = f"]),
+        "fleet" => (
+            &[("hosts", "127.0.0.1:[1-2]")],
+            "down",
+            &["1 Space", "1 d", "2 Enter", "4 o", "4 i"],
+        ),
         "host" => (&[], "pressure", &["2 x", "2 Enter", "4 B", "5 I", "6", "8", "2 D"]),
         "kernel" => (
             &[("file", "kernel.log")],

@@ -7,10 +7,11 @@ use qd_command::{Cli, Commands, ShortFlag};
 
 use crate::FRONTS;
 
-const ENGINES: [&str; 14] = [
+const ENGINES: [&str; 15] = [
     "build",
     "container",
     "diagnostics",
+    "fleet",
     "host",
     "image",
     "kernel",

@@ -224,7 +224,7 @@ pub struct LogEntry {
     pub source: String,
     /// The lines as they were written. They may have control characters.
     pub text: String,
-    /// The first line without its time and level.
+    /// The first line's message. Without `fields`, it also has those that are not the time, level or host.
     pub body: String,
     /// The parsed fields, if they were requested.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    path::PathBuf,
+    path::{Path, PathBuf},
     pin::pin,
     sync::Arc,
     time::{Duration, Instant},
@@ -32,11 +32,18 @@ pub(crate) enum Session<'a> {
 }
 
 /// The last failure of a jump host, with its time. It is locked during a login.
-type JumpState = Arc<Mutex<Option<(Instant, HostError)>>>;
+type LoginState = Arc<Mutex<Option<(Instant, HostError)>>>;
 
-/// The jump hosts, by the sockets of their shared connections.
+/// The logins that open shared connections, by their sockets. A host of the fleet may also be the jump host of others.
 #[derive(Default)]
-pub(crate) struct Jumps(parking_lot::Mutex<HashMap<PathBuf, JumpState>>);
+pub(crate) struct Logins(parking_lot::Mutex<HashMap<PathBuf, LoginState>>);
+
+impl Logins {
+    fn state(&self, connection: &Connection) -> LoginState {
+        let shared = |socket: &Path| Arc::clone(self.0.lock().entry(socket.to_owned()).or_default());
+        connection.socket().map(shared).unwrap_or_default()
+    }
+}
 
 impl Shared {
     /// Opens the shared connections of a host's jump hosts. Those who wait for one login all get its result.
@@ -44,8 +51,7 @@ impl Shared {
         let chain = Vec::from_iter(std::iter::successors(connection.jump(), |jump| jump.jump()));
         for jump in chain.into_iter().rev() {
             let (name, arrived) = (jump.destination().to_string(), Instant::now());
-            let socket = jump.socket().map(PathBuf::from).unwrap_or_default();
-            let state = Arc::clone(self.jumps.0.lock().entry(socket).or_default());
+            let state = self.logins.state(jump);
             let mut failure = state.lock().await;
             if jump.is_open() {
                 continue;
@@ -170,6 +176,8 @@ impl Host {
             self.shared.open_jumps(&connection).await?;
             permit = self.shared.permit().await?;
         }
+        let state = self.shared.logins.state(&connection);
+        let _login = state.lock().await;
         let channel = self.shared.log_in(&self.target.name, &connection, session).await?;
         *known = Some(connection);
         Ok((channel, permit))

@@ -19,7 +19,7 @@ pub(crate) use channel::{Channel, SETUP_TIMEOUT};
 pub(crate) use clock::ClockEstimate;
 pub(crate) use collector::{Collector, unexpected};
 pub(crate) use install::{Installer, Platform};
-pub(crate) use login::{Jumps, Session};
+pub(crate) use login::{Logins, Session};
 use parking_lot::Mutex;
 use qd_core::HumanDuration;
 use qd_ssh::Connection;

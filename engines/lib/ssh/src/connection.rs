@@ -284,12 +284,12 @@ mod tests {
             let destination = Config(format!("hostname a\nproxyjump {hops}\n")).jump()?;
             Some(destination.arguments().join(" "))
         };
-        assert_eq!(jump("gate").unwrap(), "gate");
+        assert_eq!(jump("gate").unwrap(), "-- gate");
         assert_eq!(
             jump("a,b,ops@[10.0.0.1]:22").unwrap(),
-            "-o ProxyJump=a,b -p 22 ops@10.0.0.1"
+            "-o ProxyJump=a,b -p 22 -- ops@10.0.0.1"
         );
-        assert_eq!(jump("[::1]:22").unwrap(), "-p 22 ::1");
+        assert_eq!(jump("[::1]:22").unwrap(), "-p 22 -- ::1");
         assert_eq!([jump("%r@gate"), jump("none")], [None, None]);
     }
 

@@ -92,7 +92,10 @@ impl Destination {
         let options = self.options.iter().flat_map(|option| ["-o".to_owned(), option.clone()]);
         let port = self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]);
         let user = self.user.as_ref().map_or_else(String::new, |user| format!("{user}@"));
-        options.chain(port).chain([user + &self.host]).collect()
+        options
+            .chain(port)
+            .chain(["--".to_owned(), user + &self.host])
+            .collect()
     }
 }
 
@@ -115,15 +118,15 @@ mod tests {
     #[test]
     fn user_host_and_port_become_arguments() {
         for (text, expected) in [
-            ("web-3", "web-3"),
-            ("ops@web-3:2222", "-p 2222 ops@web-3"),
-            ("kim%40corp@web", "kim@corp@web"),
-            ("kim@corp@web", "kim@corp@web"),
-            ("CORP\\kim@web", "CORP\\kim@web"),
-            ("::1", "::1"),
-            ("[::1]", "::1"),
-            ("ops@[::1]", "ops@::1"),
-            ("[fe80::1%eth0]:22", "-p 22 fe80::1%eth0"),
+            ("web-3", "-- web-3"),
+            ("ops@web-3:2222", "-p 2222 -- ops@web-3"),
+            ("kim%40corp@web", "-- kim@corp@web"),
+            ("kim@corp@web", "-- kim@corp@web"),
+            ("CORP\\kim@web", "-- CORP\\kim@web"),
+            ("::1", "-- ::1"),
+            ("[::1]", "-- ::1"),
+            ("ops@[::1]", "-- ops@::1"),
+            ("[fe80::1%eth0]:22", "-p 22 -- fe80::1%eth0"),
         ] {
             let destination = Destination::parse(text).unwrap();
             assert_eq!(destination.arguments().join(" "), expected);

@@ -16,6 +16,7 @@ const MAX_SHELLS: usize = 16;
 #[derive(Clone)]
 pub(super) enum Action {
     Attach(usize),
+    Describe,
     Shells(Vec<usize>),
     Logs(Vec<usize>),
     Compare(usize),
@@ -89,6 +90,14 @@ impl FleetView {
         }
         match cx.selected() {
             _ if tab == HOSTS => {
+                all.push(
+                    has_row(spec(
+                        "d",
+                        "describe the host: its findings and their evidence",
+                        Action::Describe,
+                    ))
+                    .hint("why"),
+                );
                 all.push(
                     spec(
                         "l",
@@ -218,6 +227,8 @@ impl FleetView {
                 let (name, spec) = self.program(index, &["--nested", "attach"], qd_ssh::SCHEME)?;
                 cx.emit(new_tab(name, spec));
             }
+            Action::Describe if cx.is_detail_open() => cx.close_detail(),
+            Action::Describe => cx.open_detail(),
             Action::Shells(hosts) => {
                 let shells = hosts
                     .iter()

@@ -2,12 +2,26 @@
 
 use std::collections::VecDeque;
 
-use qd_logs_view::{Row, field_json};
+use qd_logs_view::{Parsed, Row, field_json};
 
 use crate::protocol::{LogEntry, MAX_ENTRY_BYTES, clip};
 
 /// The entries that are kept unparsed. Each holds on to a block of its log.
 const MAX_UNPARSED: usize = 1024;
+/// The fields that the timeline has columns for, or that only concern the transport.
+const HEADER_FIELDS: [&str; 10] = [
+    "time",
+    "timestamp",
+    "ts",
+    "level",
+    "severity",
+    "priority",
+    "facility",
+    "host",
+    "hostname",
+    "version",
+];
+const MAX_CONTEXT_FIELDS: usize = 16;
 
 /// The rows of an entry. Most matches are dropped again, so they are parsed only when they are sent.
 pub(super) struct RawEntry {
@@ -29,7 +43,10 @@ impl RawEntry {
             level: self.head.level,
             source: source.to_owned(),
             text: [&*text, &self.continuation].concat(),
-            body: body.filter(|body| !body.is_empty()).unwrap_or(&text).to_owned(),
+            body: match body.filter(|body| !body.is_empty()) {
+                Some(body) if !has_fields => with_context(&text, body, &parsed),
+                body => body.unwrap_or(&text).to_owned(),
+            },
             ..LogEntry::default()
         };
         entry.is_cut = clip(&mut entry.text, MAX_ENTRY_BYTES) | clip(&mut entry.body, MAX_ENTRY_BYTES) | self.head.cut;
@@ -43,6 +60,27 @@ impl RawEntry {
         entry.is_cut |= entry.fields.take_if(|fields| size(fields) > MAX_ENTRY_BYTES).is_some();
         entry
     }
+}
+
+/// Returns a message with the fields that say where it comes from or what it is about.
+fn with_context(text: &str, body: &str, parsed: &Parsed<'_>) -> String {
+    let shown = parsed
+        .fields
+        .iter()
+        .filter(|field| !HEADER_FIELDS.contains(&&*field.name));
+    if parsed.unescaped.is_none() && !text.starts_with('{') {
+        let starts = shown.filter_map(|field| Some(field.span.as_ref()?.start));
+        let start = starts.fold(parsed.body.start, usize::min);
+        // A field's span has neither its key nor its brackets.
+        let word = text
+            .get(..start)
+            .and_then(|before| before.rfind(' '))
+            .map_or(0, |at| at + 1);
+        return text[word..].to_owned();
+    }
+    let pairs = shown.map(|field| (&field.name, field.value.as_ref().text()));
+    let pairs = pairs.filter(|(_, value)| value != body).take(MAX_CONTEXT_FIELDS);
+    pairs.fold(body.to_owned(), |line, (name, value)| format!("{line} {name}={value}"))
 }
 
 /// The entry whose rows are being read.

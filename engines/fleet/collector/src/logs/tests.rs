@@ -51,6 +51,24 @@ fn entries_are_merged_whole_and_the_tail_keeps_the_newest() {
 }
 
 #[test]
+fn a_body_without_fields_keeps_its_context() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut query = query_on(dir.path());
+    query.paths = vec![dir.path().join("c.log").display().to_string()];
+    for (line, expected) in [
+        ("Mar  4 15:00:01 web1 sshd[7]: refused", "sshd[7]: refused"),
+        ("2026-03-04T15:00:01Z WARN order came first", "order came first"),
+        (
+            r#"{"time":"2026-03-04T15:00:01Z","level":"warn","msg":"slow","ms":7}"#,
+            "slow ms=7",
+        ),
+    ] {
+        std::fs::write(&query.paths[0], format!("{line}\n")).unwrap();
+        assert_eq!(bodies(&query), [expected]);
+    }
+}
+
+#[test]
 fn a_long_tail_is_complete_and_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let text = String::from_iter((0..5000).map(|n| format!("2026-03-05T15:00:01Z INFO n{n}\n")));
