@@ -131,6 +131,24 @@ fn timeouts_hold_and_output_is_bounded() {
 }
 
 #[test]
+fn a_search_ends_with_its_connection() {
+    let house = fleet(&["a"]);
+    house.script(
+        "hosts/a/bin/grep",
+        "case $* in *needle*) echo $$ >pid; exec sleep 600 ;; esac",
+    );
+    // The real sshd leaves the session's processes running, and closes their input.
+    house.file("hosts/a/login", "exec 3<&0; sh <&3 & exec sleep 600");
+    let mut term = house.term(&["fleet", "search", "needle", "a", "--no-install"], 100, 24);
+    let read = || std::fs::read_to_string(house.path().join("hosts/a/pid")).ok();
+    let pid = until("the search", || read().filter(|text| text.ends_with('\n')));
+    term.send("\x03");
+    assert_eq!(term.wait_end(), 3);
+    let command = || std::fs::read(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
+    until("its end", || command().is_empty().then_some(()));
+}
+
+#[test]
 fn parallel_limits_the_hosts_that_run_at_once() {
     let house = fleet(&["a1", "a2", "a3", "a4"]);
     let line = "mkdir ../busy && sleep 0.1 && rmdir ../busy";
@@ -194,7 +212,7 @@ fn logs_are_merged_counted_and_grouped_with_and_without_a_collector() {
         Value::from_iter(lines.iter().map(|line| line[name].clone()))
     };
     assert_eq!(field(&["--tail", "3"], "host"), json!(["plain", "plain", "web1"]));
-    assert_eq!(field(&["-n", "1"], "time"), json!(["2026-03-04T15:00:00.000000000Z"]));
+    assert_eq!(field(&["-n", "1"], "time"), json!(["2026-03-04T15:00:00Z"]));
     assert_eq!(
         field(&["-f", "host:plain", "--since", "2026-03-04T15:01"], "body"),
         json!(["order 10 failed"])
@@ -212,6 +230,7 @@ fn logs_are_merged_counted_and_grouped_with_and_without_a_collector() {
         json!([{"web1": 1, "plain": 1}])
     );
 
+    assert_eq!(logs(&["/no/such.log", "-n", "1"]).0, 3);
     let (status, _, messages) = logs(&["-f", "stauts:>500"]);
     assert!(
         status == 2 && messages.contains("invalid filter: unknown field `stauts`"),
@@ -229,7 +248,8 @@ fn logs_are_merged_counted_and_grouped_with_and_without_a_collector() {
 
 #[test]
 fn new_entries_are_followed_with_and_without_a_collector() {
-    let house = with_logs(&["web1", "plain"]);
+    let house = with_logs(&["web1", "plain", "hung"]);
+    house.file("hosts/hung/login", "exec sleep 600");
     let mut term = house.term(
         &[
             "fleet",
@@ -237,6 +257,8 @@ fn new_entries_are_followed_with_and_without_a_collector() {
             "web1",
             "plain",
             "~/it's.log",
+            "hung",
+            "--connect-timeout=10m",
             "--follow",
             "--no-install",
             "-f",
@@ -246,6 +268,7 @@ fn new_entries_are_followed_with_and_without_a_collector() {
         24,
     );
     term.wait_text("order 00 failed");
+    term.wait_text("order 10 failed");
     for host in ["web1", "plain"] {
         let text = "2026-03-04T15:02:00Z INFO other\n2026-03-04T15:02:01Z INFO order \x1b]2;title\x07 new\n";
         append(&house.path().join(format!("hosts/{host}/it's.log")), text);
@@ -258,8 +281,21 @@ fn new_entries_are_followed_with_and_without_a_collector() {
         "{}",
         term.text()
     );
+    let log = house.path().join("hosts/plain/it's.log");
+    append(&log, "2026-03-04T15:02:02Z INFO order before\n");
+    std::fs::rename(&log, log.with_extension("log.1")).unwrap();
+    std::fs::write(&log, "2026-03-04T15:02:03Z INFO order after\n").unwrap();
+    term.wait_text("INFO order before");
+    term.wait_text("INFO order after");
+    std::fs::write(&log, "2026-03-04T15:02:04Z INFO order in a truncated file\n").unwrap();
+    term.wait_text("plain: 2026-03-04T15:02:04Z INFO order in a truncated file");
     term.send("\x03");
-    assert_eq!(term.wait_end(), 0);
+    assert_eq!(term.wait_end(), 3);
+    assert!(
+        term.text().ends_with("incomplete for 1 of 3 hosts: hung"),
+        "{}",
+        term.text()
+    );
 }
 
 #[test]
@@ -454,7 +490,7 @@ fn the_pane_shows_culprits_first_and_opens_their_logs_and_sessions() {
             .then_some(())
     });
     term.send("5");
-    term.wait_text("order <*> failed");
+    term.wait_text("<*> failed");
     // The stand-in's host is this machine, so its session needs directories of its own.
     house.file(
         "hosts/web1/login",
@@ -500,7 +536,7 @@ fn locations_stand_for_sessions_files_and_patterns() {
             .last(),
         Some("8")
     );
-    assert!(house.ok(&["logs", "patterns", &pattern]).contains("order <*> failed"));
+    assert!(house.ok(&["logs", "patterns", &pattern]).contains("<*> failed"));
     let error = house.fails(&["logs", "query", &format!("ssh://web1{hosts}/*.none")], 3);
     assert!(error.contains("no file matches"), "{error}");
     let term = house.term(

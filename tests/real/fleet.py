@@ -20,7 +20,6 @@ GOAL_SECONDS = 20
 fleetlib.enter()
 count = 50 if "--full" in sys.argv else 5
 full, leaking, refused, hung, dead = (f"web{n}" for n in ((17, 33, 48, 2, 1) if count == 50 else (3, 4, 5, 2, 1)))
-skew = f"SetEnv PATH=/usr/bin:/bin LD_PRELOAD={glob('/usr/lib/*/faketime/libfaketime.so.1')[0]} FAKETIME=+5m FAKETIME_DONT_FAKE_MONOTONIC=1"
 hosts = {}
 for name in (f"web{n}" for n in range(1, count + 1)):
     if name == dead:
@@ -28,11 +27,12 @@ for name in (f"web{n}" for n in range(1, count + 1)):
     else:
         # A command in the configuration must not get in the way.
         options = {"ssh": "RemoteCommand top\nRequestTTY force"} if name == refused else {}
-        hosts[name] = Host(name, sshd=skew if name == leaking else "", gate=hosts[full] if name == refused else None, **options)
+        skew = fleetlib.skewed_clock() if name == leaking else ""
+        hosts[name] = Host(name, sshd=skew, gate=hosts[full] if name == refused else None, **options)
 for host in hosts.values():
     host.wait()
 hosts[hung].run("kill -STOP $(pidof sshd)")
-fleetlib.start_incidents(hosts[full], hosts[leaking], hosts[refused])
+fleetlib.start_incidents([hosts[full]], hosts[leaking], hosts[refused])
 well = f"{full},{leaking},{refused}"
 
 # The hung host has ten minutes to connect, so the others would never be shown if they waited for it.

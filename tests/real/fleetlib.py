@@ -114,15 +114,24 @@ def fleet(*arguments: str, status: int = 0) -> "subprocess.CompletedProcess[str]
     return done
 
 
-def start_incidents(full: Host, leaking: Host, refused: Host) -> None:
-    """Stages a full disk, a process at its limit of open files, and a service whose database does not listen."""
-    full.run(f"mkdir /srv/data; mount -t tmpfs -o size=16m,uid={UID} none /srv/data")
-    full.start("exec 3>/srv/data/export.csv; head -c 20000000 /dev/zero >&3 2>/dev/null || true; exec sleep 9999")
+def skewed_clock() -> str:
+    """Returns the option of sshd that puts the clock of its logins five minutes ahead."""
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketime.so.1"))
+    return f"SetEnv PATH=/usr/bin:/bin LD_PRELOAD={library} FAKETIME=+5m FAKETIME_DONT_FAKE_MONOTONIC=1"
+
+
+def start_incidents(full: list[Host], leaking: Host | None, refused: Host) -> None:
+    """Stages full disks, a process at its limit of open files, and a service whose database does not listen."""
+    for each in full:
+        each.run(f"mkdir /srv/data; mount -t tmpfs -o size=16m,uid={UID} none /srv/data")
+        each.start("exec 3>/srv/data/export.csv; head -c 20000000 /dev/zero >&3 2>/dev/null || true; exec sleep 9999")
     leak = "import os, time\ntry:\n    while True: os.open('/dev/null', 0)\nexcept OSError: time.sleep(9999)"
     retry = ("import socket, time\nwhile True:\n    try: socket.create_connection(('127.0.0.1', 5432))\n"
              "    except OSError as e: print(time.strftime('%FT%TZ', time.gmtime()), 'ERROR cannot connect to 127.0.0.1:5432:', e)\n"
              "    time.sleep(0.2)")
     for host, name, code in ((leaking, "uploader", leak), (refused, "checkout", retry)):
+        if host is None:
+            continue
         (WORK / f"{name}.py").write_text(code)
         host.run(f"ln -s /usr/bin/python3 /srv/{name}; install -o {UID} /dev/null /var/log/{name}.log")
         host.start(f"ulimit -n 256; exec /srv/{name} -u {WORK}/{name}.py >>/var/log/{name}.log 2>&1")

@@ -81,6 +81,7 @@ spec: {parentRefs: [{name: front}], rules: [{backendRefs: [{name: shop, port: 80
 """
 # What a guide assumes that its reader has or did, by the command that needs it first.
 PREPARE = {
+    "qd fleet web": "mkdir -p /run/remote/.local/bin && ln -s /run/bin/qd /run/remote/.local/bin",
     "qd records --view": "mkdir -p xdg/quarterdeck/views; printf level:info >xdg/quarterdeck/views/NAME",
     "qd attach -c ssh://": "mkdir -p /run/remote/.local/bin && cp /run/bin/qd /run/remote/.local/bin",
     # Compressing the quick build takes most of the timeout on a busy machine. ssh_install.py covers a host with gzip.

@@ -2,7 +2,7 @@
 """Retakes the README's screenshot and the pictures in assets/gallery from the binary that QD names.
 
 Usage: QD=target/release/qd tests/tools/gallery.py [SCENE…]
-Needs root, tmux, nginx, curl, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in namespaces of its own.
+Needs root, tmux, nginx, curl, sshd, faketime, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in namespaces of its own.
 Without /dev/kvm, the VM runs in the emulated machine that `tests/run --all` prepares.
 """
 
@@ -24,6 +24,7 @@ from terminal_image import render
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests/real"))
+import fleetlib  # noqa: E402
 from readme_incident import outage  # noqa: E402
 from screen import shell, start  # noqa: E402
 from session import QD, Session, enter_home, qd  # noqa: E402
@@ -125,7 +126,20 @@ def search() -> None:
         time.sleep(2)
 
 
-SCENES: dict[str, Callable[[], None]] = {scene.__name__: scene for scene in (incident, proxy, kv, vm, logs, search)}
+def fleet() -> None:
+    fleetlib.enter()
+    hosts = {name: fleetlib.Host(name, sshd=fleetlib.skewed_clock() if name == "db2" else "")
+             for name in [*(f"web{n}" for n in (1, 2, 3, 5, 6, 7, 8, 9)), "api1", "db1", "db2"]}
+    fleetlib.declare("web4", "10.77.250.2")
+    for host in hosts.values():
+        host.wait()
+    fleetlib.start_incidents([hosts["web2"], hosts["web7"], hosts["web9"]], None, hosts["api1"])
+    with console('pane kind="fleet" { hosts "web{1..9} api1 db{1..2}"; install #true; }') as terminal:
+        terminal.wait("Nothing listens")
+        time.sleep(40)
+
+
+SCENES: dict[str, Callable[[], None]] = {scene.__name__: scene for scene in (incident, proxy, kv, vm, logs, search, fleet)}
 
 
 def take(name: str) -> None:

@@ -1,13 +1,15 @@
 //! Runs scripts on other hosts for commands that take `ssh://`, and copies the files that they read.
 
 use std::{
-    io::{self, BufRead, BufReader, Read},
+    io::{self, BufRead, BufReader, IsTerminal, Read},
     path::{Path, PathBuf},
     process::{ChildStdout, Stdio},
+    time::{Duration, Instant},
 };
 
 use qd_os::text::shell_quote;
 use qd_ssh::{CONNECT_TIMEOUT, Connection, Destination, Purpose, Url};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::{Failure, ResultExt, output::print_stderr};
 
@@ -18,7 +20,8 @@ pub const FIND_QD: &str =
 pub const NOT_FOUND: i32 = 127;
 /// The line after which a script's output follows that of the login shell's start-up files.
 const MARKER: &str = "qd-output";
-const MAX_PREAMBLE_BYTES: u64 = 1 << 20;
+const MAX_PREAMBLE_BYTES: usize = 1 << 20;
+const PROMPT_TIMEOUT: Duration = Duration::from_secs(150);
 const MAX_MESSAGE_BYTES: u64 = 64 << 10;
 const MAX_FILE_BYTES: u64 = 4 << 30;
 
@@ -46,11 +49,20 @@ pub fn run(
         let _until_the_end = printing;
         print_messages(&host, stderr);
     })?;
-    let mut preamble = (&mut stdout)
-        .take(MAX_PREAMBLE_BYTES)
-        .split(b'\n')
-        .map_while(Result::ok);
-    let has_started = preamble.any(|line| line == MARKER.as_bytes());
+    // ssh's own timeout ends before the login. A user who may be prompted has as long as sshd allows.
+    let may_prompt = !connection.is_open() && io::stderr().is_terminal();
+    let limit = if may_prompt {
+        PROMPT_TIMEOUT
+    } else {
+        CONNECT_TIMEOUT * 2
+    };
+    let Some(has_started) = skip_to_marker(&mut stdout, Instant::now() + limit) else {
+        let _has_exited = child.kill().and_then(|()| child.wait());
+        let seconds = limit.as_secs();
+        return Err(Failure::failed(format!(
+            "cannot connect to {destination}: timed out after {seconds} s"
+        )));
+    };
     let consumed = if has_started { consume(&mut stdout) } else { Ok(()) };
     drop(stdout);
     if consumed.is_err() {
@@ -58,7 +70,7 @@ pub fn run(
     }
     let status = child.wait()?.code();
     // An old ssh keeps the pipe open while it shares the connection.
-    let _ended_or_timed_out = printed.recv_timeout(std::time::Duration::from_secs(1));
+    let _ended_or_timed_out = printed.recv_timeout(Duration::from_secs(1));
     consumed?;
     Err(Failure::failed(match status {
         _ if !has_started => format!("cannot connect to {destination}"),
@@ -66,6 +78,24 @@ pub fn run(
         Some(code @ 0..255) => return Ok(code as u8),
         _ => format!("the connection to {destination} was lost"),
     }))
+}
+
+/// Returns whether the marker came before the output ended, or `None` after the deadline.
+fn skip_to_marker(output: &mut BufReader<ChildStdout>, deadline: Instant) -> Option<bool> {
+    let (end, mut seen) = (format!("\n{MARKER}\n"), Vec::new());
+    while !seen.ends_with(end.as_bytes()) {
+        let left = Timespec::try_from(deadline.checked_duration_since(Instant::now())?).ok()?;
+        if output.buffer().is_empty() && poll(&mut [PollFd::new(output.get_ref(), PollFlags::IN)], Some(&left)) != Ok(1)
+        {
+            continue;
+        }
+        let mut byte = [0];
+        if seen.len() > MAX_PREAMBLE_BYTES || output.read_exact(&mut byte).is_err() {
+            return Some(false);
+        }
+        seen.extend(byte);
+    }
+    Some(true)
 }
 
 fn print_messages(host: &str, stderr: impl Read) {

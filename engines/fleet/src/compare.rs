@@ -49,8 +49,10 @@ pub struct Comparison {
     pub omitted: usize,
     /// The number of hosts that were compared with another.
     pub compared: usize,
-    /// Each host's index with a kind that was read on others of its group, but not there.
-    pub unread: Vec<(usize, FactKind)>,
+    /// Each host's index with what could not be compared there, although it could on others.
+    pub gaps: Vec<(usize, String)>,
+    /// The same for what no host of its group can list.
+    pub warnings: Vec<(usize, String)>,
 }
 
 /// Compares the hosts that have facts. A host without a group is compared with the whole fleet.
@@ -68,6 +70,11 @@ pub fn compare(hosts: &[(Arc<Target>, Option<Arc<Facts>>)]) -> Comparison {
         if peers.len() > 1 {
             comparison.compared += peers.iter().filter(|(index, _)| is_member(index)).count();
             compare_group(group, &peers, &is_member, &mut comparison);
+        } else {
+            let reason = "not compared: no other host of its group has answered";
+            comparison
+                .gaps
+                .extend(peers.iter().map(|(index, _)| (*index, reason.to_owned())));
         }
     }
     fn key(it: &Difference) -> impl Ord {
@@ -103,11 +110,16 @@ fn compare_group(
                 .push(*index);
         }
     }
-    for kind in readers.keys() {
+    for kind in &FactKind::ALL {
         let lacking = peers
             .iter()
             .filter(|(index, facts)| is_member(index) && !facts.kinds.contains(kind));
-        comparison.unread.extend(lacking.map(|(index, _)| (*index, *kind)));
+        let notes = if readers.contains_key(kind) {
+            &mut comparison.gaps
+        } else {
+            &mut comparison.warnings
+        };
+        notes.extend(lacking.map(|(index, _)| (*index, format!("cannot compare the kind `{}`", kind.as_str()))));
     }
     let mut names = HashMap::<_, Vec<_>>::new();
     for (fact, hosts) in holders
@@ -187,9 +199,16 @@ mod tests {
             "web3 zlib: not installed, 1 on 2/3",
         ];
         assert_eq!(Vec::from_iter(comparison.differences.iter().map(line)), expected);
+        let gaps = Vec::from_iter(comparison.gaps.iter().map(|(index, text)| format!("{index} {text}")));
         assert_eq!(
-            (comparison.compared, comparison.unread),
-            (6, vec![(2, FactKind::Unit), (3, FactKind::Package)])
+            gaps,
+            [
+                "2 cannot compare the kind `unit`",
+                "3 cannot compare the kind `package`"
+            ]
         );
+        assert_eq!((comparison.compared, comparison.warnings.len()), (6, 6));
+        let alone = compare(&[host("web1", "web", USUAL.to_owned()), (target("web2", "web"), None)]);
+        assert!(alone.compared == 0 && alone.gaps[0].1.starts_with("not compared"));
     }
 }

@@ -42,7 +42,7 @@ pub enum FactKind {
 }
 
 impl FactKind {
-    const ALL: [Self; 5] = [Self::Unit, Self::Listener, Self::Kernel, Self::Os, Self::Package];
+    pub(crate) const ALL: [Self; 5] = [Self::Unit, Self::Listener, Self::Kernel, Self::Os, Self::Package];
 
     /// Returns the lower-case name.
     pub fn as_str(self) -> &'static str {
@@ -147,7 +147,7 @@ impl Facts {
 impl Host {
     /// Reads the kernel, the distribution, the packages, the listeners and the failed units.
     pub async fn facts(&self, pool: &FactPool) -> Result<Facts> {
-        let (mut channel, _permit) = self.open(Session::Shell).await?;
+        let mut channel = self.open(Session::Shell).await?.0;
         let limit = self.shared.settings.timeout.unwrap_or(SETUP_TIMEOUT);
         let output = channel.run(SCRIPT, MAX_OUTPUT_BYTES, limit).await?;
         Ok(Facts::parse(&String::from_utf8_lossy(&output), pool))

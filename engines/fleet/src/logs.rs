@@ -8,7 +8,7 @@ use tokio::sync::mpsc::Sender;
 
 use crate::{
     Host, HostError,
-    link::{Budget, Collector, Result},
+    link::{Backend, Budget, Result},
     printable,
 };
 
@@ -49,16 +49,18 @@ impl Host {
     /// Sends the entries or groups, then the summary, and then new entries if the query follows. It sets the query's host,
     /// time and clock offset, and returns early when the receiver is dropped.
     pub async fn query_logs(&self, mut query: LogQuery, results: &Sender<Message>) -> Result<()> {
-        let (channel, platform) = self.prepare().await?;
+        let (backend, platform) = self.start().await?;
         (query.host, query.now) = (self.target.name.clone(), crate::now());
         let zone = jiff::tz::TimeZone::system();
         let offset = || jiff::Zoned::now().strftime("%:z").to_string();
         query.zone = zone.iana_name().map_or_else(offset, str::to_owned);
-        let program = match &platform.program {
-            Ok(program) => program,
-            Err(reason) => return self.query_with_shell(channel, query, reason, results).await,
+        let mut collector = match backend {
+            Backend::Collector(collector) => collector,
+            Backend::Shell(channel) => {
+                let reason = platform.program.clone().err().unwrap_or_default();
+                return self.query_with_shell(channel, query, &reason, results).await;
+            }
         };
-        let mut collector = Collector::start(channel, program).await?;
         query.clock_offset = collector.clock.offset();
         let correction = correction(query.clock_offset);
         let (follows, mut budget, mut groups) = (query.follows, Budget::new(self.shared.settings.timeout), 0);

@@ -11,7 +11,7 @@ use qd_os::text::shell_quote;
 
 use crate::{
     Host, HostState, Phase,
-    link::{Budget, Channel, ClockEstimate, Collector, Platform, Result, SETUP_TIMEOUT, unexpected},
+    link::{Backend, Budget, Channel, ClockEstimate, Collector, Platform, Result, SETUP_TIMEOUT, unexpected},
     state::finding,
 };
 
@@ -194,13 +194,12 @@ impl Poller {
 
 impl Host {
     pub(crate) async fn poller(&self, is_brief: bool) -> Result<Poller> {
-        let (channel, platform) = self.prepare().await?;
+        let (backend, platform) = self.start().await?;
         let (mut state, sudo_failure) = (HostState::new(Arc::clone(&self.target)), self.sudo_failure());
         state.is_root = platform.is_root || self.shared.sudo.is_on() && sudo_failure.is_none();
         state.needs_collector = platform.needs_copy;
-        let source = match &platform.program {
-            Ok(program) => {
-                let collector = Collector::start(channel, program).await?;
+        let source = match backend {
+            Backend::Collector(collector) => {
                 state.program = format!(
                     "{} {}",
                     if platform.is_own { "qd" } else { "collector" },
@@ -208,7 +207,7 @@ impl Host {
                 );
                 Source::Collector(collector)
             }
-            Err(_) => Source::Shell(Shell {
+            Backend::Shell(channel) => Source::Shell(Shell {
                 channel,
                 clock: ClockEstimate::default(),
                 cpu: None,

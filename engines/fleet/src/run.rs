@@ -47,7 +47,10 @@ impl Host {
         } else {
             Session::Command(command)
         };
-        let (mut channel, _permit) = self.open(session).await?;
+        let (mut channel, _permit) = self.open(session).await.map_err(|error| match error {
+            HostError::Timeout(..) if !uses_sudo => HostError::Link(format!("{error}; the command may have started")),
+            other => other,
+        })?;
         if uses_sudo {
             self.elevate(&mut channel).await?;
             let script = format!(

@@ -12,6 +12,19 @@ use crate::{
 };
 
 const MAX_ERRORS: usize = 20;
+/// busybox's grep has no `--null`.
+const GREP: &str = "grep -rnH $(echo | grep --null -q '' 2>/dev/null && echo --null)";
+
+/// Puts a NUL after the path in `PATH:LINE:TEXT`, unless the line has one.
+fn mark_path(line: &mut [u8]) {
+    let is_end = |at: &usize| {
+        let digits = line[at + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+        line[*at] == b':' && digits > 0 && line.get(at + 1 + digits) == Some(&b':')
+    };
+    if let Some(at) = (0..line.len()).find(is_end).filter(|_| !line.contains(&0)) {
+        line[at] = 0;
+    }
+}
 
 /// A search with ripgrep's command line.
 #[derive(Debug, Clone, Default)]
@@ -53,29 +66,43 @@ impl Host {
             ),
             (Err(reason), _, Some(arguments)) => {
                 summary.warning = Some(format!(
-                    "searched with grep, also in hidden and ignored files: {reason}"
+                    "searched with grep, which reads hidden and ignored files but not UTF-16: {reason}"
                 ));
-                ("grep -rnHI --null".to_owned(), arguments)
+                (GREP.to_owned(), arguments)
             }
             (Err(reason), ..) => return Err(HostError::Request(reason.clone())),
         };
         let arguments = arguments.iter().map(|word| shell_quote(word).into_owned());
         let words = Vec::from_iter(arguments.chain(request.paths.iter().map(|path| qd_ssh::quote_glob(path))));
+        // sshd sends no signal when a session is closed, so a reader of its input ends the search.
         let script = format!(
-            "echo {} >&2; exec {program} {} </dev/null\n",
+            "{{ echo {} >&2; exec 3<&0; {program} {} </dev/null 3<&- & search=$!
+            {{ read -r rest <&3; kill $search; }} >/dev/null 2>&1 & wait $search; status=$?; kill $! 2>/dev/null; exit $status; }}\n",
             channel.marker,
             words.join(" ")
         );
         channel.send(script.as_bytes()).await?;
         let mut budget = Budget::new(self.shared.settings.timeout);
-        while let Some(line) = budget.spend(channel.read_line(16 * MAX_MESSAGE_BYTES)).await? {
+        while let Some(mut line) = budget.spend(channel.read_line(16 * MAX_MESSAGE_BYTES)).await? {
             summary.has_match = true;
+            if summary.warning.is_some() {
+                mark_path(&mut line);
+            }
             if lines.send(line).await.is_err() {
                 return Ok(summary);
             }
         }
         match channel.exit_status().await {
-            Some(code @ (0 | 1)) => summary.has_match = code == 0,
+            Some(code @ (0 | 1)) => {
+                summary.has_match = code == 0;
+                // grep reports a match in a binary file there.
+                let messages = own_messages(&channel).0;
+                for line in messages.split(|byte| *byte == b'\n').take(MAX_ERRORS) {
+                    if let Some(text) = line.strip_prefix(b"grep: ") {
+                        let _receiver_may_be_gone = lines.send(text.to_vec()).await;
+                    }
+                }
+            }
             Some(2) => {
                 let messages = own_messages(&channel).0;
                 let errors = messages
@@ -97,5 +124,23 @@ impl Host {
             _ => return Err(channel.failure().await),
         }
         Ok(summary)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_ends_before_the_first_line_number() {
+        for (line, expected) in [
+            ("/a:b:12:x:3:y", "/a:b\x0012:x:3:y"),
+            ("/a:1:\x002:x", "/a:1:\x002:x"),
+            ("a:", "a:"),
+        ] {
+            let mut bytes = line.as_bytes().to_vec();
+            mark_path(&mut bytes);
+            assert_eq!(bytes, expected.as_bytes());
+        }
     }
 }

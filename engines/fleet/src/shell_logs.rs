@@ -25,12 +25,26 @@ const MAX_FILE_BYTES: u64 = 32 << 20;
 const MAX_JOURNAL_BYTES: usize = 8 << 20;
 const MAX_FILES: usize = 64;
 const MAX_LISTING_BYTES: usize = 1 << 20;
+const OVERLAP_BYTES: usize = 128;
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(3);
 
 struct File {
     path: String,
     inode: u64,
     size: u64,
+    /// Whether it was named or matched itself, and not found in a directory.
+    is_named: bool,
+}
+
+/// How far a file has been read.
+#[derive(Default)]
+struct Position {
+    path: String,
+    offset: u64,
+    /// The bytes before the offset. If they change, the file was truncated and has grown again.
+    overlap: Vec<u8>,
+    /// Whether new bytes cannot be read apart from the earlier ones, or are not a log.
+    is_static: bool,
 }
 
 /// The logs of one query, and how far they have been read.
@@ -40,8 +54,8 @@ struct Reader {
     patterns: String,
     is_default: bool,
     units: Vec<String>,
-    /// The offset in each file, by its inode, so that a renamed file is not read again.
-    offsets: HashMap<u64, u64>,
+    /// By inode, so that a renamed file is not read again.
+    positions: HashMap<u64, Position>,
     /// The host's second from which journals are read.
     journal_start: i64,
     is_first: bool,
@@ -62,14 +76,16 @@ pub(crate) fn fair_share(sizes: impl Iterator<Item = u64>, mut total: u64) -> u6
 }
 
 impl Reader {
-    async fn list(&mut self, summary: &mut LogSummary) -> Result<Vec<File>> {
+    async fn list(&mut self, patterns: &str, summary: &mut LogSummary) -> Result<Vec<File>> {
         let script = format!(
-            r#"show() {{ if [ -r "$1" ]; then printf '%s\n' "$(ls -dinL -- "$1" | head -n 1)"; else echo denied; fi; printf '%s\n' "$1"; }}
-            for p in {}; do
-              if [ -d "$p" ] && [ -r "$p" ]; then for f in "$p"/*; do [ -f "$f" ] && show "$f"; done
-              elif [ -f "$p" ] || [ -d "$p" ]; then show "$p"; else printf 'absent\n%s\n' "$p"; fi
-            done"#,
-            self.patterns
+            r#"show() {{ if [ -r "$1" ]; then printf '%s\n' "$2 $(ls -dinL -- "$1" | head -n 1)"; else echo denied; fi; printf '%s\n' "$1"; }}
+            for p in {patterns}; do
+              if [ -d "$p" ] && [ -r "$p" ]; then
+                state=absent
+                for f in "$p"/* "$p"/*/*; do if [ -f "$f" ] || {{ [ -d "$f" ] && ! [ -r "$f" ]; }}; then state=; show "$f" 0; fi; done
+                [ -z "$state" ] || printf 'absent\n%s\n' "$p/*"
+              elif [ -f "$p" ] || [ -d "$p" ]; then show "$p" 1; else printf 'absent\n%s\n' "$p"; fi
+            done"#
         );
         let output = self.channel.run(&script, MAX_LISTING_BYTES, SETUP_TIMEOUT).await?;
         let text = String::from_utf8_lossy(&output);
@@ -79,13 +95,15 @@ impl Reader {
             let is_copy = path
                 .strip_prefix("/var/log/")
                 .is_some_and(|name| JOURNAL_COPIES.contains(&name));
-            match (number(0).zip(number(5)), *info) {
+            match (number(1).zip(number(6)), *info) {
                 _ if self.is_default && (*info == "absent" || is_copy && !self.units.is_empty()) => {}
-                (Some((inode, _)), _) if files.iter().any(|file| file.inode == inode && file.path == *path) => {}
+                // A link, or a file that two patterns match.
+                (Some(found), _) if files.iter().any(|file| (file.inode, file.size) == found) => {}
                 (Some((inode, size)), _) => files.push(File {
                     path: (*path).to_owned(),
                     inode,
                     size,
+                    is_named: number(0) == Some(1) && !self.is_default,
                 }),
                 (_, "absent") => summary.omissions.push(format!("cannot read {path}: not found")),
                 _ if self.is_default => summary
@@ -104,56 +122,123 @@ impl Reader {
         Ok(files)
     }
 
-    /// Returns the text that each log has gained.
-    async fn read(&mut self, follows: bool, summary: &mut LogSummary) -> Result<Vec<(String, Vec<u8>)>> {
-        let (mut files, mut texts) = (self.list(summary).await?, Vec::new());
+    /// Lists the files, with those that were renamed since the last read and have more lines.
+    async fn list_with_rotated(&mut self, summary: &mut LogSummary) -> Result<Vec<File>> {
+        let mut files = self.list(&self.patterns.clone(), summary).await?;
         // An archive that appears later has lines that were read before.
         files.retain(|file| self.is_first || !is_compressed(&file.path));
-        let known = std::mem::take(&mut self.offsets);
-        let start = |file: &File| {
-            known
-                .get(&file.inode)
-                .copied()
-                .filter(|offset| *offset <= file.size)
-                .unwrap_or(0)
+        let gone = self
+            .positions
+            .iter()
+            .filter(|(inode, _)| files.iter().all(|file| file.inode != **inode));
+        let search = |(inode, known): (&u64, &Position)| {
+            let directory = format!("{}/", known.path.rsplit_once('/').unwrap_or_default().0);
+            format!(
+                "\"$(find {} -maxdepth 1 -inum {inode} | head -n 1)\" ",
+                shell_quote(&directory)
+            )
         };
-        let limit = fair_share(files.iter().map(|file| file.size - start(file)), MAX_FILE_BYTES);
-        for file in files {
-            let (from, is_archive) = (
-                start(&file).max(file.size.saturating_sub(limit)),
-                is_compressed(&file.path),
-            );
-            let (length, is_cut) = (file.size - from, from > start(&file));
-            if is_cut {
-                let part = if is_archive {
-                    "nothing".to_owned()
-                } else {
-                    format!("only the last {}", Bytes(length))
-                };
-                summary
-                    .omissions
-                    .push(format!("{}: {part} was read without the collector", file.path));
+        let searches = String::from_iter(gone.map(search));
+        if !searches.is_empty() {
+            let mut rotated = self.list(&searches, &mut LogSummary::default()).await?;
+            rotated.retain(|file| {
+                self.positions
+                    .get(&file.inode)
+                    .is_some_and(|known| known.offset < file.size)
+            });
+            files.splice(..0, rotated);
+        }
+        Ok(files)
+    }
+
+    /// Returns the text that each log has gained.
+    async fn read(&mut self, follows: bool, summary: &mut LogSummary) -> Result<Vec<(String, Vec<u8>)>> {
+        let (files, mut texts) = (self.list_with_rotated(summary).await?, Vec::new());
+        let mut known = std::mem::take(&mut self.positions);
+        let with_position = |file: File| {
+            let position = known.remove(&file.inode).filter(|known| known.offset <= file.size);
+            (position.unwrap_or_default(), file)
+        };
+        let files = Vec::from_iter(files.into_iter().map(with_position));
+        let limit = fair_share(
+            files.iter().map(|(position, file)| file.size - position.offset),
+            MAX_FILE_BYTES,
+        );
+        for (mut position, file) in files {
+            if !position.is_static && position.offset < file.size {
+                let text = self.read_file(&file, &mut position, limit, follows, summary).await?;
+                texts.extend((!text.is_empty()).then(|| (file.path.clone(), text)));
             }
-            let mut text = Vec::new();
-            if length > 0 && !(is_cut && is_archive) {
-                let script = format!("tail -c +{} <{} | head -c {length}", from + 1, shell_quote(&file.path));
-                text = self.channel.run(&script, length as usize, Duration::MAX).await?;
-            }
-            let line_end = |position: Option<usize>| position.map_or(0, |at| at + 1);
-            if follows && !is_archive {
-                text.truncate(line_end(text.iter().rposition(|byte| *byte == b'\n')));
-            }
-            self.offsets.insert(file.inode, from + text.len() as u64);
-            if is_cut {
-                text.drain(..line_end(text.iter().position(|byte| *byte == b'\n')));
-            }
-            let head = text.iter().take(512).skip_while(|byte| **byte == 0);
-            let is_binary = !is_archive && !text.starts_with(b"\xff\xfe") && head.clone().any(|byte| *byte == 0);
-            texts.extend((!text.is_empty() && !is_binary).then_some((file.path, text)));
+            position.path = file.path;
+            self.positions.insert(file.inode, position);
         }
         texts.extend(self.read_journals(summary).await?);
         self.is_first = false;
         Ok(texts)
+    }
+
+    /// Returns what follows the position, but at most the last `limit` bytes, and advances it.
+    async fn read_file(
+        &mut self,
+        file: &File,
+        position: &mut Position,
+        limit: u64,
+        follows: bool,
+        summary: &mut LogSummary,
+    ) -> Result<Vec<u8>> {
+        let (is_archive, is_cut) = (is_compressed(&file.path), file.size - position.offset > limit);
+        if is_cut {
+            let part = if is_archive {
+                "nothing".to_owned()
+            } else {
+                format!("only the last {}", Bytes(limit))
+            };
+            summary
+                .omissions
+                .push(format!("{}: {part} was read without the collector", file.path));
+            (position.offset, position.overlap, position.is_static) = (file.size - limit, Vec::new(), is_archive);
+            if is_archive {
+                return Ok(Vec::new());
+            }
+        }
+        let from = position.offset - position.overlap.len() as u64;
+        let script = format!(
+            "tail -c +{} <{} | head -c {}",
+            from + 1,
+            shell_quote(&file.path),
+            file.size - from
+        );
+        let mut text = self
+            .channel
+            .run(&script, (file.size - from) as usize, Duration::MAX)
+            .await?;
+        if !text.starts_with(&position.overlap) {
+            *position = Position::default();
+            return Ok(Vec::new());
+        }
+        if from == 0 {
+            let is_log = is_archive || file.is_named || logs::is_text(&text);
+            position.is_static = is_archive || logs::is_utf16(&text) || !is_log;
+            summary.omissions.extend(
+                (follows && logs::is_utf16(&text)).then(|| format!("cannot follow {}: it is UTF-16", file.path)),
+            );
+            if position.is_static {
+                return Ok(if is_log { text } else { Vec::new() });
+            }
+        }
+        let after_newline = |found: Option<usize>| found.map_or(0, |at| at + 1);
+        let start = if is_cut {
+            after_newline(text.iter().position(|byte| *byte == b'\n'))
+        } else {
+            position.overlap.len()
+        };
+        let end = after_newline(text.iter().rposition(|byte| *byte == b'\n')).max(start);
+        (position.offset, position.overlap) =
+            (from + end as u64, text[end.saturating_sub(OVERLAP_BYTES)..end].to_vec());
+        // A last line without its end is shown at first, and again when it is complete.
+        text.truncate(if self.is_first { text.len() } else { end });
+        text.drain(..start);
+        Ok(text)
     }
 
     async fn read_journals(&mut self, summary: &mut LogSummary) -> Result<Vec<(String, Vec<u8>)>> {
@@ -222,7 +307,7 @@ async fn start_reader(mut channel: Channel, query: &LogQuery, summary: &mut LogS
         patterns: patterns.join(" "),
         is_default,
         units,
-        offsets: HashMap::new(),
+        positions: HashMap::new(),
         journal_start: start.saturating_add(query.clock_offset).max(0) / 1_000_000_000,
         is_first: true,
     })
@@ -291,6 +376,7 @@ impl Host {
             if !query.follows {
                 return Ok(());
             }
+            query.limit = None;
             query.tail = query.max_rate.map(|rate| rate * FOLLOW_INTERVAL.as_secs() as usize);
             tokio::time::sleep(FOLLOW_INTERVAL).await;
         }

@@ -197,6 +197,8 @@ pub struct LogQuery {
     pub has_fields: bool,
     /// Returns only this many of the newest entries.
     pub tail: Option<usize>,
+    /// Returns only this many of the oldest entries.
+    pub limit: Option<usize>,
     /// Whether new entries follow the summary.
     pub follows: bool,
     /// The most new entries per second. Others are skipped and counted.

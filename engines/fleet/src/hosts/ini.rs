@@ -40,11 +40,13 @@ pub(super) fn words(line: &str) -> Option<Vec<String>> {
 fn literal(value: &str) -> String {
     match words(value).as_deref() {
         Some([only]) if value.starts_with(['\'', '"']) || only.parse::<u64>().is_ok() => only.clone(),
+        _ if value == "None" => String::new(),
         _ => value.to_owned(),
     }
 }
 
 pub(super) fn read(inventory: &mut Inventory, path: &Path, text: &str) -> Result<()> {
+    let earlier = Vec::from_iter(inventory.groups.keys().cloned());
     let (mut group, mut kind) = ("ungrouped", "hosts");
     // The groups that a section or a parent refers to, which must be defined too.
     let (mut defined, mut referred) = (Vec::from(["all", "ungrouped"]), Vec::new());
@@ -97,7 +99,7 @@ pub(super) fn read(inventory: &mut Inventory, path: &Path, text: &str) -> Result
             inventory.add_hosts(pattern, group, variables).map_err(fail)?;
         }
     }
-    let is_known = |name: &str| defined.contains(&name) || inventory.is_defined(name);
+    let is_known = |name: &str| defined.contains(&name) || earlier.iter().any(|group| group == name);
     match referred.into_iter().find(|(name, _)| !is_known(name)) {
         Some((name, line)) => Err(invalid(path, Some(line), format!("the group `{name}` is not defined"))),
         None => Ok(()),

@@ -64,6 +64,9 @@ fn scalars(node: Option<&Node>) -> Variables {
     let entry = |(key, value): &(qd_tree::Key, Node)| {
         let text = match &value.value {
             NodeValue::Int(number) => number.to_string(),
+            NodeValue::Float(number) => number.to_string(),
+            // It overrides a group's value.
+            NodeValue::Null => String::new(),
             // `ansible-inventory` wraps the values of plugins.
             _ => value.get("__ansible_unsafe").unwrap_or(value).as_str()?.to_owned(),
         };
@@ -163,6 +166,20 @@ impl Inventory {
                 _ => Vec::new(),
             }
         }
+        if !matches!(node.value, NodeValue::Table(_) | NodeValue::Array(_) | NodeValue::Null) {
+            return Err(format!(
+                "invalid group `{name}`: expected a table, found {}",
+                node.kind()
+            ));
+        }
+        let has_other_items = |node: &Node| matches!(&node.value, NodeValue::Array(all) if all.iter().any(|item| item.as_str().is_none()));
+        if [Some(node), node.get("hosts"), node.get("children")]
+            .into_iter()
+            .flatten()
+            .any(has_other_items)
+        {
+            return Err(format!("invalid list in group `{name}`: expected names"));
+        }
         let mut keys = node
             .entries()
             .unwrap_or_default()
@@ -198,18 +215,22 @@ impl Inventory {
         group: &str,
         variables: Variables,
     ) -> std::result::Result<(), String> {
+        if ranges::split(pattern, ',').nth(1).is_some() {
+            return Err(format!("invalid host `{pattern}`: it must not contain a comma"));
+        }
         for text in ranges::expand(pattern).map_err(|error| error.to_string())? {
             let parsed = Destination::parse(&text).ok().filter(|_| !text.contains('@'));
             let name = parsed.as_ref().map_or(text.as_str(), Destination::host);
             if name.contains(|c: char| c.is_control() || c == '\u{fffd}') {
                 return Err(format!("invalid host {name:?}"));
             }
-            if !self.has_host(name) {
+            let is_new = !self.has_host(name);
+            if is_new {
                 self.names.push(name.to_owned());
             }
             let host = self.hosts.entry(name.to_owned()).or_default();
             host.groups.insert(group.to_owned());
-            let port = parsed.as_ref().and_then(Destination::port);
+            let port = parsed.as_ref().and_then(Destination::port).filter(|_| is_new);
             host.variables
                 .extend(port.map(|port| ("ansible_port".to_owned(), port.to_string())));
             host.variables.extend(variables.clone());
@@ -223,11 +244,6 @@ impl Inventory {
 
     pub(super) fn has_host(&self, name: &str) -> bool {
         self.hosts.contains_key(name)
-    }
-
-    /// Returns whether any inventory has put a host into this group.
-    pub(super) fn is_defined(&self, group: &str) -> bool {
-        self.hosts.values().any(|host| host.groups.contains(group))
     }
 
     /// Returns a host's groups with all their ancestors.
@@ -244,22 +260,30 @@ impl Inventory {
         found
     }
 
-    /// Returns the hosts that a name or pattern of hosts or groups stands for.
+    /// Returns the hosts that a name or pattern of hosts or groups stands for. If a host and a group have the same name,
+    /// Ansible takes the host, except after `!` or `&`.
     pub(super) fn find(&self, term: &str) -> Result<Vec<String>> {
-        let (bare, mut found) = (term.trim_start_matches('@'), Vec::new());
-        if self.has_host(bare) {
+        let (bare, mut found) = (term.trim_start_matches(['@', '!', '&']), Vec::new());
+        let is_host = |name: &str| self.has_host(name) && (bare == term || !self.groups.contains_key(name));
+        if is_host(bare) {
             return Ok(vec![bare.to_owned()]);
         }
         // To Ansible, `web[0:2]` is the first three hosts of a group, and not a range of names.
-        if bare
-            .split_once('[')
-            .is_some_and(|(group, _)| self.groups.contains_key(group))
-            && !bare.contains(['-', ','])
-        {
-            return Err(SelectionError::Subscript(term.to_owned()));
+        let subscript = bare.strip_suffix(']').and_then(|rest| rest.rsplit_once('['));
+        let is_group = |name: &str| qd_ssh::is_pattern(name) || self.groups.contains_key(name);
+        if subscript.is_some_and(|(name, index)| is_group(name) && !index.contains(',')) {
+            return Err(SelectionError::Unsupported(
+                bare.to_owned(),
+                "Ansible reads it as a part of a group; write a range of names with braces",
+            ));
+        } else if bare.starts_with('~') {
+            return Err(SelectionError::Unsupported(
+                bare.to_owned(),
+                "use * and ? instead of a regular expression",
+            ));
         }
         for pattern in ranges::expand(bare)? {
-            if self.has_host(&pattern) {
+            if is_host(&pattern) {
                 found.push(pattern);
                 continue;
             }

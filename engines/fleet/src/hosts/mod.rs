@@ -36,9 +36,9 @@ pub enum SelectionError {
     /// A pattern matches nothing in the inventory.
     #[error("no host or group `{0}` in the inventory")]
     Unknown(String),
-    /// A pattern could be a range of names or a part of a group.
-    #[error("`{0}` is unsupported: Ansible reads it as a part of a group; write a range of names with braces")]
-    Subscript(String),
+    /// A pattern has a form of Ansible's that is not supported.
+    #[error("the pattern `{0}` is unsupported: {1}")]
+    Unsupported(String, &'static str),
     /// An exclusion removes nothing, so it is probably mistyped.
     #[error("cannot exclude `{0}`: it matches none of the hosts")]
     UnusedExclusion(String),
@@ -113,7 +113,14 @@ impl Selection {
                 let check = |name: &String| Destination::parse(&name.replace(['*', '?'], "x")).map(drop);
                 let checked = ranges::expand(bare).and_then(|names| names.iter().try_for_each(check));
                 checked.map_err(|error| invalid(path, Some(index + 1), error))?;
-                if word.contains('\u{fffd}') {
+                // ssh would take a port in a second column for an address.
+                if word.bytes().all(|byte| byte.is_ascii_digit()) {
+                    return Err(invalid(
+                        path,
+                        Some(index + 1),
+                        format!("invalid host `{word}`: write a port as HOST:PORT"),
+                    ));
+                } else if word.contains('\u{fffd}') {
                     return Err(invalid(path, Some(index + 1), "invalid text: expected UTF-8"));
                 }
                 patterns.push(word.to_owned());
@@ -163,7 +170,10 @@ fn select(patterns: &[String], inventory: Option<&Inventory>) -> Result<Vec<Stri
         let pattern = Url::parse(pattern)
             .filter(|url| url.path.len() <= 1)
             .map_or(pattern.as_str(), |url| url.hosts);
-        for term in ranges::split(pattern, ',').filter(|term| !term.is_empty()) {
+        for term in ranges::split(pattern, ',')
+            .flat_map(|term| ranges::split(term, ' '))
+            .filter(|term| !term.is_empty())
+        {
             match inventory {
                 // Ansible also separates with colons, which are part of an IPv6 address.
                 Some(inventory) if !inventory.has_host(term.trim_start_matches(['!', '&'])) => {
@@ -187,7 +197,7 @@ fn select(patterns: &[String], inventory: Option<&Inventory>) -> Result<Vec<Stri
     for term in narrowing {
         let (is_exclusion, pattern) = (term.starts_with('!'), &term[1..]);
         let found: HashSet<String> = match inventory {
-            Some(inventory) => inventory.find(pattern)?.into_iter().collect(),
+            Some(inventory) => inventory.find(term)?.into_iter().collect(),
             None => {
                 let patterns = ranges::expand(pattern)?;
                 let is_match = |name: &&String| {

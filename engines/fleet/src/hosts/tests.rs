@@ -65,11 +65,18 @@ fn a_mistake_selects_nothing() {
         names(&[("hosts", INI)], "wbe"),
         "no host or group `wbe` in the inventory"
     );
-    assert!(names(&[("hosts", INI)], "web[0]").contains("unsupported"));
+    for pattern in ["web[0]", "web[1-2]", "all:!w*[1]", "~web"] {
+        assert!(names(&[("hosts", INI)], pattern).contains("unsupported"), "{pattern}");
+    }
+    assert!(names(&[], "n[1-3]^n3").contains("must not contain '^'"));
+    assert!(names(&[("list", "web1 22")], "").contains("write a port as HOST:PORT"));
     for (text, expected) in [
         ("[web]\nweb1 port 22", "hosts:2: expected KEY=VALUE"),
         ("[web:var]", "hosts:1: invalid section"),
         ("a\n[prod:children]\nwbe", "hosts:3: the group `wbe` is not defined"),
+        ("a,b", "must not contain a comma"),
+        ("web: {hosts: {a: }}\nansible_user: ops", "invalid group `ansible_user`"),
+        ("web: {hosts: [a, {b: {}}]}", "invalid list in group `web`"),
         ("a x='1", "hosts:1: a quote is not closed"),
         ("web:\n  host:\n    a:\n", "unknown key `host` in group `web`"),
         ("web:\n  hosts: [\n", "hosts:"),
@@ -84,7 +91,7 @@ fn both_formats_give_the_same_groups_and_destinations() {
     for files in [[("hosts", INI)], [("hosts", YAML)], [("hosts.yml", YAML)]] {
         assert_eq!(names(&files, ""), "lone.test web01 web02 web03 web04 db1");
         assert_eq!(names(&files, "prod:!canary:&web*"), "web02 web03 web04");
-        assert_eq!(names(&files, "@db ungrouped web[02-03]"), "db1 lone.test web02 web03");
+        assert_eq!(names(&files, "@db ungrouped web{02..03}"), "db1 lone.test web02 web03");
         let expected = [
             "nobody@lone.test:2200",
             "ops@web01 ProxyJump=gate",
@@ -100,6 +107,24 @@ fn both_formats_give_the_same_groups_and_destinations() {
         let groups = Vec::from_iter(targets.iter().map(|target| target.group.as_str()));
         assert_eq!(groups, ["all", "web", "web", "web", "web", "prod"]);
     }
+}
+
+#[test]
+fn ambiguous_names_and_values_mean_what_they_do_to_ansible() {
+    let ini = [(
+        "hosts",
+        "a:1\n[lb]\nlb ansible_user=None\nlb2\n[b]\na:2\n[all:vars]\nansible_user=ops",
+    )];
+    assert_eq!(
+        [names(&ini, "lb"), names(&ini, "all:!lb"), names(&ini, "@lb")],
+        ["lb", "a", "lb lb2"]
+    );
+    assert_eq!(destinations(&ini, "a lb"), ["ops@a:1", "lb"]);
+    let yaml = [(
+        "hosts",
+        "web: {vars: {ansible_port: 2}, hosts: {a: {ansible_port: null}, b: }}",
+    )];
+    assert_eq!(destinations(&yaml, ""), ["a", "b:2"]);
 }
 
 #[test]

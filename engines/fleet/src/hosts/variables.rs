@@ -81,6 +81,8 @@ pub(super) fn destination(
                 "-o" => argument(),
                 "-J" => argument().map(|hops| format!("ProxyJump={hops}")),
                 "-i" => argument().as_deref().map(identity),
+                "-p" => argument().map(|port| format!("Port={port}")),
+                "-l" => argument().map(|user| format!("User={user}")),
                 "-C" => continue,
                 // Without its file, a name could lead to another machine.
                 "-F" => {

@@ -115,7 +115,7 @@ impl Channel {
             (Some(code @ ..255), message) => {
                 let cause = message.or(Some(printable(&last))).filter(|text| !text.is_empty());
                 let cause = cause.unwrap_or_else(|| format!("exit status {code}"));
-                HostError::Login(format!("the account runs no shell: {cause}"))
+                HostError::Request(format!("the account runs no shell: {cause}"))
             }
             _ => self.describe_failure(),
         })
@@ -264,7 +264,7 @@ mod tests {
             ("printf '\\033[2Jodd' >&2; exit 255", link("\\x1b[2Jodd")),
             (
                 "echo Not available; exit 1",
-                login("the account runs no shell: Not available"),
+                HostError::Request("the account runs no shell: Not available".to_owned()),
             ),
             ("yes", login("the login shell printed more than 1 MiB")),
         ] {

@@ -176,10 +176,10 @@ impl Host {
             self.shared.installer.package(&platform.architecture),
             known_failure,
         ) {
+            (_, _, Some(reason)) => Err(reason),
             (Ok(path), ..) => Ok(path),
             _ if system != b"Linux" => Err(format!("it runs {}, and the collector needs Linux", printable(system))),
             (_, Err(error), _) => Err(error.to_string()),
-            (_, _, Some(reason)) => Err(reason),
             (_, Ok(package), None) => {
                 let check = format!(r#"[ -f "$file" ] && is_intact "$file" && "$file" {COMMAND} version >/dev/null"#);
                 let script = format!(
@@ -242,6 +242,7 @@ impl Host {
     pub(super) async fn install(&self, channel: Channel, platform: &Platform) -> Result<Platform> {
         let program = match self.copy(channel, platform).await {
             Err(HostError::Request(reason)) => Err(reason),
+            Err(error @ HostError::Timeout(..)) => Err(format!("cannot copy the collector: {error}")),
             other => Ok(other?),
         };
         self.failures.lock().install = program.clone().err();
@@ -269,7 +270,7 @@ impl Host {
         let script = format!(
             r#"{{ {prelude}
             new=$file.{marker}; umask 077; trap 'rm -f "$new"' EXIT; trap exit HUP INT TERM PIPE
-            fail() {{ printf 'error %s\n' "$1"; exit; }}
+            fail() {{ rm -f "$new" 2>/dev/null; printf 'error %s\n' "$1"; exit; }}
             why=$( (mkdir -p "$dir" && echo 'exit 0' >"$new" && chmod 700 "$new") 2>&1) || fail "cannot write the collector to ~/.cache: ${{why##*: }}"
             "$new" </dev/null 2>/dev/null || fail "~/.cache does not allow programs (noexec), so the collector cannot run"
             echo ready

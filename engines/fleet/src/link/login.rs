@@ -88,7 +88,8 @@ impl Shared {
             Session::Shell => (Some("exec sh".to_owned()), MAX_MESSAGE_BYTES),
             Session::CommandShell => (Some("exec sh".to_owned()), crate::MAX_OUTPUT_BYTES),
             Session::Command(text) => {
-                let start = format!("sh -c 'echo {marker} >&2; echo; echo {marker}'\n");
+                // The command must not start after the login has been given up, which closes the output.
+                let start = format!("sh -c 'echo {marker} >&2; echo; echo {marker}' || exit 1\n");
                 (Some(start + text), crate::MAX_OUTPUT_BYTES)
             }
             Session::Master => (None, MAX_MESSAGE_BYTES),

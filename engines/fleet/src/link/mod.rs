@@ -79,6 +79,12 @@ impl Budget {
     }
 }
 
+/// What serves a request on a host.
+pub(crate) enum Backend {
+    Collector(Collector),
+    Shell(Channel),
+}
+
 /// A host of a fleet. Dropping the future of a request cancels it.
 pub struct Host {
     pub(crate) target: Arc<Target>,
@@ -126,6 +132,24 @@ impl Host {
     /// Returns why requests run without sudo although it is on.
     pub(crate) fn sudo_failure(&self) -> Option<String> {
         self.failures.lock().sudo.clone().filter(|_| self.shared.sudo.is_on())
+    }
+
+    /// Starts the collector, or else returns a shell.
+    pub(crate) async fn start(&self) -> Result<(Backend, Arc<Platform>)> {
+        loop {
+            let (channel, platform) = self.prepare().await?;
+            let Ok(program) = &platform.program else {
+                return Ok((Backend::Shell(channel), platform));
+            };
+            match Collector::start(channel, program).await {
+                // It has run as the user, but root may be unable to, as in a home on NFS.
+                Err(HostError::Request(reason)) => {
+                    self.failures.lock().install = Some(format!("the collector does not start: {reason}"))
+                }
+                result => return Ok((Backend::Collector(result?), platform)),
+            }
+            self.forget_platform().await;
+        }
     }
 
     /// Opens a shell, as root if sudo is on, and returns what can run in it.

@@ -37,6 +37,18 @@ impl Sudo {
         self.is_on.load(Ordering::Relaxed)
     }
 
+    /// Lets the password be asked for again if none was given or accepted.
+    pub(crate) fn retry(&self) {
+        if let Some(mut password) = self
+            .password
+            .try_lock()
+            .ok()
+            .filter(|it| matches!(**it, Password::Declined))
+        {
+            *password = Password::Unknown;
+        }
+    }
+
     /// Turns it on or off, and forgets the password.
     pub(crate) fn set(&self, is_on: bool) {
         self.is_on.store(is_on, Ordering::Relaxed);
@@ -89,7 +101,7 @@ impl Host {
                 }
                 let line = match &*password {
                     Password::Untested(text) | Password::Accepted(text) => format!("{text}\n"),
-                    _ => return Err(failed("no password was given")),
+                    _ => return Err(failed("no password was given or accepted")),
                 };
                 testing = Some(password).filter(|password| matches!(**password, Password::Untested(_)));
                 if let Some(stdin) = &mut stdin {
@@ -102,15 +114,18 @@ impl Host {
         channel.stdin = stdin;
         let message = channel.last_message();
         if let Some(password) = testing.as_deref_mut() {
-            let is_wrong = message.as_ref().is_some_and(|text| text.contains("incorrect password"));
+            // Only this failure says nothing against the password. Others may be in any language.
+            let is_not_allowed = message
+                .as_ref()
+                .is_some_and(|text| text.contains("sudoers") || text.contains("not allowed"));
             *password = match std::mem::take(password) {
                 Password::Untested(text) if result.is_ok() => Password::Accepted(text),
-                _ if is_wrong => Password::Declined,
-                other => other,
+                other if is_not_allowed => other,
+                _ => Password::Declined,
             };
         }
         result.map_err(|error| match error {
-            HostError::Login(_) => failed(&message.unwrap_or_else(|| "it exited".to_owned())),
+            HostError::Request(_) => failed(&message.unwrap_or_else(|| "it exited".to_owned())),
             other => other,
         })
     }

@@ -53,6 +53,8 @@ pub enum Command {
     Sudo(bool),
     /// Reads the facts of the connected hosts again, and compares them.
     Compare,
+    /// Keeps the last comparison as it is when more hosts connect.
+    StopComparing,
     /// Replaces the query of the timeline, or ends it.
     Logs(Option<LogRequest>),
     /// Replaces the query of the patterns, or ends it.
@@ -183,6 +185,7 @@ impl Monitor {
             Command::Install => self.fleet.shared.installer.allow(),
             Command::Retry => {
                 self.fleet.hosts().iter().for_each(|host| host.forget_failures());
+                self.fleet.shared.sudo.retry();
                 self.signals.retry.send_replace(());
             }
             Command::Sudo(is_on) => {
@@ -191,6 +194,7 @@ impl Monitor {
                 self.signals.restart.send_replace(());
             }
             Command::Compare => self.compare(),
+            Command::StopComparing => self.is_comparison_stale = None,
             Command::Logs(request) => self.replace_query(0, request),
             Command::Patterns(request) => self.replace_query(1, request),
         }
@@ -309,11 +313,7 @@ async fn compare(hosts: Vec<(Arc<crate::Host>, bool)>, events: mpsc::Sender<Even
         let Ok(comparison) = tokio::task::spawn_blocking(move || crate::compare(&known)).await else {
             return;
         };
-        let unread = comparison
-            .unread
-            .iter()
-            .map(|(index, kind)| (*index, format!("cannot list {}s", kind.as_str())));
-        let all = Vec::from_iter(problems.iter().cloned().chain(unread));
+        let all = Vec::from_iter(problems.iter().chain(&comparison.gaps).chain(&comparison.warnings));
         let notes = fold_notes(
             all.iter()
                 .map(|(index, text)| (facts[*index].0.name.as_str(), text.as_str())),

@@ -56,6 +56,7 @@ pub(super) async fn run(index: usize, host: Arc<Host>, events: mpsc::Sender<Even
             _ = restart.changed() => Ok(()),
         };
         let Err(error) = result else { continue };
+        retry.mark_unchanged();
         report(HostState::new(Arc::clone(host.target())).down(error.to_string())).await;
         host.forget_platform().await;
         tokio::select! {

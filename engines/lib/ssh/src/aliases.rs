@@ -85,17 +85,17 @@ impl Reader {
     }
 }
 
-/// Splits arguments at blanks outside of double quotes, up to a comment.
+/// Splits arguments at blanks outside of quotes, up to a comment.
 fn words(text: &str) -> Vec<String> {
     let mut is_quoted = false;
     let all = text.split(|c: char| {
-        is_quoted ^= c == '"';
+        is_quoted ^= c == '"' || c == '\'';
         !is_quoted && c.is_whitespace()
     });
     let all = all
         .filter(|word| !word.is_empty())
         .take_while(|word| !word.starts_with('#'));
-    all.map(|word| word.replace('"', "")).collect()
+    all.map(|word| word.replace(['"', '\''], "")).collect()
 }
 
 #[cfg(test)]
@@ -107,7 +107,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         let config =
-            "Host web1 \"web2\" # old\r\n  HostName other\nHOST=db1 !db2 db* ?\nInclude \"a b.*\" ~/home\n#Host no";
+            "Host 'web1' \"web2\" # old\r\n  HostName other\nHOST=db1 !db2 db* ?\nInclude \"a b.*\" ~/home\n#Host no";
         write("config", config);
         write("a b.conf", "\thost = lb1\n");
         write("home", "Host far\nInclude home home\n");

@@ -250,8 +250,8 @@ impl Connection {
     }
 
     /// Returns the ssh that opens a login shell.
-    pub fn shell(&self) -> Command {
-        self.finish(Command::new("ssh"), &["-t"], None)
+    pub fn shell(&self, flags: &[&str]) -> Command {
+        self.finish(Command::new("ssh"), &[&["-t"], flags].concat(), None)
     }
 
     /// Returns an ssh that leads its own process group, and prompts through the program `askpass` or not at all.

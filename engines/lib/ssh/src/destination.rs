@@ -5,7 +5,7 @@ use std::{fmt, net::Ipv6Addr};
 use crate::Error;
 
 /// Characters that a shell would interpret where ssh puts a name into a `ProxyCommand` or `Match exec`.
-const SHELL_CHARACTERS: &str = "'\"`$;&<>|(){}[]*?!#,/";
+const SHELL_CHARACTERS: &str = "'\"`$;&<>|(){}[]*?!#,/^";
 
 /// The target of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -67,7 +67,7 @@ fn expand_name(prefix: &str, text: &str, ranges: usize, names: &mut Vec<String>)
     if !is_brace && is_ipv6(inner) {
         return expand_name(&format!("{prefix}[{inner}]"), rest, ranges + 1, names);
     }
-    let items = Vec::from_iter(split(inner, ','));
+    let items = Vec::from_iter(split(inner, ',').map(str::trim));
     for item in &items {
         let bounds = match is_brace {
             true if items.len() > 1 => {

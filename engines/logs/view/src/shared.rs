@@ -40,6 +40,8 @@ pub(crate) struct Shared {
     pub options: Options,
     /// Whether it is for queries. It then takes more files, and does not look for new ones.
     pub(crate) is_for_queries: bool,
+    /// The clock offset that new sources get, in nanoseconds.
+    pub(crate) default_clock: std::sync::atomic::AtomicI64,
     /// Whether indexing waits until a query needs it.
     pub(crate) is_deferred: AtomicBool,
     /// The files that were not opened, with the reasons.
@@ -88,6 +90,7 @@ impl Shared {
     pub(crate) fn new(options: Options, is_for_queries: bool) -> Shared {
         Shared {
             is_for_queries,
+            default_clock: 0.into(),
             is_deferred: AtomicBool::new(is_for_queries),
             skipped: Mutex::default(),
             cache: Mutex::new(Cache::new()),

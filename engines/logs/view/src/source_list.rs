@@ -57,7 +57,11 @@ impl Shared {
             None => Store::open(path, unpacking),
         }?;
         let id = self.next_source.fetch_add(1, Ordering::Relaxed);
-        Ok(Source::file(id, name, store, reading))
+        let source = Source::file(id, name, store, reading);
+        source
+            .clock
+            .store(self.default_clock.load(Ordering::Relaxed), Ordering::Relaxed);
+        Ok(source)
     }
 
     /// Adds a source to the list without notifying other threads. At the limit, it replaces the oldest rotated file.

@@ -44,6 +44,27 @@ impl Tail {
         self
     }
 
+    /// Moves back to the start of each last line that has no newline yet, so that it is returned when it is complete.
+    pub fn include_partial_lines(&mut self) {
+        let shared = self.view.shared();
+        for source in shared.sources().iter() {
+            let index = source.index();
+            let last = index
+                .blocks
+                .checked_sub(1)
+                .and_then(|block| shared.lines(source, &index, block).ok());
+            let (Some(lines), Some((_, done))) = (last, self.done.get_mut(&source.id)) else {
+                continue;
+            };
+            let spans = lines
+                .list
+                .iter()
+                .map(|line| (lines.offset + u64::from(line.start), u64::from(line.len)));
+            let mut cut = spans.filter(|(start, length)| start < done && start + length >= *done);
+            *done = cut.next().map_or(*done, |(start, _)| start);
+        }
+    }
+
     /// Returns the time from which the lines of programs and compressed files are new.
     pub fn since(&self) -> Timestamp {
         self.since

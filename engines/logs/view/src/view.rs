@@ -330,6 +330,11 @@ impl View {
         Ok(())
     }
 
+    /// Sets the clock offset of the files and programs that are added from now on, also by a rotation.
+    pub fn set_default_clock(&self, nanos: i64) {
+        self.shared().default_clock.store(nanos, Ordering::Relaxed);
+    }
+
     /// Returns the current snapshot.
     pub fn snapshot(&self) -> Arc<Snapshot> {
         self.shared().snapshot.load()

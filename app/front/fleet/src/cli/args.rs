@@ -53,6 +53,9 @@ pub(super) enum FleetCommand {
         /// Option for ssh; repeatable
         #[arg(long, value_name = "KEY=VALUE")]
         ssh_option: Vec<String>,
+        /// Never prompt, and forward nothing, so that the fleet's connection is used
+        #[arg(long)]
+        batch: bool,
     },
     /// Run a `qd search` whose paths are ssh:// locations
     #[command(hide = true)]
@@ -169,9 +172,10 @@ pub(super) struct LogsArgs {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(mut_arg("hosts", |arg| arg.value_name("HOSTS|PATH").help(HOSTS_AND_PATHS)))]
+#[command(mut_arg("hosts", |arg| arg.value_name("HOSTS|PATH").help(HOSTS_AND_PATHS).index(2)))]
 pub(super) struct SearchArgs {
     /// Regular expression
+    #[arg(index = 1)]
     pub(super) pattern: String,
     /// File, directory or pattern to search; repeatable (default: /var/log)
     #[arg(long, value_name = "PATH")]
@@ -185,7 +189,7 @@ pub(super) struct SearchArgs {
     #[command(flatten)]
     pub(super) hosts: HostArgs,
     /// More of ripgrep's flags, such as -z or -g '*.log'
-    #[arg(last = true, value_name = "FLAG")]
+    #[arg(index = 3, last = true, value_name = "FLAG")]
     pub(super) flags: Vec<String>,
 }
 

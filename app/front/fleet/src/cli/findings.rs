@@ -238,12 +238,8 @@ pub(super) fn print_differences(args: &TableArgs) -> Result<(), Failure> {
     );
     let mut notes = request.collect(tasks, |index, read| facts[index].1 = Some(Arc::new(read)));
     let comparison = qd_fleet::compare(&facts);
-    notes.missing.extend(
-        comparison
-            .unread
-            .iter()
-            .map(|(index, kind)| (*index, format!("cannot list {}s", kind.as_str()))),
-    );
+    notes.missing.extend(comparison.gaps.iter().cloned());
+    notes.warnings.clone_from(&comparison.warnings);
     let to_json = |it: &Difference| {
         json!({
             "hosts": Vec::from_iter(it.members.iter().map(|index| request.name(*index))),

@@ -28,12 +28,15 @@ const HOST: &str = "host";
 const FOLLOW_TAIL: u32 = 20;
 /// New entries are held this long, so that those of slower hosts can be put before them.
 const REORDER_DELAY: Duration = Duration::from_millis(400);
+/// With `--follow`, the past of slower hosts is printed when it comes, and not merged.
+const FOLLOW_MERGE_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_REORDERED: usize = 10_000;
 
 /// The results of one host.
 struct Source {
     messages: Receiver<Message>,
     summary: Option<LogSummary>,
+    has_answered: bool,
     /// The time of its last entry that has one.
     position: Timestamp,
 }
@@ -42,7 +45,7 @@ impl Source {
     /// Returns the next entry or group before the summary.
     async fn next(&mut self) -> Option<Message> {
         match self.messages.recv().await? {
-            Message::Summary(summary) => self.summary = Some(*summary),
+            Message::Summary(summary) => (self.summary, self.has_answered) = (Some(*summary), true),
             other => return Some(other),
         }
         None
@@ -120,6 +123,16 @@ fn build_query(args: &mut LogsArgs) -> Result<LogQuery, Failure> {
         [] => LogOutput::Entries,
         fields => LogOutput::Counts(fields.iter().filter(|field| *field != HOST).cloned().collect()),
     };
+    query.limit = Some(args.limit).filter(|limit| *limit > 0 && query.output == LogOutput::Entries);
+    if let Some(field) = args
+        .by
+        .iter()
+        .find(|field| args.hosts.json && ["count", "hosts"].contains(&field.as_str()))
+    {
+        return Err(Failure::usage(format!(
+            "--by {field} is unsupported with --json, whose results have a field of that name"
+        )));
+    }
     Filters::new(&query).map_err(Failure::usage)?;
     Ok(query)
 }
@@ -132,6 +145,7 @@ pub(super) fn run(mut args: LogsArgs) -> Result<(), Failure> {
         sources.push(Source {
             messages,
             summary: None,
+            has_answered: false,
             position: Timestamp(i64::MIN),
         });
         async move { host.query_logs(query, &results).await }
@@ -147,40 +161,48 @@ pub(super) fn run(mut args: LogsArgs) -> Result<(), Failure> {
     };
     let mut omitted = 0;
     if query.output == LogOutput::Entries {
-        request.wait(merge(&mut sources, query.tail, &mut printer));
+        request.wait(merge(&mut sources, &query, &mut printer));
     } else {
         omitted = print_groups(&request, &mut sources, &args);
     }
     printer.flush();
-    let (mut own, mut tasks, mut ended) = (summarise(&mut sources), tasks, Vec::new());
-    let (matched, mistake) = (own.1, own.2.take());
+    let ((mut own, matched, mistake), mut tasks) = (summarise(&mut sources), tasks);
     if args.follow && !printer.is_done() {
         // What is missing is reported now, since the command has no end.
-        request
-            .fold(&std::mem::take(&mut own.0.warnings))
-            .iter()
-            .chain(&request.fold(&own.0.missing))
-            .for_each(|line| output::print_stderr(line));
-        request.wait(follow(&mut sources, &mut tasks, &mut printer, &mut ended));
+        own.warnings.extend(
+            mistake
+                .iter()
+                .filter(|_| matched == 0)
+                .map(|text| (0, format!("the filter may be mistyped: {text}"))),
+        );
+        let awaited =
+            (0..sources.len()).filter(|index| !sources[*index].has_answered && !sources[*index].messages.is_closed());
+        own.warnings
+            .extend(awaited.map(|index| (index, "no answer yet".to_owned())));
+        let lines = [
+            request.fold(&std::mem::take(&mut own.warnings)),
+            request.fold(&own.missing),
+        ];
+        lines.iter().flatten().for_each(|line| output::print_stderr(line));
+        request.wait(follow(&mut sources, &mut tasks, &mut printer, &mut own.missing));
     }
-    drop(sources);
-    let is_finished_early = printer.is_done();
-    if is_finished_early {
+    if printer.result.is_err() || args.follow {
         tasks.abort_all();
     }
     let mut notes = request.collect(tasks, |_, ()| {});
-    // A host that the user's limit or Ctrl-C has stopped is not missing.
+    // A host that has answered is not missing because the user ends the command, nor one whose failure is known.
+    let is_known = |index: &usize| sources[*index].has_answered || own.missing.iter().any(|(other, _)| other == index);
     notes
         .missing
-        .retain(|(_, reason)| reason != INTERRUPTED || !is_finished_early && !args.follow);
-    notes.missing.extend(own.0.missing.into_iter().chain(ended));
+        .retain(|(index, reason)| reason != INTERRUPTED || printer.result.is_ok() && !is_known(index));
+    notes.missing.extend(own.missing);
     notes.missing.extend(
         printer
             .cut
             .iter()
             .map(|index| (*index, "entries longer than 32 KiB were cut".to_owned())),
     );
-    notes.warnings = own.0.warnings;
+    notes.warnings = own.warnings;
     output::is_still_open(printer.result)?;
     drop(printer.out);
     if args.hosts.json {
@@ -217,13 +239,21 @@ fn summarise(sources: &mut [Source]) -> (Notes, u64, Option<String>) {
 }
 
 /// Prints the entries up to the summaries in the order of their times. Each host sends its own in that order.
-async fn merge(sources: &mut [Source], tail: Option<usize>, printer: &mut Printer<'_>) {
+async fn merge(sources: &mut [Source], query: &LogQuery, printer: &mut Printer<'_>) {
     let (mut heads, mut order, mut newest) = (Vec::new(), BinaryHeap::new(), VecDeque::new());
+    let (tail, deadline) = (query.tail, tokio::time::Instant::now() + FOLLOW_MERGE_TIMEOUT);
     for (index, source) in sources.iter_mut().enumerate() {
-        heads.push(source.next_entry().await);
+        heads.push(match query.follows {
+            true => tokio::time::timeout_at(deadline, source.next_entry())
+                .await
+                .ok()
+                .flatten(),
+            false => source.next_entry().await,
+        });
         order.extend(heads[index].is_some().then_some(Reverse((source.position, index))));
     }
-    while let Some(Reverse((_, index))) = order.pop().filter(|_| !printer.is_done()) {
+    // Past the limit, the hosts are still read up to their summaries, which say what is missing.
+    while let Some(Reverse((_, index))) = order.pop().filter(|_| printer.result.is_ok()) {
         if let Some(entry) = heads[index].take() {
             match tail {
                 Some(_) => newest.push_back((index, entry)),
@@ -251,7 +281,11 @@ async fn follow(
     ended: &mut Vec<(usize, String)>,
 ) {
     let streams = sources.iter_mut().enumerate().map(|(index, source)| {
-        futures::stream::poll_fn(move |cx| source.messages.poll_recv(cx).map(|message| Some((index, message?))))
+        futures::stream::poll_fn(move |cx| {
+            let message = std::task::ready!(source.messages.poll_recv(cx));
+            source.has_answered |= matches!(message, Some(Message::Summary(_)));
+            message.map(|message| (index, message)).into()
+        })
     });
     let (mut messages, mut held) = (
         futures::stream::select_all(streams),
@@ -268,6 +302,11 @@ async fn follow(
                 Message::Entry(entry) => {
                     due = if held.is_empty() { tokio::time::Instant::now() + REORDER_DELAY } else { due };
                     held.push((index, entry));
+                }
+                Message::Summary(summary) => {
+                    let name = printer.request.name(index);
+                    summary.warnings.iter().chain(&summary.omissions).for_each(|text| output::print_stderr(&format!("{name}: {text}")));
+                    ended.extend(summary.omissions.into_iter().map(|text| (index, text)));
                 }
                 Message::Skipped { lines } => {
                     output::print_stderr(&format!("{}: about {lines} lines came too fast, and were skipped", printer.request.name(index)));

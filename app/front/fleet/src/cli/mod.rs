@@ -37,11 +37,19 @@ impl qd_command::Command for FleetCommands {
             Some(FleetCommand::SearchLocations { arguments }) => search::run_locations(arguments),
             Some(FleetCommand::Run(args)) => run::run(&args),
             Some(FleetCommand::Hosts(args)) => print_hosts(&args),
-            Some(FleetCommand::Shell { host, ssh_option }) => {
+            Some(FleetCommand::Shell {
+                host,
+                ssh_option,
+                batch,
+            }) => {
                 let mut destination = Destination::parse(&host).map_err(Failure::usage)?;
                 destination.options = ssh_option;
-                let error = Connection::new(&destination, Purpose::Login, CONNECT_TIMEOUT)
-                    .shell()
+                let (purpose, flags) = match batch {
+                    true => (Purpose::Read, &["-o", "BatchMode=yes"][..]),
+                    false => (Purpose::Login, &[][..]),
+                };
+                let error = Connection::new(&destination, purpose, CONNECT_TIMEOUT)
+                    .shell(flags)
                     .exec();
                 Err(Failure::failed(format!("cannot start ssh: {error}")))
             }

@@ -230,9 +230,9 @@ impl FleetView {
             Action::Describe if cx.is_detail_open() => cx.close_detail(),
             Action::Describe => cx.open_detail(),
             Action::Shells(hosts) => {
-                let shells = hosts
-                    .iter()
-                    .map(|index| Ok(self.program(*index, &["fleet", "shell"], "")?.1));
+                // A password that is typed in one synchronised shell would reach all hosts.
+                let command = &["fleet", "shell", "--batch"][..if hosts.len() > 1 { 3 } else { 2 }];
+                let shells = hosts.iter().map(|index| Ok(self.program(*index, command, "")?.1));
                 for (number, spec) in shells.collect::<Result<Vec<_>, String>>()?.into_iter().enumerate() {
                     cx.emit(if number == 0 {
                         new_tab(self.names(&hosts), spec)

@@ -71,9 +71,14 @@ impl FleetView {
     /// Requests what the tab shows. A filter is sent when its prompt closes, since each makes all hosts read their logs.
     fn request(&mut self, tab: usize) -> Result<(), String> {
         let count = self.snapshot.overview.hosts.len();
-        if tab == DIFFERENCES && !std::mem::replace(&mut self.has_compared, true) {
-            return self.send(Command::Compare);
-        } else if tab < LOGS || count == 0 {
+        if std::mem::replace(&mut self.has_compared, tab == DIFFERENCES) != self.has_compared {
+            self.send(if self.has_compared {
+                Command::Compare
+            } else {
+                Command::StopComparing
+            })?;
+        }
+        if tab < LOGS || count == 0 {
             return Ok(());
         }
         let mut request = LogRequest::default();
@@ -258,7 +263,7 @@ impl View for FleetView {
             ),
             DIFFERENCES if snapshot.comparing > 0 => format!("reading {}", hosts(snapshot.comparing)),
             DIFFERENCES if snapshot.comparison.compared == 0 => "a comparison needs two connected hosts".to_owned(),
-            DIFFERENCES => "no difference in kernel, packages, listeners or failed units".to_owned(),
+            DIFFERENCES => "no difference in what could be compared".to_owned(),
             _ if timeline.pending > 0 => format!("reading the logs of {}", hosts(timeline.pending)),
             _ if timeline.answered == 0 => "no host has answered".to_owned(),
             _ if self.log_filter.is_empty() => "no entries yet \u{b7} o opens other logs".to_owned(),

@@ -109,9 +109,6 @@ impl Filters {
     }
 
     pub(super) fn apply(&self, view: &View, query: &LogQuery) -> Result<(), Error> {
-        for source in &view.snapshot().sources {
-            view.adjust_clock(source.id, query.clock_offset.saturating_neg())?;
-        }
         for (kind, text, predicate) in &self.predicates {
             view.add_filter(*kind, text, Arc::clone(predicate), true)?;
         }

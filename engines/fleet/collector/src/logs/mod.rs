@@ -2,6 +2,7 @@
 
 mod entries;
 mod filters;
+mod follow;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -9,26 +10,24 @@ mod tests;
 use std::{
     collections::HashMap,
     io::{self, Cursor},
-    time::Duration,
 };
 
 use entries::{Joiner, Newest, RawEntry};
 pub use filters::{Filters, schema};
+use follow::Follower;
 use jiff::tz::TimeZone;
 use qd_core::Timestamp;
 use qd_logs_patterns::PatternCounter;
 pub use qd_logs_view::MAX_GROUPS;
-use qd_logs_view::{Aggregate, Options, Row, Tail, View};
+use qd_logs_view::{Aggregate, Options, Row, View};
 use sources::Sources;
 pub use sources::{
-    DEFAULT_FILES, JOURNAL, JOURNAL_COPIES, JOURNAL_FILES, JOURNAL_PERIOD, JOURNAL_WARNING, is_compressed,
+    DEFAULT_FILES, JOURNAL, JOURNAL_COPIES, JOURNAL_FILES, JOURNAL_PERIOD, JOURNAL_WARNING, is_compressed, is_text,
+    is_utf16,
 };
 
 use crate::protocol::{LogGroup, LogOutput, LogQuery, LogSummary, MAX_TEXT_BYTES, Message, clip};
 
-const FOLLOWS_PER_SECOND: usize = 4;
-/// The most lines that are read from one log before the others get their turn.
-const MAX_BATCH_LINES: usize = 10_000;
 /// The longest value or pattern of a group, in bytes.
 const MAX_VALUE_BYTES: usize = 4 << 10;
 /// The most omissions, and the most warnings, in a summary.
@@ -82,39 +81,27 @@ fn open(view: &View, sources: &Sources, journal_start: Timestamp, omissions: &mu
 pub(crate) fn run(query: &LogQuery, sink: &mut dyn Sink) -> Result<(), Error> {
     let (filters, mut summary) = (Filters::new(query)?, LogSummary::default());
     let on_host = |time: Timestamp| Timestamp(time.0.saturating_add(query.clock_offset));
-    let mut sources = Sources::find(query, filters.since.map(on_host), &mut summary);
+    let sources = Sources::find(query, filters.since.map(on_host), &mut summary);
     if filters.since.is_none() && !sources.units.is_empty() {
         summary.warnings.push(JOURNAL_WARNING.to_owned());
     }
-    let past = View::for_queries(Options::default())?;
+    let past = correcting(View::for_queries(Options::default())?, query);
     // The tail starts first, so that no line falls between the two. The past then leaves out what the tail returns.
-    let mut tail = None;
-    let all_files = sources.files.clone();
-    if query.follows {
-        sources.files.retain(|path| !is_compressed(&path.to_string_lossy()));
-        let live = View::new(Options::default())?;
-        open(
-            &live,
-            &sources,
-            on_host(query.now.before(Duration::from_secs(5))),
-            &mut Vec::new(),
-        );
-        filters.apply(&live, query)?;
-        tail = Some((Tail::new(live.clone(), query.now).filtered(), live));
-    }
-    sources.files = all_files;
+    let follower = query
+        .follows
+        .then(|| Follower::start(query, &filters, &sources, &mut summary));
+    let follower = follower.transpose()?;
     let journal_start = on_host(filters.since.unwrap_or(query.now.before(JOURNAL_PERIOD)));
     open(&past, &sources, journal_start, &mut summary.omissions);
-    let boundary = tail.as_ref().map(|(tail, _)| (tail.offsets(), tail.since()));
-    let is_past = |source: &str, row: &Row| match &boundary {
-        Some((offsets, since)) if !is_compressed(source) => {
-            (offsets.get(source)).map_or(row.time < Some(*since), |offset| row.offset < *offset)
-        }
-        _ => true,
-    };
+    let is_past = |source: &str, row: &Row| follower.as_ref().is_none_or(|follower| follower.is_past(source, row));
     send_results(&past, query, &filters, summary, &is_past, sink)?;
     drop(past);
-    tail.map_or(Ok(()), |(tail, live)| follow(tail, &live, query, sink))
+    follower.map_or(Ok(()), |follower| follower.run(query, sink))
+}
+
+fn correcting(view: View, query: &LogQuery) -> View {
+    view.set_default_clock(query.clock_offset.saturating_neg());
+    view
 }
 
 /// Runs a query on the texts of logs, each with its name. `zone` is that of times which name none.
@@ -129,6 +116,7 @@ pub fn run_on_texts(
         zone,
         ..Options::default()
     })?;
+    let view = correcting(view, query);
     for (name, text) in texts {
         view.add_reader(&name, Box::new(Cursor::new(text)))?;
     }
@@ -202,14 +190,17 @@ fn send_entries(
         entry.parse(source, query.has_fields)
     };
     let (mut joiner, mut newest, mut sent) = (Joiner::default(), query.tail.map(Newest::new), Ok(()));
+    let limit = query.limit.map_or(u64::MAX, |limit| limit as u64);
     let mut add = |entry: Option<RawEntry>| {
         summary.matched += u64::from(entry.is_some());
         match (entry, &mut newest) {
             (Some(entry), Some(newest)) => newest.push(entry, &parse),
-            (Some(entry), None) if sent.is_ok() => sent = sink.send(Message::Entry(Box::new(parse(entry)))),
+            (Some(entry), None) if sent.is_ok() && summary.matched <= limit => {
+                sent = sink.send(Message::Entry(Box::new(parse(entry))))
+            }
             _ => {}
         }
-        sent.is_ok()
+        sent.is_ok() && (newest.is_some() || summary.matched < limit)
     };
     view.each(&|| false, &mut |row| {
         Ok(!is_wanted(name(row.pos.source), row) || add(joiner.push(row)))
@@ -264,31 +255,4 @@ fn find_patterns(view: &View, summary: &mut LogSummary) -> Result<Vec<LogGroup>,
             .unwrap_or_default(),
     };
     Ok(report.patterns.into_iter().map(group).collect())
-}
-
-fn follow(mut tail: Tail, view: &View, query: &LogQuery, sink: &mut dyn Sink) -> Result<(), Error> {
-    let limit = query
-        .max_rate
-        .map_or(usize::MAX, |rate| rate.div_ceil(FOLLOWS_PER_SECOND));
-    loop {
-        let (mut joiner, mut rows, mut newest) = (Joiner::default(), Vec::new(), Newest::new(limit));
-        let (skipped, has_more) = tail.read(MAX_BATCH_LINES, |_, row| rows.extend(joiner.push(&row)));
-        rows.extend(joiner.finish());
-        let names = if rows.is_empty() { HashMap::new() } else { names(view) };
-        let parse = |entry: RawEntry| {
-            let source = names.get(&entry.source()).map_or("", String::as_str);
-            entry.parse(source, query.has_fields)
-        };
-        rows.into_iter().for_each(|entry| newest.push(entry, &parse));
-        if let lines @ 1.. = skipped + newest.dropped {
-            sink.send(Message::Skipped { lines })?;
-        }
-        for entry in newest.into_entries(&parse) {
-            sink.send(Message::Entry(Box::new(entry)))?;
-        }
-        sink.flush()?;
-        if !has_more || query.max_rate.is_some() {
-            std::thread::sleep(Duration::from_secs(1) / FOLLOWS_PER_SECOND as u32);
-        }
-    }
 }

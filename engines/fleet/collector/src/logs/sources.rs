@@ -46,9 +46,10 @@ pub const JOURNAL_PERIOD: Duration = Duration::from_secs(3600);
 pub const JOURNAL_WARNING: &str = "only the journal's last hour was read; set a start time for more";
 /// The most files in one query, newest first.
 const MAX_FILES: usize = 256;
+const HEAD_BYTES: usize = 512;
 
 /// The logs of a query.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Sources {
     pub(super) files: Vec<PathBuf>,
     /// The units of journals. An empty name is the whole journal.
@@ -66,13 +67,45 @@ fn matching(pattern: &str) -> Vec<PathBuf> {
     glob::glob(pattern).into_iter().flatten().flatten().collect()
 }
 
-fn is_text(path: &Path) -> io::Result<bool> {
+/// Returns whether a file starts with the byte order mark of UTF-16.
+pub fn is_utf16(head: &[u8]) -> bool {
+    head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff")
+}
+
+/// Returns whether a file's first bytes are those of a log. Truncation leaves NULs before the first line, and a crash
+/// after any.
+pub fn is_text(head: &[u8]) -> bool {
+    let line = head
+        .iter()
+        .take(HEAD_BYTES)
+        .skip_while(|byte| **byte == 0)
+        .take_while(|byte| **byte != b'\n');
+    is_utf16(head) || line.into_iter().all(|byte| *byte != 0)
+}
+
+fn is_log(path: &Path) -> io::Result<bool> {
     let mut head = Vec::new();
-    File::open(path)?.take(512).read_to_end(&mut head)?;
-    // A file that was truncated while open starts with NULs alone, and UTF-16 has a byte order mark.
-    let start = head.iter().position(|byte| *byte != 0).unwrap_or(head.len());
-    let is_utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
-    Ok(is_compressed(&path.to_string_lossy()) || is_utf16 || !head[start..].contains(&0))
+    File::open(path)?.take(HEAD_BYTES as u64).read_to_end(&mut head)?;
+    Ok(is_compressed(&path.to_string_lossy()) || is_text(&head))
+}
+
+/// Lists the files of a directory and of those in it. One that cannot be listed is returned as if it had been named.
+fn list(directory: &Path, depth: usize, files: &mut Vec<(PathBuf, bool)>, summary: &mut LogSummary) {
+    let Ok(entries) = fs::read_dir(directory) else {
+        return files.push((directory.to_owned(), true));
+    };
+    for path in entries.flatten().map(|entry| entry.path()) {
+        match (path.is_dir(), depth) {
+            _ if path
+                .file_name()
+                .is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) => {}
+            (false, _) => files.push((path, false)),
+            (true, 0) => list(&path, 1, files, summary),
+            (true, _) => summary
+                .warnings
+                .push(format!("{} was not read: it is too deep", path.display())),
+        }
+    }
 }
 
 /// Returns the logs that the processes of this mount namespace have open.
@@ -109,10 +142,11 @@ impl Sources {
                 matching(&path.to_string_lossy())
             };
             for path in if found.is_empty() { vec![path] } else { found } {
-                match fs::read_dir(&path) {
-                    Ok(entries) => files.extend(entries.flatten().map(|entry| (entry.path(), false))),
-                    Err(_) => files.push((path, true)),
-                }
+                let before = files.len();
+                list(&path, 0, &mut files, summary);
+                summary
+                    .omissions
+                    .extend((files.len() == before).then(|| format!("{} has no files", path.display())));
             }
         }
         let unreadable = sources.add_files(files, since, summary);
@@ -171,7 +205,7 @@ impl Sources {
                 false if is_named => Err(io::Error::other("not a regular file")),
                 false => Ok(None),
                 true if is_archive(&path) && Some(info.mtime()) < oldest => Ok(None),
-                true => Ok((is_text(&path)? || is_named).then_some(info)),
+                true => Ok((is_log(&path)? || is_named).then_some(info)),
             });
             match checked {
                 Ok(Some(info)) if seen.insert((info.dev(), info.ino())) => found.push((info.mtime(), path)),

@@ -107,7 +107,7 @@ fn counts_and_patterns_send_no_entries() {
     let mut query = query_on(dir.path());
     for (output, expected) in [
         (LogOutput::Counts(vec!["level".to_owned()]), "error"),
-        (LogOutput::Patterns, "order <*> failed"),
+        (LogOutput::Patterns, "<*> failed"),
     ] {
         query.output = output;
         let (entries, groups, summary) = results(&query);
@@ -134,41 +134,104 @@ fn what_is_missing_or_mistyped_is_reported() {
     }
 }
 
-/// Appends to a log after the summary, and fails the query once it has the last of those lines.
-struct Appender(std::fs::File, Vec<String>, std::time::Instant);
+/// Takes a step after the summary and after each new entry, and fails the query when none is left.
+struct Script {
+    steps: std::vec::IntoIter<Box<dyn FnOnce()>>,
+    entries: Vec<LogEntry>,
+    has_started: bool,
+    deadline: std::time::Instant,
+}
 
-impl Sink for Appender {
+impl Sink for Script {
     fn send(&mut self, message: Message) -> io::Result<()> {
-        match message {
-            Message::Summary(_) => self
-                .0
-                .write_all(b"2026-03-04T15:00:05Z INFO no\n2026-03-04T15:00:06Z ERROR new\n")?,
-            Message::Entry(entry) => self.1.push(entry.body),
-            _ => {}
+        self.has_started |= matches!(message, Message::Summary(_));
+        if let Message::Entry(entry) = message {
+            self.entries.push(*entry);
+        }
+        if self.has_started {
+            self.steps.next().ok_or(io::ErrorKind::BrokenPipe)?();
         }
         Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let is_done = self.1.last().is_some_and(|body| body == "new") || self.2.elapsed().as_secs() > 60;
-        if is_done {
-            Err(io::ErrorKind::BrokenPipe.into())
-        } else {
-            Ok(())
-        }
+        assert!(std::time::Instant::now() < self.deadline, "{:?}", self.entries);
+        Ok(())
     }
 }
 
 #[test]
-fn following_filters_new_lines_and_repeats_none() {
+fn following_filters_and_corrects_partial_lines_rotated_logs_and_new_files() {
     let dir = tempfile::tempdir().unwrap();
     let mut query = query_on(dir.path());
-    (query.follows, query.level) = (true, Some(qd_core::Severity::Error));
-    let log = std::fs::File::options()
-        .append(true)
-        .open(dir.path().join("a.log"))
-        .unwrap();
-    let mut sink = Appender(log, Vec::new(), std::time::Instant::now());
-    assert!(matches!(run(&query, &mut sink), Err(Error::Send(_))));
-    assert_eq!(sink.1, ["order 17 failed", "order 99 failed", "new"]);
+    (query.follows, query.level, query.clock_offset) = (true, Some(qd_core::Severity::Error), 3_600_000_000_000);
+    let append = |name: &str, text: &'static str| -> Box<dyn FnOnce()> {
+        let path = dir.path().join(name);
+        Box::new(move || {
+            std::fs::File::options()
+                .create(true)
+                .append(true)
+                .open(path)
+                .unwrap()
+                .write_all(text.as_bytes())
+                .unwrap()
+        })
+    };
+    append("a.log", "2026-03-04T15:00:05Z ERROR half")();
+    let (log, fresh) = (
+        dir.path().join("a.log"),
+        append("a.log", "2026-03-04T15:00:08Z ERROR rotated\n"),
+    );
+    let steps = vec![
+        append("a.log", "-whole\n"),
+        append(
+            "b.log",
+            "2026-03-04T15:00:06Z INFO no\n2026-03-04T15:00:07Z ERROR appended\n",
+        ),
+        Box::new(move || {
+            std::fs::rename(&log, log.with_extension("log.1")).unwrap();
+            fresh();
+        }),
+        append("c.log", "2026-03-04T15:00:09Z ERROR created\n"),
+    ];
+    let mut script = Script {
+        steps: steps.into_iter(),
+        entries: Vec::new(),
+        has_started: false,
+        deadline: std::time::Instant::now() + std::time::Duration::from_secs(60),
+    };
+    assert!(matches!(run(&query, &mut script), Err(Error::Send(_))));
+    let bodies = Vec::from_iter(script.entries.iter().map(|entry| entry.body.as_str()));
+    assert_eq!(bodies[2..], ["half", "half-whole", "appended", "rotated", "created"]);
+    assert!(
+        script
+            .entries
+            .iter()
+            .all(|entry| entry.time.unwrap().to_string().starts_with("2026-03-04T14:00:0"))
+    );
+}
+
+#[test]
+fn a_directory_has_its_subdirectories_and_logs_with_nuls_and_a_limit_keeps_the_notes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut query = query_on(dir.path());
+    for name in ["nginx/old", "empty"] {
+        std::fs::create_dir_all(dir.path().join(name)).unwrap();
+    }
+    std::fs::write(
+        dir.path().join("nginx/error.log"),
+        "2026-03-04T14:00:00Z ERROR crashed\n\0\0\0\n",
+    )
+    .unwrap();
+    query.paths.push(dir.path().join("empty").display().to_string());
+    query.limit = Some(2);
+    let (entries, _, summary) = results(&query);
+    assert_eq!(
+        Vec::from_iter(entries.iter().map(|entry| entry.body.as_str())),
+        ["crashed", "started"]
+    );
+    assert!(
+        summary.omissions[0].ends_with("empty has no files") && summary.warnings[0].contains("nginx/old"),
+        "{summary:?}"
+    );
 }

@@ -28,8 +28,11 @@ impl Read for Failed {
 }
 
 fn list(destination: &Destination, pattern: &str) -> Listing {
+    // A link such as `current` is left out if its file matches too.
     let script = format!(
-        "echo; for f in {}; do if [ -f \"$f\" ]; then printf '{MARKER}%s\\n' \"$f\"; fi; done; echo {MARKER}",
+        "echo; set -- {}; for f; do [ -f \"$f\" ] || continue; \
+         if [ -L \"$f\" ]; then for g; do [ -L \"$g\" ] || if [ \"$f\" -ef \"$g\" ]; then continue 2; fi; done; fi; \
+         printf '{MARKER}%s\\n' \"$f\"; done; echo {MARKER}",
         quote_glob(pattern)
     );
     let remote = format!("exec sh -c {}", qd_os::text::shell_quote(&script));
@@ -111,7 +114,8 @@ impl View {
                         .map(drop)
                         .map_err(|error| error.to_string())
                 };
-                match found.and_then(|files| files.iter().try_for_each(add)) {
+                // One file that cannot be added does not keep the others out.
+                match found.and_then(|files| Vec::from_iter(files.iter().map(add)).into_iter().collect()) {
                     Ok(()) => view.remove(id).ok()?,
                     Err(reason) => pipe.finish(reason),
                 }
@@ -121,11 +125,14 @@ impl View {
             ids.push(id);
         }
         for (location, listing) in listings {
+            let fail = |reason: String| self.add_reader(&location, Box::new(Failed(reason)));
             match listing.join().unwrap_or_else(|_| Err("the listing failed".to_owned())) {
-                Ok(files) => files
-                    .iter()
-                    .try_for_each(|file| self.add_program(file, None).map(|id| ids.push(id)))?,
-                Err(reason) => ids.push(self.add_reader(&location, Box::new(Failed(reason)))?),
+                Ok(files) => {
+                    for file in files {
+                        ids.push(self.add_program(&file, None).or_else(|error| fail(error.to_string()))?);
+                    }
+                }
+                Err(reason) => ids.push(fail(reason)?),
             }
         }
         Ok(ids)
