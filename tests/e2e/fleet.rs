@@ -214,8 +214,8 @@ fn logs_are_merged_counted_and_grouped_with_and_without_a_collector() {
     assert_eq!(field(&["--tail", "3"], "host"), json!(["plain", "plain", "web1"]));
     assert_eq!(field(&["-n", "1"], "time"), json!(["2026-03-04T15:00:00Z"]));
     assert_eq!(
-        field(&["-f", "host:plain", "--since", "2026-03-04T15:01"], "body"),
-        json!(["order 10 failed"])
+        field(&["-f", "host:plain", "--since", "2026-03-04T15:01"], "time"),
+        json!(["2026-03-04T15:01:08Z"])
     );
     assert_eq!(
         logs(&["--count", "-f", "00"]).1,
@@ -497,7 +497,7 @@ fn the_pane_shows_culprits_first_and_opens_their_logs_and_sessions() {
         "unset QD_SESSION; export XDG_RUNTIME_DIR=$HOME XDG_STATE_HOME=$HOME",
     );
     term.send("1\r");
-    term.wait_text("2 web1");
+    term.wait_text("╭─ web1 ─");
     let listed = || String::from_utf8(house.run(&["ls", "-q", "ssh://web1"]).stdout).unwrap();
     until("the host's session", || (listed() == "main\n").then_some(()));
     house.ok(&["kill", "ssh://web1/main"]);

@@ -173,6 +173,8 @@ pub(super) struct LogsArgs {
 
 #[derive(Debug, Clone, Args)]
 #[command(mut_arg("hosts", |arg| arg.value_name("HOSTS|PATH").help(HOSTS_AND_PATHS).index(2)))]
+// `mut_arg` moves an argument to the end, where clap expects the flags.
+#[command(mut_arg("flags", |arg| arg))]
 pub(super) struct SearchArgs {
     /// Regular expression
     #[arg(index = 1)]
