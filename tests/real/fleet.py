@@ -45,7 +45,7 @@ for pattern in (rf"{full} +\w+ +/srv/data is 100", rf"{leaking} +\w+ +Running ou
 seconds = time.monotonic() - started
 print(terminal.screen())
 if count == 50:
-    print(f"the culprits were shown after {seconds:.1f} s; the goal of {GOAL_SECONDS} s is {'met' if seconds <= GOAL_SECONDS else 'MISSED'}")
+    print(f"the culprits appeared after {seconds:.1f} s; the goal of {GOAL_SECONDS} s is {'met' if seconds <= GOAL_SECONDS else 'MISSED'}")
 for pattern in (rf"{hung} +waiting", rf"{dead} +down +No route to host", rf"{leaking} .* \+5m"):
     terminal.wait(pattern)
 terminal.tmux("resize-window", "-x", "150", "-y", "40")

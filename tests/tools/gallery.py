@@ -2,8 +2,8 @@
 """Retakes the README's screenshot and the pictures in assets/gallery from the binary that QD names.
 
 Usage: QD=target/release/qd tests/tools/gallery.py [SCENE…]
-Needs root, tmux, nginx, curl, sshd, faketime, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in namespaces of its own.
-Without /dev/kvm, the VM runs in the emulated machine that `tests/run --all` prepares.
+Needs root, tmux, nginx, curl, sshd, faketime, the font DejaVu Sans Mono, and pyte and pillow from PyPI. Each scene runs in namespaces of
+its own. Without /dev/kvm, the VM runs in the emulated machine that `tests/run --all` prepares.
 """
 
 import contextlib
