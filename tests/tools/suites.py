@@ -76,6 +76,7 @@ SUITES = [
           is_slow=True),
     replace(isolated("fleet", ("sshd", "ssh", "tmux", "ip", "faketime")), needs_idle_machine=True),
     Suite("fleet-logins", f"{REAL}/fleet_logins.py", programs=("sshd", "ssh", "tmux", "ip", "sudo", "tcsh", "openssl"), needs_root=True),
+    Suite("fleet-journal", f"{REAL}/fleet_journal.py", programs=("sshd", "ssh", "tmux", "ip", "journalctl"), needs_root=True),
     Suite("ssh-slow-link", None, f"{REAL}/ssh.py --qd $QD"),
     Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
     Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),
