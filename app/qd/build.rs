@@ -22,6 +22,8 @@ fn main() {
     if is_native && target.ends_with("-linux-gnu") && glibc_version() >= Some(MIN_GLIBC) {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
+    // The collector is copied to every host, and its symbols would add a third to its size.
+    println!("cargo::rustc-link-arg-bin=qd-collector=-Wl,--strip-all");
     if env::var_os("CARGO_FEATURE_LINT").is_some() {
         let is_glibc = env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|name| name == "gnu");
         let open = if is_glibc { "open64" } else { "open" };

@@ -46,10 +46,10 @@ def start_hosts(prefix: str, count: int) -> list[Host]:
 
 
 def run() -> None:
-    count, rounds = (50, 5) if IS_FULL else (10, 2)
+    count, rounds = (50, 7) if IS_FULL else (10, 2)
     start_hosts("web", count)
     ours = [session.QD, "fleet", "run", f"web[1-{count}]", "--", "true"]
-    commands = {"clush": ["clush", "-Sbw", f"web[1-{count}]", "true"], "qd": ours, "qd, connections open": ours}
+    commands = {"clush": ["clush", "-qSbw", f"web[1-{count}]", "true"], "qd": ours, "qd, connections open": ours}
     times: dict[str, list[float]] = {name: [] for name in commands}
     for _ in range(rounds):
         for name, command in commands.items():
@@ -81,7 +81,7 @@ def logs() -> None:
     for host in hosts:
         host.run(f"for i in $(seq {repeats}); do cat {WORK}/block; done >/var/log/access.log")
     size, before = len(block) * repeats * len(hosts), wire_bytes()
-    fleet("logs", "app[1-4]", "/dev/shm", "--install", "--count")
+    fleet("logs", "app[1-4]", "/etc/passwd", "--install", "--count")
     copied = wire_bytes() - before
     fleetlib.close_connections()
     before, started = wire_bytes(), time.perf_counter()

@@ -15,11 +15,13 @@ use super::{Channel, Host, HostError, Result, SETUP_TIMEOUT, within};
 use crate::{QuestionKind, Settings, printable, questions::INSTALL_ID};
 
 /// The most copies at once. With fewer, the first hosts can start while the others wait.
-const MAX_COPIES: usize = 16;
+const MAX_COPIES: usize = 8;
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
 /// On a closer host, unpacking takes longer than it saves.
 const MIN_ROUND_TRIP_TO_COMPRESS: Duration = Duration::from_millis(3);
+/// A busy machine lengthens most round trips, so the shortest of these counts.
+const ROUND_TRIP_SAMPLES: usize = 10;
 /// Prints the platform, and the host's qd with its version. Only a qd that has the collector prints that.
 const EXAMINE: &str = r#"uname -s; uname -m; id -u; if command -v gzip >/dev/null; then echo gzip; else echo; fi
 for p in "$(command -v qd)" "$HOME/.local/bin/qd"; do
@@ -84,12 +86,12 @@ impl Package {
         Ok(bytes)
     }
 
-    /// Returns shell code that sets `file` to the copy's path, and defines `is_intact FILE`.
+    /// Returns shell code that sets `file` to the copy's path, and defines `is_intact FILE`. openssl is twice as fast.
     async fn prelude(&self) -> Result<String> {
         let checksum = &self.summary().await?.0;
         Ok(format!(
             r#"dir=${{XDG_CACHE_HOME:-$HOME/.cache}}/quarterdeck; file=$dir/collector-{checksum:.16}
-            is_intact() {{ sum=$(sha256sum <"$1" || openssl dgst -sha256 -r <"$1") 2>/dev/null; [ "${{sum%% *}}" = {checksum} ]; }}"#
+            is_intact() {{ sum=$(openssl dgst -sha256 -r <"$1" || sha256sum <"$1") 2>/dev/null; [ "${{sum%% *}}" = {checksum} ]; }}"#
         ))
     }
 }
@@ -256,13 +258,15 @@ impl Host {
     /// Returns the copy's path. The file gets that name only when its checksum matches and it runs.
     async fn copy(&self, mut channel: Channel, platform: &Platform) -> Result<String> {
         let package = self.shared.installer.package(&platform.architecture)?;
-        let mut round_trip = Duration::MAX;
-        for _ in 0..3 {
+        let mut is_compressed = platform.has_gzip;
+        for _ in 0..ROUND_TRIP_SAMPLES {
+            if !is_compressed {
+                break;
+            }
             let started = Instant::now();
             channel.run(":", 0, SETUP_TIMEOUT).await?;
-            round_trip = round_trip.min(started.elapsed());
+            is_compressed = started.elapsed() >= MIN_ROUND_TRIP_TO_COMPRESS;
         }
-        let is_compressed = platform.has_gzip && round_trip >= MIN_ROUND_TRIP_TO_COMPRESS;
         let (bytes, prelude) = (package.contents(is_compressed).await?, package.prelude().await?);
         let _permit = self.shared.installer.copies.acquire().await;
         let (marker, decoder) = (&channel.marker, if is_compressed { "gzip -dc" } else { "cat" });
