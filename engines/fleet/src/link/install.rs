@@ -2,6 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    pin::pin,
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
@@ -14,8 +15,10 @@ use tokio::sync::{Mutex, OnceCell, Semaphore, watch};
 use super::{Channel, Host, HostError, Result, SETUP_TIMEOUT, within};
 use crate::{QuestionKind, Settings, printable, questions::INSTALL_ID};
 
-/// The most copies at once. With fewer, the first hosts can start while the others wait.
-const MAX_COPIES: usize = 8;
+const MAX_COPIES: usize = 16;
+/// Only this many copies run during their head start. Fast ones then finish in turn, and slow ones delay no other.
+const MAX_STARTING_COPIES: usize = 2;
+const HEAD_START: Duration = Duration::from_secs(1);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
 /// On a closer host, unpacking takes longer than it saves.
@@ -50,9 +53,12 @@ struct Package {
     architecture: &'static str,
     /// The checksum and the size.
     summary: OnceCell<(String, u64)>,
-    /// The plain and the compressed bytes, while they are being copied.
-    contents: [Mutex<Weak<Vec<u8>>>; 2],
+    /// It is kept only while a host waits for its copy.
+    contents: parking_lot::Mutex<Weak<Contents>>,
 }
+
+/// The plain and the compressed bytes of a collector.
+type Contents = [OnceCell<Vec<u8>>; 2];
 
 impl Package {
     async fn read<T: Send + 'static>(&self, work: fn(Executable) -> std::io::Result<T>) -> Result<T> {
@@ -69,21 +75,20 @@ impl Package {
         self.summary.get_or_try_init(read).await
     }
 
-    async fn contents(&self, is_compressed: bool) -> Result<Arc<Vec<u8>>> {
-        let mut known = self.contents[usize::from(is_compressed)].lock().await;
-        if let Some(bytes) = known.upgrade() {
-            return Ok(bytes);
-        }
+    fn contents(&self) -> Arc<Contents> {
+        let mut known = self.contents.lock();
+        let contents = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&contents);
+        contents
+    }
+
+    async fn bytes<'a>(&self, contents: &'a Contents, is_compressed: bool) -> Result<&'a Vec<u8>> {
         let compress = |file: Executable| {
             let mut bytes = Vec::new();
             file.write_compressed(&mut bytes).map(|()| bytes)
         };
-        let bytes = Arc::new(
-            self.read(if is_compressed { compress } else { |file| Ok(file.bytes) })
-                .await?,
-        );
-        *known = Arc::downgrade(&bytes);
-        Ok(bytes)
+        let read = || self.read(if is_compressed { compress } else { |file| Ok(file.bytes) });
+        contents[usize::from(is_compressed)].get_or_try_init(read).await
     }
 
     /// Returns shell code that sets `file` to the copy's path, and defines `is_intact FILE`. openssl is twice as fast.
@@ -101,6 +106,7 @@ pub(crate) struct Installer {
     consent: watch::Sender<Option<bool>>,
     asking: Mutex<()>,
     copies: Semaphore,
+    starting_copies: Semaphore,
 }
 
 impl Installer {
@@ -132,6 +138,7 @@ impl Installer {
             consent: watch::Sender::new(settings.may_install),
             asking: Mutex::default(),
             copies: Semaphore::new(MAX_COPIES),
+            starting_copies: Semaphore::new(MAX_STARTING_COPIES),
         })
     }
 
@@ -242,7 +249,7 @@ impl Host {
 
     /// Copies the collector. If it cannot run there, the result says why.
     pub(super) async fn install(&self, channel: Channel, platform: &Platform) -> Result<Platform> {
-        let program = match self.copy(channel, platform).await {
+        let program = match self.copy_in_turn(channel, platform).await {
             Err(HostError::Request(reason)) => Err(reason),
             Err(error @ HostError::Timeout(..)) => Err(format!("cannot copy the collector: {error}")),
             other => Ok(other?),
@@ -255,8 +262,21 @@ impl Host {
         })
     }
 
+    async fn copy_in_turn(&self, channel: Channel, platform: &Platform) -> Result<String> {
+        let installer = &self.shared.installer;
+        let contents = installer.package(&platform.architecture)?.contents();
+        let _permit = installer.copies.acquire().await;
+        let starting = installer.starting_copies.acquire().await;
+        let mut copy = pin!(self.copy(channel, platform, &contents));
+        if let Ok(result) = tokio::time::timeout(HEAD_START, &mut copy).await {
+            return result;
+        }
+        drop(starting);
+        copy.await
+    }
+
     /// Returns the copy's path. The file gets that name only when its checksum matches and it runs.
-    async fn copy(&self, mut channel: Channel, platform: &Platform) -> Result<String> {
+    async fn copy(&self, mut channel: Channel, platform: &Platform, contents: &Contents) -> Result<String> {
         let package = self.shared.installer.package(&platform.architecture)?;
         let mut is_compressed = platform.has_gzip;
         for _ in 0..ROUND_TRIP_SAMPLES {
@@ -267,8 +287,7 @@ impl Host {
             channel.run(":", 0, SETUP_TIMEOUT).await?;
             is_compressed = started.elapsed() >= MIN_ROUND_TRIP_TO_COMPRESS;
         }
-        let (bytes, prelude) = (package.contents(is_compressed).await?, package.prelude().await?);
-        let _permit = self.shared.installer.copies.acquire().await;
+        let (bytes, prelude) = (package.bytes(contents, is_compressed).await?, package.prelude().await?);
         let (marker, decoder) = (&channel.marker, if is_compressed { "gzip -dc" } else { "cat" });
         // The shell has read all of this before the file is sent, and exits at its end. So it never reads the file as code.
         let script = format!(
