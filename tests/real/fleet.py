@@ -2,7 +2,8 @@
 """The fleet pane and `qd fleet` on real sshd hosts: fleet.py [--full]   (as root)
 
 Three hosts have an incident. Of those, one is behind a jump host and one has a clock that is five minutes ahead. One more hangs, and one
-is dead. --full adds 45 healthy hosts, and reports whether the culprits were on a screen of 80x24 within 20 seconds.
+is dead. --full adds 45 healthy hosts, and reports whether the culprits were on a screen of 80x24 within 20 seconds: at the
+first contact, which copies the collector to every host, and again with new logins once it is cached.
 """
 
 import json
@@ -35,17 +36,26 @@ hosts[hung].run("kill -STOP $(pidof sshd)")
 fleetlib.start_incidents([hosts[full]], hosts[leaking], hosts[refused])
 well = f"{full},{leaking},{refused}"
 
-# The hung host has ten minutes to connect, so the others would never be shown if they waited for it.
-terminal, started = Session(), time.monotonic()
-terminal.tmux("-f", "/dev/null", "new", "-d", "-x", "80", "-y", "24", "qd --layout single fleet 'web*' --connect-timeout 10m; sleep 600")
-terminal.wait(r"Copy the collector")
-terminal.keys("y")
-for pattern in (rf"{full} +\w+ +/srv/data is 100", rf"{leaking} +\w+ +Running out", rf"{refused} +\w+ +Nothing listens"):
-    terminal.wait(pattern)
-seconds = time.monotonic() - started
-print(terminal.screen())
-if count == 50:
-    print(f"the culprits appeared after {seconds:.1f} s; the goal of {GOAL_SECONDS} s is {'met' if seconds <= GOAL_SECONDS else 'MISSED'}")
+
+def find_culprits(is_first_contact):
+    """Returns the terminal. The hung host has ten minutes to connect, so the others would never be shown if they waited for it."""
+    terminal, started = Session(), time.monotonic()
+    command = "qd --layout single fleet 'web*' --connect-timeout 10m; sleep 600"
+    terminal.tmux("-f", "/dev/null", "new", "-d", "-x", "80", "-y", "24", command)
+    if is_first_contact:
+        terminal.wait(r"Copy the collector")
+        terminal.keys("y")
+    for pattern in (rf"{full} +\w+ +/srv/data is 100", rf"{leaking} +\w+ +Running out", rf"{refused} +\w+ +Nothing listens"):
+        terminal.wait(pattern)
+    seconds = time.monotonic() - started
+    print(terminal.screen())
+    if count == 50:
+        case, verdict = "first contact" if is_first_contact else "cached collector", "met" if seconds <= GOAL_SECONDS else "MISSED"
+        print(f"{case}: the culprits appeared after {seconds:.1f} s; the goal of {GOAL_SECONDS} s is {verdict}")
+    return terminal
+
+
+terminal = find_culprits(is_first_contact=True)
 for pattern in (rf"{hung} +waiting", rf"{dead} +down +No route to host", rf"{leaking} .* \+5m"):
     terminal.wait(pattern)
 terminal.tmux("resize-window", "-x", "150", "-y", "40")
@@ -101,4 +111,9 @@ assert (full, "log", None) in events and (leaking, "finding-ended", "clock-offse
 
 session.qd("kill", "main")
 assert until(lambda: not any(hosts[name].collectors() for name in (full, refused))), "a collector outlives its connection"
+
+terminal.tmux("kill-server")
+fleetlib.close_connections()
+find_culprits(is_first_contact=False)
+session.qd("kill", "main")
 print("ok")

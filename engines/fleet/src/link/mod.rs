@@ -160,7 +160,9 @@ impl Host {
             Some(platform) => platform,
             None => Arc::new(self.examine(&mut channel).await?),
         };
-        if platform.needs_copy && self.may_install(&platform).await {
+        // A host that is watched first shows what shell tools can, since its copy may wait for many others.
+        let is_first_look = self.shared.is_watching && known.is_none();
+        if platform.needs_copy && !is_first_look && self.may_install(&platform).await {
             platform = Arc::new(self.install(channel, &platform).await?);
             channel = self.open(Session::Shell).await?.0;
         }

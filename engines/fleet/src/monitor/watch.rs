@@ -3,12 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use qd_core::retry::RetryPolicy;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::Event;
 use crate::{Host, HostError, HostState, link::Result};
 
 const RECONNECT: RetryPolicy = RetryPolicy::new(Duration::from_secs(1), Duration::from_secs(30));
+/// How long the copy of the collector waits for the first result of shell tools.
+const FIRST_POLL_TIME: Duration = Duration::from_secs(2);
 
 /// The user's requests to all hosts.
 #[derive(Clone, Default)]
@@ -32,6 +34,7 @@ pub(super) async fn run(index: usize, host: Arc<Host>, events: mpsc::Sender<Even
         let poll = async {
             let mut poller = host.poller(false).await?;
             let platform = Arc::clone(&poller.platform);
+            let polled = Notify::new();
             let polls = async {
                 loop {
                     let state = poller.poll().await?.clone();
@@ -39,13 +42,18 @@ pub(super) async fn run(index: usize, host: Arc<Host>, events: mpsc::Sender<Even
                         backoff.reset();
                     }
                     report(state).await;
+                    polled.notify_one();
                     tokio::time::sleep(poller.interval()).await;
                 }
+            };
+            let consent = async {
+                let _polled_or_stuck = tokio::time::timeout(FIRST_POLL_TIME, polled.notified()).await;
+                host.await_consent(&platform).await;
             };
             let has_failed = platform.program.is_err() && !platform.needs_copy || host.sudo_failure().is_some();
             tokio::select! {
                 result = polls => result,
-                () = host.await_consent(&platform), if platform.needs_copy => return Result::Ok(()),
+                () = consent, if platform.needs_copy => return Result::Ok(()),
                 _ = retry.changed(), if has_failed => Ok(()),
             }?;
             host.forget_platform().await;
