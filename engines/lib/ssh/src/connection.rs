@@ -170,7 +170,7 @@ impl Connection {
             .get("controlpath")
             .map(PathBuf::from)
             .filter(|path| sharing::is_listening(path));
-        let may_share = !config.0.is_empty() && !(is_login && config.forwards());
+        let may_share = !(config.0.is_empty() || is_login && config.forwards());
         let socket = may_share.then(|| own.clone().or_else(|| sharing::socket_path(&config.0)));
         let socket = socket.flatten();
         // ssh discards the messages of a shared connection's proxy, and those may ask the user to log in.
