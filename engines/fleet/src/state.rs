@@ -78,10 +78,10 @@ pub fn offset_text(nanos: i64) -> String {
     let sign = if nanos < 0 { '-' } else { '+' };
     match size.as_millis() {
         0 => "0".to_owned(),
-        millis @ ..1000 => format!("{sign}{millis}ms"),
-        ..119_500 => format!("{sign}{}s", rounded(1.0)),
-        ..7_170_000 => format!("{sign}{}m", rounded(60.0)),
-        ..172_800_000 => format!("{sign}{}h", rounded(3600.0)),
+        millis @ 1..1000 => format!("{sign}{millis}ms"),
+        1000..119_500 => format!("{sign}{}s", rounded(1.0)),
+        119_500..7_170_000 => format!("{sign}{}m", rounded(60.0)),
+        7_170_000..172_800_000 => format!("{sign}{}h", rounded(3600.0)),
         _ => format!("{sign}{}d", rounded(86_400.0)),
     }
 }

@@ -55,7 +55,7 @@ fn parse_tree(path: &Path, text: &str) -> Result<Node> {
     .map_err(|errors| {
         let line = errors.first().and_then(|error| files.position(error.span?));
         let reason = errors.first().map(|error| error.message.clone()).unwrap_or_default();
-        invalid(path, line.map(|position| position.line as usize), reason)
+        invalid(path, line.map(|position| position.line), reason)
     })
 }
 
@@ -158,7 +158,7 @@ impl Inventory {
     }
 
     fn add_group(&mut self, name: &str, node: &Node) -> std::result::Result<(), String> {
-        fn members<'a>(node: Option<&'a Node>) -> Vec<(&'a str, Option<&'a Node>)> {
+        fn members(node: Option<&Node>) -> Vec<(&str, Option<&Node>)> {
             match node.map(|node| &node.value) {
                 Some(NodeValue::Table(all)) => all.iter().map(|(key, node)| (&*key.name, Some(node))).collect(),
                 Some(NodeValue::Array(all)) => all.iter().filter_map(|node| Some((node.as_str()?, None))).collect(),

@@ -292,7 +292,7 @@ async fn follow(
         Vec::<(usize, Box<LogEntry>)>::new(),
     );
     let mut due = tokio::time::Instant::now();
-    while !printer.is_done() && !(tasks.is_empty() && messages.is_empty() && held.is_empty()) {
+    while !(printer.is_done() || tasks.is_empty() && messages.is_empty() && held.is_empty()) {
         tokio::select! {
             Some(Ok((index, Err(error)))) = tasks.join_next() => {
                 output::print_stderr(&format!("{}: {error}", printer.request.name(index)));
