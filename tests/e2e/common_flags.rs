@@ -39,21 +39,22 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     (
         NO_ROWS,
         "container inspect, image pull, image rm, image unpack, kernel status, proxy stat, proxy purge, vm metrics, \
-         worker check, kv get, kv put, kv delete, kv cas, kv txn, kv import, kv compact, kv status, kv bench, \
+         fleet report, worker check, kv get, kv put, kv delete, kv cas, kv txn, kv import, kv compact, kv status, kv bench, \
          kv snapshot save, kv snapshot restore, kv transfer-leader, kv add-learner, kv add-peer, kv move-peer, \
          kv remove-node, kv promote, kv remove-peer, kv split, kv merge, kv check, kv node",
     ),
     // They print a program's output, or have wrangler's flags.
     (
         NO_ROWS,
-        "pod run, pod node, worker dev, worker d1 execute, worker d1 migrations list, worker d1 migrations apply",
+        "fleet run, fleet search, pod run, pod node, worker dev, worker d1 execute, worker d1 migrations list, \
+         worker d1 migrations apply",
     ),
     // Their rows describe the present.
     (
         NO_TIME,
         "doctor, diagnostics, host system, host disks, host filesystems, host interfaces, host sockets, host cgroups, \
          host units, host services, kernel modules, logs top, proxy top, proxy routes, proxy endpoints, kv scan, \
-         kv export, kv members, kv regions, vm ls",
+         kv export, kv members, kv regions, vm ls, fleet, fleet findings, fleet differences, fleet hosts",
     ),
     // They stream what happens from now on.
     (

@@ -74,7 +74,7 @@ fn add_command(all: &mut Interface, house: &House, words: &[&str]) {
     // `search` and `lint` have their peers' help, and `oci` runs an executable that may be absent.
     for command in commands
         .iter()
-        .filter(|command| !["search", "lint", "oci"].contains(&command.as_str()))
+        .filter(|command| !(words.is_empty() && ["search", "lint", "oci"].contains(&command.as_str())))
     {
         add_command(all, house, &[words, &[command.as_str()]].concat());
     }
