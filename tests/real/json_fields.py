@@ -252,6 +252,25 @@ def pods() -> None:
         follow("pod node", f"--kubeconfig {cluster.node}", lambda: None, "joined")
 
 
+def fleet() -> None:
+    # The hosts are this machine without qd. One has another kernel, and one is down.
+    write("bin/ssh", f"""#!/bin/sh
+        [ "$1" = -G ] && exit 255
+        while [ "$1" != -- ]; do shift; done
+        [ "$2" != web4 ] && HOME=/nonexistent PATH={Path.cwd()}/$2:/usr/bin:/bin exec sh -c "$3"
+        exit 255""")
+    write("web3/uname", '#!/bin/sh\n/bin/uname "$@" | sed s/^[0-9]/9/\n')
+    run("chmod", "+x", "bin/ssh", "web3/uname")
+    write("fleet.log", "2026-01-31T12:00:00Z ERROR failed\n")
+    hosts, log = "web[1-4] --no-install", Path("fleet.log").resolve()
+    sample("fleet hosts", hosts)
+    for command, arguments in [("fleet", hosts), ("fleet findings", hosts), ("fleet report", hosts), ("fleet differences", hosts),
+                               ("fleet logs", f"{hosts} {log}"), ("fleet search", f"failed {hosts} {log}"),
+                               ("fleet run", f"{hosts} -- true")]:
+        sample(command, arguments, statuses=(3,))
+    os.remove("bin/ssh")
+
+
 def read_list(file: Path) -> dict[str, set[str]]:
     lines = (line.partition(":") for line in file.read_text().splitlines() if not line.startswith("#"))
     return {group.removeprefix("qd "): set(items.split()) for group, _, items in lines}
@@ -259,7 +278,7 @@ def read_list(file: Path) -> dict[str, set[str]]:
 
 origin = start("python3", "-c", "import http.server as s; s.SimpleHTTPRequestHandler.log_message = print; "
                "s.test(s.SimpleHTTPRequestHandler, bind='127.0.0.1')")
-for part in (session, host, kv, logs, lambda: traffic(origin.pid), probes, code, containers, pods):
+for part in (session, host, fleet, kv, logs, lambda: traffic(origin.pid), probes, code, containers, pods):
     part()
 
 listed = read_list(FIELDS)
