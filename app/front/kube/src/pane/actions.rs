@@ -19,7 +19,7 @@ const NO_ROW: &str = "no row is selected";
 const FAILING: &str = "health:failing";
 
 #[derive(Clone)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Uses the selected row of a picker.
     Pick,
     Run(ObjectRef, Operation),
@@ -37,7 +37,7 @@ pub(super) enum Action {
 
 /// The subject of a prompt.
 #[derive(Clone)]
-pub(super) enum Question {
+pub(crate) enum Question {
     Kind,
     Namespace,
     Selector,
@@ -267,13 +267,7 @@ impl KubeView {
     }
 
     fn show_kind(&mut self, resource: String, cx: &mut Context) -> Result<(), Refused> {
-        // A node's pods span all namespaces, which the user did not choose.
-        let earlier = self.history.iter().rev().map(|position| &position.target);
-        let chosen = [&self.snapshot.target]
-            .into_iter()
-            .chain(earlier)
-            .find(|target| target.node.is_none());
-        let scope = chosen.map(|target| target.scope.clone()).unwrap_or_default();
+        let scope = self.chosen_scope();
         let target = Target {
             resource,
             scope,
@@ -295,7 +289,7 @@ impl KubeView {
     }
 
     /// Shows other objects, and remembers the current ones for Esc.
-    fn show(&mut self, target: Target, cx: &mut Context) -> Result<(), Refused> {
+    pub(super) fn show(&mut self, target: Target, cx: &mut Context) -> Result<(), Refused> {
         cx.show_tab(OBJECTS);
         if target != self.snapshot.target {
             self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));

@@ -3,6 +3,7 @@
 mod actions;
 mod delete;
 mod detail;
+mod embed;
 mod rows;
 
 use std::{sync::Arc, time::Duration};
@@ -71,6 +72,7 @@ const OBJECTS: usize = 0;
 const KINDS: usize = 1;
 const NAMESPACES: usize = 2;
 
+pub(crate) type KubePane = qd_kit::ResourcePane<KubeView>;
 type Context = qd_kit::Context<KubeView>;
 
 /// A table that Esc returns to.
@@ -80,8 +82,10 @@ struct Position {
     key: Option<String>,
 }
 
-struct KubeView {
+pub(crate) struct KubeView {
     fronts: Fronts,
+    /// The settings that the pane was opened with. The snapshot has the current context.
+    client: ClientConfig,
     handle: EngineGuard<KubeEngine>,
     is_read_only: bool,
     snapshot: Arc<Snapshot>,
@@ -99,6 +103,11 @@ struct KubeView {
 }
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    Ok(Box::new(open_resources(context, spec)?))
+}
+
+/// Opens the tables of objects, kinds, namespaces and contexts.
+pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<KubePane, Refused> {
     let text = |key| option(spec, key).map(str::to_owned);
     let read_only = match option(spec, "read-only") {
         None | Some("false") => false,
@@ -122,12 +131,13 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         in_cluster: false,
     };
     let config = KubeConfig {
-        client,
+        client: client.clone(),
         target,
         read_only,
     };
     let view = KubeView {
         fronts: context.fronts,
+        client,
         handle: EngineGuard::start(context, config, Policy::default(), SHUTDOWN_TIMEOUT)?,
         is_read_only: read_only,
         snapshot: Arc::default(),
@@ -148,7 +158,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     };
     let mut pane = context.pane(view, spec)?;
     pane.cx.detail.is_wrapped = true;
-    Ok(Box::new(pane))
+    Ok(pane)
 }
 
 /// Returns the countdown to the next attempt, and the key that helps.

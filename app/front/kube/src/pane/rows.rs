@@ -26,7 +26,7 @@ pub(super) const NAME_COLUMNS: &[Column] = &[
 
 /// The subject of a row in any tab.
 #[derive(Clone)]
-pub(super) enum Item {
+pub(crate) enum Item {
     Object(Arc<qd_kube::Row>),
     Kind(String),
     Namespace(Scope),

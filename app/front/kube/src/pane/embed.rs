@@ -1,0 +1,65 @@
+//! The methods for a pane that wraps this one.
+
+use qd_kube::{Scope, Target};
+use qd_kube_client::ClientConfig;
+use qd_pane::Refused;
+
+use super::{Context, KubePane, KubeView};
+
+impl KubeView {
+    /// Returns the settings of the current context, and the namespaces that the user chose.
+    pub(crate) fn connection(&self) -> (ClientConfig, Scope) {
+        let mut client = self.client.clone();
+        client.context = self.snapshot.context.clone().or(client.context);
+        (client, self.chosen_scope())
+    }
+
+    /// Returns whether a prompt, question, menu or page has the keys, or the details are open and use Tab.
+    pub(crate) fn has_keys(pane: &KubePane) -> bool {
+        pane.cx.has_dialog() || pane.cx.is_detail_open()
+    }
+
+    /// Shows the kind `resource`, such as `pods` or `deployments.apps`, and selects an object. `namespace` is empty for
+    /// a cluster-wide one. Esc returns to the previous table.
+    pub(crate) fn go_to_object(
+        pane: &mut KubePane,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<(), Refused> {
+        pane.update();
+        let result = pane.view.show_object(resource, namespace, name, &mut pane.cx);
+        pane.refresh();
+        result
+    }
+
+    /// Returns the namespaces that the user chose. A node's pods span all namespaces, which is not such a choice.
+    pub(super) fn chosen_scope(&self) -> Scope {
+        let earlier = self.history.iter().rev().map(|position| &position.target);
+        let mut targets = [&self.snapshot.target].into_iter().chain(earlier);
+        let chosen = targets.find(|target| target.node.is_none());
+        chosen.map(|target| target.scope.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn show_object(
+        &mut self,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+        cx: &mut Context,
+    ) -> Result<(), Refused> {
+        let scope = match self.chosen_scope() {
+            scope if scope == Scope::All || namespace.is_empty() => scope,
+            _ => Scope::Namespace(namespace.to_owned()),
+        };
+        let target = Target {
+            resource: resource.to_owned(),
+            scope,
+            ..Target::default()
+        };
+        self.show(target, cx)?;
+        cx.set_filter("");
+        cx.select(format!("{namespace}/{name}"));
+        Ok(())
+    }
+}
