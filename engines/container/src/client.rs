@@ -8,10 +8,10 @@ use bollard::query_parameters::{
 use futures::{FutureExt, StreamExt, future::join_all, stream};
 use qd_container_local::Store;
 use serde_json::Value;
-use tokio::time::timeout;
 
 use crate::{
     Container, ContainerRow, Endpoint, Error, Usage,
+    cri::Runtime,
     daemon::{Daemon, REQUEST_TIMEOUT},
     discovery,
     listing::INSPECT_TIMEOUT,
@@ -74,6 +74,7 @@ impl Operation {
 #[derive(Clone)]
 pub(crate) enum Backend {
     Daemon(Daemon),
+    Cri(Runtime),
     Local(Store),
 }
 
@@ -106,11 +107,13 @@ impl Client {
                 let store = Store::new(dir);
                 blocking(move || Ok(store.list().map(|_| Backend::Local(store))?)).await?
             }
+            Endpoint::Cri(socket) => Backend::Cri(Runtime::connect(socket).boxed().await?),
             _ => Backend::Daemon(Daemon::connect(endpoint).boxed().await?),
         };
         let is_rootless = matches!(endpoint, Endpoint::Unix(path) if discovery::is_user_socket(path));
         let source = match (&backend, is_rootless) {
             (Backend::Local(_), _) => "local",
+            (Backend::Cri(runtime), _) => runtime.name,
             (Backend::Daemon(daemon), false) if daemon.is_podman => "podman",
             (Backend::Daemon(daemon), true) if daemon.is_podman => "podman-user",
             (Backend::Daemon(_), false) => "docker",
@@ -126,6 +129,7 @@ impl Client {
     /// Returns the JSON of `docker inspect`, with its secrets. `key` is a name, an ID or a unique ID prefix.
     pub async fn inspect_json(&self, key: &str) -> Result<Value, Error> {
         let result = match self.backend.clone() {
+            Backend::Cri(runtime) => runtime.inspect(key).boxed().await,
             _ if !is_valid_key(key) => Err(Error::NotFound(key.to_owned())),
             Backend::Daemon(daemon) => daemon.get(&format!("/containers/{key}/json")).boxed().await,
             Backend::Local(store) => {
@@ -143,7 +147,12 @@ impl Client {
     }
 
     pub(crate) fn parse(&self, json: &Value) -> Result<Arc<Container>, Error> {
-        Container::parse(json, &self.endpoint, self.source).map(Arc::new)
+        let mut container = Container::parse(json, &self.endpoint, self.source)?;
+        if matches!(self.backend, Backend::Cri(_)) {
+            // A pod groups containers as a Compose project does.
+            container.project = container.name.rsplit_once('/').map(|(pod, _)| pod.to_owned());
+        }
+        Ok(Arc::new(container))
     }
 
     /// Returns `None` for a container that does not exist.
@@ -156,18 +165,15 @@ impl Client {
 
     /// Reads a container's counters. After a failure, they are unknown.
     pub(crate) async fn sample(&self, id: String) -> Sample {
-        let result = match self.backend.clone() {
-            Backend::Daemon(daemon) => {
-                let path = format!("/containers/{id}/stats?stream=false&one-shot=true");
-                let response = timeout(INSPECT_TIMEOUT, daemon.get(&path).boxed()).await;
-                response
-                    .ok()
-                    .and_then(Result::ok)
-                    .map(|stats| Sample::from_stats(&stats))
+        let stats = match self.backend.clone() {
+            Backend::Daemon(daemon) => daemon.stats(&id, INSPECT_TIMEOUT).boxed().await,
+            Backend::Cri(runtime) => runtime.stats(&id, INSPECT_TIMEOUT).boxed().await,
+            Backend::Local(store) => {
+                let sample = blocking(move || local::sample(&store, &id)).await;
+                return sample.unwrap_or_else(|_| Sample::empty());
             }
-            Backend::Local(store) => blocking(move || local::sample(&store, &id)).await.ok(),
         };
-        result.unwrap_or_else(Sample::empty)
+        stats.map_or_else(|_| Sample::empty(), |stats| Sample::from_stats(&stats))
     }
 
     /// Changes a container's state, and waits for the result.
@@ -175,6 +181,7 @@ impl Client {
         let (id, operation) = (container.id.clone(), operation.clone());
         let docker = match self.backend.clone() {
             Backend::Daemon(daemon) => daemon.docker,
+            Backend::Cri(runtime) => return runtime.perform(&id, &operation).boxed().await,
             Backend::Local(store) => return blocking(move || local::perform(&store, &id, &operation)).await,
         };
         let grace = match operation {
@@ -210,6 +217,10 @@ impl Client {
         let json = self.inspect_json(&container.id).await?;
         let (program, image) = match &self.backend {
             Backend::Local(_) => (&["qd", "container"][..], Value::Null),
+            Backend::Cri(_) => {
+                let message = "a container of Kubernetes has no run command; `kubectl get pod -o yaml` prints its pod";
+                return Err(Error::Invalid(message.to_owned()));
+            }
             Backend::Daemon(daemon) => {
                 // Without the image, its defaults are repeated in the command.
                 let path = format!("/images/{}/json", text(&json["Image"]).unwrap_or_default());
@@ -235,8 +246,11 @@ pub struct Listing {
 
 /// Orders rows by name, and removes those that a second socket of the same daemon has listed.
 pub(crate) fn sort_rows(rows: &mut Vec<ContainerRow>) {
-    rows.sort_by_cached_key(|row| (row.container.name.clone(), row.container.id.clone(), row.is_stale));
+    // cri-dockerd lists Docker's containers under other names. Docker's own rows come first, and allow more.
+    let is_cri = |row: &ContainerRow| matches!(row.container.endpoint, Endpoint::Cri(_));
+    rows.sort_by_cached_key(|row| (row.container.id.clone(), row.is_stale, is_cri(row)));
     rows.dedup_by(|a, b| a.container.id == b.container.id);
+    rows.sort_by(|a, b| a.container.name.cmp(&b.container.name));
 }
 
 /// Clients of all selected endpoints.
@@ -267,11 +281,13 @@ impl ClientSet {
         let mut set = Self {
             clients: Vec::new(),
             errors: Vec::new(),
-            notices: selection.notices,
+            notices: selection.notices.clone(),
         };
-        for result in join_all(selection.endpoints.iter().map(Client::connect)).await {
+        let results = join_all(selection.endpoints.iter().map(Client::connect)).await;
+        for (endpoint, result) in selection.endpoints.iter().zip(results) {
             match result {
                 Ok(client) => set.clients.push(client),
+                Err(error) if selection.tolerance(endpoint).ignores(&error) => {}
                 // A local store that cannot be read must not hide the daemon that DOCKER_HOST names.
                 Err(error @ Error::Local(_)) if selection.endpoints.len() > 1 => set.errors.push(error),
                 Err(error) if selection.is_explicit && requires_named => return Err(error),
@@ -284,12 +300,19 @@ impl ClientSet {
     /// Finds a container by name, ID or ID prefix. Fails if several endpoints have one.
     pub async fn find(&self, key: &str) -> Result<(&Client, Arc<Container>), Error> {
         let (key, mut matches) = (key.trim_start_matches('/'), Vec::new());
+        let mut ambiguity = None;
         for client in &self.clients {
-            matches.extend(client.inspect(key).await?.map(|container| (client, container)));
+            match client.inspect(key).await {
+                // A pod may have the name of another endpoint's container.
+                Err(error @ Error::Invalid(_)) => ambiguity = Some(error),
+                result => matches.extend(result?.map(|container| (client, container))),
+            }
         }
         // A name such as `db` is also an ID prefix.
         if matches.iter().any(|(_, container)| container.name == key) {
             matches.retain(|(_, container)| container.name == key);
+        } else if let Some(error) = ambiguity {
+            return Err(error);
         }
         matches.dedup_by(|a, b| a.1.id == b.1.id);
         if matches.len() > 1 {

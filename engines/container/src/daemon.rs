@@ -13,25 +13,35 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use qd_http::client::Connection;
 use serde_json::Value;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpStream, UnixStream},
+    sync::Semaphore,
+};
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
 use crate::{
     Endpoint, Error, TlsConfig,
     client::blocking,
-    discovery,
+    cri, discovery,
     model::{items, text},
+    ssh::{Dialer, Messages},
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Opens one connection for each request.
-#[derive(Clone)]
+/// Any connection to a daemon. With one type for all, the HTTP client is compiled once.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// Opens one connection for each request, except over ssh.
 struct Transport {
     endpoint: Endpoint,
     tls: Option<TlsConnector>,
+    ssh: Option<Dialer>,
     /// The negotiated version as a prefix of paths, such as `/v1.41`. bollard sends none.
     prefix: String,
     is_podman: bool,
@@ -83,8 +93,13 @@ fn tls_connector(config: &TlsConfig) -> Result<TlsConnector, Error> {
 }
 
 /// Describes a failure to connect to a socket, with the fix.
-fn explain(socket: &Path, error: &io::Error) -> String {
-    let start = discovery::start_command(socket);
+pub(crate) fn explain(endpoint: &Endpoint, socket: &Path, error: &io::Error) -> String {
+    let is_cri = matches!(endpoint, Endpoint::Cri(_));
+    let start = if is_cri {
+        cri::sockets::start_command(socket)
+    } else {
+        discovery::start_command(socket)
+    };
     match error.kind() {
         io::ErrorKind::NotFound => format!("socket not found; check the path, or run `{start}`"),
         io::ErrorKind::ConnectionRefused => format!("connection refused; start the daemon, for example with `{start}`"),
@@ -94,7 +109,7 @@ fn explain(socket: &Path, error: &io::Error) -> String {
             } else {
                 "run qd as root".to_owned()
             };
-            let alternative = if qd_root::is_root() {
+            let alternative = if qd_root::is_root() || is_cri {
                 ""
             } else if start.contains("podman") {
                 ", or use your own Podman socket"
@@ -122,26 +137,39 @@ async fn connect_unix(socket: &Path) -> io::Result<UnixStream> {
 }
 
 impl Transport {
-    async fn open(&self) -> Result<Connection, String> {
-        let handshake = match &self.endpoint {
-            Endpoint::Unix(path) | Endpoint::Local(path) => {
-                let stream = connect_unix(path).await.map_err(|error| explain(path, &error))?;
-                qd_http::client::connect(stream).await
+    /// Returns a connection, and the messages of the ssh that was started for it.
+    async fn open(&self) -> Result<(Connection, Option<Messages>), String> {
+        let mut messages = None;
+        let stream: Box<dyn Stream> = match (&self.endpoint, &self.ssh) {
+            (_, Some(ssh)) => {
+                if let Some(idle) = ssh.take_idle().await {
+                    return Ok((idle, None));
+                }
+                let (tunnel, output) = ssh.dial().map_err(|error| format!("cannot run ssh: {error}"))?;
+                messages = Some(output);
+                Box::new(tunnel)
             }
-            Endpoint::Tcp { address, .. } => {
+            (Endpoint::Unix(path), _) => Box::new(
+                connect_unix(path)
+                    .await
+                    .map_err(|error| explain(&self.endpoint, path, &error))?,
+            ),
+            (Endpoint::Tcp { address, .. }, _) => {
                 let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
                 let _only_affects_latency = stream.set_nodelay(true);
                 if let Some(tls) = &self.tls {
                     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
                     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
                     let stream = tls.connect(name.map_err(|error| error.to_string())?, stream).await;
-                    qd_http::client::connect(stream.map_err(|error| error.to_string())?).await
+                    Box::new(stream.map_err(|error| error.to_string())?)
                 } else {
-                    qd_http::client::connect(stream).await
+                    Box::new(stream)
                 }
             }
+            _ => return Err("not a Docker or Podman API".to_owned()),
         };
-        handshake.map_err(|error| error.to_string())
+        let connection = qd_http::client::connect(stream).await;
+        Ok((connection.map_err(|error| error.to_string())?, messages))
     }
 
     fn connect_error(&self, cause: String) -> Error {
@@ -163,15 +191,32 @@ impl Transport {
         request.headers_mut().insert(HOST, host);
         let connection = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
         let connection = connection.unwrap_or_else(|_| Err("timed out".to_owned()));
-        let mut connection = connection.map_err(|cause| self.connect_error(cause))?;
-        connection.send_request(request).await.map_err(|error| {
-            // A server's rejection of the client certificate arrives here, as the source.
-            let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            self.connect_error(cause)
-        })
+        let (mut connection, messages) = connection.map_err(|cause| self.connect_error(cause))?;
+        let error = match connection.send_request(request).await {
+            Ok(response) => {
+                if let Some(ssh) = &self.ssh {
+                    ssh.put_back(connection);
+                }
+                return Ok(response);
+            }
+            Err(error) => error,
+        };
+        if let Some(messages) = messages
+            && let Some(cause) = messages.into_cause().await
+        {
+            return Err(self.connect_error(cause));
+        }
+        // A server's rejection of the client certificate arrives here, as the source.
+        let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
+        Err(self.connect_error(cause))
     }
 
-    async fn get(&self, path: &str, timeout: Duration) -> Result<Value, Error> {
+    /// Requests JSON. The wait for a permit of `limit` does not count towards the timeout.
+    async fn get(&self, path: &str, timeout: Duration, limit: Option<&Semaphore>) -> Result<Value, Error> {
+        let _permit = match limit {
+            Some(limit) => limit.acquire().await.ok(),
+            None => None,
+        };
         let request = Request::get(path).body(Full::default()).map_err(Error::protocol)?;
         let response = tokio::time::timeout(timeout, async { read_json(self.send(request).await?).await }).await;
         response.unwrap_or_else(|_| Err(self.connect_error(format!("timed out after {} s", timeout.as_secs()))))
@@ -203,13 +248,20 @@ impl Daemon {
         let mut transport = Transport {
             endpoint: endpoint.clone(),
             tls: None,
+            ssh: None,
             prefix: String::new(),
             is_podman: false,
         };
         if let Endpoint::Tcp { tls: Some(config), .. } = endpoint.clone() {
             transport.tls = Some(blocking(move || tls_connector(&config)).await?);
         }
-        let about = transport.get("/version", CONNECT_TIMEOUT).await;
+        let mut timeout = CONNECT_TIMEOUT;
+        if let Endpoint::Ssh(address) = endpoint.clone() {
+            transport.ssh = Some(blocking(move || Ok(Dialer::new(&address))).await?);
+            // The first request includes the login.
+            timeout = REQUEST_TIMEOUT;
+        }
+        let about = transport.get("/version", timeout, None).await;
         let about = about.map_err(|error| match error {
             Error::Connect { .. } => error,
             other => transport.connect_error(other.to_string()),
@@ -245,7 +297,15 @@ impl Daemon {
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value, Error> {
-        self.transport.get(path, REQUEST_TIMEOUT).await
+        let limit = self.transport.ssh.as_ref().map(|ssh| &ssh.requests);
+        self.transport.get(path, REQUEST_TIMEOUT, limit).await
+    }
+
+    /// Reads a container's counters once.
+    pub(crate) async fn stats(&self, id: &str, timeout: Duration) -> Result<Value, Error> {
+        let path = format!("/containers/{id}/stats?stream=false&one-shot=true");
+        let limit = self.transport.ssh.as_ref().map(|ssh| &ssh.samples);
+        self.transport.get(&path, timeout, limit).await
     }
 
     /// Starts an exec with a terminal and returns its raw stream.

@@ -10,10 +10,18 @@ use std::{
 use qd_container_local::Store;
 use serde_json::Value;
 
-use crate::{Endpoint, Error, TlsConfig};
+use crate::{
+    Endpoint, Error, TlsConfig,
+    cri::sockets::{self, Tolerance},
+};
 
 /// The setting that stands for the standard sockets.
 const AUTO: &str = "auto";
+/// The start of a setting that names a Docker context.
+const CONTEXT_PREFIX: &str = "context:";
+const DOCKER_SOCKET: &str = "var/run/docker.sock";
+/// The variable that names the socket for crictl.
+const CRI_VARIABLE: &str = "CONTAINER_RUNTIME_ENDPOINT";
 
 /// The endpoints to use.
 #[derive(Debug, Default)]
@@ -25,6 +33,8 @@ pub(crate) struct Selection {
     pub(crate) is_explicit: bool,
     /// Advice about daemons that are installed but have no socket.
     pub(crate) notices: Vec<String>,
+    /// The discovered runtimes of Kubernetes.
+    runtimes: Vec<(Endpoint, Tolerance)>,
 }
 
 struct Environment<'a> {
@@ -35,6 +45,11 @@ struct Environment<'a> {
 }
 
 impl Selection {
+    pub(crate) fn tolerance(&self, endpoint: &Endpoint) -> Tolerance {
+        let found = self.runtimes.iter().find(|(other, _)| other == endpoint);
+        found.map_or(Tolerance::None, |(_, tolerance)| *tolerance)
+    }
+
     fn to_setting(&self) -> String {
         let (named, auto) = (self.named.iter(), (!self.is_explicit).then(|| AUTO.to_owned()));
         Vec::from_iter(auto.into_iter().chain(named.map(Endpoint::to_string))).join(",")
@@ -44,6 +59,11 @@ impl Selection {
 /// Returns a setting that selects the same endpoints in a process with other variables or another Docker context.
 pub fn configured_endpoints(setting: Option<&str>) -> Result<String, Error> {
     Ok(select(setting)?.to_setting())
+}
+
+/// Returns the paths of the standard sockets of containerd and CRI-O, relative to `/`.
+pub fn cri_socket_paths() -> impl Iterator<Item = &'static str> {
+    sockets::STANDARD.into_iter().map(|(path, _)| path)
 }
 
 /// Selects endpoints. `setting` lists them, separated by commas. Blocks on the file system.
@@ -112,25 +132,40 @@ impl Environment<'_> {
             certs: (self.dir("DOCKER_CERT_PATH")).or_else(|| self.docker_dir().filter(|dir| dir.is_dir())),
             skips_verification: self.var("DOCKER_TLS_VERIFY").is_none(),
         });
-        if let Some(setting) = setting {
-            let texts = Vec::from_iter(setting.split(',').map(str::trim));
-            let named = texts.iter().filter(|text| **text != AUTO);
-            let named = named.map(|text| Endpoint::parse(text, tls.clone()));
-            return Ok(self.complete(named.collect::<Result<_, _>>()?, !texts.contains(&AUTO)));
-        }
         let from_variable = |name: &str, tls| {
             let parsed = self.var(name).map(|text| Endpoint::parse(&text, tls)).transpose();
             parsed.map_err(|error| Error::Invalid(format!("{name}: {error}")))
         };
+        if let Some(setting) = setting {
+            let texts = Vec::from_iter(setting.split(',').map(str::trim));
+            let named = texts.iter().filter(|text| **text != AUTO);
+            let named = named.map(|text| match text.strip_prefix(CONTEXT_PREFIX) {
+                Some("default") => Ok(from_variable("DOCKER_HOST", tls.clone())?
+                    .unwrap_or_else(|| Endpoint::Unix(self.root.join(DOCKER_SOCKET)))),
+                Some(name) => self.named_context(name),
+                None => Endpoint::parse(text, tls.clone()),
+            });
+            return Ok(self.complete(named.collect::<Result<_, _>>()?, !texts.contains(&AUTO)));
+        }
         let daemon = match from_variable("DOCKER_HOST", tls)? {
             None => from_variable("CONTAINER_HOST", None)?.map_or_else(|| self.context(), |found| Ok(Some(found)))?,
             found => found,
         };
         let is_explicit = daemon.is_some();
-        Ok(self.complete(
-            daemon.into_iter().chain(local.map(Endpoint::Local)).collect(),
-            is_explicit,
-        ))
+        let runtime = self
+            .var(CRI_VARIABLE)
+            .filter(|_| !is_explicit)
+            .map(|text| sockets::parse(&text));
+        let is_invalid = runtime == Some(None);
+        let named = daemon
+            .or(runtime.flatten().map(Endpoint::Cri))
+            .into_iter()
+            .chain(local.map(Endpoint::Local));
+        let mut selection = self.complete(named.collect(), is_explicit);
+        selection
+            .notices
+            .extend(is_invalid.then(|| format!("{CRI_VARIABLE} is ignored: expected unix:///PATH")));
+        Ok(selection)
     }
 
     /// Selects the named endpoints, after the standard sockets unless `is_explicit` is set.
@@ -142,6 +177,7 @@ impl Environment<'_> {
         };
         if !is_explicit {
             self.find_sockets(&mut selection);
+            self.find_runtimes(&mut selection);
         }
         selection.endpoints.extend_from_slice(&selection.named);
         selection
@@ -156,12 +192,16 @@ impl Environment<'_> {
             None => (read_json(&dir.join("config.json"))?["currentContext"].as_str()).map(str::to_owned),
             name => name,
         };
-        let Some(name) = name.filter(|name| !name.is_empty() && name != "default") else {
-            return Ok(None);
-        };
+        let name = name.filter(|name| !name.is_empty() && name != "default");
+        name.map(|name| self.named_context(&name)).transpose()
+    }
+
+    fn named_context(&self, name: &str) -> Result<Endpoint, Error> {
+        let dir = self.docker_dir();
+        let dir = dir.ok_or_else(|| Error::Invalid(format!("Docker context `{name}` not found: HOME is not set")))?;
         for entry in fs::read_dir(dir.join("contexts/meta")).into_iter().flatten().flatten() {
             let meta = read_json(&entry.path().join("meta.json")).unwrap_or_default();
-            if meta["Name"] != name.as_str() {
+            if meta["Name"] != name {
                 continue;
             }
             let (docker, certs) = (&meta["Endpoints"]["docker"], dir.join("contexts/tls"));
@@ -171,7 +211,7 @@ impl Environment<'_> {
             };
             let tls = Some(tls).filter(|tls| tls.certs.is_some() || tls.skips_verification);
             let parsed = Endpoint::parse(docker["Host"].as_str().unwrap_or_default(), tls);
-            return (parsed.map(Some)).map_err(|error| Error::Invalid(format!("Docker context `{name}`: {error}")));
+            return parsed.map_err(|error| Error::Invalid(format!("Docker context `{name}`: {error}")));
         }
         let dir = dir.display();
         Err(Error::Invalid(format!("Docker context `{name}` not found in {dir}")))
@@ -189,7 +229,7 @@ impl Environment<'_> {
             self.root.join("run/podman/podman.sock"),
             user_dir.join("podman/podman.sock"),
         ];
-        let docker = [self.root.join("var/run/docker.sock"), user_dir.join("docker.sock")];
+        let docker = [self.root.join(DOCKER_SOCKET), user_dir.join("docker.sock")];
         // Podman's come first, since docker.sock may be a link to one of them.
         let mut seen = Vec::new();
         for path in podman.iter().chain(&docker) {
@@ -213,6 +253,40 @@ impl Environment<'_> {
             let sudo = if is_root { "" } else { "sudo " };
             let advice = format!("Docker is not running; start it with `{sudo}systemctl start docker`");
             selection.notices.push(advice);
+        }
+    }
+
+    /// Adds the runtimes of Kubernetes at the standard sockets and at that of crictl's configuration.
+    fn find_runtimes(&self, selection: &mut Selection) {
+        let config = self
+            .dir("CRI_CONFIG_FILE")
+            .unwrap_or_else(|| self.root.join("etc/crictl.yaml"));
+        let configured = fs::read_to_string(config)
+            .ok()
+            .and_then(|text| sockets::from_crictl_config(&text));
+        let standard = sockets::STANDARD.iter().map(|(path, _)| self.root.join(path));
+        let is_node = configured.is_some() || sockets::KUBELET_DIRS.iter().any(|dir| self.root.join(dir).exists());
+        let has_daemon = !selection.endpoints.is_empty();
+        let resolve = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        let mut seen = Vec::from_iter(selection.named.iter().filter_map(|endpoint| match endpoint {
+            Endpoint::Cri(path) => Some(resolve(path)),
+            _ => None,
+        }));
+        for path in standard.chain(configured) {
+            // A directory that only root can search still shows that the runtime is there.
+            let exists = fs::metadata(&path).map_or_else(|error| error.kind() == ErrorKind::PermissionDenied, |_| true);
+            if !exists || seen.contains(&resolve(&path)) {
+                continue;
+            }
+            seen.push(resolve(&path));
+            let is_dockers = has_daemon && !is_node && path == self.root.join(sockets::CONTAINERD);
+            let tolerance = if is_dockers {
+                Tolerance::AnyFailure
+            } else {
+                Tolerance::MissingCri
+            };
+            selection.endpoints.push(Endpoint::Cri(path.clone()));
+            selection.runtimes.push((Endpoint::Cri(path), tolerance));
         }
     }
 }
@@ -309,6 +383,51 @@ mod tests {
         let (in_session, selection) = select_in(root, Some(&in_shell.to_setting()), &[host]).unwrap();
         assert_eq!((in_session, selection.is_explicit), (found, false));
         assert!(first(None, &[("DOCKER_CONTEXT", "gone")]).starts_with("Docker context `gone` not found"));
-        assert!(first(None, &[("DOCKER_HOST", "ssh://a.test")]).contains("ssh -NL"));
+        assert_eq!(
+            first(None, &[("DOCKER_HOST", "ssh://ops@a.test")]),
+            "ssh://ops@a.test +"
+        );
+        assert_eq!(first(None, &[host, ("DOCKER_CONTEXT", "prod")]), "http://a.test:1 +");
+        assert!(first(Some("context:prod"), &[host]).starts_with("https://prod.test:2376?certs="));
+        assert_eq!(first(Some("context:default"), &[host]), "http://a.test:1");
+        assert_eq!(first(Some("context:default"), &[]), "unix://@/var/run/docker.sock");
+    }
+
+    #[test]
+    fn each_runtime_is_found_once_and_only_dockers_may_fail_unreported() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        let containerd = Endpoint::Cri(root.join(sockets::CONTAINERD));
+        let tolerance = |variables: &[(&str, &str)]| select_in(root, None, variables).unwrap().1.tolerance(&containerd);
+        write(root, sockets::CONTAINERD, "");
+        assert_eq!(tolerance(&[]), Tolerance::MissingCri);
+        write(root, DOCKER_SOCKET, "");
+        assert_eq!(tolerance(&[]), Tolerance::AnyFailure);
+        assert_eq!(
+            tolerance(&[(CRI_VARIABLE, "unix://@/run/containerd/containerd.sock")]),
+            Tolerance::None
+        );
+        fs::create_dir_all(root.join("var/log/pods")).unwrap();
+        assert_eq!(tolerance(&[]), Tolerance::MissingCri);
+
+        fs::remove_file(root.join(DOCKER_SOCKET)).unwrap();
+        write(root, "run/crio/crio.sock", "");
+        write(root, "srv/own.sock", "");
+        fs::create_dir_all(root.join("run/k0s")).unwrap();
+        std::os::unix::fs::symlink(root.join(sockets::CONTAINERD), root.join("run/k0s/containerd.sock")).unwrap();
+        let config = format!(
+            "timeout: 2\nruntime-endpoint: \"unix://{}/srv/own.sock\" # ours\n",
+            root.display()
+        );
+        write(root, "etc/crictl.yaml", &config);
+        let (found, selection) = select_in(root, None, &[(CRI_VARIABLE, "/named.sock")]).unwrap();
+        let expected = "cri://@/run/containerd/containerd.sock cri://@/run/crio/crio.sock cri://@/srv/own.sock";
+        assert_eq!(found, format!("{expected} cri:///named.sock local:///state"));
+        assert_eq!(select_in(root, Some(&selection.to_setting()), &[]).unwrap().0, found);
+        let (_, selection) = select_in(root, None, &[(CRI_VARIABLE, "tcp://a.test:1")]).unwrap();
+        assert_eq!(
+            selection.notices,
+            ["CONTAINER_RUNTIME_ENDPOINT is ignored: expected unix:///PATH"]
+        );
     }
 }

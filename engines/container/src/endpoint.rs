@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf, str::FromStr};
 
 use qd_container_local::Store;
 
-use crate::Error;
+use crate::{Error, SshAddress, cri};
 
 /// A source of containers. Its text form holds everything that another process needs to connect.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -21,6 +21,10 @@ pub enum Endpoint {
         /// `None` for plain HTTP.
         tls: Option<TlsConfig>,
     },
+    /// A daemon on another host: `ssh://[USER@]HOST[:PORT][/SOCKET]`.
+    Ssh(SshAddress),
+    /// The socket of a runtime of Kubernetes: `cri://PATH`, or a socket named `containerd.sock` or `crio.sock`.
+    Cri(PathBuf),
 }
 
 /// The TLS settings of an [`Endpoint`].
@@ -55,6 +59,10 @@ impl Endpoint {
                 .map(Self::Local)
                 .ok_or_else(|| invalid("HOME is not set")),
             ("local", dir) if dir.starts_with('/') => Ok(Self::Local(dir.into())),
+            ("cri", path) if path.starts_with('/') => Ok(Self::Cri(path.into())),
+            ("" | "unix", path) if path.starts_with('/') && cri::sockets::has_runtime_name(path.as_ref()) => {
+                Ok(Self::Cri(path.into()))
+            }
             ("" | "unix", path) if path.starts_with('/') => Ok(Self::Unix(path.into())),
             ("tcp", host) => tcp(host, tls),
             ("http", host) => tcp(host, None),
@@ -73,12 +81,11 @@ impl Endpoint {
                 }
                 tcp(host, Some(config))
             }
-            ("ssh", _) => Err(invalid(
-                "ssh:// is unsupported; run qd on that host, or forward its socket with \
-                 `ssh -NL /tmp/docker.sock:/var/run/docker.sock HOST` and use unix:///tmp/docker.sock",
-            )),
+            ("ssh", rest) => SshAddress::parse(rest)
+                .map(Self::Ssh)
+                .map_err(|error| invalid(&error.to_string())),
             _ => Err(invalid(
-                "expected unix:///PATH, tcp://HOST:PORT, https://HOST:PORT or local",
+                "expected unix:///PATH, tcp://HOST:PORT, https://HOST:PORT, ssh://HOST, cri:///PATH or local",
             )),
         }
     }
@@ -97,6 +104,8 @@ impl fmt::Display for Endpoint {
         match self {
             Self::Local(dir) => write!(f, "local://{}", dir.display()),
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::Cri(path) => write!(f, "cri://{}", path.display()),
+            Self::Ssh(address) => address.fmt(f),
             Self::Tcp { address, tls: None } => write!(f, "http://{address}"),
             Self::Tcp {
                 address,

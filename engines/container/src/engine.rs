@@ -109,10 +109,11 @@ impl Engine for ContainerEngine {
                     }
                     is_settled = selection.is_explicit;
                     is_dirty |= !base.is_loaded || (&base.errors, &base.notices) != (&errors, &selection.notices);
-                    (base.errors, base.notices, base.is_loaded) = (errors, selection.notices, true);
-                    for endpoint in selection.endpoints {
-                        if watchers.iter().all(|watcher| watcher.endpoint != endpoint) {
-                            let watcher = Watcher::new(endpoint, &cx, Arc::clone(&changed), sampled.subscribe());
+                    (base.errors, base.notices, base.is_loaded) = (errors, selection.notices.clone(), true);
+                    for endpoint in &selection.endpoints {
+                        if watchers.iter().all(|watcher| watcher.endpoint != *endpoint) {
+                            let (tolerance, changed) = (selection.tolerance(endpoint), Arc::clone(&changed));
+                            let watcher = Watcher::new(endpoint.clone(), tolerance, &cx, changed, sampled.subscribe());
                             let watcher = Arc::new(watcher);
                             cx.spawn(Arc::clone(&watcher).run());
                             watchers.push(watcher);

@@ -125,6 +125,7 @@ impl Client {
     fn daemon(&self) -> Result<&Daemon, Error> {
         match &self.backend {
             Backend::Daemon(daemon) => Ok(daemon),
+            Backend::Cri(_) => Err(crate::cri::unsupported()),
             Backend::Local(_) => Err(Error::Invalid("unsupported for local containers".to_owned())),
         }
     }

@@ -1,13 +1,14 @@
-//! Lists and controls the containers of Docker, Podman and [`qd_container_local`].
+//! Lists and controls the containers of Docker, Podman, the runtimes of Kubernetes and [`qd_container_local`].
 //!
 //! An [`Endpoint`] names one source of containers, and a [`Client`] talks to it. A [`ClientSet`] connects to the
 //! endpoints that the settings select, for one command. The [`ContainerEngine`] follows them for a pane.
 //!
 //! Requests go through bollard, on a transport of our own that adds TLS and the negotiated API version. Lists,
 //! inspections and statistics are read as untyped JSON, because bollard's models reject values that Podman sends.
-//! Local containers are described in Docker's format too, so one parser serves all sources.
+//! Local and CRI containers are described in Docker's format too, so one parser serves all sources.
 
 mod client;
+mod cri;
 mod daemon;
 mod discovery;
 mod endpoint;
@@ -21,15 +22,17 @@ mod local;
 mod logs;
 mod model;
 mod run_command;
+mod ssh;
 mod usage;
 mod watcher;
 
 pub use client::{Client, ClientSet, Listing, Operation};
-pub use discovery::configured_endpoints;
+pub use discovery::{configured_endpoints, cri_socket_paths};
 pub use endpoint::{Endpoint, TlsConfig};
 pub use engine::{Command, ContainerEngine, Reply, Snapshot};
 pub use error::Error;
 pub use exec::{ExecIo, ExecOptions, Toolbox};
 pub use logs::{LogLine, LogLocation, LogOptions};
 pub use model::{Container, ContainerRow, redact_inspection};
+pub use ssh::SshAddress;
 pub use usage::Usage;

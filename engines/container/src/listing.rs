@@ -2,14 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use qd_core::{Clock, RealClock};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::{
     Client, Container, Error,
     client::{Backend, ContainerMap, MAX_CONCURRENT_REQUESTS, blocking},
-    daemon::Daemon,
     local,
     model::{normalize_state, text},
 };
@@ -21,6 +21,8 @@ pub(crate) const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time without any response after which more inspections are started beside the pending ones.
 const STALL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_PENDING_INSPECTIONS: usize = 256;
+/// The time after an exit within which a runtime may still record that memory was the cause.
+const OOM_REPORT_DELAY: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns the containers, and a notice if the result is incomplete. One in `known` is reused if its state is the
@@ -37,12 +39,10 @@ impl Client {
                 (parsed.collect::<Result<Vec<_>, _>>()?, all.len())
             }
             Backend::Daemon(daemon) => {
-                let mut summaries = self.summaries(&daemon, wait).await?;
-                let total = summaries.len();
-                summaries.sort_by_key(|summary| summary["State"] != "running");
-                summaries.truncate(MAX_CONTAINERS);
-                (self.inspect_all(&summaries, known).await, total)
+                let request = daemon.get("/containers/json?all=true").boxed();
+                self.inspect_listed(request, known, wait).await?
             }
+            Backend::Cri(runtime) => self.inspect_listed(runtime.summaries().boxed(), known, wait).await?,
         };
         let mut partial = Vec::from_iter(containers.iter().filter(|one| !one.is_inspected));
         partial.sort_by(|a, b| a.name.cmp(&b.name));
@@ -61,9 +61,20 @@ impl Client {
         ))
     }
 
-    async fn summaries(&self, daemon: &Daemon, wait: Duration) -> Result<Vec<Value>, Error> {
-        match timeout(wait, daemon.get("/containers/json?all=true").boxed()).await {
-            Ok(Ok(Value::Array(summaries))) => Ok(summaries),
+    /// Returns the containers in the response to `request`, and their number before the limit.
+    async fn inspect_listed(
+        &self,
+        request: BoxFuture<'_, Result<Value, Error>>,
+        known: &ContainerMap,
+        wait: Duration,
+    ) -> Result<(Vec<Arc<Container>>, usize), Error> {
+        match timeout(wait, request).await {
+            Ok(Ok(Value::Array(mut summaries))) => {
+                let total = summaries.len();
+                summaries.sort_by_key(|summary| summary["State"] != "running");
+                summaries.truncate(MAX_CONTAINERS);
+                Ok((self.inspect_all(&summaries, known).await, total))
+            }
             Ok(Ok(_)) => Err(Error::protocol("the list of containers is not an array")),
             Ok(Err(error)) => Err(error),
             Err(_) => Err(Error::Connect {
@@ -103,13 +114,15 @@ impl Client {
 
     async fn complete(&self, summary: &Value, known: &ContainerMap) -> Result<Option<Arc<Container>>, Error> {
         let id = text(&summary["Id"]).unwrap_or_default();
+        let is_recent = |exit| RealClock::new().now().wall.since(exit) < OOM_REPORT_DELAY;
         match known.get(id) {
             // No event reports a new output of a health check, or that a container has stopped crashing.
             Some(known)
                 if known.state == normalize_state(&summary["State"])
                     && known.is_inspected
                     && known.health.is_none()
-                    && known.instability.is_none() =>
+                    && known.instability.is_none()
+                    && !(matches!(self.backend, Backend::Cri(_)) && known.finished.is_some_and(is_recent)) =>
             {
                 Ok(Some(Arc::clone(known)))
             }
@@ -131,7 +144,7 @@ impl Client {
                 "Health": {"Status": health.filter(|health| matches!(*health, "starting" | "healthy" | "unhealthy"))},
             },
         });
-        let mut container = Container::parse(&json, &self.endpoint, self.source).ok()?;
+        let mut container = Arc::unwrap_or_clone(self.parse(&json).ok()?);
         container.is_inspected = false;
         Some(Arc::new(container))
     }

@@ -330,7 +330,19 @@ impl ContainerRow {
             .with_values("state", STATES)
             .with_values("health", healths)
             .with_values("status", statuses)
-            .with_values("source", ["docker", "podman", "docker-user", "podman-user", "local"])
+            .with_values(
+                "source",
+                [
+                    "docker",
+                    "podman",
+                    "docker-user",
+                    "podman-user",
+                    "containerd",
+                    "cri-o",
+                    "cri",
+                    "local",
+                ],
+            )
     }
 
     /// Returns whether a filter may depend on resource usage, so that every container must be sampled.

@@ -19,15 +19,21 @@ use tokio::{
 };
 
 use crate::{
-    Client, ContainerEngine, ContainerRow, Endpoint, Error, Snapshot,
+    Client, Container, ContainerEngine, ContainerRow, Endpoint, Error, Snapshot,
     client::{Backend, ContainerMap, MAX_CONCURRENT_REQUESTS, MAX_CONCURRENT_SAMPLES, blocking},
+    cri::sockets::Tolerance,
     daemon::{Daemon, REQUEST_TIMEOUT},
     events::Event,
     listing::INSPECT_TIMEOUT,
+    ssh::is_refused_login,
     usage::Sample,
 };
 
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
+/// The wait after a refused login. fail2ban's default bans an address after five within ten minutes.
+const LOGIN_INTERVAL: Duration = Duration::from_secs(300);
+/// The interval of listings through the CRI, whose events only the kubelet may consume.
+const CRI_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval of the listing that corrects for missed events and detects a hung daemon.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval of listings when there are no notifications.
@@ -52,6 +58,8 @@ struct State {
     /// The IDs of the containers that were asked to stop since their last start.
     stopping: HashSet<String>,
     is_loaded: bool,
+    /// Whether its failure is tolerated, so that it has no part in the snapshot.
+    is_ignored: bool,
     error: Option<String>,
     /// Why the list is incomplete.
     list_notice: Option<String>,
@@ -72,6 +80,7 @@ impl State {
 
 pub(crate) struct Watcher {
     pub(crate) endpoint: Endpoint,
+    tolerance: Tolerance,
     state: Mutex<State>,
     changed: Arc<Notify>,
     sampled: watch::Receiver<SampleRequest>,
@@ -83,12 +92,14 @@ pub(crate) struct Watcher {
 impl Watcher {
     pub(crate) fn new(
         endpoint: Endpoint,
+        tolerance: Tolerance,
         cx: &Context<ContainerEngine>,
         changed: Arc<Notify>,
         sampled: watch::Receiver<SampleRequest>,
     ) -> Self {
         Self {
             endpoint,
+            tolerance,
             state: Mutex::default(),
             changed,
             sampled,
@@ -100,6 +111,9 @@ impl Watcher {
 
     pub(crate) fn add_to(&self, snapshot: &mut Snapshot) {
         let state = self.state.lock();
+        if state.is_ignored {
+            return;
+        }
         snapshot.rows.extend(state.containers.values().map(|container| {
             ContainerRow {
                 container: Arc::clone(container),
@@ -121,8 +135,8 @@ impl Watcher {
         Record::build(&self.source, self.clock.now(), severity).body(message)
     }
 
-    fn emit(&self, event: &Event, state: &State) {
-        let container = state.containers.get(&event.id).map(|container| &**container);
+    /// Records an event. `container` is the state after it.
+    fn emit(&self, event: &Event, container: Option<&Container>, state: &State) {
         if let Some((severity, message)) = event.describe(container, state.stopping.contains(&event.id)) {
             self.records
                 .offer(event.add_fields(self.record(severity, message)).finish());
@@ -139,14 +153,35 @@ impl Watcher {
                 },
                 Err(error) => error,
             };
-            self.set_error(&error);
-            sleep(RECONNECT_INTERVAL).await;
+            let interval = if self.ignore(&error) {
+                RESYNC_INTERVAL
+            } else {
+                self.set_error(&error);
+                if is_refused_login(&error) {
+                    LOGIN_INTERVAL
+                } else {
+                    RECONNECT_INTERVAL
+                }
+            };
+            sleep(interval).await;
         }
+    }
+
+    /// Hides the endpoint and returns true, if the failure is tolerated and it had no containers.
+    fn ignore(&self, error: &Error) -> bool {
+        let mut state = self.state.lock();
+        state.is_ignored = self.tolerance.ignores(error) && state.containers.is_empty();
+        if state.is_ignored {
+            (state.is_loaded, state.error) = (false, None);
+            self.changed.notify_one();
+        }
+        state.is_ignored
     }
 
     fn set_error(&self, error: &Error) {
         let message = match error {
             Error::Connect { .. } | Error::Invalid(_) => error.to_string(),
+            Error::Rejected { message, .. } if message.contains(&self.endpoint.to_string()) => message.clone(),
             _ => format!("{}: {error}", self.endpoint),
         };
         let mut state = self.state.lock();
@@ -164,6 +199,14 @@ impl Watcher {
     /// Lists the containers. Those in `known` are inspected again only if their state differs.
     async fn list(&self, client: &Client, known: &ContainerMap, derives_events: bool) -> Result<(), Error> {
         let (containers, notice) = client.list(known, REQUEST_TIMEOUT).boxed().await?;
+        // A run that has exited is no longer listed once the kubelet has started the next.
+        let mut superseded = ContainerMap::new();
+        if matches!(client.backend, Backend::Cri(_)) {
+            for id in known.keys().filter(|id| !containers.contains_key(*id)) {
+                let run = client.inspect(id).boxed().await.ok().flatten();
+                superseded.extend(run.map(|run| (id.clone(), run)));
+            }
+        }
         let mut state = self.state.lock();
         if state.is_loaded && state.error.is_none() && state.containers == containers && state.list_notice == notice {
             return Ok(());
@@ -172,11 +215,12 @@ impl Watcher {
         let before = state.replace(containers);
         if derives_events {
             let gone = before.keys().filter(|id| !state.containers.contains_key(*id));
-            for id in state.containers.keys().chain(gone) {
-                let [before, after] = [&before, &state.containers].map(|map| map.get(id).map(|one| &**one));
+            for id in gone.chain(state.containers.keys()) {
+                let after = state.containers.get(id).or(superseded.get(id));
+                let [before, after] = [before.get(id), after].map(|one| one.map(|one| &**one));
                 let health = after.and_then(|after| Event::from_health(before, after));
                 for event in Event::from_change(before, after).iter().chain(&health) {
-                    self.emit(event, &state);
+                    self.emit(event, after, &state);
                 }
             }
         }
@@ -184,7 +228,7 @@ impl Watcher {
             let record = self.record(Severity::Info, format!("connected to {}", self.endpoint));
             self.records.offer(record.field("event", "connect").finish());
         }
-        (state.is_loaded, state.list_notice) = (true, notice);
+        (state.is_loaded, state.is_ignored, state.list_notice) = (true, false, notice);
         self.changed.notify_one();
         Ok(())
     }
@@ -193,6 +237,7 @@ impl Watcher {
     async fn follow(&self, client: &Client) -> Result<(), Error> {
         let cause = match &client.backend {
             Backend::Daemon(daemon) => self.follow_events(client, daemon).await?,
+            Backend::Cri(_) => return self.follow_runtime(client).await,
             Backend::Local(store) => self.follow_store(client, store.clone()).await?,
         };
         let notice = format!("{} is polled, so short runs may be missed: {cause}", self.endpoint);
@@ -201,6 +246,16 @@ impl Watcher {
         loop {
             sleep(POLL_INTERVAL).await;
             self.list(client, &ContainerMap::new(), true).await?;
+        }
+    }
+
+    /// Polls a runtime of Kubernetes. Returns only when it fails.
+    async fn follow_runtime(&self, client: &Client) -> Result<(), Error> {
+        self.list(client, &ContainerMap::new(), false).await?;
+        loop {
+            sleep(CRI_POLL_INTERVAL).await;
+            let known = self.state.lock().containers.clone();
+            self.list(client, &known, true).await?;
         }
     }
 
@@ -306,7 +361,7 @@ impl Watcher {
         let stopping = events.iter().filter(|event| event.is_stop_request());
         state.stopping.extend(stopping.map(|event| event.id.clone()));
         for event in events.iter().chain(&health) {
-            self.emit(event, &state);
+            self.emit(event, state.containers.get(&event.id).map(|one| &**one), &state);
             if matches!(event.kind, "start" | "remove") {
                 state.stopping.remove(&event.id);
             }

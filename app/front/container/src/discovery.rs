@@ -14,9 +14,12 @@ fn has_containers() -> bool {
 
     let user_dir = qd_os::xdg::runtime_dir();
     let dirs = [system_path("run"), system_path("var/run")].into_iter().chain(user_dir);
-    let mut sockets = dirs.flat_map(|dir| [dir.join("docker.sock"), dir.join("podman/podman.sock")]);
+    let sockets = dirs.flat_map(|dir| [dir.join("docker.sock"), dir.join("podman/podman.sock")]);
+    let mut sockets = sockets.chain(qd_container::cri_socket_paths().map(system_path));
     // The list starts with `auto` unless a variable or a Docker context names a daemon.
-    let is_named = || qd_container::configured_endpoints(None).is_ok_and(|list| !list.starts_with("auto"));
+    let is_named = || {
+        qd_container::configured_endpoints(None).is_ok_and(|list| !list.starts_with("auto") || list.contains(",cri://"))
+    };
     let has_local = |dir: PathBuf| Store::new(dir).list().is_ok_and(|all| !all.is_empty());
     sockets.any(|socket| socket.exists()) || is_named() || Store::default_dir().is_some_and(has_local)
 }

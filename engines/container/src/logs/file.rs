@@ -9,15 +9,50 @@ use std::{
 };
 
 use qd_container_local::Store;
-use qd_core::{Clock, RealClock};
+use qd_core::{Clock, RealClock, Timestamp};
 use qd_os::socket::is_same_file;
 use tokio::sync::mpsc;
 
 use super::{LineJoiner, LogLine, LogOptions};
 use crate::{Error, model::parse_time};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const GAP_NOTICE: &str = "qd: the log was rotated faster than it was read; lines may be missing here";
+
+/// A line of a file in the CRI format: `TIME stdout|stderr P|F CHUNK`.
+pub(super) struct Record<'a> {
+    pub(super) time: Timestamp,
+    pub(super) is_stderr: bool,
+    /// Whether the chunk ends a line of the output.
+    pub(super) is_last: bool,
+    pub(super) chunk: &'a [u8],
+}
+
+impl<'a> Record<'a> {
+    pub(super) fn parse(record: &'a [u8]) -> Option<Self> {
+        let mut fields = record.splitn(4, |byte| *byte == b' ');
+        Some(Self {
+            time: parse_time(str::from_utf8(fields.next()?).ok()?)?,
+            is_stderr: fields.next()? == b"stderr",
+            is_last: fields.next()? != b"P",
+            chunk: fields.next().unwrap_or_default(),
+        })
+    }
+
+    /// Returns the line that it completes.
+    pub(super) fn join(self, joiner: &mut LineJoiner) -> Option<LogLine> {
+        joiner.push(self.time, self.is_stderr, self.chunk, self.is_last)
+    }
+}
+
+/// Returns the line that stands for files which rotation has removed.
+pub(super) fn gap_notice() -> LogLine {
+    LogLine {
+        time: RealClock::new().now().wall,
+        stream: "stderr",
+        text: GAP_NOTICE.into(),
+    }
+}
 
 struct Reader {
     path: PathBuf,
@@ -65,7 +100,7 @@ impl Reader {
             };
             file.read_until(b'\n', &mut self.record)?;
             if self.record.pop_if(|byte| *byte == b'\n').is_some() {
-                let line = self.parse_record();
+                let line = Record::parse(&self.record).and_then(|record| record.join(&mut self.joiner));
                 self.record.clear();
                 if line.is_some() {
                     return Ok(line);
@@ -74,24 +109,12 @@ impl Reader {
                 self.files.pop_front();
                 self.record.clear();
                 if std::mem::take(&mut self.may_have_gap) {
-                    return Ok(Some(LogLine {
-                        time: RealClock::new().now().wall,
-                        stream: "stderr",
-                        text: GAP_NOTICE.into(),
-                    }));
+                    return Ok(Some(gap_notice()));
                 }
             } else if is_same_file(file.get_ref(), &self.path) || self.open_files().is_err() {
                 return Ok(None);
             }
         }
-    }
-
-    fn parse_record(&mut self) -> Option<LogLine> {
-        let mut fields = self.record.splitn(4, |byte| *byte == b' ');
-        let time = parse_time(str::from_utf8(fields.next()?).ok()?)?;
-        let (is_stderr, is_last) = (fields.next()? == b"stderr", fields.next()? != b"P");
-        self.joiner
-            .push(time, is_stderr, fields.next().unwrap_or_default(), is_last)
     }
 }
 

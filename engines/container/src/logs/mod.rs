@@ -1,10 +1,12 @@
 //! A container's output, as whole lines.
 
+mod cri;
 mod daemon;
 mod file;
+mod kubelet;
 mod source;
 
-use std::{fmt, io::Write, str::FromStr, time::Duration};
+use std::{collections::HashSet, fmt, io::Write, str::FromStr, time::Duration};
 
 use futures::FutureExt;
 use qd_core::{
@@ -122,6 +124,7 @@ impl Client {
             }
             match self.backend.clone() {
                 Backend::Local(store) => blocking(move || file::send(&store, &id, options, &lines)).await,
+                Backend::Cri(runtime) => cri::send(&runtime, &id, options, &mut HashSet::new(), lines, status).await,
                 Backend::Daemon(daemon) => daemon::Reader::new(options).read_history(&daemon, &id, &lines).await,
             }
         };
@@ -130,6 +133,11 @@ impl Client {
             () = lines.closed() => Ok(()),
         }
     }
+}
+
+/// Returns whether text is a name, an ID or `NAMESPACE/POD/CONTAINER`.
+fn is_location_key(key: &str) -> bool {
+    matches!(key.split('/').count(), 1 | 3) && key.split('/').all(is_valid_key)
 }
 
 /// The location of a container's log: `container://NAME_OR_ID[?endpoint=ENDPOINT]`.
@@ -143,18 +151,19 @@ impl LogLocation {
     /// Returns the location of a container's log. It uses the name, which outlasts a recreation.
     #[must_use]
     pub fn new(container: &Container) -> Self {
-        let key = Some(&container.name).filter(|name| is_valid_key(name));
+        let key = Some(&container.name).filter(|name| is_location_key(name));
         Self {
             key: key.unwrap_or(&container.id).clone(),
             endpoint: Some(container.endpoint.clone()),
         }
     }
 
-    /// Returns the name, or the short ID.
+    /// Returns the name without a namespace, or the short ID.
     #[must_use]
     pub fn label(&self) -> String {
         let is_id = self.key.len() == 64 && self.key.bytes().all(|byte| byte.is_ascii_hexdigit());
-        self.key.chars().take(if is_id { 12 } else { usize::MAX }).collect()
+        let name = self.key.split_once('/').map_or(&*self.key, |(_, name)| name);
+        name.chars().take(if is_id { 12 } else { usize::MAX }).collect()
     }
 
     /// Writes the last 100,000 lines and then follows the log, in the CRI format (`TIME stdout|stderr F TEXT`).
@@ -222,7 +231,7 @@ impl FromStr for LogLocation {
         let rest = text.strip_prefix(SCHEME).unwrap_or_default();
         let parts = rest.split_once("?endpoint=");
         let key = parts.map_or(rest, |(key, _)| key);
-        if !is_valid_key(key) {
+        if !is_location_key(key) {
             let message = format!("invalid location `{text}`: expected {SCHEME}NAME[?endpoint=ENDPOINT]");
             return Err(Error::Invalid(message));
         }

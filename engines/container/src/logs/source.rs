@@ -1,18 +1,19 @@
 //! Follows a container's log across restarts and outages, and into each later container of the same name.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use qd_core::{
-    follow::{FollowState, FollowStatus, LogSource, ReadEnd},
+    follow::{FollowState, FollowStatus, LOGIN_RETRY, LogSource, ReadEnd},
     retry::Retry,
 };
 use tokio::{sync::mpsc, time::Instant};
 
-use super::{LogLine, LogLocation, LogOptions, daemon::Reader, file};
+use super::{LogLine, LogLocation, LogOptions, cri, daemon::Reader, file};
 use crate::{
     Client, ClientSet, Container, Error,
     client::{Backend, blocking},
+    ssh::is_refused_login,
 };
 
 /// The number of streams in a row that may yield only an error before following with an end reports it.
@@ -40,6 +41,7 @@ impl LogSource for Lookup {
 
     fn retry(&self, error: &Error) -> Retry {
         match error {
+            _ if is_refused_login(error) => LOGIN_RETRY,
             Error::Rejected { status, .. } => Retry::from_response(*status, None),
             _ => Retry::when(matches!(error, Error::Connect { .. } | Error::Protocol(_))),
         }
@@ -64,6 +66,8 @@ pub(super) struct ContainerLog {
     id: Option<String>,
     removed_at: Instant,
     reader: Reader,
+    /// The IDs of the CRI's containers that have been read.
+    runs: HashSet<String>,
     /// The progress in earlier containers.
     earlier: u64,
     /// The number of streams in a row that yielded only an error.
@@ -87,6 +91,7 @@ impl ContainerLog {
             id: Some(container.id.clone()),
             removed_at: Instant::now(),
             reader: Reader::new(options),
+            runs: HashSet::new(),
             earlier: 0,
             failures: 0,
         }
@@ -114,6 +119,13 @@ impl ContainerLog {
     async fn read_container(&mut self, id: String, status: &FollowStatus) -> Result<Option<ReadEnd>, Error> {
         let daemon = match self.client.backend.clone() {
             Backend::Daemon(daemon) => daemon,
+            Backend::Cri(runtime) => {
+                let (options, lines) = (self.reader.options, self.lines.clone());
+                return match cri::send(&runtime, &id, options, &mut self.runs, lines, status).await {
+                    Err(error) if !error.is_not_found() => Err(error),
+                    _ => Ok(None),
+                };
+            }
             Backend::Local(store) => {
                 let (key, options, lines) = (id.clone(), self.reader.options, self.lines.clone());
                 let result = tokio::select! {
@@ -207,11 +219,18 @@ impl LogSource for ContainerLog {
     }
 
     fn retry(&self, error: &Error) -> Retry {
-        // A local log file keeps no position, so reading it again would repeat lines.
-        let is_local = matches!(self.client.backend, Backend::Local(_)) && self.id.is_some();
+        if is_refused_login(error) {
+            return LOGIN_RETRY;
+        }
+        // A log file keeps no position, so reading it again would repeat lines.
+        let is_file = match self.client.backend {
+            Backend::Local(_) => self.id.is_some(),
+            Backend::Cri(_) => self.id.is_some() && matches!(error, Error::Invalid(_)),
+            Backend::Daemon(_) => false,
+        };
         // The log's driver does not support reading.
         let is_unsupported = matches!(error, Error::Rejected { status: 501, .. });
         let is_corrupt = self.successor_timeout.is_some() && self.failures >= MAX_FAILURES;
-        Retry::when(!(is_local || is_unsupported || is_corrupt))
+        Retry::when(!(is_file || is_unsupported || is_corrupt))
     }
 }

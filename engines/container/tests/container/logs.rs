@@ -34,7 +34,7 @@ fn locations_are_parsed() {
         "container://",
         "container://a/b",
         "container://a?x=1",
-        "container://a?endpoint=ssh://b",
+        "container://a?endpoint=ssh://-b",
     ] {
         assert!(text.parse::<LogLocation>().is_err(), "{text}");
     }

@@ -41,7 +41,7 @@ enum ContainerCommand {
 
 #[derive(clap::Subcommand)]
 pub(crate) enum ContainerCommands {
-    /// List, run and control Docker, Podman and local containers
+    /// List, run and control Docker, Podman, Kubernetes and local containers
     Container(Box<ContainerArgs>),
     /// Pull, list, unpack and remove OCI images
     Image(Box<image::ImageArgs>),
