@@ -151,6 +151,18 @@ def user_namespace(config: Config) -> None:
     config["linux"]["uidMappings"] = config["linux"]["gidMappings"] = [{"containerID": 0, "hostID": 100000, "size": 65536}]
 
 
+def private_sources(config: Config) -> None:
+    """Binds a file and a directory that the user namespace's root cannot reach, and mounts below the directory."""
+    private = HOME / "private"
+    (private / "volume/nested").mkdir(parents=True, exist_ok=True)
+    (private / "group").write_text("private:x:7:\n")
+    (private / "volume").chmod(0o777)
+    private.chmod(0o700)
+    config["mounts"] += [{"destination": "/etc/group", "source": f"{private}/group", "options": ["bind", "ro"]},
+                         {"destination": "/tmp", "source": f"{private}/volume", "options": ["rbind"]},
+                         {"destination": "/tmp/nested", "type": "tmpfs", "source": "tmpfs"}]
+
+
 def odd_mounts(config: Config) -> None:
     config["linux"]["rootfsPropagation"] = "rprivate"
     config["process"]["cwd"] = "/tmp/new/directory"
@@ -179,7 +191,10 @@ def observe_runtime(runtime: Runtime) -> Observations:
         "no capabilities": once("grep ^Cap /proc/self/status", lambda c: c["process"].update(capabilities={})),
         "masked seccomp comparison": once("kill -USR2 1; echo $?; kill -USR1 1; echo $?", masked_seccomp),
         "mount options": once(f"{MOUNTS}; pwd; cat /etc/group", odd_mounts),
+        "private bind sources": once(f"cat /etc/group; touch /tmp/f; ls /tmp; {MOUNTS}", user_namespace, private_sources),
     }
+    seen["private bind sources"] += f"{list(Path('/dev/shm').glob('qd-oci-*'))} {(HOME / 'private/volume/f').stat().st_uid}"
+    (HOME / "private/volume/f").unlink()
     runtime.out("run", "-d", "-b", bundle("direct", ["sleep", "600"], user_namespace, masked_seccomp), "direct")
     seen["exec in a user namespace"] = outcome(runtime("exec", "direct", "sh", "-c", f"{IDENTITY}; hostname; ! kill -USR1 1 2>&1"))
     seen["exec flags"] = outcome(runtime("exec", "-u", "1000:1000", "-g", "7", "-e", "A=b", "--cwd", "/tmp", "direct", "sh", "-c",
@@ -201,6 +216,7 @@ RUNTIME_EVIDENCE = {
     "run": "exit code 3", "devices": "Operation not permitted\nopened 1 5", "devices without rules": "Operation not permitted\nopened 1 5",
     "masked seccomp comparison": "0\nsh: can't kill pid 1: Operation not permitted\n1", "exec in a user namespace": "100000",
     "exec killed": "exit code 137", "life cycle": "paused 255 running 1 direct", "ps": "True", "mount options": "app:x:1000",
+    "private bind sources": "private:x:7:\nf\nnested",
 }
 
 

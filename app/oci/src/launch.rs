@@ -32,7 +32,7 @@ use crate::{
     cgroup::{Cgroup, is_v2},
     foreground::Foreground,
     log::LibraryErrors,
-    spec,
+    spec, staging,
     state::{self, Container, START_SOCKET, is_rootless},
     workload::{Workload, close_from},
 };
@@ -132,6 +132,7 @@ pub(crate) fn create(
             .flat_map(|mount| container.cgroup.expand_mount(mount));
         let mut expanded = config.clone();
         expanded.set_mounts(Some(mounts.collect()));
+        let staging = staging::stage_sources(&mut expanded)?;
         let mut request = request(
             &container,
             &expanded,
@@ -142,6 +143,7 @@ pub(crate) fn create(
         )?;
         request.no_pivot = args.no_pivot;
         let pid = spawn(&container, &request)?;
+        drop(staging);
         container.cgroup.configure(pid.as_raw())?;
         container.save_init(pid)?;
         streams.write_pid(pid)

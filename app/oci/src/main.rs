@@ -12,6 +12,7 @@ mod log;
 mod mounts;
 mod seccomp;
 mod spec;
+mod staging;
 mod state;
 mod workload;
 
