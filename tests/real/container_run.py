@@ -10,8 +10,10 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
+import tarfile
 import time
 from pathlib import Path
 from typing import Any
@@ -19,7 +21,9 @@ from typing import Any
 from containerlib import CGROUPS, QD, QD_OCI, Checks, Registry, Result, build_image, isolate, run, wait_for
 from session import Session
 
-NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+NOBODY = 65534
+# The user who gets subordinate IDs.
+ANN = 4242
 LOOP = "trap 'echo bye; exit 7' TERM; echo ready; while :; do sleep 0.1; done"
 CONFINED = ["CapEff:", "00000000a80425fb", "Seccomp:", "2"]
 # Prints the errno of calls that the seccomp profile must refuse.
@@ -41,21 +45,37 @@ int main(void) {
     try(SYS_clone, CLONE_NEWUSER | SIGCHLD); try(SYS_clone, SIGCHLD);
 }
 """
+# These follow the official images: nginx starts as root and creates directories for its workers, and redis's entry point
+# takes over the volume and then drops its privileges.
+SERVER_FILES = {
+    "etc/passwd": b"root:x:0:0::/root:/bin/sh\nnginx:x:101:101::/:/bin/false\nredis:x:999:999::/data:/bin/sh\n",
+    "etc/group": b"root:x:0:\nnginx:x:101:\nredis:x:999:\nextra:x:1500:redis\n",
+    "nginx.conf": ("daemon off; user nginx; pid /run/nginx.pid; events {} http { access_log /dev/stdout; "
+                   + "".join(f"{kind}_temp_path /cache/{kind}; " for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+                   + "server { listen 80; root /www; } }").encode(),
+    "redis": b"#!/bin/sh\nset -e; cd /data; chown -R redis .\n"
+             b"exec /usr/bin/setpriv --reuid redis --regid redis --clear-groups /usr/bin/redis-server\n",
+}
+NGINX = "exec /usr/bin/nginx -e stderr -c /nginx.conf"
 
 checks = Checks()
 check, equal = checks.check, checks.equal
 
 
+def as_user(uid: int) -> list[str]:
+    return ["setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups"] if uid else []
+
+
 class User:
     """The containers of one user on one runtime."""
 
-    def __init__(self, home: Path, runtime: str, image: str, rootless: bool = False) -> None:
-        self.image, self.runtime, self.rootless, self.home = image, runtime, rootless, home
+    def __init__(self, home: Path, runtime: str, image: str, uid: int = 0) -> None:
+        self.image, self.runtime, self.rootless, self.home = image, runtime, uid != 0, home
         self.store = home / "state/quarterdeck/containers"
         (home / "work").mkdir(parents=True)
         for path in (home, home / "work"):
-            os.chown(path, *[65534 if rootless else 0] * 2)
-        self.prefix = [*(NOBODY if rootless else ()), "env", f"HOME={home}", f"XDG_STATE_HOME={home}/state",
+            os.chown(path, uid, uid)
+        self.prefix = [*as_user(uid), "env", f"HOME={home}", f"XDG_STATE_HOME={home}/state",
                        f"XDG_DATA_HOME={home}/data", f"XDG_RUNTIME_DIR={home}", f"QD_OCI={runtime}", "INHERITED=yes"]
         self.command = [*self.prefix, QD, "container"]
 
@@ -231,6 +251,119 @@ def lifecycle(user: User) -> None:
     user.remove_all()
 
 
+def build_servers_image() -> Path:
+    """Adds this machine's nginx and redis-server to busybox, with files that only their users can read."""
+    layout = build_image("servers", files=SERVER_FILES)
+    programs = {f"usr/bin/{name}": str(shutil.which(name)) for name in ("nginx", "redis-server", "setpriv")}
+    libraries = {path[1:]: path for path in re.findall(r"(/\S+) \(0x", run("ldd", *programs.values()).stdout)}
+    with tarfile.open("servers.tar", "w", dereference=True) as tar:
+        for name, path in {**programs, **libraries}.items():
+            tar.add(path, name)
+        for name, owner, mode in (("data", 999, 0o700), ("data/seed", 999, 0o600), ("www", 101, 0o700), ("www/empty", 101, 0o600),
+                                  ("cache", 0, 0o755), ("run", 0, 0o755)):
+            entry = tarfile.TarInfo(name)
+            entry.type, entry.uid, entry.gid, entry.mode = tarfile.DIRTYPE if mode & 0o100 else tarfile.REGTYPE, owner, owner, mode
+            tar.addfile(entry)
+    run("umoci", "raw", "add-layer", "--image", f"{layout}:1", "servers.tar")
+    run("umoci", "config", "--image", f"{layout}:1", "--config.volume=/data", "--config.volume=/new/volume")
+    return layout
+
+
+def private_etc() -> None:
+    """Covers /etc with an overlay in the script's mount namespace, and adds the user ann."""
+    for name in ("upper", "work"):
+        os.makedirs(f"/run/etc/{name}")
+    run("mount", "-t", "overlay", "-o", "lowerdir=/etc,upperdir=/run/etc/upper,workdir=/run/etc/work", "overlay", "/etc")
+    Path("/etc/passwd").write_text(f"ann:x:{ANN}:{ANN}::/:/bin/sh\n" + Path("/etc/passwd").read_text())
+    grant_ids("")
+
+
+def grant_ids(uids: str, gids: str = "") -> None:
+    Path("/etc/subuid").write_text(uids)
+    Path("/etc/subgid").write_text(gids)
+
+
+def request(port: int, data: bytes) -> bytes:
+    """Returns the start of the response, or nothing while the port is closed."""
+    with socket.socket() as client:
+        client.settimeout(120)
+        if client.connect_ex(("127.0.0.1", port)):
+            return b""
+        client.sendall(data)
+        return client.recv(4096)
+
+
+def volumes(user: User) -> None:
+    work = user.home / "work"
+    equal("Docker's volume options", user.out("touch /a/f && touch /b/g 2>&1 | grep -c Read-only",
+                                              f"-v {work}:/a:z -v {work}:/b:ro,Z,cached"), "1")
+    result = user.sh("true", f"-v {work}:/a:rshared")
+    check("an unsupported option is named", result.returncode == 125 and "option `rshared`" in result.stderr, result)
+    script = f"set -e; echo x >>/data/runs; touch /new/volume/f /scratch/f; {LOOP}"
+    user.detach("sealed", "--read-only -v /scratch", script)
+    user.restart("sealed")
+    script = "cat /data/runs; stat -c %u /data /data/seed; touch /new/f 2>&1 | grep -c Read-only"
+    equal("volumes stay writable with --read-only, and keep their files", user.ok("exec", "sealed", "sh", "-c", script).split(),
+          ["x", "x", "999", "999", "1"])
+    equal("a bind mount replaces the image's volume", user.out("ls /data; touch /data/g 2>&1 | grep -c Read-only",
+                                                               f"--read-only -v {work}:/data:ro"), "f\n1")
+    run("mount", "-t", "tmpfs", "--make-shared", "tmpfs", work)
+    (work / "later").mkdir()
+    user.detach("follower", f"-v {work}:/slave:rslave -v {work}:/private")
+    run("mount", "-t", "tmpfs", "tmpfs", work / "later")
+    equal("only rslave receives the host's new mounts", user.ok("exec", "follower", "awk", "/later/ { print $2 }", "/proc/mounts"),
+          "/slave/later")
+    user.remove_all()
+
+
+def subordinate_ids(user: User) -> None:
+    ranges = ("ann:200000:1000\nother:300000:65536\n4242:400000:64536\n", "ann:500000:65536\n")
+    ports = Path("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+    ports.write_text("1024")
+    result = user.sh("/redis")
+    check("without subordinate IDs, redis fails with advice",
+          result.returncode == 1 and "usermod --add-subuids" in result.stderr and "create the container again" in result.stderr, result)
+    user.detach("old", script=f"echo x >>/runs; {LOOP}")
+    grant_ids(*ranges)
+    user.restart("old")
+    equal("an earlier container keeps its one user and its files", user.ok("exec", "old", "cat", "/runs", "/proc/self/uid_map").split(),
+          ["x", "x", "0", str(ANN), "1"])
+    equal("its toolbox does too", user.out("stat -c %u /data /proc/1/root/data", "--pid container:old --cap-add SYS_PTRACE"), "0\n0")
+    equal("another user, with groups and a terminal", user.out("id -u; id -G; stat -c %u:%g /data/seed $(tty)", "-t -u redis").split(),
+          ["999", "999", "1500", "999:999", "999:5"])
+    result = user.sh("true", "-u 70000")
+    check("an ID beyond the ranges is refused", result.returncode == 125 and "end at user 65536" in result.stderr, result)
+    user.sh("touch /w/f; chown 1001:7 /w/f", f"-v {user.home}/work:/w")
+    owner = (user.home / "work/f").stat()
+    equal("several ranges follow each other", (owner.st_uid, owner.st_gid), (400000, 500006))
+
+    user.ok(*user.line("-d --name redis --read-only", "exec /redis"))
+    equal("redis stores a key", wait_for("redis", lambda: request(6379, b"SET key value\r\n")), b"+OK\r\n")
+    status = Path(f"/proc/{user.records()['redis']['pid']}/status").read_text()
+    equal("redis runs as its user", status.split("Uid:")[1].split()[0], "200998")
+    equal("exec and a toolbox see its volume",
+          (request(6379, b"SAVE\r\n"), user.ok("exec", "redis", "stat", "-c", "%U", "/data/dump.rdb"),
+           user.out("stat -c %U /proc/1/root/data/dump.rdb", "--pid container:redis --cap-add SYS_PTRACE")), (b"+OK\r\n", "redis", "redis"))
+    user.ok("stop", "-t", "120", "redis")
+    equal("redis stops cleanly", user.state("redis"), ("exited", 0))
+    result = user.sh(NGINX)
+    check("a closed port gets advice", result.returncode == 1 and "ports below 1024" in result.stderr, result)
+    ports.write_text("80")
+    user.ok(*user.line("-d --name nginx", NGINX))
+    response = wait_for("nginx", lambda: request(80, b"GET /empty HTTP/1.0\r\n\r\n"))
+    check("nginx's worker reads its user's file", response.startswith(b"HTTP/1.1 200"), response)
+
+    grant_ids("")
+    for verb, expected in (("start", "subordinate IDs that the container was created with"), ("rm", "remove it as root")):
+        result = user(verb, "redis")
+        check(f"{verb} explains that the IDs were withdrawn", result.returncode and expected in result.stderr, result)
+    grant_ids(*ranges)
+    user.remove_all()
+    run(*user.prefix, QD, "image", "rm", user.image)
+    equal("nothing is left of the image", list(user.home.glob("data/quarterdeck/images/v1/*/*")), [])
+    grant_ids("")
+
+
 def file_systems(home: Path, runtime: str, image: str) -> None:
     for name in ("lower", "upper", "work", "overlay", "tmpfs"):
         (home / name).mkdir(parents=True)
@@ -285,7 +418,8 @@ def pane(user: User) -> None:
 def main() -> None:
     chosen = sys.argv[sys.argv.index("--runtime") + 1] if "--runtime" in sys.argv else ""
     is_full = "--full" in sys.argv
-    programs = ["docker-registry", "skopeo", "umoci", "setpriv", "tmux", *(["runc", "pgrep"] if is_full else [])]
+    programs = ["docker-registry", "skopeo", "umoci", "setpriv", "tmux", "newuidmap", "nginx", "redis-server", "ldd",
+                *(["runc", "pgrep"] if is_full else [])]
     home = isolate(*programs, needs_runtime=not chosen)
     # An ordinary user may be unable to reach the build directory.
     (home / "bin").mkdir()
@@ -296,16 +430,22 @@ def main() -> None:
     QD = str(home / "bin" / Path(QD).name)
     if not shutil.which("cc") or run("cc", "-static", "-xc", "-o", "probe", "-", stdin=PROBE, check=False).returncode:
         print("skipped: the seccomp probe needs a C compiler and a static libc")
-    image = Registry().push(build_image("busybox"))
+    registry = Registry()
+    image, servers = registry.push(build_image("busybox")), registry.push(build_servers_image())
+    private_etc()
     for index, runtime in enumerate([chosen or str(home / "bin" / Path(QD_OCI).name), *(["runc"] if is_full else [])]):
         for rootless in (False, True):
-            if rootless and run(*NOBODY, "unshare", "-Urm", "true", check=False).returncode:
+            if rootless and run(*as_user(NOBODY), "unshare", "-Urm", "true", check=False).returncode:
                 print("skipped: no user namespaces without root")
                 continue
             print(f"{Path(runtime).name}, {'without' if rootless else 'as'} root")
-            user = User(home / f"user-{index}-{rootless}", runtime, image, rootless)
+            user = User(home / f"user-{index}-{rootless}", runtime, image, NOBODY if rootless else 0)
             for test in (foreground, privileges, lifecycle, *([killed_starts] if is_full else []), *([] if rootless else [pane])):
                 test(user)
+            if rootless:
+                subordinate_ids(User(home / f"ann-{index}", runtime, servers, ANN))
+            else:
+                volumes(User(home / f"volumes-{index}", runtime, servers))
         file_systems(home / f"stores-{index}", runtime, image)
     checks.finish("container run")
 

@@ -25,6 +25,7 @@ import time
 from collections.abc import Container, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import parse_qs
 
 from containerlib import QD, Checks, Podman, Registry, Result, build_image, isolate, run, wait_for
 
@@ -347,6 +348,15 @@ def tls_and_passwords(source: Path) -> None:
     Path("docker-credential-test").write_text("""#!/bin/sh\ncat >/dev/null; echo '{"Username": "user", "Secret": "secret"}'""")
     Path("docker-credential-test").chmod(0o755)
     checks.equal("a credential helper", image("pull", reference, env=[f"PATH={HOME}:{os.environ['PATH']}"]).stderr, "")
+    path = f"PATH={HOME}:{os.environ['PATH']}"
+    wrong, right = ({"auths": {secure.host: {"auth": base64.b64encode(pair).decode()}}} for pair in (b"user:old", b"user:secret"))
+    for what, config in (("credsStore wins over an old entry", {**wrong, "credsStore": "test"}),
+                         ("credHelpers win over credsStore", {**wrong, "credsStore": "missing", "credHelpers": {secure.host: "test"}})):
+        docker.write_text(json.dumps(config))
+        checks.equal(what, image("pull", reference, env=[path]).stderr, "")
+    docker.write_text(json.dumps(wrong))
+    result = image("pull", reference, env=[f"DOCKER_AUTH_CONFIG={json.dumps(right)}"])
+    checks.equal("DOCKER_AUTH_CONFIG wins over the file", result.stderr, "")
     docker.unlink()
     run("skopeo", "login", "--tls-verify=false", "-u", "user", "-p", "secret", secure.host)
     checks.equal("Podman's login", image("pull", reference).stderr, "")
@@ -361,6 +371,8 @@ class Mock(BaseHTTPRequestHandler):
     # How the next downloads of a large blob fail.
     faults: list[str] = []
     log: list[str] = []
+    # The values of Authorization that it has received.
+    logins: set[str | None] = set()
 
     def log_message(self, *_: object) -> None:
         pass
@@ -374,6 +386,7 @@ class Mock(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         last, authorization = self.path.rsplit("/", 1)[1], self.headers["Authorization"]
+        self.logins.add(authorization)
         if self.path.startswith("/token?"):
             self.reply(200 if "scope=repository%3Amock%3Apull" in self.path else 401, b'{"token": "granted"}')
         elif self.path.startswith("/storage/"):
@@ -390,7 +403,15 @@ class Mock(BaseHTTPRequestHandler):
         else:
             self.reply(200, run("skopeo", "inspect", "--raw", f"oci:{self.source}:1").stdout.encode())
 
+    def do_POST(self) -> None:
+        form = parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        self.log.append(" ".join(form[name][0] for name in ("grant_type", "refresh_token", "service", "scope")))
+        self.reply(200, b'{"access_token": "granted"}')
+
     def do_CONNECT(self) -> None:
+        if self.path != "127.0.0.1:5443":
+            return self.reply(407 if self.path.endswith(":407") else 502)
+
         def copy(source: socket.socket, sink: socket.socket) -> None:
             with contextlib.suppress(OSError):
                 while data := source.recv(65536):
@@ -404,6 +425,69 @@ class Mock(BaseHTTPRequestHandler):
 
 
 MOCK = "127.0.0.1:5010"
+
+
+def mirrors() -> None:
+    """Docker Hub cannot be reached from the script's network namespace, so its images can come only from a mirror."""
+    env = [f"QD_IMAGE_DIR={HOME}/mirrored", f"DOCKER_CONFIG={HOME}/logins"]
+    Mock.source = layout("tiny", [layer(member("f", "tiny"))])
+    for name in ("library/hub:1", "cache/team/app:1", "mock:1"):
+        run("skopeo", "--insecure-policy", "copy", "--dest-tls-verify=false", f"oci:{Mock.source}:1", f"docker://{registry.host}/{name}")
+
+    def pull(*arguments: str) -> Result:
+        shutil.rmtree(HOME / "mirrored", ignore_errors=True)
+        return image("pull", *arguments, env=env)
+
+    def write(name: str, text: str) -> Path:
+        (HOME / name).parent.mkdir(parents=True, exist_ok=True)
+        (HOME / name).write_text(text)
+        return HOME / name
+
+    daemon = write("xdg/docker/daemon.json", json.dumps({"registry-mirrors": ["http://127.0.0.1:5099", f"http://{registry.host}/"]}))
+    result = pull("hub:1")
+    checks.check("daemon.json's second mirror serves Docker Hub's image under its own name",
+                 result.stdout.startswith("docker.io/library/hub:1 ") and "mirror 127.0.0.1:5099 failed" in result.stderr, result)
+    checks.equal("daemon.json's mirrors are only for Docker Hub", pull("--plain-http", f"{registry.host}/mock:1").stderr, "")
+    daemon.unlink()
+    rules = write("xdg/containers/registries.conf", '[[registry]]\nprefix = "closed.test"\nblocked = true\n'
+                  f'[[registry.mirror]]\nlocation = "{registry.host}/cache"\ninsecure = true\n')
+    result = pull("closed.test/team/app:1")
+    checks.equal("registries.conf maps a name to an insecure mirror",
+                 (result.stdout.split()[:1], result.stderr), (["closed.test/team/app:1"], ""))
+    result = pull("closed.test/team/app:2")
+    checks.check("each endpoint's failure is reported", "is blocked in" in result.stderr and "not found on" in result.stderr, result)
+    rules.write_text("[[registry]\n")
+    result = pull("--plain-http", f"{registry.host}/mock:1")
+    checks.check("an invalid file is named and skipped", result.returncode == 0 and f"ignoring {rules}" in result.stderr, result)
+    rules.unlink()
+    result = pull("--plain-http", "--registry-mirror", f"http://{MOCK}", f"{registry.host}/library/hub:1")
+    checks.check("the registry is the last resort", result.returncode == 0 and f"mirror {MOCK} failed" in result.stderr, result)
+
+    own, foreign = (base64.b64encode(pair).decode() for pair in (b"mirror:own", b"user:foreign"))
+    for what, entry, expected in (("no login", {}, set()), ("only its own login", {"auth": own}, {f"Basic {own}"})):
+        write("logins/config.json", json.dumps({"auths": {"closed.test": {"auth": foreign}, MOCK: entry}}))
+        Mock.logins.clear()
+        status = pull("--registry-mirror", f"http://{MOCK}", "closed.test/mock:1").returncode
+        checks.equal(f"a mirror receives {what}", (status, Mock.logins - {None, "Bearer granted"}), (0, expected))
+    write("logins/config.json", json.dumps({"auths": {MOCK: {"auth": own, "identitytoken": "a+b&c"}}}))
+    result = pull("--plain-http", f"{MOCK}/mock:1")
+    checks.check("an identity token is exchanged",
+                 result.returncode == 0 and "refresh_token a+b&c mock repository:mock:pull" in Mock.log, result)
+
+
+def proxy_failures() -> None:
+    dead = "127.0.0.1:5099"
+    cases = [(f"HTTPS_PROXY=http://user:hunter2@{dead}", [f"{MOCK}/a"], f"cannot connect to the proxy {dead} (from HTTPS_PROXY)"),
+             (f"all_proxy={dead}", ["--plain-http", f"{MOCK}/a"], f"cannot connect to the proxy {dead} (from all_proxy)"),
+             (f"HTTPS_PROXY=http://{MOCK}", ["127.0.0.1:407/a"], f"the proxy {MOCK} (from HTTPS_PROXY) requires a valid login"),
+             (f"HTTPS_PROXY=http://{MOCK}", [f"{dead}/a"], f"refused the connection to {dead}, or cannot reach it"),
+             (f"HTTP_PROXY=http://{MOCK}", [f"{dead}/a"], f"cannot connect to {dead}:")]
+    # They wait for their retries at the same time.
+    pulls = [subprocess.Popen(["env", variable, QD, "image", "pull", *arguments], stderr=subprocess.PIPE, text=True)
+             for variable, arguments, _ in cases]
+    for process, (_, _, expected) in zip(pulls, cases, strict=True):
+        errors = process.communicate(timeout=300)[1]
+        checks.check(f"reported: {expected}", expected in errors and "hunter2" not in errors, errors)
 
 
 def interruptions() -> None:
@@ -449,5 +533,7 @@ real_trees()
 bad_input()
 without_root(edge)
 tls_and_passwords(edge)
+mirrors()
+proxy_failures()
 interruptions()
 checks.finish("images")

@@ -42,7 +42,7 @@ SUITES = [
           needs_oci_runtime=True, runs_cargo=True),
     isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
     isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
-    isolated("container-run", (*REGISTRY, "runc", "tmux"), needs_oci_runtime=True),
+    isolated("container-run", (*REGISTRY, "runc", "tmux", "newuidmap", "nginx", "redis-server"), needs_oci_runtime=True),
     replace(isolated("containers", DAEMONS, needs_oci_runtime=True), is_slow=True),
     replace(isolated("host-containers", DAEMONS, needs_oci_runtime=True), needs_idle_machine=True),
     isolated("kube-pane", CLUSTER),

@@ -25,6 +25,7 @@ pub struct Image {
     store: Store,
     name: String,
     metadata: Arc<ImageMetadata>,
+    notices: Vec<String>,
     _lock: Arc<LockGuard>,
 }
 
@@ -44,8 +45,25 @@ impl Image {
             store,
             name,
             metadata,
+            notices: Vec::new(),
             _lock,
         }
+    }
+
+    pub(crate) fn with_notices(self, notices: Vec<String>) -> Self {
+        Self { notices, ..self }
+    }
+
+    /// Returns the mirrors that failed and the configuration that was ignored, if this value came from a pull.
+    #[must_use]
+    pub fn notices(&self) -> &[String] {
+        &self.notices
+    }
+
+    /// Returns the store that holds the image.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.store
     }
 
     /// Returns the canonical reference, such as `docker.io/library/alpine:latest`.
@@ -128,11 +146,15 @@ impl Image {
     /// Returns the flattened root directory. The first call unpacks it, and blocks until that is done.
     pub fn rootfs(&self) -> Result<Rootfs> {
         // Owners depend on who unpacks, so users and user namespaces do not share a tree.
-        let uid_map = fs::read("/proc/self/uid_map").unwrap_or_default();
+        let mut maps = fs::read("/proc/self/uid_map").unwrap_or_default();
+        let gid_map = fs::read("/proc/self/gid_map").unwrap_or_default();
+        if gid_map != maps {
+            maps.extend(gid_map);
+        }
         let name = format!(
             "unpacked-{}-{:.8}",
             rustix::process::geteuid().as_raw(),
-            Digest::from_data(&uid_map).hex()
+            Digest::from_data(&maps).hex()
         );
         let dir = self.store.image_dir(&self.metadata.digest).join(name);
         let mut notices = Vec::new();

@@ -14,6 +14,7 @@ mod pull;
 mod reference;
 mod registry;
 mod store;
+mod subid;
 mod unpack;
 mod user;
 
@@ -24,8 +25,9 @@ pub use manifest::{Platform, RunConfig};
 pub use merge::{Entry, EntryKind, MergedTree};
 pub use progress::{Progress, ProgressCallback, terminal_progress};
 pub use pull::{PullOptions, PullPolicy};
-pub use registry::Credentials;
+pub use registry::{Credentials, Mirror};
 pub use store::{ImageSummary, Store};
+pub use subid::{IdMap, UserNamespace, remove_as_subordinate};
 pub use user::User;
 
 /// A failed operation. Its message is complete, and may quote text from an image or a registry.

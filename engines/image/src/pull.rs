@@ -21,8 +21,8 @@ use crate::{
     blocking,
     local::{self, LocalSource},
     manifest::{Descriptor, ImageMetadata, Manifest, missing_platform, parse_json, rank},
-    reference::{Digest, Reference},
-    registry::{Failure, Registry, cause, retry},
+    reference::{Digest, Reference, RemoteReference},
+    registry::{Endpoint, Failure, Registry, Route, Transport, cause, retry},
     store::{NameRecord, TempDir},
 };
 
@@ -66,11 +66,11 @@ pub struct PullOptions {
     pub policy: PullPolicy,
     /// Acceptable platforms, best first (default: this machine's).
     pub platforms: Vec<Platform>,
-    /// Uses HTTP instead of HTTPS.
+    /// Uses HTTP instead of HTTPS for the registry, but not for its mirrors.
     pub plain_http: bool,
     /// A PEM file of CAs to trust, besides the system's and those in `certs.d`.
     pub ca_file: Option<PathBuf>,
-    /// A login to use instead of Docker's and Podman's.
+    /// A login to use instead of Docker's and Podman's. Only the host in the reference receives it.
     pub credentials: Option<Credentials>,
     /// A receiver of progress, called only if layers are downloaded.
     pub progress: Option<ProgressCallback>,
@@ -96,7 +96,20 @@ impl Store {
         if options.policy == PullPolicy::Never {
             return Err(Error::NotFound(name));
         }
-        let result = pull(self.clone(), reference, stamp, options.clone()).boxed().await;
+        let result = match reference {
+            Reference::Remote(remote) => pull_remote(self.clone(), remote, options.clone()).boxed().await,
+            Reference::Local(local) => {
+                let (store, guard) = (self.clone(), CancelGuard::default());
+                let cancelled = guard.0.clone();
+                match blocking(move || LocalSource::open(local, &store, &cancelled)).await {
+                    Ok((source, manifest)) => {
+                        let source = (Source::Local(source), manifest);
+                        pull(self.clone(), name.clone(), source, stamp, options).boxed().await
+                    }
+                    Err(error) => Err(error),
+                }
+            }
+        };
         // After a network failure, complete layers stay for the next attempt.
         if !result.as_ref().is_err_and(is_transient) {
             let store = self.clone();
@@ -122,27 +135,23 @@ enum Source {
 }
 
 impl Source {
-    /// Opens a source, and returns it with the manifest or index that the reference selects.
-    async fn open(
-        reference: Reference,
-        store: Store,
-        options: PullOptions,
-        guard: &CancelGuard,
-    ) -> Result<(Self, Vec<u8>)> {
-        match reference {
-            Reference::Local(local) => {
-                let cancelled = guard.0.clone();
-                let (source, manifest) = blocking(move || LocalSource::open(local, &store, &cancelled)).await?;
-                Ok((Self::Local(source), manifest))
-            }
-            Reference::Remote(remote) => {
-                let digest = remote.digest.clone();
-                let registry = blocking(move || Registry::new(remote, &options)).await?;
-                retry(|| registry.log_in().boxed()).await?;
-                let manifest = retry(|| registry.manifest(digest.as_ref()).boxed()).await?;
-                Ok((Self::Registry(registry.into()), manifest))
-            }
+    /// Logs in to a registry, and returns it with the manifest or index that the reference selects.
+    async fn connect(endpoint: Endpoint, options: PullOptions) -> Result<(Self, Vec<u8>)> {
+        let (digest, transport, is_mirror) = (endpoint.remote.digest.clone(), endpoint.transport, endpoint.is_mirror);
+        let mut registry = blocking(move || Registry::new(endpoint, &options)).await?;
+        if transport == Transport::Either {
+            registry.allow_plain_http().await;
         }
+        let manifest = if is_mirror {
+            // The next endpoint is the better retry.
+            registry.log_in().boxed().await.map_err(|failure| failure.error)?;
+            let manifest = registry.manifest(digest.as_ref()).boxed().await;
+            manifest.map_err(|failure| failure.error)?
+        } else {
+            retry(|| registry.log_in().boxed()).await?;
+            retry(|| registry.manifest(digest.as_ref()).boxed()).await?
+        };
+        Ok((Self::Registry(registry.into()), manifest))
     }
 
     async fn manifest(&self, digest: &Digest) -> Result<Vec<u8>> {
@@ -278,9 +287,78 @@ fn is_transient(error: &Error) -> bool {
     }
 }
 
-async fn pull(store: Store, reference: Reference, stamp: Option<String>, options: PullOptions) -> Result<Image> {
-    let (name, guard, wanted) = (reference.to_string(), CancelGuard::default(), &options.platforms);
-    let (source, data) = Source::open(reference, store.clone(), options.clone(), &guard).await?;
+/// Returns whether the failure is this machine's, so that another endpoint would not help.
+fn is_local(error: &Error) -> bool {
+    match error {
+        Error::Layer(_, cause) => is_local(cause),
+        other => matches!(other, Error::Io(..)),
+    }
+}
+
+/// Tries the mirrors and then the registry. Layers that one of them has delivered are kept for the next.
+async fn pull_remote(store: Store, remote: RemoteReference, options: PullOptions) -> Result<Image> {
+    let (name, host) = (Reference::Remote(remote.clone()).to_string(), remote.host.clone());
+    let mut notices = Vec::new();
+    let mut route = Route::find(&remote, &store.mirrors, &mut notices);
+    if let Ok(registry) = &mut route.registry
+        && options.plain_http
+    {
+        registry.transport = Transport::Http;
+    }
+    let attempt = |endpoint: Endpoint| {
+        let (store, name, mut options) = (store.clone(), name.clone(), options.clone());
+        options
+            .credentials
+            .take_if(|_| endpoint.is_mirror || endpoint.remote.host != host);
+        async move {
+            let source = Source::connect(endpoint, options.clone()).await?;
+            pull(store, name, source, None, &options).boxed().await
+        }
+        .boxed()
+    };
+    let mut may_pass = false;
+    for mirror in route.mirrors {
+        let host = mirror.remote.host.clone();
+        match attempt(mirror).await {
+            Ok(image) => return Ok(image.with_notices(notices)),
+            Err(error) if is_local(&error) => return Err(error),
+            Err(error) => {
+                may_pass |= is_transient(&error);
+                // The flag does not apply to mirrors.
+                let reason = error
+                    .to_string()
+                    .replace("--plain-http", "http:// or `insecure = true`");
+                notices.push(format!("the mirror {host} failed: {reason}"));
+            }
+        }
+    }
+    let result = match route.registry {
+        Ok(registry) => attempt(registry).await,
+        Err(error) => Err(error),
+    };
+    match result {
+        Ok(image) => Ok(image.with_notices(notices)),
+        Err(error) if notices.is_empty() => Err(error),
+        Err(error) => {
+            let message = format!("{error} ({})", notices.join("; "));
+            Err(if may_pass || is_transient(&error) {
+                Error::Unavailable(message)
+            } else {
+                Error::Invalid(message)
+            })
+        }
+    }
+}
+
+/// Stores the image that `data`, a manifest or index from `source`, describes.
+async fn pull(
+    store: Store,
+    name: String,
+    (source, data): (Source, Vec<u8>),
+    stamp: Option<String>,
+    options: &PullOptions,
+) -> Result<Image> {
+    let (guard, wanted) = (CancelGuard::default(), &options.platforms);
     let source_digest = Digest::from_data(&data);
     let (mut digest, mut manifest) = (source_digest.clone(), parse_json::<Manifest>("manifest", &data)?);
     let mut listed_platform = None;
@@ -320,9 +398,7 @@ async fn pull(store: Store, reference: Reference, stamp: Option<String>, options
     if rank(platform.as_ref(), metadata.digest == source_digest, wanted).is_none() {
         return Err(missing_platform(wanted, &Vec::from_iter(&platform)));
     }
-    source
-        .download_layers(&metadata.layers, &store, &temp, &options)
-        .await?;
+    source.download_layers(&metadata.layers, &store, &temp, options).await?;
 
     let summary = ImageSummary {
         name: name.clone(),

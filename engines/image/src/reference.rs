@@ -7,6 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result};
 
+pub(crate) const DOCKER_HUB: &str = "docker.io";
+
+/// Returns a host in lower case, and [`DOCKER_HUB`] for its other names.
+pub(crate) fn canonical_host(host: &str) -> String {
+    match host.to_ascii_lowercase().as_str() {
+        "index.docker.io" | "registry-1.docker.io" => DOCKER_HUB.into(),
+        host => host.into(),
+    }
+}
+
 /// A well-formed `sha256:HEX`, whose hexadecimal part is safe as a file name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]

@@ -4,6 +4,8 @@
 
 mod failure;
 mod login;
+mod mirror;
+mod proxy;
 
 use std::{
     path::PathBuf,
@@ -11,7 +13,6 @@ use std::{
     time::Duration,
 };
 
-use base64::{Engine, prelude::BASE64_STANDARD};
 use http_auth::{ChallengeParser, ChallengeRef};
 use oci_client::manifest::{
     IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE, OCI_IMAGE_MEDIA_TYPE,
@@ -19,15 +20,19 @@ use oci_client::manifest::{
 use qd_core::retry::Retry;
 use reqwest::{
     Certificate, Client, RequestBuilder, Response, StatusCode, Url,
-    header::{ACCEPT, AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE},
+    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE},
 };
 use ring::digest::{SHA256, SHA384, SHA512};
 use serde::Deserialize;
 
-pub(crate) use self::failure::{Failure, cause, retry};
+pub use self::mirror::Mirror;
+pub(crate) use self::{
+    failure::{Failure, cause, retry},
+    mirror::{Endpoint, Route, Transport},
+};
 use self::{
     failure::{Refusal, classify, unreachable},
-    login::{config_home, find_credentials},
+    login::{Login, config_home, find_login},
 };
 use crate::{
     Error, PullOptions, Result,
@@ -60,7 +65,7 @@ pub(crate) struct Registry {
     remote: RemoteReference,
     /// The URL of `/v2/`.
     api: Url,
-    credentials: Option<Credentials>,
+    login: Option<Login>,
     /// The response to the registry's last challenge.
     authorization: Mutex<Option<HeaderValue>>,
     /// Where the credentials came from, or why there are none.
@@ -69,7 +74,13 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// Prepares a client. Blocks while certificates are read and credential helpers run.
-    pub(crate) fn new(remote: RemoteReference, options: &PullOptions) -> Result<Self> {
+    pub(crate) fn new(endpoint: Endpoint, options: &PullOptions) -> Result<Self> {
+        let Endpoint {
+            remote,
+            path,
+            transport,
+            ..
+        } = endpoint;
         qd_tls::install_default_provider();
         // The TLS library's own error does not name the fix.
         if qd_tls::roots(None).is_ok_and(|roots| roots.is_empty()) {
@@ -101,25 +112,33 @@ impl Registry {
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("quarterdeck/", env!("CARGO_PKG_VERSION")));
-        let scheme = if options.plain_http { "http" } else { "https" };
+        let scheme = if transport == Transport::Http { "http" } else { "https" };
         let host = match remote.host.as_str() {
             "docker.io" => "index.docker.io",
             host => host,
         };
-        let api = Url::parse(&format!("{scheme}://{host}/v2/"))
+        let api = Url::parse(&format!("{scheme}://{host}{path}/v2/"))
             .map_err(|e| Error::Invalid(format!("invalid registry host `{host}`: {e}")))?;
-        let (credentials, auth_note) = match options.credentials.clone() {
-            Some(login) => (Some(login), "check the credentials".into()),
-            None => find_credentials(&remote),
+        let (login, auth_note) = match options.credentials.clone() {
+            Some(login) => (Some(Login::Password(login)), "check the credentials".into()),
+            None => find_login(&remote),
         };
         Ok(Self {
             client: client.build().map_err(tls_error)?,
             remote,
             api,
-            credentials,
+            login,
             authorization: Mutex::default(),
             auth_note,
         })
+    }
+
+    /// Switches to HTTP if the server turns out not to use TLS.
+    pub(crate) async fn allow_plain_http(&mut self) {
+        let result = self.client.get(self.api.clone()).send().await;
+        if result.is_err_and(|error| failure::lacks_tls(&error)) {
+            let _always_valid = self.api.set_scheme("http");
+        }
     }
 
     /// Asks the registry how to authenticate, and obtains a token if it needs one.
@@ -187,14 +206,15 @@ impl Registry {
     async fn authorize(&self, response: &Response) -> Result<Option<HeaderValue>, Failure> {
         let challenges = response.headers().get_all(WWW_AUTHENTICATE);
         let bearer = challenges.iter().find_map(BearerChallenge::parse);
-        let basic = self.credentials.as_ref().and_then(|login| {
-            let pair = format!("{}:{}", login.username, login.password);
-            secret_header("Basic", &BASE64_STANDARD.encode(pair))
-        });
-        let value = match bearer {
-            Some(challenge) => Some(self.request_token(challenge, basic).await?),
-            None if response.headers().contains_key(WWW_AUTHENTICATE) => basic,
-            None => return Ok(None),
+        let basic = self
+            .login
+            .as_ref()
+            .and_then(|login| secret_header("Basic", &login.to_basic()?));
+        let value = match (bearer, &self.login) {
+            _ if !response.headers().contains_key(WWW_AUTHENTICATE) => return Ok(None),
+            (_, Some(Login::RegistryToken(token))) => secret_header("Bearer", token),
+            (Some(challenge), _) => Some(self.request_token(challenge, basic).await?),
+            (None, _) => basic,
         };
         self.authorization
             .lock()
@@ -213,11 +233,15 @@ impl Registry {
         let url = Url::parse(&challenge.realm)
             .ok()
             .filter(|url| matches!(url.scheme(), "http" | "https"));
-        let mut url = url.ok_or_else(|| invalid("the registry names an invalid realm"))?;
+        let realm = url.ok_or_else(|| invalid("the registry names an invalid realm"))?;
+        let mut url = realm.clone();
         url.query_pairs_mut()
             .append_pair("scope", &format!("repository:{}:pull", self.remote.repository))
             .extend_pairs(challenge.service.map(|service| ("service", service)));
-        let response = self.send(self.client.get(url), login).await?;
+        let response = match self.exchange_identity_token(realm, &url).await? {
+            Some(response) => response,
+            None => self.send(self.client.get(url), login).await?,
+        };
         if !response.status().is_success() {
             let refusal = Refusal::read(response).await;
             let hint = match refusal.retry {
@@ -235,6 +259,32 @@ impl Registry {
             .find(|token| !token.trim().is_empty());
         let token = token.ok_or_else(|| invalid("the response has no token"))?;
         secret_header("Bearer", token.trim()).ok_or_else(|| invalid("invalid token: it has control characters"))
+    }
+
+    /// Posts an OAuth 2 refresh grant with the parameters of `request`. Returns `None` without an identity token, and
+    /// if the service lacks OAuth.
+    async fn exchange_identity_token(&self, realm: Url, request: &Url) -> Result<Option<Response>, Failure> {
+        let Some(Login::IdentityToken(token)) = &self.login else {
+            return Ok(None);
+        };
+        // A form has the encoding of a query.
+        let mut form = request.clone();
+        form.query_pairs_mut()
+            .append_pair("grant_type", "refresh_token")
+            .append_pair("client_id", "quarterdeck")
+            .append_pair("refresh_token", token);
+        let post = self
+            .client
+            .post(realm)
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let response = self
+            .send(post.body(form.query().unwrap_or_default().to_owned()), None)
+            .await?;
+        let lacks_oauth = matches!(
+            response.status(),
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED
+        );
+        Ok((!lacks_oauth).then_some(response))
     }
 
     /// Reads a whole body, and fails as soon as it is known to exceed the limit.

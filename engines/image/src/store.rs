@@ -9,13 +9,15 @@ use std::{
 };
 
 use qd_os::{lock::LockGuard, private, xdg};
+use rustix::process::geteuid;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    Context, Error, Image, Platform, Result, if_exists,
+    Context, Error, Image, Mirror, Platform, Result, if_exists,
     manifest::{ImageMetadata, rank},
     pin,
     reference::{Digest, Reference},
+    remove_as_subordinate,
 };
 
 /// A stored image under one of its names.
@@ -49,6 +51,7 @@ pub(crate) struct NameRecord {
 #[derive(Debug, Clone)]
 pub struct Store {
     dir: PathBuf,
+    pub(crate) mirrors: Vec<Mirror>,
 }
 
 impl Store {
@@ -63,11 +66,20 @@ impl Store {
     /// Opens a store, creating it if needed. Its contents are closed to other users, because they include setuid files.
     pub fn open(dir: &Path) -> Result<Self> {
         let dir = std::path::absolute(dir).context("open the image store", dir)?;
-        let store = Self { dir };
+        let store = Self {
+            dir,
+            mirrors: Vec::new(),
+        };
         for name in ["blobs", "images", "names", "tmp"] {
             private::create_dir_all(store.path(name)).context("open the image store", &store.dir)?;
         }
         Ok(store)
+    }
+
+    /// Sets mirrors to try before any registry, instead of those that Docker and Podman are configured with.
+    #[must_use]
+    pub fn with_mirrors(self, mirrors: Vec<Mirror>) -> Self {
+        Self { mirrors, ..self }
     }
 
     /// Returns the absolute path of the store.
@@ -79,6 +91,12 @@ impl Store {
     /// Returns a stored image for the first of `platforms` that has one (default: this machine's).
     pub fn find(&self, reference: &str, platforms: &[Platform]) -> Result<Option<Image>> {
         self.lookup(&Reference::parse(reference)?, platforms, None)
+    }
+
+    /// Returns the stored image for which [`Image::digest`] is `digest`, even if it has lost its name.
+    pub fn find_by_digest(&self, digest: &str) -> Result<Image> {
+        let image = self.open_image(digest.to_owned(), &digest.to_owned().try_into()?)?;
+        image.ok_or_else(|| Error::NotFound(digest.to_owned()))
     }
 
     /// Lists the images by name and platform.
@@ -149,12 +167,20 @@ impl Store {
                 read_json::<NameRecord>(&path)?.and_then(|record| Digest::try_from(record.summary.digest).ok());
             named.extend(digest.map(|digest| self.image_dir(&digest)));
         }
+        // One directory that cannot be removed must not keep the others.
         let remove_all = |paths: Vec<PathBuf>| {
-            paths
-                .iter()
-                .try_for_each(|path| remove_tree(path).context("remove", path))
+            let results = paths.iter().map(|path| match remove_tree(path) {
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !geteuid().is_root() => {
+                    remove_as_subordinate(path)
+                }
+                other => other.context("remove", path),
+            });
+            Vec::from_iter(results.filter_map(Result::err))
+                .into_iter()
+                .next()
+                .map_or(Ok(()), Err)
         };
-        remove_all(children(&self.path("tmp"))?)?;
+        let _repeated_below = remove_all(children(&self.path("tmp"))?);
         let mut garbage: HashSet<PathBuf> = children(&self.path("blobs"))?.into_iter().collect();
         for dir in children(&self.path("images"))? {
             if !named.contains(&dir)
@@ -162,7 +188,11 @@ impl Store {
                 && let Some(_lock) = try_lock(&dir.join("lock"))?
                 && pin::find_container(&dir)?.is_none()
             {
-                let trash = self.path("tmp").join(dir.file_name().unwrap_or_default());
+                let mut trash = self.path("tmp").join(dir.file_name().unwrap_or_default());
+                // The remains of an earlier copy of this image could not be removed.
+                if trash.exists() {
+                    trash = create_unique_dir(&self.path("tmp"))?;
+                }
                 fs::rename(&dir, trash).context("remove", &dir)?;
             } else if let Some(image) = read_json::<ImageMetadata>(&dir.join("image.json"))? {
                 for layer in &image.layers {
@@ -319,18 +349,21 @@ pub(crate) struct TempDir {
 
 impl TempDir {
     pub(crate) fn new(parent: &Path) -> Result<Self> {
-        let mut builder = tempfile::Builder::new();
-        let dir = builder
-            .prefix(".qd-image-")
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir_in(parent);
-        // Drops the random name from the message.
-        let path = dir
-            .map_err(|e| e.kind())
-            .context("create a directory in", parent)?
-            .keep();
-        Ok(Self { path, lock: None })
+        create_unique_dir(parent).map(|path| Self { path, lock: None })
     }
+}
+
+fn create_unique_dir(parent: &Path) -> Result<PathBuf> {
+    let mut builder = tempfile::Builder::new();
+    let dir = builder
+        .prefix(".qd-image-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent);
+    // Drops the random name from the message.
+    Ok(dir
+        .map_err(|e| e.kind())
+        .context("create a directory in", parent)?
+        .keep())
 }
 
 impl Drop for TempDir {

@@ -12,6 +12,7 @@ use crate::{
     model::Identity,
     parse_signal,
     process::{is_rootless, now},
+    rootless::Users,
     spec,
     store::{FORMAT, SHORT_ID_LENGTH},
 };
@@ -80,35 +81,39 @@ impl Store {
     ///
     /// # Errors
     /// As [`Self::validate`], and when the name is in use or the image has no such user or no command.
-    pub fn create(&self, name: Option<&str>, mut config: Config, image: &Image) -> Result<Container, Error> {
+    pub fn create(&self, name: Option<&str>, config: Config, image: &Image) -> Result<Container, Error> {
+        self.create_with_notices(name, config, image, &|_| ())
+    }
+
+    /// Acts as [`Self::create`], and passes what unpacking without root loses to `notify`.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub fn create_with_notices(
+        &self,
+        name: Option<&str>,
+        mut config: Config,
+        image: &Image,
+        notify: &dyn Fn(&str),
+    ) -> Result<Container, Error> {
         self.validate(name, &config)?;
         let mut random = [0; 32];
         let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut random));
         read.context("read /dev/urandom")?;
         let id = String::from_iter(random.map(|byte| format!("{byte:02x}")));
+        let mut target = None;
         if let Network::Container(key) = &mut config.network {
-            *key = self.inspect(key)?.id;
+            *key = target.insert(self.inspect(key)?).id.clone();
         }
         if let Some(key) = &mut config.pid_container {
-            *key = self.inspect(key)?.id;
+            *key = target.insert(self.inspect(key)?).id.clone();
         }
         apply_defaults(&mut config, image.config(), &id)?;
-        let rootfs = image.rootfs()?;
+        let users = Users::choose(target.as_ref())?;
+        let rootfs = users.unpack(self, image, notify)?;
         let user = rootfs.resolve_user(&config.user)?;
-        if is_rootless() && (user.uid, user.gid) != (0, 0) {
-            return Err(Error::Invalid(format!(
-                "cannot run as user `{}` without root: only user 0 exists in the user namespace; add `--user 0`",
-                config.user
-            )));
-        }
+        let additional_gids = users.groups(&user, &config.user)?;
         set_default(&mut config.env, "HOME", &user.home);
-        // As in Docker, the list includes the primary group, so that a setgid program cannot drop that group.
-        let mut additional_gids = user.additional_gids;
-        additional_gids.retain(|gid| *gid != user.gid);
-        additional_gids.insert(0, user.gid);
-        if is_rootless() {
-            additional_gids.clear();
-        }
         let container = Container {
             name: name.map_or_else(|| default_name(&config.image, &id), str::to_owned),
             log_file: self.bundle(&id).join(log::FILE_NAME),
@@ -120,6 +125,7 @@ impl Store {
                 gid: user.gid,
                 additional_gids,
             },
+            id_map: users.id_map(),
             stop_signal: match image.config().stop_signal.as_str() {
                 "" => libc::SIGTERM,
                 signal => parse_signal(signal)?,
@@ -209,6 +215,7 @@ fn apply_defaults(config: &mut Config, image: &RunConfig, id: &str) -> Result<()
         set_default(&mut env, "TERM", "xterm");
     }
     config.env = env;
+    config.volumes.extend(image.volumes.iter().map(Into::into));
     Ok(())
 }
 

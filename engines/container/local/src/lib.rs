@@ -5,7 +5,8 @@
 //!
 //! Each running container has a monitor: the current executable, started as `container monitor`. It holds the overlay
 //! in a mount namespace of its own, calls the runtime, writes the log and records the exit. Without root it first
-//! enters a user namespace in which the user is root. If a monitor is gone, readers check the recorded process instead.
+//! enters a user namespace in which the user is root, with the subordinate IDs that were recorded at the container's
+//! creation. If a monitor is gone, readers check the recorded process instead.
 //!
 //! # Format 1
 //!
@@ -29,10 +30,12 @@ mod monitor;
 mod process;
 mod protocol;
 mod rootfs;
+mod rootless;
 mod runtime;
 mod seccomp;
 mod spec;
 mod store;
+mod volume;
 
 pub use error::Error;
 pub use model::{Config, Container, Limits, Mount, Network, State, Usage};

@@ -3,9 +3,10 @@
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 
 use qd_core::Timestamp;
+use qd_image::IdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, cgroup::Cgroup, error::IoContext};
+use crate::{Error, cgroup::Cgroup};
 
 /// A container in a [`Store`](crate::Store).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -25,7 +26,7 @@ pub struct Container {
     pub exit_code: Option<u8>,
     /// Whether the kernel killed a process of the last run for lack of memory.
     pub oom_killed: bool,
-    /// The reason why the last start failed, the exit code is unknown or the log is incomplete.
+    /// The reason why the last start or run failed, the exit code is unknown or the log is incomplete.
     pub error: Option<String>,
     /// The time of creation.
     pub created_at: Timestamp,
@@ -45,6 +46,9 @@ pub struct Container {
     /// The unpacked image, which is the lower layer of the root.
     pub(crate) image_root: PathBuf,
     pub(crate) identity: Identity,
+    /// The subordinate IDs that the files belong to. Without them, an ordinary user's container has only user 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id_map: Option<IdMap>,
     pub(crate) stop_signal: i32,
     pub(crate) run: Option<RunInfo>,
 }
@@ -133,6 +137,9 @@ pub struct Config {
     pub hostname: String,
     /// Bind mounts.
     pub mounts: Vec<Mount>,
+    /// Directories of the container that stay writable with `read_only`. A [`Container`] also has the image's here.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<PathBuf>,
     /// Resource limits.
     pub limits: Limits,
     /// The network namespace.
@@ -155,7 +162,7 @@ pub struct Config {
     pub runtime: PathBuf,
 }
 
-/// A bind mount. Parses from `SOURCE:DESTINATION[:ro]`, where the source must exist.
+/// A bind mount. Parses from `SOURCE:DESTINATION[:OPTION,…]`, where the source must exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Mount {
@@ -165,34 +172,9 @@ pub struct Mount {
     pub destination: PathBuf,
     /// Whether writes are refused.
     pub read_only: bool,
-}
-
-impl FromStr for Mount {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        let invalid = |reason: &str| Error::Invalid(format!("invalid volume `{text}`: {reason}"));
-        let (source, destination, read_only) = match Vec::from_iter(text.split(':'))[..] {
-            [source, destination] | [source, destination, "rw"] => (source, destination, false),
-            [source, destination, "ro"] => (source, destination, true),
-            [_, _, _] => return Err(invalid("the supported options are ro and rw")),
-            _ => return Err(invalid("expected HOST_PATH:CONTAINER_PATH[:ro]")),
-        };
-        if !source.starts_with(['/', '.']) {
-            return Err(invalid(
-                "named volumes are unsupported; start the host path with / or ./",
-            ));
-        }
-        let destination = PathBuf::from_iter(std::path::Path::new(destination).components());
-        if !destination.is_absolute() || destination.file_name().is_none() {
-            return Err(invalid("the container path must be absolute and below /"));
-        }
-        Ok(Self {
-            source: std::fs::canonicalize(source).context(format_args!("mount {source}"))?,
-            destination,
-            read_only,
-        })
-    }
+    /// The mount option for propagation (default: `rprivate`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) propagation: Option<String>,
 }
 
 /// Resource limits. `None` is unlimited.

@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read, Seek},
+    io::{self, IsTerminal, Read, Seek},
     os::{
         fd::{AsFd, BorrowedFd},
         unix::net::UnixStream,
@@ -27,9 +27,10 @@ use crate::{
     model::RunInfo,
     process::{self, Process, now, wait_until},
     protocol::{self, Message},
-    rootfs,
+    rootfs, rootless,
     runtime::{Runtime, Task},
     spec::{self, Placement},
+    volume,
 };
 
 /// The time between the stop signal and `SIGKILL` when the client is gone or the monitor is terminated.
@@ -46,6 +47,8 @@ struct Exit {
     /// Threads that may still be writing to the client.
     pumps: Vec<JoinHandle<()>>,
     error: Option<String>,
+    /// The likely cause of the failure, if it is the lack of root.
+    advice: Option<String>,
 }
 
 impl Store {
@@ -56,6 +59,11 @@ impl Store {
         let message = match process::daemonize().and_then(|()| self.record_run(id, forward)) {
             Ok(exit) => {
                 exit.pumps.into_iter().for_each(|pump| drop(pump.join()));
+                if let Some(advice) = exit.advice.filter(|_| forward) {
+                    // The client's terminal may still be in raw mode.
+                    let end = if io::stderr().is_terminal() { "\r\n" } else { "\n" };
+                    let _ = write_all(rustix::stdio::stderr(), format!("qd: {advice}{end}").as_bytes());
+                }
                 Message::Exited(exit.status)
             }
             Err(error) => Message::Failed {
@@ -80,7 +88,11 @@ impl Store {
             }
             (record.pid, record.run) = (None, None);
             (record.exit_code, record.oom_killed, record.error) = match &result {
-                Ok(exit) => (Some(exit.status), exit.oom_killed, exit.error.clone()),
+                Ok(exit) => (
+                    Some(exit.status),
+                    exit.oom_killed,
+                    exit.error.clone().or(exit.advice.clone()),
+                ),
                 Err(error) => (Some(error.exit_status()), false, Some(error.to_string())),
             };
         };
@@ -111,7 +123,10 @@ impl Store {
         match pid_target.as_ref().or(network_target.as_ref()) {
             _ if !is_rootless => {}
             Some(target) => target.join_namespace("user")?,
-            None => process::create_user_namespace()?,
+            None => match &container.id_map {
+                Some(map) => rootless::namespace(map)?.enter().context("enter the user namespace")?,
+                None => process::create_user_namespace()?,
+            },
         }
         process::create_mount_namespace()?;
         let uses_systemd = cgroup::has_systemd(is_rootless);
@@ -125,6 +140,7 @@ impl Store {
             pid_target: pid_target.map(|target| target.pid),
             network_target: network_target.map(|target| target.pid),
             network,
+            writable: Vec::new(),
         })
     }
 
@@ -135,8 +151,10 @@ impl Store {
         std::env::set_current_dir(&bundle).context(format_args!("enter {}", bundle.display()))?;
         let _image = qd_image::Rootfs::lock(&container.image_root)?;
         let log = LogFile::open(&container.log_file, MAX_FILE_SIZE).context("open the container's log")?;
+        let log_start = container.log_file.metadata().map_or(0, |file| file.len());
         let mut placement = self.enter_namespaces(container)?;
         rootfs::prepare(container, placement.is_rootless)?;
+        placement.writable = volume::prepare(&container.config, &bundle.join("rootfs"))?;
         rootfs::write_etc_files(container, &placement.network)?;
         let (runtime, task) = loop {
             let runtime = Runtime {
@@ -160,7 +178,12 @@ impl Store {
         if deleted.is_err() {
             cgroup::remove(&container.id);
         }
+        let diagnose = || rootless::diagnose(container, &placement.network, log_start);
         result.map(|exit| Exit {
+            // A higher status stands for a signal.
+            advice: (placement.is_rootless && (1..=127).contains(&exit.status))
+                .then(diagnose)
+                .flatten(),
             error: exit.error.or(deleted.err().map(|error| error.to_string())),
             ..exit
         })
@@ -238,6 +261,7 @@ impl Store {
             oom_killed: oom_killed || task.cgroup.has_oom_kill(),
             pumps,
             error,
+            advice: None,
         })
     }
 }

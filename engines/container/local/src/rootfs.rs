@@ -10,7 +10,7 @@ use std::{
 
 use rustix::mount::MountFlags;
 
-use crate::{Container, Error, Network, cgroup, error::IoContext};
+use crate::{Container, Error, Network, cgroup, error::IoContext, process::is_rootless};
 
 pub(crate) const ETC_FILES: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
 const COPY_MARKER: &str = "copied";
@@ -100,6 +100,9 @@ pub(crate) fn remove_tree(root: &Path) -> Result<(), Error> {
     });
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && is_rootless() => {
+            Ok(qd_image::remove_as_subordinate(root)?)
+        }
         result => result.context(format_args!("remove {}", root.display())),
     }
 }

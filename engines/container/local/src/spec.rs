@@ -1,6 +1,6 @@
 //! Builds a container's `config.json`, with Docker's defaults.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::Pid;
 use serde_json::{Value, json};
@@ -27,6 +27,8 @@ pub(crate) struct Placement {
     pub(crate) network: Network,
     pub(crate) network_target: Option<Pid>,
     pub(crate) pid_target: Option<Pid>,
+    /// The directories that stay writable in a read-only root, relative to it.
+    pub(crate) writable: Vec<PathBuf>,
 }
 
 pub(crate) fn words(text: &str) -> Vec<&str> {
@@ -71,9 +73,9 @@ fn read_only_options() -> &'static str {
     let release = system.release().to_string_lossy();
     let mut numbers = release.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
     if (numbers.next(), numbers.next()) >= (Some(5), Some(12)) {
-        "rbind rprivate ro rro"
+        "ro rro"
     } else {
-        "rbind rprivate ro"
+        "ro"
     }
 }
 
@@ -82,16 +84,27 @@ fn mount(destination: &str, kind: &str, source: &str, options: &str) -> Value {
 }
 
 fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Value> {
-    let terminal_group = if placement.is_rootless { "" } else { "gid=5" };
+    let has_tty_group = !placement.is_rootless || container.id_map.as_ref().is_some_and(|map| map.last_ids().1 >= 5);
+    let terminal_group = if has_tty_group { "gid=5" } else { "" };
     let terminals = format!("nosuid noexec newinstance ptmxmode=0666 mode=0620 {terminal_group}");
     let label = cgroup::label(&container.id);
-    let mut mounts = vec![
+    // A directory that is bound to itself stays writable when the root becomes read-only. All other mounts cover these.
+    let mut mounts = Vec::from_iter(placement.writable.iter().map(|path| {
+        let (destination, source) = (Path::new("/").join(path), bundle.join("rootfs").join(path));
+        mount(
+            &destination.to_string_lossy(),
+            "bind",
+            &source.to_string_lossy(),
+            "bind",
+        )
+    }));
+    mounts.extend([
         mount("/proc", "proc", "proc", "nosuid noexec nodev"),
         mount("/dev", "tmpfs", "tmpfs", "nosuid strictatime mode=755 size=65536k"),
         mount("/dev/pts", "devpts", "devpts", &terminals),
         mount("/dev/shm", "tmpfs", &label, "nosuid noexec nodev mode=1777 size=65536k"),
         mount("/dev/mqueue", "mqueue", "mqueue", "nosuid noexec nodev"),
-    ];
+    ]);
     // Mounting sysfs needs privileges over the network namespace.
     mounts.push(if placement.is_rootless && placement.network == Network::Host {
         // A writable /sys/fs/cgroup would give the container control of all the user's cgroups, including its own.
@@ -99,7 +112,7 @@ fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Va
             "/sys",
             "bind",
             "/sys",
-            &format!("nosuid noexec nodev {}", read_only_options()),
+            &format!("nosuid noexec nodev rbind rprivate {}", read_only_options()),
         )
     } else {
         mount("/sys", "sysfs", "sysfs", "nosuid noexec nodev ro")
@@ -109,12 +122,14 @@ fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Va
         mounts.push(mount("/sys/fs/cgroup", "cgroup", "cgroup", "nosuid noexec nodev ro"));
     }
     let config = &container.config;
-    let mut binds = Vec::from_iter(
-        config
-            .mounts
-            .iter()
-            .map(|bind| (bind.destination.clone(), bind.source.clone(), bind.read_only)),
-    );
+    let mut binds = Vec::from_iter(config.mounts.iter().map(|bind| {
+        (
+            bind.destination.clone(),
+            bind.source.clone(),
+            bind.read_only,
+            bind.propagation.as_deref(),
+        )
+    }));
     for file in rootfs::ETC_FILES {
         let destination = Path::new("/etc").join(file);
         if !config
@@ -122,22 +137,22 @@ fn mounts(container: &Container, bundle: &Path, placement: &Placement) -> Vec<Va
             .iter()
             .any(|bind| destination.starts_with(&bind.destination))
         {
-            binds.push((destination, bundle.join(file), config.read_only));
+            binds.push((destination, bundle.join(file), config.read_only, None));
         }
     }
     // Parents come before the mounts below them.
     binds.sort();
-    mounts.extend(binds.iter().map(|(destination, source, read_only)| {
-        let options = match read_only {
+    mounts.extend(binds.iter().map(|(destination, source, read_only, propagation)| {
+        let access = match read_only {
             true if source.is_dir() => read_only_options(),
-            true => "rbind rprivate ro",
-            false => "rbind rprivate",
+            true => "ro",
+            false => "",
         };
         mount(
             &destination.to_string_lossy(),
             "bind",
             &source.to_string_lossy(),
-            options,
+            &format!("rbind {} {access}", propagation.unwrap_or("rprivate")),
         )
     }));
     mounts
@@ -263,6 +278,7 @@ mod tests {
                 network: Network::Host,
                 network_target: None,
                 pid_target: None,
+                writable: Vec::new(),
             };
             let spec = build(&container, Path::new("/bundle"), &placement).unwrap();
             assert_eq!(spec["linux"]["cgroupsPath"], expected);

@@ -7,6 +7,7 @@ use oci_client::errors::{OciEnvelope, OciErrorCode};
 use qd_core::retry::{Retry, RetryPolicy};
 use reqwest::{Response, header::RETRY_AFTER};
 
+use super::proxy;
 use crate::{Error, Result};
 
 /// The part of an error response that is read.
@@ -14,7 +15,7 @@ const MAX_ERROR_BYTES: usize = 64 << 10;
 
 /// A failed attempt, with the decision whether to repeat it.
 pub(crate) struct Failure {
-    error: Error,
+    pub(crate) error: Error,
     retry: Retry,
 }
 
@@ -44,6 +45,8 @@ pub(super) struct Refusal {
     pub(super) retry: Retry,
     code: Option<OciErrorCode>,
     message: String,
+    /// The proxy of an unencrypted request, which may have sent the response itself.
+    proxy: Option<String>,
 }
 
 impl Refusal {
@@ -63,6 +66,7 @@ impl Refusal {
             status: response.status().as_u16(),
             retry: classify(&response),
             code,
+            proxy: proxy::describe(response.url()).filter(|_| response.url().scheme() == "http"),
             message: format!("{:.200}", message.trim().replace(char::is_control, " ")),
         }
     }
@@ -82,6 +86,13 @@ impl Refusal {
     /// Describes the refusal of a manifest or blob. `auth_note` names the source of the credentials.
     pub(super) fn explain(&self, host: &str, auth_note: &str) -> Failure {
         use OciErrorCode::{BlobUnknown, Denied, ManifestUnknown, NameUnknown, Unauthorized};
+        match (self.status, &self.proxy, &self.code) {
+            (407, Some(proxy), _) => return proxy::login_required(proxy).into(),
+            (403 | 500..600, Some(proxy), None) => {
+                return self.failure(format!("cannot reach {host} through {proxy}: {self}"));
+            }
+            _ => {}
+        }
         self.failure(match (self.status, &self.code) {
             (401, _) | (400..500, Some(Denied | Unauthorized)) => {
                 format!("access denied by {host}, or the image does not exist; {auth_note}")
@@ -102,10 +113,17 @@ impl fmt::Display for Refusal {
     }
 }
 
+pub(super) fn lacks_tls(error: &reqwest::Error) -> bool {
+    cause(error).contains("corrupt message")
+}
+
 /// Describes a request that got no response.
 pub(super) fn unreachable(host: &str, error: &reqwest::Error) -> Error {
+    if let Some(error) = proxy::explain(host, error) {
+        return error;
+    }
     match cause(error) {
-        cause if cause.contains("corrupt message") => {
+        _ if lacks_tls(error) => {
             Error::Invalid(format!("{host} does not use TLS; --plain-http allows unencrypted HTTP"))
         }
         cause if cause.contains("certificate") => Error::Invalid(format!(

@@ -75,6 +75,15 @@ struct SourceArgs {
     /// Also trust the CA certificates in this PEM file
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    mirrors: MirrorArgs,
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct MirrorArgs {
+    /// Try this mirror before the registry; repeatable (default: those in daemon.json and registries.conf)
+    #[arg(long, value_name = "URL")]
+    registry_mirror: Vec<String>,
 }
 
 pub(crate) fn run(args: &ImageArgs) -> Result<(), Failure> {
@@ -122,7 +131,7 @@ impl SourceArgs {
             ca_file: self.ca_file.clone(),
             ..PullOptions::default()
         };
-        get(&self.image, options)
+        get(&self.image, options, &self.mirrors)
     }
 }
 
@@ -131,12 +140,19 @@ fn open_store() -> Result<Store, Failure> {
 }
 
 /// Returns an image from the user's store. Shows a pull's progress, and warns of a platform that was not requested.
-pub(crate) fn get(reference: &str, mut options: PullOptions) -> Result<Image, Failure> {
+pub(crate) fn get(reference: &str, mut options: PullOptions, mirrors: &MirrorArgs) -> Result<Image, Failure> {
+    let mirrors = mirrors.registry_mirror.iter().map(|url| url.parse());
+    let mirrors = mirrors.collect::<Result<_, Error>>().map_err(Failure::usage)?;
+    let store = open_store()?.with_mirrors(mirrors);
     options.progress = qd_image::terminal_progress(reference);
-    let image = qd_command::runtime("qd-image", 1)?.block_on(open_store()?.get(reference, &options));
+    let image = qd_command::runtime("qd-image", 1)?.block_on(store.get(reference, &options));
     let image = image.map_err(failure)?;
     let warning = image.platform_warning().filter(|_| options.platforms.is_empty());
-    warning.iter().for_each(|warning| print_stderr(warning));
+    image
+        .notices()
+        .iter()
+        .chain(&warning)
+        .for_each(|notice| print_stderr(notice));
     Ok(image)
 }
 

@@ -10,6 +10,8 @@ use qd_container_local::{Config, Error, Store, find_runtime, resolve_runtime};
 use qd_core::Bytes;
 use qd_image::{Platform, PullOptions, PullPolicy};
 
+use super::image::MirrorArgs;
+
 /// Docker's exit status for a failure of the engine rather than of the command.
 const ENGINE_FAILURE: u8 = 125;
 
@@ -36,8 +38,8 @@ pub(crate) struct RunArgs {
     /// Read environment variables from a file, one per line
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
-    /// Mount a file or directory of the host
-    #[arg(short, long, value_name = "HOST_PATH:PATH[:ro]")]
+    /// Mount a file or directory of the host, with options such as ro,z; PATH alone stays writable with --read-only
+    #[arg(short, long, value_name = "[HOST_PATH:]PATH[:OPTIONS]")]
     volume: Vec<String>,
     /// Working directory in the container (default: the image's)
     #[arg(short, long, value_name = "DIR")]
@@ -66,7 +68,7 @@ pub(crate) struct RunArgs {
     /// Share the processes of another container
     #[arg(long, value_name = "container:NAME")]
     pid: Option<String>,
-    /// Mount the root file system read-only
+    /// Mount the root file system read-only, except for volumes
     #[arg(long)]
     read_only: bool,
     /// Add a capability to Docker's default set, or ALL
@@ -81,6 +83,8 @@ pub(crate) struct RunArgs {
     /// Connect to the registry without TLS
     #[arg(long)]
     plain_http: bool,
+    #[command(flatten)]
+    mirrors: MirrorArgs,
     /// Platform of the image, such as linux/arm64 (default: this machine's)
     #[arg(long, value_name = "OS/ARCH")]
     platform: Option<Platform>,
@@ -118,6 +122,9 @@ pub(crate) struct MonitorArgs {
     /// Run a command in the container
     #[arg(long, group = "mode", requires = "command")]
     exec: bool,
+    /// Unpack the image whose digest is ID, from this image store
+    #[arg(long, group = "mode", value_name = "DIR")]
+    unpack: Option<PathBuf>,
     /// Give that command a terminal
     #[arg(long)]
     tty: bool,
@@ -161,12 +168,11 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
         plain_http: args.plain_http,
         ..PullOptions::default()
     };
-    let image = super::image::get(&config.image, options).map_err(failure)?;
-    for notice in image.rootfs().map_err(failure)?.notices() {
-        output::print_stderr(notice);
-    }
+    let image = super::image::get(&config.image, options, &args.mirrors).map_err(failure)?;
     let container = store
-        .create(args.name.as_deref(), config, &image)
+        .create_with_notices(args.name.as_deref(), config, &image, &|notice| {
+            output::print_stderr(notice)
+        })
         .map_err(local_failure)?;
     if args.detach {
         store.start(&container.id).map_err(local_failure)?;
@@ -186,6 +192,10 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
 
 /// Must be called before the process starts a thread.
 pub(crate) fn monitor(args: &MonitorArgs) -> Result<(), Failure> {
+    if let Some(images) = &args.unpack {
+        output::print_data(&Store::unpack(images, &args.id).map_err(local_failure)?);
+        return Ok(());
+    }
     let store = Store::new(&args.state_dir);
     if args.exec {
         match store.exec(&args.id, &args.command, args.tty).map_err(local_failure)? {}
@@ -222,8 +232,9 @@ fn config(args: &RunArgs) -> Result<Config, Failure> {
     config.workdir = args.workdir.clone().unwrap_or_default();
     config.user = args.user.clone().unwrap_or_default();
     config.hostname = args.hostname.clone().unwrap_or_default();
-    let mounts = args.volume.iter().map(|text| text.parse().map_err(local_failure));
-    config.mounts = mounts.collect::<Result<_, _>>()?;
+    for text in &args.volume {
+        config.add_volume(text).map_err(local_failure)?;
+    }
     // Zero means unlimited, as in Docker.
     config.limits.memory = args.memory.map(|size| size.0).filter(|bytes| *bytes != 0);
     config.limits.cpus = args.cpus.filter(|cpus| *cpus != 0.0);
