@@ -12,6 +12,7 @@ from pathlib import Path
 from urllib.parse import parse_qs, urlparse
 
 import kubelib
+import kubeopslib
 from containerlib import QD, Checks, run, wait_for
 from kubelib import Cluster, Object
 from session import Session, until
@@ -326,6 +327,7 @@ def main() -> None:
             check_navigation(session, cluster)
             check_deletion(session, cluster)
         check_restricted_user(cluster)
+        kubeopslib.check_operations(cluster, checks)
     checks.finish("kube pane")
 
 

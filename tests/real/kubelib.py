@@ -101,10 +101,17 @@ class Cluster:
         )
         self.start_api()
         if self.controllers:
-            common = (f"--kubeconfig={self.admin}", "--secure-port=0", "--leader-elect=false")
-            self._spawn("kube-scheduler", *common)
-            self._spawn("kube-controller-manager", *common, f"--flex-volume-plugin-dir={self.directory}/flex", f"--root-ca-file={self.ca}")
+            self._spawn("kube-scheduler", *self._component_options())
+            self.start_controllers()
         self.namespace("default")
+
+    def _component_options(self) -> list[str]:
+        return [f"--kubeconfig={self.admin}", "--secure-port=0", "--leader-elect=false"]
+
+    def start_controllers(self, names: str = "*") -> None:
+        """Starts the controller manager with these controllers, such as `deployment,replicaset`."""
+        self._spawn("kube-controller-manager", *self._component_options(), f"--controllers={names}",
+                    f"--flex-volume-plugin-dir={self.directory}/flex", f"--root-ca-file={self.ca}")
 
     def _spawn(self, program: str, *arguments: str) -> None:
         with open(self.directory / f"{program}.log", "ab") as log:

@@ -6,8 +6,10 @@ use qd_kube_client::{Client, Error as ClientError, LogLocation, LogSelector, cur
 use serde_json::{Value, json};
 
 use crate::{
-    Description, Error, Resource, Scope, Target, describe,
-    discovery::{array, text},
+    Catalog, Change, ChangePlan, Description, Drain, DrainedPod, Error, Resource, Revision, Scope, SecretEntry, Target,
+    change, describe,
+    discovery::{self, array, text},
+    drain, helm, rollout, secret,
 };
 
 /// Each stream holds a connection to the server and to a kubelet.
@@ -35,7 +37,7 @@ impl ObjectRef {
         format!("{}/{}", self.resource.kind.to_lowercase(), self.name)
     }
 
-    fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         format!("{}/{}", self.resource.path(&self.namespace), percent_encode(&self.name))
     }
 
@@ -46,7 +48,7 @@ impl ObjectRef {
         ))
     }
 
-    async fn read(&self, client: &Client) -> Result<Value, Error> {
+    pub(crate) async fn read(&self, client: &Client) -> Result<Value, Error> {
         let object = client.get(&self.path()).await?;
         if text(&object["metadata"]["uid"]) == self.uid {
             Ok(object)
@@ -96,13 +98,36 @@ pub enum Operation {
     Kubectl(Tool),
     /// Deletes the object if its UID is unchanged. Refused by a read-only engine.
     Delete,
+    /// Returns the [`Reply::Object`] that owns the object, or that an event is about.
+    FindOwner,
+    /// Returns the [`Reply::Revisions`] of a workload.
+    ListRevisions,
+    /// Returns the decoded [`Reply::Secret`].
+    RevealSecret,
+    /// Checks a change and returns its [`Reply::ChangePlan`].
+    Plan(Change),
+    /// Makes a planned change and returns [`Reply::Changed`]. Refused by a read-only engine.
+    Apply(ChangePlan),
+    /// Returns the [`Reply::DrainPlan`] of a node.
+    PlanDrain,
+    /// Cordons a node and returns its [`Reply::Drain`]. A pod or its local data is only lost if it is in this plan.
+    /// Refused by a read-only engine.
+    Drain(Vec<DrainedPod>),
 }
 
 impl Operation {
     pub(crate) fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Operation::Describe | Operation::FindPods | Operation::FindLogs(..) | Operation::FollowLogs(..)
+            Operation::Describe
+                | Operation::FindPods
+                | Operation::FindLogs(..)
+                | Operation::FollowLogs(..)
+                | Operation::FindOwner
+                | Operation::ListRevisions
+                | Operation::RevealSecret
+                | Operation::Plan(_)
+                | Operation::PlanDrain
         )
     }
 }
@@ -123,10 +148,42 @@ pub enum Reply {
     LogPaths(Vec<String>),
     /// A program and its arguments, for a terminal.
     CommandLine(Vec<String>),
+    /// Another object, which exists.
+    Object(ObjectRef),
+    /// A workload's revisions, oldest first.
+    Revisions(Vec<Revision>),
+    /// The keys and values of a Secret.
+    Secret(Vec<SecretEntry>),
+    /// A change to confirm.
+    ChangePlan(ChangePlan),
+    /// A message about a change that the server has accepted.
+    Changed(String),
+    /// The pods of a node, and how a drain would treat them.
+    DrainPlan(Vec<DrainedPod>),
+    /// A drain that has started.
+    Drain(Drain),
 }
 
-pub(crate) async fn run(client: &Client, target: &ObjectRef, operation: Operation) -> Result<Reply, Error> {
+pub(crate) async fn run(
+    client: &Client,
+    catalog: &Catalog,
+    target: &ObjectRef,
+    operation: Operation,
+) -> Result<Reply, Error> {
+    if target.resource.is_helm_release() {
+        return run_on_release(client, target, &operation).await;
+    }
     match operation {
+        Operation::FindOwner => find_owner(client, catalog, target).await.map(Reply::Object),
+        Operation::ListRevisions => {
+            let object = target.read(client).await?;
+            rollout::history(client, target, &object).await.map(Reply::Revisions)
+        }
+        Operation::RevealSecret => secret::decode(target, &target.read(client).await?).map(Reply::Secret),
+        Operation::Plan(change) => change::plan(client, target, change).await.map(Reply::ChangePlan),
+        Operation::Apply(plan) => change::apply(client, target, &plan).await.map(Reply::Changed),
+        Operation::PlanDrain => drain::plan(client, target).await.map(Reply::DrainPlan),
+        Operation::Drain(confirmed) => drain::start(client, target, &confirmed).await.map(Reply::Drain),
         Operation::Describe => Ok(Reply::Description(
             describe::describe(client, target, target.read(client).await?).await,
         )),
@@ -143,6 +200,62 @@ pub(crate) async fn run(client: &Client, target: &ObjectRef, operation: Operatio
             }
         }
     }
+}
+
+async fn run_on_release(client: &Client, release: &ObjectRef, operation: &Operation) -> Result<Reply, Error> {
+    match operation {
+        Operation::Describe => helm::describe(client, release).await.map(Reply::Description),
+        // Helm recommends this label, but a chart need not set it. The title therefore shows the selector.
+        Operation::FindPods => Ok(Reply::Target(Target {
+            scope: Scope::Namespace(release.namespace.clone()),
+            selector: format!("app.kubernetes.io/instance={}", release.name),
+            ..Target::default()
+        })),
+        _ => Err(Error::Unavailable(
+            "unsupported for a Helm release; use helm".to_owned(),
+        )),
+    }
+}
+
+/// Returns an object's controller, or else its first owner, or the subject of an event.
+async fn find_owner(client: &Client, catalog: &Catalog, target: &ObjectRef) -> Result<ObjectRef, Error> {
+    let object = target.read(client).await?;
+    let owners = array(&object["metadata"]["ownerReferences"]);
+    let owner = (owners.iter().find(|owner| owner["controller"] == true)).or(owners.first());
+    let reference = (owner.or(object.get("involvedObject")).or(object.get("regarding")))
+        .ok_or_else(|| Error::Unavailable(format!("{} has no owner", target.label())))?;
+    let (kind, (group, _)) = (
+        text(&reference["kind"]),
+        text(&reference["apiVersion"]).split_once('/').unwrap_or_default(),
+    );
+    let find = |catalog: &Catalog| {
+        let mut resources = catalog.resources.iter();
+        (resources
+            .find(|resource| resource.kind == kind && resource.group == group)
+            .cloned())
+        .ok_or_else(|| Error::UnknownResource {
+            name: kind.to_owned(),
+            failed_groups: catalog.failed_groups.clone(),
+        })
+    };
+    let resource = match find(catalog) {
+        Ok(resource) => resource,
+        Err(_) => find(&discovery::discover(client).await?)?,
+    };
+    let namespace = reference["namespace"].as_str().unwrap_or(&target.namespace);
+    let mut found = ObjectRef {
+        context: target.context.clone(),
+        namespace: if resource.is_namespaced { namespace } else { "" }.to_owned(),
+        resource,
+        name: text(&reference["name"]).to_owned(),
+        uid: String::new(),
+    };
+    text(&client.get(&found.path()).await?["metadata"]["uid"]).clone_into(&mut found.uid);
+    // An event may name its subject without the real UID.
+    if owner.is_some_and(|owner| owner["uid"] != *found.uid) {
+        return Err(found.replaced());
+    }
+    Ok(found)
 }
 
 fn pods_of(owner: &ObjectRef, object: &Value) -> Result<Target, Error> {
@@ -167,7 +280,7 @@ fn pods_of(owner: &ObjectRef, object: &Value) -> Result<Target, Error> {
 }
 
 /// Formats a `LabelSelector`, or the plain map of a Service or ReplicationController.
-fn selector_text(selector: &Value) -> String {
+pub(crate) fn selector_text(selector: &Value) -> String {
     let labels = selector["matchLabels"]
         .as_object()
         .or(selector.as_object())

@@ -1,12 +1,15 @@
 //! The details of one object: a summary, its events and its YAML.
 
 use qd_kube_client::{Client, ListQuery, percent_encode};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
     Error, Event, ObjectRef,
     age::{self, format_age},
     discovery::{array, text},
+    quantity::{Amounts, format_cpu, format_memory, format_share},
+    usage::ResourceReport,
 };
 
 const MASK: &str = "<masked>";
@@ -61,11 +64,109 @@ pub(crate) async fn describe(client: &Client, target: &ObjectRef, mut object: Va
         events
     });
     let yaml = serde_yaml_ng::to_string(&object).unwrap_or_else(|error| format!("cannot format as YAML: {error}"));
+    let reserved = if target.resource.is("nodes") {
+        reservations(client, target, &object).await
+    } else {
+        Vec::new()
+    };
     Description {
-        facts: facts(&object),
+        facts: facts(&object, reserved),
         events,
         yaml,
     }
+}
+
+/// Returns the requests and limits of a node's pods against its allocatable resources, as `kubectl describe` does.
+async fn reservations(client: &Client, node: &ObjectRef, object: &Value) -> Vec<(&'static str, String)> {
+    let query = ListQuery {
+        field_selector: format!(
+            "spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed",
+            node.name
+        ),
+        ..ListQuery::new("/api/v1/pods")
+    };
+    let pods = match client.list::<ResourceReport>(&query).await {
+        Ok(list) => list.items,
+        Err(error) => return vec![("requests", format!("unknown: {error}"))],
+    };
+    let allocatable = Amounts::deserialize(&object["status"]["allocatable"]).unwrap_or_default();
+    let part = |amount: Option<f64>, whole, format: fn(f64) -> String| {
+        let share = format_share(amount, whole).map(|share| format!(" ({share})"));
+        format(amount.unwrap_or(0.0)) + &share.unwrap_or_default()
+    };
+    let total = |select| {
+        let sum = pods
+            .iter()
+            .fold(Amounts::ZERO, |sum, pod| sum.plus(pod.spec.reserved(select)));
+        let cpu = part(sum.cpu, allocatable.cpu, format_cpu);
+        format!(
+            "cpu {cpu}, memory {}",
+            part(sum.memory, allocatable.memory, format_memory)
+        )
+    };
+    vec![
+        ("pods", pods.len().to_string()),
+        ("requests", total(|resources| resources.requests)),
+        ("limits", total(|resources| resources.limits)),
+    ]
+}
+
+/// Formats a resource list, such as `cpu 100m, memory 1Gi`.
+fn resource_list(list: &Value) -> String {
+    let entries = list.as_object().into_iter().flatten();
+    Vec::from_iter(entries.map(|(name, amount)| format!("{name} {}", scalar(amount)))).join(", ")
+}
+
+/// Formats a value that is a number or a string, or nothing for any other.
+fn scalar(value: &Value) -> String {
+    value
+        .as_number()
+        .map_or_else(|| text(value).to_owned(), ToString::to_string)
+}
+
+/// Formats the ports of a container or Service, such as `http 80/TCP to 8080 (node port 30080)`.
+fn ports(owner: &Value) -> String {
+    let port = |port: &Value| {
+        let number = scalar(port.get("containerPort").unwrap_or(&port["port"]));
+        let own = join(
+            &[text(&port["name"]), &join(&[&number, text(&port["protocol"])], "/")],
+            " ",
+        );
+        let mut all = join(&[&own, &scalar(&port["targetPort"])], " to ");
+        for (label, key) in [("node", "nodePort"), ("host", "hostPort")] {
+            all.extend(port[key].as_u64().map(|number| format!(" ({label} port {number})")));
+        }
+        all
+    };
+    Vec::from_iter(array(&owner["ports"]).iter().map(port)).join(", ")
+}
+
+/// Returns the images, requests, limits and ports of a pod or a pod template, with one line for each container.
+fn container_facts(pod: &Value) -> [(&'static str, String); 4] {
+    let each = |value: &dyn Fn(&Value) -> String| {
+        let containers = array(&pod["initContainers"]).iter().chain(array(&pod["containers"]));
+        let values = containers.map(|container| (text(&container["name"]), value(container)));
+        let lines = values.filter(|(_, value)| !value.is_empty());
+        Vec::from_iter(lines.map(|(name, value)| format!("{name}: {value}"))).join("\n")
+    };
+    let resources = |key: &str| {
+        let own = |container: &Value| Some(resource_list(&container["resources"][key])).filter(|list| !list.is_empty());
+        let shared = own(pod).filter(|_| pod["containers"].is_array());
+        let containers = each(&|container| own(container).unwrap_or_else(|| "none".to_owned()));
+        join(
+            &[
+                &shared.map(|list| format!("whole pod: {list}")).unwrap_or_default(),
+                &containers,
+            ],
+            "\n",
+        )
+    };
+    [
+        ("image", each(&|container| text(&container["image"]).to_owned())),
+        ("requests", resources("requests")),
+        ("limits", resources("limits")),
+        ("ports", each(&ports)),
+    ]
 }
 
 /// Masks annotations too, since kubectl and other tools store a copy of the applied Secret in them.
@@ -109,7 +210,7 @@ fn exit_text(exit: &Value) -> String {
     )
 }
 
-fn facts(object: &Value) -> Vec<Fact> {
+fn facts(object: &Value, reserved: Vec<(&'static str, String)>) -> Vec<Fact> {
     let (metadata, spec, status) = (&object["metadata"], &object["spec"], &object["status"]);
     let mut facts = Vec::new();
     let mut add = |label, value: String, is_problem| {
@@ -179,15 +280,21 @@ fn facts(object: &Value) -> Vec<Fact> {
             add("condition", join(&parts, ": "), is_problem);
         }
     }
-    for container in array(&spec["containers"])
-        .iter()
-        .chain(array(&spec["template"]["spec"]["containers"]))
-    {
-        add(
-            "image",
-            join(&[text(&container["name"]), text(&container["image"])], ": "),
-            false,
-        );
+    let template = spec
+        .pointer("/template/spec")
+        .or(spec.pointer("/jobTemplate/spec/template/spec"));
+    for (label, value) in container_facts(template.unwrap_or(spec)) {
+        add(label, value, false);
+    }
+    if object["kind"] == "Service" {
+        add("ports", ports(spec), false);
+    }
+    if spec["unschedulable"] == true {
+        add("scheduling", "cordoned".to_owned(), false);
+    }
+    add("allocatable", resource_list(&status["allocatable"]), false);
+    for (label, value) in reserved {
+        add(label, value, false);
     }
     add("node", text(&spec["nodeName"]).to_owned(), false);
     add("IP", text(&status["podIP"]).to_owned(), false);

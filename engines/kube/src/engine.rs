@@ -10,7 +10,9 @@ use crate::{
     Catalog, Error, Event, ObjectRef, Operation, Reply, Resource, Table, actions, discovery,
     events::{self, EventTracker},
     health,
+    helm::{self, HELM_RELEASES, ReleaseIndex},
     table::RawRow,
+    usage::{Sample, UsagePoller},
 };
 
 /// The least time between two snapshots that only change rows.
@@ -53,7 +55,7 @@ impl Scope {
 /// The objects to show. The default is the pods of the context's namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// A kind's plural, singular or short name, optionally with its group.
+    /// A kind's plural, singular or short name, optionally with its group, or [`HELM_RELEASES`].
     pub resource: String,
     /// The namespaces.
     pub scope: Scope,
@@ -79,8 +81,12 @@ impl Default for Target {
 
 impl Target {
     pub(crate) fn query(&self, resource: &Resource, table: bool) -> ListQuery {
+        if resource.is_helm_release() {
+            return helm::query(self.scope.name(), &self.selector);
+        }
         let mut path = resource.path(self.scope.name());
-        if table && health::needs_status(resource) {
+        // The cells of events have only rounded times, which would not order them.
+        if table && (health::needs_status(resource) || resource.is_events()) {
             path.push_str("?includeObject=Object");
         }
         ListQuery {
@@ -93,6 +99,13 @@ impl Target {
                 .unwrap_or_default(),
             table,
         }
+    }
+
+    fn resolve(&self, catalog: &Catalog) -> Result<Arc<Resource>, Error> {
+        if self.resource == HELM_RELEASES {
+            return Ok(Arc::new(Resource::helm_releases()));
+        }
+        catalog.resolve(&self.resource)
     }
 
     fn pin_scope(&mut self, client: &Client) {
@@ -109,13 +122,16 @@ impl Target {
 
 /// Lists `target` once.
 pub async fn fetch_table(client: &Client, target: &Target) -> Result<Table, Error> {
-    let resource = match Catalog::default().resolve(&target.resource) {
-        Ok(pods) => pods,
+    let resource = match target.resolve(&Catalog::default()) {
+        Ok(known) => known,
         Err(_) => discovery::discover(client).await?.resolve(&target.resource)?,
     };
     let mut target = target.clone();
     target.pin_scope(client);
-    let list = client.list(&target.query(&resource, true)).await?;
+    let mut list = client.list(&target.query(&resource, true)).await?;
+    if resource.is_helm_release() {
+        list = ReleaseIndex::from_secrets(list).latest();
+    }
     Ok(target.table(client, resource, list))
 }
 
@@ -126,7 +142,7 @@ pub struct KubeConfig {
     pub client: ClientConfig,
     /// The objects to show first.
     pub target: Target,
-    /// Refuses deletion and every use of kubectl on an object.
+    /// Refuses every change, and every use of kubectl on an object.
     pub read_only: bool,
 }
 
@@ -214,6 +230,10 @@ impl Engine for KubeEngine {
                     is_dirty = true;
                 }
                 change = next(&mut viewer.events) => is_dirty |= viewer.record_events(change, &cx),
+                sample = viewer.usage.next(viewer.client.as_ref(), &viewer.snapshot) => {
+                    viewer.update_usage(sample);
+                    is_dirty = true;
+                }
                 Some(Ok(result)) = viewer.discovery.join_next() => {
                     viewer.update_catalog(result, cx.now().wall);
                     is_dirty = true;
@@ -246,6 +266,9 @@ struct Viewer {
     /// The kind that `rows` watches.
     resource: Option<Arc<Resource>>,
     rows: Option<Watch<RawRow>>,
+    /// The revisions behind the rows, if those are Helm's releases.
+    releases: ReleaseIndex,
+    usage: UsagePoller,
     events: Option<Watch<Event>>,
     /// The scope of `tracker`; `None` after a change of context.
     event_scope: Option<Scope>,
@@ -260,6 +283,7 @@ impl Viewer {
         match command {
             Command::Show(target) => {
                 (self.snapshot.target, self.snapshot.table) = (target, None);
+                self.usage = UsagePoller::default();
                 if self.client.is_some() && self.watch().is_err() {
                     // The kind may have been defined since the last discovery.
                     self.discover(Duration::ZERO);
@@ -286,9 +310,9 @@ impl Viewer {
                 );
             }
             Command::Run(object, operation) => {
-                let client = self.authorize(&object, &operation);
+                let (client, catalog) = (self.authorize(&object, &operation), Arc::clone(&self.snapshot.catalog));
                 return cx.spawn(async move {
-                    reply.send(async { actions::run(&client?, &object, operation).await }.await);
+                    reply.send(async { actions::run(&client?, &catalog, &object, operation).await }.await);
                 });
             }
         }
@@ -334,6 +358,7 @@ impl Viewer {
 
     async fn connect(&mut self, now: Timestamp) {
         (self.client, self.rows, self.events, self.discovery) = (None, None, None, JoinSet::new());
+        self.usage = UsagePoller::default();
         let config = self.config.client.clone();
         let contexts = tokio::task::spawn_blocking(move || config.contexts()).await;
         self.snapshot.contexts = contexts.ok().and_then(Result::ok).unwrap_or_default();
@@ -381,7 +406,7 @@ impl Viewer {
         // Rows that are kept across a reconnect stay stale until they are replaced.
         snapshot.outage.take_if(|_| snapshot.table.is_none());
         self.rows = None;
-        let resource = snapshot.catalog.resolve(&snapshot.target.resource)?;
+        let resource = snapshot.target.resolve(&snapshot.catalog)?;
         self.rows = Some(client.watch(snapshot.target.query(&resource, true)));
         self.resource = Some(resource);
         Ok(())
@@ -419,15 +444,28 @@ impl Viewer {
         let (Some(client), Some(resource), snapshot) = (&self.client, &self.resource, &mut self.snapshot) else {
             return;
         };
+        let change = if resource.is_helm_release() {
+            self.releases.observe(change)
+        } else {
+            change
+        };
         match (change, &mut snapshot.table) {
             (WatchEvent::Replaced(list), table) => {
-                *table = Some(Arc::new(snapshot.target.table(client, Arc::clone(resource), list)));
+                let mut new = snapshot.target.table(client, Arc::clone(resource), list);
+                new.expect_usage(table.as_deref());
+                *table = Some(Arc::new(new));
                 snapshot.outage = None;
             }
             (WatchEvent::Applied(row), Some(table)) => Arc::make_mut(table).apply(&row, false),
             (WatchEvent::Deleted(row), Some(table)) => Arc::make_mut(table).apply(&row, true),
             (WatchEvent::Failed { error, retry_in }, _) => self.fail(error.into(), now, Some(retry_in)),
             (_, None) => {}
+        }
+    }
+
+    fn update_usage(&mut self, sample: Result<Sample, ClientError>) {
+        if let Some(table) = &mut self.snapshot.table {
+            Arc::make_mut(table).set_usage(sample);
         }
     }
 

@@ -10,9 +10,17 @@ use qd_kube_client::WatchEvent;
 use serde::Deserialize;
 
 use crate::{
+    Resource,
     age::parse_time,
     table::{Metadata, nullable},
 };
+
+impl Resource {
+    /// Returns whether its objects are the cluster's events, in either of their two APIs.
+    pub fn is_events(&self) -> bool {
+        self.name == "events" && matches!(&*self.group, "" | "events.k8s.io")
+    }
+}
 
 /// A `v1/Event`.
 #[derive(Debug, Clone, Default, Deserialize)]

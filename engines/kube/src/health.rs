@@ -28,6 +28,14 @@ pub(crate) fn judge(resource: &Resource, cell: &dyn Fn(&str) -> String, status: 
     if resource.is("pods") {
         return pod(&cell("status"), &cell("ready"));
     }
+    if resource.is_helm_release() {
+        return match &*cell("status") {
+            "deployed" => RowHealth::Ok,
+            "uninstalled" => Finished,
+            "failed" => Failing,
+            _ => Warning,
+        };
+    }
     let states = STATE_FIELDS.iter().map(|field| state(&cell(field)));
     let conditions = CONDITION_FIELDS.iter().map(|field| condition(&cell(field)));
     let stated = states.chain(conditions).fold(RowHealth::Ok, Ord::max);

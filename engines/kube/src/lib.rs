@@ -5,20 +5,35 @@
 
 mod actions;
 mod age;
+mod change;
 mod describe;
 mod discovery;
+mod drain;
 mod engine;
 mod events;
 mod health;
+mod helm;
+mod quantity;
+mod rollout;
+mod row;
+mod secret;
 mod table;
+mod usage;
 
 pub use actions::{LogMode, ObjectRef, Operation, Reply, Tool};
 pub use age::format_age;
+pub use change::{Change, ChangePlan};
 pub use describe::{Description, Fact};
 pub use discovery::{Catalog, Resource};
+pub use drain::{Drain, DrainedPod, EvictionState};
 pub use engine::{Command, KubeConfig, KubeEngine, Outage, Scope, Snapshot, Target, fetch_table};
 pub use events::Event;
-pub use table::{Column, ColumnType, Row, RowFields, RowHealth, Table};
+pub use helm::HELM_RELEASES;
+pub use rollout::Revision;
+pub use row::{Row, RowFields, RowHealth};
+pub use secret::SecretEntry;
+pub use table::{Column, ColumnType, Table};
+pub use usage::UsageState;
 
 /// A failure to show a kind or to act on an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

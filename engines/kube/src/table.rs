@@ -3,18 +3,21 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use qd_core::{
-    Fields, Filter, Schema, Timestamp, ValueRef,
+    Filter, Schema, Timestamp,
     crash_loop::{self, Instability},
     filter::{FieldType, TextSearch},
 };
-use qd_kube_client::{List, TableColumn};
+use qd_kube_client::{Error as ClientError, List, TableColumn};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::{
-    ObjectRef, Resource,
+    ObjectRef, Resource, Row, RowFields, RowHealth, UsageState,
     age::{self, format_age, parse_age},
     health,
+    helm::{self, Release},
+    row::Cell,
+    usage::{Measure, Sample, Usage},
 };
 
 /// The allowed difference between the server's age of an object and ours, for latency and clock skew.
@@ -44,13 +47,41 @@ pub(crate) struct RawRow {
     received: Timestamp,
 }
 
+impl RawRow {
+    pub(crate) fn new(cells: Vec<Value>, metadata: Metadata) -> RawRow {
+        RawRow {
+            cells,
+            object: RawObject {
+                metadata,
+                ..RawObject::default()
+            },
+            received: age::now(),
+        }
+    }
+}
+
+/// The object of a row. All fields but the metadata are unset unless the whole object was requested.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub(crate) struct RawObject {
     #[serde(deserialize_with = "nullable")]
     pub(crate) metadata: Metadata,
-    /// Null unless the whole object was requested.
     status: Value,
+    #[serde(rename = "data", deserialize_with = "helm::release_in")]
+    pub(crate) release: Option<Box<Release>>,
+    series: Option<Box<Value>>,
+    #[serde(alias = "deprecatedLastTimestamp")]
+    last_timestamp: Option<Box<Value>>,
+    event_time: Option<Box<Value>>,
+}
+
+impl RawObject {
+    /// Returns when an event last occurred.
+    fn last_seen(&self) -> Option<Timestamp> {
+        let in_series = self.series.as_ref().map(|series| &series["lastObservedTime"]);
+        let times = [in_series, self.last_timestamp.as_deref(), self.event_time.as_deref()];
+        times.into_iter().find_map(|time| age::parse_time(time?.as_str()?))
+    }
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -65,6 +96,8 @@ pub(crate) struct Metadata {
     #[serde(deserialize_with = "nullable")]
     pub(crate) resource_version: String,
     pub(crate) creation_timestamp: Option<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub(crate) generation: i64,
 }
 
 /// The meaning of a column's cells.
@@ -81,6 +114,12 @@ pub enum ColumnType {
     Restarts,
     /// A duration, which usually advances with time.
     Age,
+    /// CPU usage such as `250m`, whose value is in millicores.
+    Cpu,
+    /// Memory usage such as `64Mi`, whose value is in bytes.
+    Memory,
+    /// Usage as a share of a request or limit, such as `85%`.
+    Percent,
 }
 
 /// A column of a [`Table`].
@@ -94,11 +133,29 @@ pub struct Column {
     pub column_type: ColumnType,
     /// Whether kubectl shows it only with `-o wide`. Such columns come last.
     pub is_wide: bool,
-    /// The index among the server's cells; `None` for the namespace.
+    /// The index among the server's cells; `None` for the namespace and for usage.
     source: Option<usize>,
+    measure: Option<Measure>,
 }
 
 impl Column {
+    /// Returns whether it comes from the metrics API.
+    pub fn is_usage(&self) -> bool {
+        self.measure.is_some()
+    }
+
+    fn for_usage(&(title, measure): &(&str, Measure)) -> Column {
+        let column_type = measure.column_type();
+        Column {
+            title: title.to_owned(),
+            field: title.replace('/', "_"),
+            column_type,
+            is_wide: column_type == ColumnType::Percent,
+            source: None,
+            measure: Some(measure),
+        }
+    }
+
     /// Returns whether a custom kind prints a `health` of its own. Filters match both that and the [`RowHealth`].
     fn is_own_health(&self) -> bool {
         self.field == "health" && self.column_type == ColumnType::Text
@@ -124,101 +181,7 @@ impl Column {
             column_type,
             is_wide: definition.priority > 0,
             source,
-        }
-    }
-}
-
-/// How well an object is doing, judged by its cells.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum RowHealth {
-    /// No cell shows a problem.
-    Ok,
-    /// It has completed successfully.
-    Finished,
-    /// It is starting, terminating or not fully ready, or is a warning event.
-    Warning,
-    /// It has crashed, keeps crashing or cannot start, or is a workload with no ready pod.
-    Failing,
-}
-
-impl RowHealth {
-    /// Returns the value of the `health` field.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            RowHealth::Ok => "ok",
-            RowHealth::Finished => "finished",
-            RowHealth::Warning => "warning",
-            RowHealth::Failing => "failing",
-        }
-    }
-}
-
-#[derive(Debug, Clone)]
-struct Cell {
-    /// The part that does not change with time.
-    text: Box<str>,
-    /// The start of an age that is shown in place of the text, or after it if there is one.
-    since: Option<Timestamp>,
-    /// The text for filters, if it differs: all lines, of which `text` has the first, or both meanings of `health`.
-    whole: Option<Box<str>>,
-}
-
-impl Cell {
-    fn searched_text(&self) -> &str {
-        self.whole.as_deref().unwrap_or(&self.text)
-    }
-
-    fn max_len(&self) -> usize {
-        match self.since {
-            None => self.text.len(),
-            Some(_) if self.text.is_empty() => "2y364d".len(),
-            Some(_) => self.text.len() + " (9m59s ago)".len(),
-        }
-    }
-}
-
-/// One object of a [`Table`].
-#[derive(Debug)]
-pub struct Row {
-    /// `NAMESPACE/NAME`, which orders rows as the server does. The namespace may be empty.
-    pub key: Box<str>,
-    /// The object's UID; empty for kinds that the server computes.
-    pub uid: Box<str>,
-    /// The object's creation time.
-    pub created: Option<Timestamp>,
-    /// Its health.
-    pub health: RowHealth,
-    cells: Box<[Cell]>,
-    /// The time at which its restarts stop counting, and its health from then on.
-    recovery: Option<(Timestamp, RowHealth)>,
-}
-
-impl Row {
-    /// Returns the namespace, which is empty for a cluster-wide object.
-    pub fn namespace(&self) -> &str {
-        self.key.split_once('/').unwrap_or_default().0
-    }
-
-    /// Returns the object's name.
-    pub fn name(&self) -> &str {
-        self.key.split_once('/').unwrap_or_default().1
-    }
-
-    /// Returns a cell as kubectl would print it at `now`. It may contain control characters.
-    pub fn text(&self, column: usize, now: Timestamp) -> String {
-        match self.cells.get(column) {
-            Some(Cell {
-                text,
-                since: Some(since),
-                ..
-            }) if text.is_empty() => format_age(now.since(*since)),
-            Some(Cell {
-                text,
-                since: Some(since),
-                ..
-            }) => format!("{text} ({} ago)", format_age(now.since(*since))),
-            cell => cell.map(|cell| cell.text.to_string()).unwrap_or_default(),
+            measure: None,
         }
     }
 }
@@ -261,6 +224,9 @@ pub struct Table {
     /// The rows, ordered by key. Successive tables share the unchanged ones.
     pub rows: Vec<Arc<Row>>,
     counts: RowCounts,
+    usage_state: UsageState,
+    /// The last sample that succeeded; `None` while there are no usage columns.
+    sample: Option<Arc<Sample>>,
 }
 
 impl Table {
@@ -286,6 +252,8 @@ impl Table {
             },
             columns,
             rows: Vec::new(),
+            usage_state: UsageState::Unsupported,
+            sample: None,
         };
         table.rows = list
             .items
@@ -314,6 +282,82 @@ impl Table {
         }
     }
 
+    /// Returns whether the table has CPU and memory columns, and whether they are current.
+    pub fn usage_state(&self) -> &UsageState {
+        &self.usage_state
+    }
+
+    /// Returns a row's part of the last sample that succeeded.
+    pub(crate) fn usage(&self, row: &Row) -> Option<&Usage> {
+        self.sample.as_ref()?.get(&row.uid)
+    }
+
+    /// Marks a table of pods or nodes as one that is sampled. It takes over the usage of the table that it replaces.
+    pub(crate) fn expect_usage(&mut self, previous: Option<&Table>) {
+        if let Some(previous) = previous {
+            (self.usage_state, self.sample) = (previous.usage_state.clone(), previous.sample.clone());
+            self.fill_usage_cells();
+        } else if !Measure::columns(&self.resource).is_empty() {
+            self.usage_state = UsageState::Absent;
+        }
+    }
+
+    pub(crate) fn set_usage(&mut self, sample: Result<Sample, ClientError>) {
+        match sample {
+            Ok(sample) => (self.usage_state, self.sample) = (UsageState::Live, Some(Arc::new(sample))),
+            Err(error) => self.usage_state = UsageState::Failed(error),
+        }
+        self.fill_usage_cells();
+    }
+
+    fn usage_cell(&self, measure: Measure, uid: &str) -> Cell {
+        let sample = self.sample.as_ref().filter(|_| self.usage_state == UsageState::Live);
+        Cell::fixed(measure.text(sample.and_then(|sample| sample.get(uid))))
+    }
+
+    /// Adds the usage columns before the wide ones if they are missing, and replaces the rows whose usage has changed.
+    fn fill_usage_cells(&mut self) {
+        if self.sample.is_none() {
+            return;
+        }
+        let measures = Measure::columns(&self.resource);
+        let start = self
+            .columns
+            .iter()
+            .take_while(|column| !column.is_wide && !column.is_usage())
+            .count();
+        let old = start..start + self.columns.iter().filter(|column| column.is_usage()).count();
+        if old.is_empty() {
+            for (index, measure) in (start..).zip(measures) {
+                self.columns.insert(index, Column::for_usage(measure));
+                self.counts.by_len.insert(index, BTreeMap::new());
+            }
+        }
+        for index in 0..self.rows.len() {
+            let row = &self.rows[index];
+            let new = Vec::from_iter(measures.iter().map(|(_, measure)| self.usage_cell(*measure, &row.uid)));
+            if new
+                .iter()
+                .map(|cell| &cell.text)
+                .eq(row.cells[old.clone()].iter().map(|cell| &cell.text))
+            {
+                continue;
+            }
+            for (cells, change) in [(&row.cells[old.clone()], -1), (&new[..], 1)] {
+                for (histogram, cell) in self.counts.by_len[start..].iter_mut().zip(cells) {
+                    adjust(histogram, cell.max_len(), change);
+                }
+            }
+            let cells = [&row.cells[..start], &new[..], &row.cells[old.end..]].concat().into();
+            self.rows[index] = Arc::new(Row {
+                key: row.key.clone(),
+                uid: row.uid.clone(),
+                cells,
+                ..**row
+            });
+        }
+    }
+
     /// Returns the earliest time at which [`Table::recover`] changes a row.
     pub(crate) fn next_recovery(&self) -> Option<Timestamp> {
         self.rows.iter().filter_map(|row| Some(row.recovery?.0)).min()
@@ -327,12 +371,9 @@ impl Table {
             };
             self.counts.update(row, -1);
             *row = Arc::new(Row {
-                key: row.key.clone(),
-                uid: row.uid.clone(),
-                created: row.created,
                 health,
-                cells: row.cells.clone(),
                 recovery: None,
+                ..Row::clone(row)
             });
             self.counts.update(row, 1);
         }
@@ -375,6 +416,9 @@ impl Table {
         let is_job_running = !matches!(&*status, "" | "Complete");
         let health = health::judge(&self.resource, &source_text, &raw.object.status);
         let cell = |column: &Column| {
+            if let Some(measure) = column.measure {
+                return self.usage_cell(measure, &metadata.uid);
+            }
             let text = column
                 .source
                 .map_or_else(|| metadata.namespace.clone(), |index| cell_text(raw.cells.get(index)));
@@ -383,8 +427,13 @@ impl Table {
                 ColumnType::Restarts => text.trim_end_matches(" ago)").split_once(" (").unwrap_or_default(),
                 _ => ("", ""),
             };
-            let since =
-                parse_age(age).map(|age| start_of(age, raw.received, created.filter(|_| column.field == "age")));
+            let exact = || match &*column.field {
+                "age" => created,
+                "updated" if self.resource.is_helm_release() => created,
+                "last_seen" => raw.object.last_seen(),
+                _ => None,
+            };
+            let since = parse_age(age).map(|age| start_of(age, raw.received, exact()));
             Cell {
                 text: if since.is_some() { fixed } else { &text }.into(),
                 since,
@@ -409,6 +458,7 @@ impl Table {
             uid: metadata.uid.as_str().into(),
             created,
             health,
+            generation: metadata.generation,
             cells: self.columns.iter().map(cell).collect(),
             recovery: None,
         };
@@ -482,13 +532,20 @@ impl Table {
         } else {
             TextSearch::Never
         });
-        self.columns.iter().fold(common, |schema, column| {
+        // A filter may name the usage columns before the first sample adds them.
+        let is_awaited = self.usage_state != UsageState::Unsupported && self.sample.is_none();
+        let awaited = Measure::columns(&self.resource).iter().filter(|_| is_awaited);
+        let awaited = Vec::from_iter(awaited.map(Column::for_usage));
+        self.columns.iter().chain(&awaited).fold(common, |schema, column| {
             let (field_type, doc) = match column.column_type {
                 ColumnType::Text if column.field == "message" || column.is_own_health() => (FieldType::Text, ""),
                 ColumnType::Text => (FieldType::Keyword, ""),
                 ColumnType::Number | ColumnType::Restarts => (FieldType::Number, "a number"),
                 ColumnType::Ratio => (FieldType::Number, "a fraction from 0 to 1"),
                 ColumnType::Age => (FieldType::Duration, "a duration such as 5m"),
+                ColumnType::Cpu => (FieldType::Number, "millicores, without a unit"),
+                ColumnType::Memory => (FieldType::Bytes, "a size such as 500MiB"),
+                ColumnType::Percent => (FieldType::Number, "a percentage"),
             };
             schema.with(column.field.clone(), field_type, doc)
         })
@@ -503,12 +560,18 @@ impl Table {
         }
     }
 
-    /// Applies the terms, order and limit of `filter` to `rows` of this table.
+    /// Applies the terms, order and limit of `filter` to `rows` of this table. Events are newest first unless it has
+    /// an order.
     pub fn select(&self, rows: &mut Vec<Arc<Row>>, filter: &Filter, now: Timestamp) {
         let filter = filter.at(now);
         rows.retain(|row| filter.matches(&self.fields(row, now)));
-        if !filter.sort().is_empty() {
-            rows.sort_by(|a, b| filter.compare(&self.fields(a, now), &self.fields(b, now)));
+        let is_event_time = |column: &Column| self.resource.is_events() && column.field == "last_seen";
+        let time_column = self.columns.iter().position(is_event_time);
+        if !filter.sort().is_empty() || time_column.is_some() {
+            rows.sort_by(|a, b| match time_column.filter(|_| filter.sort().is_empty()) {
+                Some(index) => b.cells[index].since.cmp(&a.cells[index].since),
+                None => filter.compare(&self.fields(a, now), &self.fields(b, now)),
+            });
         }
         rows.truncate(
             filter
@@ -531,15 +594,15 @@ fn cell_text(value: Option<&Value>) -> String {
     }
 }
 
-/// Returns the start of an age that the server rounded down. `created` is exact, if it agrees with the server.
-fn start_of(age: Duration, received: Timestamp, created: Option<Timestamp>) -> Timestamp {
+/// Returns the start of an age that the server rounded down. `exact` is used if it agrees with the server.
+fn start_of(age: Duration, received: Timestamp, exact: Option<Timestamp>) -> Timestamp {
     let agrees = |created: &Timestamp| {
         let own = received.since(*created);
         parse_age(&format_age(own.saturating_sub(AGE_TOLERANCE))) <= Some(age)
             && age <= own + AGE_TOLERANCE
             && *created <= received
     };
-    created.filter(agrees).unwrap_or(received.before(age))
+    exact.filter(agrees).unwrap_or(received.before(age))
 }
 
 pub(crate) fn parse_ratio(text: &str) -> Option<f64> {
@@ -551,51 +614,4 @@ pub(crate) fn parse_ratio(text: &str) -> Option<f64> {
     } else {
         f64::from(part) / f64::from(whole)
     })
-}
-
-/// A [`Row`] as input for a filter.
-#[derive(Debug, Clone, Copy)]
-pub struct RowFields<'a> {
-    columns: &'a [Column],
-    row: &'a Row,
-    now: Timestamp,
-}
-
-impl Fields for RowFields<'_> {
-    fn field(&self, name: &str) -> Option<ValueRef<'_>> {
-        let Some((column, cell)) = self
-            .columns
-            .iter()
-            .zip(&self.row.cells)
-            .find(|(column, _)| column.field == name)
-        else {
-            return Some(ValueRef::Str(match name {
-                "name" => self.row.name(),
-                "namespace" => self.row.namespace(),
-                "health" => self.row.health.as_str(),
-                _ => return None,
-            }));
-        };
-        Some(match column.column_type {
-            ColumnType::Text => ValueRef::Str(cell.searched_text()),
-            ColumnType::Number | ColumnType::Restarts => ValueRef::Float(cell.text.parse().ok()?),
-            ColumnType::Ratio => ValueRef::Float(parse_ratio(&cell.text)?),
-            ColumnType::Age => ValueRef::Duration(
-                cell.since
-                    .map(|since| self.now.since(since))
-                    .or_else(|| parse_age(&cell.text))?,
-            ),
-        })
-    }
-
-    fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool {
-        self.row.cells.iter().any(|cell| found(cell.searched_text()))
-    }
-
-    fn time(&self) -> Option<Timestamp> {
-        match self.field("last_seen") {
-            Some(ValueRef::Duration(age)) => Some(self.now.before(age)),
-            _ => self.row.created,
-        }
-    }
 }

@@ -2,8 +2,9 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use qd_core::supervise::PendingReply;
 use qd_kit::{ActionSpec, Choice, Marks, PaneEvent, Prompt};
-use qd_kube::{Command, LogMode, ObjectRef, Operation, Reply, Scope, Target, Tool};
+use qd_kube::{Change, Command, Error, HELM_RELEASES, LogMode, ObjectRef, Operation, Reply, Scope, Target, Tool};
 use qd_mux::{OnExit, PaneSpec};
 use qd_os::text::escape_line;
 use qd_pane::{
@@ -11,11 +12,12 @@ use qd_pane::{
     view::{new_tab, pane_spec, refused},
 };
 
-use super::{Context, KubeView, OBJECTS, Position, delete, rows::Item};
+use super::{Context, KubeView, OBJECTS, Position, delete, drain::DrainProgress, rows::Item};
 
 const MAX_PENDING: usize = 16;
 const MAX_HISTORY: usize = 32;
 const NO_ROW: &str = "no row is selected";
+pub(super) const READ_ONLY: &str = "this pane is read-only";
 const FAILING: &str = "health:failing";
 
 #[derive(Clone)]
@@ -33,6 +35,10 @@ pub(crate) enum Action {
     CopyName,
     Reconnect,
     Login,
+    ShowReleases,
+    CloseSheet,
+    ShowDrain,
+    CancelDrain,
 }
 
 /// The subject of a prompt.
@@ -44,21 +50,35 @@ pub(crate) enum Question {
     Container(ObjectRef),
     DebugImage(ObjectRef),
     Ports(ObjectRef),
+    Replicas(ObjectRef),
+    Revision(ObjectRef),
+}
+
+/// A command whose reply has not arrived.
+pub(super) struct PendingCommand {
+    reply: PendingReply<Result<Reply, Error>>,
+    object: Option<ObjectRef>,
+    /// Names the pane that the reply opens, or is the message for its success.
+    label: String,
 }
 
 impl KubeView {
     pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        let mut all = if cx.tab() == OBJECTS {
+        let own = if let Some(sheet) = &self.sheet {
+            self.sheet_actions(sheet)
+        } else if cx.tab() == OBJECTS {
             self.object_actions(cx)
         } else {
             let pick = ActionSpec::new("Enter", "use the selected row", Action::Pick).hint("use");
             vec![pick.require(cx.selected().is_some(), NO_ROW)]
         };
-        let spec = ActionSpec::new;
+        let (mut all, spec) = (self.drain_actions(), ActionSpec::new);
+        all.extend(own);
         let ask = |keys, label, question| spec(keys, label, Action::Ask(question));
         all.extend([
             ask("K", "go to a kind by name\u{2026}", Question::Kind).hint("kind"),
             ask("g n", "go to a namespace by name\u{2026}", Question::Namespace).short("namespace"),
+            spec("g h", "list the Helm releases", Action::ShowReleases).short("Helm releases"),
             ask("=", "select by labels\u{2026}", Question::Selector),
             spec("r", "refresh: read the kubeconfig and reconnect", Action::Reconnect),
             spec("I", "log in through kubectl in a terminal", Action::Login),
@@ -71,7 +91,7 @@ impl KubeView {
             ActionSpec::new("F", "show only failing objects, or all", Action::ShowFailing),
             ActionSpec::new("S", "sort by the next column", Action::Sort),
         ];
-        let Some((object, _)) = self.selected_object(cx) else {
+        let Some((object, row)) = self.selected_object(cx) else {
             return of_table.into();
         };
         let mut all = Vec::new();
@@ -81,7 +101,8 @@ impl KubeView {
         let ask =
             |keys, label, question: fn(ObjectRef) -> Question| spec(keys, label, Action::Ask(question(object.clone())));
         let (is_pod, has_pods) = (resource.is("pods"), resource.has_pods());
-        if has_pods && !cx.is_detail_open() {
+        let is_release = resource.is_helm_release();
+        if (has_pods || is_release) && !cx.is_detail_open() {
             all.push(spec("Enter", "show its pods", run(Operation::FindPods)).hint("pods"));
         }
         let logs = |keys, label, mode| {
@@ -95,6 +116,8 @@ impl KubeView {
             logs("P", "open the logs from before the last restart", LogMode::Previous),
             logs("L", "open the merged logs of all containers", LogMode::AllContainers),
         ]);
+        let own = self.kind_actions(&object, &row);
+        all.extend(own.into_iter().map(|spec| spec.on_selected_row(marks)));
         let can_forward = is_pod || has_pods && resource.is_namespaced;
         let kubectl = |keys, label, tool| spec(keys, label, run(Operation::Kubectl(tool)));
         let on_pod = |spec: ActionSpec<Action>| spec.require(is_pod, "not a pod");
@@ -120,7 +143,8 @@ impl KubeView {
             .into_iter()
             .map(|spec| spec.on_selected_row(marks))
             .chain([delete]);
-        all.extend(changes.map(|spec| spec.require(!self.is_read_only, "this pane is read-only")));
+        let changes = changes.map(|spec| spec.require(!is_release, "use helm to change a release"));
+        all.extend(changes.map(|spec| spec.require(!self.is_read_only, READ_ONLY)));
         all.push(spec("y", "copy the name", Action::CopyName).on_marked_rows(marks));
         all.push(spec("Space", "mark or unmark the row", Action::Mark));
         all.extend(of_table);
@@ -200,6 +224,13 @@ impl KubeView {
                 cx.emit(PaneEvent::Clipboard(name.into_bytes()));
             }
             Action::Reconnect => self.send(Command::Reconnect, String::new())?,
+            Action::ShowReleases => self.show_kind(HELM_RELEASES.to_owned(), cx)?,
+            Action::CloseSheet => self.close_sheet(cx),
+            Action::ShowDrain => self.show_drain(cx),
+            Action::CancelDrain => {
+                self.update_drain();
+                self.drain.iter_mut().for_each(DrainProgress::cancel);
+            }
             Action::Login => self.send(Command::Login, "login".to_owned())?,
         }
         Ok(())
@@ -218,6 +249,12 @@ impl KubeView {
             Question::DebugImage(_) => {
                 Prompt::new("image: ", "busybox", "adds a container that stays in the pod's spec")
             }
+            Question::Replicas(_) => Prompt::new("replicas: ", "", "the new number of replicas"),
+            Question::Revision(_) => Prompt::new(
+                "revision: ",
+                "",
+                "a number from the history (default: the previous one)",
+            ),
             Question::Ports(_) => Prompt::new("ports: ", "", "for example 8080, or 8000:80 for a different local port"),
         }
     }
@@ -226,7 +263,18 @@ impl KubeView {
         let is_port = |word: &str| {
             word.split(':').count() <= 2 && word.chars().all(|c| c.is_ascii_alphanumeric() || ":-".contains(c))
         };
+        let plan = |object: &ObjectRef, change| Action::Run(object.clone(), Operation::Plan(change));
         let (object, tool) = match question {
+            Question::Replicas(object) => {
+                let replicas = text.parse::<i32>().ok().and_then(|count| count.try_into().ok());
+                let replicas = replicas.ok_or("invalid number of replicas: expected 0-2147483647")?;
+                return self.run_action(plan(object, Change::Scale(replicas)), cx);
+            }
+            Question::Revision(object) => {
+                let number = (!text.is_empty()).then(|| text.parse()).transpose();
+                let number = number.map_err(|_| "invalid revision: expected a number")?;
+                return self.run_action(plan(object, Change::Undo(number)), cx);
+            }
             Question::Selector => {
                 let mut target = self.snapshot.target.clone();
                 text.clone_into(&mut target.selector);
@@ -252,7 +300,10 @@ impl KubeView {
     pub(super) fn completions(&self, question: &Question, text: &str) -> Vec<Choice> {
         let catalog = &self.snapshot.catalog;
         let names = match question {
-            Question::Kind => catalog.resources.iter().map(|resource| resource.full_name()).collect(),
+            Question::Kind => {
+                let served = catalog.resources.iter().map(|resource| resource.full_name());
+                served.chain([HELM_RELEASES.to_owned()]).collect()
+            }
             Question::Namespace => catalog.namespaces.clone().unwrap_or_default(),
             _ => Vec::new(),
         };
@@ -291,6 +342,7 @@ impl KubeView {
     /// Shows other objects, and remembers the current ones for Esc.
     pub(super) fn show(&mut self, target: Target, cx: &mut Context) -> Result<(), Refused> {
         cx.show_tab(OBJECTS);
+        self.close_sheet(cx);
         if target != self.snapshot.target {
             self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
             let key = cx.selected_row().map(|row| row.key.clone());
@@ -304,23 +356,27 @@ impl KubeView {
         Ok(())
     }
 
-    /// Sends a command. `label` names the pane that its reply opens, or is the message for its success.
     fn send(&mut self, command: Command, label: String) -> Result<(), Refused> {
         if self.pending.len() >= MAX_PENDING {
             return Err("too many requests are waiting for the server".into());
         }
-        self.pending.push((self.handle.request(command)?, label));
+        let object = match &command {
+            Command::Run(object, _) => Some(object.clone()),
+            _ => None,
+        };
+        let reply = self.handle.request(command)?;
+        self.pending.push(PendingCommand { reply, object, label });
         Ok(())
     }
 
     pub(super) fn collect_replies(&mut self, cx: &mut Context) {
-        for (mut pending, label) in std::mem::take(&mut self.pending) {
-            let result = match pending.try_take() {
+        for mut pending in std::mem::take(&mut self.pending) {
+            let result = match pending.reply.try_take() {
                 None => {
-                    self.pending.push((pending, label));
+                    self.pending.push(pending);
                     continue;
                 }
-                Some(Ok(Ok(reply))) => self.use_reply(reply, label, cx),
+                Some(Ok(Ok(reply))) => self.use_reply(reply, pending, cx),
                 Some(Ok(Err(error))) => Err(refused(error)),
                 Some(Err(error)) => Err(refused(error)),
             };
@@ -328,7 +384,8 @@ impl KubeView {
         }
     }
 
-    fn use_reply(&mut self, reply: Reply, label: String, cx: &mut Context) -> Result<(), Refused> {
+    fn use_reply(&mut self, reply: Reply, command: PendingCommand, cx: &mut Context) -> Result<(), Refused> {
+        let PendingCommand { object, label, .. } = command;
         let spec = match reply {
             Reply::Target(target) => return self.show(target, cx),
             Reply::LogPaths(paths) => pane_spec("logs", &[("path", &paths.join("\n"))]),
@@ -337,7 +394,10 @@ impl KubeView {
                 on_exit: OnExit::Hold,
                 ..PaneSpec::default()
             },
-            _ => {
+            reply => {
+                if let Some(object) = object {
+                    return self.use_operation_reply(reply, object, cx);
+                }
                 if !label.is_empty() {
                     cx.info(label);
                 }

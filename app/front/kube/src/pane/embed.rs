@@ -14,9 +14,9 @@ impl KubeView {
         (client, self.chosen_scope())
     }
 
-    /// Returns whether a prompt, question, menu or page has the keys, or the details are open and use Tab.
+    /// Returns whether a prompt, question, menu or page has the keys, or details or a sheet are open.
     pub(crate) fn has_keys(pane: &KubePane) -> bool {
-        pane.cx.has_dialog() || pane.cx.is_detail_open()
+        pane.cx.has_dialog() || pane.cx.is_detail_open() || pane.view.sheet.is_some()
     }
 
     /// Shows the kind `resource`, such as `pods` or `deployments.apps`, and selects an object. `namespace` is empty for

@@ -3,28 +3,36 @@
 mod actions;
 mod delete;
 mod detail;
+mod drain;
 mod embed;
+mod operate;
 mod rows;
+mod sheet;
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::Cell, sync::Arc, time::Duration};
 
 use qd_core::{Handle, Policy, supervise::PendingReply};
 use qd_kit::{
-    ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, RowSource, Tab, View, format,
-    line,
+    ActionSpec, Canvas, Choice, Cursor, Detail, Field, FieldKind, FilterPrompt, Focus, InputError, Line, Row,
+    RowSource, Scroll, Tab, TableAreas, View, format, line,
 };
-use qd_kube::{Command, Error, KubeConfig, KubeEngine, ObjectRef, Outage, Reply, RowHealth, Scope, Snapshot, Target};
+use qd_kube::{
+    Command, Error, KubeConfig, KubeEngine, ObjectRef, Outage, Reply, RowHealth, Scope, Snapshot, Target, UsageState,
+};
 use qd_kube_client::{ClientConfig, Error as ClientError};
 use qd_mux::PaneSpec;
 use qd_pane::{
     Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option,
     view::{EngineGuard, no_match_text, refused},
 };
+use qd_tty::{Rect, Size};
 use qd_ui::Role;
 
-use actions::Action;
+use actions::{Action, PendingCommand};
 use detail::DetailLoader;
+use drain::DrainProgress;
 use rows::{Item, ObjectList};
+use sheet::{Sheet, SheetKind};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("kube", "the pods and other resources of a Kubernetes cluster", open);
@@ -56,7 +64,7 @@ pub(crate) const KIND: PaneKind = {
             Field::new(
                 "read-only",
                 FieldKind::Choice(&["false", "true"]),
-                "Refuse delete, edit, shell, debug and port-forward",
+                "Refuse every change, shell and port-forward",
             ),
         ],
     }];
@@ -67,6 +75,9 @@ pub(crate) const KIND: PaneKind = {
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which ages and countdowns are redrawn.
 const TICK: Duration = Duration::from_secs(1);
+
+/// From this width, the kit draws the details beside the table, which keeps this percentage.
+const SIDE_BY_SIDE: (u16, u32) = (140, 45);
 
 const OBJECTS: usize = 0;
 const KINDS: usize = 1;
@@ -95,7 +106,13 @@ pub(crate) struct KubeView {
     history: Vec<Position>,
     /// The reply to a change of the table. Snapshots are ignored until it arrives.
     switching: Option<PendingReply<Result<Reply, Error>>>,
-    pending: Vec<(PendingReply<Result<Reply, Error>>, String)>,
+    pending: Vec<PendingCommand>,
+    /// Replaces the table of objects, whose tab then has no columns.
+    sheet: Option<Sheet>,
+    /// Whether the kit's copy of the last screen may hold a Secret's values.
+    has_drawn_secret: Cell<bool>,
+    drain: Option<DrainProgress>,
+    width: u16,
     deletions: delete::Deletions,
     /// The tab at the last change of the selection.
     last_tab: usize,
@@ -152,6 +169,10 @@ pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Resu
         history: Vec::new(),
         switching: None,
         pending: Vec::new(),
+        sheet: None,
+        has_drawn_secret: Cell::new(false),
+        drain: None,
+        width: 0,
         deletions: delete::Deletions::default(),
         last_tab: OBJECTS,
         version: 0,
@@ -191,6 +212,7 @@ impl KubeView {
     fn switch(&mut self, command: Command, cx: &mut Context) -> Result<(), Refused> {
         self.switching = Some(self.handle.request(command)?);
         self.list = ObjectList::default();
+        self.close_sheet(cx);
         cx.show_tab(OBJECTS);
         cx.reset_table();
         cx.close_detail();
@@ -208,8 +230,27 @@ impl KubeView {
             let _always_valid = list.set_filter("");
         }
         list.sync();
-        self.tabs[OBJECTS].set_columns(list.columns());
         self.version += u64::from(new.table.is_none() || is_first || !Arc::ptr_eq(&old.catalog, &new.catalog));
+    }
+
+    fn fit_columns(&mut self, cx: &Context) {
+        let is_split = cx.is_detail_open() && self.width >= SIDE_BY_SIDE.0;
+        let width = u32::from(self.width) * if is_split { SIDE_BY_SIDE.1 } else { 100 } / 100;
+        let columns = self.list.fit_columns(width as u16);
+        self.tabs[OBJECTS].set_columns(if self.sheet.is_some() { Vec::new() } else { columns });
+    }
+
+    /// Returns why there are no CPU and memory figures, unless the cluster has none and the user has not asked.
+    fn usage_note(&self) -> Option<String> {
+        let filter = &self.list.filter_text;
+        let mut words = filter.split(|c: char| !c.is_ascii_alphanumeric());
+        let is_wanted = words.any(|word| matches!(word, "cpu" | "mem"));
+        match self.list.table.as_ref()?.usage_state() {
+            UsageState::Failed(ClientError::Forbidden(_)) => Some("no permission for metrics".to_owned()),
+            UsageState::Failed(error) => Some(format!("no metrics: {error}")),
+            UsageState::Absent if is_wanted => Some("no metrics from metrics.k8s.io".to_owned()),
+            _ => None,
+        }
     }
 
     fn empty_objects_text(&self) -> String {
@@ -293,12 +334,21 @@ impl View for KubeView {
             self.list.sync();
         }
         self.selection_changed(cx);
-        if !self.list.shown().is_empty() || !self.list.filter_text.is_empty() || self.snapshot.outage.is_some() {
+        self.update_drain();
+        self.fit_columns(cx);
+        if self.drain.is_some()
+            || !self.list.shown().is_empty()
+            || !self.list.filter_text.is_empty()
+            || self.snapshot.outage.is_some()
+        {
             cx.redraw_in(TICK);
         }
     }
 
     fn selection_changed(&mut self, cx: &mut Context) {
+        if cx.tab() != OBJECTS && self.sheet.is_some() {
+            self.close_sheet(cx);
+        }
         if let Some((object, row)) = self.selected_object(cx).filter(|_| cx.is_detail_open()) {
             self.details.update(&self.handle, object, &row);
         }
@@ -308,6 +358,9 @@ impl View for KubeView {
     }
 
     fn back(&mut self, cx: &mut Context) -> bool {
+        if self.drain.take_if(|drain| !drain.is_running()).is_some() {
+            return true;
+        }
         if cx.tab() != OBJECTS || !self.list.filter_text.is_empty() {
             return false;
         }
@@ -365,7 +418,7 @@ impl View for KubeView {
     }
 
     fn filter(&self, tab: usize) -> Option<String> {
-        (tab == OBJECTS).then(|| self.list.filter_text.clone())
+        (tab == OBJECTS && self.sheet.is_none()).then(|| self.list.filter_text.clone())
     }
 
     fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
@@ -411,7 +464,7 @@ impl View for KubeView {
     fn summary(&self, cx: &Context) -> Option<Line> {
         let (snapshot, catalog) = (&self.snapshot, &self.snapshot.catalog);
         Some(match (cx.tab(), &self.list.table) {
-            (OBJECTS, Some(table)) => {
+            (OBJECTS, Some(table)) if self.sheet.is_none() => {
                 let resource = &table.resource;
                 let noun = if table.rows.len() == 1 {
                     resource.kind.to_lowercase()
@@ -435,6 +488,7 @@ impl View for KubeView {
                 if snapshot.lacks_events {
                     summary.push((" \u{b7} no permission for events".to_owned(), Role::TextDim));
                 }
+                summary.extend(self.usage_note().map(|note| (format!(" \u{b7} {note}"), Role::TextDim)));
                 summary
             }
             (KINDS, _) if !catalog.failed_groups.is_empty() => line(
@@ -449,14 +503,44 @@ impl View for KubeView {
     }
 
     fn banners(&self) -> Vec<Line> {
+        let mut banners = Vec::from_iter(self.drain.as_ref().map(DrainProgress::banner));
         let Some(outage) = self.snapshot.outage.as_ref().filter(|_| self.snapshot.table.is_some()) else {
-            return Vec::new();
+            return banners;
         };
         let age = qd_kube::format_age(self.list.now.since(outage.since));
-        vec![
+        banners.extend([
             line(format!("stale for {age} \u{b7} {}", advice(outage)), Role::TextWarn),
             line(outage.error.to_string(), Role::TextError),
-        ]
+        ]);
+        banners
+    }
+
+    fn draw_around_table(&self, _: &mut Canvas<'_>, _: Rect, _: &Context) -> Option<TableAreas> {
+        // Every draw of a table or sheet starts here.
+        self.has_drawn_secret
+            .set(self.sheet.as_ref().is_some_and(|sheet| sheet.kind == SheetKind::Secret));
+        None
+    }
+
+    fn draw_body(&mut self, canvas: &mut Canvas<'_>, area: Rect, focus: Focus, _: &mut Context) -> Cursor {
+        self.sheet.as_mut()?.draw(canvas, area, focus);
+        None
+    }
+
+    fn scroll_body(&mut self, scroll: Scroll, _: &mut Context) {
+        if let Some(sheet) = &mut self.sheet {
+            sheet.view.scroll(scroll);
+        }
+    }
+
+    fn cancel(&mut self, _: &Action, cx: &mut Context) {
+        if self
+            .sheet
+            .as_ref()
+            .is_some_and(|sheet| sheet.kind == SheetKind::DrainPlan)
+        {
+            self.close_sheet(cx);
+        }
     }
 
     fn submit(&mut self, action: &Action, text: &str, cx: &mut Context) -> Result<(), InputError> {
@@ -472,4 +556,20 @@ impl View for KubeView {
     }
 }
 
-impl SessionHooks for KubeView {}
+impl SessionHooks for KubeView {
+    fn resize(&mut self, size: Size) {
+        self.width = size.cols;
+    }
+
+    /// Keeps a Secret's values out of dumps, previews and screen events.
+    fn text(&self, _: bool, _: &Context) -> Option<String> {
+        self.has_drawn_secret
+            .get()
+            .then(|| sheet::SECRET_PLACEHOLDER.to_owned())
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        let drain = self.drain.as_ref().filter(|drain| drain.is_running())?;
+        Some(format!("the drain of {} would be cancelled", drain.node.label()))
+    }
+}

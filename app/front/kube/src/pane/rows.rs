@@ -4,13 +4,19 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use qd_core::{Filter, Schema, Timestamp, filter::FieldType};
 use qd_kit::{Column, InputError, Row, RowSource};
-use qd_kube::{ColumnType, RowHealth, Scope, Snapshot, Table};
+use qd_kube::{ColumnType, HELM_RELEASES, RowHealth, Scope, Snapshot, Table};
 use qd_ui::Role;
 
 /// The widths to which long names and other texts are cut before a column is dropped.
 const MIN_NAME_WIDTH: u16 = 20;
 const MIN_NAMESPACE_WIDTH: u16 = 11;
 const MAX_COLUMN_WIDTH: usize = 200;
+/// The width to which names are cut to make room for CPU and memory.
+const NAME_WIDTH_BESIDE_USAGE: u16 = 28;
+/// The columns before the first cell.
+const GUTTER: u16 = 2;
+/// The share of a limit or of a node's resources, in percent, from which usage is highlighted.
+const HIGH_USAGE: f64 = 90.0;
 
 pub(super) const NO_COLUMNS: &[Column] = &[Column::new("", 20, FieldType::Text, "")];
 pub(super) const KIND_COLUMNS: &[Column] = &[
@@ -45,6 +51,8 @@ pub(super) struct ObjectList {
     pub(super) marked: BTreeMap<Box<str>, Arc<qd_kube::Row>>,
     pub(super) now: Timestamp,
     pub(super) is_stale: bool,
+    /// The index of the column of names, and the characters that fit into it.
+    name_cut: Option<(usize, usize)>,
 }
 
 impl ObjectList {
@@ -80,12 +88,13 @@ impl ObjectList {
         let Some(table) = &self.table else { return };
         let order = self.sort_column.and_then(|index| {
             let column = table.columns.get(index)?;
-            let is_count = matches!(column.column_type, ColumnType::Number | ColumnType::Restarts);
+            let is_count = matches!(column.column_type, ColumnType::Number | ColumnType::Restarts) || column.is_usage();
             let text = format!("sort:{}{}", if is_count { "-" } else { "" }, column.field);
             Filter::new(&text, &table.schema(), &qd_kit::now()).ok()
         });
+        // Events have an order even without a filter.
         let filters = [&self.filter].into_iter().chain(&order);
-        for filter in filters.filter(|filter| !filter.is_empty()) {
+        for filter in filters.filter(|filter| !filter.is_empty() || table.resource.is_events()) {
             let rows = self.selection.get_or_insert_with(|| table.rows.clone());
             table.select(rows, filter, self.now);
         }
@@ -96,30 +105,72 @@ impl ObjectList {
         });
     }
 
-    /// Returns columns that fit their cells. kubectl's wide ones appear only when nothing else has to be cut.
-    pub(super) fn columns(&self) -> Vec<Column> {
+    /// Returns columns that fit their cells, for a table of `width` columns. kubectl's wide ones appear only when
+    /// nothing else has to be cut.
+    pub(super) fn fit_columns(&mut self, width: u16) -> Vec<Column> {
+        self.name_cut = None;
         let Some(table) = self.table.as_ref().filter(|table| !table.columns.is_empty()) else {
             return NO_COLUMNS.to_vec();
         };
-        let mut used = 2_u16;
-        let column = |(index, column): (usize, &qd_kube::Column)| {
+        let name_field = if table.resource.is_events() { "object" } else { "name" };
+        let name_index = table.columns.iter().position(|column| column.field == name_field);
+        let (mut used, mut spare, mut name_excess) = (GUTTER, width.saturating_sub(GUTTER), 0);
+        // The growth that the other visible columns can use, and the number of those that can use any.
+        let (mut growth, mut growing) = (0_u16, 0);
+        let (mut columns, mut name_range) = (Vec::new(), (0, 0));
+        for (index, column) in table.columns.iter().enumerate() {
             let longest = table.max_len(index).max(column.title.len());
             let full = longest.min(MAX_COLUMN_WIDTH) as u16 + 2;
             let least = if column.field == "namespace" {
                 MIN_NAMESPACE_WIDTH
             } else {
                 MIN_NAME_WIDTH
-            };
-            let fitted = Column::named(column.title.clone(), least.min(full - 1)).up_to(full);
-            used = used.saturating_add(full);
-            if column.is_wide {
-                fitted.from_table_width(used)
-            } else {
-                fitted
             }
-        };
-        table.columns.iter().enumerate().map(column).collect()
+            .min(full - 1);
+            used = used.saturating_add(full);
+            let threshold = match column {
+                _ if column.is_wide => used,
+                _ if column.is_usage() => used - name_excess,
+                _ => 0,
+            };
+            if width >= threshold || self.sort_column == Some(index) {
+                spare = spare.saturating_sub(least);
+                if Some(index) != name_index && full > least + 1 {
+                    (growth, growing) = (growth.saturating_add(full - least), growing + 1);
+                }
+            }
+            if Some(index) == name_index {
+                (name_range, name_excess) = ((least, full), full.saturating_sub(NAME_WIDTH_BESIDE_USAGE));
+            }
+            columns.push(
+                Column::named(column.title.clone(), least)
+                    .up_to(full)
+                    .from_table_width(threshold),
+            );
+        }
+        // The name's width is fixed here, because `row` must know it to cut the middle.
+        if let Some(index) = name_index.filter(|index| !table.columns[*index].is_wide) {
+            let share = (spare / (growing + 1)).max(spare.saturating_sub(growth));
+            let fitted = name_range.1.min(name_range.0 + share);
+            columns[index] = Column::named(table.columns[index].title.clone(), fitted)
+                .up_to(fitted)
+                .keep_end();
+            self.name_cut = Some((index, usize::from(fitted - 1)));
+        }
+        columns
     }
+}
+
+/// Shortens a name in its middle. Its start names the workload, and its end distinguishes the replicas.
+fn cut_middle(name: &str, width: usize) -> Option<String> {
+    let length = Some(name.chars().count()).filter(|length| *length > width)?;
+    let tail = width.saturating_sub(1) / 2;
+    let head = name.chars().take(width.saturating_sub(tail + 1));
+    Some(
+        head.chain(['\u{2026}'])
+            .chain(name.chars().skip(length - tail))
+            .collect(),
+    )
 }
 
 impl RowSource<Item> for ObjectList {
@@ -139,8 +190,21 @@ impl RowSource<Item> for ObjectList {
         let mut row = Row::new(&*object.key, Item::Object(Arc::clone(object))).role(role);
         row.time = qd_core::Fields::time(&table.fields(object, self.now));
         row.is_marked = self.marked.contains_key(&object.key);
-        let cells = (0..table.columns.len()).map(|column| object.text(column, self.now));
-        let row = cells.fold(row, |row, text| row.cell(text, qd_core::Value::Null));
+        for (index, column) in table.columns.iter().enumerate() {
+            let text = object.text(index, self.now);
+            let is_of_limit = column.column_type == ColumnType::Percent && !column.field.ends_with("_req");
+            let is_high = is_of_limit
+                && text
+                    .trim_end_matches('%')
+                    .parse()
+                    .is_ok_and(|share: f64| share >= HIGH_USAGE);
+            let cut =
+                (self.name_cut.filter(|(name, _)| *name == index)).and_then(|(_, width)| cut_middle(&text, width));
+            row = row.cell(cut.unwrap_or(text), qd_core::Value::Null);
+            if is_high && role == Role::Text {
+                row = row.accent(Role::TextWarn);
+            }
+        }
         Some(Cow::Owned(row))
     }
 
@@ -162,7 +226,14 @@ pub(super) fn kinds(snapshot: &Snapshot) -> Vec<Row<Item>> {
             .text(&resource.group)
             .text(if resource.is_namespaced { "namespace" } else { "cluster" })
     });
-    rows.collect()
+    let releases = (!snapshot.catalog.resources.is_empty()).then(|| {
+        let row = Row::new(HELM_RELEASES, Item::Kind(HELM_RELEASES.to_owned()));
+        row.text(HELM_RELEASES)
+            .text("")
+            .text("(Helm releases)")
+            .text("namespace")
+    });
+    rows.chain(releases).collect()
 }
 
 fn choice(name: &str, item: Item, is_active: bool) -> Row<Item> {
