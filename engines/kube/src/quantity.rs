@@ -147,3 +147,64 @@ impl PodResources {
         select(&self.resources).or(total).plus(self.overhead)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn quantities_are_parsed_and_rounded_as_kubectl_does() {
+        for (text, cpu) in [
+            ("250m", "250m"),
+            ("1.5", "1500m"),
+            ("1n", "1m"),
+            ("7000u", "7m"),
+            ("1e-1", "100m"),
+        ] {
+            assert_eq!(parse_quantity(text).map(format_cpu).as_deref(), Some(cpu), "{text}");
+        }
+        for (text, memory) in [
+            ("1Gi", "1024Mi"),
+            ("1G", "953Mi"),
+            ("2047Ki", "1Mi"),
+            ("129e6", "123Mi"),
+            ("0", "0Mi"),
+        ] {
+            assert_eq!(
+                parse_quantity(text).map(format_memory).as_deref(),
+                Some(memory),
+                "{text}"
+            );
+        }
+        assert_eq!(parse_quantity("2E"), Some(2e18));
+        for text in ["", "Mi", "1i", "1K", "1mi", "1MB", "-1", "inf", "1e999"] {
+            assert_eq!(parse_quantity(text), None, "{text}");
+        }
+        assert_eq!(format_share(Some(0.29), Some(1.0)).as_deref(), Some("29%"));
+        assert_eq!(format_share(Some(1.0), Some(0.0)), None);
+    }
+
+    #[test]
+    fn init_containers_count_for_the_scheduler_and_sidecars_always() {
+        let resources = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": cpu}});
+        let mut spec = json!({
+            "initContainers": [{"resources": resources("1"), "restartPolicy": "Always"}, {"resources": resources("8")}],
+            "containers": [{"resources": resources("2")}, {"resources": {"requests": {"cpu": "4"}}}],
+            "overhead": {"cpu": "16"},
+        });
+        let totals = |spec: &serde_json::Value| {
+            let pod = PodResources::deserialize(spec).unwrap();
+            let Requirements { requests, limits } = pod.while_running();
+            [
+                requests.cpu,
+                limits.cpu,
+                pod.reserved(|resources| resources.requests).cpu,
+            ]
+        };
+        assert_eq!(totals(&spec), [Some(7.0), None, Some(25.0)]);
+        spec["resources"] = resources("32");
+        assert_eq!(totals(&spec), [Some(32.0), Some(32.0), Some(48.0)]);
+    }
+}

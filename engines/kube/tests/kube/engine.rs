@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use crate::server::{DEADLINE, Response, Server, ok, status};
 
-fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     RealClock::new().now().wall
 }
 
 /// Returns a table whose rows have the UID `uid-NAME`.
-fn table(columns: &[&str], rows: &[&[&str]]) -> Response {
+pub(crate) fn table(columns: &[&str], rows: &[&[&str]]) -> Response {
     let row = |cells: &&[&str]| {
         let metadata = json!({"name": cells[0], "namespace": "shop", "uid": format!("uid-{}", cells[0])});
         json!({"cells": cells, "object": {"metadata": metadata}})
@@ -44,14 +44,14 @@ fn add_discovery(server: &Server) {
     server.route("/apis/apps/v1 ", [resources("deployments", "Deployment", "deploy")]);
 }
 
-fn target(resource: &str) -> Target {
+pub(crate) fn target(resource: &str) -> Target {
     Target {
         resource: resource.to_owned(),
         ..Target::default()
     }
 }
 
-fn start(server: &Server, resource: &str, read_only: bool) -> (Supervisor, EngineHandle<KubeEngine>) {
+pub(crate) fn start(server: &Server, resource: &str, read_only: bool) -> (Supervisor, EngineHandle<KubeEngine>) {
     let supervisor = Supervisor::new(tokio::runtime::Handle::current(), Arc::new(RealClock::new()));
     let config = KubeConfig {
         client: server.config(),
@@ -64,7 +64,7 @@ fn start(server: &Server, resource: &str, read_only: bool) -> (Supervisor, Engin
     (supervisor, engine)
 }
 
-async fn until<T>(engine: &EngineHandle<KubeEngine>, condition: impl Fn(&Snapshot) -> Option<T>) -> T {
+pub(crate) async fn until<T>(engine: &EngineHandle<KubeEngine>, condition: impl Fn(&Snapshot) -> Option<T>) -> T {
     let deadline = tokio::time::Instant::now() + DEADLINE;
     loop {
         if let Some(value) = condition(&engine.snapshot()) {
@@ -79,7 +79,11 @@ async fn until<T>(engine: &EngineHandle<KubeEngine>, condition: impl Fn(&Snapsho
     }
 }
 
-async fn run(engine: &EngineHandle<KubeEngine>, table: &Table, operation: Operation) -> Result<Reply, Error> {
+pub(crate) async fn run(
+    engine: &EngineHandle<KubeEngine>,
+    table: &Table,
+    operation: Operation,
+) -> Result<Reply, Error> {
     engine
         .ask(Command::Run(table.object(&table.rows[0]), operation))
         .await

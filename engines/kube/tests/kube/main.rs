@@ -6,4 +6,5 @@ mod client;
 mod engine;
 mod health;
 mod logs;
+mod operations;
 mod server;

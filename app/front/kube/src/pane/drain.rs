@@ -85,6 +85,11 @@ impl DrainProgress {
         self.running.is_some()
     }
 
+    /// Returns whether it still evicts pods. A hidden pane is not updated, so this asks the engine.
+    pub(super) fn is_evicting(&self) -> bool {
+        self.running.as_ref().is_some_and(Drain::is_running)
+    }
+
     /// Reads the pods' states. Returns whether they changed.
     pub(super) fn update(&mut self) -> bool {
         let Some(drain) = &self.running else { return false };

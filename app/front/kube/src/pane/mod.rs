@@ -569,7 +569,7 @@ impl SessionHooks for KubeView {
     }
 
     fn upgrade_blocker(&self) -> Option<String> {
-        let drain = self.drain.as_ref().filter(|drain| drain.is_running())?;
+        let drain = self.drain.as_ref().filter(|drain| drain.is_evicting())?;
         Some(format!("the drain of {} would be cancelled", drain.node.label()))
     }
 }

@@ -175,7 +175,10 @@ impl KubeView {
                 }
             }
             // A late reply must not put a question or a Secret in front of a user who is doing something else.
-            _ if !is_awaited => cx.info(format!("cancelled: {} is no longer the subject", object.label())),
+            _ if !is_awaited => cx.info(format!(
+                "ignored the response for {}: the selection or prompt has changed",
+                object.label()
+            )),
             Reply::Object(found) => self.show_object(&found.resource.full_name(), &found.namespace, &found.name, cx)?,
             Reply::ChangePlan(plan) => {
                 cx.confirm(question(&object, &plan), Action::Run(object, Operation::Apply(plan)))
