@@ -44,6 +44,7 @@ SUITES = [
     isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
     isolated("container-run", (*REGISTRY, "runc", "tmux", "newuidmap", "nginx", "redis-server"), needs_oci_runtime=True),
     replace(isolated("containers", DAEMONS, needs_oci_runtime=True), is_slow=True),
+    isolated("container-cri", (*DAEMONS, "containerd", "ctr", "curl", "sshd", "ssh")),
     replace(isolated("host-containers", DAEMONS, needs_oci_runtime=True), needs_idle_machine=True),
     isolated("kube-pane", CLUSTER),
     isolated("kube-logs", CLUSTER),

@@ -257,7 +257,12 @@ impl Daemon {
         }
         let mut timeout = CONNECT_TIMEOUT;
         if let Endpoint::Ssh(address) = endpoint.clone() {
-            transport.ssh = Some(blocking(move || Ok(Dialer::new(&address))).await?);
+            let dialer = blocking(move || Ok(Dialer::new(&address))).await?;
+            dialer
+                .open_jumps()
+                .await
+                .map_err(|cause| transport.connect_error(cause))?;
+            transport.ssh = Some(dialer);
             // The first request includes the login.
             timeout = REQUEST_TIMEOUT;
         }

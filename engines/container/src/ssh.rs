@@ -22,7 +22,10 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::{Error, daemon::CONNECT_TIMEOUT};
+use crate::{
+    Error,
+    daemon::{CONNECT_TIMEOUT, REQUEST_TIMEOUT},
+};
 
 /// The limit on concurrent samples, and that on other short requests. With the stream of events, they stay below
 /// sshd's default of 10 sessions per connection.
@@ -180,32 +183,57 @@ impl Dialer {
         self.connections.lock().push(connection);
     }
 
+    /// Opens the shared connections to the jump hosts, nearest first. Returns the cause if one fails.
+    ///
+    /// ssh would open them too, but it discards their messages.
+    pub(crate) async fn open_jumps(&self) -> Result<(), String> {
+        let jumps = Vec::from_iter(std::iter::successors(self.ssh.jump(), |jump| jump.jump()));
+        for jump in jumps.into_iter().rev().filter(|jump| !jump.is_open()) {
+            let mut command = jump.background(None, None);
+            command.stdin(Stdio::null()).stdout(Stdio::null());
+            let (mut ssh, messages) = spawn(command).map_err(|error| format!("cannot run ssh: {error}"))?;
+            let cause = match tokio::time::timeout(REQUEST_TIMEOUT, ssh.wait()).await {
+                Ok(Ok(status)) if status.success() => continue,
+                Ok(_) => messages.into_cause().await.unwrap_or_else(|| "ssh failed".to_owned()),
+                Err(_) => "timed out".to_owned(),
+            };
+            return Err(format!("jump host {}: {cause}", jump.destination()));
+        }
+        Ok(())
+    }
+
     pub(crate) fn dial(&self) -> io::Result<(Tunnel, Messages)> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let mut command = Command::from(self.ssh.background(None, Some(&self.remote_command)));
-        // The ssh for a jump host does not inherit BatchMode, and would prompt on the terminal.
-        command.env("SSH_ASKPASS", "false").env("SSH_ASKPASS_REQUIRE", "force");
+        let mut command = self.ssh.background(None, Some(&self.remote_command));
         command
             .stdin(OwnedFd::from(theirs.try_clone()?))
             .stdout(OwnedFd::from(theirs));
-        let mut ssh = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
-        let (stderr, bytes) = (ssh.stderr.take(), Arc::<Mutex<Vec<u8>>>::default());
-        let shared = Arc::clone(&bytes);
-        let reader = tokio::spawn(async move {
-            let (Some(mut stderr), mut chunk) = (stderr, [0; 1024]) else {
-                return;
-            };
-            while let Ok(count @ 1..) = stderr.read(&mut chunk).await {
-                let mut bytes = shared.lock();
-                bytes.extend_from_slice(&chunk[..count]);
-                let excess = bytes.len().saturating_sub(MAX_MESSAGE_BYTES);
-                bytes.drain(..excess);
-            }
-        });
-        let stream = UnixStream::from_std(ours)?;
-        Ok((Tunnel { stream, _ssh: ssh }, Messages { bytes, reader }))
+        let ((ssh, messages), stream) = (spawn(command)?, UnixStream::from_std(ours)?);
+        Ok((Tunnel { stream, _ssh: ssh }, messages))
     }
+}
+
+/// Starts an ssh that cannot prompt, and collects its messages.
+fn spawn(command: std::process::Command) -> io::Result<(Child, Messages)> {
+    let mut command = Command::from(command);
+    // The ssh for a jump host does not inherit BatchMode, and would prompt on the terminal.
+    command.env("SSH_ASKPASS", "false").env("SSH_ASKPASS_REQUIRE", "force");
+    let mut ssh = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+    let (stderr, bytes) = (ssh.stderr.take(), Arc::<Mutex<Vec<u8>>>::default());
+    let shared = Arc::clone(&bytes);
+    let reader = tokio::spawn(async move {
+        let (Some(mut stderr), mut chunk) = (stderr, [0; 1024]) else {
+            return;
+        };
+        while let Ok(count @ 1..) = stderr.read(&mut chunk).await {
+            let mut bytes = shared.lock();
+            bytes.extend_from_slice(&chunk[..count]);
+            let excess = bytes.len().saturating_sub(MAX_MESSAGE_BYTES);
+            bytes.drain(..excess);
+        }
+    });
+    Ok((ssh, Messages { bytes, reader }))
 }
 
 #[cfg(test)]

@@ -111,7 +111,9 @@ impl Watcher {
 
     pub(crate) fn add_to(&self, snapshot: &mut Snapshot) {
         let state = self.state.lock();
-        if state.is_ignored {
+        // Docker's own containerd matters only if it has pods.
+        let is_unused = self.tolerance == Tolerance::AnyFailure && state.is_loaded && state.containers.is_empty();
+        if state.is_ignored || is_unused {
             return;
         }
         snapshot.rows.extend(state.containers.values().map(|container| {

@@ -44,6 +44,11 @@ impl Segment {
         }
     }
 
+    fn is_same_file(&self, other: &Self) -> bool {
+        let identity = |segment: &Self| segment.file.metadata().ok().map(|file| (file.dev(), file.ino()));
+        identity(self).is_some_and(|own| Some(own) == identity(other))
+    }
+
     /// Returns a reader at the start. All readers of a segment share one position.
     fn reader(&self) -> io::Result<Box<dyn BufRead + Send>> {
         let mut file = self.file.try_clone()?;
@@ -61,10 +66,10 @@ impl Segment {
         self.reader()?.read_until(b'\n', &mut record).map(|_| record)
     }
 
-    /// Counts the whole lines, up to `limit`.
+    /// Counts the whole lines, up to `limit` or to an error.
     fn count_lines(&self, limit: u64) -> io::Result<u64> {
         let (mut reader, mut record, mut count) = (self.reader()?, Vec::new(), 0);
-        while count < limit && reader.read_until(b'\n', &mut record)? > 0 {
+        while count < limit && reader.read_until(b'\n', &mut record).is_ok_and(|length| length > 0) {
             count += u64::from(record.split(|byte| *byte == b' ').nth(2) != Some(b"P"));
             record.clear();
         }
@@ -154,14 +159,18 @@ impl Reader {
         let mut found = open_rotated(&self.path)?;
         // A rotation since `current` was opened is left to a later call.
         if let Some(current) = current {
-            let index = position(&found, &current)?;
+            let index = found.iter().position(|rotated| rotated.is_same_file(&current));
             found.truncate(index.unwrap_or(found.len()));
             found.push(current);
         }
         if let Some(last) = last {
             // This moves the position of the open reader, so it is restored.
             let offset = (&last.file).stream_position()?;
-            let index = position(&found, last)?;
+            let first = last.first_record()?;
+            let is_copy = |other: &Segment| other.is_compressed && other.first_record().is_ok_and(|own| own == first);
+            let index = found
+                .iter()
+                .position(|other| other.is_same_file(last) || is_copy(other));
             (&last.file).seek(io::SeekFrom::Start(offset))?;
             match (index, found.first_mut()) {
                 (Some(index), _) => drop(found.drain(..=index)),
@@ -201,7 +210,21 @@ impl Reader {
                 self.open = Some(segment.reader()?);
                 continue;
             };
-            open.read_until(b'\n', &mut self.record)?;
+            if let Err(error) = open.read_until(b'\n', &mut self.record) {
+                if !segment.is_compressed {
+                    return Err(error);
+                }
+                // A damaged archive must not hide the newer files.
+                self.ready.extend(self.joiner.flush());
+                self.ready.push_back(LogLine {
+                    time: self.time,
+                    stream: "stderr",
+                    text: format!("qd: lines are missing here; cannot read a compressed log: {error}").into(),
+                });
+                self.record.clear();
+                *open = Box::new(io::empty());
+                continue;
+            }
             let is_whole = self.record.pop_if(|byte| *byte == b'\n').is_some();
             if !is_whole && self.segments.len() == 1 {
                 break;
@@ -234,18 +257,6 @@ impl Reader {
         self.ready.extend(record.join(&mut self.joiner));
         self.record.clear();
     }
-}
-
-/// Returns the index of the segment that is the same file as `wanted`, or its compressed copy.
-fn position(segments: &[Segment], wanted: &Segment) -> io::Result<Option<usize>> {
-    let identity = |segment: &Segment| segment.file.metadata().map(|file| (file.dev(), file.ino()));
-    let first = wanted.first_record()?;
-    for (index, segment) in segments.iter().enumerate() {
-        if identity(segment)? == identity(wanted)? || segment.is_compressed && segment.first_record()? == first {
-            return Ok(Some(index));
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]
@@ -340,6 +351,20 @@ mod tests {
         log.rotated[..2].iter().for_each(|path| fs::remove_file(path).unwrap());
         let notice = String::from_utf8(gap_notice().text).unwrap();
         assert_eq!(read(&mut reader), format!("a {notice} b c"));
+    }
+
+    #[test]
+    fn a_damaged_archive_is_reported_and_hides_nothing_else() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, mut reader) = (Log::new(dir.path().join("0.log")), Reader::default());
+        log.append(&["stdout F a"]);
+        fs::write(dir.path().join("0.log.20260131-000000.gz"), "not an archive").unwrap();
+        reader.add_run(log.path.clone()).unwrap();
+        let text = read(&mut reader);
+        assert!(
+            text.starts_with("qd: lines are missing here") && text.ends_with(" a"),
+            "{text}"
+        );
     }
 
     #[test]
