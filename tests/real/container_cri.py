@@ -231,10 +231,16 @@ def check_pane(session: Session, web: Pod, containerd: Server) -> None:
     run(QD, "-s", session.name, "action", "new-tab", "--kind", "container")
     session.wait(r"batch/jobs/hungry +exited OOM")
     session.wait(r"shop/web-0/app +running +0 +[\d.]+% +[\d.]+ ?M")
-    web.start("late", "echo first-run; exit 5")
-    session.wait(r"shop/web-0/late +exited 5 +0")
+    first = web.start("late", "trap 'exit 5' TERM; echo first-run; sleep 3600 & wait")
+    session.wait(r"shop/web-0/late +running +0")
+    wait_for("the first line", lambda: qd("logs", first).stdout)
+    # The pane rarely lists the exited run before the next has taken its place.
+    cri("StopContainer", {1: first, 2: 120})
     web.start("late", f"echo second-run; {IDLE}", attempt=1)
     session.wait(r"shop/web-0/late +(restarted|running) +1")
+    records = wait_for("the record of the exit", lambda: run(QD, "-s", session.name, "records", "--filter",
+                                                             "container:*/late (event:exit OR event:remove)", check=False).stdout)
+    checks.check("a restart is recorded as an exit", "exited with code 5" in records and "removed" not in records, records)
     containerd.stop()
     session.wait(r"shop/web-0/late +stale")
     containerd.start()
