@@ -307,7 +307,11 @@ class Podman(Client):
         self.name, self.socket = name, os.path.abspath(f"{name}.sock")
         # The default limits may exceed ours, which not even root can raise everywhere.
         config = Path(f"{name}.conf").absolute()
-        config.write_text('[containers]\ndefault_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]\n')
+        # Networks would otherwise be stored in the host's /etc.
+        networks = Path(f"{name}-networks").absolute()
+        networks.mkdir(exist_ok=True)
+        config.write_text('[containers]\ndefault_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]\n'
+                          f'[network]\nnetwork_config_dir = "{networks}"\n')
         self.command = ["env", f"CONTAINERS_CONF={config}", "podman", "--root", os.path.abspath(name), "--runroot", f"/run/{name}",
                         "--tmpdir", f"/run/{name}-tmp", "--cgroup-manager", "cgroupfs", "--events-backend", "file",
                         "--runtime", shutil.which(runtime) or runtime]

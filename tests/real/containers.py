@@ -2,7 +2,7 @@
 """Checks `qd container` and the containers pane against dockerd and Podman: containers.py [docker] [podman]
 
 Rows are compared with each daemon's own command line. The script also covers logs across restarts, actions, shells,
-toolboxes, the loss of a daemon, discovery and a denied socket. It needs root.
+toolboxes, the preview, images, volumes, networks, prunes, the loss of a daemon, discovery and a denied socket. It needs root.
 """
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ import shlex
 import signal
 import subprocess
 import sys
+import tarfile
 import time
 from collections.abc import Callable
+from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -138,6 +140,10 @@ def check_actions(target: Target) -> None:
     result = target.qd("exec", "-i", "web", "sh", "-c", "cat; echo error >&2; exit 5", stdin="input\n", check=False)
     target.equal("exec passes streams and status", (result.stdout, result.stderr, result.returncode), ("input\n", "error\n", 5))
     target.equal("a terminal passes binary output", target.qd("exec", "-t", "web", "printf", r"\001abc").stdout, "\x01abc")
+    os.environ["COPIED"] = "c d"
+    words = ["-e", "MODE=x=y", "-e", "COPIED", "-w", "/etc", "-u", "app", "web", "sh", "-c", "echo $MODE $COPIED $(pwd) $(id -u)"]
+    target.equal("exec takes Docker's flags", [target.qd("exec", *words).stdout.strip(), target.client.out("exec", *words)],
+                 ["x=y c d /etc 1000"] * 2)
     target.check("a missing command fails", target.qd("exec", "web", "absent", check=False).returncode != 0)
 
 
@@ -182,6 +188,21 @@ def check_logs(target: Target) -> None:
     lines = target.qd("logs", "terminal").stdout.replace("x" * 40000, "long").splitlines()
     target.equal("a terminal's lines contain no timestamps", [line[:80] for line in lines], ["typed slowly", "long"])
     target.qd("rm", "terminal")
+
+    target.create("timed", "echo early; until [ -e /tmp/go ]; do sleep 0.1; done; echo late")
+    first = wait_for("the first line", lambda: target.qd("logs", "-t", "timed").stdout)
+    middle = datetime.fromisoformat(first[:19] + "+00:00") + timedelta(seconds=1)
+    # Podman 4 rounds times down to seconds.
+    wait_for("a later second", lambda: time.time() > middle.timestamp() + 1)
+    target.client("exec", "timed", "touch", "/tmp/go", check=False)
+    target.client("wait", "timed")
+    for flags, expected in [(f"--since {middle.isoformat()}", ["late"]), (f"--since {middle.timestamp():.0f}", ["late"]),
+                            (f"--since {middle.timestamp():.3f} --tail 2", ["late"]), ("--since 1h30m", ["early", "late"]),
+                            (f"--until {middle.timestamp():.3f}", ["early"]), ("--since 0 --tail all", ["early", "late"]),
+                            ("--tail -1", ["early", "late"])]:
+        docker = target.client.out("logs", *flags.split(), "timed").split() if isinstance(target.client, Docker) else expected
+        target.equal(f"logs {flags}", [target.qd("logs", *flags.split(), "timed").stdout.split(), docker], [expected] * 2)
+    target.qd("rm", "timed")
 
     # Podman drops lines from a stream that is still behind when the container exits.
     numbers = [str(number) for number in range(1, 30001)]
@@ -288,6 +309,129 @@ def check_pane(target: Target) -> None:
         target.check("project logs open, and rows are stale while the daemon is down", True)
 
 
+def import_image(target: Target, name: str, *tags: str) -> str:
+    """Creates an image of one file, and returns its ID."""
+    Path(name).write_text(name)
+    with tarfile.open(f"{name}.tar", "w") as tar:
+        tar.add(name)
+    image = target.client.out("import", f"{name}.tar").split(":")[-1]
+    for tag in tags:
+        target.client("tag", image, tag)
+    return image
+
+
+def check_resources(target: Target) -> None:
+    client = target.client
+
+    def listed(*words: str) -> Any:
+        return json.loads(target.qd(*words, "--json").stdout)
+
+    def theirs(*words: str) -> list[str]:
+        return sorted({word.removeprefix("sha256:") for word in client.out(*words).split()})
+
+    dangling, tagged = import_image(target, "dangling"), import_image(target, "tagged", "localhost/a:1", "localhost/b:1")
+    for kind, name in [("volume", "data"), ("volume", "spare"), ("volume", "late"), ("network", "wanted"), ("network", "idle")]:
+        client(kind, "create", name)
+    client("create", "--name", "holder", "--network", "wanted", "-v", "data:/data", IMAGE)
+    client("create", "--name", "leaver", "--network", "none", "-v", "/anonymous", IMAGE)
+    anonymous = target.inspect("leaver")["Mounts"][0]["Name"]
+    Path(client.out("volume", "inspect", "--format", "{{.Mountpoint}}", "data"), "rows").write_bytes(b"x" * 5000)
+
+    images, volumes, networks = ({row["id" if kind == "images" else "name"]: row for row in listed(kind)}
+                                 for kind in ("images", "volumes", "networks"))
+    target.equal("the images are the daemon's", sorted(images), theirs("images", "-q", "--no-trunc"))
+    target.equal("images have a status", [images[dangling]["status"], images[tagged]["status"]], ["dangling", "unused"])
+    target.equal("the volumes are the daemon's", sorted(volumes), theirs("volume", "ls", "-q"))
+    target.equal("a volume has its size and users", (volumes["data"]["size"], volumes["data"]["used_by"]), (5000, ["holder"]))
+    target.equal("the networks are the daemon's", sorted(row["id"] for row in networks.values()),
+                 theirs("network", "ls", "--no-trunc", "--format", "{{.ID}}"))
+    disk = {row["kind"]: row for row in listed("df")}
+    counts = re.findall(r"^(?:Images|Containers|Local Volumes) +(\d+) +(\d+)", client.out("system", "df"), re.MULTILINE)
+    target.equal("df counts as the daemon does", [(str(disk[kind]["total"]), str(disk[kind]["active"]))
+                                                  for kind in ("images", "containers", "volumes")], counts)
+    target.equal("df sums the volumes", (disk["volumes"]["size"], disk["volumes"]["reclaimable_bytes"]), (5000, 0))
+
+    plan = {(row["kind"], row["id"] if row["kind"] == "image" else row["name"]) for row in listed("prune", "--dry-run")}
+    stopped = {("container", name) for name, row in target.rows().items() if row["state"] != "running"}
+    target.equal("the default prune has no volume and nothing that is used", plan, stopped | {("image", dangling), ("network", "idle")})
+    unasked = target.qd("prune", check=False)
+    target.check("a prune needs a confirmation", unasked.returncode == 2 and "leaver" in unasked.stdout and "leaver" in target.rows(), unasked)
+    target.qd("prune", "containers", "--filter", "name=leaver", "--yes")
+    target.equal("a filter limits a prune", {name for _, name in stopped} - set(target.rows()), {"leaver"})
+    removed = listed("prune", "volumes", "networks", "images", "--yes")
+    target.equal("a prune reports what it removed", [(row["id"], row["removed"]) for row in removed],
+                 [(dangling, True), (anonymous, True), (networks["idle"]["id"], True)])
+    target.equal("named volumes stay", theirs("volume", "ls", "-q"), ["data", "late", "spare"])
+    target.qd("prune", "images", "--all", "--filter", f"id:{tagged}", "--yes")
+    target.equal("only the planned images have gone", theirs("images", "-q", "--no-trunc"), sorted(set(images) - {dangling, tagged}))
+
+
+def check_preview_and_tabs(target: Target) -> None:
+    """Uses the volumes and the network of `check_resources`."""
+    client, is_docker = target.client, isinstance(target.client, Docker)
+    script = f"[ -e /tmp/ran ] || {{ touch /tmp/ran; exit 42; }}; printf '\\033[31msecond\\033[0m-run\\n'; {IDLE}"
+    # Podman's bridges need iptables.
+    client("run", "-d", "--name", "again", "--restart", "on-failure", "--network", "wanted" if is_docker else "none",
+           IMAGE, "sh", "-c", script)
+    wait_for("the second run", lambda: "-run" in client.out("logs", "again"))
+    with Session() as session:
+        session.type(f"qd container -H {target.endpoint}")
+        session.wait("second-run")
+        session.wait(r"last exit +code 42, ")
+        session.wait(r"memory \d.*\(max \d")
+        if is_docker:
+            address = target.inspect("again")["NetworkSettings"]["Networks"]["wanted"]["IPAddress"]
+            session.wait(rf"address +{address} \(wanted\)")
+            target.equal("the address is listed", target.rows()["again"]["addresses"], [address])
+        target.create("ailing", f"echo ailing-ready; until [ -e /tmp/go ]; do sleep 0.2; done; echo ailing-later; {IDLE}",
+                      "--health-cmd", "echo no-database; exit 1", "--health-interval", "2s", "--health-retries", "1")
+        if not is_docker:
+            client("healthcheck", "run", "ailing", check=False)
+        session.wait(r"ailing +unhealthy")
+        session.keys("j")
+        session.wait("ailing-ready")
+        session.wait(r"health check +echo no-database; exit 1")
+        session.wait(r"failed +exit 1, .*: no-database")
+        client("exec", "ailing", "touch", "/tmp/go")
+        session.wait("ailing-later")
+        target.check("the preview follows the selection and the log", "second-run" not in session.screen(), session.screen())
+
+        session.keys("2")
+        session.wait(r"busybox:1 +in use .* again")
+        session.keys("4")
+        session.wait(r"wanted +in use +bridge ")
+        session.keys("5")
+        session.wait(rf"volumes +{target.name} +3 +1 ")
+        session.keys("3")
+        session.wait(r"data +in use +4\.88KiB")
+        session.keys("P")
+        session.wait("nothing to prune")
+        session.keys("A")
+        session.wait(r"2 volumes . D removes exactly these")
+        client("volume", "create", "unlisted")
+        client("create", "--name", "latecomer", "--network", "none", "-v", "late:/data", IMAGE)
+        session.keys("D")
+        session.wait("type 2 volumes to confirm")
+        session.type("y")
+        session.wait("does not match")
+        session.keys("BSpace")
+        session.type("2 volumes")
+        session.wait("removed 1 volume; cannot remove volume late: it was kept, since container latecomer")
+        target.equal("the pane removes only what it previewed and is still unused", sorted(client.out("volume", "ls", "-q").split()),
+                     ["data", "late", "unlisted"])
+
+        run(QD, "--session", session.name, "action", "new-pane", "--kind=container", f"--arg=endpoint={target.endpoint}",
+            "--arg=read-only=true", "--arg=view=volumes", "--arg=filter=unlisted")
+        session.wait(r"\[unlisted\] 1/3 . read-only")
+        session.keys("D")
+        session.wait("unavailable: this pane is read-only")
+        session.keys("1")
+        session.wait("second-run")
+        session.keys("X")
+        session.wait("unavailable: this pane is read-only")
+        target.check("a read-only pane refuses changes", True)
+
+
 def check_discovery(targets: list[Target]) -> None:
     advice = run(QD, "container", "ls").stderr
     checks.check("a Podman without a socket gets advice", "systemctl enable --now podman.socket" in advice, advice)
@@ -324,6 +468,12 @@ def check_local() -> None:
     [row] = json.loads(qd("ls", "--json", "--stats", "--filter", "source:local"))
     checks.check("local: the row has state and usage", (row["state"], row["restarts"]) == ("running", 1) and row["memory"], row)
     checks.equal("local: exec and tail", (qd("exec", "own", "echo", "inside"), qd("logs", "-n", "1", "own")), ("inside\n", "begun\n"))
+    checks.equal("local: exec takes variables and a directory", qd("exec", "-e", "A=b c", "-w", "/etc", "own", "sh", "-c", "echo $A $(pwd)"),
+                 "b c /etc\n")
+    checks.equal("local: logs take times", [qd("logs", "--tail", "all", flag, "1h", "own") for flag in ("--since", "--until")],
+                 ["begun\n" * 2, ""])
+    images = run(QD, "container", "images", "-H", "local", "--json", check=False)
+    checks.check("local: there is no list of images, and not an empty one", images.returncode == 1 and not images.stdout, images)
     qd("rm", "-f", "own")
     checks.equal("local: following ends with the container", (follower.wait(120), Path("own.out").read_text()), (0, "begun\n" * 2))
 
@@ -336,7 +486,7 @@ def main() -> None:
         targets.append(target)
         for image in (IMAGE, DISTROLESS):
             client.pull(image)
-        for check in (check_rows, check_actions, check_logs, check_pane):
+        for check in (check_rows, check_actions, check_logs, check_pane, check_resources, check_preview_and_tabs):
             check(target)
     check_discovery(targets)
     check_local()

@@ -131,7 +131,18 @@ impl Client {
     }
 
     /// Runs a program in a daemon's container, and returns its exit code.
-    pub async fn exec(&self, id: &str, options: ExecOptions, mut io: ExecIo) -> Result<u8, Error> {
+    pub async fn exec(&self, id: &str, options: ExecOptions, io: ExecIo) -> Result<u8, Error> {
+        self.exec_in(id, None, options, io).await
+    }
+
+    /// Like [`Client::exec`], in a working directory (default: the container's).
+    pub async fn exec_in(
+        &self,
+        id: &str,
+        workdir: Option<&str>,
+        options: ExecOptions,
+        mut io: ExecIo,
+    ) -> Result<u8, Error> {
         let daemon = self.daemon()?;
         let config = ExecConfig {
             attach_stdin: Some(io.stdin.is_some()),
@@ -143,6 +154,7 @@ impl Client {
             cmd: Some(options.command),
             env: Some(options.env),
             user: options.user,
+            working_dir: workdir.map(str::to_owned),
             ..ExecConfig::default()
         };
         let exec = daemon.docker.create_exec(id, config).await?.id;

@@ -8,7 +8,7 @@ use qd_core::{
 use qd_redact::{MARKER, Redactor};
 use serde_json::{Value, json};
 
-use crate::{Endpoint, Error, Usage};
+use crate::{Endpoint, Error, HealthCheck, Usage};
 
 /// The labels that name a Compose project, for Docker and for older versions of podman-compose.
 const PROJECT_LABELS: [&str; 2] = ["com.docker.compose.project", "io.podman.compose.project"];
@@ -49,6 +49,8 @@ pub struct Container {
     pub health: Option<String>,
     /// The output of the last health check.
     pub health_output: Option<String>,
+    /// The health check, if it has one.
+    pub health_check: Option<HealthCheck>,
     /// The exit code of the last run, unless another has started.
     pub exit_code: Option<i64>,
     /// Whether the kernel killed one of its processes for lack of memory.
@@ -71,6 +73,10 @@ pub struct Container {
     pub finished: Option<Timestamp>,
     /// Published and exposed ports, separated by blanks: `127.0.0.1:8080->80/tcp 53/udp`.
     pub ports: String,
+    /// The IP addresses, separated by blanks.
+    pub addresses: String,
+    /// One line for each network, with the addresses in it: `172.18.0.2 (shop_default)`, `host`.
+    pub networks: Vec<String>,
     /// The Compose project.
     pub project: Option<String>,
     /// The program and its arguments.
@@ -139,6 +145,23 @@ fn ports(map: &Value) -> String {
     all.dedup();
     all.sort_by_key(|port| !port.contains("->"));
     all.join(" ")
+}
+
+/// Returns the addresses of a container in one network.
+fn addresses(network: &Value) -> impl Iterator<Item = &str> {
+    (["IPAddress", "GlobalIPv6Address"].into_iter()).filter_map(|name| text(&network[name]))
+}
+
+fn networks(json: &Value) -> Vec<String> {
+    let describe = |(name, network): (&String, &Value)| match Vec::from_iter(addresses(network)).join(" ") {
+        addresses if addresses.is_empty() => name.clone(),
+        addresses => format!("{addresses} ({name})"),
+    };
+    let mut all = Vec::from_iter(entries(&json["NetworkSettings"]["Networks"]).map(describe));
+    // The mode is `host`, `none` or `container:ID`, which the short ID is enough for.
+    let mode = text(&json["HostConfig"]["NetworkMode"]).filter(|mode| all.is_empty() && *mode != "default");
+    all.extend(mode.map(|mode| format!("{mode:.22}")));
+    all
 }
 
 fn mount(mount: &Value) -> String {
@@ -221,6 +244,7 @@ impl Container {
         let env_name = |pair: &String| pair.split('=').next().unwrap_or_default().to_owned();
         let mut mounts = Vec::from_iter(items(&json["Mounts"]).map(mount));
         mounts.sort();
+        let attached = entries(&json["NetworkSettings"]["Networks"]);
         Ok(Self {
             id: id.to_owned(),
             name: text(&json["Name"]).unwrap_or(id).trim_start_matches('/').to_owned(),
@@ -231,6 +255,7 @@ impl Container {
             status,
             health: health.map(str::to_owned),
             health_output: items(&check["Log"]).last().and_then(|last| redacted(&last["Output"])),
+            health_check: HealthCheck::parse(&config["Healthcheck"], check, &redactor),
             exit_code,
             is_oom_killed,
             error: redacted(&run["Error"]),
@@ -242,6 +267,8 @@ impl Container {
             started,
             finished: time(&run["FinishedAt"]),
             ports: ports(&json["NetworkSettings"]["Ports"]),
+            addresses: Vec::from_iter(attached.flat_map(|(_, network)| addresses(network))).join(" "),
+            networks: networks(json),
             project: project.map(str::to_owned),
             command: redactor.arguments(&[strings(&config["Entrypoint"]), strings(&config["Cmd"])].concat()),
             env_names: strings(&config["Env"]).iter().map(env_name).collect(),
@@ -313,6 +340,7 @@ impl ContainerRow {
             ("oom", Bool, "whether a process was killed for lack of memory"),
             ("restarts", Number, "the number of restarts"),
             ("ports", Text, "published and exposed ports"),
+            ("address", Text, "the IP addresses"),
             ("cpu", Number, "percent of one CPU"),
             ("memory", FieldType::Bytes, "memory without inactive file pages"),
             ("net", FieldType::Bytes, "bytes received and sent per second"),
@@ -365,6 +393,7 @@ impl ContainerRow {
             "exit_code": container.exit_code, "oom": container.is_oom_killed, "error": container.error,
             "restarts": container.restarts, "pid": container.pid, "failing": container.is_failing(),
             "ports": Vec::from_iter(container.ports.split_whitespace()),
+            "addresses": Vec::from_iter(container.addresses.split_whitespace()),
             "created": time(container.created), "started": time(container.started),
             "finished": time(container.finished),
             "cpu": usage.cpu, "memory": usage.memory, "memory_limit": container.memory_limit, "pids": usage.pids,
@@ -391,6 +420,7 @@ impl Fields for ContainerRow {
             "oom" => ValueRef::Bool(container.is_oom_killed),
             "restarts" => ValueRef::Uint(container.restarts?),
             "ports" => ValueRef::Str(&container.ports),
+            "address" => ValueRef::Str(&container.addresses),
             "cpu" => ValueRef::Float(usage.cpu?),
             "memory" => ValueRef::Bytes(Bytes(usage.memory?)),
             "net" => ValueRef::Bytes(Bytes(usage.net_rate?)),

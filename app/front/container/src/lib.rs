@@ -4,6 +4,7 @@ mod cli;
 mod discovery;
 mod logs;
 mod pane;
+mod removal;
 
 use qd_command::{
     Check,

@@ -71,6 +71,8 @@ pub(super) struct Reader {
     /// The number of new chunks so far.
     pub(super) chunks: u64,
     opened_at: Timestamp,
+    /// The time before which the daemon need not send lines.
+    since: Timestamp,
     /// The exit time of the last run whose log has been read completely.
     complete_until: Option<Option<Timestamp>>,
     /// The positions in standard output and standard error, once the log's start is known.
@@ -92,12 +94,36 @@ fn starting_at(time: Timestamp) -> [Position; 2] {
     }; 2]
 }
 
+impl Client {
+    /// Like [`Client::send_logs`], but may leave out lines before `since`. The caller must still filter by time.
+    pub async fn send_logs_since(
+        &self,
+        container: &Container,
+        options: LogOptions,
+        since: Timestamp,
+        lines: mpsc::Sender<LogLine>,
+    ) -> Result<(), Error> {
+        let Some(daemon) = self.docker_api().ok().filter(|_| !options.follow) else {
+            return self.send_logs(container, options, lines).await;
+        };
+        let mut reader = Reader {
+            since,
+            ..Reader::new(options)
+        };
+        tokio::select! {
+            result = reader.read_history(daemon, &container.id, &lines).boxed() => result,
+            () = lines.closed() => Ok(()),
+        }
+    }
+}
+
 impl Reader {
     pub(super) fn new(options: LogOptions) -> Self {
         Self {
             options,
             chunks: 0,
             opened_at: RealClock::new().now().wall,
+            since: Timestamp(0),
             complete_until: None,
             positions: None,
             joiner: LineJoiner::default(),
@@ -159,7 +185,7 @@ impl Reader {
     /// Opens a stream that starts before the last chunk that was read.
     fn open<'a>(&mut self, daemon: &'a Daemon, id: &'a str, follow: bool) -> BoxStream<'a, Result<LogOutput, Error>> {
         let last = self.positions.map(|[stdout, stderr]| stdout.time.max(stderr.time));
-        let since = last.map_or(0, |time| time.before(REPLAY_OVERLAP).0 / 1_000_000_000);
+        let since = last.unwrap_or(self.since).before(REPLAY_OVERLAP).0.max(0) / 1_000_000_000;
         let tail = self.options.tail.filter(|_| last.is_none());
         for position in self.positions.iter_mut().flatten() {
             position.replayed = Some(0);

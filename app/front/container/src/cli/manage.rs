@@ -1,15 +1,15 @@
 //! The commands of `qd container` that list, read and control existing containers.
 
-use std::{sync::Arc, time::Duration};
+use std::{ffi::OsStr, sync::Arc, time::Duration};
 
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand, builder::TypedValueParser};
 use qd_command::{
     Cli, Failure, ResultExt,
     filter::{self, FilterArgs},
     output::{self, AlwaysJsonArgs},
     pane,
     rows::{self, StreamFilter},
-    time::TimeArgs,
+    time::{TimeArg, TimeArgs, TimeParser},
 };
 use qd_container::{Client, ClientSet, Container, ContainerRow, Error, LogLine, LogOptions, Operation};
 use qd_core::{
@@ -18,7 +18,10 @@ use qd_core::{
 };
 use qd_os::text::escape_line;
 
-use super::shell::{self, ExecArgs, ShellArgs};
+use super::{
+    resources::{self, ResourceCommand},
+    shell::{self, ExecArgs, ShellArgs},
+};
 
 const MAX_QUEUED_LINES: usize = 128;
 
@@ -32,6 +35,15 @@ pub(super) struct EndpointArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ListArgs {
+    #[command(flatten)]
+    table: TableArgs,
+    /// Make the pane refuse shells, removals and every change of a container's state
+    #[arg(long)]
+    read_only: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct TableArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
     /// Also measure CPU, memory and I/O, which takes about two seconds
@@ -79,9 +91,9 @@ pub(super) struct LogsArgs {
     /// Keep printing new lines, also across restarts, until the container is removed
     #[arg(short, long)]
     follow: bool,
-    /// Start with the last N lines, before any filter applies (default: all)
-    #[arg(short = 'n', long, value_name = "N")]
-    tail: Option<u64>,
+    /// Start with the last N lines, before any filter applies, or with `all` (default: all)
+    #[arg(short = 'n', long, value_name = "N", value_parser = parse_tail, allow_negative_numbers = true)]
+    tail: Option<Tail>,
     /// Print the time before each line
     #[arg(short, long)]
     timestamps: bool,
@@ -91,14 +103,60 @@ pub(super) struct LogsArgs {
     #[command(flatten)]
     filter: FilterArgs,
     #[command(flatten)]
-    time: TimeArgs,
+    time: LogTimeArgs,
+}
+
+#[derive(Debug, Clone, Args)]
+struct LogTimeArgs {
+    /// Start at this time, such as 1h30m (ago), 12:30, 2026-11-23T12:30:00Z or a Unix time
+    #[arg(long, value_name = "TIME", value_parser = DockerTimeParser, allow_hyphen_values = true)]
+    since: Option<TimeArg>,
+    /// End at this time, such as 5m (ago), 12:45, 2026-11-23T12:45:00Z or a Unix time
+    #[arg(long, value_name = "TIME", value_parser = DockerTimeParser, allow_hyphen_values = true)]
+    until: Option<TimeArg>,
+}
+
+/// The number of earlier lines of a log, or `None` for all.
+#[derive(Debug, Clone, Copy)]
+struct Tail(Option<u64>);
+
+/// A parser of qd's times that also takes the spellings which only `docker logs` has.
+#[derive(Debug, Clone, Copy)]
+struct DockerTimeParser;
+
+impl TypedValueParser for DockerTimeParser {
+    type Value = TimeArg;
+
+    fn parse_ref(&self, command: &clap::Command, arg: Option<&Arg>, value: &OsStr) -> Result<TimeArg, clap::Error> {
+        let text = value.to_string_lossy();
+        let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let has_fraction = (text.split_once('.'))
+            .is_some_and(|(seconds, rest)| seconds.len() > 8 && is_digits(seconds) && is_digits(rest));
+        let is_start_of_time = text == "0" && arg.and_then(Arg::get_long) == Some("since");
+        let respelled = match text.split_at_checked("2026-11-23".len()) {
+            _ if has_fraction || is_start_of_time => Some(format!("@{text}")),
+            Some((date, zone)) if zone.starts_with(['Z', '+', '-']) => Some(format!("{date}T00:00:00{zone}")),
+            _ => None,
+        };
+        let parsed = respelled.and_then(|text| TimeArg::parse(&text).ok());
+        parsed.map_or_else(|| TimeParser.parse_ref(command, arg, value), Ok)
+    }
+}
+
+fn parse_tail(text: &str) -> Result<Tail, &'static str> {
+    match text.parse::<i128>() {
+        // Docker and Podman take a negative number for all lines.
+        Ok(count) => Ok(Tail(count.try_into().ok())),
+        Err(_) if text == "all" => Ok(Tail(None)),
+        Err(_) => Err("expected a number of lines, or all"),
+    }
 }
 
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum ManageCommand {
     /// List all containers, also stopped ones; --since and --until select by the last change of state
     #[command(visible_alias = "ps")]
-    Ls(ListArgs),
+    Ls(TableArgs),
     /// Print a container's output and error output, both to standard output
     Logs(LogsArgs),
     /// Print the settings and state of containers as JSON, with environment values masked
@@ -148,6 +206,8 @@ pub(super) enum ManageCommand {
     Exec(ExecArgs),
     /// Open a shell in a running container, or in a temporary toolbox beside one that has none
     Shell(ShellArgs),
+    #[command(flatten)]
+    Resource(ResourceCommand),
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, qd_core::UnitError> {
@@ -155,6 +215,10 @@ fn parse_timeout(text: &str) -> Result<Duration, qd_core::UnitError> {
 }
 
 impl EndpointArgs {
+    pub(super) fn setting(&self) -> Option<String> {
+        self.endpoint.clone()
+    }
+
     /// Connects, and warns of discovered daemons that are unreachable.
     pub(super) async fn connect(&self) -> Result<ClientSet, Failure> {
         let clients = ClientSet::connect(self.endpoint.clone())
@@ -189,6 +253,7 @@ fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Fa
 
 /// Opens the pane on a session's terminal, and prints the table elsewhere.
 pub(super) fn open_or_list(cli: &Cli, args: &ListArgs, is_headless: bool) -> Result<(), Failure> {
+    let (is_read_only, args) = (args.read_only, &args.table);
     if !pane::should_open(is_headless || args.json || args.quiet) {
         return block_on(list(args));
     }
@@ -198,6 +263,7 @@ pub(super) fn open_or_list(cli: &Cli, args: &ListArgs, is_headless: bool) -> Res
     let settings = [
         ("endpoint", Some(endpoints.map_err(Failure::failed)?)),
         ("toolbox", std::env::var(shell::TOOLBOX_VARIABLE).ok()),
+        ("read-only", is_read_only.then(|| "true".to_owned())),
         pane::filter_setting(&filter),
     ];
     pane::open(cli, "container", &settings, None, None)
@@ -210,6 +276,7 @@ pub(super) fn run(command: &ManageCommand) -> Result<(), Failure> {
             ManageCommand::Logs(args) => return logs(args).await,
             ManageCommand::Exec(args) => return shell::exec(args).await,
             ManageCommand::Shell(args) => return shell::shell(args).await,
+            ManageCommand::Resource(command) => return resources::run(command).await,
             ManageCommand::Inspect {
                 targets,
                 run_command,
@@ -228,14 +295,14 @@ pub(super) fn run(command: &ManageCommand) -> Result<(), Failure> {
     })
 }
 
-fn compile(args: &ListArgs) -> Result<Filter, Failure> {
+fn compile(args: &TableArgs) -> Result<Filter, Failure> {
     let mut texts = args.filter.texts()?;
     texts.extend(args.time.to_filter()?);
     let filter = ContainerRow::compile_filter(&texts, &filter::now());
     filter.map_err(|errors| filter::invalid(&texts.join(" "), &errors))
 }
 
-async fn list(args: &ListArgs) -> Result<(), Failure> {
+async fn list(args: &TableArgs) -> Result<(), Failure> {
     let filter = compile(args)?;
     let has_usage = args.stats || ContainerRow::filter_needs_usage(&filter.to_string());
     let clients = ClientSet::connect_reachable(args.endpoint.endpoint.clone())
@@ -335,7 +402,10 @@ fn format_line(line: LogLine, args: &LogsArgs, out: &mut Vec<u8>) {
 }
 
 async fn logs(args: &LogsArgs) -> Result<(), Failure> {
-    let mut filter = StreamFilter::new(&args.filter.within(&args.time)?, &LineFields::schema())?;
+    let mut time = TimeArgs::default();
+    (time.since, time.until) = (args.time.since.clone(), args.time.until.clone());
+    let since = time.range(filter::now().at)?.since.unwrap_or_default();
+    let mut filter = StreamFilter::new(&args.filter.within(&time)?, &LineFields::schema())?;
     let time_left = filter.until().map(|until| until.since(filter::now().at));
     let clients = args.endpoint.connect().await?;
     let (client, container) = find(&clients, &args.container).await?;
@@ -349,9 +419,10 @@ async fn logs(args: &LogsArgs) -> Result<(), Failure> {
         }
         std::io::Result::Ok(())
     };
-    let (tail, follow) = (args.tail, args.follow && time_left != Some(Duration::ZERO));
+    let tail = args.tail.and_then(|Tail(count)| count);
+    let follow = args.follow && time_left != Some(Duration::ZERO);
     let send = async {
-        let sending = client.send_logs(&container, LogOptions { tail, follow }, sender);
+        let sending = client.send_logs_since(&container, LogOptions { tail, follow }, since, sender);
         match time_left.filter(|_| follow) {
             Some(time_left) => tokio::time::timeout(time_left, sending).await.unwrap_or(Ok(())),
             None => sending.await,

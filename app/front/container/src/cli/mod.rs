@@ -4,6 +4,7 @@ mod image;
 mod local;
 mod manage;
 mod oci;
+mod resources;
 mod shell;
 
 use clap::{Args, Subcommand};

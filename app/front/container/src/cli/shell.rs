@@ -25,6 +25,9 @@ const SESSION_VARIABLE: &str = "QD_SHELL_ID";
 /// Sends SIGHUP to the session leader whose environment has the pair `$0`.
 const HANG_UP: &str = r#"for p in /proc/[0-9]*; do grep -q "$0" $p/environ && read -r stat <$p/stat &&
     set -- ${stat##*)} && [ "$4" = "${p#/proc/}" ] && [ "$5" != 0 ] && kill -HUP "$4"; done"#;
+/// Enters the directory `$0` unless it is empty, exports the pairs before `--`, and runs the words after it.
+const PREPARE: &str = r#"[ -z "$0" ] || cd "$0" || exit 126
+    while [ "$1" != -- ]; do export "$1"; shift; done; shift; exec "$@""#;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ExecArgs {
@@ -39,6 +42,12 @@ pub(super) struct ExecArgs {
     /// Run as USER[:GROUP]; Docker and Podman only (default: the container's user)
     #[arg(short, long)]
     user: Option<String>,
+    /// Set an environment variable; without a value, copy it from this environment; repeatable
+    #[arg(short, long, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    /// Run in this directory, given as an absolute path (default: the container's)
+    #[arg(short, long, value_name = "DIR")]
+    workdir: Option<String>,
     /// The container's name or ID, then the program and its arguments
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["CONTAINER", "COMMAND"])]
     words: Vec<String>,
@@ -87,6 +96,7 @@ fn terminal_size() -> (u16, u16) {
 async fn attach(
     client: &Client,
     id: &str,
+    workdir: Option<&str>,
     mut options: ExecOptions,
     has_input: bool,
     has_tty: bool,
@@ -103,7 +113,8 @@ async fn attach(
     let is_raw = has_tty && has_input && io::stdin().is_terminal();
     let _guard = is_raw.then(RawModeGuard::enter).transpose()?;
     // Images rarely have the description of another terminal type.
-    options.env.extend(has_tty.then(|| "TERM=xterm".to_owned()));
+    let needs_term = has_tty && !options.env.iter().any(|pair| pair.starts_with("TERM="));
+    options.env.extend(needs_term.then(|| "TERM=xterm".to_owned()));
     let streams = ExecIo {
         stdin: has_input.then(|| Box::new(tokio::io::stdin()) as _),
         stdout: Box::new(tokio::io::stdout()),
@@ -113,7 +124,7 @@ async fn attach(
     tokio::select! {
         biased;
         Ok(signal) = signalled => Ok(Outcome::Signalled(signal as u8)),
-        code = client.exec(id, options, streams) => code.map(Outcome::Exited),
+        code = client.exec_in(id, workdir, options, streams) => code.map(Outcome::Exited),
     }
 }
 
@@ -160,26 +171,58 @@ fn replace_process(command: Result<Vec<String>, qd_container_local::Error>) -> R
     Err(Command::new(program).args(arguments).exec()).context(format_args!("cannot run {program}"))
 }
 
+/// Returns the pairs of `--env`. A name that has no value here is left out.
+fn variables(flags: &[String]) -> Result<Vec<String>, Failure> {
+    let mut pairs = Vec::new();
+    for flag in flags {
+        if flag.is_empty() || flag.starts_with('=') {
+            return Err(Failure::usage("invalid --env: expected NAME or NAME=VALUE"));
+        } else if flag.contains('=') {
+            pairs.push(flag.clone());
+        } else if let Some(value) = std::env::var_os(flag) {
+            let invalid = || Failure::usage(format!("invalid --env `{flag}`: its value is not UTF-8"));
+            pairs.push(format!("{flag}={}", value.to_str().ok_or_else(invalid)?));
+        }
+    }
+    Ok(pairs)
+}
+
 pub(super) async fn exec(args: &ExecArgs) -> Result<(), Failure> {
     let (key, command) = match &args.words[..] {
         [key, separator, command @ ..] if separator == "--" && !command.is_empty() => (key, command),
         [key, command @ ..] => (key, command),
         [] => return Err(Failure::usage("expected a container and a command")),
     };
+    let (env, workdir) = (variables(&args.env)?, args.workdir.as_deref());
+    if let Some(dir) = workdir.filter(|dir| !dir.starts_with('/')) {
+        return Err(Failure::usage(format!(
+            "invalid --workdir `{dir}`: expected an absolute path"
+        )));
+    }
     let (client, container) = find_running(&args.endpoint, key, args.user.as_deref()).await?;
     if let Endpoint::Local(dir) = &container.endpoint {
         if !args.interactive && !args.tty {
             let null = std::fs::File::open("/dev/null").and_then(|null| Ok(rustix::stdio::dup2_stdin(null)?));
             null.context("cannot open /dev/null")?;
         }
-        return replace_process(Store::new(dir).exec_command(&container.id, command, args.tty));
+        let mut words = Vec::new();
+        if !env.is_empty() || workdir.is_some() {
+            if !has_shell(&client, &container).await.map_err(Failure::failed)? {
+                let message = format!("--env and --workdir need /bin/sh in a local container, and {key} has none");
+                return Err(Failure::failed(message));
+            }
+            words.extend(["/bin/sh", "-c", PREPARE, workdir.unwrap_or_default()].map(str::to_owned));
+            words.extend(env.into_iter().chain(["--".to_owned()]));
+        }
+        words.extend_from_slice(command);
+        return replace_process(Store::new(dir).exec_command(&container.id, &words, args.tty));
     }
     let options = ExecOptions {
         command: command.to_vec(),
-        env: Vec::new(),
+        env,
         user: args.user.clone(),
     };
-    let outcome = attach(&client, &container.id, options, args.interactive, args.tty).await;
+    let outcome = attach(&client, &container.id, workdir, options, args.interactive, args.tty).await;
     outcome
         .context(format_args!("cannot run the command in {key}"))?
         .into_result()
@@ -261,7 +304,7 @@ pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
         user: args.user.clone(),
     };
     if !needs_toolbox {
-        let outcome = attach(&client, id, options, true, has_tty).await;
+        let outcome = attach(&client, id, None, options, true, has_tty).await;
         if !matches!(outcome, Ok(Outcome::Exited(_))) {
             // A daemon keeps the shell running after its client has gone.
             let _container_may_be_gone = run_script(&client, id, args.user.clone(), &[HANG_UP, &marker]).await;
@@ -282,7 +325,7 @@ pub(super) async fn shell(args: &ShellArgs) -> Result<(), Failure> {
     })?;
     let watchdog = spawn_watchdog(&container.endpoint, toolbox.id());
     announce_toolbox();
-    let outcome = attach(&client, toolbox.id(), options, true, has_tty).await;
+    let outcome = attach(&client, toolbox.id(), None, options, true, has_tty).await;
     toolbox.remove().await;
     if let Ok(mut watchdog) = watchdog {
         let _already_exited = watchdog.kill().and_then(|()| watchdog.wait());

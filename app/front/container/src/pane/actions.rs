@@ -13,7 +13,7 @@ use qd_pane::{
 };
 use qd_ui::Role;
 
-use super::{ContainerView, Context, rows::SORT_CYCLE};
+use super::{ContainerView, Context, READ_ONLY, prune::ResourceAction, rows::SORT_CYCLE};
 
 const NO_ROW: &str = "no container is selected";
 const NOT_RUNNING: &str = "it is not running";
@@ -33,6 +33,8 @@ pub(super) enum Action {
     Sort,
     Refresh,
     ShowNotices,
+    TogglePreview,
+    Resource(ResourceAction),
     Confirm(Operation),
     Perform(Operation, Vec<Arc<Container>>),
 }
@@ -84,7 +86,7 @@ fn open_logs(name: &str, containers: &[Arc<Container>], cx: &mut Context) -> Res
 
 impl ContainerView {
     pub(super) fn action_specs(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        let (selected, targets) = (cx.selected().map(|row| &row.container), self.targets(cx));
+        let (selected, targets) = (super::selected(cx).map(|row| &row.container), self.targets(cx));
         let listed = cx.rows().iter().filter(|row| row.is_marked).count();
         let marks = Marks::new(self.marks.len(), listed, cx);
         let spec = |keys, label: &'static str, action| {
@@ -92,17 +94,18 @@ impl ContainerView {
         };
         let shell = |keys, label, action| {
             spec(keys, label, action)
+                .require(!self.is_read_only, READ_ONLY)
                 .on_selected_row(marks)
                 .require(selected.is_some_and(|one| one.state == "running"), NOT_RUNNING)
         };
         let operation = |keys, label, operation: Operation, reason| {
             let is_possible = targets.iter().any(|one| applies_to(&operation, one));
             spec(keys, label, Action::Confirm(operation))
+                .require(!self.is_read_only, READ_ONLY)
                 .on_marked_rows(marks)
                 .require(is_possible, reason)
         };
         let force = targets.iter().any(|one| applies_to(&Operation::Stop(None), one));
-        let has_notices = !self.snapshot.errors.is_empty() || !self.snapshot.notices.is_empty();
         let no_logs = self.fronts.missing_engine_error("logs");
         vec![
             spec("l", "open the logs, merged for marked rows", Action::Logs)
@@ -128,13 +131,23 @@ impl ContainerView {
             ActionSpec::new("S", "sort by the next column", Action::Sort),
             ActionSpec::new("r", "refresh: connect and list again", Action::Refresh)
                 .require(self.pending.is_empty(), "an action is still running"),
-            (ActionSpec::new("i", "show errors and advice in full", Action::ShowNotices).hint("advice"))
-                .require(has_notices, "there are none"),
+            ActionSpec::new("p", "show or hide the preview with the log", Action::TogglePreview),
+            self.notices_action(),
         ]
     }
 
+    fn notices(&self) -> impl Iterator<Item = &String> {
+        let own = self.snapshot.errors.iter().chain(&self.snapshot.notices);
+        own.chain(self.lists[self.tab].problems())
+    }
+
+    pub(super) fn notices_action(&self) -> ActionSpec<Action> {
+        (ActionSpec::new("i", "show errors and advice in full", Action::ShowNotices).hint("advice"))
+            .require(self.notices().next().is_some(), "there are none")
+    }
+
     pub(super) fn run(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
-        let selected = cx.selected().map(|row| Arc::clone(&row.container)).ok_or(NO_ROW);
+        let selected = super::selected(cx).map(|row| Arc::clone(&row.container)).ok_or(NO_ROW);
         match action {
             Action::Logs => {
                 let targets = self.targets(cx);
@@ -180,10 +193,11 @@ impl ContainerView {
                 cx.mark_sort_column(0, self.sort_column);
                 cx.info(format!("sorted by {}", next.map_or("name", |(_, name)| name)));
             }
+            Action::TogglePreview => self.has_preview ^= true,
+            Action::Resource(action) => self.run_resource_action(action, cx)?,
             Action::Refresh => self.handle.restart(),
             Action::ShowNotices => {
-                let texts = self.snapshot.errors.iter().chain(&self.snapshot.notices);
-                let lines = texts.flat_map(|text| [line(text, Role::Text), Vec::new()]);
+                let lines = self.notices().flat_map(|text| [line(text, Role::Text), Vec::new()]);
                 cx.show_page("errors and advice", lines.collect());
             }
             Action::Confirm(operation) => {

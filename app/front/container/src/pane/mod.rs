@@ -1,8 +1,14 @@
 //! The pane of Docker, Podman and local containers.
 
 mod actions;
+mod charts;
 mod detail;
+mod exits;
+mod preview;
+mod prune;
+mod resources;
 mod rows;
+mod task;
 
 use std::{
     collections::HashSet,
@@ -10,20 +16,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_container::{Command, Container, ContainerEngine, ContainerRow, Endpoint, Reply, Snapshot};
+use qd_container::{Command, Container, ContainerEngine, ContainerRow, DiskUsage, Endpoint, Reply, Resource, Snapshot};
 use qd_core::{Filter, Handle, Policy, Record, supervise::PendingReply};
 use qd_kit::{
-    ActionSpec, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, View, format, line,
+    ActionSpec, Canvas, Choice, Detail, Field, FieldKind, FilterPrompt, InputError, Line, Row, Tab, TableAreas, View,
+    format, line,
 };
 use qd_mux::PaneSpec;
 use qd_pane::{
     Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, option,
     view::{EngineGuard, no_match_text},
 };
-use qd_tty::Size;
+use qd_tty::{Rect, Size};
 use qd_ui::Role;
 
 use actions::Action;
+use resources::ResourceList;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("container", "Docker, Podman and local containers", open);
@@ -41,6 +49,11 @@ pub(crate) const KIND: PaneKind = {
                 FieldKind::Text,
                 "Image that provides a shell for containers without one (default: busybox)",
             ),
+            Field::new(
+                "read-only",
+                FieldKind::Choice(&["false", "true"]),
+                "Refuse shells, removals and every change of a container's state",
+            ),
         ],
     }];
     kind.time_mode = TimeMode::Recorded;
@@ -48,12 +61,47 @@ pub(crate) const KIND: PaneKind = {
     kind
 };
 
-const TABS: &[Tab] = &[Tab::table("Containers", rows::COLUMNS)];
+const TABS: &[Tab] = &[
+    Tab::table("Containers", rows::COLUMNS),
+    Tab::table("Images", resources::IMAGE_COLUMNS),
+    Tab::table("Volumes", resources::VOLUME_COLUMNS),
+    Tab::table("Networks", resources::NETWORK_COLUMNS),
+    Tab::table("Disk", resources::DISK_COLUMNS),
+    Tab::table("Prune preview", resources::PLAN_COLUMNS).panel(),
+];
+const CONTAINERS: usize = 0;
+const IMAGES: usize = 1;
+const VOLUMES: usize = 2;
+const NETWORKS: usize = 3;
+const DISK: usize = 4;
+const PLAN: usize = 5;
+const READ_ONLY: &str = "this pane is read-only";
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a visible pane repeats its request for samples and updates the ages.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 
 type Context = qd_kit::Context<ContainerView>;
+
+/// The subject of a row.
+#[derive(Clone)]
+enum Item {
+    Container(ContainerRow),
+    Resource(Arc<Resource>),
+    Disk(DiskUsage),
+}
+
+impl Item {
+    fn as_container(&self) -> Option<&ContainerRow> {
+        match self {
+            Self::Container(row) => Some(row),
+            _ => None,
+        }
+    }
+}
+
+fn selected(cx: &Context) -> Option<&ContainerRow> {
+    cx.selected()?.as_container()
+}
 
 struct ContainerView {
     fronts: Fronts,
@@ -71,15 +119,37 @@ struct ContainerView {
     pending: Vec<(&'static str, String, PendingReply<Reply>)>,
     /// The containers of the last request for samples, and its time.
     sampled: (HashSet<String>, Instant),
+    spawner: task::Spawner,
+    is_read_only: bool,
+    has_preview: bool,
+    log: preview::SelectedLog,
+    history: charts::UsageHistory,
+    exits: exits::ExitCache,
+    /// The current tab, which is not a panel.
+    tab: usize,
+    /// The contents of the tabs, by index. That of the containers stays empty.
+    lists: [ResourceList; PLAN],
+    /// The resources in the preview of a prune.
+    plan: Vec<Resource>,
+    removal: Option<prune::Removal>,
     height: u16,
     version: u64,
 }
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
     let endpoint = option(spec, "endpoint").map(str::to_owned);
+    let read_only = option(spec, "read-only").unwrap_or("false");
+    let invalid = |_| {
+        Refused(format!(
+            "invalid `read-only` value `{read_only}`: expected true or false"
+        ))
+    };
+    let is_read_only = read_only.parse().map_err(invalid)?;
+    let handle = EngineGuard::start(context, endpoint.clone(), Policy::default(), SHUTDOWN_TIMEOUT)?;
     let view = ContainerView {
         fronts: context.fronts,
-        handle: EngineGuard::start(context, endpoint.clone(), Policy::default(), SHUTDOWN_TIMEOUT)?,
+        exits: exits::ExitCache::new(&*handle),
+        handle,
         endpoint,
         toolbox: option(spec, "toolbox").map(str::to_owned),
         snapshot: Arc::default(),
@@ -89,6 +159,18 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         anchor: None,
         pending: Vec::new(),
         sampled: (HashSet::new(), Instant::now()),
+        spawner: task::Spawner {
+            runtime: context.runtime.clone(),
+            wake: Arc::clone(&context.wake),
+        },
+        is_read_only,
+        has_preview: true,
+        log: preview::SelectedLog::default(),
+        history: charts::UsageHistory::default(),
+        tab: CONTAINERS,
+        lists: Default::default(),
+        plan: Vec::new(),
+        removal: None,
         height: context.size.rows,
         version: 0,
     };
@@ -106,16 +188,13 @@ impl ContainerView {
     /// Requests samples of the rows that can be on the screen. A pane that is not drawn lets the request expire.
     fn request_samples(&mut self, cx: &Context) {
         let id = |row: &ContainerRow| row.container.is_active().then(|| row.container.id.clone());
-        let ids: HashSet<String> = if self.needs_all_samples() {
+        let (selected, height) = (cx.selected_index(), usize::from(self.height));
+        let near = (cx.rows().iter().take(selected + height)).skip(selected.saturating_sub(height));
+        let near = near.filter_map(|row| row.item.as_container());
+        let ids: HashSet<String> = if self.needs_all_samples() && self.tab == CONTAINERS {
             self.snapshot.rows.iter().filter_map(id).collect()
         } else {
-            let (selected, height) = (cx.selected_index(), usize::from(self.height));
-            let near = cx
-                .rows()
-                .iter()
-                .take(selected + height)
-                .skip(selected.saturating_sub(height));
-            near.filter_map(|row| id(&row.item)).collect()
+            near.filter_map(id).collect()
         };
         if ids != self.sampled.0 || self.sampled.1.elapsed() >= RENEW_INTERVAL {
             let _repeated_soon = self.handle.call(Command::Sample(ids.clone()));
@@ -124,11 +203,22 @@ impl ContainerView {
         }
     }
 
+    /// Adds the usage of the rows that can be on the screen to their charts.
+    fn record_usage(&mut self, cx: &Context) {
+        let (selected, height) = (cx.selected_index(), usize::from(self.height));
+        let near = (cx.rows().iter().take(selected + height)).skip(selected.saturating_sub(height));
+        let near = HashSet::<&String>::from_iter(near.map(|row| &row.key));
+        let mut rows =
+            (self.snapshot.rows.iter()).filter(|row| row.container.is_active() && near.contains(&row.container.id));
+        self.history.record(&mut rows, qd_kit::now().at);
+    }
+
     /// Returns the marked containers that are listed, or else the selected one.
     fn targets(&self, cx: &Context) -> Vec<Arc<Container>> {
         let mut rows = Vec::from_iter(cx.rows().iter().filter(|row| row.is_marked));
         rows.extend(cx.selected_row().filter(|_| rows.is_empty()));
-        rows.iter().map(|row| Arc::clone(&row.item.container)).collect()
+        let containers = rows.iter().filter_map(|row| row.item.as_container());
+        containers.map(|row| Arc::clone(&row.container)).collect()
     }
 
     fn count(&self, is_counted: impl Fn(&ContainerRow) -> bool) -> u64 {
@@ -137,7 +227,7 @@ impl ContainerView {
 }
 
 impl View for ContainerView {
-    type Item = ContainerRow;
+    type Item = Item;
     type Action = Action;
     const KIND: &'static str = "container";
 
@@ -157,7 +247,10 @@ impl View for ContainerView {
     }
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
-        self.action_specs(cx)
+        match cx.tab() {
+            CONTAINERS => self.action_specs(cx),
+            _ => self.resource_actions(cx),
+        }
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
@@ -170,6 +263,7 @@ impl View for ContainerView {
     }
 
     fn update(&mut self, cx: &mut Context) {
+        self.tab = cx.main_tab();
         // The kit's rows are one step behind, so the samples for a new snapshot are requested at the next draw.
         self.request_samples(cx);
         let snapshot = self.handle.snapshot();
@@ -184,17 +278,37 @@ impl View for ContainerView {
             }
             self.snapshot = snapshot;
             self.version += 1;
+            self.record_usage(cx);
         }
         self.collect_replies(cx);
+        self.collect_removal(cx);
+        let container = selected(cx).map(|row| &row.container);
+        let mut is_changed = self.exits.update(&self.snapshot, container, &self.spawner);
+        if self.tab != CONTAINERS && self.snapshot.is_loaded {
+            is_changed |= self.lists[self.tab].update(self.tab, &self.snapshot.connected, &self.spawner);
+        }
+        self.version += u64::from(is_changed);
     }
 
-    fn back(&mut self, _: &mut Context) -> bool {
+    fn selection_changed(&mut self, cx: &mut Context) {
+        self.tab = cx.main_tab();
+        if self.tab != CONTAINERS {
+            self.log.stop();
+        }
+    }
+
+    fn back(&mut self, cx: &mut Context) -> bool {
         self.version += 1;
-        !std::mem::take(&mut self.marks).is_empty()
+        cx.tab() == CONTAINERS && !std::mem::take(&mut self.marks).is_empty()
     }
 
-    fn rows(&self, _: usize) -> Vec<Row<ContainerRow>> {
+    fn rows(&self, tab: usize) -> Vec<Row<Item>> {
         let now = qd_kit::now().at;
+        match tab {
+            CONTAINERS => {}
+            PLAN => return self.plan.iter().map(|one| resources::row(one, tab, now)).collect(),
+            _ => return self.lists[tab].rows(tab, now),
+        }
         let shown = match &self.filter {
             Some((_, filter)) => qd_command::rows::select(&filter.at(now), &self.snapshot.rows),
             None => Vec::from_iter(&self.snapshot.rows),
@@ -207,8 +321,16 @@ impl View for ContainerView {
         Some(self.version)
     }
 
-    fn empty_text(&self, _: usize) -> String {
+    fn empty_text(&self, tab: usize) -> String {
         let snapshot = &self.snapshot;
+        if let Some(list) = self.lists.get(tab).filter(|_| tab != CONTAINERS) {
+            let problems = Vec::from_iter(snapshot.errors.iter().chain(list.problems()).cloned()).join(" \u{b7} ");
+            return if problems.is_empty() {
+                list.empty_text(tab)
+            } else {
+                problems
+            };
+        }
         if !snapshot.rows.is_empty() {
             return no_match_text(snapshot.rows.len() as u64);
         }
@@ -230,15 +352,23 @@ impl View for ContainerView {
     }
 
     fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
-        Some(detail::build(cx.selected()?, cx.detail.section))
+        Some(match cx.selected()? {
+            Item::Container(row) => detail::build(self, row, cx.detail.section),
+            Item::Resource(resource) => resources::detail(resource),
+            Item::Disk(usage) => resources::disk_detail(usage),
+        })
     }
 
-    fn detail_version(&self, _: &Context) -> Option<u64> {
-        Some(self.version)
+    fn detail_version(&self, cx: &Context) -> Option<u64> {
+        Some(self.version).filter(|_| cx.detail.section != detail::LOGS)
     }
 
-    fn filter(&self, _: usize) -> Option<String> {
-        Some(self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
+    fn draw_around_table(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
+        self.draw_preview(canvas, area, cx)
+    }
+
+    fn filter(&self, tab: usize) -> Option<String> {
+        (tab == CONTAINERS).then(|| self.filter.as_ref().map(|(text, _)| text.clone()).unwrap_or_default())
     }
 
     fn set_filter(&mut self, text: &str, _: &mut Context) -> Result<(), InputError> {
@@ -252,12 +382,22 @@ impl View for ContainerView {
         FilterPrompt::complete(text, &ContainerRow::schema(), self.snapshot.rows.iter().cloned())
     }
 
-    fn filter_help(&self, _: usize) -> &'static str {
+    fn filter_help(&self, tab: usize) -> &'static str {
+        if tab != CONTAINERS {
+            return FilterPrompt::HELP;
+        }
         "word, state:running, failing:true, project:shop, sort:-cpu \u{b7} Tab completes"
     }
 
     fn row_filter(&self, cx: &Context) -> Option<String> {
-        let container = &cx.selected()?.container;
+        let container = match cx.selected()? {
+            Item::Container(row) => &row.container,
+            Item::Resource(one) if cx.tab() != PLAN => {
+                return Some(format!("status:{}", format::filter_value(one.status())));
+            }
+            Item::Resource(one) => return Some(format!("kind:{}", one.kind.as_str())),
+            Item::Disk(usage) => return Some(format!("source:{}", usage.source)),
+        };
         Some(match &container.project {
             Some(project) => format!("project:{}", format::filter_value(project)),
             None => format!("state:{}", format::filter_value(&container.state)),
@@ -268,10 +408,26 @@ impl View for ContainerView {
         let (shown, total) = (cx.rows().len() as u64, self.snapshot.rows.len() as u64);
         let filter = (self.filter.iter()).map(|(text, _)| format::filter_status(text, shown, total));
         let marked = self.marks.len();
-        Vec::from_iter(filter.chain((marked > 0).then(|| format!("({marked} marked)")))).join(" ")
+        let parts = filter.chain((marked > 0).then(|| format!("({marked} marked)")));
+        let parts = parts.filter(|_| cx.tab() == CONTAINERS);
+        Vec::from_iter(parts.chain(self.is_read_only.then(|| "read-only".to_owned()))).join(" ")
     }
 
-    fn summary(&self, _: &Context) -> Option<Line> {
+    fn summary(&self, cx: &Context) -> Option<Line> {
+        match (&self.removal, cx.tab()) {
+            (Some(removal), _) => return Some(line(removal.progress(), Role::TextInfo)),
+            (None, CONTAINERS) => {}
+            (None, PLAN) => {
+                let key = if self.is_read_only {
+                    READ_ONLY
+                } else {
+                    "D removes exactly these"
+                };
+                let text = format!("{} \u{b7} {key}", crate::removal::count(&self.plan));
+                return Some(line(text, Role::TextWarn));
+            }
+            (None, tab) => return Some(self.lists[tab].summary(tab)),
+        }
         if let Some((verb, subject, _)) = self.pending.last() {
             return Some(line(format!("waiting to {verb} {subject}\u{2026}"), Role::TextInfo));
         }
@@ -297,6 +453,15 @@ impl View for ContainerView {
     fn banners(&self) -> Vec<Line> {
         let snapshot = &self.snapshot;
         // Without rows, these are the text of the empty table.
+        if self.tab != CONTAINERS {
+            let list = &self.lists[self.tab];
+            let problems = snapshot
+                .errors
+                .iter()
+                .chain(list.problems())
+                .filter(|_| list.has_rows(self.tab));
+            return problems.map(|text| line(text, Role::TextWarn)).collect();
+        }
         if snapshot.rows.is_empty() {
             return Vec::new();
         }
@@ -322,6 +487,10 @@ impl SessionHooks for ContainerView {
         Ok(())
     }
 
+    fn upgrade_blocker(&self) -> Option<String> {
+        (self.removal.as_ref()).map(|_| "the containers pane is removing resources".to_owned())
+    }
+
     fn resize(&mut self, size: Size) {
         self.height = size.rows;
     }
@@ -333,6 +502,7 @@ impl SessionHooks for ContainerView {
         if self.count(|row| row.container.id == id) == 0 {
             return Err(Refused("the container has been removed".to_owned()));
         }
+        cx.show_tab(CONTAINERS);
         if cx.rows().iter().all(|row| row.key != id) {
             cx.set_filter("");
         }

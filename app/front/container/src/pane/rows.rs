@@ -6,6 +6,8 @@ use qd_kit::{Column, Row};
 use qd_pane::view::age_text;
 use qd_ui::Role;
 
+use super::Item;
+
 pub(super) const COLUMNS: &[Column] = &[
     // The names of a project's containers differ at their ends.
     Column::new("name", 16, FieldType::Keyword, "").up_to(32).keep_end(),
@@ -50,9 +52,9 @@ pub(super) fn status_role(container: &Container) -> Role {
     }
 }
 
-pub(super) fn build(item: &ContainerRow, is_marked: bool, now: Timestamp) -> Row<ContainerRow> {
+pub(super) fn build(item: &ContainerRow, is_marked: bool, now: Timestamp) -> Row<Item> {
     let (container, usage) = (&item.container, item.usage);
-    let mut row = Row::new(&container.id, item.clone()).text(&container.name);
+    let mut row = Row::new(&container.id, Item::Container(item.clone())).text(&container.name);
     (row.time, row.is_marked) = (container.changed_at(), is_marked);
     row = if item.is_stale {
         row.text(format!("stale: {}", container.state)).role(Role::TextDim)
