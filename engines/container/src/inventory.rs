@@ -221,7 +221,16 @@ fn describe(endpoint: &Endpoint, error: &Error) -> String {
 impl Inventory {
     /// Returns the endpoints that a setting selects, as for [`ClientSet::connect`](crate::ClientSet::connect).
     pub async fn select_endpoints(setting: Option<String>) -> Result<Vec<Endpoint>, Error> {
-        blocking(move || Ok(discovery::select(setting.as_deref())?.endpoints)).await
+        let discovery::Selection {
+            mut endpoints,
+            is_explicit,
+            ..
+        } = blocking(move || discovery::select(setting.as_deref())).await?;
+        // Docker's own containerd is discovered too, and is not worth a notice.
+        if !is_explicit && endpoints.iter().any(|one| matches!(one, Endpoint::Unix(_))) {
+            endpoints.retain(|one| !matches!(one, Endpoint::Cri(_)));
+        }
+        Ok(endpoints)
     }
 
     /// Lists the resources of some kinds. Only images have sizes. Local stores are left out.
@@ -234,7 +243,13 @@ impl Inventory {
         }
         let mut requests = Vec::new();
         for endpoint in &daemons {
-            requests.push(async move { Client::connect(endpoint).await?.resources(kinds).await }.boxed());
+            let request = async move {
+                match endpoint {
+                    Endpoint::Cri(_) => Err(unsupported()),
+                    _ => Client::connect(endpoint).await?.resources(kinds).await,
+                }
+            };
+            requests.push(request.boxed());
         }
         for (endpoint, result) in daemons.iter().zip(join_all(requests).await) {
             match result {

@@ -5,13 +5,16 @@ use std::time::Duration;
 use bollard::query_parameters::EventsOptions;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 
-use crate::{Client, Container, Error};
+use crate::{Client, Container, Endpoint, Error};
 
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns the code of the exit at [`Container::finished`], or `None` if the daemon's events no longer have it.
     pub async fn last_exit_code(&self, container: &Container) -> Result<Option<i64>, Error> {
+        if matches!(self.endpoint, Endpoint::Cri(_)) {
+            return Ok(self.inspect_json(&container.id).await?["PreviousRun"]["ExitCode"].as_i64());
+        }
         let (daemon, Some(finished)) = (self.docker_api()?, container.finished) else {
             return Ok(None);
         };

@@ -27,8 +27,9 @@ const MAX_QUEUED_LINES: usize = 128;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct EndpointArgs {
-    /// Use only this source: unix:///PATH, tcp://HOST:PORT, auto (the standard sockets) or local; separate several by
-    /// commas (default: DOCKER_HOST, CONTAINER_HOST, the Docker context or the standard sockets, and local)
+    /// Use only this source: unix:///PATH, tcp://HOST:PORT, ssh://HOST, cri:///PATH, auto (the standard sockets) or
+    /// local; separate several by commas (default: DOCKER_HOST, CONTAINER_HOST, the Docker context or the standard
+    /// sockets, and local)
     #[arg(long, short = 'H', value_name = "ENDPOINT")]
     endpoint: Option<String>,
 }

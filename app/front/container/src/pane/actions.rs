@@ -39,6 +39,10 @@ pub(super) enum Action {
     Perform(Operation, Vec<Arc<Container>>),
 }
 
+fn is_cri(container: &Container) -> bool {
+    matches!(container.endpoint, qd_container::Endpoint::Cri(_))
+}
+
 fn applies_to(operation: &Operation, container: &Container) -> bool {
     let is_restarting = container.state == "restarting";
     match operation {
@@ -95,14 +99,21 @@ impl ContainerView {
         let shell = |keys, label, action| {
             spec(keys, label, action)
                 .require(!self.is_read_only, READ_ONLY)
+                .require(
+                    !selected.is_some_and(|one| is_cri(one)),
+                    "not supported by this runtime; use the Kubernetes pane",
+                )
                 .on_selected_row(marks)
                 .require(selected.is_some_and(|one| one.state == "running"), NOT_RUNNING)
         };
         let operation = |keys, label, operation: Operation, reason| {
+            let is_supported = !matches!(operation, Operation::Pause | Operation::Restart(_))
+                || !targets.iter().all(|one| is_cri(one));
             let is_possible = targets.iter().any(|one| applies_to(&operation, one));
             spec(keys, label, Action::Confirm(operation))
                 .require(!self.is_read_only, READ_ONLY)
                 .on_marked_rows(marks)
+                .require(is_supported, "not supported by this runtime")
                 .require(is_possible, reason)
         };
         let force = targets.iter().any(|one| applies_to(&Operation::Stop(None), one));

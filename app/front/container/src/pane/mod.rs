@@ -233,10 +233,15 @@ impl View for ContainerView {
 
     fn title(&self, _: &Context) -> String {
         // Without a setting, the session's variables or Docker context may have selected another machine.
-        let remote = (self.snapshot.connected.iter()).find(|endpoint| matches!(endpoint, Endpoint::Tcp { .. }));
+        let remote = (self.snapshot.connected.iter())
+            .find(|endpoint| matches!(endpoint, Endpoint::Tcp { .. } | Endpoint::Ssh(_)));
         let setting = self.endpoint.clone().or_else(|| remote.map(Endpoint::to_string));
         let first = setting.as_ref().and_then(|text| text.split([',', '?']).next());
-        match first.filter(|text| !text.contains('@') && *text != "auto") {
+        let has_password = |text: &str| {
+            text.rsplit_once('@')
+                .is_some_and(|(user, _)| !user.starts_with("ssh://") || user.matches(':').count() > 1)
+        };
+        match first.filter(|text| !has_password(text) && *text != "auto") {
             Some(endpoint) => format!("containers \u{25b8} {endpoint}"),
             None => "containers".to_owned(),
         }
@@ -282,7 +287,7 @@ impl View for ContainerView {
         }
         self.collect_replies(cx);
         self.collect_removal(cx);
-        let container = selected(cx).map(|row| &row.container);
+        let container = selected(cx).filter(|row| !row.is_stale).map(|row| &row.container);
         let mut is_changed = self.exits.update(&self.snapshot, container, &self.spawner);
         if self.tab != CONTAINERS && self.snapshot.is_loaded {
             is_changed |= self.lists[self.tab].update(self.tab, &self.snapshot.connected, &self.spawner);

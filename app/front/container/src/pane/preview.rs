@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, sync::Arc};
 
-use qd_container::{Container, LogLine, LogTail};
+use qd_container::{Container, ContainerRow, LogLine, LogTail};
 use qd_core::follow::FollowState;
 use qd_kit::{Canvas, Focus, Line, TableAreas, format, indent, line, row_at};
 use qd_tty::Rect;
@@ -35,12 +35,12 @@ fn plain_text(bytes: &[u8]) -> String {
 }
 
 impl SelectedLog {
-    /// Reads this container's log for the next few seconds.
-    fn renew(&self, container: &Arc<Container>, spawner: &Spawner) {
-        let mut current = self.0.borrow_mut();
+    /// Reads this container's log for the next few seconds. No new connection is made to an unreachable endpoint.
+    fn renew(&self, row: &ContainerRow, spawner: &Spawner) {
+        let (mut current, container) = (self.0.borrow_mut(), &row.container);
         if !(current.as_ref()).is_some_and(|(id, tail)| *id == container.id && tail.renew()) {
-            let tail = LogTail::start(&spawner.runtime, Arc::clone(container), Arc::clone(&spawner.wake));
-            *current = Some((container.id.clone(), tail));
+            let start = || LogTail::start(&spawner.runtime, Arc::clone(container), Arc::clone(&spawner.wake));
+            *current = (!row.is_stale).then(|| (container.id.clone(), start()));
         }
     }
 
@@ -63,6 +63,10 @@ impl SelectedLog {
         lines.extend(match state {
             FollowState::Reconnecting(error) => Some(line(format!("cannot read the log: {error}"), Role::TextError)),
             _ if !last.is_empty() => None,
+            _ if tail.is_none() => Some(line(
+                "cannot read the log: the endpoint is unreachable",
+                Role::TextError,
+            )),
             FollowState::Connecting => Some(line("reading the log\u{2026}", Role::TextDim)),
             _ => Some(line("no log lines yet", Role::TextDim)),
         });
@@ -95,15 +99,15 @@ fn draw_lines(canvas: &mut Canvas<'_>, area: Rect, lines: &[Line]) {
 impl ContainerView {
     /// Draws the preview, or the charts of the details. Returns `None` to leave the layout to the kit.
     pub(super) fn draw_preview(&self, canvas: &mut Canvas<'_>, area: Rect, cx: &Context) -> Option<TableAreas> {
-        let container = super::selected(cx).map(|row| &row.container);
+        let row = super::selected(cx);
         let section = cx.is_detail_open().then_some(cx.detail.section);
         let has_room = area.h >= MIN_HEIGHT;
         let has_preview = section.is_none() && self.has_preview && has_room;
-        match container.filter(|_| has_preview || section == Some(detail::LOGS)) {
-            Some(container) => self.log.renew(container, &self.spawner),
+        match row.filter(|_| has_preview || section == Some(detail::LOGS)) {
+            Some(row) => self.log.renew(row, &self.spawner),
             None => self.log.stop(),
         }
-        let container = container?;
+        let container = &row?.container;
         if section == Some(detail::USAGE) && has_room {
             let [table, rest] = split(area, cx.rows().len(), area.h / 4);
             let [header, plots] = split_rows(rest, 2);
