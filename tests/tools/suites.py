@@ -48,6 +48,7 @@ SUITES = [
     replace(isolated("host-containers", DAEMONS, needs_oci_runtime=True), needs_idle_machine=True),
     isolated("kube-pane", CLUSTER),
     isolated("kube-logs", CLUSTER),
+    isolated("kube-findings", CLUSTER),
     Suite("json-fields", f"{REAL}/json_fields.py", programs=(*CLUSTER, *DAEMONS, "git"), needs_root=True),
     isolated("pod-run", (*REGISTRY, "clang")),
     isolated("pod-node", (*CLUSTER, *REGISTRY, "clang")),

@@ -143,21 +143,39 @@ impl Catalog {
             failed_groups: self.failed_groups.clone(),
         })
     }
+}
+
+/// A [`Catalog`] with the categories of its kinds, such as `all`.
+#[derive(Default)]
+pub(crate) struct Discovery {
+    pub(crate) catalog: Catalog,
+    categories: Vec<(String, Arc<Resource>)>,
+}
+
+impl Discovery {
+    /// Finds the kinds of a category, or else one kind by [`Catalog::resolve`].
+    pub(crate) fn expand(&self, typed: &str) -> Result<Vec<Arc<Resource>>, Error> {
+        let members = self.categories.iter().filter(|(category, _)| category == typed);
+        match Vec::from_iter(members.map(|(_, resource)| Arc::clone(resource))) {
+            members if members.is_empty() => Ok(vec![self.catalog.resolve(typed)?]),
+            members => Ok(members),
+        }
+    }
 
     fn add(&mut self, group: &str, version: &str, listing: Option<&Value>) {
         let Some(listing) = listing else {
-            return self.failed_groups.push(format!("{group}/{version}"));
+            return self.catalog.failed_groups.push(format!("{group}/{version}"));
         };
-        for new in array(&listing["resources"])
-            .iter()
-            .filter_map(|entry| Resource::from_json(entry, group, version))
-        {
-            if !self
-                .resources
-                .iter()
-                .any(|known| known.name == new.name && known.group == new.group)
+        for entry in array(&listing["resources"]) {
+            let resources = &mut self.catalog.resources;
+            if let Some(new) = Resource::from_json(entry, group, version).map(Arc::new)
+                && !resources
+                    .iter()
+                    .any(|known| known.name == new.name && known.group == new.group)
             {
-                self.resources.push(Arc::new(new));
+                let categories = array(&entry["categories"]).iter();
+                (self.categories).extend(categories.map(|name| (text(name).to_owned(), Arc::clone(&new))));
+                resources.push(new);
             }
         }
     }
@@ -191,13 +209,17 @@ fn group_path(group: &str, version: &str) -> String {
 
 /// Finds all kinds. An API group that fails is recorded and skipped.
 pub(crate) async fn discover(client: &Client) -> Result<Catalog, ClientError> {
-    let mut catalog = Catalog::default();
-    catalog.add("", "v1", Some(&client.get("/api/v1").await?));
+    Ok(discover_with_categories(client).await?.catalog)
+}
+
+pub(crate) async fn discover_with_categories(client: &Client) -> Result<Discovery, ClientError> {
+    let mut found = Discovery::default();
+    found.add("", "v1", Some(&client.get("/api/v1").await?));
     let groups: Value = serde_json::from_slice(&client.get_bytes("/apis", AGGREGATED).await?)?;
     for group in array(&groups["items"]) {
         for version in array(&group["versions"]) {
             let listing = Some(version).filter(|version| version["freshness"] != "Stale");
-            catalog.add(text(&group["metadata"]["name"]), text(&version["version"]), listing);
+            found.add(text(&group["metadata"]["name"]), text(&version["version"]), listing);
         }
     }
     let mut requests = Vec::new();
@@ -210,9 +232,9 @@ pub(crate) async fn discover(client: &Client) -> Result<Catalog, ClientError> {
     }
     let mut responses = futures::stream::iter(requests).buffered(MAX_CONCURRENT_GROUPS);
     while let Some((group, version, listing)) = responses.next().await {
-        catalog.add(&group, &version, listing.as_ref());
+        found.add(&group, &version, listing.as_ref());
     }
-    Ok(catalog)
+    Ok(found)
 }
 
 async fn read_group(client: &Client, group: &Value, version: &Value) -> (String, String, Option<Value>) {

@@ -4,13 +4,14 @@ mod cli;
 mod discovery;
 mod logs;
 mod pane;
+mod problems;
 
 use qd_command::Commands;
 use qd_pane::Front;
 
 /// The front, for the list in the binary.
 pub const FRONT: Front = Front::new(
-    &[pane::KIND],
+    &[problems::KIND],
     &[
         &Commands::new::<cli::KubeCommands>(),
         &discovery::DETECTOR,

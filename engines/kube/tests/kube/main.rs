@@ -4,6 +4,7 @@
 
 mod client;
 mod engine;
+mod findings;
 mod health;
 mod logs;
 mod operations;

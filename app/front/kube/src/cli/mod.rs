@@ -1,27 +1,36 @@
-//! `qd kube`: opens the Kubernetes pane, or prints one table.
+//! `qd kube`: opens the Kubernetes pane, or prints tables or findings.
+
+mod findings;
+mod tables;
 
 use std::path::PathBuf;
 
-use qd_command::{
-    Cli, Failure,
-    FlagMeaning::Foreign,
-    ShortFlag,
-    filter::{self, FilterArgs},
-    output, pane,
-    time::TimeArgs,
-};
-use qd_core::Timestamp;
-use qd_kube::{Row, Scope, Table, Target};
+use qd_command::{Cli, Failure, FlagMeaning::Foreign, ShortFlag, filter::FilterArgs, pane, time::TimeArgs};
+use qd_kit::format::filter_value;
+use qd_kube::{Scope, Selection};
 use qd_kube_client::{Client, ClientConfig};
-use qd_os::text::escape_line;
-use serde_json::{Map, Value, json};
+
+const AFTER_HELP: &str = "\
+In a session, this opens the Kubernetes pane for one resource type. Otherwise it prints the tables of `kubectl get`.
+
+`qd kube findings` prints the cause of each problem in the namespace, or with -A in the cluster. Its exit status is 0 \
+with or without findings, and 3 if some resource types could not be checked.";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum OutputFormat {
+    /// The same as --wide
+    Wide,
+    /// One TYPE/NAME per line
+    Name,
+}
 
 #[derive(Debug, Clone, clap::Args)]
-#[command(after_help = "In a session, this opens the Kubernetes pane. Elsewhere it prints the table of `kubectl get`.")]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct KubeArgs {
-    /// Resource type: a plural, singular or short name, such as deployments, node or svc
-    #[arg(default_value = "pods")]
-    resource: String,
+    /// `findings`, or as for kubectl get: TYPE[,TYPE…] [NAME…], TYPE/NAME… or `all`. A type is a plural, singular or
+    /// short name, such as deployments, node or svc (default: pods)
+    #[arg(value_name = "RESOURCE")]
+    words: Vec<String>,
     /// Namespace, or `all` (default: the context's)
     #[arg(short, long, value_name = "NAME")]
     namespace: Option<String>,
@@ -40,12 +49,15 @@ pub(crate) struct KubeArgs {
     /// Kubeconfig file (default: $KUBECONFIG, else ~/.kube/config, else the pod's service account)
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// Make the pane refuse delete, edit, shell, debug and port-forward
+    /// Make the pane refuse every change, shell and port-forward
     #[arg(long)]
     read_only: bool,
     /// Also print the columns of `kubectl get -o wide`
     #[arg(long)]
     wide: bool,
+    /// Output format, as for kubectl get
+    #[arg(short, long, value_name = "FORMAT", conflicts_with = "json")]
+    output: Option<OutputFormat>,
     /// Print a JSON array with one object per row
     #[arg(long)]
     json: bool,
@@ -60,7 +72,7 @@ pub(crate) struct KubeArgs {
 
 #[derive(clap::Subcommand)]
 pub(crate) enum KubeCommands {
-    /// Show the pods, events and other resources of a Kubernetes cluster
+    /// Show the problems, pods, events and other resources of a Kubernetes cluster
     Kube(Box<KubeArgs>),
 }
 
@@ -76,11 +88,23 @@ impl qd_command::Command for KubeCommands {
 
 fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
     let namespace = args.all_namespaces.then_some("all").or(args.namespace.as_deref());
-    let target = Target {
-        resource: args.resource.clone(),
-        scope: Scope::parse(namespace.unwrap_or_default()).map_err(Failure::usage)?,
-        selector: args.selector.clone().unwrap_or_default(),
-        ..Target::default()
+    let scope = Scope::parse(namespace.unwrap_or_default()).map_err(Failure::usage)?;
+    let words = match &*args.words {
+        [first, rest @ ..] if first == "get" => rest,
+        words => words,
+    };
+    let selection = match words {
+        [first, rest @ ..] if first == "findings" => {
+            if !rest.is_empty() || args.selector.is_some() || args.output.is_some() {
+                return Err(Failure::usage(
+                    "names, --selector and --output are unsupported for findings; --filter selects among them",
+                ));
+            }
+            None
+        }
+        _ => Some(
+            Selection::parse(words, &scope, args.selector.as_deref().unwrap_or_default()).map_err(Failure::usage)?,
+        ),
     };
     let config = ClientConfig {
         kubeconfig: args.kubeconfig.clone(),
@@ -89,48 +113,44 @@ fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
     };
     let runtime = qd_command::runtime("qd-kube", 1)?;
     let client = runtime.block_on(Client::connect(&config)).map_err(Failure::failed)?;
-    if pane::should_open(args.headless || args.json) {
-        return open_pane(cli, args, &client, namespace);
+    let Some(selection) = selection else {
+        let filter = findings::prepare(cli, args)?;
+        let findings = runtime.block_on(qd_kube::fetch_findings(&client, &scope));
+        return findings::print(&findings.map_err(Failure::failed)?, &filter, args.json);
+    };
+    let must_print = args.headless || args.json || args.output == Some(OutputFormat::Name);
+    if let Some(resource) = selection.single_type().filter(|_| pane::should_open(must_print)) {
+        return open_pane(cli, args, &client, namespace, resource, &selection.names());
     }
-    let table = runtime
-        .block_on(qd_kube::fetch_table(&client, &target))
-        .map_err(Failure::failed)?;
-    let (schema, now, mut rows) = (table.schema(), qd_kit::now().at, table.rows.clone());
-    let filter = args.filter.compile(&schema)?;
-    table.select(&mut rows, &filter, now);
-    if rows.is_empty() {
-        filter::refuse_doubtful(&filter)?;
-    }
-    if args.json {
-        output::print_json(&rows.iter().map(|row| row_json(&table, row, now)).collect::<Value>());
-    } else if rows.is_empty() {
-        let place = match &target.scope {
-            scope if !table.resource.is_namespaced || *scope == Scope::All => String::new(),
-            Scope::Namespace(name) => format!(" in namespace {name}"),
-            _ => format!(" in namespace {}", client.namespace()),
-        };
-        output::print_stderr(&format!("no {} found{place}", table.resource.name));
-    } else {
-        let columns = table.columns.iter().filter(|column| args.wide || !column.is_wide);
-        let header = Vec::from_iter(columns.map(|column| escape_line(&column.title.to_uppercase())));
-        let cells = |row: &Row| Vec::from_iter((0..header.len()).map(|column| escape_line(&row.text(column, now))));
-        let rows = Vec::from_iter(rows.iter().map(|row| cells(row)));
-        output::print_data(&output::table(&header, &rows, 0..0));
-    }
-    Ok(())
+    let listing = runtime.block_on(qd_kube::fetch_selection(&client, &selection));
+    let namespace = match &scope {
+        Scope::Context => client.namespace(),
+        scope => scope.name(),
+    };
+    tables::print(&listing.map_err(Failure::failed)?, args, namespace)
 }
 
 /// Passes the resolved files and context, since the session has its own environment and may be restored later.
-fn open_pane(cli: &Cli, args: &KubeArgs, client: &Client, namespace: Option<&str>) -> Result<(), Failure> {
+fn open_pane(
+    cli: &Cli,
+    args: &KubeArgs,
+    client: &Client,
+    namespace: Option<&str>,
+    resource: &str,
+    names: &[&str],
+) -> Result<(), Failure> {
     // Only the syntax can be checked here. The pane checks the fields when it has the table.
     args.filter.compile(&qd_core::Schema::empty().open())?;
-    let filter = args.filter.text()?;
+    let mut filter = args.filter.clone();
+    let names = Vec::from_iter(names.iter().map(|name| format!("name={}", filter_value(name))));
+    filter.filter.extend((!names.is_empty()).then(|| names.join(" OR ")));
+    let filter = filter.text()?;
     let files = Vec::from_iter(client.kubeconfig_files().iter().map(|file| file.display().to_string()));
     let settings = [
         ("kubeconfig", pane::list_setting(&files, ":")),
         ("context", Some(client.context().to_owned())),
         ("namespace", namespace.map(str::to_owned)),
-        ("resource", Some(args.resource.clone())),
+        ("resource", Some(resource.to_owned())),
         ("selector", args.selector.clone()),
         ("read-only", args.read_only.then(|| "true".to_owned())),
         ("filter", (!filter.trim().is_empty()).then_some(filter)),
@@ -138,20 +158,4 @@ fn open_pane(cli: &Cli, args: &KubeArgs, client: &Client, namespace: Option<&str
     let mut cli = cli.clone();
     cli.layout = None;
     pane::open(&cli, "kube", &settings, None, None)
-}
-
-fn row_json(table: &Table, row: &Row, now: Timestamp) -> Value {
-    let known = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let columns = table.columns.iter().enumerate();
-    let cells: Map<_, _> = columns
-        .map(|(index, column)| (column.field.clone(), known(&row.text(index, now)).into()))
-        .collect();
-    json!({
-        "namespace": known(row.namespace()),
-        "name": row.name(),
-        "uid": known(&row.uid),
-        "created": row.created.map(|time| time.to_string()),
-        "health": row.health.as_str(),
-        "columns": cells,
-    })
 }

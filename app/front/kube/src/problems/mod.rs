@@ -1,0 +1,283 @@
+//! The Kubernetes pane as the session sees it: the resource tables, with the Problems tab after theirs.
+//!
+//! The two are separate kit panes that draw the same tab bar, and only one is shown at a time.
+
+pub(crate) mod rows;
+mod view;
+
+use std::time::Instant;
+
+use qd_core::{Record, Timestamp};
+use qd_frame::Frame;
+use qd_kit::{ActionSpec, Canvas, ResourcePane, View};
+use qd_mux::{Action, Mode, PaneSpec};
+use qd_pane::{Cursor, Focus, OpenContext, Pane, PaneEvent, PaneKind, Refused, option};
+use qd_tty::{InputEvent, KeyKind, MouseButton, MouseKind, Rect, Size};
+use qd_ui::{ResolvedTheme, Role};
+
+use crate::pane::{self, KubePane, KubeView};
+use view::ProblemsView;
+
+pub(crate) const KIND: PaneKind = {
+    let mut kind = PaneKind::new(pane::KIND.name, pane::KIND.description, open);
+    kind.templates = pane::KIND.templates;
+    kind
+};
+
+const SHOW_PROBLEMS: &str = "show problems";
+/// The kit draws no tab bar in a lower pane.
+const MIN_TAB_BAR_HEIGHT: u16 = 5;
+
+struct ClusterPane {
+    resources: KubePane,
+    problems: ResourcePane<ProblemsView>,
+    shows_problems: bool,
+    /// Whether the session has yet to learn that the other pane is shown.
+    has_switched: bool,
+    /// The row key of the object that Enter went to. While it is selected, Esc returns to the problems.
+    visited: Option<String>,
+    /// The place of the Problems tab in the resource pane's tab bar, relative to the pane.
+    tab_area: Rect,
+}
+
+fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
+    let shows_problems = option(spec, "view").is_some_and(|name| name.eq_ignore_ascii_case(ProblemsView::NAME));
+    let (mut resources_spec, mut problems_spec) = (spec.clone(), PaneSpec::default());
+    if shows_problems {
+        for key in ["view", "filter"] {
+            problems_spec.args.extend(resources_spec.args.remove_entry(key));
+        }
+    }
+    problems_spec
+        .args
+        .insert("view".to_owned(), ProblemsView::NAME.to_owned());
+    let resources = pane::open_resources(context, &resources_spec)?;
+    let mut problems = context.pane(ProblemsView::new(context, resources.view.tabs()), &problems_spec)?;
+    problems.cx.detail.is_wrapped = true;
+    problems.view.connect(resources.view.connection());
+    Ok(Box::new(ClusterPane {
+        resources,
+        problems,
+        shows_problems,
+        has_switched: false,
+        visited: None,
+        tab_area: Rect::default(),
+    }))
+}
+
+impl ClusterPane {
+    fn shown(&self) -> &dyn Pane {
+        if self.shows_problems {
+            &self.problems
+        } else {
+            &self.resources
+        }
+    }
+
+    fn shown_mut(&mut self) -> &mut dyn Pane {
+        if self.shows_problems {
+            &mut self.problems
+        } else {
+            &mut self.resources
+        }
+    }
+
+    fn tab_number(&self) -> String {
+        (self.problems.view.own_tab() + 1).to_string()
+    }
+
+    fn show_problems(&mut self) {
+        (self.shows_problems, self.has_switched, self.visited) = (true, true, None);
+        self.problems.view.connect(self.resources.view.connection());
+        self.problems.refresh();
+    }
+
+    /// Returns whether `event`, sent to the resource pane, asks for the Problems tab.
+    fn leads_to_problems(&self, event: &InputEvent) -> bool {
+        let (resources, cx) = (&self.resources, &self.resources.cx);
+        match event {
+            _ if cx.has_dialog() => false,
+            InputEvent::Mouse(mouse) => {
+                mouse.kind == MouseKind::Press(MouseButton::Left) && self.tab_area.contains(mouse.col, mouse.row)
+            }
+            InputEvent::Key(key) if key.kind != KeyKind::Release => match &*key.chord().to_string() {
+                chord if chord == self.tab_number() => true,
+                _ if KubeView::has_keys(resources) => false,
+                "Tab" => true,
+                "Esc" => {
+                    let is_selected = |key: &String| cx.selected_row().is_some_and(|row| row.key == *key);
+                    self.visited.as_ref().is_some_and(is_selected) && resources.filter().is_none_or(|it| it.is_empty())
+                }
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+
+    /// Switches to the resource pane if the Problems tab has asked for an object or another tab.
+    fn follow_requests(&mut self) {
+        let (tab, own_tab) = (self.problems.cx.main_tab(), self.problems.view.own_tab());
+        if let Some(object) = self.problems.view.destination.take() {
+            match KubeView::go_to_object(&mut self.resources, &object.kind, &object.namespace, &object.name) {
+                Ok(()) => self.visited = Some(format!("{}/{}", object.namespace, object.name)),
+                Err(error) => return self.problems.cx.error(error),
+            }
+        } else if tab == own_tab {
+            return;
+        } else {
+            self.problems.cx.show_tab(own_tab);
+            self.resources.cx.show_tab(tab);
+            self.resources.refresh();
+        }
+        (self.shows_problems, self.has_switched) = (false, true);
+    }
+
+    /// Appends the Problems tab to the resource pane's tab bar, if it fits.
+    fn draw_tab(&mut self, canvas: &mut Canvas<'_>, area: Rect) {
+        let label = format!(" {} {} ", self.tab_number(), ProblemsView::NAME);
+        let start: usize = self.resources.view.tabs().iter().map(|tab| tab.name().len() + 4).sum();
+        self.tab_area = Rect::default();
+        if area.h >= MIN_TAB_BAR_HEIGHT && start + label.len() <= usize::from(area.w) {
+            self.tab_area = Rect::new(start as u16, 0, label.len() as u16, 1);
+            canvas.text(
+                Rect::new(area.x + self.tab_area.x, area.y, self.tab_area.w, 1),
+                &label,
+                Role::TextDim,
+            );
+        }
+    }
+}
+
+impl Pane for ClusterPane {
+    fn kind(&self) -> &str {
+        KIND.name
+    }
+
+    fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor {
+        if self.shows_problems {
+            // Its changes of context, deletions and drains continue.
+            self.resources.update();
+            self.problems.view.connect(self.resources.view.connection());
+            return self.problems.draw(frame, area, theme, focus);
+        }
+        let cursor = self.resources.draw(frame, area, theme, focus);
+        self.draw_tab(&mut Canvas { frame, theme }, area);
+        cursor
+    }
+
+    fn resize(&mut self, size: Size) {
+        Pane::resize(&mut self.resources, size);
+    }
+
+    fn input(&mut self, event: &InputEvent) -> bool {
+        if !self.shows_problems && self.leads_to_problems(event) {
+            self.show_problems();
+            return true;
+        }
+        let is_used = self.shown_mut().input(event);
+        self.follow_requests();
+        is_used
+    }
+
+    fn act(&mut self, action: &Action) -> Result<(), Refused> {
+        self.shown_mut().act(action)
+    }
+
+    fn actions(&self) -> Vec<ActionSpec<()>> {
+        let mut all = self.shown().actions();
+        all.extend((!self.shows_problems).then(|| ActionSpec::new("Tab", SHOW_PROBLEMS, ())));
+        all
+    }
+
+    fn run_action(&mut self, label: &str) -> bool {
+        if label == SHOW_PROBLEMS {
+            self.show_problems();
+            return true;
+        }
+        let is_known = self.shown_mut().run_action(label);
+        self.follow_requests();
+        is_known
+    }
+
+    fn reveal(&mut self, record: &Record) -> Result<(), Refused> {
+        self.resources.reveal(record)
+    }
+
+    fn selected_time(&self) -> Option<Timestamp> {
+        self.shown().selected_time()
+    }
+
+    fn current_filter(&self) -> Option<String> {
+        self.shown().current_filter()
+    }
+
+    fn apply_filter(&mut self, text: &str) -> Result<(), Refused> {
+        self.shown_mut().apply_filter(text)
+    }
+
+    fn secret_texts(&self) -> Vec<String> {
+        self.resources.secret_texts()
+    }
+
+    fn status(&self) -> String {
+        self.shown().status()
+    }
+
+    fn events(&mut self) -> Vec<PaneEvent> {
+        self.problems.view.poll_check();
+        let (mut events, mut hidden) = (self.resources.events(), self.problems.events());
+        if self.shows_problems {
+            std::mem::swap(&mut events, &mut hidden);
+        }
+        events.extend(hidden.into_iter().filter(|event| !matches!(event, PaneEvent::Title(_))));
+        if std::mem::take(&mut self.has_switched) {
+            let title = if self.shows_problems {
+                self.problems.view.title(&self.problems.cx)
+            } else {
+                self.resources.view.title(&self.resources.cx)
+            };
+            events.push(PaneEvent::Title(qd_os::text::escape_line(&title)));
+        }
+        events
+    }
+
+    fn restart(&mut self) -> Result<(), Refused> {
+        self.resources.restart()
+    }
+
+    fn upgrade_blocker(&self) -> Option<String> {
+        self.resources.upgrade_blocker()
+    }
+
+    fn is_dead(&self) -> bool {
+        false
+    }
+
+    fn screen_text(&self) -> String {
+        self.shown().screen_text()
+    }
+
+    fn full_text(&self) -> String {
+        self.shown().full_text()
+    }
+
+    fn home(&self) -> Mode {
+        self.shown().home()
+    }
+
+    fn prompts(&self) -> bool {
+        self.shown().prompts()
+    }
+
+    fn hints(&self) -> Vec<(String, String)> {
+        let mut hints = self.shown().hints();
+        if !self.shows_problems && !KubeView::has_keys(&self.resources) {
+            hints.insert(hints.len().min(2), ("Tab".to_owned(), "problems".to_owned()));
+        }
+        hints
+    }
+
+    fn due(&self) -> Option<Instant> {
+        self.shown().due()
+    }
+}

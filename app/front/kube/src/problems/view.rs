@@ -1,0 +1,301 @@
+//! The Problems tab. It checks the cluster only while it is drawn.
+
+use std::time::{Duration, Instant};
+
+use qd_core::{Severity, Wake};
+use qd_kit::{ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, field, format, line};
+use qd_kube::{Error, Finding, Findings, ObjectName, Scope, format_age};
+use qd_kube_client::{Client, ClientConfig};
+use qd_os::text::escape_line;
+use qd_pane::{OpenContext, SessionHooks, view::no_match_text};
+use qd_ui::Role;
+use tokio::{sync::oneshot, task::JoinHandle};
+
+use super::rows::{self, COLUMNS, severity_role};
+
+const MIN_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// The pause after a check is this many times its duration, which bounds the load on a large cluster.
+const PAUSE_FACTOR: u32 = 20;
+const TICK: Duration = Duration::from_secs(1);
+
+type Context = qd_kit::Context<ProblemsView>;
+
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    GoToObject,
+    ShowObjects,
+    ReadDetails,
+    Copy,
+    Refresh,
+}
+
+/// A running check, which stops when dropped.
+struct Check {
+    task: JoinHandle<()>,
+    result: oneshot::Receiver<(Option<Client>, Result<Findings, Error>)>,
+    started: Instant,
+}
+
+impl Drop for Check {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) struct ProblemsView {
+    runtime: tokio::runtime::Handle,
+    wake: Wake,
+    /// The resource pane's tabs, which are only drawn in the tab bar, and then this one.
+    tabs: Vec<Tab>,
+    connection: (ClientConfig, Scope),
+    client: Option<Client>,
+    check: Option<Check>,
+    next_check: Instant,
+    /// The last result, which stays while later checks fail.
+    findings: Option<Findings>,
+    error: Option<Error>,
+    version: u64,
+    /// The object that the user wants to see.
+    pub(super) destination: Option<ObjectName>,
+}
+
+impl ProblemsView {
+    pub(super) const NAME: &'static str = "Problems";
+
+    pub(super) fn new(context: &OpenContext<'_>, other_tabs: &[Tab]) -> ProblemsView {
+        ProblemsView {
+            runtime: context.runtime.clone(),
+            wake: context.wake.clone(),
+            tabs: [other_tabs, &[Tab::table(Self::NAME, COLUMNS).with_fixed_detail()]].concat(),
+            connection: Default::default(),
+            client: None,
+            check: None,
+            next_check: Instant::now(),
+            findings: None,
+            error: None,
+            version: 0,
+            destination: None,
+        }
+    }
+
+    pub(super) fn own_tab(&self) -> usize {
+        self.tabs.len() - 1
+    }
+
+    /// Sets the cluster and namespace. The findings of others are dropped.
+    pub(super) fn connect(&mut self, connection: (ClientConfig, Scope)) {
+        if connection != self.connection {
+            self.client.take_if(|_| connection.0 != self.connection.0);
+            (self.connection, self.check, self.findings, self.error) = (connection, None, None, None);
+            (self.next_check, self.version) = (Instant::now(), self.version + 1);
+        }
+    }
+
+    fn start_check(&mut self) {
+        let ((config, scope), known, wake) = (self.connection.clone(), self.client.clone(), self.wake.clone());
+        let (sender, result) = oneshot::channel();
+        let task = self.runtime.spawn(async move {
+            let client = match known {
+                Some(client) => Ok(client),
+                None => Client::connect(&config).await,
+            };
+            let findings = match &client {
+                Ok(client) => qd_kube::fetch_findings(client, &scope).await,
+                Err(error) => Err(error.clone().into()),
+            };
+            let _closed = sender.send((client.ok(), findings));
+            wake();
+        });
+        let started = Instant::now();
+        self.check = Some(Check { task, result, started });
+    }
+
+    /// Collects the result of a check. It runs while the tab is hidden too, so that the check's duration is right.
+    pub(super) fn poll_check(&mut self) {
+        let Some(check) = &mut self.check else { return };
+        let (client, result) = match check.result.try_recv() {
+            Ok(outcome) => outcome,
+            Err(oneshot::error::TryRecvError::Empty) => return,
+            Err(_) => (
+                None,
+                Err(Error::Unavailable("the check stopped unexpectedly".to_owned())),
+            ),
+        };
+        self.next_check = Instant::now() + (check.started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        (self.client, self.check, self.version) = (client, None, self.version + 1);
+        match result {
+            Ok(findings) => (self.findings, self.error) = (Some(findings), None),
+            Err(error) => self.error = Some(error),
+        }
+    }
+
+    fn selected(&self, cx: &Context) -> Option<&Finding> {
+        let key = &cx.selected_row()?.key;
+        self.findings
+            .as_ref()?
+            .findings
+            .iter()
+            .find(|finding| finding.key == *key)
+    }
+
+    fn detail_lines(&self, finding: &Finding) -> Vec<Line> {
+        let styled = |name: &str, text: &str, role| vec![field(name, "").swap_remove(0), (text.to_owned(), role)];
+        let mut lines = vec![styled("problem", &finding.summary, severity_role(finding.severity))];
+        for (name, sentences) in [("evidence", &finding.evidence), ("effects", &finding.effects)] {
+            for (index, sentence) in sentences.iter().enumerate() {
+                // A bullet marks where each sentence starts, since they may wrap.
+                lines.push(field(&format!("{:<11}-", if index == 0 { name } else { "" }), sentence));
+            }
+        }
+        lines.extend(finding.advice.map(|advice| styled("advice", advice, Role::TextInfo)));
+        let start = self.findings.as_ref().and_then(|all| rows::start(finding, all.time));
+        lines.extend(start.map(|start| field("since", start)));
+        lines
+    }
+}
+
+impl View for ProblemsView {
+    type Item = usize;
+    type Action = Action;
+    const KIND: &'static str = "kube";
+
+    fn title(&self, _: &Context) -> String {
+        let (config, scope) = &self.connection;
+        let scope = if *scope == Scope::All { "all" } else { scope.name() };
+        let parts = ["kube", config.context.as_deref().unwrap_or_default(), scope, "problems"];
+        Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" \u{25b8} ")
+    }
+
+    fn tabs(&self) -> &[Tab] {
+        &self.tabs
+    }
+
+    fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
+        let (spec, selected) = (ActionSpec::new, self.selected(cx));
+        let on_row = |spec: ActionSpec<Action>| spec.require(selected.is_some(), "no row is selected");
+        let has_object = selected.is_none_or(|finding| finding.object.is_some());
+        let go = spec("Enter", "go to the affected object", Action::GoToObject).hint("object");
+        let mut all = vec![on_row(go).require(has_object, "this row has no object")];
+        if !cx.is_detail_open() {
+            all.push(on_row(
+                spec("d", "scroll through the evidence", Action::ReadDetails).hint("evidence"),
+            ));
+            all.push(spec("Tab", "return to the objects", Action::ShowObjects).hint("objects"));
+        }
+        all.push(on_row(spec("y", "copy the problem and its evidence", Action::Copy)));
+        all.push(spec("r", "refresh: reconnect and check now", Action::Refresh).hint("refresh"));
+        all
+    }
+
+    fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        match action {
+            Action::GoToObject => self.destination = self.selected(cx).and_then(|finding| finding.object.clone()),
+            Action::ShowObjects => cx.show_tab(0),
+            Action::ReadDetails => cx.focus_detail(),
+            Action::Copy => {
+                let lines = self.detail_lines(self.selected(cx).ok_or("no row is selected")?);
+                let text = |line: Line| escape_line(&String::from_iter(line.into_iter().map(|(text, _)| text))) + "\n";
+                cx.emit(PaneEvent::Clipboard(
+                    String::from_iter(lines.into_iter().map(text)).into_bytes(),
+                ));
+                cx.info("copied the problem");
+            }
+            Action::Refresh => {
+                self.client = None;
+                self.start_check();
+            }
+        }
+        Ok(())
+    }
+
+    fn update(&mut self, cx: &mut Context) {
+        self.poll_check();
+        if self.check.is_none() && Instant::now() >= self.next_check {
+            self.start_check();
+        }
+        cx.redraw_in(TICK);
+    }
+
+    fn rows(&self, tab: usize) -> Vec<Row<usize>> {
+        let findings = self.findings.as_ref().filter(|_| tab == self.own_tab());
+        findings.map(rows::rows).unwrap_or_default()
+    }
+
+    fn rows_version(&self, _: usize) -> Option<u64> {
+        Some(self.version)
+    }
+
+    fn empty_text(&self, _: usize) -> String {
+        match (&self.findings, &self.error) {
+            (Some(all), _) if !all.findings.is_empty() => no_match_text(all.findings.len() as u64),
+            (_, Some(error)) => format!("{error}\nr retries"),
+            (Some(all), None) => rows::verdict(all),
+            (None, None) => "checking\u{2026}".to_owned(),
+        }
+    }
+
+    fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
+        let finding = self.selected(cx)?;
+        let place = match &*finding.namespaces {
+            [namespace] => format!(" in {namespace}"),
+            _ => String::new(),
+        };
+        Some(Detail::new(
+            format!("{}{place}", finding.rule),
+            self.detail_lines(finding),
+        ))
+    }
+
+    fn detail_version(&self, _: &Context) -> Option<u64> {
+        Some(self.version)
+    }
+
+    fn row_filter(&self, cx: &Context) -> Option<String> {
+        Some(format!("rule:{}", self.selected(cx)?.rule))
+    }
+
+    fn status(&self, _: &Context) -> String {
+        match &self.findings {
+            Some(_) if self.error.is_some() => "stale".to_owned(),
+            Some(all) if !all.unchecked.is_empty() => "partial".to_owned(),
+            _ => String::new(),
+        }
+    }
+
+    fn summary(&self, _: &Context) -> Option<Line> {
+        let Some(all) = &self.findings else {
+            return Some(Vec::new());
+        };
+        let mut summary = Vec::new();
+        for (severity, noun) in [(Severity::Error, "error"), (Severity::Warn, "warning")] {
+            let count = all
+                .findings
+                .iter()
+                .filter(|finding| finding.severity == severity)
+                .count() as u64;
+            let text = format!("{} \u{b7} ", format::plural(count, noun));
+            summary.extend((count > 0).then(|| (text, severity_role(severity))));
+        }
+        let starting = format!("{} starting \u{b7} ", format::plural(all.starting_pods as u64, "pod"));
+        summary.extend((all.starting_pods > 0).then_some((starting, Role::TextDim)));
+        let age = format_age(qd_kit::now().at.since(all.time));
+        let running = if self.check.is_some() {
+            " \u{b7} checking\u{2026}"
+        } else {
+            ""
+        };
+        summary.push((format!("checked {age} ago{running}"), Role::TextDim));
+        Some(summary)
+    }
+
+    fn banners(&self) -> Vec<Line> {
+        let error = self
+            .error
+            .as_ref()
+            .filter(|_| self.findings.as_ref().is_some_and(|all| !all.findings.is_empty()));
+        Vec::from_iter(error.map(|error| line(format!("stale: {error}"), Role::TextError)))
+    }
+}
+
+impl SessionHooks for ProblemsView {}

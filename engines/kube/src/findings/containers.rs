@@ -1,0 +1,335 @@
+//! Containers that cannot start, crash, or fail their probes.
+
+use std::time::Duration;
+
+use qd_core::{Timestamp, crash_loop::Instability};
+
+use super::{
+    ObjectName,
+    causes::{Cause, WAIT_GRACE},
+    images::{self, PullErrors},
+    model::{Container, ContainerStatus, Event, Pod, Probe, StateDetails},
+    pods::missing_reference,
+    text::{between, contains_any, last_clause, plain, plural},
+};
+use crate::format_age;
+
+/// A container that ran for this long before it exited is not in a loop. The kubelet resets its back-off then.
+const STABLE_RUN: Duration = Duration::from_secs(600);
+/// The least time that a new container has to become ready.
+const MIN_READINESS_GRACE: Duration = Duration::from_secs(15);
+
+/// Returns the rule for a pod that failed and is not restarted.
+pub(super) fn failure_rule(workload: &ObjectName) -> &'static str {
+    if workload.kind.ends_with("job") {
+        "job-failed"
+    } else {
+        "pod-failed"
+    }
+}
+
+fn exit_meaning(code: i64) -> &'static str {
+    match code {
+        126 => " (a command is not executable)",
+        127 => " (a command was not found)",
+        132 => " (SIGILL)",
+        134 => " (SIGABRT)",
+        135 => " (SIGBUS)",
+        137 => " (SIGKILL)",
+        139 => " (SIGSEGV)",
+        143 => " (SIGTERM)",
+        _ => "",
+    }
+}
+
+/// One container of a pod, with the events that concern it.
+pub(super) struct ContainerCheck<'a> {
+    pub(super) now: Timestamp,
+    pub(super) pod: &'a Pod,
+    pub(super) workload: &'a ObjectName,
+    pub(super) container: &'a Container,
+    pub(super) status: &'a ContainerStatus,
+    /// The newest come first.
+    pub(super) events: Vec<&'a Event>,
+}
+
+impl ContainerCheck<'_> {
+    /// Creates a cause whose summary starts with the workload, and with the container if the pod has several.
+    fn cause<'c>(&self, rule: &'static str, state: &str) -> Cause<'c> {
+        let (workload, name) = (self.workload, &self.container.name);
+        let summary = if self.pod.is_init(self.container) {
+            format!("init container {name} of {workload} {state}")
+        } else if self.pod.containers().count() > 1 {
+            format!("container {name} of {workload} {state}")
+        } else {
+            format!("{workload} {state}")
+        };
+        Cause::new(rule, workload, summary).variant(name)
+    }
+
+    fn event(&self, reason: &str, phrase: &str) -> Option<&Event> {
+        let mut events = self.events.iter().copied();
+        events.find(|event| event.reason == reason && event.message.contains(phrase))
+    }
+
+    fn running_time(&self) -> Option<Duration> {
+        Some(self.now.since(self.status.state.running.as_ref()?.started_at.0?))
+    }
+
+    pub(super) fn unready_since(&self) -> Option<Timestamp> {
+        let condition = self.pod.condition("Ready", "False");
+        (condition.and_then(|it| it.last_transition_time.0)).or(self.pod.metadata.creation_timestamp.0)
+    }
+
+    /// Returns why the container cannot start or does not keep running.
+    pub(super) fn failure<'c>(&self, pull_errors: &PullErrors<'_>) -> Option<Cause<'c>> {
+        let Some(waiting) = &self.status.state.waiting else {
+            return self.exit_failure();
+        };
+        let (reason, message) = (&*waiting.reason, &*waiting.message);
+        let cause = match reason {
+            "" | "ContainerCreating" | "PodInitializing" => return None,
+            _ if images::is_pull_failure(reason) => return Some(pull_errors.explain(self, waiting)),
+            "CrashLoopBackOff" => match self.exit_failure() {
+                Some(cause) => return Some(cause),
+                None => self
+                    .cause("crash-loop", "keeps crashing")
+                    .log(self.pod, &self.container.name, true),
+            },
+            "PostStartHookError" => self.hook_failure(),
+            _ => missing_reference(self.pod, message).unwrap_or_else(|| self.start_failure(reason, message)),
+        };
+        Some(cause.message(reason, message).since(self.unready_since()))
+    }
+
+    fn hook_failure<'c>(&self) -> Cause<'c> {
+        self.cause("start-failed", "is killed because its postStart hook fails")
+            .event(self.event("FailedPostStartHook", ""), self.now)
+            .advice("Correct `lifecycle.postStart`. The kubelet's log has the hook's output.")
+    }
+
+    fn start_failure<'c>(&self, reason: &str, message: &str) -> Cause<'c> {
+        let program = between(message, "exec: \"", "\"").or(between(message, "exec: \\\"", "\\\""));
+        if message.contains("OOM-killed") {
+            self.out_of_memory()
+        } else if let Some(program) = program {
+            let is_missing = contains_any(message, &["not found", "no such file"]);
+            let why = if is_missing {
+                "was not found"
+            } else {
+                "is not executable"
+            };
+            // A whole command line in place of the program may hold a secret.
+            let state = format!("cannot start: its command {} {why}", super::text::quote(program));
+            (self.cause("start-failed", &state)).advice("Correct `command`, or use an image that has the program.")
+        } else {
+            let why = if message.is_empty() { reason } else { message };
+            let why = why.split(" (pod: ").next().unwrap_or(why);
+            self.cause("start-failed", &format!("cannot start: {}", last_clause(why)))
+        }
+    }
+
+    fn out_of_memory<'c>(&self) -> Cause<'c> {
+        match self.container.resources.limits.get("memory") {
+            Some(limit) => (self.cause("oom-kill", &format!("was OOM-killed at its memory limit of {limit}")))
+                .advice("Raise `resources.limits.memory`, or find out why the program needs more."),
+            None => (self.cause("oom-kill", "was OOM-killed, and has no memory limit"))
+                .advice("The node probably ran out of memory. Set requests and limits that match the pods' use."),
+        }
+    }
+
+    /// Returns why the container's latest run ended, unless that was normal or it has been stable since.
+    pub(super) fn exit_failure<'c>(&self) -> Option<Cause<'c>> {
+        let (state, restarts) = (&self.status.state, self.status.restart_count);
+        let exit = state
+            .terminated
+            .as_ref()
+            .or(self.status.last_state.terminated.as_ref())?;
+        let policy = self
+            .container
+            .restart_policy
+            .as_ref()
+            .unwrap_or(&self.pod.spec.restart_policy);
+        let must_keep_running = policy == "Always" && !self.pod.is_init(self.container) && !self.pod.is_finished();
+        let is_oom = exit.reason == "OOMKilled";
+        let ran = exit
+            .started_at
+            .0
+            .zip(exit.finished_at.0)
+            .map(|(start, end)| end.since(start));
+        let is_loop = state.waiting.is_some() || restarts > 1 && ran.is_none_or(|ran| ran < STABLE_RUN);
+        if state.running.is_some() {
+            let elapsed = self.running_time()?;
+            let liveness = self.event("Unhealthy", "Liveness probe").and_then(Event::last);
+            let will_recur = is_oom || liveness.is_some_and(|time| self.now.since(time) < elapsed);
+            let is_recent =
+                Instability::from_restarts(restarts, elapsed).is_some() || will_recur && elapsed < STABLE_RUN;
+            // A container gets the reason Unknown when its node restarts.
+            if !is_recent || exit.reason.ends_with("Unknown") {
+                return None;
+            }
+        }
+        let is_stopped_sidecar = self.pod.is_finished() && self.container.restart_policy.is_some();
+        if exit.exit_code == 0 && !is_oom && !must_keep_running || is_stopped_sidecar {
+            return None;
+        }
+        let is_final = self.pod.is_finished() || policy == "Never";
+        let code = format!("exit code {}{}", exit.exit_code, exit_meaning(exit.exit_code));
+        let hook = self.event("FailedPostStartHook", "");
+        let never_ran = matches!(&*exit.reason, "StartError" | "ContainerCannotRun");
+        let mut cause = if is_oom {
+            self.out_of_memory()
+        } else if never_ran {
+            self.start_failure(&exit.reason, &exit.message)
+        } else if let Some(cause) = self.probe_kill(exit, ran) {
+            cause
+        } else if hook.is_some_and(|it| it.last() >= exit.started_at.0 || it.count() >= restarts.clamp(2, 4)) {
+            self.hook_failure()
+        } else if is_final {
+            self.cause(failure_rule(self.workload), &format!("failed with {code}"))
+        } else if exit.exit_code == 0 {
+            self.cause("crash-loop", "exits with code 0, and is restarted")
+                .advice("The program must stay in the foreground. Use a Job for one that finishes.")
+        } else if is_loop {
+            self.cause("crash-loop", &format!("keeps crashing with {code}"))
+        } else {
+            self.cause("crash-loop", &format!("crashed with {code}"))
+        };
+        let (name, reason) = (&self.container.name, &exit.reason);
+        let after = ran.map(|ran| format!(" after {}", format_age(ran))).unwrap_or_default();
+        let ago = exit
+            .finished_at
+            .0
+            .map(|end| format!(" {} ago", format_age(self.now.since(end))));
+        let (ago, count) = (ago.unwrap_or_default(), plural(restarts, "restart"));
+        let back_off = if state.waiting.is_some() {
+            ", now in CrashLoopBackOff"
+        } else {
+            ""
+        };
+        cause = cause
+            .evidence([format!(
+                "Container {name} ended{ago}{after} with {code}, reason {reason}; {count}{back_off}."
+            )])
+            .warning_if(!is_loop && !is_final)
+            .since(exit.finished_at.0)
+            .since(
+                self.event("BackOff", "restarting")
+                    .filter(|_| is_loop)
+                    .and_then(Event::first),
+            );
+        cause.finding.began_earlier = restarts > 1;
+        if !exit.message.is_empty() {
+            cause = cause.message("Termination message", &exit.message).clue(&exit.message);
+        }
+        Some(if never_ran {
+            cause
+        } else {
+            cause.log(self.pod, name, state.terminated.is_none())
+        })
+    }
+
+    /// Returns the cause if the kubelet ended the run for a failing liveness or startup probe.
+    fn probe_kill<'c>(&self, exit: &StateDetails, ran: Option<Duration>) -> Option<Cause<'c>> {
+        let probes = [
+            ("liveness", "Liveness probe", &self.container.liveness_probe),
+            ("startup", "Startup probe", &self.container.startup_probe),
+        ];
+        let candidates = probes.into_iter().filter_map(|(kind, prefix, probe)| {
+            let (probe, failure) = (probe.as_deref()?, self.event("Unhealthy", prefix));
+            let kill = self.event("Killing", &format!("failed {kind} probe"));
+            // The kubelet drops most events of a pod that has many, so the last kill may have none.
+            let lasted = ran.is_none_or(|ran| ran >= probe.time_after(probe.failure_threshold.saturating_sub(1)));
+            let is_like_kill = lasted && matches!(exit.exit_code, 0 | 137 | 143);
+            let is_repeated = kill.is_some_and(|kill| kill.count() > 2) && lasted;
+            let has_failed = failure.is_some_and(|it| it.count() >= u64::from(probe.failure_threshold));
+            let is_certain = kill.is_some_and(|kill| kill.last() >= exit.started_at.0);
+            let is_cause = is_certain || is_repeated || is_like_kill && (has_failed || kill.is_some());
+            is_cause.then_some((kind, probe, failure.or(kill)))
+        });
+        let (kind, probe, event) = candidates.max_by_key(|(.., event)| event.and_then(Event::last))?;
+        let cause = self.probe_failure(&format!("is restarted because its {kind} probe fails"), probe, event);
+        Some(cause.advice("Check the probe's path and port. If the program is only slow, give the probe more time."))
+    }
+
+    fn probe_failure<'c>(&self, state: &str, probe: &Probe, event: Option<&Event>) -> Cause<'c> {
+        let message = event.map_or("", |event| &event.message);
+        let status = message.split_once("statuscode: ").map(|(_, rest)| rest.chars().take(3));
+        let why = match status {
+            Some(status) => format!(": HTTP {}", String::from_iter(status)),
+            None if message.contains("connection refused") => ": connection refused".to_owned(),
+            None if contains_any(message, &["timeout", "timed out", "deadline"]) => ": timed out".to_owned(),
+            None => String::new(),
+        };
+        let target = probe
+            .endpoint
+            .as_ref()
+            .map_or("runs a command".to_owned(), |it| match &*it.path {
+                "" => format!("connects to port {}", plain(&it.port)),
+                path => format!("requests {path} on port {}", plain(&it.port)),
+            });
+        let settings = format!(
+            "The probe {target} every {} s after {} s, with a timeout of {} s and a failure threshold of {}.",
+            probe.period_seconds, probe.initial_delay_seconds, probe.timeout_seconds, probe.failure_threshold
+        );
+        let ports = &self.container.ports;
+        let is_undeclared = (probe.endpoint.as_ref()).is_some_and(|it| !ports.iter().any(|port| port.is(&it.port)));
+        let declared = Vec::from_iter(ports.iter().map(|port| port.port.to_string())).join(", ");
+        let note =
+            (is_undeclared && !ports.is_empty()).then(|| format!("The container declares only port {declared}."));
+        self.cause("probe-failing", &format!("{state}{why}"))
+            .event(event, self.now)
+            .evidence([settings].into_iter().chain(note))
+            .clue(message)
+    }
+
+    /// Returns whether the container runs, and its probes still allow it to be unready.
+    pub(super) fn is_within_probe_delay(&self) -> bool {
+        let is_starting = self.status.started == Some(false);
+        let startup = self.container.startup_probe.as_ref().filter(|_| is_starting);
+        let probe = startup.or(self.container.readiness_probe.as_ref());
+        let allowed = probe.map(|probe| probe.time_after(probe.failure_threshold).max(MIN_READINESS_GRACE));
+        !self.status.ready
+            && self
+                .running_time()
+                .zip(allowed)
+                .is_some_and(|(ran, allowed)| ran < allowed)
+    }
+
+    /// Returns why a running container keeps its pod from being ready.
+    pub(super) fn delay<'c>(&self) -> Option<Cause<'c>> {
+        let (ran, name) = (self.running_time()?, &self.container.name);
+        let cause = if self.pod.is_init(self.container) {
+            (ran >= WAIT_GRACE).then_some(())?;
+            self.cause("init-waiting", "has not finished")
+                .warning()
+                .evidence([format!(
+                    "It has run for {}. The other containers wait for it.",
+                    format_age(ran)
+                )])
+                .since(Some(self.now.before(ran)))
+        } else if self.status.ready || self.is_within_probe_delay() {
+            return None;
+        } else if let (Some(probe), Some(false)) = (&self.container.startup_probe, self.status.started) {
+            self.probe_failure(
+                "fails its startup probe",
+                probe,
+                self.event("Unhealthy", "Startup probe"),
+            )
+        } else {
+            let (probe, event) = (
+                self.container.readiness_probe.as_ref()?,
+                self.event("Unhealthy", "Readiness probe"),
+            );
+            // After a slow start, the first readiness probe may still be due.
+            if event.is_none() && self.container.startup_probe.is_some() {
+                return None;
+            }
+            let mut cause = self.probe_failure("fails its readiness probe", probe, event);
+            // The event also counts failures from before the pod was last ready.
+            cause.finding.since = self.unready_since().unwrap_or(cause.finding.since);
+            cause.advice("Check the probe's path and port, and what the program waits for.")
+        };
+        Some(cause.log(self.pod, name, false))
+    }
+}

@@ -1,0 +1,124 @@
+//! The last log lines of failing containers.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use qd_kube_client::{Client, Error as ClientError, percent_encode};
+use qd_redact::Redactor;
+
+use super::{
+    ObjectName,
+    causes::Cause,
+    text::{contains_any, quote},
+};
+
+const MAX_LOGS: usize = 40;
+const MAX_CONCURRENT_LOGS: usize = 8;
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+/// More lines are read than quoted: a stack trace follows its error, and a key is recognised by its first line.
+const READ_LINES: usize = 100;
+const MAX_READ_BYTES: usize = 1 << 20;
+const QUOTED_LINES: usize = 5;
+const ERROR_WORDS: &[&str] = &["panic:", "fatal", "error", "exception", "emerg"];
+
+pub(super) struct LogRequest {
+    pub(super) pod: ObjectName,
+    pub(super) container: String,
+    /// Whether the failure is in the run before the current one.
+    pub(super) is_previous: bool,
+}
+
+/// Adds the end of one container's log to the evidence of each cause that asks for it.
+pub(super) async fn attach(client: &Client, causes: &mut [Cause<'_>]) {
+    let mut requests = Vec::new();
+    for cause in causes {
+        match cause.log.take() {
+            Some(request) if requests.len() < MAX_LOGS => requests.push(attach_one(client, request, cause)),
+            Some(_) => (cause.finding.evidence).push(format!("Its log was not read: the limit is {MAX_LOGS} logs.")),
+            None => {}
+        }
+    }
+    let mut pending = futures::stream::iter(requests).buffer_unordered(MAX_CONCURRENT_LOGS);
+    while pending.next().await.is_some() {}
+}
+
+async fn attach_one(client: &Client, request: LogRequest, cause: &mut Cause<'_>) {
+    let (pod, evidence) = (&request.pod, &mut cause.finding.evidence);
+    match tokio::time::timeout(LOG_TIMEOUT, read(client, &request)).await {
+        Ok(Ok(log)) => {
+            let lines = excerpt(&log);
+            evidence.extend(lines.is_empty().then(|| format!("The log of {pod} is empty.")));
+            evidence.extend(lines.iter().map(|line| format!("Log: {line}")));
+            evidence.extend((log.len() >= MAX_READ_BYTES).then(|| "Later lines were too long to read.".to_owned()));
+            cause.clues.extend(lines);
+        }
+        Ok(Err(error)) => evidence.push(format!("Cannot read the log of {pod}: {error}")),
+        Err(_) => evidence.push(format!("Cannot read the log of {pod}: timed out")),
+    }
+}
+
+async fn read(client: &Client, request: &LogRequest) -> Result<String, ClientError> {
+    let [namespace, pod, container] =
+        [&request.pod.namespace, &request.pod.name, &request.container].map(|text| percent_encode(text));
+    let path = format!(
+        "/api/v1/namespaces/{namespace}/pods/{pod}/log?container={container}&tailLines={READ_LINES}\
+         &limitBytes={MAX_READ_BYTES}"
+    );
+    let first = read_path(client, &format!("{path}&previous={}", request.is_previous)).await;
+    match first {
+        // The container has changed its state since it was listed, and the older run has been removed.
+        Err(ClientError::Api { code: 400, .. } | ClientError::InvalidResponse(_)) => {
+            let other = read_path(client, &format!("{path}&previous={}", !request.is_previous)).await;
+            other.or(first)
+        }
+        result => result,
+    }
+}
+
+async fn read_path(client: &Client, path: &str) -> Result<String, ClientError> {
+    let log = String::from_utf8_lossy(&client.get_bytes(path, "*/*").await?).into_owned();
+    // The kubelet sends this with the status 200.
+    if log.starts_with("unable to retrieve container logs for") {
+        return Err(ClientError::InvalidResponse(log));
+    }
+    Ok(log)
+}
+
+/// Returns the last lines, redacted. If none of them reports an error, the last earlier one that does comes first.
+fn excerpt(log: &str) -> Vec<String> {
+    // A secret in a line that the byte limit has cut might not be recognised.
+    let whole = match log.rfind('\n') {
+        end if log.len() >= MAX_READ_BYTES => &log[..end.unwrap_or(0)],
+        _ => log,
+    };
+    let log = Redactor::configured().text(whole);
+    let lines = Vec::from_iter(log.lines().filter(|line| !line.trim().is_empty()));
+    let (earlier, last) = lines.split_at(lines.len().saturating_sub(QUOTED_LINES));
+    let is_error = |line: &&&str| !line.starts_with([' ', '\t']) && contains_any(line, ERROR_WORDS);
+    let error = earlier
+        .iter()
+        .rfind(is_error)
+        .filter(|_| !last.iter().any(|line| is_error(&line)));
+    error.into_iter().chain(last).map(|line| quote(line)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_above_a_stack_trace_is_quoted() {
+        let log = format!("starting\npanic: nil map\n\n{}", "\tmain.go:7\n".repeat(9));
+        assert_eq!(excerpt(&log), [&["panic: nil map"][..], &["main.go:7"; 5]].concat());
+    }
+
+    #[test]
+    fn a_key_that_starts_above_the_quoted_lines_is_redacted() {
+        let body = "MIIEvQIBADANBgkqhkiG9w0BAQEFAASCBKcwggSjAgEAAoIBAQC7VJTUt9Us8cKj\n".repeat(9);
+        let lines = excerpt(&format!(
+            "-----BEGIN PRIVATE KEY-----\n{body}-----END PRIVATE KEY-----\nexit\n"
+        ));
+        assert!(!lines.concat().contains("MIIE"), "{lines:?}");
+        assert_eq!(lines.last().unwrap(), "exit");
+    }
+}

@@ -1,0 +1,139 @@
+//! Findings: the causes of a cluster's problems, each with its evidence and effects.
+//!
+//! A check lists the objects once. The rules then run from nodes and claims over pods to workloads and services, so
+//! that each unhealthy object can join a cause that is already known. Events only explain an object that is unhealthy
+//! now. Last, the logs of failing containers are read, which may show that one cause follows from another.
+
+mod causes;
+mod claims;
+mod collect;
+mod containers;
+mod images;
+mod logs;
+mod model;
+mod nodes;
+mod others;
+mod pods;
+mod scheduling;
+mod services;
+mod text;
+mod workloads;
+
+use std::fmt;
+
+use futures::future::BoxFuture;
+use qd_core::{Severity, Timestamp};
+use qd_kube_client::Client;
+
+use crate::{Error, Scope, age};
+use causes::Diagnosis;
+
+/// The names of all rules.
+#[rustfmt::skip]
+pub const RULES: &[&str] = &[
+    "api-unavailable", "autoscaler", "crash-loop", "evicted", "image-pull", "ingress-backend", "init-waiting",
+    "job-failed", "load-balancer-pending", "missing-claim", "missing-configmap", "missing-node", "missing-secret",
+    "mount-failed", "no-endpoints", "node-condition", "node-cordoned", "node-not-ready", "node-pressure", "oom-kill",
+    "partial", "pod-failed", "pod-not-ready", "pod-rejected", "pods-refused", "probe-failing", "quota-exceeded",
+    "rollout-stuck", "sandbox-failed", "start-failed", "stuck-terminating", "unbound-claim", "unschedulable",
+    "volume-failed", "workload-unavailable", "wrong-target-port",
+];
+
+/// The kind, namespace and name of an object, which need not exist. It is displayed as `deployment/web`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct ObjectName {
+    /// The kind in lower case, such as `deployment`.
+    pub kind: String,
+    /// The namespace; empty for a cluster-wide object.
+    pub namespace: String,
+    /// The name.
+    pub name: String,
+}
+
+impl ObjectName {
+    fn new(kind: &str, namespace: &str, name: &str) -> ObjectName {
+        ObjectName {
+            kind: kind.to_lowercase(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind, self.name)
+    }
+}
+
+/// One cause of problems. Its texts are redacted, and may contain control characters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// Identifies the finding from one check to the next.
+    pub key: String,
+    /// The rule's stable name, such as `missing-secret`.
+    pub rule: &'static str,
+    /// `Warn` or `Error`.
+    pub severity: Severity,
+    /// The problem in a few words.
+    pub summary: String,
+    /// The thing at fault, such as a workload, a node, an image or a missing Secret.
+    pub subject: ObjectName,
+    /// An existing object that shows the problem, if there is one.
+    pub object: Option<ObjectName>,
+    /// The namespaces of the subject and of the affected objects, sorted.
+    pub namespaces: Vec<String>,
+    /// The affected pods, sorted.
+    pub pods: Vec<ObjectName>,
+    /// The observations behind it, one sentence or log line each.
+    pub evidence: Vec<String>,
+    /// The problems that follow from it, one sentence each.
+    pub effects: Vec<String>,
+    /// The next thing to check or do.
+    pub advice: Option<&'static str>,
+    /// The earliest time that the objects and events give for it.
+    pub since: Timestamp,
+    /// Whether it may have begun before `since`.
+    pub began_earlier: bool,
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Findings {
+    /// The findings, the most severe first. A partial check ends with one of the rule `partial`.
+    pub findings: Vec<Finding>,
+    /// The checked namespace; empty for the whole cluster.
+    pub namespace: String,
+    /// The number of objects of each kind that was checked, such as `("pods", 12)`.
+    pub checked: Vec<(&'static str, usize)>,
+    /// The kinds that could not be listed, with the reason.
+    pub unchecked: Vec<(&'static str, String)>,
+    /// The number of pods that are not ready, but too new to be judged.
+    pub starting_pods: usize,
+    /// The time of the check.
+    pub time: Timestamp,
+}
+
+/// Checks the namespaces of `scope` once. Fails if the namespace does not exist, or if no kind can be listed.
+pub fn fetch_findings<'a>(client: &'a Client, scope: &'a Scope) -> BoxFuture<'a, Result<Findings, Error>> {
+    Box::pin(async move {
+        let namespace = match scope {
+            Scope::Context => client.namespace(),
+            scope => scope.name(),
+        };
+        let cluster = collect::collect(client, namespace).await?;
+        let mut diagnosis = Diagnosis::new(&cluster, age::now());
+        nodes::check(&mut diagnosis);
+        claims::check(&mut diagnosis);
+        pods::check(&mut diagnosis);
+        workloads::check(&mut diagnosis);
+        services::check(&mut diagnosis);
+        others::check(&mut diagnosis);
+        logs::attach(client, &mut diagnosis.causes).await;
+        services::link_dependencies(&mut diagnosis);
+        Ok(diagnosis.finish())
+    })
+}

@@ -1,0 +1,107 @@
+//! Parsing and quoting of the cluster's messages.
+
+use qd_redact::Redactor;
+
+const MAX_QUOTE_CHARS: usize = 500;
+const MAX_CLAUSE_CHARS: usize = 100;
+const MAX_NAMES: usize = 3;
+
+/// Returns the text between the first `start` and the next `end`.
+pub(super) fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
+    Some(text.split_once(start)?.1.split_once(end)?.0)
+}
+
+/// Returns the name in a message such as `secret "db" not found`.
+pub(super) fn missing_name<'a>(message: &'a str, kind: &str) -> Option<&'a str> {
+    let (before, _) = message.split_once("\" not found")?;
+    let (before, name) = before.rsplit_once(" \"")?;
+    before
+        .trim_end_matches('s')
+        .ends_with(kind.trim_end_matches('s'))
+        .then_some(name)
+}
+
+pub(super) fn contains_any(text: &str, phrases: &[&str]) -> bool {
+    let text = text.to_lowercase();
+    phrases.iter().any(|phrase| text.contains(phrase))
+}
+
+fn shorten(text: &str, limit: usize) -> String {
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    let count = text.chars().count();
+    if count <= limit {
+        return text;
+    }
+    // The innermost error is at the end.
+    let (start, end) = (text.chars().take(limit / 2), text.chars().skip(count - limit / 2));
+    start.chain(['\u{2026}']).chain(end).collect()
+}
+
+/// Redacts a text and then makes it one line of bounded length. A secret that is cut might not be recognised.
+pub(super) fn quote(text: &str) -> String {
+    shorten(&Redactor::configured().text(text), MAX_QUOTE_CHARS)
+}
+
+/// Returns the end of a chain of errors such as `a: b: c`, redacted, for a summary.
+pub(super) fn last_clause(message: &str) -> String {
+    const MIN_LENGTH: usize = 30;
+    let message = Redactor::configured().text(message);
+    let message = message.trim().trim_end_matches(": unknown").trim_end_matches('.');
+    let mut starts = message.rmatch_indices(": ").map(|(index, _)| index + 2);
+    let start = starts.find(|start| message.len() - start >= MIN_LENGTH).unwrap_or(0);
+    shorten(
+        message[start..].trim_start_matches("code = Unknown desc = "),
+        MAX_CLAUSE_CHARS,
+    )
+}
+
+/// Returns a message without the words that differ between pods: IDs, addresses and the pod's name.
+pub(super) fn pattern(message: &str, pod: &str) -> String {
+    let words = message.split_whitespace();
+    Vec::from_iter(words.filter(|word| !word.contains(pod) && !word.contains(|c: char| c.is_ascii_digit()))).join(" ")
+}
+
+/// Lists the first few names: `a, b, c and 2 more`.
+pub(super) fn list(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMES) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Formats a count with a noun whose plural ends in `s`.
+pub(super) fn plural(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats a JSON string without its quotes, and any other value as JSON.
+pub(super) fn plain(value: &serde_json::Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_names_are_found_only_for_their_kind() {
+        let message = "MountVolume.SetUp failed for volume \"tls\" : secret \"web-tls\" not found";
+        assert_eq!(missing_name(message, "secret"), Some("web-tls"));
+        assert_eq!(missing_name(message, "configmap"), None);
+        assert_eq!(missing_name("secrets \"db\" not found", "secret"), Some("db"));
+    }
+
+    #[test]
+    fn the_last_clause_is_long_enough_to_mean_something() {
+        let message = "runc create failed: exec: \"serve\": executable file not found in $PATH: unknown";
+        assert_eq!(last_clause(message), "executable file not found in $PATH");
+        assert_eq!(last_clause("open /x: denied"), "open /x: denied");
+    }
+
+    #[test]
+    fn long_quotes_keep_both_ends() {
+        let quoted = quote(&format!("start {} end", "\u{e9}".repeat(900)));
+        assert!(quoted.starts_with("start \u{e9}") && quoted.ends_with("\u{e9} end"));
+        assert_eq!(quoted.chars().count(), MAX_QUOTE_CHARS + 1);
+    }
+}

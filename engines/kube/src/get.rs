@@ -1,0 +1,201 @@
+//! The arguments of `kubectl get`: several types, categories such as `all`, and objects by name.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use qd_kube_client::{Client, Error as ClientError, List, TableColumn, percent_encode};
+use serde::Deserialize;
+
+use crate::{Catalog, Error, Resource, Scope, Table, Target, discovery, fetch_table, table::RawRow};
+
+const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
+/// The categories that Kubernetes itself defines. Other names count as one only if they are no type.
+const CATEGORIES: [&str; 2] = ["all", "api-extensions"];
+
+/// The objects that the arguments of `kubectl get` select.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Selection {
+    /// Each type as typed, with the name of one object or else for all of them.
+    items: Vec<(String, Option<String>)>,
+    scope: Scope,
+    selector: String,
+}
+
+impl Selection {
+    /// Parses `TYPE[,TYPE…] [NAME…]` or `TYPE/NAME…`. No words select all pods. `selector` is a label selector.
+    pub fn parse(words: &[String], scope: &Scope, selector: &str) -> Result<Selection, Error> {
+        let invalid = |text: String| Err(Error::Unavailable(text));
+        let mut items = Vec::new();
+        if words.iter().any(|word| word.contains('/')) {
+            for word in words {
+                match word.split_once('/') {
+                    Some((kind, name)) if !kind.contains(',') => items.push((kind.to_owned(), Some(name.to_owned()))),
+                    _ => {
+                        return invalid(format!(
+                            "invalid argument `{}`: expected TYPE/NAME",
+                            word.escape_debug()
+                        ));
+                    }
+                }
+            }
+        } else {
+            let (kinds, names) = words
+                .split_first()
+                .map_or(("pods", words), |(kinds, names)| (kinds, names));
+            for kind in kinds.split(',').filter(|kind| !kind.is_empty()) {
+                items.extend(names.iter().map(|name| (kind.to_owned(), Some(name.clone()))));
+                items.extend(names.is_empty().then(|| (kind.to_owned(), None)));
+            }
+        }
+        let selection = Selection {
+            items,
+            scope: scope.clone(),
+            selector: selector.to_owned(),
+        };
+        let names = selection.names();
+        if let Some(name) = names
+            .iter()
+            .find(|name| matches!(**name, "" | "." | "..") || name.contains('/'))
+        {
+            invalid(format!("invalid name `{}`", name.escape_debug()))
+        } else if selection.items.is_empty() || selection.items.iter().any(|(kind, _)| kind.is_empty()) {
+            invalid("invalid resource type: it is empty".to_owned())
+        } else if !names.is_empty() && !selector.is_empty() {
+            invalid("a name cannot be combined with a label selector".to_owned())
+        } else {
+            Ok(selection)
+        }
+    }
+
+    /// Returns the type as typed, unless several are selected.
+    pub fn single_type(&self) -> Option<&str> {
+        let (first, _) = self.items.first()?;
+        (self.items.iter().all(|(kind, _)| kind == first) && !CATEGORIES.contains(&&**first)).then_some(first)
+    }
+
+    /// Returns the names of the selected objects; none if whole types are selected.
+    pub fn names(&self) -> Vec<&str> {
+        self.items.iter().filter_map(|(_, name)| name.as_deref()).collect()
+    }
+}
+
+/// The objects of a [`Selection`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The tables, in the order of the arguments. Objects that were selected by name keep that order too.
+    pub tables: Vec<Table>,
+    /// Whether several types were selected, so that kubectl would put the type before each name.
+    pub has_several_types: bool,
+    /// The failures to read a type or an object. The tables have the others.
+    pub errors: Vec<Error>,
+}
+
+/// The table of one object.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ObjectTable {
+    column_definitions: Vec<TableColumn>,
+    rows: Vec<RawRow>,
+}
+
+/// Reads the objects of `selection` once. Fails if a type is unknown or the server cannot be used.
+pub fn fetch_selection<'a>(client: &'a Client, selection: &'a Selection) -> BoxFuture<'a, Result<Listing, Error>> {
+    Box::pin(async move {
+        let mut target = Target {
+            scope: match &selection.scope {
+                Scope::Context => Scope::Namespace(client.namespace().to_owned()),
+                scope => scope.clone(),
+            },
+            selector: selection.selector.clone(),
+            ..Target::default()
+        };
+        let mut listing = Listing::default();
+        if let Some(kind) = selection.single_type().filter(|_| selection.names().is_empty()) {
+            kind.clone_into(&mut target.resource);
+            match fetch_table(client, &target).await {
+                Err(Error::UnknownResource { .. }) => {}
+                table => {
+                    listing.tables.push(table?);
+                    return Ok(listing);
+                }
+            }
+        }
+        let groups = resolve(client, selection).await?;
+        listing.has_several_types = groups.iter().any(|(resource, _)| *resource != groups[0].0);
+        for (resource, names) in groups {
+            let has_namespace = resource.is_namespaced && target.scope == Scope::All;
+            let mut results = Vec::new();
+            if names.is_empty() {
+                results.push(client.list(&target.query(&resource, true)).await);
+            } else if has_namespace {
+                let message = "an object cannot be read by name across all namespaces: pass its namespace with -n";
+                return Err(Error::Unavailable(message.to_owned()));
+            }
+            for name in &names {
+                results.push(read_object(client, &target, &resource, name).await);
+            }
+            let mut all = None::<List<RawRow>>;
+            for result in results {
+                match (result, &mut all) {
+                    (Ok(list), Some(all)) => all.items.extend(list.items),
+                    (Ok(list), None) => all = Some(list),
+                    (Err(error @ (ClientError::Unreachable { .. } | ClientError::Unauthorized(_))), _) => {
+                        return Err(error.into());
+                    }
+                    (Err(error), _) => listing.errors.push(error.into()),
+                }
+            }
+            if let Some(all) = all {
+                let mut table = Table::new(client.context(), resource, all, has_namespace);
+                if !names.is_empty() {
+                    let rows = names
+                        .iter()
+                        .filter_map(|name| table.rows.iter().find(|row| row.name() == *name));
+                    table.rows = rows.cloned().collect();
+                }
+                listing.tables.push(table);
+            }
+        }
+        Ok(listing)
+    })
+}
+
+/// Returns each run of arguments of one type, with its names.
+async fn resolve<'a>(client: &Client, selection: &'a Selection) -> Result<Vec<(Arc<Resource>, Vec<&'a str>)>, Error> {
+    let needs_discovery = (selection.items.iter()).any(|(kind, _)| Catalog::default().resolve(kind).is_err());
+    let mut found = discovery::Discovery::default();
+    if needs_discovery {
+        found = discovery::discover_with_categories(client).await?;
+    }
+    let mut groups = Vec::<(Arc<Resource>, Vec<&str>)>::new();
+    for (kind, name) in &selection.items {
+        for resource in found.expand(kind)? {
+            let is_listed = name.is_none() && groups.iter().any(|(known, _)| *known == resource);
+            match groups.last_mut() {
+                _ if is_listed => {}
+                Some((last, names)) if *last == resource => names.extend(name.as_deref()),
+                _ => groups.push((resource, Vec::from_iter(name.as_deref()))),
+            }
+        }
+    }
+    Ok(groups)
+}
+
+/// Reads one object, which needs only the right to get it.
+async fn read_object(
+    client: &Client,
+    target: &Target,
+    resource: &Resource,
+    name: &str,
+) -> Result<List<RawRow>, ClientError> {
+    let list_path = target.query(resource, true).path;
+    let (collection, query) = list_path.split_at(list_path.find('?').unwrap_or(list_path.len()));
+    let path = format!("{collection}/{}{query}", percent_encode(name));
+    let table: ObjectTable = serde_json::from_slice(&client.get_bytes(&path, TABLE).await?)?;
+    Ok(List {
+        items: table.rows,
+        columns: table.column_definitions,
+    })
+}
