@@ -333,6 +333,8 @@ def subordinate_ids(user: User) -> None:
           ["999", "999", "1500", "999:999", "999:5"])
     result = user.sh("true", "-u 70000")
     check("an ID beyond the ranges is refused", result.returncode == 125 and "end at user 65536" in result.stderr, result)
+    result = user.sh("chown 70000 /tmp")
+    check("so is an owner beyond them", result.returncode == 1 and "only users up to 65536" in result.stderr, result)
     user.sh("touch /w/f; chown 1001:7 /w/f", f"-v {user.home}/work:/w")
     owner = (user.home / "work/f").stat()
     equal("several ranges follow each other", (owner.st_uid, owner.st_gid), (400000, 500006))

@@ -17,6 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Context, Error, Result};
 
+const FILES: [&str; 2] = ["/etc/subuid", "/etc/subgid"];
+/// The defaults of useradd(8) for the lowest subordinate ID and the length of a range.
+const FIRST_ID: u32 = 100_000;
+const USUAL_LENGTH: u32 = 65_536;
 /// Keeps a map within the one page that the kernel accepts.
 const MAX_RANGES: usize = 100;
 
@@ -36,21 +40,21 @@ impl IdMap {
         let name = output.and_then(|output| String::from_utf8(output.stdout).ok());
         let name = name.as_deref().map(str::trim).filter(|name| !name.is_empty());
         let name = name.unwrap_or(&uid);
-        let read = |path: &str, own_id: u32| {
-            let text = fs::read(path).unwrap_or_default();
-            let ranges = parse_ranges(&String::from_utf8_lossy(&text), [name, &uid], own_id);
-            if ranges.is_empty() {
-                return Err(Error::Invalid(format!(
-                    "{path} has no range for {name}; add an unused one with \
-                     `sudo usermod --add-subuids 100000-165535 --add-subgids 100000-165535 {name}`"
-                )));
-            }
-            Ok(ranges)
-        };
-        Ok(Self {
-            uids: read("/etc/subuid", geteuid().as_raw())?,
-            gids: read("/etc/subgid", getegid().as_raw())?,
-        })
+        let [users, groups] =
+            FILES.map(|path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned());
+        let uids = parse_ranges(&users, [name, &uid], geteuid().as_raw());
+        let gids = parse_ranges(&groups, [name, &uid], getegid().as_raw());
+        if uids.is_empty() || gids.is_empty() {
+            let (path, range) = (
+                FILES[usize::from(!uids.is_empty())],
+                unused_range(&format!("{users}\n{groups}")),
+            );
+            return Err(Error::Invalid(format!(
+                "{path} has no range for {name}; add one with \
+                 `sudo usermod --add-subuids {range} --add-subgids {range} {name}`"
+            )));
+        }
+        Ok(Self { uids, gids })
     }
 
     /// Returns the highest user ID and the highest group ID in the namespace.
@@ -84,16 +88,27 @@ fn length(range: &Range<u32>) -> u32 {
     range.end.saturating_sub(range.start)
 }
 
+fn parse_line(line: &str) -> Option<(&str, Range<u32>)> {
+    let mut fields = line.trim().split(':');
+    let (owner, start) = (fields.next()?, fields.next()?.parse::<u32>().ok()?);
+    Some((owner, start..start.checked_add(fields.next()?.parse().ok()?)?))
+}
+
+/// Returns `FIRST-LAST` for a range after all those in `text`. Users who shared one could read each other's files.
+fn unused_range(text: &str) -> String {
+    let ends = text.lines().filter_map(parse_line).map(|(_, range)| range.end);
+    let first = ends.fold(FIRST_ID, u32::max);
+    format!("{first}-{}", first.saturating_add(USUAL_LENGTH - 1))
+}
+
 /// Returns the ranges of `owners` in the file's order. The kernel refuses overlaps, so the later range is skipped.
 fn parse_ranges(text: &str, owners: [&str; 2], own_id: u32) -> Vec<Range<u32>> {
-    let parse = |line: &str| {
-        let mut fields = line.trim().split(':');
-        fields.next().filter(|owner| owners.contains(owner))?;
-        let start: u32 = fields.next()?.parse().ok()?;
-        Some(start..start.checked_add(fields.next()?.parse().ok()?)?)
-    };
     let mut ranges: Vec<Range<u32>> = Vec::new();
-    for range in text.lines().filter_map(parse) {
+    for (_, range) in text
+        .lines()
+        .filter_map(parse_line)
+        .filter(|(owner, _)| owners.contains(owner))
+    {
         let overlaps = |other: &Range<u32>| range.start < other.end && other.start < range.end;
         if !range.is_empty() && !range.contains(&own_id) && !ranges.iter().any(overlaps) && ranges.len() < MAX_RANGES {
             ranges.push(range);
@@ -178,5 +193,7 @@ mod tests {
         assert_eq!(uids, [300_000..301_000, 200_000..200_010]);
         let gids = parse_ranges(text, ["bob", "1001"], 1001);
         assert_eq!(IdMap { uids, gids }.last_ids(), (1010, 65536));
+        assert_eq!(unused_range(text), "301500-367035");
+        assert_eq!(unused_range(""), "100000-165535");
     }
 }

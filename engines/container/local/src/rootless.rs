@@ -171,10 +171,19 @@ pub(crate) fn diagnose(container: &Container, network: &Network, start: u64) -> 
         "set groups",
         "failed switching to",
     ];
-    if container.id_map.is_none() && shows(&id_calls, &["invalid argument", "not permitted"]) {
-        return Some(single_user_advice(
-            "install uidmap, add ranges to /etc/subuid and /etc/subgid, and create the container again",
-        ));
+    match container.id_map.as_ref().map(IdMap::last_ids) {
+        None if shows(&id_calls, &["invalid argument", "not permitted"]) => {
+            return Some(single_user_advice(
+                "install uidmap, add ranges to /etc/subuid and /etc/subgid, and create the container again",
+            ));
+        }
+        Some((last_uid, last_gid)) if shows(&id_calls, &["invalid argument"]) => {
+            return Some(format!(
+                "the container has only users up to {last_uid} and groups up to {last_gid}: \
+                 extend your ranges in /etc/subuid and /etc/subgid, and create it again"
+            ));
+        }
+        _ => {}
     }
     let first_port = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").ok()?;
     let first_port = Some(first_port.trim()).filter(|port| *port != "0" && *network == Network::Host)?;
