@@ -346,6 +346,7 @@ def subordinate_ids(user: User) -> None:
     equal("exec and a toolbox see its volume",
           (request(6379, b"SAVE\r\n"), user.ok("exec", "redis", "stat", "-c", "%U", "/data/dump.rdb"),
            user.out("stat -c %U /proc/1/root/data/dump.rdb", "--pid container:redis --cap-add SYS_PTRACE")), (b"+OK\r\n", "redis", "redis"))
+    equal("a shell is found after the first process has changed its user", user("shell", "redis", stdin="id -u").stdout, "0\n")
     user.ok("stop", "-t", "120", "redis")
     equal("redis stops cleanly", user.state("redis"), ("exited", 0))
     result = user.sh(NGINX)
