@@ -2,6 +2,7 @@
 """The `kubernetes_logs` source with a real API server and a private /var/log/pods, which this script writes as a kubelet would.
 
 It runs as Vector's Helm chart does: with a service account that may only list and watch, and the node's name in the environment.
+The matrix of kubeconfigs.py shares the cluster.
 """
 import json
 import os
@@ -16,6 +17,7 @@ from datetime import datetime, timezone
 from pathlib import Path
 from typing import Any
 
+import kubeconfigs
 import kubelib
 from containerlib import QD, Checks, run, wait_for
 
@@ -180,7 +182,7 @@ def check_errors(checks: Checks, cluster: kubelib.Cluster) -> None:
 
 
 def main() -> None:
-    kubelib.isolate()
+    kubelib.isolate("setpriv")
     run("mount", "-t", "tmpfs", "tmpfs", "/var/log")
     checks = Checks()
     with kubelib.Cluster() as cluster:
@@ -196,6 +198,7 @@ def main() -> None:
         check_metadata(checks, cluster, env)
         check_restarts(checks, cluster)
         check_errors(checks, cluster)
+        kubeconfigs.check(checks, cluster)
         if "--full" in sys.argv:
             check_timeout(checks, cluster, env)
     checks.finish("kubernetes_logs")

@@ -8,16 +8,14 @@ use std::{
 };
 
 use http::{Method, Request, header};
-use http_body_util::BodyExt;
-use jiff::{SignedDuration, Timestamp};
-use kube::client::Body;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use qd_core::retry::{Retry, RetryPolicy, is_connection_lost};
 use serde_json::Value;
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{ClientConfig, Error, config::LoadedConfig, credentials};
+use crate::{ClientConfig, Error, config::LoadedConfig, connection::Connection, credentials};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for a response's headers, and for each part of its body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -26,8 +24,6 @@ const MAX_ERROR_BYTES: usize = 1 << 20;
 const RETRIES: RetryPolicy = RetryPolicy::REQUEST.with_attempts(4);
 /// A line of a stream that is longer than this is split.
 const MAX_LINE_BYTES: usize = 16 << 20;
-/// Credentials are renewed this long before they expire.
-const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_secs(10);
 pub(crate) const JSON: &str = "application/json";
 
 /// The format of a patch.
@@ -55,7 +51,9 @@ struct Shared {
 #[derive(Default)]
 struct TransportState {
     /// Created on first use, and again after the credentials expire or are rejected.
-    current: Option<kube::Client>,
+    current: Option<Connection>,
+    /// The auth provider with its renewed tokens, which replaces that of the kubeconfig.
+    provider: Option<Value>,
     /// The last failure to get credentials. Requests that waited for that attempt share it instead of making their own.
     failure: Option<(Instant, Error)>,
 }
@@ -94,17 +92,9 @@ impl Client {
     pub async fn connect(config: &ClientConfig) -> Result<Client, Error> {
         let config = config.clone();
         let task = tokio::task::spawn_blocking(move || config.load());
-        let mut loaded = task.await.map_err(|error| Error::Config(error.to_string()))??;
-        loaded.config.connect_timeout = Some(CONNECT_TIMEOUT);
-        loaded.config.default_retry = false;
+        let loaded = task.await.map_err(|error| Error::Config(error.to_string()))??;
         let url = &loaded.config.cluster_url;
-        let host = host_and_port(url);
-        let Some(scheme) = url.scheme_str() else {
-            return Err(Error::Config(format!(
-                "invalid server `{host}`: expected https://HOST[:PORT]"
-            )));
-        };
-        let server = format!("{scheme}://{host}");
+        let server = format!("{}://{}", url.scheme_str().unwrap_or_default(), host_and_port(url));
         Ok(Client(Arc::new(Shared {
             loaded,
             server,
@@ -196,13 +186,23 @@ impl Client {
     }
 
     async fn send(&self, request: http::request::Builder, body: Vec<u8>) -> Result<ResponseBody, Failure> {
-        let request = request
+        let invalid = |error: http::Error| Error::InvalidInput(format!("invalid API path: {error}"));
+        let mut request = request
             .header(header::USER_AGENT, concat!("qd/", env!("CARGO_PKG_VERSION")))
-            .body(Body::from(body))
-            .map_err(|error| Error::InvalidInput(format!("invalid API path: {error}")))?;
+            .body(Full::from(body))
+            .map_err(invalid)?;
+        // A server behind a gateway, such as Rancher, has a path of its own.
+        let prefix = self.0.loaded.config.cluster_url.path().trim_end_matches('/');
+        let path = request
+            .uri()
+            .path_and_query()
+            .map(|path| path.as_str().trim_start_matches('/'));
+        let url = format!("{}{prefix}/{}", self.server(), path.unwrap_or_default());
+        *request.uri_mut() = http::Uri::try_from(url).map_err(|error| invalid(error.into()))?;
         let is_read = request.method() == Method::GET;
-        let transport = self.transport().await?;
-        let response = timeout(REQUEST_TIMEOUT, transport.send(request))
+        let Connection { http, headers, .. } = self.transport().await?;
+        request.headers_mut().extend(headers);
+        let response = timeout(REQUEST_TIMEOUT, http.request(request))
             .await
             .map_err(|_| self.timed_out(REQUEST_TIMEOUT))?
             .map_err(|error| self.transport_failure(&error, is_read))?;
@@ -233,52 +233,39 @@ impl Client {
         Err(Failure { error, retry })
     }
 
-    fn transport_failure(&self, error: &kube::Error, is_read: bool) -> Failure {
+    fn transport_failure(&self, error: &(dyn std::error::Error + 'static), is_read: bool) -> Failure {
         Failure {
             error: Error::from_transport(error, self.route()),
             retry: Retry::when(is_read && is_connection_lost(error)),
         }
     }
 
-    async fn transport(&self) -> Result<kube::Client, Error> {
+    async fn transport(&self) -> Result<Connection, Error> {
         let requested = Instant::now();
         let mut state = self.0.transport.lock().await;
-        let is_valid = |expiry: Timestamp| expiry.duration_since(Timestamp::now()) > EXPIRY_MARGIN;
-        if let Some(transport) = state
-            .current
-            .as_ref()
-            .filter(|transport| transport.valid_until().is_none_or(is_valid))
-        {
-            return Ok(transport.clone());
+        let is_valid = |current: &&Connection| current.expiry.is_none_or(credentials::is_fresh);
+        if let Some(current) = state.current.as_ref().filter(is_valid) {
+            return Ok(current.clone());
         }
         if let Some((_, error)) = state.failure.as_ref().filter(|(failed, _)| *failed > requested) {
             return Err(error.clone());
         }
-        let mut config = self.0.loaded.config.clone();
-        let expiry = credentials::resolve(&mut config.auth_info)
+        let config = self.0.loaded.config.clone();
+        // Only serialization exposes the secrets.
+        let mut user = serde_json::to_value(&config.auth_info)?;
+        if let Some(provider) = &state.provider {
+            user["auth-provider"] = provider.clone();
+        }
+        let expiry = Box::pin(credentials::resolve(&mut user, config.auth_info.exec.as_ref()))
             .await
             .inspect_err(|error| state.failure = Some((Instant::now(), error.clone())))?;
-        qd_tls::install_default_provider();
+        state.provider = user.get("auth-provider").cloned();
         let unusable = |cause: String| Error::Config(format!("cannot use context `{}`: {cause}", self.context()));
-        if !credentials::fits_header(&config.auth_info) {
-            return Err(unusable(
-                "invalid token: it has a line break or another control character".to_owned(),
-            ));
-        }
-        // This reads key files.
-        let build = move || {
-            let attempt = || kube::Client::try_from(config.clone()).map_err(|error| error.to_string());
-            match attempt() {
-                // MicroK8s issues X.509 v1 client certificates.
-                Err(cause) if cause.contains("UnsupportedCertVersion") => qd_tls::with_v1_identity(attempt),
-                result => result,
-            }
-        };
-        let transport = tokio::task::spawn_blocking(build)
+        let connection = tokio::task::spawn_blocking(move || Connection::new(config, &user, expiry))
             .await
             .map_err(|error| unusable(error.to_string()))?
             .map_err(unusable)?;
-        Ok(state.current.insert(transport.with_valid_until(expiry)).clone())
+        Ok(state.current.insert(connection).clone())
     }
 
     /// Returns the server's URL and any proxy, for errors.
@@ -307,7 +294,7 @@ fn host_and_port(url: &http::Uri) -> &str {
 /// The body of a successful response.
 pub(crate) struct ResponseBody {
     client: Client,
-    body: Body,
+    body: Incoming,
     /// Bytes that were received and not yet returned.
     partial: Vec<u8>,
 }

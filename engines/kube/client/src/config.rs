@@ -2,20 +2,33 @@
 
 mod file;
 
-use std::{env, net::IpAddr, path::PathBuf};
+use std::{env, fs::File, io::ErrorKind, net::IpAddr, path::PathBuf};
 
 use http::Uri;
+use hyper_util::client::proxy::matcher::Matcher;
+use kube::config::{AuthInfo, Cluster};
 
 use self::file::MergedConfig;
+pub(crate) use self::file::parse as parse_yaml;
 use crate::Error;
 
 /// The context name of a client that uses its pod's service account.
 const IN_CLUSTER: &str = "in-cluster";
 
+/// The administrator's kubeconfigs that kubeadm, k3s, RKE2, MicroK8s and k0s write on a control plane node.
+pub const DISTRIBUTION_KUBECONFIGS: &[&str] = &[
+    "/etc/kubernetes/admin.conf",
+    "/etc/rancher/k3s/k3s.yaml",
+    "/etc/rancher/rke2/rke2.yaml",
+    "/var/snap/microk8s/current/credentials/client.config",
+    "/var/lib/k0s/pki/admin.conf",
+];
+
 /// The choice of cluster and credentials.
 ///
 /// The default reads the files in `KUBECONFIG`, or else `~/.kube/config`. If none of them exists and the process runs
-/// in a pod, it uses the pod's service account.
+/// in a pod, it uses the pod's service account. Elsewhere, unless `KUBECONFIG` is set, it then reads the first
+/// readable one of [`DISTRIBUTION_KUBECONFIGS`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientConfig {
     /// A kubeconfig file, or several separated by colons as in `KUBECONFIG`.
@@ -47,7 +60,9 @@ impl ClientConfig {
                 .map(PathBuf::from)
         };
         let default = || env::home_dir().unwrap_or_else(|| "/".into()).join(".kube/config");
-        let list = self.kubeconfig.clone().or_else(from_env).unwrap_or_else(default);
+        let chosen = self.kubeconfig.clone().or_else(from_env);
+        let may_search = chosen.is_none() && env::var_os("KUBERNETES_SERVICE_HOST").is_none();
+        let list = chosen.unwrap_or_else(default);
         let mut files = if list.exists() {
             vec![list.clone()]
         } else {
@@ -55,6 +70,17 @@ impl ClientConfig {
         };
         // A file that cannot be inspected stays, so that reading it reports the cause.
         files.retain(|file| !file.as_os_str().is_empty() && file.try_exists().unwrap_or(true));
+        // A failed `k3s kubectl config view >~/.kube/config` leaves an empty file.
+        let is_empty = |file: &PathBuf| {
+            file.metadata()
+                .is_ok_and(|status| status.is_file() && status.len() == 0)
+        };
+        if may_search
+            && files.iter().all(is_empty)
+            && let Some(file) = distribution_kubeconfig()?
+        {
+            return Ok(vec![file]);
+        }
         if files.is_empty() {
             return Err(Error::NoKubeconfig(list.display().to_string()));
         }
@@ -95,14 +121,34 @@ impl ClientConfig {
             )));
         }
         let invalid = |cause: String| Error::Config(format!("invalid context `{context}`: {cause}"));
-        let selected = merged.select(&context).map_err(invalid)?;
-        let cluster = selected.clusters.first().and_then(|entry| entry.cluster.as_ref());
-        let proxy = cluster.and_then(|cluster| cluster.proxy_url.as_ref()?.parse::<Uri>().ok());
+        let mut selected = merged.select(&context).map_err(invalid)?;
+        let mut proxy = None;
+        for cluster in selected.clusters.iter_mut().filter_map(|entry| entry.cluster.as_mut()) {
+            check_cluster(cluster).map_err(|cause| invalid(cause.to_owned()))?;
+            proxy = cluster.proxy_url.as_ref().and_then(|url| url.parse::<Uri>().ok());
+        }
         let mut config = kube::Config::try_from(selected).map_err(|error| invalid(error.to_string()))?;
+        if config.root_cert.as_ref().is_some_and(Vec::is_empty) {
+            return Err(invalid(
+                "its `certificate-authority` has no certificate in PEM format".to_owned(),
+            ));
+        }
+        let server = &config.cluster_url;
+        // kubectl sends no credentials without TLS. Those for this machine cannot be intercepted on a network.
+        if server.scheme_str() == Some("http") && (proxy.is_some() || !is_loopback(server)) {
+            let user = config.auth_info;
+            config.auth_info = AuthInfo {
+                impersonate: user.impersonate,
+                impersonate_uid: user.impersonate_uid,
+                impersonate_groups: user.impersonate_groups,
+                impersonate_user_extra: user.impersonate_user_extra,
+                ..AuthInfo::default()
+            };
+        }
         // As in kubectl, `NO_PROXY` does not override `proxy-url`.
-        config.proxy_url = proxy.or(config.proxy_url.filter(|_| uses_https_proxy(&config.cluster_url)));
-        // The library's message would quote the URL with its password.
-        let is_supported = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https" | "socks5"));
+        let from_env = config.proxy_url.filter(|_| uses_https_proxy(&config.cluster_url));
+        config.proxy_url = proxy.or(from_env.map(with_http_scheme));
+        let is_supported = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https" | "socks5" | "socks5h"));
         if !config.proxy_url.as_ref().is_none_or(is_supported) {
             return Err(invalid(
                 "unsupported proxy URL: expected http://, https:// or socks5://".to_owned(),
@@ -112,12 +158,84 @@ impl ClientConfig {
     }
 }
 
+/// Returns the first readable one of [`DISTRIBUTION_KUBECONFIGS`]. Fails if there are only unreadable ones.
+fn distribution_kubeconfig() -> Result<Option<PathBuf>, Error> {
+    let mut unreadable = None;
+    for file in DISTRIBUTION_KUBECONFIGS {
+        match File::open(file) {
+            Ok(_) => return Ok(Some(PathBuf::from(file))),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => unreadable = unreadable.or(Some(file)),
+            Err(_) => {}
+        }
+    }
+    unreadable.map_or(Ok(None), |file| {
+        let fix = if file.contains("microk8s") {
+            "join the group microk8s"
+        } else {
+            "copy it to ~/.kube/config"
+        };
+        Err(Error::Config(format!(
+            "cannot read this machine's kubeconfig {file}: permission denied; run as root, or {fix}"
+        )))
+    })
+}
+
+/// Rejects the settings that kubectl rejects, and completes a server that is only `HOST:PORT` as it does.
+fn check_cluster(cluster: &mut Cluster) -> Result<(), &'static str> {
+    let is_insecure = cluster.insecure_skip_tls_verify == Some(true);
+    let has_ca = match (&cluster.certificate_authority, &cluster.certificate_authority_data) {
+        (Some(_), Some(_)) => return Err("it has both `certificate-authority` and `certificate-authority-data`"),
+        (file, data) => file.is_some() || data.is_some(),
+    };
+    let server = cluster.server.as_mut().ok_or("its cluster has no `server`")?;
+    match server
+        .split_once("://")
+        .map(|(scheme, _)| scheme.to_lowercase())
+        .as_deref()
+    {
+        Some("https") if has_ca && is_insecure => {
+            return Err("it has both a CA and `insecure-skip-tls-verify`; remove one");
+        }
+        Some("https" | "http") => {}
+        // With TLS settings, the user cannot have meant plain HTTP.
+        None if !has_ca && !is_insecure => server.insert_str(0, "http://"),
+        _ => return Err("invalid server: expected https://HOST[:PORT]"),
+    }
+    Ok(())
+}
+
+/// Completes a proxy that is only `HOST:PORT`, as Go does.
+fn with_http_scheme(proxy: Uri) -> Uri {
+    match proxy.scheme() {
+        Some(_) => proxy,
+        None => format!("http://{proxy}").parse().unwrap_or(proxy),
+    }
+}
+
+fn is_loopback(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
 /// Returns whether `HTTPS_PROXY` applies to a server. kubectl exempts loopback addresses, which kind and k3s use.
 fn uses_https_proxy(server: &Uri) -> bool {
-    let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
-    server.scheme_str() == Some("https")
-        && host != "localhost"
-        && !host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    server.scheme_str() == Some("https") && !is_loopback(server)
+}
+
+/// Returns the proxy that `HTTPS_PROXY` and `NO_PROXY` select for a URL, with its user name and password.
+pub(crate) fn proxy_from_env(url: &Uri) -> Option<Uri> {
+    let variable = |name: &str| {
+        let values = [name.to_owned(), name.to_lowercase()].map(|name| env::var(name).unwrap_or_default());
+        values.into_iter().find(|value| !value.is_empty())
+    };
+    let proxy = variable("HTTPS_PROXY").filter(|_| uses_https_proxy(url))?;
+    let matcher = Matcher::builder()
+        .https(proxy.clone())
+        .no(variable("NO_PROXY").unwrap_or_default());
+    matcher
+        .build()
+        .intercept(url)
+        .and_then(|_| proxy.parse().ok().map(with_http_scheme))
 }
 
 fn in_cluster() -> Result<LoadedConfig, Error> {

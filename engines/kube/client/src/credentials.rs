@@ -1,49 +1,59 @@
-//! Token files and credential plugins (`users[].user.exec`).
-//!
-//! `kube` would run a plugin several times per client, with no timeout, and would keep a token file's final newline.
+//! Token files, credential plugins (`users[].user.exec`) and auth providers.
+
+mod provider;
 
 use std::{process::Stdio, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use jiff::{SignedDuration, Timestamp};
-use kube::config::{AuthInfo, ExecConfig};
+use kube::config::ExecConfig;
 use serde_json::{Value, json};
 
-use crate::Error;
+use crate::{Error, config::parse_yaml};
 
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time after which a token file is read again. The kubelet rotates those of service accounts.
 const TOKEN_FILE_LIFETIME: SignedDuration = SignedDuration::from_secs(60);
+/// Credentials are renewed this long before they expire.
+const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_secs(10);
 const MAX_MESSAGE_CHARS: usize = 600;
 
-/// Replaces the token file or plugin of `user` by the token or certificate that it yields. Returns their expiry, if any.
-pub(crate) async fn resolve(user: &mut AuthInfo) -> Result<Option<Timestamp>, Error> {
-    match (user.token_file.take(), user.exec.take()) {
-        (Some(file), _) => {
-            let token = tokio::fs::read_to_string(&file).await;
-            let token = token.map_err(|error| Error::Credentials(format!("cannot read {file}: {error}")))?;
-            user.token = Some(token.trim().into());
-            Ok(Timestamp::now().checked_add(TOKEN_FILE_LIFETIME).ok())
+/// Returns whether credentials with this expiry may still be used.
+pub(crate) fn is_fresh(expiry: Timestamp) -> bool {
+    expiry.duration_since(Timestamp::now()) > EXPIRY_MARGIN
+}
+
+/// Sets the token or certificate that the token file, plugin or provider of `user` yields. Returns their expiry, if any.
+///
+/// `user` has the fields of a kubeconfig's user, and `plugin` is its `exec`. The precedence is kubectl's.
+pub(crate) async fn resolve(user: &mut Value, plugin: Option<&ExecConfig>) -> Result<Option<Timestamp>, Error> {
+    if let Some(file) = user["tokenFile"].as_str().map(str::to_owned) {
+        match tokio::fs::read_to_string(&file).await {
+            Ok(token) if !token.trim().is_empty() => user["token"] = token.into(),
+            _ if user["token"].is_string() => {}
+            Ok(_) => return Err(Error::Credentials(format!("token file {file} is empty"))),
+            Err(error) => return Err(Error::Credentials(format!("cannot read {file}: {error}"))),
         }
-        // As in kubectl, a token in the kubeconfig takes precedence over a plugin.
-        (None, Some(plugin)) if user.token.is_none() => run_plugin(&plugin, user).await,
+        return Ok(Timestamp::now().checked_add(TOKEN_FILE_LIFETIME).ok());
+    }
+    let has_any = |fields: &[&str]| fields.iter().any(|field| user[*field].is_string());
+    if has_any(&["token", "username"]) {
+        return Ok(None);
+    }
+    if user["auth-provider"].is_object() {
+        let token = provider::token(&mut user["auth-provider"]).await;
+        let (token, expiry) = token.map_err(Error::Credentials)?;
+        user["token"] = token.into();
+        return Ok(expiry);
+    }
+    match plugin {
+        Some(plugin) if !has_any(&["client-certificate", "client-certificate-data"]) => run_plugin(plugin, user).await,
         _ => Ok(None),
     }
 }
 
-/// Returns whether the user's tokens are valid header values. `kube` panics on one that is not.
-pub(crate) fn fits_header(user: &AuthInfo) -> bool {
-    // Only serialization exposes the secrets.
-    let user = serde_json::to_value(user).unwrap_or_default();
-    let provider = &user["auth-provider"]["config"];
-    [&user["token"], &provider["id-token"], &provider["access-token"]]
-        .into_iter()
-        .filter_map(Value::as_str)
-        .all(|token| http::HeaderValue::from_str(token).is_ok())
-}
-
 /// Runs the plugin without a terminal.
-async fn run_plugin(plugin: &ExecConfig, user: &mut AuthInfo) -> Result<Option<Timestamp>, Error> {
+async fn run_plugin(plugin: &ExecConfig, user: &mut Value) -> Result<Option<Timestamp>, Error> {
     let program = plugin.command.as_deref().unwrap_or_default();
     let failure = |cause: String| Error::Credentials(format!("plugin `{program}` {}", cause.trim_end()));
     let mut request =
@@ -77,16 +87,20 @@ async fn run_plugin(plugin: &ExecConfig, user: &mut AuthInfo) -> Result<Option<T
         let reason = one_line(&String::from_utf8_lossy(&output.stderr));
         return Err(failure(format!("failed ({}): {reason}", output.status)));
     }
-    let response: Value = serde_json::from_slice(&output.stdout).map_err(|_| failure("printed invalid JSON".into()))?;
+    // kubectl accepts YAML too.
+    let documents = parse_yaml(&String::from_utf8_lossy(&output.stdout)).unwrap_or_default();
+    let response = documents
+        .first()
+        .ok_or_else(|| failure("printed invalid JSON".into()))?;
     let field = |name: &str| response["status"][name].as_str().filter(|text| !text.is_empty());
     let certificate = field("clientCertificateData").zip(field("clientKeyData"));
     if field("token").is_none() && certificate.is_none() {
         return Err(failure("returned neither a token nor a certificate".into()));
     }
-    user.token = field("token").map(Into::into);
+    user["token"] = field("token").into();
     if let Some((certificate, key)) = certificate {
-        user.client_certificate_data = Some(BASE64_STANDARD.encode(certificate));
-        user.client_key_data = Some(BASE64_STANDARD.encode(key).into());
+        user["client-certificate-data"] = BASE64_STANDARD.encode(certificate).into();
+        user["client-key-data"] = BASE64_STANDARD.encode(key).into();
     }
     Ok(field("expirationTimestamp").and_then(|text| text.parse().ok()))
 }

@@ -85,15 +85,8 @@ impl Error {
         }
     }
 
-    pub(crate) fn from_transport(error: &kube::Error, server: String) -> Error {
-        if let kube::Error::Auth(cause) = error {
-            return Error::Credentials(cause.to_string());
-        }
-        let mut innermost: &dyn std::error::Error = error;
-        while let Some(source) = innermost.source() {
-            innermost = source;
-        }
-        let cause = innermost.to_string();
+    pub(crate) fn from_transport(error: &(dyn std::error::Error + 'static), server: String) -> Error {
+        let cause = innermost(error);
         // rustls's error is wrapped in `io::Error`s, whose `source` skips it.
         if cause.to_ascii_lowercase().contains("certificate") || cause.contains("UnknownCA") {
             Error::Certificate { server, cause }
@@ -113,6 +106,12 @@ impl Error {
                 }
         )
     }
+}
+
+/// Returns the message of an error's root cause.
+pub(crate) fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |&error| error.source());
+    causes.last().unwrap_or(error).to_string()
 }
 
 impl From<serde_json::Error> for Error {

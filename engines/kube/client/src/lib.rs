@@ -6,14 +6,17 @@
 
 mod client;
 mod config;
+mod connection;
 mod credentials;
 mod error;
 mod logs;
 mod percent;
+mod tls;
+mod transport;
 mod watch;
 
 pub use client::{Client, PatchType};
-pub use config::ClientConfig;
+pub use config::{ClientConfig, DISTRIBUTION_KUBECONFIGS};
 pub use error::Error;
 pub use logs::{LogLocation, LogSelector, PodLog, PodLogs, current_containers};
 pub use percent::percent_encode;

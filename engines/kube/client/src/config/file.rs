@@ -209,7 +209,7 @@ fn decode_text(bytes: &[u8]) -> String {
 }
 
 /// Parses all documents up to the first invalid one. That is an error only if it comes first, as kubectl reads no other.
-fn parse(text: &str) -> Result<Vec<Value>, String> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Value>, String> {
     if let Ok(document @ Value::Object(_)) = serde_json::from_str::<Value>(text) {
         return Ok(vec![document]);
     }
