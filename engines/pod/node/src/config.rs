@@ -37,6 +37,8 @@ pub(crate) struct NodeConfig {
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
     pub(crate) client_ca: Option<PathBuf>,
     pub(crate) allowed_clients: Vec<String>,
+    /// Whether the Node has the taints that keep Linux pods away.
+    pub(crate) is_tainted: bool,
 }
 
 impl HostConfig {
@@ -94,6 +96,7 @@ impl HostConfig {
             listen,
             ip,
             identity,
+            is_tainted: !flag("no-taint")?,
             client_ca: paths("client-ca").pop(),
             allowed_clients: if clients.is_empty() {
                 vec![KUBEADM_CLIENT.to_owned()]
@@ -135,7 +138,7 @@ mod tests {
         assert!(!config.allow_network && !config.plain_http && config.allowed_host_paths.is_empty());
         let node = config.node.unwrap();
         assert_eq!((&*node.kubeconfig, node.ip), (Path::new("/base/k"), node.listen.ip()));
-        assert!(node.ip.is_loopback());
+        assert!(node.ip.is_loopback() && node.is_tainted);
         assert_eq!(node.allowed_clients, [KUBEADM_CLIENT]);
     }
 

@@ -77,7 +77,7 @@ pub(crate) async fn run(
         // The runner's lock keeps a second process away from the Node.
         let (runner, records) = reporter.start_runner(supervisor, settings).await?;
         let registration = Registration::new(client.clone(), name, endpoint.address, &dir);
-        let registered = retry(&reporter, || registration.register()).await?;
+        let registered = retry(&reporter, || registration.register(config.is_tainted)).await?;
         let node = Node {
             assignments: Mutex::default(),
             assignments_changed: Notify::new(),

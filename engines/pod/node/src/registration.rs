@@ -76,11 +76,14 @@ impl Registration {
     }
 
     /// Creates the Node, or adopts an existing one and keeps its labels, taints and cordon. Returns it.
-    pub(crate) async fn register(&self) -> Result<Value, Error> {
+    ///
+    /// Unless `is_tainted`, the Node gets no architecture taints, and loses those that it has.
+    pub(crate) async fn register(&self, is_tainted: bool) -> Result<Value, Error> {
         let labels = json!({ARCH_KEY: ARCH, "kubernetes.io/os": OS, "kubernetes.io/hostname": self.name});
         let mut taints = Vec::from(
             ["NoSchedule", "NoExecute"].map(|effect| json!({"key": ARCH_KEY, "value": ARCH, "effect": effect})),
         );
+        taints.retain(|_| is_tainted);
         let node = match self.client.get(&self.path).await {
             Err(KubeError::NotFound(_)) => {
                 let node = json!({"metadata": {"name": self.name, "labels": labels}, "spec": {"taints": taints}});
@@ -95,19 +98,21 @@ impl Registration {
                 .iter()
                 .any(|old| old["key"] == ARCH_KEY && old["effect"] == taint["effect"])
         });
+        let name = &self.name;
         // Once the Node has been ours, missing taints are an administrator's decision.
         if !taints.is_empty() && node["status"]["nodeInfo"]["architecture"] != ARCH {
             taints.extend(existing);
-            let version = &node["metadata"]["resourceVersion"];
-            let patch = json!({"metadata": {"resourceVersion": version}, "spec": {"taints": taints}});
-            self.client.patch(&self.path, PatchType::Merge, &patch).await.map_err(|error| match error {
-                KubeError::Forbidden(_) => Error::Config(format!(
-                    "node {0} exists without the taints that keep Linux pods away, and may not add them itself; run: \
-                     kubectl taint node {0} {ARCH_KEY}={ARCH}:NoSchedule {ARCH_KEY}={ARCH}:NoExecute",
-                    self.name
-                )),
-                other => other.into(),
-            })?;
+            let advice = format!(
+                "node {name} exists without the taints that keep Linux pods away, and may not add them itself; run: \
+                 kubectl taint node {name} {ARCH_KEY}={ARCH}:NoSchedule {ARCH_KEY}={ARCH}:NoExecute"
+            );
+            self.set_taints(&node, taints, advice).await?;
+        } else if !is_tainted && existing.iter().any(|taint| taint["key"] == ARCH_KEY) {
+            let others = existing.into_iter().filter(|taint| taint["key"] != ARCH_KEY);
+            let advice = format!(
+                "node {name} may not remove its own taints; as an administrator run: kubectl taint node {name} {ARCH_KEY}-"
+            );
+            self.set_taints(&node, others.collect(), advice).await?;
         }
         self.client
             .patch(&self.path, PatchType::Merge, &json!({"metadata": {"labels": labels}}))
@@ -115,6 +120,16 @@ impl Registration {
         Ok(self
             .patch_status(true, ready_condition(&node)["status"] != "True")
             .await?)
+    }
+
+    /// Replaces the taints, unless `node` has changed since. The error is `advice` if NodeRestriction forbids it.
+    async fn set_taints(&self, node: &Value, taints: Vec<Value>, advice: String) -> Result<(), Error> {
+        let version = &node["metadata"]["resourceVersion"];
+        let patch = json!({"metadata": {"resourceVersion": version}, "spec": {"taints": taints}});
+        match self.client.patch(&self.path, PatchType::Merge, &patch).await {
+            Err(KubeError::Forbidden(_)) => Err(Error::Config(advice)),
+            result => Ok(result.map(drop)?),
+        }
     }
 
     fn check_owner(&self, node: &Value) -> Result<(), Error> {

@@ -39,6 +39,9 @@ pub(crate) struct NodeArgs {
     /// Common name of a client certificate that may read logs; repeatable (default: kube-apiserver-kubelet-client)
     #[arg(long, value_name = "NAME")]
     allow_client: Vec<String>,
+    /// Accept pods without a toleration: register without the kubernetes.io/arch taints, and remove existing ones
+    #[arg(long)]
+    no_taint: bool,
     /// Let pods use this machine's network
     #[arg(long)]
     allow_network: bool,
@@ -73,6 +76,7 @@ pub(crate) fn run(cli: &Cli, args: &NodeArgs) -> Result<(), Failure> {
         ("tls-key", args.tls_key.as_ref().map(absolute)),
         ("client-ca", args.client_ca.as_ref().map(absolute)),
         ("allow-client", pane::list_setting(&args.allow_client, "\n")),
+        ("no-taint", args.no_taint.then(|| "true".to_owned())),
         ("allow-network", Some(args.allow_network.to_string())),
         ("allow-host-path", pane::list_setting(&host_paths, "\n")),
         ("plain-http", Some(args.plain_http.to_string())),

@@ -56,6 +56,7 @@ pub(crate) const KIND: PaneKind = {
                     FieldKind::Text,
                     "IP:PORT for the API server's log requests (default: loopback)",
                 ),
+                Field::new("no-taint", BOOLEAN, "Accept pods without a toleration (default: false)"),
                 ALLOW_NETWORK,
                 ALLOW_HOST_PATH,
                 PLAIN_HTTP,
