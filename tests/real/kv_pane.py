@@ -80,6 +80,12 @@ def attached(count):
     etcd = Etcd(count, *secure, "--quota-backend-bytes", 1 << 20, scheme="https")
     flags = ["--cacert", ca, "--cert", cert, "--key", key]
     until("a leader", lambda: etcd.leader(*flags))
+    for given, advice in ((flags[:2], "client certificate required; pass --cert and --key"), ([], "--cacert")):
+        refusal = subprocess.run([QD, "kv", "get", "a", "--etcd", etcd.urls[0], *given], capture_output=True, text=True)
+        assert advice in refusal.stderr, refusal
+    pane = Pane(f"anonymous{count}", f'etcd "{etcd.urls[0]}"; ca "{ca}"')
+    pane.wait("client certificate required")
+    pane.close()
     for words in ("user add root:secret", "role add root", "user grant-role root root", "auth enable"):
         etcd.ctl(*flags, *words.split(), check=True)
     flags += ["--user", "root:secret"]

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import containerlib
 import kubelib
+import kv_kubernetes
 from containerlib import QD, run, wait_for
 from kubelib import Object
 from session import Session
@@ -140,9 +141,10 @@ def node_object() -> Object:
 class Node:
     """A headless node that has registered."""
 
-    def __init__(self, *arguments: str) -> None:
+    def __init__(self, *arguments: str, kubeconfig: Path | None = None) -> None:
         self.log = HOME / "node.log"
-        command = [QD, "pod", "node", f"--kubeconfig={cluster.node}", "--plain-http", f"--allow-host-path={SHARED}", *arguments]
+        kubeconfig = kubeconfig or cluster.node
+        command = [QD, "pod", "node", f"--kubeconfig={kubeconfig}", "--plain-http", f"--allow-host-path={SHARED}", *arguments]
         with self.log.open("w") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log)
         self.await_log("node qd joined")
@@ -342,6 +344,24 @@ def drain(node: Node) -> None:
     cluster.kubectl("uncordon", "qd")
 
 
+def without_taints() -> None:
+    def taints() -> set[str]:
+        return {taint["key"] for taint in node_object()["spec"].get("taints", []) if not taint["key"].startswith("node.")}
+
+    refused("a node may not remove its own taints", "kubectl taint node qd kubernetes.io/arch-", cluster.node, "--no-taint")
+    cluster.kubectl("taint", "node", "qd", "other=1:PreferNoSchedule")
+    node = Node("--no-taint", "--node-name=qd", kubeconfig=cluster.admin)
+    equal("--no-taint with an administrator's rights removes them, and no other", taints(), {"other"})
+    node.end(signal.SIGTERM)
+    cluster.kubectl("delete", "node", "qd")
+    node = Node("--no-taint")
+    equal("a new Node gets none", taints(), set())
+    cluster.create([pod("intolerant", "exit", "0", tolerations=[])])
+    await_phase("intolerant", "Succeeded")
+    cluster.kubectl("delete", "pod", "intolerant")
+    node.end(signal.SIGTERM)
+
+
 def node_pane() -> None:
     with Session() as session:
         session.type(f"qd pod node --kubeconfig {cluster.node} --plain-http")
@@ -399,6 +419,7 @@ with kubelib.Cluster(controllers=True) as cluster:
         registration()
         workloads()
         private_image()
+        equal("the cluster has each kind of the KV schema", kv_kubernetes.KINDS - kv_kubernetes.check(checks, cluster), set())
         logs(first)
         second = outages(first)
         if "--full" in sys.argv:
@@ -407,5 +428,6 @@ with kubelib.Cluster(controllers=True) as cluster:
     except SystemExit:
         print(first.log.read_text()[-4000:], cluster.kubectl("get", "pods,nodes", check=False))
         raise
+    without_taints()
     node_pane()
 checks.finish("pod_node")

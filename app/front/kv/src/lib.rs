@@ -1,6 +1,7 @@
 //! The KV pane and `qd kv`.
 
 mod cli;
+mod kubernetes;
 mod pane;
 
 use qd_command::Commands;

@@ -328,7 +328,8 @@ async fn with_tls_and_users() {
     );
     stranger
         .until(&etcd, "a stranger is not let in", |p| {
-            matches!(p.nodes.first().map(|n| &n.state), Some(NodeState::Lost(_)))
+            let state = p.nodes.first().map(|n| &n.state);
+            matches!(state, Some(NodeState::Lost(why)) if why.starts_with("client certificate required; pass --cert"))
         })
         .await;
 

@@ -8,7 +8,10 @@ use std::{
     io,
     path::PathBuf,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -16,13 +19,16 @@ use std::{
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncBufReadExt, AsyncRead, AsyncWrite},
     net::TcpStream,
     time::timeout,
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{ClientConfig, pki_types::ServerName},
+    rustls::{
+        self, CertificateError, ClientConfig, SignatureScheme, client::ResolvesClientCert, pki_types::ServerName,
+        sign::CertifiedKey,
+    },
 };
 use tonic::{
     codegen::Service,
@@ -35,6 +41,8 @@ use crate::tls::{Reloading, Tls, client_config};
 pub use crate::compat::UNREACHED;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest wait for a server's decision about a client that has no certificate.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// etcd closes connections that ping more often than every five seconds.
 const KEEP_ALIVE: Duration = Duration::from_secs(8);
 /// The prefix of the error message for a failure to connect.
@@ -180,8 +188,53 @@ impl Dialer {
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
         let mut config = ClientConfig::clone(&*self.config.get().map_err(io::Error::other)?);
         config.alpn_protocols = vec![alpn.to_vec()];
-        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+        let request = Arc::new(CertificateRequest::default());
+        if self.config.files().identity.is_none() {
+            config.client_auth_cert_resolver = request.clone();
+        }
+        let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+        let lacks_certificate = request.0.load(Ordering::Relaxed);
+        let mut stream = handshake.map_err(|error| explain_handshake(error, lacks_certificate))?;
+        // In TLS 1.3 the rejection follows the handshake, in place of the settings that an HTTP/2 server sends first.
+        if lacks_certificate
+            && alpn == b"h2"
+            && let Ok(Err(_) | Ok([])) = timeout(REJECTION_TIMEOUT, stream.fill_buf()).await
+        {
+            return Err(missing_certificate());
+        }
         Ok(TokioIo::new(Box::new(stream)))
+    }
+}
+
+/// Records that a server requested a client certificate, and sends none.
+#[derive(Debug, Default)]
+struct CertificateRequest(AtomicBool);
+
+impl ResolvesClientCert for CertificateRequest {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.0.store(true, Ordering::Relaxed);
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
+}
+
+fn missing_certificate() -> io::Error {
+    let message = "client certificate required; pass --cert and --key, or set the pane's `cert` and `key`";
+    io::Error::new(io::ErrorKind::PermissionDenied, message)
+}
+
+/// Adds the remedy to the error of a TLS handshake.
+fn explain_handshake(error: io::Error, lacks_certificate: bool) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            let message = format!("{error}; pass the server's CA with --cacert, or set the pane's `ca`");
+            io::Error::new(error.kind(), message)
+        }
+        Some(rustls::Error::AlertReceived(_)) | None if lacks_certificate => missing_certificate(),
+        _ => error,
     }
 }
 

@@ -205,6 +205,13 @@ pub(crate) struct KeyspaceArgs {
 }
 
 #[derive(Debug, Clone, Args)]
+pub(crate) struct DecodeArgs {
+    /// Print Kubernetes' protobuf values as JSON, with Secrets masked (default: only on a terminal, without --json)
+    #[arg(long, conflicts_with = "hex")]
+    pub(crate) decode: bool,
+}
+
+#[derive(Debug, Clone, Args)]
 pub(crate) struct KeyArgs {
     /// Key name
     pub(crate) key: String,
@@ -246,6 +253,8 @@ pub(crate) struct ScanArgs {
     #[arg(long)]
     pub(crate) keys_only: bool,
     #[command(flatten)]
+    pub(crate) values: DecodeArgs,
+    #[command(flatten)]
     pub(crate) only: FilterArgs,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
@@ -264,6 +273,8 @@ pub(crate) struct WatchArgs {
     /// only new changes)
     #[arg(long, value_name = "TIME", conflicts_with = "raw", value_parser = parse_watch_start, allow_hyphen_values = true)]
     pub(crate) since: Option<WatchStart>,
+    #[command(flatten)]
+    pub(crate) values: DecodeArgs,
     #[command(flatten)]
     pub(crate) only: FilterArgs,
     #[command(flatten)]
@@ -404,6 +415,8 @@ pub(crate) struct BenchArgs {
 pub(crate) struct GetArgs {
     #[command(flatten)]
     pub(crate) key: KeyArgs,
+    #[command(flatten)]
+    pub(crate) values: DecodeArgs,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
 }

@@ -1,6 +1,6 @@
 //! Commands that read and write keys.
 
-use std::io::Read;
+use std::io::{IsTerminal, Read};
 
 use qd_command::{
     Failure, ResultExt,
@@ -19,9 +19,10 @@ use qd_kv_view::prefix_end;
 use serde_json::{Value, json};
 
 use super::{
-    args::{CasArgs, GetArgs, KeyArgs, KeyspaceArgs, PutArgs, ScanArgs, TxnArgs},
+    args::{CasArgs, DecodeArgs, GetArgs, KeyArgs, KeyspaceArgs, PutArgs, ScanArgs, StoreArgs, TxnArgs},
     store::Store,
 };
+use crate::kubernetes;
 
 /// A key and its value.
 type Pair = (Vec<u8>, Vec<u8>);
@@ -99,9 +100,21 @@ impl KeyspaceArgs {
     }
 }
 
-pub(super) fn get(GetArgs { key: a, read }: &GetArgs) -> Result<(), Failure> {
+impl DecodeArgs {
+    /// Returns a Kubernetes object as JSON, if the user wants that. By default, a pipe receives the stored bytes.
+    pub(super) fn object(&self, value: &[u8], kind: &KeyspaceArgs, store: &StoreArgs) -> Option<Value> {
+        let is_wanted = || self.decode || !kind.hex && !store.at.json && std::io::stdout().is_terminal();
+        (value.starts_with(kubernetes::MAGIC) && is_wanted()).then(|| kubernetes::decode(value))?
+    }
+}
+
+pub(super) fn get(GetArgs { key: a, values, read }: &GetArgs) -> Result<(), Failure> {
     let key = a.kind.read(&a.key)?;
     let value = a.store.with(a.kind.space(), async |s| s.get(&key, read).await)?;
+    let value = value.map(|stored| match values.object(&stored, &a.kind, &a.store) {
+        Some(object) => format!("{object:#}").into_bytes(),
+        None => stored,
+    });
     if a.store.at.json {
         print_json(&a.kind.json(&key, value.as_deref()));
     } else if let Some(v) = &value {
@@ -170,7 +183,11 @@ pub(super) fn scan(a: &ScanArgs) -> Result<(), Failure> {
         while is_sorted || found.len() < capacity {
             let pairs = s.scan(&from, &end, page, &read).await?;
             let next = pairs.get(page - 1).map(|(key, _)| [key.as_slice(), &[0]].concat());
-            found.extend(pairs.into_iter().filter(|(k, v)| a.kind.matches(&filter, k, v)));
+            let decoded = pairs.into_iter().map(|(key, stored)| {
+                let object = a.values.object(&stored, &a.kind, &a.store);
+                (key, object.map_or(stored, |object| object.to_string().into_bytes()))
+            });
+            found.extend(decoded.filter(|(k, v)| a.kind.matches(&filter, k, v)));
             if is_sorted {
                 found = a.kind.sorted(&filter, found);
             }

@@ -17,6 +17,9 @@ use super::admin::try_endpoints;
 use super::args::{WatchArgs, WatchStart};
 
 fn print_change(a: &WatchArgs, filter: &mut StreamFilter, key: &[u8], value: Option<&[u8]>, at: u64) {
+    let object = value.and_then(|stored| a.values.object(stored, &a.kind, &a.store));
+    let decoded = object.map(|object| object.to_string());
+    let value = decoded.as_ref().map(String::as_bytes).or(value);
     let mut line = a.kind.json(key, value);
     if !filter.accepts(&JsonFields(&line)) {
         return;

@@ -3,6 +3,8 @@
 use qd_core::Timestamp;
 use qd_proxy_content::{Body, Kind, Limits, Rules, View, escape, show};
 
+use crate::kubernetes::{self, MAGIC as KUBERNETES_MAGIC};
+
 const RENDER_LIMITS: Limits = Limits {
     decoded: 4 << 20,
     lines: 20_000,
@@ -13,8 +15,6 @@ const DETECTION_LIMITS: Limits = Limits {
     lines: 200,
     line: 200,
 };
-/// The prefix of the protobuf messages that Kubernetes stores.
-const KUBERNETES_MAGIC: &[u8] = b"k8s\0";
 pub(super) const FORMATS: [Kind; 6] = [
     Kind::Json,
     Kind::Protobuf,
@@ -118,6 +118,9 @@ pub(super) fn type_name(value: &[u8]) -> &'static str {
 /// Returns the start of a value on one line.
 pub(super) fn preview(value: &[u8]) -> String {
     const MAX_PREVIEW_BYTES: usize = 200;
+    if let Some((version, kind)) = kubernetes::type_of(value) {
+        return escape(&format!("{version} {kind}"));
+    }
     let cut = value.get(..MAX_PREVIEW_BYTES).unwrap_or(value);
     match text(cut) {
         Some(t) => escape(&t.split_whitespace().collect::<Vec<_>>().join(" ")),
@@ -134,8 +137,32 @@ pub(super) fn preview(value: &[u8]) -> String {
     }
 }
 
+/// Renders a Kubernetes object with its field names.
+fn render_object(value: &[u8]) -> Option<View> {
+    let mut object = kubernetes::decode(value)?;
+    let mut note = "Kubernetes object".to_owned();
+    // kubectl omits them too. They are often longer than all the rest.
+    let metadata = object.get_mut("metadata").and_then(serde_json::Value::as_object_mut);
+    if metadata.and_then(|metadata| metadata.remove("managedFields")).is_some() {
+        note += ", without managedFields";
+    }
+    let text = object.to_string();
+    let body = Body {
+        bytes: text.as_bytes(),
+        ..Body::default()
+    };
+    let mut view = show(&body, Some(Kind::Json), &Rules::none(), RENDER_LIMITS);
+    view.notes.insert(0, note);
+    Some(view)
+}
+
 /// Renders a value in the format `kind`, or else in the detected one.
 pub(super) fn render(value: &[u8], kind: Option<Kind>) -> View {
+    if kind.is_none_or(|kind| kind == Kind::Json)
+        && let Some(view) = render_object(value)
+    {
+        return view;
+    }
     let (kubernetes, bytes) = match value.strip_prefix(KUBERNETES_MAGIC) {
         Some(rest) if kind.is_none_or(|k| k == Kind::Protobuf) => (true, rest),
         _ => (false, value),
@@ -152,6 +179,9 @@ pub(super) fn render(value: &[u8], kind: Option<Kind>) -> View {
     let mut view = show(&body, kind, &Rules::none(), RENDER_LIMITS);
     if kubernetes {
         view.notes.insert(0, "Kubernetes object".to_owned());
+    } else if value.starts_with(kubernetes::ENCRYPTED_MAGIC) {
+        let note = "Kubernetes object, encrypted at rest; only its API server can read it";
+        view.notes.insert(0, note.to_owned());
     }
     view
 }
@@ -181,6 +211,17 @@ mod tests {
         assert_eq!(render(b"{\"a\":1}", Some(Kind::Hex)).kind, Kind::Hex);
         assert_eq!(preview(b"a\n  b\x1b"), "61 0a 20 20 62 1b");
         assert_eq!(preview(b"a\n  b"), "a b");
+    }
+
+    #[test]
+    fn kubernetes_objects_have_field_names_unless_another_format_is_chosen() {
+        use kubernetes::tests::{field, stored};
+        let value = stored("v1", "Pod", &[&field(1, &[&field(1, &[b"web"]), &field(17, &[])])]);
+        let (named, numbered) = (render(&value, None), render(&value, Some(Kind::Protobuf)));
+        assert_eq!(named.notes, ["Kubernetes object, without managedFields"]);
+        assert!(named.lines.concat().contains(r#""name": "web""#), "{named:?}");
+        assert!(!numbered.lines.concat().contains("name"), "{numbered:?}");
+        assert_eq!(preview(&value), "v1 Pod");
     }
 
     #[test]
