@@ -333,7 +333,7 @@ def check_resources(target: Target) -> None:
     for kind, name in [("volume", "data"), ("volume", "spare"), ("volume", "late"), ("network", "wanted"), ("network", "idle")]:
         client(kind, "create", name)
     client("create", "--name", "holder", "--network", "wanted", "-v", "data:/data", IMAGE)
-    client("create", "--name", "leaver", "--network", "none", "-v", "/anonymous", IMAGE)
+    client("create", "--name", "leaver", "--label", "keep=no", "--network", "none", "-v", "/anonymous", IMAGE)
     anonymous = target.inspect("leaver")["Mounts"][0]["Name"]
     Path(client.out("volume", "inspect", "--format", "{{.Mountpoint}}", "data"), "rows").write_bytes(b"x" * 5000)
 
@@ -355,8 +355,12 @@ def check_resources(target: Target) -> None:
     stopped = {("container", name) for name, row in target.rows().items() if row["state"] != "running"}
     target.equal("the default prune has no volume and nothing that is used", plan, stopped | {("image", dangling), ("network", "idle")})
     unasked = target.qd("prune", check=False)
-    target.check("a prune needs a confirmation", unasked.returncode == 2 and "leaver" in unasked.stdout and "leaver" in target.rows(), unasked)
-    target.qd("prune", "containers", "--filter", "name=leaver", "--yes")
+    target.check("a prune needs a confirmation",
+                 unasked.returncode == 2 and "leaver" in unasked.stdout and "leaver" in target.rows(), unasked)
+    for filters, expected in [(["label!=keep"], {name for _, name in stopped} - {"leaver"}), (["label=keep", "until=1h"], set())]:
+        rows = listed("prune", "containers", "--dry-run", *(f"--filter={text}" for text in filters))
+        target.equal(f"a prune takes Docker's {filters}", {row["name"] for row in rows}, expected)
+    target.qd("prune", "containers", "--filter", "label=keep=no", "--yes")
     target.equal("a filter limits a prune", {name for _, name in stopped} - set(target.rows()), {"leaver"})
     removed = listed("prune", "volumes", "networks", "images", "--yes")
     target.equal("a prune reports what it removed", [(row["id"], row["removed"]) for row in removed],
@@ -391,7 +395,7 @@ def check_preview_and_tabs(target: Target) -> None:
         session.keys("j")
         session.wait("ailing-ready")
         session.wait(r"health check +echo no-database; exit 1")
-        session.wait(r"failed +exit 1, .*: no-database")
+        session.wait(r"failed +exit 1.*: no-database")
         client("exec", "ailing", "touch", "/tmp/go")
         session.wait("ailing-later")
         target.check("the preview follows the selection and the log", "second-run" not in session.screen(), session.screen())
@@ -468,8 +472,8 @@ def check_local() -> None:
     [row] = json.loads(qd("ls", "--json", "--stats", "--filter", "source:local"))
     checks.check("local: the row has state and usage", (row["state"], row["restarts"]) == ("running", 1) and row["memory"], row)
     checks.equal("local: exec and tail", (qd("exec", "own", "echo", "inside"), qd("logs", "-n", "1", "own")), ("inside\n", "begun\n"))
-    checks.equal("local: exec takes variables and a directory", qd("exec", "-e", "A=b c", "-w", "/etc", "own", "sh", "-c", "echo $A $(pwd)"),
-                 "b c /etc\n")
+    checks.equal("local: exec takes variables and a directory",
+                 qd("exec", "-e", "A=b c", "-w", "/etc", "own", "sh", "-c", "echo $A $(pwd)"), "b c /etc\n")
     checks.equal("local: logs take times", [qd("logs", "--tail", "all", flag, "1h", "own") for flag in ("--since", "--until")],
                  ["begun\n" * 2, ""])
     images = run(QD, "container", "images", "-H", "local", "--json", check=False)

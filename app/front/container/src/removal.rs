@@ -23,6 +23,7 @@ pub(crate) fn count(plan: &[Resource]) -> String {
 /// Returns all tags of an image, or else the name.
 pub(crate) fn names(resource: &Resource) -> String {
     match &resource.tags[..] {
+        [] if resource.is_hidden() => "<build step>".to_owned(),
         [] => resource.name.clone(),
         tags => tags.join(" "),
     }

@@ -4,6 +4,7 @@
 mod client;
 mod engine;
 mod health;
+mod log_tail;
 mod logs;
 mod mock;
 

@@ -7,10 +7,10 @@ use qd_command::{
     Failure, ResultExt,
     filter::{self, FilterArgs},
     output,
-    time::TimeArgs,
+    time::{TimeArg, TimeArgs},
 };
 use qd_container::{DiskUsage, Inventory, PruneScope, Resource, ResourceKind};
-use qd_core::Bytes;
+use qd_core::{Bytes, UnitError};
 use qd_pane::view::age_text;
 use serde_json::Value;
 
@@ -117,8 +117,32 @@ fn check(is_complete: bool) -> Result<(), Failure> {
 }
 
 fn select<'a>(inventory: &'a Inventory, args: &RowArgs, time: &TimeArgs) -> Result<Vec<&'a Resource>, Failure> {
-    let visible = Vec::from_iter(inventory.resources.iter().filter(|one| !one.is_hidden()));
-    (args.filter.within(time)?).select_timed(visible, |one| one.to_json(), |one| one.created)
+    let mut rows = Vec::from_iter(inventory.resources.iter().filter(|one| !one.is_hidden()));
+    let mut own = args.filter.within(time)?;
+    // Docker's filters are applied here, and the others below.
+    for text in std::mem::take(&mut own.filter) {
+        match text.split_once('=') {
+            Some(("label", label)) => rows.retain(|one| one.has_label(label) == Some(true)),
+            Some(("label!", label)) => rows.retain(|one| one.has_label(label) == Some(false)),
+            Some(("dangling", value @ ("true" | "false"))) => {
+                let wanted = |kind| {
+                    if kind == ResourceKind::Image {
+                        "dangling"
+                    } else {
+                        "unused"
+                    }
+                };
+                rows.retain(|one| (one.status() == wanted(one.kind)) == (value == "true"));
+            }
+            Some(("until", time)) => {
+                let invalid = |error: UnitError| Failure::usage(format!("invalid filter `{text}`: {}", error.message));
+                let until = TimeArg::parse(time).map_err(invalid)?.resolve(filter::now().at);
+                rows.retain(|one| one.created.is_some_and(|created| created < until));
+            }
+            _ => own.filter.push(text),
+        }
+    }
+    own.select_timed(rows, |one| one.to_json(), |one| one.created)
 }
 
 fn print_table(header: &[&str], resources: &[&Resource]) {

@@ -52,6 +52,10 @@ impl UsageHistory {
         });
     }
 
+    pub(super) fn contains(&self, id: &str) -> bool {
+        self.0.contains_key(id)
+    }
+
     /// Returns one value for each second since the first point.
     fn values(&self, id: &str, chart: usize, now: u64) -> Vec<Option<f64>> {
         let (mut all, mut points) = (Vec::new(), self.0.get(id).into_iter().flatten().peekable());

@@ -63,7 +63,9 @@ fn health(container: &Container, max_lines: usize) -> Vec<Line> {
     };
     let mut outcome = vec![format!("exit {}", failure.exit_code)];
     outcome.extend((check.failing_streak > 1).then(|| format!("{} in a row", check.failing_streak)));
-    outcome.extend((failure.time).map(|time| format!("{} ago", age_text(qd_kit::now().at.since(time)))));
+    // While it keeps failing, later checks may have run since the inspection.
+    let time = failure.time.filter(|_| check.failing_streak == 0);
+    outcome.extend(time.map(|time| format!("{} ago", age_text(qd_kit::now().at.since(time)))));
     let mut output = Vec::from_iter(
         failure
             .output

@@ -125,7 +125,8 @@ impl ContainerView {
         let [top, rest] = split_rows(body, (facts.len() as u16).min(body.h / 2));
         draw_lines(canvas, top, &facts);
         let chart_rows = (rest.h.saturating_sub(MIN_LOG_HEIGHT) / charts::MIN_HEIGHT).min(1 + u16::from(rest.h >= 32));
-        let [plots, log] = split_rows(rest, u16::from(container.is_active()) * chart_rows * charts::MIN_HEIGHT);
+        let has_charts = container.is_active() || self.history.contains(&container.id);
+        let [plots, log] = split_rows(rest, u16::from(has_charts) * chart_rows * charts::MIN_HEIGHT);
         self.history.draw(&container.id, canvas, plots);
         draw_lines(canvas, log, &self.log.lines(container, log.h.into()));
         Some(TableAreas::new(table, Rect::default()))
