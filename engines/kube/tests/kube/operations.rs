@@ -17,7 +17,10 @@ fn list(items: &[Value]) -> Response {
 fn add_discovery(server: &Server) {
     let entry =
         |name: &str, kind: &str| json!({"name": name, "kind": kind, "namespaced": name != "nodes", "verbs": ["list"]});
-    let group = |name: &str, entry: Value| json!({"metadata": {"name": name}, "versions": [{"version": "v1", "resources": [entry]}]});
+    let group = |name: &str, entry: Value| {
+        let version = json!({"version": "v1", "resources": [entry]});
+        json!({"metadata": {"name": name}, "versions": [version]})
+    };
     let groups = [
         group("apps", entry("deployments", "Deployment")),
         group("metrics.k8s.io", entry("pods", "PodMetrics")),
@@ -62,7 +65,10 @@ async fn a_paused_deployment_can_only_be_scaled_and_its_autoscaler_is_named() {
     server.route("/deployments?limit", [table(&["Name"], &[&["web"]])]);
     let deployment = json!({"metadata": {"uid": "uid-web"}, "spec": {"paused": true, "replicas": 2}});
     server.route("/deployments/web", [ok(&deployment)]);
-    let autoscaler = |name: &str, kind: &str| json!({"metadata": {"name": name}, "spec": {"scaleTargetRef": {"kind": kind, "name": "web"}}});
+    let autoscaler = |name: &str, kind: &str| {
+        let spec = json!({"scaleTargetRef": {"kind": kind, "name": "web"}});
+        json!({"metadata": {"name": name}, "spec": spec})
+    };
     server.route(
         "/horizontalpodautoscalers",
         [list(&[
