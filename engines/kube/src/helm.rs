@@ -215,19 +215,19 @@ impl Release {
 pub(crate) async fn describe(client: &Client, target: &ObjectRef) -> Result<Description, Error> {
     let query = secrets(&target.namespace, &[&format!("name={}", target.name)]);
     let index = ReleaseIndex::from_secrets(client.list(&query).await?);
-    let fact = |((.., number), release): (&(String, String, u64), &Box<Release>)| {
+    let facts = index.0.iter().rev().map(|((.., number), release)| {
         let (info, age, chart) = (&release.info, release.age(), release.chart_name());
         Fact {
             label: "revision",
             value: format!("{number}: {}, {age} ago, {chart}: {}", info.status, info.description),
             is_problem: info.status == "failed",
         }
-    };
+    });
     if index.0.is_empty() {
         return Err(Error::Unavailable(format!("{} not found", target.label())));
     }
     Ok(Description {
-        facts: index.0.iter().rev().map(fact).collect(),
+        facts: facts.collect(),
         events: Ok(Vec::new()),
         yaml: "# A release's values and manifest may hold secrets. `helm get` prints them.".to_owned(),
     })
