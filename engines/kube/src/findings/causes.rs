@@ -31,6 +31,8 @@ pub(super) type CauseId = usize;
 pub(super) struct Cause<'a> {
     pub(super) finding: Finding,
     pub(super) pods: Vec<&'a Pod>,
+    /// Each affected object with its state, or a whole sentence.
+    effects: Vec<(Option<ObjectName>, String)>,
     pub(super) log: Option<LogRequest>,
     /// Messages and log lines that may name a service on which it depends.
     pub(super) clues: Vec<String>,
@@ -60,6 +62,7 @@ impl<'a> Cause<'a> {
                 began_earlier: false,
             },
             pods: Vec::new(),
+            effects: Vec::new(),
             log: None,
             clues: Vec::new(),
             needs_effects: false,
@@ -191,7 +194,7 @@ impl<'a> Diagnosis<'a> {
         if let Some(known) = self.causes.get_mut(id) {
             let since = known.finding.since.min(cause.finding.since);
             if cause.finding.severity > known.finding.severity {
-                cause.finding.effects = std::mem::take(&mut known.finding.effects);
+                cause.effects = std::mem::take(&mut known.effects);
                 cause.finding.namespaces = std::mem::take(&mut known.finding.namespaces);
                 cause.finding.object = Some(object.clone());
                 cause.pods = std::mem::take(&mut known.pods);
@@ -230,24 +233,11 @@ impl<'a> Diagnosis<'a> {
 
     /// Lists the state of `object` as an effect of each cause. Returns false if there are no causes.
     pub(super) fn add_effect(&mut self, causes: &[CauseId], object: &ObjectName, state: &str) -> bool {
-        let effect = format!("{} {state}", self.label(object));
         for id in causes {
             self.blame(object, *id);
-            let effects = &mut self.causes[*id].finding.effects;
-            if effects.last() != Some(&effect) {
-                effects.push(effect.clone());
-            }
+            self.causes[*id].effects.push((Some(object.clone()), state.to_owned()));
         }
         !causes.is_empty()
-    }
-
-    /// Formats a name, with its namespace in a check of the whole cluster.
-    fn label(&self, object: &ObjectName) -> String {
-        if self.cluster.namespace.is_empty() && !object.namespace.is_empty() {
-            format!("{object} in {}", object.namespace)
-        } else {
-            object.to_string()
-        }
     }
 
     /// Returns the cause at the end of the chain of parents.
@@ -265,8 +255,8 @@ impl<'a> Diagnosis<'a> {
             if let Ok([cause, root]) = self.causes.get_disjoint_mut([id, root]) {
                 let reason = cause.parent.as_ref().map_or("", |(_, reason)| reason);
                 let (finding, root_finding) = (&mut cause.finding, &mut root.finding);
-                root_finding.effects.push(format!("{}{reason}", finding.summary));
-                root_finding.effects.append(&mut finding.effects);
+                root.effects.push((None, format!("{}{reason}", finding.summary)));
+                root.effects.append(&mut cause.effects);
                 root_finding.namespaces.append(&mut finding.namespaces);
                 root_finding.severity = root_finding.severity.max(finding.severity);
                 root.pods.append(&mut cause.pods);
@@ -274,7 +264,7 @@ impl<'a> Diagnosis<'a> {
         }
         let mut findings = Vec::new();
         for cause in std::mem::take(&mut self.causes) {
-            let has_effects = !cause.pods.is_empty() || !cause.finding.effects.is_empty();
+            let has_effects = !cause.pods.is_empty() || !cause.effects.is_empty();
             if cause.parent.is_none() && (has_effects || !cause.needs_effects) {
                 findings.push(self.complete(cause));
             }
@@ -302,14 +292,28 @@ impl<'a> Diagnosis<'a> {
     }
 
     fn complete(&self, cause: Cause<'a>) -> Finding {
-        let Cause { mut finding, pods, .. } = cause;
+        let Cause {
+            mut finding,
+            pods,
+            effects,
+            ..
+        } = cause;
+        finding.namespaces = Vec::from_iter(BTreeSet::from_iter(finding.namespaces));
+        let has_several_namespaces = finding.namespaces.len() > 1;
+        let label = |object: &ObjectName| {
+            if has_several_namespaces && !object.namespace.is_empty() {
+                format!("{object} in {}", object.namespace)
+            } else {
+                object.to_string()
+            }
+        };
         finding.pods = Vec::from_iter(BTreeSet::from_iter(pods.iter().map(|pod| pod.name())));
         if !pods.is_empty() {
             let distinct = |name: &dyn Fn(&Pod) -> String| {
                 let names = pods.iter().map(|pod| name(pod)).filter(|name| !name.is_empty());
                 Vec::from_iter(BTreeSet::from_iter(names))
             };
-            let workloads = distinct(&|pod| self.label(&self.cluster.workload(pod)));
+            let workloads = distinct(&|pod| label(&self.cluster.workload(pod)));
             let place = match &*distinct(&|pod| pod.spec.node_name.clone()) {
                 [] => String::new(),
                 [node] => format!(", on node {node}"),
@@ -318,6 +322,10 @@ impl<'a> Diagnosis<'a> {
             let count = plural(finding.pods.len() as u64, "pod");
             (finding.evidence).push(format!("Affects {count}{place}: {}.", list(&workloads)));
         }
+        finding.effects = Vec::from_iter(effects.into_iter().map(|(object, text)| match object {
+            Some(object) => format!("{} {text}", label(&object)),
+            None => text,
+        }));
         let mut seen = HashSet::new();
         finding.effects.retain(|effect| seen.insert(effect.clone()));
         let omitted = finding.effects.len().saturating_sub(MAX_EFFECTS);
@@ -328,7 +336,6 @@ impl<'a> Diagnosis<'a> {
         for text in &mut finding.evidence {
             *text = quote(text);
         }
-        finding.namespaces = Vec::from_iter(BTreeSet::from_iter(finding.namespaces));
         finding.began_earlier |= finding.since.0 == i64::MAX;
         finding.since = finding.since.min(self.now);
         finding

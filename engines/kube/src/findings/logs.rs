@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use qd_kube_client::{Client, Error as ClientError, percent_encode};
-use qd_redact::Redactor;
+use qd_redact::{
+    Redactor,
+    escapes::{Class, Scanner},
+};
 
 use super::{
     ObjectName,
@@ -84,14 +87,23 @@ async fn read_path(client: &Client, path: &str) -> Result<String, ClientError> {
     Ok(log)
 }
 
-/// Returns the last lines, redacted. If none of them reports an error, the last earlier one that does comes first.
+/// Returns the last lines, redacted and without colours. If none reports an error, the last earlier one that does
+/// comes first.
 fn excerpt(log: &str) -> Vec<String> {
     // A secret in a line that the byte limit has cut might not be recognised.
     let whole = match log.rfind('\n') {
         end if log.len() >= MAX_READ_BYTES => &log[..end.unwrap_or(0)],
         _ => log,
     };
-    let log = Redactor::configured().text(whole);
+    let mut scanner = Scanner::default();
+    let plain = whole.bytes().filter_map(|byte| match scanner.step(byte) {
+        _ if matches!(byte, b'\n' | b'\t') => Some(byte),
+        Class::Text => Some(byte),
+        Class::Break => Some(b' '),
+        Class::Payload | Class::Skip => None,
+    });
+    let plain = String::from_utf8_lossy(&Vec::from_iter(plain)).into_owned();
+    let log = Redactor::configured().text(&plain);
     let lines = Vec::from_iter(log.lines().filter(|line| !line.trim().is_empty()));
     let (earlier, last) = lines.split_at(lines.len().saturating_sub(QUOTED_LINES));
     let is_error = |line: &&&str| !line.starts_with([' ', '\t']) && contains_any(line, ERROR_WORDS);
@@ -110,6 +122,14 @@ mod tests {
     fn the_error_above_a_stack_trace_is_quoted() {
         let log = format!("starting\npanic: nil map\n\n{}", "\tmain.go:7\n".repeat(9));
         assert_eq!(excerpt(&log), [&["panic: nil map"][..], &["main.go:7"; 5]].concat());
+    }
+
+    #[test]
+    fn colours_are_removed_before_redaction() {
+        assert_eq!(
+            excerpt("\x1b[31mpassword\x1b[0m=hunter2 \u{e9}\r\n"),
+            ["password=[redacted] \u{e9}"]
+        );
     }
 
     #[test]

@@ -103,7 +103,8 @@ fn explain_refusal<'a>(
     let is_large_enough = |node: &Object| requests.iter().all(|(name, amount)| *amount <= capacity(node, name));
     let suitable = tolerated.iter().filter(|(_, node)| is_large_enough(node));
     let (blocked, open): (Vec<_>, Vec<_>) = suitable.partition::<Vec<&&&(&ObjectName, &Object)>, _>(|(_, node)| {
-        node.spec.unschedulable || blocking_taints(pod, node).next().is_some()
+        node.spec.unschedulable && reasons.contains(&"node(s) were unschedulable")
+            || blocking_taints(pod, node).next().is_some()
     });
     let faults = Vec::from_iter(blocked.iter().filter_map(|(name, _)| diagnosis.find(name, NODE_RULES)));
     if open.is_empty() && !faults.is_empty() {

@@ -2,7 +2,7 @@
 
 use qd_redact::Redactor;
 
-const MAX_QUOTE_CHARS: usize = 500;
+const MAX_QUOTE_CHARS: usize = 800;
 const MAX_CLAUSE_CHARS: usize = 100;
 const MAX_NAMES: usize = 3;
 

@@ -379,9 +379,9 @@ async fn workloads_that_one_quota_refuses_are_one_finding() {
         ["quota-exceeded: ResourceQuota team is exhausted: it allows pods=2"]
     );
     let effects = [
-        "deployment/api in shop has 0 of 2 pods ready",
-        "deployment/web in shop has 0 of 2 pods ready",
-        "service/web in shop has no ready endpoints",
+        "deployment/api has 0 of 2 pods ready",
+        "deployment/web has 0 of 2 pods ready",
+        "service/web has no ready endpoints",
     ];
     assert_eq!(found[0].effects, effects);
 }

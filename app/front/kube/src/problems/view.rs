@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use qd_core::{Severity, Wake};
-use qd_kit::{ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, field, format, line};
+use qd_kit::{ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format, line};
 use qd_kube::{Error, Finding, Findings, ObjectName, Scope, format_age};
 use qd_kube_client::{Client, ClientConfig};
 use qd_os::text::escape_line;
@@ -17,6 +17,8 @@ const MIN_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The pause after a check is this many times its duration, which bounds the load on a large cluster.
 const PAUSE_FACTOR: u32 = 20;
+const LABEL_WIDTH: usize = 11;
+const MIN_WRAP_WIDTH: usize = 20;
 const TICK: Duration = Duration::from_secs(1);
 
 type Context = qd_kit::Context<ProblemsView>;
@@ -139,18 +141,28 @@ impl ProblemsView {
             .find(|finding| finding.key == *key)
     }
 
-    fn detail_lines(&self, finding: &Finding) -> Vec<Line> {
-        let styled = |name: &str, text: &str, role| vec![field(name, "").swap_remove(0), (text.to_owned(), role)];
-        let mut lines = vec![styled("problem", &finding.summary, severity_role(finding.severity))];
-        for (name, sentences) in [("evidence", &finding.evidence), ("effects", &finding.effects)] {
+    /// Returns the details, with each text wrapped below itself at `columns`.
+    fn detail_lines(&self, finding: &Finding, columns: usize) -> Vec<Line> {
+        let mut lines = Vec::new();
+        let mut add = |mut name: &str, text: &str, role| {
+            let text = escape_line(text);
+            for row in qd_ui::wrap(&text, columns) {
+                let name = format!("{:<LABEL_WIDTH$}", std::mem::take(&mut name));
+                lines.push(vec![(name, Role::TextDim), (text[row].trim_end().to_owned(), role)]);
+            }
+        };
+        add("problem", &finding.summary, severity_role(finding.severity));
+        for (name, sentences) in [("evidence -", &finding.evidence), ("effects  -", &finding.effects)] {
             for (index, sentence) in sentences.iter().enumerate() {
-                // A bullet marks where each sentence starts, since they may wrap.
-                lines.push(field(&format!("{:<11}-", if index == 0 { name } else { "" }), sentence));
+                add(if index == 0 { name } else { "         -" }, sentence, Role::Text);
             }
         }
-        lines.extend(finding.advice.map(|advice| styled("advice", advice, Role::TextInfo)));
-        let start = self.findings.as_ref().and_then(|all| rows::start(finding, all.time));
-        lines.extend(start.map(|start| field("since", start)));
+        if let Some(advice) = finding.advice {
+            add("advice", advice, Role::TextInfo);
+        }
+        if let Some(start) = self.findings.as_ref().and_then(|all| rows::start(finding, all.time)) {
+            add("since", &start, Role::Text);
+        }
         lines
     }
 }
@@ -194,8 +206,8 @@ impl View for ProblemsView {
             Action::ShowObjects => cx.show_tab(0),
             Action::ReadDetails => cx.focus_detail(),
             Action::Copy => {
-                let lines = self.detail_lines(self.selected(cx).ok_or("no row is selected")?);
-                let text = |line: Line| escape_line(&String::from_iter(line.into_iter().map(|(text, _)| text))) + "\n";
+                let lines = self.detail_lines(self.selected(cx).ok_or("no row is selected")?, usize::MAX);
+                let text = |line: Line| String::from_iter(line.into_iter().map(|(text, _)| text)) + "\n";
                 cx.emit(PaneEvent::Clipboard(
                     String::from_iter(lines.into_iter().map(text)).into_bytes(),
                 ));
@@ -235,15 +247,16 @@ impl View for ProblemsView {
         }
     }
 
-    fn detail(&self, _: u16, cx: &Context) -> Option<Detail> {
+    fn detail(&self, width: u16, cx: &Context) -> Option<Detail> {
         let finding = self.selected(cx)?;
         let place = match &*finding.namespaces {
             [namespace] => format!(" in {namespace}"),
             _ => String::new(),
         };
+        let columns = usize::from(width).saturating_sub(LABEL_WIDTH).max(MIN_WRAP_WIDTH);
         Some(Detail::new(
             format!("{}{place}", finding.rule),
-            self.detail_lines(finding),
+            self.detail_lines(finding, columns),
         ))
     }
 
