@@ -214,11 +214,27 @@ def check_logs(web: Pod) -> None:
                  [cri("ContainerStatus", {1: run_id}, check=False) for run_id in (first, second)], [None] * 2)
 
 
+def check_exec(session: Session) -> None:
+    result = qd("exec", "-e", "EXTRA=a b", "web-0/app", "sh", "-c", "echo $MODE $EXTRA; seq 50000; echo failed >&2; exit 6", check=False)
+    expected = "plain-value a b\n" + "".join(f"{number}\n" for number in range(1, 50001))
+    checks.equal("exec passes variables, both streams and the status",
+                 (result.stdout == expected, result.stderr, result.returncode), (True, "failed\n", 6))
+    checks.check("a terminal without input has output", qd("exec", "-t", "web-0/app", "tty").stdout.startswith("/dev/pts/"))
+    refuses("a missing program is reported", "not found", "exec", "web-0/app", "absent")
+    run(QD, "-s", session.name, "action", "new-tab", "--kind", "container", "--arg", "filter=name:*/app")
+    wait_for("the filtered pane", lambda: "name:*/app" in (screen := session.screen()) and "web-0/app" in screen)
+    session.keys("s")
+    session.wait(r"/ # ")
+    session.type("until stty size | grep -q '^[1-9]'; do sleep 0.1; done; echo $MODE-$TERM")
+    checks.check("the pane opens a shell whose terminal has a size", session.wait("plain-value-xterm"))
+
+
 def check_refusals(jobs: Pod) -> None:
     refuses("an exited container cannot be started", "the kubelet creates a new one", "start", "jobs/failed")
     refuses("a restart names the alternative", "stop it", "restart", "web-0/app")
     refuses("a signal other than KILL is not sent", "only KILL", "kill", "-s", "HUP", "web-0/app")
-    refuses("exec names the alternative", "kubectl exec", "exec", "web-0/app", "true")
+    refuses("piped input names the alternative", "kubectl exec -i", "exec", "-i", "web-0/app", "cat")
+    refuses("so does a toolbox", "kubectl debug", "shell", "--toolbox", "web-0/app")
     checks.equal("the container still runs", rows()["shop/web-0/app"]["state"], "running")
     shutil.rmtree(jobs.logs / "failed")
     refuses("a missing log is an error", "failed/0.log: file not found", "logs", "jobs/failed")
@@ -307,9 +323,9 @@ def check_ssh(docker: Docker, sshd: Server) -> None:
         ("the current context", (), (), far),
         ("DOCKER_CONTEXT precedes it", (), ("DOCKER_CONTEXT=near",), near),
         ("DOCKER_HOST precedes that", (), ("DOCKER_CONTEXT=near", f"DOCKER_HOST={variable}"), variable),
-        ("a named context precedes all", ("-H", "context:near"), ("DOCKER_CONTEXT=far", f"DOCKER_HOST={variable}"), near),
+        ("a named context precedes all", ("--context", "near"), ("DOCKER_CONTEXT=far", f"DOCKER_HOST={variable}"), near),
     ]:
-        theirs = run("env", *env, "docker", *(("--context", "near") if flags else ()), "context", "inspect").stdout
+        theirs = run("env", *env, "docker", *flags, "context", "inspect").stdout
         ours = rows(*flags, env=env)["remote-web"]["endpoint"]
         checks.equal(f"{what}, as in Docker", (ours, json.loads(theirs)[0]["Endpoints"]["docker"]["Host"]), (expected, expected))
     run("docker", "context", "use", "default")
@@ -357,6 +373,7 @@ def main() -> None:
         check_rows(web, jobs)
         check_logs(web)
         check_refusals(jobs)
+        check_exec(session)
         check_pane(session, web, containerd)
     checks.finish("container-cri")
 

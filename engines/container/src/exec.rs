@@ -143,6 +143,9 @@ impl Client {
         options: ExecOptions,
         mut io: ExecIo,
     ) -> Result<u8, Error> {
+        if let Backend::Cri(runtime) = &self.backend {
+            return runtime.exec(id, workdir, options, io).boxed().await;
+        }
         let daemon = self.daemon()?;
         let config = ExecConfig {
             attach_stdin: Some(io.stdin.is_some()),

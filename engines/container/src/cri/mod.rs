@@ -2,6 +2,7 @@
 
 mod catalog;
 mod describe;
+mod exec;
 mod grpc;
 mod messages;
 pub(crate) mod sockets;
@@ -88,7 +89,7 @@ pub(crate) struct Runtime {
 
 /// Returns the error for something that only Docker and Podman can do.
 pub(crate) fn unsupported() -> Error {
-    let advice = "use `kubectl exec` or `kubectl debug` for a shell, and `crictl images` for images";
+    let advice = "`kubectl debug` adds a container with tools to a pod";
     Error::Invalid(format!("unsupported for the containers of Kubernetes; {advice}"))
 }
 

@@ -32,6 +32,9 @@ pub(super) struct EndpointArgs {
     /// sockets, and local)
     #[arg(long, short = 'H', value_name = "ENDPOINT")]
     endpoint: Option<String>,
+    /// Use only the daemon of this Docker context
+    #[arg(long, value_name = "NAME", conflicts_with = "endpoint")]
+    context: Option<String>,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -217,14 +220,12 @@ fn parse_timeout(text: &str) -> Result<Duration, qd_core::UnitError> {
 
 impl EndpointArgs {
     pub(super) fn setting(&self) -> Option<String> {
-        self.endpoint.clone()
+        (self.endpoint.clone()).or_else(|| Some(format!("context:{}", self.context.as_ref()?)))
     }
 
     /// Connects, and warns of discovered daemons that are unreachable.
     pub(super) async fn connect(&self) -> Result<ClientSet, Failure> {
-        let clients = ClientSet::connect(self.endpoint.clone())
-            .await
-            .map_err(Failure::failed)?;
+        let clients = ClientSet::connect(self.setting()).await.map_err(Failure::failed)?;
         (clients.errors.iter()).for_each(|error| output::print_stderr(&error.to_string()));
         Ok(clients)
     }
@@ -260,7 +261,7 @@ pub(super) fn open_or_list(cli: &Cli, args: &ListArgs, is_headless: bool) -> Res
     }
     let filter = compile(args)?;
     // The session may have been started with other variables than this shell's.
-    let endpoints = qd_container::configured_endpoints(args.endpoint.endpoint.as_deref());
+    let endpoints = qd_container::configured_endpoints(args.endpoint.setting().as_deref());
     let settings = [
         ("endpoint", Some(endpoints.map_err(Failure::failed)?)),
         ("toolbox", std::env::var(shell::TOOLBOX_VARIABLE).ok()),
@@ -306,7 +307,7 @@ fn compile(args: &TableArgs) -> Result<Filter, Failure> {
 async fn list(args: &TableArgs) -> Result<(), Failure> {
     let filter = compile(args)?;
     let has_usage = args.stats || ContainerRow::filter_needs_usage(&filter.to_string());
-    let clients = ClientSet::connect_reachable(args.endpoint.endpoint.clone())
+    let clients = ClientSet::connect_reachable(args.endpoint.setting())
         .await
         .map_err(Failure::failed)?;
     (clients.errors.iter()).for_each(|error| output::print_stderr(&error.to_string()));

@@ -99,10 +99,6 @@ impl ContainerView {
         let shell = |keys, label, action| {
             spec(keys, label, action)
                 .require(!self.is_read_only, READ_ONLY)
-                .require(
-                    !selected.is_some_and(|one| is_cri(one)),
-                    "not supported by this runtime; use the Kubernetes pane",
-                )
                 .on_selected_row(marks)
                 .require(selected.is_some_and(|one| one.state == "running"), NOT_RUNNING)
         };
