@@ -234,7 +234,9 @@ fn records_and_bundles_are_cut_by_time() {
     });
     assert!(has_note(&["--since", "1h"]));
     assert!(!has_note(&["--until", "1h"]));
+    let neighbour = house.file("new.qd.new", "the user's");
     house.ok(&["records", "--bundle", "new.qd", "--since", "1h"]);
+    assert_eq!(std::fs::read_to_string(neighbour).unwrap(), "the user's");
     house.ok(&["records", "--bundle", "old.qd", "--since", "2h", "--until", "1h"]);
     assert!(has_note(&["--file", "new.qd"]));
     assert!(!has_note(&["--file", "old.qd"]));

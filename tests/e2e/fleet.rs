@@ -393,6 +393,7 @@ fn findings_of_other_versions_are_folded() {
         output.starts_with("error /var is 95-99 % full on 3: new[2,7],old\n"),
         "{output}"
     );
+    assert!(!output.contains("No problem"), "{output}");
 
     let (status, output, _) = run(&house, &["fleet", "report", "web1", "plain", "gone", "--json"]);
     let report = json_lines(&output).remove(0);

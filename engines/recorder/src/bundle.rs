@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use qd_core::Timestamp;
-use qd_os::atomic::{Fsync, StagedFile};
+use qd_os::atomic::{self, Fsync, StagedFile};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, params};
 
@@ -81,7 +81,7 @@ pub fn write_with_streams(
     path: &Path,
 ) -> Result<u64, RecorderError> {
     recording.verify()?;
-    let new = path.with_added_extension("new");
+    let new = atomic::unique_path(path);
     let io = |path: &Path, source| RecorderError::Io {
         path: path.to_owned(),
         source,

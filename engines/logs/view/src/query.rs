@@ -29,8 +29,18 @@ pub struct Table {
 }
 
 impl Table {
-    /// Returns each row as a JSON object.
+    /// Returns each row as a JSON object. Of columns with the same name the last keeps it, and the others get a suffix
+    /// such as `_1`.
     pub fn json(&self) -> Vec<serde_json::Value> {
+        let mut names: Vec<String> = Vec::new();
+        for (index, column) in self.columns.iter().enumerate() {
+            let (mut name, mut suffix) = (column.clone(), 0);
+            while self.columns[index + 1..].contains(&name) || names.contains(&name) {
+                suffix += 1;
+                name = format!("{column}_{suffix}");
+            }
+            names.push(name);
+        }
         let cell = |value: &Value| match value {
             Value::Null => serde_json::Value::Null,
             Value::Bool(value) => json!(value),
@@ -40,11 +50,7 @@ impl Table {
             other => json!(other.to_string()),
         };
         let row = |row: &Vec<Value>| {
-            let members = self
-                .columns
-                .iter()
-                .zip(row)
-                .map(|(name, value)| (name.clone(), cell(value)));
+            let members = names.iter().cloned().zip(row.iter().map(cell));
             serde_json::Value::Object(members.collect::<Map<_, _>>())
         };
         self.rows.iter().map(row).collect()

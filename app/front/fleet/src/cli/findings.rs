@@ -100,7 +100,7 @@ fn fleet_json(request: &Request, overview: &Overview, problems: &[&Problem], not
     })
 }
 
-/// Returns each problem with the evidence of its first host, and then the number of hosts without any.
+/// Returns each problem with the evidence of its first host, and then the number of hosts without any, if there are such.
 fn findings_text(overview: &Overview, problems: &[&Problem]) -> String {
     let mut text = String::new();
     for problem in problems {
@@ -122,6 +122,9 @@ fn findings_text(overview: &Overview, problems: &[&Problem]) -> String {
         state.phase == Phase::Up && state.findings().iter().all(|it| it.severity < Severity::Warn)
     };
     let well = overview.hosts.iter().filter(is_well).count();
+    if well == 0 {
+        return text;
+    }
     text + &format!(
         "No problem was found on {well} of {}.\n",
         plural(overview.hosts.len() as u64, "host")

@@ -40,6 +40,18 @@ fn json(lines: u64) -> String {
 }
 
 #[test]
+fn columns_of_the_same_name_all_reach_json() {
+    let dir = tempfile::tempdir().unwrap();
+    let view = view(&dir, "a.log", &"{\"count\":7,\"count_1\":8}\n".repeat(2), Vec::new());
+    let what = Aggregate {
+        by: vec!["count".into(), "count_1".into()],
+        ..Aggregate::default()
+    };
+    let rows = view.aggregate(&what, &|| false).unwrap().json();
+    assert_eq!(rows, [serde_json::json!({"count_2": 7, "count_1": 8, "count": 2})]);
+}
+
+#[test]
 fn counts_by_field_and_time() {
     let dir = tempfile::tempdir().unwrap();
     let view = view(&dir, "a.log", &json(900), Vec::new());
