@@ -198,7 +198,8 @@ fn panes_that_keep_their_order_say_so() {
         "panes.kdl",
         "layout { tab { pane kind=\"logs\" { path \"app.log\"; }; pane kind=\"proxy\"; }; }",
     );
-    let _term = house.term(&["--layout", "./panes.kdl"], 120, 50);
+    let term = house.term(&["--layout", "./panes.kdl"], 120, 50);
+    term.wait_text(" main ");
     house.wait_panes("both panes", |panes| panes.len() == 2);
     for pane in 1..=2 {
         house.act(&format!("filter --pane-id {pane} limit:1"));

@@ -96,6 +96,10 @@ fn row_redraws_equal_full_redraws() {
     house.act("page-scroll-up");
     scene.term.wait_gone(&format!("<{}>", scene.step));
     scene.term.send("x");
+    until("the key is handled", || {
+        let mark = format!("<{}>", scene.step);
+        house.act("dump-screen").contains(&mark).then_some(())
+    });
     scene.print("\r");
 
     house.act("new-pane --floating --pinned true -x 25 -y 4 --width 30 --height 16");
