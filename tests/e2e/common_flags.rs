@@ -54,7 +54,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
         NO_TIME,
         "doctor, diagnostics, host system, host disks, host filesystems, host interfaces, host sockets, host cgroups, \
          host units, host services, kernel modules, logs top, proxy top, proxy routes, proxy endpoints, kv scan, \
-         kv export, kv members, kv regions, vm ls, fleet, fleet findings, fleet differences, fleet hosts",
+         kv export, kv members, kv regions, vm ls, fleet, fleet findings, fleet differences, fleet hosts, \
+         container df",
     ),
     // They stream what happens from now on.
     (

@@ -239,6 +239,11 @@ def containers() -> None:
     wait_for("the container's log", lambda: docker.out("logs", "web"))
     sample("container ls", f"--stats --endpoint {docker.socket}")
     sample("container logs", f"--endpoint {docker.socket} web")
+    docker("volume", "create", "data")
+    for command in ("images", "volumes", "networks", "df"):
+        sample(f"container {command}", f"--endpoint {docker.socket}")
+    docker("create", "--network", "none", "--name", "old", image)
+    sample("container prune", f"containers --yes --endpoint {docker.socket}")
 
 
 def pods() -> None:
@@ -249,6 +254,10 @@ def pods() -> None:
     with kubelib.Cluster() as cluster:
         cluster.create([kubelib.pod("web")])
         sample("kube", f"--kubeconfig {cluster.admin}")
+        service = {"selector": {"app": "none"}, "ports": [{"port": 80}]}
+        cluster.create([{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": service}])
+        wait_for("a finding", lambda: "no-endpoints" in run(QD, "kube", "findings", "--kubeconfig", cluster.admin).stdout)
+        sample("kube findings", f"--kubeconfig {cluster.admin}")
         follow("pod node", f"--kubeconfig {cluster.node}", lambda: None, "joined")
 
 

@@ -2,7 +2,6 @@
 //!
 //! Each engine maps its own options to these functions, and their errors to its own messages.
 
-mod legacy;
 mod verify;
 
 use std::{path::Path, sync::Arc};
@@ -18,7 +17,6 @@ use tokio_rustls::rustls::{
     server::{VerifierBuilderError, WantsServerCert, WebPkiClientVerifier},
 };
 
-pub use legacy::with_v1_identity;
 pub use verify::ServerVerifier;
 
 /// A TLS set-up error. The caller adds the file or option that caused it.
@@ -48,11 +46,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// Makes ring the process's default crypto provider. Libraries that create their own TLS clients panic without one.
 pub fn install_default_provider() {
-    let provider = CryptoProvider {
-        key_provider: &legacy::KeyLoader,
-        ..ring::default_provider()
-    };
-    let _already_installed = provider.install_default();
+    let _already_installed = ring::default_provider().install_default();
 }
 
 /// Parses the certificates in PEM text. Fails if there are none.
