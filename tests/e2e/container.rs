@@ -117,7 +117,10 @@ fn an_explicit_endpoint_never_falls_back() {
     let absent = house.path().join("absent.sock");
     let error = house.fails(&["container", "ls", "--endpoint", absent.to_str().unwrap()], 1);
     assert!(error.contains("socket not found"), "{error}");
-    house.script("bin/ssh", "echo 'ssh: connect to host web1: Connection refused' >&2; exit 255");
+    house.script(
+        "bin/ssh",
+        "echo 'ssh: connect to host web1: Connection refused' >&2; exit 255",
+    );
     let path = format!("{}/bin:{}", house.path().display(), std::env::var("PATH").unwrap());
     let house = house.env("PATH", &path);
     let error = house.fails(&["container", "ls", "--endpoint", "ssh://web1"], 1);

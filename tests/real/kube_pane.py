@@ -131,7 +131,7 @@ def check_command(cluster: Cluster) -> None:
         ("no kubeconfig found", Path("missing")),
         ("unauthorized (401)", cluster.kubeconfig("stranger", {"token": "wrong"})),
         ('forbidden (403): pods is forbidden: User "user"', cluster.user),
-        ("invalid peer certificate", cluster.kubeconfig("other-ca", {}, **{"certificate-authority": str(certificate)})),
+        ("is not a trusted CA", cluster.kubeconfig("other-ca", {}, **{"certificate-authority": str(certificate)})),
         ("cannot reach", cluster.kubeconfig("down", {}, server=f"https://127.0.0.1:{kubelib.free_port()}")),
         ("`gadgets` not found on the server; these APIs are unavailable: metrics.k8s.io", cluster.admin, "gadgets"),
         ("unable to parse requirement", cluster.admin, "-l", "a b"),
