@@ -15,6 +15,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
@@ -72,6 +73,7 @@ class Cluster:
         self.admin, self.node, self.user = (self.directory / f"{name}.kubeconfig" for name in USERS)
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.connection: http.client.HTTPSConnection | None = None
+        self.last_request = 0.0
 
     def __enter__(self) -> "Cluster":
         try:
@@ -191,6 +193,10 @@ class Cluster:
 
         A PATCH is a JSON merge patch.
         """
+        # The server closes a connection that has been idle for 90 s.
+        if time.monotonic() - self.last_request > 30:
+            self.connection = None
+        self.last_request = time.monotonic()
         connection = self.connection or http.client.HTTPSConnection(
             "127.0.0.1", self.port, timeout=90, context=ssl.create_default_context(cafile=self.ca)
         )
