@@ -173,6 +173,15 @@ fn the_pane_follows_events_and_acts_on_marked_rows() {
 }
 
 #[test]
+fn a_long_name_is_shown_whole_on_a_small_screen() {
+    let (house, _daemon) = setup(&["ledger-5c6c5d796-gqfz6-postgres"]);
+    let t = house.term(&["--layout", "single"], 80, 24);
+    t.wait_prompt();
+    house.act("new-tab --kind container");
+    t.wait_text("ledger-5c6c5d796-gqfz6-postgres running");
+}
+
+#[test]
 fn an_action_is_refused_while_the_filter_hides_marked_rows() {
     let (house, daemon) = setup(&["api", "db", "web"]);
     let t = house.term(&["--layout", "single"], 200, 50);

@@ -105,6 +105,7 @@ fn selected(cx: &Context) -> Option<&ContainerRow> {
 
 struct ContainerView {
     fronts: Fronts,
+    tabs: Vec<Tab>,
     handle: EngineGuard<ContainerEngine>,
     endpoint: Option<String>,
     toolbox: Option<String>,
@@ -148,6 +149,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let handle = EngineGuard::start(context, endpoint.clone(), Policy::default(), SHUTDOWN_TIMEOUT)?;
     let view = ContainerView {
         fronts: context.fronts,
+        tabs: TABS.to_vec(),
         exits: exits::ExitCache::new(&*handle),
         handle,
         endpoint,
@@ -248,7 +250,7 @@ impl View for ContainerView {
     }
 
     fn tabs(&self) -> &[Tab] {
-        TABS
+        &self.tabs
     }
 
     fn actions(&self, cx: &Context) -> Vec<ActionSpec<Action>> {
@@ -281,6 +283,7 @@ impl View for ContainerView {
                 let ids = snapshot.rows.iter().map(|row| &row.container.id);
                 self.marks = ids.filter(|id| self.marks.contains(*id)).cloned().collect();
             }
+            self.tabs[CONTAINERS].set_columns(rows::columns(&snapshot.rows));
             self.snapshot = snapshot;
             self.version += 1;
             self.record_usage(cx);

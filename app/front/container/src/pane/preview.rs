@@ -10,9 +10,9 @@ use qd_ui::Role;
 
 use super::{ContainerView, Context, charts, detail, task::Spawner};
 
-/// From this width, the preview is beside the table, which then has room for the columns up to `source`.
+/// From this width, the preview is beside the table, which then has room for the columns up to `memory`.
 const SIDE_BY_SIDE_WIDTH: u16 = 140;
-const MIN_TABLE_WIDTH: u16 = 72;
+const MIN_TABLE_WIDTH: u16 = 76;
 /// Below this height, there is no preview.
 const MIN_HEIGHT: u16 = 12;
 const MIN_TABLE_HEIGHT: u16 = 4;

@@ -8,9 +8,11 @@ use qd_ui::Role;
 
 use super::Item;
 
+const MIN_NAME_WIDTH: u16 = 16;
+const MAX_NAME_WIDTH: u16 = 32;
+
 pub(super) const COLUMNS: &[Column] = &[
-    // The names of a project's containers differ at their ends.
-    Column::new("name", 16, FieldType::Keyword, "").up_to(32).keep_end(),
+    name_column(MIN_NAME_WIDTH),
     Column::new("status", 15, FieldType::Keyword, ""),
     Column::new("restarts", 9, FieldType::Number, ""),
     Column::new("cpu", 7, FieldType::Number, ""),
@@ -39,6 +41,22 @@ pub(super) const SORT_CYCLE: [(usize, &str); 9] = [
     (8, "source"),
     (9, "project"),
 ];
+
+const fn name_column(width: u16) -> Column {
+    // The names of a project's containers differ at their ends.
+    Column::new("name", width, FieldType::Keyword, "")
+        .up_to(MAX_NAME_WIDTH)
+        .keep_end()
+}
+
+/// Returns the columns, of which the last ones give way to long names. The end of a pod's name is only a hash.
+pub(super) fn columns(rows: &[ContainerRow]) -> Vec<Column> {
+    let widths = rows.iter().map(|row| row.container.name.chars().count() + 1);
+    let width = widths.fold(MIN_NAME_WIDTH.into(), usize::max);
+    let mut columns = COLUMNS.to_vec();
+    columns[0] = name_column(width.min(MAX_NAME_WIDTH.into()) as u16);
+    columns
+}
 
 pub(super) fn status_role(container: &Container) -> Role {
     match (container.state.as_str(), container.exit_code) {

@@ -24,7 +24,7 @@ pub(crate) const KIND: PaneKind = {
     kind
 };
 
-const SHOW_PROBLEMS: &str = "show problems";
+const SHOW_PROBLEMS: &str = "switch between objects and problems";
 /// The kit draws no tab bar in a lower pane.
 const MIN_TAB_BAR_HEIGHT: u16 = 5;
 

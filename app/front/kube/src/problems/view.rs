@@ -191,9 +191,9 @@ impl View for ProblemsView {
         let mut all = vec![on_row(go).require(has_object, "this row has no object")];
         if !cx.is_detail_open() {
             all.push(on_row(
-                spec("d", "scroll through the evidence", Action::ReadDetails).hint("evidence"),
+                spec("d", "describe: scroll through the evidence", Action::ReadDetails).hint("evidence"),
             ));
-            all.push(spec("Tab", "return to the objects", Action::ShowObjects).hint("objects"));
+            all.push(spec("Tab", "switch between problems and objects", Action::ShowObjects).hint("objects"));
         }
         all.push(on_row(spec("y", "copy the problem and its evidence", Action::Copy)));
         all.push(spec("r", "refresh: reconnect and check now", Action::Refresh).hint("refresh"));
