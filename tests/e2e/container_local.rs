@@ -14,7 +14,7 @@ fn invalid_settings_are_refused_before_the_image_is_read() {
         ("-v data:/data", "named volumes are unsupported"),
         ("-v ./missing:/data", "cannot mount ./missing: No such file"),
         ("-v .:data", "must be absolute"),
-        ("-v .:/data:z", "supported options are ro and rw"),
+        ("-v .:/data:rshared", "option `rshared`"),
         ("-v .:/a -v /:/a/", "duplicate mount point /a"),
         ("--name ../x", "invalid name `../x`"),
         ("--hostname a/b", "invalid host name"),

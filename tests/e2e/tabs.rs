@@ -140,7 +140,10 @@ fn tabs_appear_for_what_is_there_and_connect_only_when_shown() {
     if !installed("python3") {
         return;
     }
-    let house = default_house();
+    // The console tab would ask Docker for the log of a container in this machine's findings, such as an OOM kill.
+    let house = House::new();
+    let layout = include_str!("../../assets/layouts/default.kdl").replace("follow \"findings\"", "");
+    house.file("config/quarterdeck/layouts/default.kdl", &layout);
     let docker = UnixListener::bind(house.path().join("run/docker.sock")).unwrap();
     docker.set_nonblocking(true).unwrap();
     let (api, etcd) = (Server::start(&house, "apiserver"), Server::start(&house, "etcd"));
