@@ -208,9 +208,7 @@ fn noise_is_survived_and_reset_helps() {
     t.wait_prompt();
     // One run in fifty has a title in its noise, which `reset` keeps. So there always is one, with a mark on a blank.
     let noise = "for part in $(seq 10); do head -c 4000000 /dev/urandom; touch part$part; done";
-    t.line(&format!(
-        r"{noise}; printf '\030\033]2;a \314\226b\007'; touch over"
-    ));
+    t.line(&format!(r"{noise}; printf '\030\033]2;a \314\226b\007'; touch over"));
     // Each part has its own timeout, because all 40 MB can take longer than one on a busy machine.
     for part in 1..=10 {
         let file = house.path().join(format!("part{part}"));

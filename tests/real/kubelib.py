@@ -10,7 +10,6 @@ import http.client
 import json
 import os
 import shutil
-import socket
 import ssl
 import subprocess
 import sys
@@ -21,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import containerlib
+import ports
 from containerlib import wait_for
 
 Object = dict[str, Any]
@@ -41,9 +41,7 @@ def isolate(*programs: str) -> Path:
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    return ports.unused_port()
 
 
 def pod(name: str, namespace: str = "default", image: str = "example.test/app:1", **spec: Any) -> Object:

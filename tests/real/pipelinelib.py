@@ -5,21 +5,17 @@ import json
 import os
 import reprlib
 import signal
-import socket
 import subprocess
 import tempfile
 import urllib.request
 from pathlib import Path
 
+from ports import unused_port
 from session import QD, until
 
 
 def free_ports(count):
-    servers = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [server.getsockname()[1] for server in servers]
-    for server in servers:
-        server.close()
-    return ports
+    return [unused_port() for _ in range(count)]
 
 
 def fetch(url, data=None, method=None):

@@ -22,6 +22,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+import ports
 from session import QD, enter_home, until
 
 FILES = {"empty": 0, "small": 100, "medium": 30_000, "large": 700_000}
@@ -129,8 +130,7 @@ class Request(NamedTuple):
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    return ports.unused_port()
 
 
 def is_listening(port: int) -> bool:

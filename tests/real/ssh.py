@@ -10,6 +10,7 @@ figures, and with status 1 at the first thing that is not so.
 """
 
 import argparse, fcntl, os, pty, re, select, shutil, signal, socket, struct, subprocess, sys, tempfile, termios, threading, time
+import ports
 
 ap = argparse.ArgumentParser()
 ap.add_argument("--qd", default="target/release/qd")
@@ -49,9 +50,7 @@ for rc in (".bashrc", ".bash_profile"):  # tmux starts a login shell
 
 
 def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
+    return ports.unused_port()
 
 
 port = free_port()

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 import containerlib
+import ports
 from containerlib import QD, Checks, run, skip, wait_for
 
 NODE_MODULES = Path(os.environ.get("QD_NODE_MODULES", "node_modules")).absolute()
@@ -45,9 +46,7 @@ def isolate(*programs: str) -> Path:
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
+    return ports.unused_port()
 
 
 def project(name: str) -> Path:
