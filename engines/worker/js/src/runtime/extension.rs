@@ -76,6 +76,7 @@ fn all() -> impl Iterator<Item = &'static Extension> {
         EXTENSIONS,
         crate::fetch::EXTENSIONS,
         crate::web::EXTENSIONS,
+        crate::web::crypto::EXTENSIONS,
         crate::bindings::EXTENSIONS,
     ]
     .into_iter()

@@ -16,9 +16,11 @@
 //! stream, this one detaches the buffers that it receives. `cancel(reason)` and `length` are optional.
 
 mod compression;
-mod crypto;
+pub(crate) mod crypto;
 mod encoding;
+mod html;
 mod locale;
+mod pattern;
 mod url;
 
 use crate::runtime::Extension;
@@ -39,12 +41,13 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
     extension!("blob", |_| Ok(()), Blob File),
     extension!("clone", |_| Ok(()), structuredClone),
     extension!("compression", compression::register, CompressionStream DecompressionStream),
-    extension!("crypto", crypto::register, crypto Crypto CryptoKey SubtleCrypto),
     extension!("date", |_| Ok(()), Date),
     extension!("encoding", encoding::register, TextDecoder TextEncoder),
     extension!("events", |_| Ok(()), AbortController AbortSignal CustomEvent Event EventTarget),
     extension!("form", |_| Ok(()), FormData),
+    extension!("html", html::register, HTMLRewriter),
     extension!("locale", locale::register,),
+    extension!("pattern", pattern::register, URLPattern),
     extension!("streams", |_| Ok(()),
         ByteLengthQueuingStrategy CountQueuingStrategy ReadableByteStreamController ReadableStream
         ReadableStreamBYOBReader ReadableStreamBYOBRequest ReadableStreamDefaultController ReadableStreamDefaultReader),

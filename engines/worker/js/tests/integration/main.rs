@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod crypto;
 mod fetch;
 mod harness;
+mod html;
 mod runtime;
 mod web;

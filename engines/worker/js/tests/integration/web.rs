@@ -46,23 +46,26 @@ fn hmac_matches_rfc_4231() {
 #[test]
 fn unsupported_algorithms_are_refused_by_name() {
     for (call, name) in [
-        (
-            "generateKey({ name: 'AES-GCM', length: 256 }, true, ['encrypt'])",
-            "AES-GCM",
-        ),
-        (
-            "importKey('raw', new Uint8Array(8), 'PBKDF2', false, ['deriveBits'])",
-            "PBKDF2",
-        ),
+        ("generateKey('X25519', true, ['deriveBits'])", "X25519"),
         (
             "importKey('raw', new Uint8Array(133), { name: 'ECDSA', namedCurve: 'P-521' }, false, [])",
             "P-521",
         ),
         (
-            "importKey('pkcs8', new Uint8Array(48), 'Ed25519', false, ['sign'])",
-            "pkcs8",
+            "generateKey({ name: 'RSA-PSS', hash: 'SHA-256', modulusLength: 8192, \
+             publicExponent: Uint8Array.of(3) }, true, ['sign'])",
+            "8192 bits",
         ),
-        ("encrypt({ name: 'RSA-OAEP' }, null, new Uint8Array(1))", "RSA-OAEP"),
+        (
+            "encrypt({ name: 'AES-GCM', iv: new Uint8Array(5) }, \
+             await crypto.subtle.generateKey({ name: 'AES-GCM', length: 128 }, true, ['encrypt']), new Uint8Array(1))",
+            "IV of 5 bytes",
+        ),
+        (
+            "deriveBits({ name: 'PBKDF2', hash: 'SHA-256', salt: new Uint8Array(1), iterations: 2_000_001 }, \
+             await crypto.subtle.importKey('raw', new Uint8Array(1), 'PBKDF2', false, ['deriveBits']), 512)",
+            "4000000 iterations",
+        ),
     ] {
         let result = eval(&format!("await crypto.subtle.{call};"));
         assert!(

@@ -1,0 +1,63 @@
+//! Web Crypto against published vectors, and its limits. `tests/real/worker_apis.py` compares the rest with workerd.
+
+use std::time::Duration;
+
+use qd_worker_model::HandlerError;
+
+use crate::harness::{TestWorker, eval, get, script};
+
+const PRELUDE: &str = "const { subtle } = crypto, utf8 = (text) => new TextEncoder().encode(text);
+    const hex = (buffer) => new Uint8Array(buffer).toHex(), unhex = (text) => Uint8Array.fromHex(text);
+    const secret = (bytes, name, ...usages) => subtle.importKey('raw', bytes, name, name.startsWith('AES'), usages);";
+
+fn hex_result(body: &str) -> String {
+    eval(&format!("{PRELUDE} {body}")).trim_matches('"').to_owned()
+}
+
+#[test]
+fn key_wrap_matches_rfc_3394() {
+    let result = hex_result(
+        "const wrapper = await secret(unhex('000102030405060708090a0b0c0d0e0f'), 'AES-KW', 'wrapKey');
+         const key = await secret(unhex('00112233445566778899aabbccddeeff'), 'AES-CBC', 'encrypt');
+         return hex(await subtle.wrapKey('raw', key, wrapper, 'AES-KW'));",
+    );
+    assert_eq!(result, "1fa68b0a8112b447aef34bd8fb5a7b829d3e862371d2cfe5");
+}
+
+#[test]
+fn pbkdf2_matches_rfc_6070() {
+    let result = hex_result(
+        "const algorithm = { name: 'PBKDF2', hash: 'SHA-1', salt: utf8('salt'), iterations: 2 };
+         return hex(await subtle.deriveBits(algorithm, await secret(utf8('password'), 'PBKDF2', 'deriveBits'), 160));",
+    );
+    assert_eq!(result, "ea6c014dc72d6f8ccd1ed92ace1d41f0d8de8957");
+}
+
+#[test]
+fn ed25519_public_key_matches_rfc_8032() {
+    let result = hex_result(
+        "const seed = '9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60';
+         const key = await subtle.importKey('pkcs8', unhex(`302e020100300506032b657004220420${seed}`), 'Ed25519', true, ['sign']);
+         return Uint8Array.fromBase64((await subtle.exportKey('jwk', key)).x, { alphabet: 'base64url' }).toHex();",
+    );
+    assert_eq!(
+        result,
+        "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"
+    );
+}
+
+#[test]
+fn loops_of_slow_operations_stop_at_the_cpu_limit() {
+    for call in [
+        "subtle.deriveBits({ name: 'PBKDF2', hash: 'SHA-256', salt: utf8(''), iterations: 10_000 }, key, 256)",
+        "subtle.generateKey({ name: 'RSA-PSS', hash: 'SHA-256', modulusLength: 1024, publicExponent: unhex('010001') }, \
+         true, ['sign'])",
+    ] {
+        let source = script(&format!(
+            "{PRELUDE} const key = await secret(utf8('a'), 'PBKDF2', 'deriveBits');
+             for (;;) await {call}.catch(() => {{}});"
+        ));
+        let worker = TestWorker::with(&source, |config| config.limits.cpu = Duration::from_millis(500)).unwrap();
+        assert_eq!(worker.send(get("/")).err(), Some(HandlerError::CpuLimit), "{call}");
+    }
+}
