@@ -82,7 +82,7 @@ function randomBytes(size, callback) {
 }
 
 function randomFillSync(buffer, offset = 0, size = undefined) {
-  const bytes = toBytes(buffer) ?? wrongType("buf", "an instance of ArrayBuffer or ArrayBufferView");
+  const bytes = toBytes(buffer) ?? wrongType("buf", "an instance of ArrayBuffer or ArrayBufferView", buffer);
   const unit = buffer.BYTES_PER_ELEMENT ?? 1, length = bytes.length / unit;
   checkInteger(offset, "offset", 0, length);
   const end = size === undefined ? length : offset + checkInteger(size, "size", 0, length - offset);
@@ -98,8 +98,8 @@ function randomFill(buffer, ...rest) {
 
 function randomInt(min, max, callback) {
   if (max === undefined || typeof max === "function") [min, max, callback] = [0, min, max];
-  if (!Number.isSafeInteger(min)) wrongType("min", "a safe integer");
-  if (!Number.isSafeInteger(max)) wrongType("max", "a safe integer");
+  if (!Number.isSafeInteger(min)) wrongType("min", "a safe integer", min);
+  if (!Number.isSafeInteger(max)) wrongType("max", "a safe integer", max);
   const range = checkInteger(max - min, "max - min", 1, RANDOM_INT_RANGE - 1);
   return returnOrDeliver(callback, () => {
     // Values beyond the last multiple of the range would bias the result.
@@ -117,7 +117,7 @@ function randomUUID(options = {}) {
 
 function timingSafeEqual(a, b) {
   const [first, second] =
-    [a, b].map((value, index) => toBytes(value) ?? wrongType(`buf${index + 1}`, "a buffer or a view"));
+    [a, b].map((value, index) => toBytes(value) ?? wrongType(`buf${index + 1}`, "a buffer or a view", value));
   if (first.length === second.length) return web.equal(first, second);
   return fail(TypeError, "ERR_CRYPTO_TIMING_SAFE_EQUAL_LENGTH", "Input buffers must have the same byte length.");
 }
@@ -191,7 +191,7 @@ function sign(algorithm, data, input, callback) {
 
 function verify(algorithm, data, input, signature, callback) {
   const bytes = bytesFrom(data, "data"), [key, name, options] = signatureSettings(algorithm, input, "public");
-  const signed = toBytes(signature) ?? wrongType("signature", "an instance of Buffer, TypedArray, or DataView");
+  const signed = toBytes(signature) ?? wrongType("signature", "a buffer or a view", signature);
   return returnOrDeliver(callback, () => asymmetric().verify(key, name, signed, bytes, options));
 }
 
@@ -250,10 +250,8 @@ function diffieHellman(options) {
   return fail(Error, "ERR_CRYPTO_INCOMPATIBLE_KEY", `Incompatible key types: ${key.type} and ${peer.type}`);
 }
 
-const refusals = UNSUPPORTED.split(/\s+/).map((name) => [name, function () { unsupported(`crypto.${name}()`); }]);
-
 return {
-  ...Object.fromEntries(refusals), ...keys, ...require("crypto_cipher"),
+  ...require("node/errors").unsupported("crypto", UNSUPPORTED), ...keys, ...require("crypto_cipher"),
   Hash, Hmac, Sign, Verify, constants, diffieHellman, hash, randomBytes, randomFill, randomFillSync, randomInt,
   randomUUID, scrypt, sign, timingSafeEqual, verify,
   CryptoKey: web.CryptoKey,

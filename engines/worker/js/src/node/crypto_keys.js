@@ -35,11 +35,11 @@ class KeyObject {
   static from(key) {
     return key instanceof web.CryptoKey
       ? wrap(web.stateOf(key).material)
-      : wrongType("key", "an instance of CryptoKey");
+      : wrongType("key", "an instance of CryptoKey", key);
   }
 
   equals(other) {
-    if (!(other instanceof KeyObject)) wrongType("otherKeyObject", "an instance of KeyObject");
+    if (!(other instanceof KeyObject)) wrongType("otherKeyObject", "an instance of KeyObject", other);
     return this.type === other.type && web.equal(this.#encode(), other.#encode());
   }
 
@@ -122,6 +122,16 @@ function readPem(text, keyTypes) {
   throw new Error(`no PEM block with a ${keyTypes.join(" or ")} key`);
 }
 
+// As in OpenSSL, PKCS #8 is also accepted under the names of the older encodings.
+function readDer(bytes, suffix) {
+  try {
+    return formats()[`read${suffix}`](bytes);
+  } catch (error) {
+    if (error.name !== "DataError" || suffix === "Spki") throw error;
+    return formats().readPkcs8(bytes);
+  }
+}
+
 function readKey({ key, format = "pem", type, encoding }, keyTypes) {
   let read;
   if (format === "jwk") {
@@ -131,7 +141,7 @@ function readKey({ key, format = "pem", type, encoding }, keyTypes) {
     const bytes = bytesFrom(key, "key", encoding).slice();
     const [, suffix] =
       encodingOf(keyTypes.find((keyType) => Object.hasOwn(ENCODINGS[keyType], type)) ?? "private", type);
-    read = () => formats()[`read${suffix}`](bytes);
+    read = () => readDer(bytes, suffix);
   } else {
     const bytes = bytesFrom(key, "key", encoding);
     read = format === "pem" ? () => readPem(decode(bytes), keyTypes) : wrongValue("options.format", format);
@@ -156,7 +166,8 @@ function keyFrom(input, keyType) {
 const createSecretKey = (key, encoding) => wrap(bytesFrom(key, "key", encoding).slice());
 
 function createPrivateKey(key) {
-  return isKey(key) ? wrongType("key", "a string, a buffer or an object with a key") : wrap(keyFrom(key, "private"));
+  if (isKey(key)) wrongType("key", "a string, a buffer or an object with a key", key);
+  return wrap(keyFrom(key, "private"));
 }
 
 function createPublicKey(key) {

@@ -1,5 +1,6 @@
 // Argument checks and conversions for the parts of `node:crypto`.
 const { toBytes } = require("core");
+const errors = require("node/errors");
 const { Buffer } = require("node:buffer");
 
 // The Web Crypto name of each hash.
@@ -9,39 +10,26 @@ const HASHES = {
 };
 const MAX_INT32 = 2 ** 31 - 1;
 
-function fail(Class, code, message) {
-  throw Object.assign(new Class(message), { code });
-}
-
-const wrongType = (name, expected) =>
-  fail(TypeError, "ERR_INVALID_ARG_TYPE", `The "${name}" argument must be ${expected}.`);
-const wrongValue = (name, value) =>
-  fail(TypeError, "ERR_INVALID_ARG_VALUE", `The argument '${name}' is invalid. Received ${String(value)}`);
-const unsupported = (what) => fail(Error, "ERR_METHOD_NOT_IMPLEMENTED", `${what} is unsupported.`);
-const checkString = (value, name) => (typeof value === "string" ? value : wrongType(name, "of type string"));
-const checkObject = (value, name) =>
-  (typeof value === "object" && value && !Array.isArray(value) ? value : wrongType(name, "of type object"));
-const checkFunction = (value) => (typeof value === "function" ? value : wrongType("callback", "of type function"));
-
-function checkInteger(value, name, min = 0, max = MAX_INT32) {
-  if (typeof value !== "number") wrongType(name, "of type number");
-  if (Number.isInteger(value) && value >= min && value <= max) return value;
-  const message =
-    `The value of "${name}" is out of range. It must be an integer >= ${min} && <= ${max}. Received ${value}`;
-  return fail(RangeError, "ERR_OUT_OF_RANGE", message);
-}
+const fail = (Class, code, message) => { throw errors.codedError(Class, code, message); };
+const wrongType = (name, expected, value) => { throw errors.invalidType(name, expected, value); };
+const wrongValue = (name, value) => { throw errors.invalidValue(name, value); };
+const unsupported = (what) => { throw errors.unsupportedError(what); };
+const checkString = (value, name) => errors.checkType(value, name, "string");
+const checkObject = (value, name) => errors.checkType(value, name, "object");
+const checkFunction = (value) => errors.checkType(value, "callback", "function");
+const checkInteger = (value, name, min = 0, max = MAX_INT32) => errors.checkInteger(value, name, min, max);
 
 // Returns the bytes of a string, a buffer or a view, without copying the last two.
 function bytesFrom(value, name, encoding) {
   if (typeof value === "string") value = Buffer.from(value, encoding === "buffer" ? undefined : encoding);
   return toBytes(value)
-    ?? wrongType(name, "of type string or an instance of ArrayBuffer, Buffer, TypedArray, or DataView");
+    ?? wrongType(name, "of type string or an instance of ArrayBuffer, Buffer, TypedArray, or DataView", value);
 }
 
 // Returns the bytes of the argument of `update`, which cannot be an ArrayBuffer.
 function dataFrom(value, encoding) {
   if (typeof value === "string" || ArrayBuffer.isView(value)) return bytesFrom(value, "data", encoding);
-  return wrongType("data", "of type string or an instance of Buffer, TypedArray, or DataView");
+  return wrongType("data", "of type string or an instance of Buffer, TypedArray, or DataView", value);
 }
 
 // Returns a Buffer over the bytes, or a string if there is an encoding.

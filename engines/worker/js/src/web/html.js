@@ -15,13 +15,14 @@ const REMOVING_EDITS = ["remove", "replace", "removeAndKeepContent"];
 const EMPTYING_EDITS = ["remove", "replace", "setInnerContent"];
 
 const toText = (value) => `${value}`.toWellFormed();
-const lowerCase = (name) => name.replace(/[A-Z]+/g, (letters) => letters.toLowerCase());
+const lowerCase = (name) =>
+  (name.toLowerCase() === name ? name : name.replace(/[A-Z]+/g, (letters) => letters.toLowerCase()));
 const parserError = (message) => new TypeError(`Parser error: ${message}`);
 const isStreamed = (content) => content instanceof ReadableStream || content instanceof Response;
 
 // Applies one edit to the only event of a small document. Returns the output, or throws if the edit is invalid.
 function applyAlone(charset, handler, html, edit) {
-  const writer = native.create([handler], charset, false, false);
+  const writer = native.create([handler], charset, false);
   const [, , , error] = native.write(writer, require("core").encode(html), JSON.stringify([[0, ...edit]]));
   if (error !== undefined) throw parserError(error);
   return native.write(writer, undefined, "[]")[0];
@@ -35,7 +36,9 @@ class Token {
 
   constructor(key, rewrite, number, node) {
     if (key !== INTERNAL) throw new TypeError("Illegal constructor");
-    [this.#rewrite, this.#number, this.#node] = [rewrite, number, node];
+    this.#rewrite = rewrite;
+    this.#number = number;
+    this.#node = node;
   }
 
   static {
@@ -71,8 +74,27 @@ const ELEMENT_SAMPLE = [["a", ["element"]], "<a>"], COMMENT_SAMPLE = [[undefined
 const nameSample = (name) => (PLAIN_NAME.test(name) ? undefined : ELEMENT_SAMPLE);
 const findAttribute = (token, name) => {
   const wanted = lowerCase(toText(name));
-  return nodeOf(token).attributes.find(([key]) => key === wanted);
+  return nodeOf(token).attributes.find((attribute) => attribute[0] === wanted);
 };
+
+class AttributesIterator extends Iterator {
+  #element; #version; #index = 0;
+
+  constructor(element) {
+    super();
+    [this.#element, this.#version] = [element, nodeOf(element).version];
+  }
+
+  next() {
+    const { attributes, version } = nodeOf(this.#element);
+    if (version !== this.#version) {
+      throw new Error("The attributes of this element have been modified during iteration. "
+        + "You must create a new iterator after modifying attributes.");
+    }
+    const attribute = attributes[this.#index++];
+    return { done: !attribute, value: attribute && [...attribute] };
+  }
+}
 
 class Insertable extends Token {
   before(content, options) { return insertInto(this, "before", content, options); }
@@ -93,22 +115,7 @@ class Element extends Replaceable {
   }
 
   get namespaceURI() { return nodeOf(this).namespace; }
-
-  get attributes() {
-    const { attributes, version } = nodeOf(this);
-    let index = 0;
-    const next = () => {
-      if (nodeOf(this).version !== version) {
-        throw new Error("The attributes of this element have been modified during iteration. "
-          + "You must create a new iterator after modifying attributes.");
-      }
-      return index < attributes.length
-        ? { done: false, value: [...attributes[index++]] }
-        : { done: true, value: undefined };
-    };
-    return { __proto__: Iterator.prototype, next };
-  }
-
+  get attributes() { return new AttributesIterator(this); }
   getAttribute(name) { return findAttribute(this, name)?.[1] ?? null; }
   hasAttribute(name) { return findAttribute(this, name) !== undefined; }
 
@@ -172,14 +179,15 @@ class DocumentEnd extends Token {
   append(content, options) { return insertInto(this, "append", content, options); }
 }
 
-// For each kind of event, its class and the function that turns its properties into a node.
+// For each kind of event, its class and the function that creates its node. An event is `[kind, owner, start, end,
+// ...properties]`, and is read by index because destructuring is slow in QuickJS.
 const KINDS = {
-  element: [Element, (name, attributes, namespace, canHaveContent) =>
-    ({ name, attributes, namespace, canHaveContent, version: 0 })],
-  endTag: [EndTag, (name) => ({ name })],
-  comments: [Comment, (text) => ({ text })],
-  text: [Text, (text, isLast) => ({ text, isLast })],
-  doctype: [Doctype, (name, publicId, systemId) => ({ name, publicId, systemId })],
+  element: [Element, (event) =>
+    ({ name: event[4], attributes: event[5], namespace: event[6], canHaveContent: event[7], version: 0 })],
+  endTag: [EndTag, (event) => ({ name: event[4] })],
+  comments: [Comment, (event) => ({ text: event[4] })],
+  text: [Text, (event) => ({ text: event[4], isLast: event[5] })],
+  doctype: [Doctype, (event) => ({ name: event[4], publicId: event[5], systemId: event[6] })],
   end: [DocumentEnd, () => ({})],
 };
 
@@ -202,7 +210,7 @@ class Rewrite {
   constructor(handlers, charset) {
     [this.#handlers, this.charset] = [handlers, charset];
     const list = handlers.map(({ selector, methods }) => [selector, Object.keys(methods)]);
-    [this.#scanner, this.#writer] = [true, false].map((isScanner) => native.create(list, charset, isScanner, false));
+    [this.#scanner, this.#writer] = [true, false].map((isScanner) => native.create(list, charset, isScanner));
   }
 
   // Starts to read `input`, and returns the output.
@@ -256,15 +264,15 @@ class Rewrite {
     this.#input = chunk;
     for (const event of JSON.parse(events)) {
       this.#advance(event);
-      const token = this.#tokenFor(event);
-      if (!token) continue;
+      const kind = event[0], handlers = kind === "endTag" ? this.#closeElement(event[1]) : this.#handlers[event[1]];
+      if (!handlers) continue;
+      const token = new KINDS[kind][0](INTERNAL, this, this.#eventCount - 1, this.#current.node);
       try {
-        const [kind, owner] = event, { methods, receiver } = kind === "endTag" ? token.handler : this.#handlers[owner];
-        const result = methods[kind].call(receiver, token.value);
+        const result = handlers.methods[kind].call(handlers.receiver, token);
         // The output so far must not wait for a slow handler.
         if (typeof result?.then === "function") await Promise.all([result, this.#catchUp()]);
       } finally {
-        invalidate(token.value);
+        invalidate(token);
       }
       if (this.#pendingContent > MAX_PENDING_CONTENT) await this.#catchUp();
       this.#throwIfStopped();
@@ -274,30 +282,26 @@ class Rewrite {
   }
 
   // Moves to an event's token, unless the previous event had the same one.
-  #advance([kind, , start, end, ...properties]) {
-    const last = this.#current, firstEvent = this.#eventCount++;
+  #advance(event) {
+    const kind = event[0], start = event[2], end = event[3], last = this.#current, firstEvent = this.#eventCount++;
     const isSame = last?.kind === kind && last.start === start && last.end === end;
-    if (isSame && (kind !== "text" || (last.node.text === properties[0] && last.node.isLast === properties[1]))) return;
+    if (isSame && (kind !== "text" || (last.node.text === event[4] && last.node.isLast === event[5]))) return;
     if (last && last.kind !== "text") this.#settled = last.end;
     if (last?.node.onEndTag || last?.node.newName || last?.node.isEmptied) this.#open.set(last.firstEvent, last.node);
     if (last?.node.isEmptied) this.#emptiedCount++;
-    const node = { ...KINDS[kind][1](...properties), isRemoved: kind === "element" && this.#emptiedCount > 0 };
+    const node = KINDS[kind][1](event);
+    node.isRemoved = kind === "element" && this.#emptiedCount > 0;
     this.#current = { kind, start, end, node, firstEvent };
   }
 
-  // Returns the argument for the current event's handler, and for an end tag that handler, if there is one.
-  #tokenFor([kind, owner]) {
-    const { node } = this.#current;
-    let handler;
-    if (kind === "endTag") {
-      const element = this.#open.get(owner);
-      this.#open.delete(owner);
-      if (element?.isEmptied) this.#emptiedCount--;
-      node.name = element?.newName ?? node.name;
-      if (!element?.onEndTag) return undefined;
-      handler = { methods: { endTag: element.onEndTag } };
-    }
-    return { value: new KINDS[kind][0](INTERNAL, this, this.#eventCount - 1, node), handler };
+  // Closes an element at the current end tag. Returns its handlers, if it has one.
+  #closeElement(firstEvent) {
+    const element = this.#open.get(firstEvent);
+    if (!element) return undefined;
+    this.#open.delete(firstEvent);
+    if (element.isEmptied) this.#emptiedCount--;
+    if (element.newName) this.#current.node.name = element.newName;
+    return element.onEndTag && { methods: { endTag: element.onEndTag } };
   }
 
   // Writes the input whose handlers have all run.
@@ -366,7 +370,7 @@ class HTMLRewriter {
   on(selector, handlers) {
     const entry = handlersFrom(toText(selector), handlers, ["element", "comments", "text"]);
     // This throws if the selector is invalid.
-    native.create([[entry.selector, []]], "utf-8", false, false);
+    native.create([[entry.selector, []]], "utf-8", false);
     this.#handlers.push(entry);
     return this;
   }

@@ -214,7 +214,7 @@ struct Parser {
     _memory: Reservation,
 }
 
-fn create(ctx: Ctx<'_>, list: Vec<Handlers>, charset: Text, is_scanner: bool, has_esi: bool) -> Result<Resource> {
+fn create(ctx: Ctx<'_>, list: Vec<Handlers>, charset: Text, is_scanner: bool) -> Result<Resource> {
     let fail = |message: &str| Exception::throw_type(&ctx, &format!("Parser error: {message}"));
     let encoding = Encoding::for_label_no_replacement(charset.0.as_bytes())
         .ok_or_else(|| fail("Unknown character encoding has been provided."))?;
@@ -226,7 +226,6 @@ fn create(ctx: Ctx<'_>, list: Vec<Handlers>, charset: Text, is_scanner: bool, ha
     let memory = Reservation::new(PARSER_BYTES + list.len() * HANDLER_BYTES);
     let mut settings = Settings::new()
         .with_encoding(encoding)
-        .with_enable_esi_tags(has_esi)
         .with_memory_settings(MemorySettings::new().with_max_allowed_memory_usage(MAX_BUFFER_BYTES));
     for (index, List((selector, names))) in list.into_iter().enumerate() {
         macro_rules! add {

@@ -37,7 +37,8 @@ fn pbkdf2_matches_rfc_6070() {
 fn ed25519_public_key_matches_rfc_8032() {
     let result = hex_result(
         "const seed = '9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60';
-         const key = await subtle.importKey('pkcs8', unhex(`302e020100300506032b657004220420${seed}`), 'Ed25519', true, ['sign']);
+         const pkcs8 = unhex(`302e020100300506032b657004220420${seed}`);
+         const key = await subtle.importKey('pkcs8', pkcs8, 'Ed25519', true, ['sign']);
          return Uint8Array.fromBase64((await subtle.exportKey('jwk', key)).x, { alphabet: 'base64url' }).toHex();",
     );
     assert_eq!(
@@ -47,11 +48,30 @@ fn ed25519_public_key_matches_rfc_8032() {
 }
 
 #[test]
+fn oaep_rejects_a_block_that_does_not_start_with_zero() {
+    let result = hex_result(
+        "const algorithm = { name: 'RSA-OAEP', hash: 'SHA-1', modulusLength: 512, publicExponent: unhex('010001') };
+         const { publicKey, privateKey } = await subtle.generateKey(algorithm, true, ['encrypt', 'decrypt']);
+         const jwk = await subtle.exportKey('jwk', privateKey), integer = (bytes) => BigInt(`0x${hex(bytes)}`);
+         const [n, e, d] = [jwk.n, jwk.e, jwk.d]
+           .map((text) => integer(Uint8Array.fromBase64(text, { alphabet: 'base64url' })));
+         const power = (base, exponent) =>
+           [...exponent.toString(2)].reduce((value, bit) => (value * value * (bit === '1' ? base : 1n)) % n, 1n);
+         const block = power(integer(await subtle.encrypt(algorithm, publicKey, unhex('abcd'))), d);
+         const decrypt = (first) => subtle
+           .decrypt(algorithm, privateKey, unhex(power(block + (first << 504n), e).toString(16).padStart(128, '0')))
+           .then(hex, (error) => error.name);
+         return `${await decrypt(0n)} ${await decrypt(1n)}`;",
+    );
+    assert_eq!(result, "abcd OperationError");
+}
+
+#[test]
 fn loops_of_slow_operations_stop_at_the_cpu_limit() {
     for call in [
         "subtle.deriveBits({ name: 'PBKDF2', hash: 'SHA-256', salt: utf8(''), iterations: 10_000 }, key, 256)",
-        "subtle.generateKey({ name: 'RSA-PSS', hash: 'SHA-256', modulusLength: 1024, publicExponent: unhex('010001') }, \
-         true, ['sign'])",
+        "subtle.generateKey({ name: 'RSA-PSS', hash: 'SHA-256', modulusLength: 1024, \
+         publicExponent: unhex('010001') }, true, ['sign'])",
     ] {
         let source = script(&format!(
             "{PRELUDE} const key = await secret(utf8('a'), 'PBKDF2', 'deriveBits');

@@ -110,9 +110,14 @@ function verify(key, hash, signature, data, { isPss = false, saltLength, isDer }
 }
 
 // Runs "encrypt" or "decrypt" of RSA-OAEP.
-const oaep = (operation, key, hash, data, label = EMPTY) =>
-  padded(operation, key, hash, data, label, undefined)
-    ?? fail("OperationError", `RSA-OAEP cannot ${operation} this data.`);
+function oaep(operation, key, hash, data, label = EMPTY) {
+  const result = padded(operation, key, hash, data, label, undefined);
+  // The `rsa` crate does not check that the block starts with zero (RFC 8017, section 7.1.2). Both checks always run
+  // and share one error, because telling them apart would reveal the plaintext.
+  const first = operation === "decrypt" ? call("rsaRaw", true, integersOf(key), data)?.[0] : 0;
+  const isValid = (first === 0) & (result !== undefined);
+  return isValid ? result : fail("OperationError", `RSA-OAEP cannot ${operation} this data.`);
+}
 
 const agree = (key, peer) => call("curveAgree", key.type, key.d, peer.point);
 
