@@ -151,7 +151,7 @@ def qd(path: Path, *arguments: str) -> Server:
     return Server("qd", port, [QD, "worker", "dev", "--headless", "--listen", f"127.0.0.1:{port}", *arguments, path])
 
 
-def workerd(script: Path, variables: Mapping[str, str] | None = None) -> Server:
+def workerd(script: Path, variables: Mapping[str, str] | None = None, flags: Sequence[str] = ()) -> Server:
     """Starts workerd on a module without imports. `variables` become text bindings. It may fetch from loopback."""
     port = free_port()
     bindings = ", ".join(f"(name = {json.dumps(name)}, text = {json.dumps(text)})" for name, text in (variables or {}).items())
@@ -163,6 +163,7 @@ def workerd(script: Path, variables: Mapping[str, str] | None = None) -> Server:
                 (name = "main", worker = (
                     modules = [(name = "index.js", esModule = embed "{script.name}")],
                     bindings = [{bindings}],
+                    compatibilityFlags = {json.dumps(list(flags))},
                     compatibilityDate = "{COMPATIBILITY_DATE}")),
                 (name = "internet", network = (allow = ["local"]))],
             sockets = [(name = "http", address = "127.0.0.1:{port}", service = "main")]);

@@ -85,6 +85,7 @@ SUITES = [
     isolated("http3", ("gtlsclient", "openssl", "curl", "tmux")),
     Suite("http-cache", f"{REAL}/http_cache.py", programs=("node",), needs_root=True),
     Suite("worker-peers", f"{REAL}/worker_peers.py", programs=("node",), needs_root=True),
+    Suite("worker-apis", f"{REAL}/worker_apis.py", programs=("node",), needs_root=True),
     Suite("worker-bindings", f"{REAL}/worker_bindings.py", programs=("node",), needs_root=True),
     isolated("worker-wasi", ("node",)),
     Suite("zellij-plugins", f"{REAL}/zellij_plugins.py", f"{REAL}/zellij_plugins.py --full", ("tmux",)),
