@@ -337,6 +337,8 @@ class Rewrite {
         const edit = ["append", decoder.decode(bytes, { stream: true }), kind];
         await this.#send(applyAlone(this.charset, [undefined, ["end"]], "", edit));
       }
+      // This throws if the stream ends inside a character.
+      decoder.decode();
     } catch (error) {
       source.cancel(error);
       throw error;
