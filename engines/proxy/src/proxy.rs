@@ -601,6 +601,7 @@ impl Proxy {
         self.0.shared.ready.store(false, Ordering::Release);
         let conns = Arc::clone(&self.0.shared.conns);
         conns.drain(None);
+        Workers::close_websockets(&self.0.shared);
         let drained = tokio::time::timeout(deadline, conns.empty()).await;
         let left = conns.count();
         if drained.is_err() {

@@ -14,17 +14,17 @@ use crate::{
     translate::{self, Untranslatable},
 };
 
-const KEY: &[u8] = b"sec-websocket-key";
-const ACCEPT: &[u8] = b"sec-websocket-accept";
+pub(crate) const KEY: &[u8] = b"sec-websocket-key";
+pub(crate) const ACCEPT: &[u8] = b"sec-websocket-accept";
 /// The GUID appended to a key before hashing (RFC 6455).
 const MAGIC: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Computes `Sec-WebSocket-Accept`.
-fn accept(key: &[u8]) -> String {
+pub(crate) fn accept(key: &[u8]) -> String {
     STANDARD.encode(Sha1::new().chain_update(key).chain_update(MAGIC).finalize())
 }
 
-fn is_websocket(protocol: &[u8]) -> bool {
+pub(crate) fn is_websocket(protocol: &[u8]) -> bool {
     protocol.eq_ignore_ascii_case(b"websocket")
 }
 

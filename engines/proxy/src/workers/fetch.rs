@@ -12,10 +12,11 @@ use std::{
 
 use bytes::BytesMut;
 use futures::{StreamExt, channel::oneshot, future::BoxFuture};
+use parking_lot::Mutex;
 use qd_proxy_wire::{
     Authority, Decoder, Framing, KnownHeader, RequestHead, ResponseHead, Version, body, head::is_method, rules,
 };
-use qd_worker_model::{Body, NetworkError, Outbound, Request, Response};
+use qd_worker_model::{Body, NetworkError, Outbound, Request, Response, Upgrade};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Handle,
@@ -25,6 +26,7 @@ use tokio::{
 use super::{
     Backend, MemoryIo, SubrequestEvent, Subrequests,
     codec::{self, LIMITS, Parser, Serializer},
+    websocket::{self, FrameReader, Offer},
 };
 use crate::{
     Flow, answer,
@@ -81,6 +83,8 @@ pub(super) struct Fetcher {
     /// `None` for a request that the proxy originates, such as a mirrored one.
     pub(super) caller: Option<Caller>,
     pub(super) subrequests: Arc<Subrequests>,
+    /// Present if the Worker's own request is for a WebSocket.
+    pub(super) upgrade: Option<Arc<Mutex<Option<Upgrade>>>>,
 }
 
 /// Records an event when it is dropped, which also happens when the Worker aborts the subrequest.
@@ -125,6 +129,21 @@ fn stopped() -> NetworkError {
 
 impl Outbound for Fetcher {
     fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
+        self.start(request, None)
+    }
+
+    fn open_websocket(&self, mut request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
+        let offer = Offer::new(&mut request);
+        self.start(request, Some(offer))
+    }
+
+    fn take_upgrade(&self) -> Option<Upgrade> {
+        self.upgrade.as_ref()?.lock().take()
+    }
+}
+
+impl Fetcher {
+    fn start(&self, request: Request, offer: Option<Offer>) -> BoxFuture<'static, Result<Response, NetworkError>> {
         let mut fetcher = self.clone();
         // Readers charge a finished flow for its memory once, so it gets no further fetches.
         if let Some(caller) = &mut fetcher.caller {
@@ -147,7 +166,10 @@ impl Outbound for Fetcher {
             };
             let (reply, replied) = oneshot::channel();
             let (reader, reading) = oneshot::channel();
-            let task = fetcher.runtime.clone().spawn(fetcher.send(request, reply, reader));
+            let task = fetcher
+                .runtime
+                .clone()
+                .spawn(fetcher.send(request, offer, reply, reader));
             let replied = replied.await;
             let is_answered = replied
                 .as_ref()
@@ -176,9 +198,7 @@ impl Outbound for Fetcher {
             Ok(response)
         })
     }
-}
 
-impl Fetcher {
     fn is_own_origin(&self, to: &Origin) -> bool {
         split_url(&self.origin).is_some_and(|(own, ..)| own == *to)
     }
@@ -186,6 +206,7 @@ impl Fetcher {
     async fn send(
         self,
         request: Request,
+        offer: Option<Offer>,
         reply: oneshot::Sender<Response>,
         reader: oneshot::Sender<()>,
     ) -> Result<(), NetworkError> {
@@ -207,7 +228,7 @@ impl Fetcher {
         let failure = |cause: &str| NetworkError(format!("cannot fetch {authority}: {cause}"));
         let cx = self.context(shared, to.is_tls).ok_or_else(stopped)?;
         let is_own_origin = self.is_own_origin(&to);
-        let direct;
+        let mut direct;
         let route = if is_own_origin {
             let missing = "it is the Worker's own origin, and the Worker has no `origin` to send it to";
             self.backend.origin.as_ref().ok_or_else(|| failure(missing))?
@@ -216,10 +237,15 @@ impl Fetcher {
                 .direct_route(&cx, &to)
                 .await
                 .map_err(|fault| failure(&fault.to_string()))?;
+            direct.route.idle_timeout = offer.as_ref().map(|_| websocket::IDLE_TIMEOUT);
             &direct
         };
 
+        let is_websocket = offer.is_some();
+        scratch.switch = is_websocket.then(|| websocket::PROTOCOL.to_vec());
         let mut io = FetchIo {
+            offer,
+            frames: None,
             is_head: request.method == "HEAD",
             serializer: Serializer::default(),
             parser: Parser::new(),
@@ -235,6 +261,7 @@ impl Fetcher {
             .await
         {
             None => Ok(()),
+            Some(Fault::ClientGone) if is_websocket => Err(failure("invalid WebSocket handshake")),
             Some(Fault::ClientGone) => Err(failure("the request body failed")),
             Some(Fault::Refused(cause)) => {
                 let allowed = Authority {
@@ -306,7 +333,7 @@ impl Fetcher {
         };
         let options = HopOptions {
             hop: rules::Hop::default(),
-            upgrade: None,
+            upgrade: scratch.switch.take(),
             web: None,
             keep: false,
         };
@@ -378,6 +405,10 @@ fn complete_head(head: &mut RequestHead, authority: &str, framing: Framing, pseu
 
 /// A Worker as the client of one request: reads yield the request's body, and writes become the response.
 struct FetchIo {
+    /// Present while a request for a WebSocket awaits its response.
+    offer: Option<Offer>,
+    /// The Worker's frames, once the server has accepted the WebSocket.
+    frames: Option<FrameReader>,
     is_head: bool,
     serializer: Serializer,
     parser: Parser,
@@ -388,7 +419,9 @@ struct FetchIo {
 
 impl FetchIo {
     fn is_abandoned(&mut self, cx: &mut Context<'_>) -> bool {
-        (self.reply.is_some() || self.parser.is_in_body()) && self.reader.poll_canceled(cx).is_ready()
+        // A WebSocket ends with the Worker's frames, so that the last of them are still sent.
+        let is_in_body = self.parser.is_in_body() && self.frames.is_none();
+        (self.reply.is_some() || is_in_body) && self.reader.poll_canceled(cx).is_ready()
     }
 }
 
@@ -398,6 +431,9 @@ impl AsyncRead for FetchIo {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.is_abandoned(cx) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        if let Some(frames) = &mut self.frames {
+            return frames.poll_read(cx, buf);
         }
         self.serializer.poll_read(cx, buf).map_err(io::Error::other)
     }
@@ -413,8 +449,17 @@ impl AsyncWrite for FetchIo {
             let mut head = ResponseHead::default();
             head.parse(&text, &LIMITS).map_err(io::Error::other)?;
             let framing = body::response_framing(&head, if self.is_head { b"HEAD" } else { b"GET" });
-            let body = self.parser.body(framing.map_err(io::Error::other)?)?;
-            if let Some(reply) = self.reply.take_if(|_| head.status >= 200) {
+            let mut framing = framing.map_err(io::Error::other)?;
+            if let Some(offer) = self.offer.take_if(|_| head.status == 101) {
+                (self.frames, framing) = (Some(offer.complete(&head)?), Framing::UntilClose);
+                // The tunnel may have polled for frames already.
+                cx.waker().wake_by_ref();
+            }
+            let body = self.parser.body(framing)?;
+            if let Some(reply) = self
+                .reply
+                .take_if(|_| head.status >= 200 || framing == Framing::UntilClose)
+            {
                 rules::strip_response(&mut head.fields);
                 let _ = reply.send(Response {
                     status: head.status,
@@ -431,7 +476,10 @@ impl AsyncWrite for FetchIo {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.frames.is_some() {
+            self.parser.abandon_body();
+        }
         Poll::Ready(Ok(()))
     }
 }

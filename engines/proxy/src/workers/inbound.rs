@@ -9,6 +9,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use qd_proxy_wire::{Framing, KnownHeader, RequestHead, ResponseHead, body, fields};
 use qd_worker_model::{Body, HandlerError, NetworkError, Request, Response};
 use tokio::{
@@ -20,6 +21,7 @@ use super::{
     MemoryIo, Subrequests,
     codec::{self, LIMITS, Parser, Serializer},
     fetch::{Caller, Fetcher},
+    websocket::{self, FrameReader, Handshake},
 };
 use crate::{
     cluster::Endpoint,
@@ -42,6 +44,10 @@ pub(crate) struct WorkerIo {
     response: ResponseHead,
     head_text: Vec<u8>,
     serializer: Serializer,
+    /// Present while a request for a WebSocket awaits its response.
+    handshake: Option<Handshake>,
+    /// The Worker's frames, once it has accepted a WebSocket.
+    frames: Option<FrameReader>,
 }
 
 impl WorkerIo {
@@ -58,6 +64,8 @@ impl WorkerIo {
             response: ResponseHead::default(),
             head_text: Vec::new(),
             serializer: Serializer::default(),
+            handshake: None,
+            frames: None,
         }
     }
 
@@ -79,7 +87,15 @@ impl WorkerIo {
         // The proxy has replaced this header, unless a trusted proxy in front of it sent one.
         let is_forwarded_tls = !backend.is_dev && head.fields.first(KnownHeader::XForwardedProto) == Some(b"https");
         let (url, origin_length) = url(head, is_forwarded_tls || caller.as_ref().is_some_and(|c| c.tls));
+        let mut headers = codec::to_headers(&head.fields);
+        let mut upgrade = None;
+        if websocket::is_requested(head) {
+            let (handshake, client) = Handshake::new(&backend);
+            (self.handshake, upgrade) = (Some(handshake), Some(Arc::new(Mutex::new(Some(client)))));
+            headers.push(("Connection".into(), "Upgrade".into()));
+        }
         let fetcher = Fetcher {
+            upgrade,
             backend: Arc::clone(&backend),
             origin: url[..origin_length].to_owned(),
             thread: self.thread,
@@ -89,7 +105,7 @@ impl WorkerIo {
         };
         let request = Request {
             method: String::from_utf8_lossy(head.method()).into_owned(),
-            headers: codec::to_headers(&head.fields),
+            headers,
             url,
             body,
         };
@@ -98,7 +114,17 @@ impl WorkerIo {
     }
 
     /// Queues a response. Its body alone decides the framing.
-    fn respond(&mut self, response: Response) -> Result<(), NetworkError> {
+    fn respond(&mut self, mut response: Response) -> Result<(), NetworkError> {
+        if let Some(handshake) = self.handshake.take().filter(|_| response.status == 101) {
+            match websocket::refusal(&self.request) {
+                Some(refusal) => response = refusal,
+                None => {
+                    let text = handshake.complete(&self.request, &response.headers, &mut self.parser)?;
+                    self.frames = Some(FrameReader::new(text.into(), response.body));
+                    return Ok(());
+                }
+            }
+        }
         let (head, status) = (&mut self.response, response.status);
         if !(200..=599).contains(&status) {
             return Err(NetworkError(format!("unsupported status {status}")));
@@ -185,6 +211,9 @@ impl AsyncRead for WorkerIo {
             let queued = this.respond(result.map_err(io::Error::other)?);
             queued.map_err(|error| this.fail("invalid response", &error))?;
         }
+        if let Some(frames) = &mut this.frames {
+            return frames.poll_read(cx, buf);
+        }
         let read = ready!(this.serializer.poll_read(cx, buf));
         read.map_err(|error| this.fail("the response body failed", &error))?;
         if this.pending.is_none() && this.serializer.is_idle() {
@@ -208,7 +237,10 @@ impl AsyncWrite for WorkerIo {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.frames.is_some() {
+            self.parser.abandon_body();
+        }
         Poll::Ready(Ok(()))
     }
 }

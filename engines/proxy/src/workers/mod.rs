@@ -35,6 +35,7 @@ mod registry;
 mod script;
 mod spec;
 mod subrequests;
+mod websocket;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

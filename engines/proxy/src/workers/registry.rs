@@ -12,7 +12,7 @@ use std::{
 use parking_lot::Mutex;
 use qd_proxy_wire::Authority;
 use qd_worker_model::{Console, LogEntry, LogKind, LogLevel};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::{
@@ -37,6 +37,8 @@ const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A started Worker. It outlives a plan if the next one has the same settings for it.
 pub(super) struct Running {
     pub(super) script: Script,
+    /// Notifies the open WebSockets when the Worker is replaced or the proxy stops.
+    pub(super) stopping: watch::Sender<()>,
     console: Console,
     last_error: Arc<Mutex<Option<Arc<WorkerEvent>>>>,
 }
@@ -234,9 +236,19 @@ impl Workers {
         });
         Ok(Running {
             script: Script::start(spec, Arc::clone(&console))?,
+            stopping: watch::Sender::new(()),
             console,
             last_error,
         })
+    }
+
+    /// Makes the Workers of a stopping proxy close their WebSockets, which would never drain.
+    pub(crate) fn close_websockets(shared: &Arc<Shared>) {
+        for backend in shared.session.workers.0.backends.lock().iter() {
+            if std::ptr::eq(backend.shared.as_ptr(), Arc::as_ptr(shared)) {
+                backend.running.stopping.send_replace(());
+            }
+        }
     }
 
     /// Disconnects the Workers of a stopping proxy. Pooled connections would otherwise keep them alive.
@@ -287,6 +299,11 @@ impl Prepared {
         }
         let registry = &shared.session.workers.0;
         registry.is_dev.store(is_dev, Ordering::Relaxed);
-        *registry.backends.lock() = backends;
+        let before = std::mem::replace(&mut *registry.backends.lock(), backends);
+        for old in before {
+            if !self.0.values().any(|running| Arc::ptr_eq(running, &old.running)) {
+                old.running.stopping.send_replace(());
+            }
+        }
     }
 }

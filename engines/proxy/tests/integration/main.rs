@@ -40,4 +40,6 @@ mod tunnels;
 #[cfg(feature = "worker")]
 mod worker_cache;
 #[cfg(feature = "worker")]
+mod worker_sockets;
+#[cfg(feature = "worker")]
 mod workers;

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::harness::{Front, OK, Origin, TIMEOUT, Wire, eventually, header, headers, start, status};
 
 /// A directory with a Worker's script and a proxy configuration.
-struct Project(TempDir);
+pub(crate) struct Project(TempDir);
 
 fn script(body: &str) -> String {
     format!(
@@ -25,7 +25,7 @@ fn script(body: &str) -> String {
 }
 
 impl Project {
-    fn new(body: &str) -> Project {
+    pub(crate) fn new(body: &str) -> Project {
         let project = Project(tempfile::tempdir().unwrap());
         project.write("w.js", &script(body));
         project
@@ -41,7 +41,7 @@ impl Project {
     }
 
     /// Returns the plan of one listener in front of the Worker `w`, which has more `keys`.
-    fn plan(&self, keys: &str, rest: &str) -> Plan {
+    pub(crate) fn plan(&self, keys: &str, rest: &str) -> Plan {
         let listeners = "listeners: [{name: in, address: '127.0.0.1:0', backend: w}]";
         let config = format!("{listeners}\nworkers: [{{name: w, main: w.js, {keys}}}]\n{rest}");
         self.read(&config).unwrap()
@@ -51,7 +51,7 @@ impl Project {
         start(&self.plan("", ""))
     }
 
-    fn serve_before(&self, origin: &Origin) -> Front {
+    pub(crate) fn serve_before(&self, origin: &Origin) -> Front {
         let clusters = format!("clusters: [{{name: app, endpoints: ['{}']}}]", origin.address);
         start(&self.plan("origin: app", &clusters))
     }
@@ -63,11 +63,11 @@ fn request(front: &Front, line: &str) -> Wire {
     client
 }
 
-fn get(front: &Front, path: &str) -> (String, String) {
+pub(crate) fn get(front: &Front, path: &str) -> (String, String) {
     request(front, &format!("GET {path}")).message()
 }
 
-fn wait_for_log(front: &Front, event: &str, text: &str) {
+pub(crate) fn wait_for_log(front: &Front, event: &str, text: &str) {
     let mut log = front.proxy.workers().log();
     eventually(text, || {
         log.take().iter().any(|e| e.event == event && e.message.contains(text))

@@ -13,8 +13,10 @@
 //! Timers and outbound requests end with their request, or at most 30 s after its response with `waitUntil`.
 
 mod bindings;
+mod cache;
 mod fetch;
 mod runtime;
+mod socket;
 mod web;
 
 use std::{fmt, path::PathBuf, sync::Arc};
@@ -37,6 +39,10 @@ pub struct WorkerConfig {
     pub limits: Limits,
     /// The receiver of console output, exceptions and exceeded limits. A [`LoadError`] is returned, not logged.
     pub console: Console,
+    /// wrangler's `compatibility_flags`, such as `nodejs_compat`.
+    pub compatibility_flags: Vec<String>,
+    /// wrangler's `compatibility_date`, such as `2025-10-08`.
+    pub compatibility_date: Option<String>,
 }
 
 impl WorkerConfig {
@@ -48,6 +54,8 @@ impl WorkerConfig {
             bindings: Vec::new(),
             limits: Limits::default(),
             console,
+            compatibility_flags: Vec::new(),
+            compatibility_date: None,
         }
     }
 }

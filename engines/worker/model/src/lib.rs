@@ -156,10 +156,39 @@ pub struct LogEntry {
 /// Receives a Worker's messages on the Worker's thread. It must not block.
 pub type Console = Arc<dyn Fn(LogEntry) + Send + Sync>;
 
+/// The client's side of a request for a WebSocket.
+///
+/// The Worker accepts it with a response whose status is 101 and whose body stream has the frames for the client. The
+/// host completes the handshake.
+#[non_exhaustive]
+pub struct Upgrade {
+    /// The bytes that the client sends after the response, until it disconnects.
+    pub incoming: BoxStream<'static, Result<Bytes, NetworkError>>,
+    /// Completes when the host stops or replaces the Worker, which should then close the connection.
+    pub stopping: BoxFuture<'static, ()>,
+}
+
+impl Upgrade {
+    /// Creates an upgrade from its fields.
+    pub fn new(incoming: BoxStream<'static, Result<Bytes, NetworkError>>, stopping: BoxFuture<'static, ()>) -> Self {
+        Upgrade { incoming, stopping }
+    }
+}
+
 /// Sends the requests that a Worker makes while it handles one of its own.
 pub trait Outbound: Send + Sync {
     /// Sends one request, without following redirects or decoding the body. Dropping the future cancels it.
     fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>>;
+
+    /// Sends a WebSocket handshake. After status 101, the body streams of the request and the response carry frames.
+    fn open_websocket(&self, _request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
+        Box::pin(async { Err(NetworkError("outbound WebSockets are unsupported by this host".into())) })
+    }
+
+    /// Takes the client's side of the Worker's own request, if that is a WebSocket handshake.
+    fn take_upgrade(&self) -> Option<Upgrade> {
+        None
+    }
 }
 
 /// A loaded Worker. After it is dropped, requests in flight and their background work still finish.

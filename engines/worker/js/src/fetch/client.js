@@ -6,6 +6,8 @@ const { NativeSource, perform } = require("sources");
 const MAX_REDIRECTS = 20;
 const BODY_HEADERS = ["content-encoding", "content-language", "content-location", "content-type"];
 const CREDENTIALS = ["authorization", "cookie", "proxy-authorization"];
+// Matches the field `Upgrade: websocket` after any number of pairs of lines.
+const UPGRADE = /^(?:[^\n]*\n[^\n]*\n)*?upgrade\nwebsocket(?:\n|$)/i;
 
 const originOf = (url) => /^[^/]*\/\/[^/]*/.exec(url)?.[0];
 
@@ -15,8 +17,11 @@ async function fetch(input, init = undefined) {
   for (let redirects = 0; ; redirects++) {
     url = url.split("#", 1)[0];
     if (!url.startsWith("http://") && !url.startsWith("https://")) throw new TypeError(`Fetch API cannot load: ${url}`);
-    const send = (done) => native.fetch(method, url, toText(fields), messages.toNative(source), done);
-    const [status, reason, received, resource] = await perform(send, signal);
+    const text = toText(fields);
+    const send = UPGRADE.test(text)
+      ? (done) => require("wire").open(url, text, done)
+      : (done) => native.fetch(method, url, text, messages.toNative(source), done);
+    const [status, reason, received, resource, connection] = await perform(send, signal);
     const hasBody = method !== "HEAD" && !NULL_BODY_STATUSES.includes(status);
     const body = resource && new NativeSource(resource, signal);
     const list = request.redirect === "follow" && REDIRECT_STATUSES.includes(status) ? toList(received) : [];
@@ -24,7 +29,7 @@ async function fetch(input, init = undefined) {
     if (index < 0) {
       return new Response(INTERNAL, {
         status, statusText: reason, fields: received, isImmutable: true, url, isRedirected: redirects > 0,
-        source: hasBody ? body ?? "" : null,
+        source: hasBody ? body ?? "" : null, webSocket: connection && require("socket").fromConnection(connection),
       });
     }
 

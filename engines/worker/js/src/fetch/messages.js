@@ -202,6 +202,7 @@ function responseState(body, init) {
   } else if (hasState(init) && init instanceof Response) {
     const other = stateOf(init);
     ({ status: state.status, statusText: state.statusText, isEncoded: state.isEncoded } = other);
+    if (other.webSocket) state.webSocket = other.webSocket;
     state.fields = copyFields(other);
   } else {
     const { status, statusText, headers, encodeBody } = init;
@@ -216,9 +217,11 @@ function responseState(body, init) {
       }
       state.isEncoded = encodeBody === "manual";
     }
-    if (init.webSocket) throw new TypeError("WebSocket responses are unsupported.");
+    if (init.webSocket != null) state.webSocket = require("socket").checked(init.webSocket);
   }
-  if (!(state.status >= 200 && state.status <= 599)) {
+  if (state.webSocket) {
+    if (state.status !== 101) throw new RangeError("Responses with a WebSocket must have status code 101.");
+  } else if (!(state.status >= 200 && state.status <= 599)) {
     throw new RangeError("Responses may only be constructed with status codes in the range 200 to 599, inclusive.");
   }
   if (body === undefined || body === null) return state;
@@ -261,8 +264,13 @@ class Response extends Body {
   get url() { return stateOf(this).url ?? ""; }
   get redirected() { return stateOf(this).isRedirected === true; }
   get type() { return this.status === 0 ? "error" : "default"; }
-  get webSocket() { return null; }
-  clone() { return new Response(INTERNAL, cloneState(stateOf(this))); }
+  get webSocket() { return stateOf(this).webSocket ?? null; }
+
+  clone() {
+    if (this.webSocket) throw new TypeError("Cannot clone a response to a WebSocket handshake.");
+    return new Response(INTERNAL, cloneState(stateOf(this)));
+  }
+
   [inspect]() { return pick(this, "status statusText headers ok redirected url bodyUsed"); }
 }
 tag(Request, Response);

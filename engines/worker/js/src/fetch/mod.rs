@@ -19,7 +19,7 @@ use crate::runtime::{
 };
 
 /// The approximate size of the host's buffers for one outbound request.
-const FETCH_BYTES: usize = 16 << 10;
+pub(crate) const FETCH_BYTES: usize = 16 << 10;
 
 pub(crate) const EXTENSIONS: &[Extension] = &[
     Extension {
@@ -91,7 +91,7 @@ fn peek(value: Value<'_>) -> Result<Value<'_>> {
     fulfilled.and_then(Promise::result).unwrap_or(Ok(value))
 }
 
-fn join_headers(headers: &Headers) -> String {
+pub(crate) fn join_headers(headers: &Headers) -> String {
     let mut text = String::with_capacity(headers.iter().map(|(name, value)| name.len() + value.len() + 2).sum());
     let mut push = |bytes: &[u8], is_name: bool| {
         let start = text.len();
@@ -117,7 +117,7 @@ fn join_headers(headers: &Headers) -> String {
 }
 
 /// Splits header fields, without those that describe the framing.
-fn split_headers(text: Text, keeps_length: bool) -> Headers {
+pub(crate) fn split_headers(text: Text, keeps_length: bool) -> Headers {
     let text = Bytes::from(text.0);
     let mut parts = text.split(|&byte| byte == b'\n');
     let mut headers = Headers::new();
@@ -135,10 +135,16 @@ pub(crate) fn dispatch(function: &Function<'_>, id: u64, request: Request) -> Re
     function.call((id, request.method, request.url, join_headers(&request.headers), body))
 }
 
-fn respond(id: u64, status: u16, reason: Text, headers: Text, body: Value<'_>, is_encoded: bool) -> Result<()> {
+/// Takes a response's body from JavaScript, encoded as its header fields state.
+pub(crate) fn export_body(headers: Text, body: Value<'_>, is_encoded: bool) -> Result<(Headers, Body)> {
     let (body, actual) = body::export(body)?;
     let mut headers = split_headers(headers, matches!(body, Body::Empty));
     let body = coding::conform(body, actual, &mut headers, is_encoded);
+    Ok((headers, body))
+}
+
+fn respond(id: u64, status: u16, reason: Text, headers: Text, body: Value<'_>, is_encoded: bool) -> Result<()> {
+    let (headers, body) = export_body(headers, body, is_encoded)?;
     scope::respond(
         id,
         Ok(Response {
@@ -171,7 +177,7 @@ fn fetch<'js>(method: String, url: Text, headers: Text, body: Value<'js>, callba
 }
 
 /// A response as `[status, reason, headers, body]`.
-struct Fetched(Response);
+pub(crate) struct Fetched(pub(crate) Response);
 
 impl<'js> IntoJs<'js> for Fetched {
     fn into_js(self, ctx: &Ctx<'js>) -> Result<Value<'js>> {

@@ -44,6 +44,7 @@ function succeed(call, response) {
   try {
     const state = stateOf(response);
     if (state.status === 0) throw new TypeError("The handler returned Response.error().");
+    if (state.webSocket) return require("socket").respond(call.id, state);
     let body = state.source;
     if (typeof body === "string" && !state.isUsed && !state.stream) state.isUsed = true;
     else body = toNative(take(state));

@@ -168,7 +168,7 @@ impl EventLoop<'_> {
     fn turn(&self, id: u64, call: impl FnOnce() -> rquickjs::Result<()>) -> Outcome {
         let used = STATE.with_borrow_mut(|state| {
             state.current = id;
-            state.scopes.get(&id).map_or(Duration::ZERO, |scope| scope.cpu)
+            state.scopes.get(&id).map_or(Duration::ZERO, Scope::charged_cpu)
         });
         limits::schedule_collection(&self.ctx);
         limits::start_turn(self.cpu_limit.saturating_sub(used));

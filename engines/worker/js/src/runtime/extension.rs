@@ -74,7 +74,9 @@ fn register(native: &Object<'_>) -> Result<()> {
 fn all() -> impl Iterator<Item = &'static Extension> {
     [
         EXTENSIONS,
+        crate::cache::EXTENSIONS,
         crate::fetch::EXTENSIONS,
+        crate::socket::EXTENSIONS,
         crate::web::EXTENSIONS,
         crate::web::crypto::EXTENSIONS,
         crate::bindings::EXTENSIONS,

@@ -36,6 +36,8 @@ struct Queues {
 pub(super) struct Inbox {
     queues: Mutex<Queues>,
     changed: Condvar,
+    /// Becomes true when no further request can arrive.
+    pub(super) closed: tokio::sync::watch::Sender<bool>,
 }
 
 impl Inbox {
@@ -71,6 +73,7 @@ impl Inbox {
     /// Refuses further requests.
     pub(super) fn close(&self) {
         self.queues.lock().is_closed = true;
+        self.closed.send_replace(true);
         self.changed.notify_one();
     }
 

@@ -51,6 +51,7 @@ pub(crate) fn start(config: WorkerConfig) -> Result<LoadedWorker, LoadError> {
 }
 
 fn serve(mut config: WorkerConfig, inbox: &Arc<Inbox>, loaded: mpsc::Sender<Result<Vec<PathBuf>, LoadError>>) {
+    crate::socket::configure(&config);
     console::install(config.console.clone());
     STATE.with_borrow_mut(|state| state.inbox = inbox.clone());
     let sources = Rc::new(RefCell::new(Sources::new(&config.main, config.source.take())));

@@ -31,6 +31,7 @@
 //! They must not capture JavaScript values, which the collector cannot see, nor keep large buffers, which the memory
 //! limit cannot see: return [`Binary`]. QuickJS already has `DOMException`, `atob` and `btoa`.
 
+pub(crate) mod connection;
 mod console;
 mod convert;
 mod event_loop;

@@ -39,6 +39,8 @@ pub(super) struct Scope {
     pub(super) reply: Option<Reply>,
     pub(super) outbound: Arc<dyn Outbound>,
     pub(super) cpu: Duration,
+    /// Has a further reference for each open WebSocket. With one, the CPU limit applies to each turn.
+    pub(super) connections: Rc<()>,
     /// The number of pending `waitUntil` promises.
     pub(super) background: u32,
     /// Operations that will call JavaScript.
@@ -58,6 +60,7 @@ impl Scope {
             reply: Some(reply),
             outbound,
             cpu: Duration::ZERO,
+            connections: Rc::default(),
             background: 0,
             operations: BTreeSet::new(),
             streams: BTreeSet::new(),

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod cache;
 mod crypto;
 mod fetch;
 mod harness;
