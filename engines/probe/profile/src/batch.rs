@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CallTree, frame::ANONYMOUS};
+use crate::{CallTree, frame::ANONYMOUS, jit::RUNTIMES};
 
 const MAX_BROKEN_FILES: usize = 256;
 const MAX_HINTED_FILES: usize = 2;
@@ -27,9 +27,10 @@ pub struct Quality {
     pub lost: u64,
     /// The samples whose user stack is known to be either complete or broken.
     pub checked: u64,
-    /// The checked samples whose user stack does not reach the entry point of its thread.
+    /// The checked samples whose user stack does not reach the entry point of its thread, or has generated code and
+    /// no perf map to name it.
     pub broken: u64,
-    /// The broken samples by the file in which their stack ends.
+    /// The broken samples by the file in which their stack ends, or by runtime: `anonymous (Java)`.
     pub broken_in: BTreeMap<String, u64>,
     /// The samples whose user stack has no symbols because the process had exited or its memory map was unreadable.
     pub unresolved: u64,
@@ -59,15 +60,17 @@ impl Quality {
         let notable = files.iter().enumerate().take(MAX_HINTED_FILES);
         let notable =
             notable.filter(|(index, (_, count))| *index == 0 || percent(**count, self.broken) >= HINT_PERCENT);
-        let names = Vec::from_iter(notable.map(|(_, (file, _))| {
-            if *file == ANONYMOUS {
-                "generated code"
-            } else {
-                file.as_str()
+        let (mut hints, mut names) = (Vec::new(), Vec::new());
+        for (_, (file, _)) in notable {
+            match RUNTIMES.iter().find(|runtime| runtime.label == *file) {
+                Some(runtime) => hints.push(runtime.advice.to_owned()),
+                None if *file == ANONYMOUS => names.push("generated code"),
+                None => names.push(file),
             }
-        }))
-        .join(", ");
-        (!names.is_empty()).then(|| format!("callers are missing; build with frame pointers: {names}"))
+        }
+        let names = names.join(", ");
+        hints.extend((!names.is_empty()).then(|| format!("callers are missing; build with frame pointers: {names}")));
+        (!hints.is_empty()).then(|| hints.join(". "))
     }
 }
 

@@ -6,6 +6,7 @@
 mod batch;
 mod folded;
 mod frame;
+mod jit;
 mod profiler;
 mod symbols;
 mod tree;

@@ -19,7 +19,7 @@ use blazesym::{
 };
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use super::maps::Mapping;
+use super::{go::GoTable, maps::Mapping};
 use crate::frame;
 
 const MAX_FILES: usize = 256;
@@ -95,6 +95,7 @@ struct ElfFile {
     sources: Vec<(Source<'static>, RegularFile)>,
     /// blazesym caches by path, so each file has its own symbolizer, which is dropped with it.
     symbolizer: Symbolizer,
+    go: Option<GoTable>,
     names: HashMap<u64, Option<Rc<str>>>,
     used: Instant,
 }
@@ -109,6 +110,7 @@ impl ElfFile {
         };
         Some(Self {
             segments,
+            go: GoTable::open(&file.path()),
             sources: debug_file(&file, process)
                 .into_iter()
                 .chain([file])
@@ -122,14 +124,15 @@ impl ElfFile {
 
     fn resolve(&self, offset: u64) -> Option<Rc<str>> {
         let address = self.segments.file_offset_to_virt_offset(offset).ok()??;
-        self.sources.iter().find_map(|(source, _)| {
+        let symbol = self.sources.iter().find_map(|(source, _)| {
             let found = self.symbolizer.symbolize_single(source, Input::VirtOffset(address));
             // blazesym extends a symbol without a size to the next one, which would name the PLT `_init`.
             let symbol = found.ok()?.into_sym().filter(|s| s.size.is_some() || s.offset == 0)?;
             let unversioned = symbol.name.split('@').next().unwrap_or_default();
             // glibc's debug files list internal aliases, such as `__GI_read` for `read`.
             Some(frame::bounded(unversioned.trim_start_matches("__GI_")).into())
-        })
+        });
+        symbol.or_else(|| Some(self.go.as_ref()?.name(address)?.into()))
     }
 }
 

@@ -46,6 +46,13 @@ impl Mapping {
         special.unwrap_or(&name).to_owned()
     }
 
+    /// Returns whether the code is in anonymous memory, or in a memory file, which some JIT compilers map twice.
+    pub(super) fn is_generated(&self) -> bool {
+        let path = self.path.as_os_str().as_bytes();
+        let prefixes = ["[anon:", "/memfd:doublemapper", "/memfd:vmem", "/dev/zero"];
+        path.is_empty() || prefixes.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
+    }
+
     /// Returns whether the file is glibc, musl or their dynamic loader, which start threads and programs.
     pub(super) fn is_c_library(&self) -> bool {
         let name = self.path.file_name().unwrap_or_default().as_bytes();

@@ -1,6 +1,7 @@
 //! Turns sampled addresses into frames, and decides whether a user stack is complete.
 
 mod files;
+mod go;
 mod kernel;
 mod maps;
 mod perf_map;
@@ -26,7 +27,7 @@ const MAX_FRAMES: usize = 127;
 const TRUNCATED: &str = "[truncated]";
 
 /// The functions in which programs, threads and coroutines start, without leading underscores.
-const ENTRY_POINTS: [&str; 17] = [
+const ENTRY_POINTS: [&str; 22] = [
     "main",
     "start",
     "libc_start_main",
@@ -42,7 +43,12 @@ const ENTRY_POINTS: [&str; 17] = [
     "runtime.goexit",
     "runtime.goexit.abi0",
     "runtime.mcall",
+    "runtime.clone",
+    "runtime.clone.abi0",
+    "runtime.rt0_go",
+    "runtime.mstart",
     "runtime.mstart.abi0",
+    "runtime.morestack",
     "runtime.morestack.abi0",
 ];
 
@@ -51,7 +57,7 @@ const ENTRY_POINTS: [&str; 17] = [
 pub(crate) enum Unwind {
     /// It reaches the entry point of its thread.
     Complete,
-    /// It ends early, in the file with this placeholder frame.
+    /// It ends early, in the file with this placeholder frame, or lacks the functions of the runtime with this label.
     Broken(Rc<str>),
     /// It is too deep to record, or it has no symbols by which to recognise an entry point.
     Undecided,
@@ -97,8 +103,11 @@ impl Symbols {
         let stack: Vec<_> = call_sites(addresses)
             .map_while(|address| process.locate(address, &mut self.files, now))
             .collect();
-        let unwind = if stack.len() >= MAX_FRAMES {
-            frames.push(TRUNCATED.into());
+        let is_truncated = stack.len() >= MAX_FRAMES;
+        frames.extend(is_truncated.then(|| TRUNCATED.into()));
+        let unwind = if stack.iter().any(|location| location.lacks_perf_map) {
+            Unwind::Broken(process.runtime().label.into())
+        } else if is_truncated {
             Unwind::Undecided
         } else {
             classify(&stack, || process.has_c_library())
@@ -178,6 +187,7 @@ mod tests {
                 symbol: (!symbol.is_empty()).then(|| symbol.into()),
                 placeholder: file.into(),
                 is_in_c_library: file == "libc",
+                lacks_perf_map: false,
             }
         };
         classify(&Vec::from_iter(frames.split_whitespace().map(location)), || {

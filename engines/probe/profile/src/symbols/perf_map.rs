@@ -101,6 +101,10 @@ impl PerfMap {
         (address < *end).then(|| Rc::clone(name))
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.functions.is_empty()
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes
     }

@@ -371,3 +371,24 @@ fn shares_agree_with_perf() {
         "{ours} and {theirs:?}"
     );
 }
+
+#[test]
+fn node_without_a_perf_map_gets_a_hint() {
+    if !installed("node") {
+        return;
+    }
+    let script = "fs.writeSync(1, '.'); function spin(n) { let sum = 0; while (n--) sum += n % 7; return sum }
+        for (;;) globalThis.last = spin(1e6)";
+    let process = Process::start(Command::new("node").args(["-e", script]));
+    let Some(mut run) = Run::attach(process, FREQUENCY) else {
+        return;
+    };
+    run.wait_for("[anonymous]", 200);
+    let quality = run.profile.quality.as_ref().unwrap();
+    assert_eq!(quality.broken_in["anonymous (Node.js)"], run.count("[anonymous]"));
+    let hint = quality.hint().unwrap();
+    assert!(
+        hint.starts_with("JavaScript functions have no names; start node with --perf-basic-prof"),
+        "{hint}"
+    );
+}
