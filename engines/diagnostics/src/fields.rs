@@ -20,12 +20,17 @@ impl Entry {
             .with("severity", Keyword, "error, warning or lint")
             .with("code", Keyword, "the rule or error code")
             .with("message", Text, "the message")
-            .with("tool", Keyword, "ruff, cc, ld, rustc, tsc or task")
+            .with("tool", Keyword, "the linter, compiler or test runner, or task")
             .with("task", Keyword, "the build task")
             .with("fix", Keyword, "safe or unsafe")
             .with("stale", Bool, "whether the finding may be out of date")
             .with_values("severity", ["error", "warning", "lint"])
-            .with_values("tool", ["ruff", "cc", "ld", "rustc", "tsc", "task"])
+            .with_values(
+                "tool",
+                [
+                    "ruff", "cc", "ld", "rustc", "tsc", "esbuild", "eslint", "go", "pytest", "task",
+                ],
+            )
             .with_values("fix", ["safe", "unsafe"])
     }
 

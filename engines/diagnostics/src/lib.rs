@@ -7,6 +7,7 @@
 mod fields;
 mod model;
 mod parse;
+mod reports;
 mod source;
 mod store;
 

@@ -76,7 +76,7 @@ pub struct Fix {
 /// A finding of a linter or a compiler. Its texts are the tool's own, so escape them for a terminal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// `ruff`, `cc` (gcc or clang), `rustc`, `tsc`, `ld`, or `task` for a failure without a recognized message.
+    /// The program, such as `ruff`, `cc` (gcc or clang) or `pytest`, or `task` for a failure without a recognized message.
     pub tool: &'static str,
     /// The build task that printed it.
     pub task: Option<Arc<str>>,

@@ -5,7 +5,7 @@ use std::{path::Path, sync::LazyLock};
 use regex::{Captures, Regex};
 
 use crate::{
-    Diagnostic, Range, Severity,
+    Diagnostic, Range, Severity, reports,
     source::{ColumnUnit, Sources},
 };
 
@@ -25,6 +25,10 @@ const FORMATS: &[(&str, &str, &str)] = &[
     ("ruff", r"PYTHON: (?<code>[A-Z]+\d+|invalid-syntax):? (?:\[\*\] )?(?<message>.*)", " "),
     ("tsc", r"(?:(?<path>\S.*?)\((?<line>\d+),(?<column>\d+)\): )?LEVEL (?<code>TS\d+): (?<message>.*)", " "),
     ("tsc", r"(?<path>\S.*?)AT - LEVEL (?<code>TS\d+): (?<message>.*)", r"[ \d]|$"),
+    ("esbuild", r"[✘X▲] \[(?<level>ERROR|WARNING)\] (?<message>.*?)(?: \[(?<code>[a-z-]+)\])?(?:\n\n {4}(?<path>\S.*)AT:)?$", " |$"),
+    ("esbuild", r"(?<path>\S.*?)AT: (?<level>ERROR): (?<message>.*)", ">>>"),
+    ("eslint", r"(?<path>/.*?)AT: (?<message>.*) \[(?:Error|Warning)(?:/(?<code>\S+))?\]$", ">>>"),
+    ("go", r"(?:vet: )?(?<path>\S+\.go)AT: (?<message>.*)", "\t"),
     ("cc", r"(?:\S*[/-])?(?:g?cc|[gc]\+\+|cc1|cc1plus|clang|clang\+\+)(?:-[\d.]+)?: LEVEL: (?<message>.*)", ">>>"),
     ("ld", r"(?:LINKER: )?(?<path>\S[^:\n]*):(?:(?<line>\d+):?)?(?:\(\S+\):)? (?<message>(?:undefined reference to|multiple definition of) .*)", ">>>"),
     ("ld", r"LINKER: (?:LEVEL: )?(?<message>.*)", ">>>"),
@@ -86,6 +90,7 @@ impl TaskOutput<'_> {
         let text = patterns.escapes.replace_all(&text, "");
         let text = String::from_iter(text.lines().flat_map(|line| [line.trim_end(), "\n"])).replace('\r', "\n");
         let mut findings = self.scan(&text, patterns);
+        findings.extend(reports::scan(self, &text));
         let has_error = findings.iter().any(|found| found.severity == Severity::Error);
         if let Some(reason) = self.failure.filter(|_| !has_error) {
             let lines = text.lines().rev().filter(|line| !line.trim().is_empty());
@@ -131,22 +136,34 @@ impl TaskOutput<'_> {
                     {
                         diagnostic.severity = Severity::Warning;
                     }
+                    // Go's checkers give no level either.
+                    if tool == "go" && self.failure.is_none() {
+                        diagnostic.severity = Severity::Warning;
+                    }
                     diagnostic.notes = std::mem::take(&mut preamble);
                     let unit = |source: &str| match tool {
                         "cc" => ColumnUnit::from_caret(rest, source, number(&found, "column"), is_gcc),
-                        "tsc" => ColumnUnit::Utf16,
+                        "tsc" | "eslint" => ColumnUnit::Utf16,
+                        "esbuild" | "go" => ColumnUnit::Bytes,
                         _ => ColumnUnit::Chars,
                     };
                     if let Some(path) = group(&found, "path") {
                         sources.locate(&mut diagnostic, path, &unit);
                     }
-                    findings.push(diagnostic);
+                    // esbuild's JavaScript API logs its errors, and then throws an exception that lists some again.
+                    let is_same = |other: &Diagnostic| {
+                        (&other.path, other.range, other.tool) == (&diagnostic.path, diagnostic.range, tool)
+                    };
+                    let is_listed = tool == "esbuild" && line.contains(": ERROR: ");
+                    if !is_listed || !findings.iter().rev().take(MAX_NOTES).any(is_same) {
+                        findings.push(diagnostic);
+                    }
                     continuation = Some(more);
                 }
                 _ if continuation.is_some_and(|more| more.is_match(line)) => {
                     // Quoted source lines and bare underlines are left out, since a viewer shows the file itself.
                     let is_source = line.trim_start().starts_with(|c: char| c.is_ascii_digit());
-                    let label = line.trim_start_matches([' ', '|', '^', '-', '~', '=', '_', '>', '+', '.']);
+                    let label = line.trim_start_matches(|c| " \t|^-~=_>+.\u{2502}\u{2575}".contains(c));
                     notes.extend((!is_source && !label.is_empty()).then(|| shorten(label)));
                 }
                 _ => {
@@ -177,7 +194,7 @@ fn number(found: &Captures<'_>, name: &str) -> Option<u32> {
     group(found, name)?.parse().ok().filter(|number| *number > 0)
 }
 
-fn shorten(text: &str) -> String {
+pub(crate) fn shorten(text: &str) -> String {
     match text.char_indices().nth(MAX_MESSAGE_CHARS) {
         Some((end, _)) => format!("{}\u{2026}", &text[..end]),
         None => text.to_owned(),
@@ -190,12 +207,17 @@ fn convert(tool: &'static str, found: &Captures<'_>) -> Diagnostic {
         tool,
         range: number(found, "line").map(|line| Range {
             line,
-            column: number(found, "column"),
+            column: match tool {
+                // esbuild counts from 0.
+                "esbuild" => number(found, "column").unwrap_or(0).checked_add(1),
+                _ => number(found, "column"),
+            },
             end: None,
         }),
         cell: number(found, "cell"),
         severity: match group(found, "level") {
-            Some("warning") => Severity::Warning,
+            Some("warning" | "WARNING") => Severity::Warning,
+            _ if tool == "eslint" && code.is_some() => Severity::Lint,
             _ if tool == "ruff" && !matches!(code, Some("invalid-syntax" | "E902")) => Severity::Lint,
             _ => Severity::Error,
         },

@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    ffi::OsStr,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -13,6 +14,7 @@ use crate::Diagnostic;
 /// Columns in larger files stay as the compiler printed them.
 const MAX_SOURCE_BYTES: u64 = 10 << 20;
 const MAX_CACHED_FILES: usize = 16;
+const DEPENDENCY_DIRECTORIES: [&str; 4] = ["site-packages", "dist-packages", "vendor", "node_modules"];
 const GCC_TAB_WIDTH: usize = 8;
 
 #[derive(Debug, Clone, Copy)]
@@ -109,6 +111,14 @@ impl<'a> Sources<'a> {
         {
             range.column = range.column.map(|column| unit(line).to_chars(line, column));
         }
+    }
+
+    /// Returns whether a file exists in the project, outside the directories of its dependencies.
+    pub(crate) fn is_own(&self, name: &str) -> bool {
+        let path = self.resolve(name);
+        let is_dependency = |part: &OsStr| DEPENDENCY_DIRECTORIES.iter().any(|name| part == *name);
+        let relative = path.strip_prefix(self.root);
+        relative.is_ok_and(|relative| !relative.iter().any(is_dependency)) && path.is_file()
     }
 
     /// Tries each directory up to the root, since cargo prints paths relative to its workspace. Links and `..` are

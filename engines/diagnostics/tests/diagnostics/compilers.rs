@@ -8,7 +8,7 @@ use qd_test_support::{external_files, installed};
 
 use crate::{describe, parse};
 
-fn project(files: &[(&str, &[u8])]) -> tempfile::TempDir {
+pub(crate) fn project(files: &[(&str, &[u8])]) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     for (name, text) in files {
         let path = root.path().join(name);

@@ -4,6 +4,7 @@
 
 mod compilers;
 mod output;
+mod reports;
 mod store;
 
 use std::path::Path;
