@@ -37,7 +37,7 @@ export const cacheHeaders = () => each([
   { ...FRESH, Vary: "Accept", "X-Own": "1", "Proxy-Authenticate": "Basic" },
 ], (headers) => roundTrip(new Response("a", { headers }), { Accept: "a/b" }, { Accept: "c/d" }));
 
-export const cacheStatuses = () => each([200, 201, 204, 301, 302, 304, 307, 400, 404, 410, 500, 501, 503],
+export const cacheStatuses = () => each([200, 201, 300, 301, 302, 304, 307, 400, 404, 410, 500, 501, 503],
   (status) => roundTrip(new Response(null, { status, headers: FRESH })));
 
 export const cacheAuthorization = () => each(["max-age=3600", "public, max-age=3600", "s-maxage=3600"],

@@ -114,10 +114,18 @@ const cases = {
     seen.push(await attempt(() => socket.send("early"), () => socket.accept()));
     await new Promise((resolve) => (socket.onopen = resolve));
     seen.push(socket.readyState, socket.protocol, socket.url.endsWith("/protocol"));
-    socket.addEventListener("message", ({ data }) => seen.push(data));
+    socket.onmessage = ({ data, isTrusted, origin: from }) => seen.push(data, isTrusted, from);
+    socket.addEventListener("message", () => seen.push("listener"));
     socket.close(3001, "leaving");
     seen.push(describe(await next(socket, "close")), socket.readyState);
     return seen;
+  },
+  async aborted(origin) {
+    const controller = new AbortController();
+    const { webSocket: socket } = await fetch(`${origin}/echo`, { ...UPGRADE, signal: controller.signal });
+    socket.accept();
+    controller.abort();
+    return [describe(await next(socket, "close"))];
   },
   async notUpgraded(origin) {
     const socket = new WebSocket(`${origin.replace("http", "ws")}/refused`);

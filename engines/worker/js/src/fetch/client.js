@@ -29,7 +29,8 @@ async function fetch(input, init = undefined) {
     if (index < 0) {
       return new Response(INTERNAL, {
         status, statusText: reason, fields: received, isImmutable: true, url, isRedirected: redirects > 0,
-        source: hasBody ? body ?? "" : null, webSocket: connection && require("socket").fromConnection(connection),
+        source: hasBody ? body ?? "" : null,
+        webSocket: connection && require("socket").fromConnection(connection, signal),
       });
     }
 

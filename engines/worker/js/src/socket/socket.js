@@ -130,11 +130,7 @@ function sendClose(end, code, reason) {
   emit(end, { code, reason, wasClean: true });
 }
 
-function dispatch(socket, event) {
-  const handler = socket[`on${event.type}`];
-  if (typeof handler === "function") socket.addEventListener(event.type, handler, { once: true });
-  socket.dispatchEvent(event);
-}
+const dispatch = (socket, event) => socket.dispatchEvent(Object.defineProperty(event, "isTrusted", { value: true }));
 
 const dispatchError = (socket, error) =>
   dispatch(socket, new ErrorEvent("error", { message: `Uncaught ${error}`, error }));
@@ -143,7 +139,7 @@ function acceptWithEvents(socket, end) {
   listen(end, "accepted", sinkOf(end, {
     message(data) {
       if (typeof data !== "string" && end.binaryType === "blob") data = new Blob([data]);
-      dispatch(socket, new MessageEvent("message", { data }));
+      dispatch(socket, new MessageEvent("message", { data, origin: null }));
     },
     close: (code, reason, wasClean) => dispatch(socket, new CloseEvent("close", { code, reason, wasClean })),
     error: (error) => dispatchError(socket, error),
@@ -278,6 +274,18 @@ class WebSocket extends EventTarget {
   deserializeAttachment() { return this.#end.attachment ? structuredClone(this.#end.attachment[0]) : null; }
   [inspect]() { return { readyState: this.readyState, url: this.url, protocol: this.protocol }; }
 }
+for (const type of ["open", "message", "close", "error"]) {
+  const key = `on${type}`;
+  function callHandler(event) { endOf(this)[key]?.call(this, event); }
+  Object.defineProperty(WebSocket.prototype, key, {
+    get() { return endOf(this)[key] ?? null; },
+    set(handler) {
+      endOf(this)[key] = typeof handler === "function" ? handler : null;
+      this.addEventListener(type, callHandler);
+    },
+    configurable: true,
+  });
+}
 ["CONNECTING", "OPEN", "CLOSING", "CLOSED"].forEach((name, value) => {
   for (const object of [WebSocket, WebSocket.prototype]) {
     for (const key of [name, `READY_STATE_${name}`]) Object.defineProperty(object, key, { value, enumerable: true });
@@ -326,10 +334,10 @@ function checked(socket) {
   );
 }
 
-// Returns the socket of an outbound connection.
-function fromConnection(connection) {
-  const [end, remote] = createEnds();
-  require("wire").attach(remote, connection);
+// Returns the socket of an outbound connection, which `signal` can abort.
+function fromConnection(connection, signal) {
+  const [end, remote] = createEnds(), wire = require("wire").attach(remote, connection);
+  signal?.addEventListener("abort", () => wire.finish(DISCONNECTED), { once: true });
   return new WebSocket(INTERNAL, end);
 }
 

@@ -8,4 +8,5 @@ mod fetch;
 mod harness;
 mod html;
 mod runtime;
+mod socket;
 mod web;
