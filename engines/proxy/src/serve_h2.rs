@@ -19,7 +19,7 @@ use h2::{RecvStream, server::SendResponse};
 use http::Request;
 use parking_lot::Mutex;
 use qd_os::handover::IDLE_GRACE;
-use qd_proxy_wire::{Framing, body};
+use qd_proxy_wire::{Framing, HeadError, body};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -202,9 +202,11 @@ async fn serve_stream(cx: &ConnCx, scratch: &mut RequestScratch, stream: Stream)
         (false, Ok(Framing::Length(n))) => Framing::Length(n),
         (false, _) => Framing::Chunked,
     };
-    if let Err(e) = translated {
+    // Fields are counted as HTTP/1 would send them: with `Host`, and with all cookies in one.
+    let has_too_many = scratch.head.fields.len() > cx.slot.state.load().plan.bounds.head.fields;
+    let too_many = has_too_many.then_some(Fault::Head(HeadError::TooMany));
+    if let Some(fault) = translated.err().map(Fault::Translate).or(too_many) {
         let begun = Instant::now();
-        let fault = Fault::Translate(e);
         let kind = crate::answer::Kind::of(&scratch.head, true);
         crate::answer::fault(&mut Down::H2(&mut down), &fault, kind).await;
         crate::account::refused(cx, &fault, begun);

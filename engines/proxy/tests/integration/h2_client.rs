@@ -56,6 +56,33 @@ async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn too_many_headers_get_431() {
+    let origin = Origin::new();
+    let front = front_with(&origin, |plan| {
+        plan.clusters[0].protocol = UpstreamProtocol::Http1;
+        plan.listeners[0].bounds.head.fields = 3;
+    });
+    let mut client = connect(&front).await;
+    // The authority counts as one field, and so do all cookies together.
+    let at_limit = || {
+        let request = request("GET", "/").header("x-a", "1");
+        request.header("cookie", "a=1").header("cookie", "b=2")
+    };
+    let (answer, _) = ask(&mut client, at_limit().header("x-b", "2").body(()).unwrap(), true).await;
+    assert_eq!(answer.await.unwrap().unwrap().status(), 431);
+    assert!(!origin.was_asked());
+    let (answer, _) = ask(&mut client, at_limit().body(()).unwrap(), true).await;
+    let _upstream = aside(move || {
+        let mut upstream = origin.accept();
+        upstream.head();
+        upstream.send(OK);
+        upstream
+    })
+    .await;
+    assert_eq!(answer.await.unwrap().unwrap().status(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_becomes_one_of_http_1() {
     let origin = Origin::new();
     let front = h1_front(&origin);
