@@ -14,9 +14,9 @@ use bytes::BytesMut;
 use futures::{StreamExt, channel::oneshot, future::BoxFuture};
 use parking_lot::Mutex;
 use qd_proxy_wire::{
-    Authority, Decoder, Framing, KnownHeader, RequestHead, ResponseHead, Version, body, head::is_method, rules,
+    Authority, Decoder, Fields, Framing, KnownHeader, RequestHead, ResponseHead, Version, body, head::is_method, rules,
 };
-use qd_worker_model::{Body, NetworkError, Outbound, Request, Response, Upgrade};
+use qd_worker_model::{Body, Headers, NetworkError, Outbound, Request, Response, Upgrade};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Handle,
@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use super::{
-    Backend, MemoryIo, SubrequestEvent, Subrequests,
+    Backend, MemoryIo, SubrequestEvent, Subrequests, client,
     codec::{self, LIMITS, Parser, Serializer},
     websocket::{self, FrameReader, Offer},
 };
@@ -69,6 +69,16 @@ impl Caller {
             flow: sum.capture.as_ref().map(|capture| Arc::downgrade(&capture.flow)),
             faults: sum.deferred_faults.clone(),
         }
+    }
+
+    /// Returns a request's headers for the Worker, with the client's address and without forged ones.
+    pub(super) fn headers(caller: Option<&Caller>, fields: &Fields) -> Headers {
+        let mut headers = codec::to_headers(fields);
+        let state = caller.map(|caller| caller.slot.state.load());
+        let trusted = state.as_ref().map_or(&[][..], |state| &state.plan.trusted);
+        let peer = caller.and_then(|caller| caller.peer).map(|peer| peer.ip());
+        client::identify(&mut headers, fields, peer, trusted);
+        headers
     }
 }
 

@@ -87,7 +87,7 @@ impl WorkerIo {
         // The proxy has replaced this header, unless a trusted proxy in front of it sent one.
         let is_forwarded_tls = !backend.is_dev && head.fields.first(KnownHeader::XForwardedProto) == Some(b"https");
         let (url, origin_length) = url(head, is_forwarded_tls || caller.as_ref().is_some_and(|c| c.tls));
-        let mut headers = codec::to_headers(&head.fields);
+        let mut headers = Caller::headers(caller.as_ref(), &head.fields);
         let mut upgrade = None;
         if websocket::is_requested(head) {
             let (handshake, client) = Handshake::new(&backend);

@@ -110,6 +110,43 @@ fn a_worker_serves_requests_on_one_connection() {
 }
 
 #[test]
+fn only_a_trusted_proxy_can_describe_the_client() {
+    let project = Project::new(
+        "return new Response([...request.headers].filter(([name]) => !/^(host|via|x-forw)/.test(name)).join(' '));",
+    );
+    let seen = |trusted: &str, forwarded_for: &str| {
+        let config = format!(
+            "listeners: [{{name: in, address: '127.0.0.1:0', backend: w, trustForwardedFrom: [{trusted}]}}]\n\
+             workers: [{{name: w, main: w.js}}]"
+        );
+        let front = start(&project.read(&config).unwrap());
+        let mut client = front.connect();
+        client.send(format!(
+            "GET / HTTP/1.1\r\nHost: h\r\nX-Forwarded-For: {forwarded_for}\r\nCF-Connecting-IP: 192.0.2.9\r\n\
+             cf-connecting-ipv6: ::9\r\nCF-IPCountry: SE\r\nCf-Access-Authenticated-User-Email: a\r\n\
+             MF-Original-URL: b\r\nX-Real-IP: c\r\nTrue-Client-IP: d\r\n\
+             CF-Access-Client-Id: e\r\nConnection: cf-connecting-ip\r\n\r\n"
+        ));
+        client.message().1
+    };
+    assert_eq!(
+        seen("", "192.0.2.1"),
+        "cf-access-client-id,e cf-connecting-ip,127.0.0.1"
+    );
+    for (forwarded_for, client) in [
+        ("192.0.2.9, 192.0.2.1, 10.0.0.1", "192.0.2.1"),
+        ("[2001:db8::1]:443", "2001:db8::1"),
+        ("192.0.2.9, unknown, 10.0.0.1", "10.0.0.1"),
+    ] {
+        let expected = format!(
+            "cf-access-authenticated-user-email,a cf-access-client-id,e cf-connecting-ip,{client} cf-ipcountry,SE \
+             true-client-ip,d x-real-ip,c"
+        );
+        assert_eq!(seen("127.0.0.0/8, 10.0.0.0/8", forwarded_for), expected);
+    }
+}
+
+#[test]
 fn responses_without_a_body_and_unread_requests_keep_the_connection() {
     let project =
         Project::new("return path == '/' ? new Response('hello') : new Response(null, {status: +path.slice(1)});");
@@ -368,7 +405,7 @@ fn https_is_verified() {
 }
 
 #[test]
-fn the_dev_plan_adds_no_headers_and_waits_for_a_fix() {
+fn the_dev_plan_adds_only_the_client_address_and_waits_for_a_fix() {
     let project = Project::new("syntax error");
     let options = [("worker", "w.js"), ("listen", "0"), ("var.A", "b")].map(|(k, v)| (k.to_owned(), v.to_owned()));
     let front = start(&workers::dev_plan(&options.into(), project.0.path()).unwrap());
@@ -380,7 +417,10 @@ fn the_dev_plan_adds_no_headers_and_waits_for_a_fix() {
     eventually("the fix is loaded", || status(&get(&front, "/").0) == 200);
     let mut client = front.connect();
     client.send("GET / HTTP/1.1\r\nHost: h\r\nX-Forwarded-Proto: https\r\n\r\n");
-    assert_eq!(client.message().1, "b http://h/ host,h x-forwarded-proto,https");
+    assert_eq!(
+        client.message().1,
+        "b http://h/ cf-connecting-ip,127.0.0.1 host,h x-forwarded-proto,https"
+    );
 }
 
 #[test]
