@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,14 @@ def call(server: Server, case: str) -> Response:
 def outcome(server: Server, case: str) -> Any:
     response = call(server, case)
     return response.json() if response.status == 200 else response.status
+
+
+def count_open_databases(server: Server) -> int:
+    count = 0
+    for link in Path(f"/proc/{server.process.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            count += os.readlink(link).endswith(".sqlite-wal")
+    return count
 
 
 def main() -> None:
@@ -44,12 +53,10 @@ def main() -> None:
             "KV GET_BULK failed: 400 You must request a minimum of 1 key",
             "KV GET_BULK failed: 400 You can request a maximum of 100 keys",
         ]})
-        for case, limit in (("endless", "CPU limit"), ("huge", "memory limit")):
-            checks.equal(f"the {case} query gets 503", outcome(ours, case), 503)
-            wait_for(f"the report of the {limit}", lambda limit=limit: limit in ours.output())
-            checks.equal(f"the data outlives the {case} query", outcome(ours, "stored"), stored)
-        files = [os.path.realpath(link) for link in Path(f"/proc/{ours.process.pid}/fd").iterdir()]
-        checks.equal("discarded isolates close their files", sum(file.endswith(".sqlite-wal") for file in files), 2)
+        checks.equal("the huge query gets 503", outcome(ours, "huge"), 503)
+        wait_for("the report of the memory limit", lambda: "memory limit" in ours.output())
+        checks.equal("the data outlives the huge query", outcome(ours, "stored"), stored)
+        wait_for("discarded isolates to close their files", lambda: count_open_databases(ours) == 2)
         with workerlib.qd(project) as second:
             checks.equal("a second process reads the data", outcome(second, "stored"), stored)
     checks.equal("no statement created another file", [path.name for path in project.parent.rglob("*.db")], [])

@@ -170,7 +170,8 @@ def main() -> None:
     os.environ["TZ"] = "UTC"
     with ours, workerlib.workerd(workerlib.bundle(project / "index.js")) as peer:
         for name in peer.send(Request("/")).json():
-            compare(ours, peer, (name, 200, Request(f"/{name}")))
+            # Like wrangler, and unlike plain workerd, qd does not send gzip to a client that refuses it.
+            compare(ours, peer, (name, 200, Request(f"/{name}", headers={"Accept-Encoding": "gzip"})))
         fixed = Request("/bodyFixedLength")
         checks.equal("a fixed Content-Length", ours.send(fixed).header("content-length"), peer.send(fixed).header("content-length"))
     checks.finish("worker peers")

@@ -5,10 +5,10 @@
 //!
 //! A request that exceeds a limit gets [`qd_worker_model::HandlerError::CpuLimit`] or `MemoryLimit`, and the isolate
 //! is replaced from the sources that were read at first. Requests that the old isolate had already started fail with
-//! `Unavailable`; those that were still queued run in the new one. QuickJS checks the CPU limit once in 10,000 calls or
-//! branches, so a loop of slow built-in functions that allocate nothing, such as `indexOf`, is stopped late.
+//! `Unavailable`; those that were still queued run in the new one. The CPU limit is checked every 10 ms, at the next
+//! call or branch, so only a single slow call of a built-in function can run far past it.
 //!
-//! Local time is UTC. `toLocaleString` and `localeCompare` implement en-US with a few options, and throw for the rest.
+//! Local time is UTC. `Intl` and the locale methods implement en-US, and throw for what they lack.
 //!
 //! Timers and outbound requests end with their request, or at most 30 s after its response with `waitUntil`.
 
@@ -19,7 +19,7 @@ mod runtime;
 mod socket;
 mod web;
 
-use std::{fmt, path::PathBuf, sync::Arc};
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 pub use bindings::Binding;
 use qd_worker_model::{Console, Handler, Limits};
@@ -37,6 +37,8 @@ pub struct WorkerConfig {
     pub bindings: Vec<(String, Binding)>,
     /// The CPU and memory limits.
     pub limits: Limits,
+    /// The time after which a D1 query fails, including its wait for earlier ones (default: 30 s, as on Cloudflare).
+    pub query_timeout: Duration,
     /// The receiver of console output, exceptions and exceeded limits. A [`LoadError`] is returned, not logged.
     pub console: Console,
     /// wrangler's `compatibility_flags`, such as `nodejs_compat`.
@@ -53,6 +55,7 @@ impl WorkerConfig {
             source: None,
             bindings: Vec::new(),
             limits: Limits::default(),
+            query_timeout: Duration::from_secs(30),
             console,
             compatibility_flags: Vec::new(),
             compatibility_date: None,

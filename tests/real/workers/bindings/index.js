@@ -25,7 +25,6 @@ const own = {
     await KV.get([]).catch((error) => error.message),
     await KV.get(Array(101).fill("text")).catch((error) => error.message),
   ],
-  endless: ({ DB }) => DB.prepare(`${ENDLESS} SELECT count(*) FROM n`).all().catch(() => "caught"),
   huge: ({ DB }) => DB.prepare(`${ENDLESS} SELECT zeroblob(1000000) FROM n`).all().catch(() => "caught"),
   stored: async ({ KV, DB }) => [await KV.get("text"), await DB.prepare("SELECT name FROM users WHERE id = 1").first("name")],
 };

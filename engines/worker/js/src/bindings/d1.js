@@ -13,13 +13,21 @@ function toParameter(value) {
   throw failure("D1_TYPE_ERROR", `Type '${typeof value}' not supported for value '${String(value)}'`);
 }
 
-// Returns the result of a native call, which is a string if the SQL failed.
-function unwrap(code, outcome) {
-  if (typeof outcome === "string") throw failure(code, outcome);
-  return outcome;
+// Resolves to the results of a native call. Its callback receives a string if the SQL failed.
+function perform(code, call, input) {
+  return new Promise((resolve, reject) => {
+    // The stack is taken now, while it still has the Worker's line.
+    const origin = new Error();
+    call(input, (isOk, outcome) => {
+      if (isOk && typeof outcome !== "string") return resolve(outcome);
+      const error = failure(code, isOk ? outcome : outcome.message);
+      if (typeof origin.stack === "string") error.stack = origin.stack.replace("Error", () => `${error}`);
+      reject(error);
+    });
+  });
 }
 
-const execute = (store, statements) => unwrap("D1_ERROR", store.batch(statements.map((s) => [s.statement, s.params])));
+const execute = (store, statements) => perform("D1_ERROR", store.batch, statements.map((s) => [s.statement, s.params]));
 const toObject = (columns, row) => Object.fromEntries(row.map((cell, index) => [columns[index], cell]));
 
 function toResult([columns, rows, [duration, changes, last_row_id, changed_db, size_after]]) {
@@ -43,7 +51,7 @@ class D1PreparedStatement {
   }
 
   async first(column) {
-    const [[columns, [row]]] = execute(this.#store, [this]);
+    const [[columns, [row]]] = await execute(this.#store, [this]);
     if (!row) return null;
     if (column === undefined) return toObject(columns, row);
     const index = columns.lastIndexOf(`${column}`);
@@ -52,7 +60,7 @@ class D1PreparedStatement {
   }
 
   async all() {
-    return toResult(execute(this.#store, [this])[0]);
+    return toResult((await execute(this.#store, [this]))[0]);
   }
 
   run() {
@@ -60,7 +68,7 @@ class D1PreparedStatement {
   }
 
   async raw(options) {
-    const [[columns, rows]] = execute(this.#store, [this]);
+    const [[columns, rows]] = await execute(this.#store, [this]);
     return options?.columnNames ? [columns, ...rows] : rows;
   }
 }
@@ -83,7 +91,7 @@ class D1DatabaseSession {
     if (!statements.every((statement) => statement instanceof D1PreparedStatement)) {
       throw failure("D1_TYPE_ERROR", "batch() expects the results of prepare() or bind()");
     }
-    return execute(this.#store, statements).map(toResult);
+    return (await execute(this.#store, statements)).map(toResult);
   }
 
   getBookmark() {
@@ -107,8 +115,8 @@ class D1Database {
   }
 
   async exec(sql) {
-    const [count, duration] = unwrap("D1_EXEC_ERROR", this.#store.exec(sql));
-    return { count, duration };
+    const results = await perform("D1_EXEC_ERROR", this.#store.exec, sql);
+    return { count: results.length, duration: results.reduce((sum, [, , [duration]]) => sum + duration, 0) };
   }
 
   withSession(constraint) {

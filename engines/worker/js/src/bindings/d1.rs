@@ -1,18 +1,19 @@
 //! The native functions of a D1 database.
 
-use std::rc::Rc;
+use std::rc::Weak;
 
-use qd_worker_storage::{Database, Query, QueryResult, Value as SqlValue};
-use rquickjs::{Array, Ctx, FromJs, IntoJs, Object, Result, Value, convert::List, function::Func};
+use qd_worker_model::NetworkError;
+use qd_worker_storage::{Query, QueryResult, Value as SqlValue};
+use rquickjs::{Array, Ctx, Exception, FromJs, Function, IntoJs, Object, Result, Value, convert::List, function::Func};
 
-use super::{StorageResult, Store};
-use crate::runtime::{Binary, Reservation, Text, is_over_limit};
+use super::queue::{Outcome, QueryQueue, Work};
+use crate::runtime::{Binary, Reservation, Text, is_over_limit, scope};
 
-/// Returns the object that `d1.js` calls. Its functions return the message of an error instead of throwing it.
-pub(super) fn natives<'js>(ctx: &Ctx<'js>, store: Rc<Store<Database>>) -> Result<Object<'js>> {
+/// Returns the object that `d1.js` calls. Its functions pass the results, or the message of an error, to a callback.
+pub(super) fn natives<'js>(ctx: &Ctx<'js>, queue: Weak<QueryQueue>) -> Result<Object<'js>> {
     let natives = Object::new(ctx.clone())?;
-    let shared = Rc::clone(&store);
-    let batch = move |ctx: Ctx<'js>, statements: Array<'js>| {
+    let shared = Weak::clone(&queue);
+    let batch = move |ctx: Ctx<'js>, statements: Array<'js>, callback: Function<'js>| {
         let (mut queries, mut reservations) = (Vec::new(), Vec::new());
         for statement in statements.iter() {
             let List((Text(sql), values)): List<(Text, Array<'js>)> = statement?;
@@ -25,42 +26,50 @@ pub(super) fn natives<'js>(ctx: &Ctx<'js>, store: Rc<Store<Database>>) -> Result
                 params.push(param);
             }
             if is_over_limit() {
-                return qd_worker_storage::Error::OverBudget.to_string().into_js(&ctx);
+                return Err(Exception::throw_internal(&ctx, "interrupted"));
             }
             queries.push(Query { sql, params });
         }
-        let results = shared.with(|database| database.batch(&queries, is_over_budget));
-        outcome(
-            &ctx,
-            results.map(|results| Vec::from_iter(results.into_iter().map(convert))),
-        )
+        let work: Work = Box::new(move |database, budget| {
+            let _memory = reservations;
+            database.batch(&queries, budget)
+        });
+        submit(&shared, work, callback)
     };
     natives.set("batch", Func::from(batch))?;
-    let exec = move |ctx: Ctx<'js>, sql: Text| {
-        let summary = |results: Vec<QueryResult>| {
-            List((
-                results.len(),
-                results.iter().map(|result| result.meta.duration).sum::<f64>(),
-            ))
-        };
-        outcome(
-            &ctx,
-            store
-                .with(|database| database.exec(&sql.0, is_over_budget))
-                .map(summary),
-        )
+    let exec = move |Text(sql): Text, callback: Function<'js>| {
+        let memory = Reservation::new(sql.len());
+        let work: Work = Box::new(move |database, budget| {
+            let _memory = memory;
+            database.exec(&sql, budget)
+        });
+        submit(&queue, work, callback)
     };
     natives.set("exec", Func::from(exec))?;
     Ok(natives)
 }
 
-fn is_over_budget(bytes: usize) -> bool {
-    let _reservation = Reservation::new(bytes);
-    is_over_limit()
+fn submit(queue: &Weak<QueryQueue>, work: Work, callback: Function<'_>) -> Result<()> {
+    let ctx = callback.ctx().clone();
+    // This fails outside a request, where nothing would receive the results.
+    scope::outbound(&ctx)?;
+    let queue = queue.upgrade().filter(|_| !is_over_limit());
+    let queue = queue.ok_or_else(|| Exception::throw_internal(&ctx, "interrupted"))?;
+    let failure = |error| Exception::throw_message(&ctx, &format!("cannot start the database's thread: {error}"));
+    let outcome = queue.submit(work).map_err(failure)?;
+    let stopped = |_| NetworkError("the database's thread stopped".into());
+    scope::spawn(callback, async move { outcome.await.map_err(stopped) }).map(drop)
 }
 
-fn outcome<'js>(ctx: &Ctx<'js>, result: StorageResult<impl IntoJs<'js>>) -> Result<Value<'js>> {
-    result.map_or_else(|error| error.to_string().into_js(ctx), |value| value.into_js(ctx))
+impl<'js> IntoJs<'js> for Outcome {
+    fn into_js(self, ctx: &Ctx<'js>) -> Result<Value<'js>> {
+        // The database's thread cannot record an overrun of the memory limit, and a new reservation does.
+        drop((Reservation::new(0), self.memory));
+        match self.results {
+            Ok(results) => Vec::from_iter(results.into_iter().map(convert)).into_js(ctx),
+            Err(message) => message.into_js(ctx),
+        }
+    }
 }
 
 /// Returns a parameter and the size of its data. As in D1, every number is bound as a `REAL`.

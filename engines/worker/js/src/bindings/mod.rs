@@ -1,9 +1,10 @@
 //! The properties of `env`: variables, KV namespaces and D1 databases.
 //!
-//! Storage calls run on the isolate's thread, so their CPU time counts towards the request's limit.
+//! Their time is waiting, not CPU time. KV calls are short and run on the isolate's thread. Each database has its own.
 
 mod d1;
 mod kv;
+mod queue;
 
 use std::{
     any::Any,
@@ -12,10 +13,14 @@ use std::{
     rc::{Rc, Weak},
 };
 
-use qd_worker_storage::{Database, KvNamespace};
+use qd_worker_storage::KvNamespace;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result};
 
-use crate::runtime::{Extension, require};
+use self::queue::QueryQueue;
+use crate::{
+    WorkerConfig,
+    runtime::{Extension, require, uncharged},
+};
 
 /// A property of `env`.
 #[derive(Clone, PartialEq, Eq)]
@@ -62,7 +67,7 @@ thread_local! {
 }
 
 /// Creates the `env` of an isolate, and closes the connections of the thread's previous one.
-pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, bindings: &[(String, Binding)]) -> Result<Object<'js>> {
+pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, config: &WorkerConfig) -> Result<Object<'js>> {
     CONNECTIONS.take();
     let env = Object::new(ctx.clone())?;
     let wrap = |extension, store: Object<'js>| {
@@ -70,16 +75,26 @@ pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, bindings: &[(String, Binding)]) ->
             .get::<_, Function<'js>>("create")?
             .call((store,))
     };
-    for (name, binding) in bindings {
+    for (name, binding) in &config.bindings {
         let value = match binding {
             Binding::Text(text) => text.as_str().into_js(ctx)?,
             Binding::Json(json) => ctx.json_parse(json.to_string())?,
             Binding::Kv { dir, id } => wrap("kv", kv::natives(ctx, Store::new(dir, id, KvNamespace::open))?)?,
-            Binding::D1 { dir, id } => wrap("d1", d1::natives(ctx, Store::new(dir, id, Database::open))?)?,
+            Binding::D1 { dir, id } => {
+                let queue = QueryQueue::new(dir.clone(), id.clone(), config.query_timeout);
+                wrap("d1", d1::natives(ctx, owned_by_thread(queue))?)?
+            }
         };
         env.set(name.as_str(), value)?;
     }
     Ok(env)
+}
+
+fn owned_by_thread<T: 'static>(connection: T) -> Weak<T> {
+    let connection = Rc::new(connection);
+    let weak = Rc::downgrade(&connection);
+    CONNECTIONS.with_borrow_mut(|connections| connections.push(connection));
+    weak
 }
 
 type StorageResult<T> = std::result::Result<T, qd_worker_storage::Error>;
@@ -94,22 +109,21 @@ struct Store<T> {
 
 impl<T: 'static> Store<T> {
     fn new(dir: &Path, id: &str, open: fn(&Path, &str) -> StorageResult<T>) -> Rc<Self> {
-        let slot = Rc::new(Cell::new(None));
-        let connection = Rc::downgrade(&slot);
-        CONNECTIONS.with_borrow_mut(|connections| connections.push(slot));
         Rc::new(Store {
             dir: dir.to_owned(),
             id: id.to_owned(),
             open,
-            connection,
+            connection: owned_by_thread(Cell::new(None)),
         })
     }
 
     fn with<R>(&self, operation: impl FnOnce(&mut T) -> StorageResult<R>) -> StorageResult<R> {
         let slot = self.connection.upgrade().unwrap_or_default();
-        let mut connection = slot.take().map_or_else(|| (self.open)(&self.dir, &self.id), Ok)?;
-        let result = operation(&mut connection);
-        slot.set(Some(connection));
-        result
+        uncharged(|| {
+            let mut connection = slot.take().map_or_else(|| (self.open)(&self.dir, &self.id), Ok)?;
+            let result = operation(&mut connection);
+            slot.set(Some(connection));
+            result
+        })
     }
 }

@@ -14,6 +14,7 @@ const originOf = (url) => /^[^/]*\/\/[^/]*/.exec(url)?.[0];
 async function fetch(input, init = undefined) {
   const request = messages.requestState(input, init), { signal } = request;
   let { method, url, fields } = request, source = messages.take(request);
+  if (request.cache) fields = require("negotiation").bypassCaches(fields);
   for (let redirects = 0; ; redirects++) {
     url = url.split("#", 1)[0];
     if (!url.startsWith("http://") && !url.startsWith("https://")) throw new TypeError(`Fetch API cannot load: ${url}`);

@@ -47,6 +47,26 @@ impl Coding {
     }
 }
 
+/// Removes the codings that cannot be decoded from the `Accept-Encoding` of an outbound request.
+///
+/// A Worker often passes on a browser's header, which offers zstd. On Cloudflare it would see only `br` and `gzip`.
+pub(super) fn restrict_accepted(headers: &mut Headers) {
+    let is_decoded = |item: &&[u8]| {
+        let name = item.split(|&byte| byte == b';').next().unwrap_or_default().trim_ascii();
+        let mut names = ["br", "gzip", "identity"].iter();
+        names.any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+    };
+    for (_, value) in headers.iter_mut().filter(|(name, _)| name == "accept-encoding") {
+        let items = value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii);
+        let kept = Vec::from_iter(items.filter(is_decoded)).join(&b", "[..]);
+        *value = if kept.is_empty() {
+            "identity".into()
+        } else {
+            kept.into()
+        };
+    }
+}
+
 /// Converts a body from its `actual` coding to the one in `headers`, unless the Worker has encoded it itself.
 pub(super) fn conform(body: Body, actual: Option<Coding>, headers: &mut Headers, is_encoded: bool) -> Body {
     let declared = Coding::from_headers(headers);

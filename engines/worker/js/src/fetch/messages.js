@@ -120,7 +120,7 @@ class Body {
   async arrayBuffer() { return (await readBytes(this.#state)).buffer; }
   async text() { return decode(await readBytes(this.#state)); }
   async json() { return JSON.parse(decode(await readBytes(this.#state))); }
-  async blob() { return new Blob([await readBytes(this.#state)], { type: this.headers.get("content-type") ?? "" }); }
+  async blob() { return require("blob").bodyBlob(await readBytes(this.#state), this.headers.get("content-type")); }
 
   async formData() {
     const type = this.headers.get("content-type");
@@ -139,14 +139,14 @@ function requestState(input, init) {
   const state = { method: "GET", url: "", fields: "", source: null, redirect: "follow" };
   const old = input instanceof Request ? stateOf(input) : null;
   if (old) {
-    Object.assign(state, pick(old, "method url redirect signal cf id"), { fields: copyFields(old) });
+    Object.assign(state, pick(old, "method url redirect signal cf cache id"), { fields: copyFields(old) });
   } else if (!(state.url = native.resolveUrl(input, null))) {
     throw new TypeError(`Invalid URL: ${input}`);
   }
   let body;
   if (init instanceof Request && hasState(init)) {
     const other = stateOf(init);
-    Object.assign(state, pick(other, "method redirect signal cf id"), { fields: copyFields(other) });
+    Object.assign(state, pick(other, "method redirect signal cf cache id"), { fields: copyFields(other) });
     body = init.body;
   } else if (init !== undefined && init !== null) {
     if (typeof init !== "object") throw new TypeError("The options of a Request must be an object.");
@@ -156,6 +156,7 @@ function requestState(input, init) {
     if (redirect !== undefined) state.redirect = `${redirect}`;
     if (signal !== undefined) [state.signal, state.id] = [signal ?? undefined, undefined];
     if (cf !== undefined) state.cf = cf;
+    if (init.cache !== undefined || init.integrity) require("negotiation").readRareOptions(init, state);
     if (state.redirect !== "follow" && state.redirect !== "manual") {
       throw new TypeError('Invalid redirect value, must be one of "follow" or "manual".');
     }
@@ -185,7 +186,8 @@ class Request extends Body {
   get method() { return stateOf(this).method; }
   get url() { return stateOf(this).url; }
   get redirect() { return stateOf(this).redirect; }
-  get cf() { return stateOf(this).cf ??= stateOf(this).id && {}; }
+  get cf() { return stateOf(this).cf ?? (stateOf(this).id && require("negotiation").missingCf()); }
+  get cache() { return stateOf(this).cache; }
   get integrity() { return ""; }
   get keepalive() { return false; }
   get signal() { return stateOf(this).signal ??= require("server").signalOf(stateOf(this).id); }

@@ -162,6 +162,7 @@ fn fetch<'js>(method: String, url: Text, headers: Text, body: Value<'js>, callba
     let memory = Reservation::new(FETCH_BYTES + url.0.len() + headers.0.len());
     let mut headers = split_headers(headers, false);
     headers.retain(|(name, _)| name != "host");
+    coding::restrict_accepted(&mut headers);
     let (body, actual) = body::export(body)?;
     let body = coding::conform(body, actual, &mut headers, true);
     let response = outbound.fetch(Request {

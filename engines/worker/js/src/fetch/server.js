@@ -48,7 +48,11 @@ function succeed(call, response) {
     let body = state.source;
     if (typeof body === "string" && !state.isUsed && !state.stream) state.isUsed = true;
     else body = toNative(take(state));
-    respond(call.id, state.status, state.statusText ?? "", toText(state.fields), body, state.isEncoded === true);
+    let fields = toText(state.fields);
+    if (!state.isEncoded && fields.includes("content-encoding")) {
+      fields = toText(require("negotiation").negotiate(call.fields, fields));
+    }
+    respond(call.id, state.status, state.statusText ?? "", fields, body, state.isEncoded === true);
   } catch (error) {
     fail(call, error);
   }

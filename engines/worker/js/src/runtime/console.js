@@ -3,7 +3,7 @@ const { inspect } = require("core");
 const MAX_DEPTH = 4, MAX_ITEMS = 100, LINE_WIDTH = 72;
 // These stay undefined, so that feature detection works. Errors about them get an explanation.
 const UNSUPPORTED =
-  /^(WebAssembly|HTMLRewriter|Intl|URLPattern|EventSource|Buffer|process) is not defined$/;
+  /^(WebAssembly|HTMLRewriter|URLPattern|EventSource|Buffer|process) is not defined$/;
 
 const quote = (text) => `'${JSON.stringify(text).slice(1, -1).replaceAll('\\"', '"').replaceAll("'", "\\'")}'`;
 

@@ -42,7 +42,8 @@ function defineGlobals(extension, names) {
 
 // Workers expect `stack` to start with the message, as in V8.
 const withMessage = (error, frames) =>
-  frames?.startsWith?.("    at ") ? `${Error.prototype.toString.call(error)}\n${frames.trimEnd()}` : frames;
+  (frames === "" || frames?.startsWith?.("    at ")
+    ? `${Error.prototype.toString.call(error)}\n${frames}`.trimEnd() : frames);
 const stack = Object.getOwnPropertyDescriptor(Error.prototype, "stack");
 defineProperty(Error.prototype, "stack", { get() { return withMessage(this, stack.get.call(this)); } });
 const capture = Error.captureStackTrace;
@@ -66,11 +67,12 @@ String.prototype.localeCompare = function (other, locales, options) {
   return (locale ??= require("locale")).compare(this, other, locales, options);
 };
 
+require("v8");
 globalThis.self = globalThis;
 // QuickJS counts from the start of the machine instead of the Unix epoch.
 globalThis.performance = { now: performance.now, timeOrigin: Date.now() - performance.now() };
 // Libraries select their Workers code by this value.
-const navigator = { userAgent: "Cloudflare-Workers" };
+const navigator = { userAgent: "Cloudflare-Workers", language: "en", hardwareConcurrency: 1, platform: "" };
 
 return {
   HostDate: Date, concat, decode, defineGlobals, encode, inspect: Symbol("inspect"), markHandled, navigator, report,

@@ -55,7 +55,9 @@ pub(super) fn thrown<'js>(ctx: &Ctx<'js>, error: Error) -> Value<'js> {
 }
 
 fn report<'js>(ctx: &Ctx<'js>, prefix: &str, value: Value<'js>) {
-    if !limits::is_over_limit() {
+    if limits::is_over_limit() {
+        super::overrun::record(ctx, &value);
+    } else {
         console::log(
             LogLevel::Error,
             LogKind::Exception,
@@ -195,7 +197,9 @@ impl EventLoop<'_> {
                 return None;
             }
             state.last_id += 1;
-            state.scopes.insert(state.last_id, Scope::new(reply, outbound));
+            let mut scope = Scope::new(reply, outbound);
+            scope.label = super::overrun::label(&request);
+            state.scopes.insert(state.last_id, scope);
             Some(state.last_id)
         });
         id.map_or(Ok(()), |id| {

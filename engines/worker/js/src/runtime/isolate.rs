@@ -21,6 +21,7 @@ use super::{
     limits::{self, Heap},
     modules::{ModuleLoader, Sources},
     scope::{self, STATE},
+    watchdog::Watchdog,
 };
 use crate::{LoadError, LoadedWorker, WorkerConfig};
 
@@ -63,7 +64,7 @@ fn serve(mut config: WorkerConfig, inbox: &Arc<Inbox>, loaded: mpsc::Sender<Resu
                 let _ = loaded.send(Ok(sources.borrow_mut().finish_loading()));
             }
             if let Err(overrun) = event_loop.run() {
-                let message = format!("{}; the isolate restarts", overrun_message(overrun, config.limits));
+                let message = restart_message(overrun, config.limits);
                 console::log(LogLevel::Error, LogKind::Limit, message);
                 STATE.with_borrow_mut(|state| state.settle(state.current, Err(overrun)));
             }
@@ -96,6 +97,14 @@ fn overrun_message(overrun: HandlerError, limits: Limits) -> String {
     }
 }
 
+fn restart_message(overrun: HandlerError, limits: Limits) -> String {
+    let label = STATE.with_borrow(|state| state.scopes.get(&state.current).map(|scope| scope.label.clone()));
+    let place = label.filter(|label| !label.is_empty());
+    let place = place.map(|label| format!(" in {label}")).unwrap_or_default();
+    let (limit, frames) = (overrun_message(overrun, limits), super::overrun::take_frames());
+    format!("{limit}{place}; the isolate restarts{frames}")
+}
+
 /// Runs `work` in a new isolate and destroys it. An error is a message, possibly followed by a stack.
 #[allow(unsafe_code)]
 fn with_context(
@@ -116,7 +125,12 @@ fn with_context(
         limits::is_over_limit()
     })));
     limits::set_memory_limit(limits.memory);
-    let result = catch_unwind(AssertUnwindSafe(|| context.with(work)));
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        context.with(|ctx| {
+            let _watchdog = Watchdog::start(&ctx)?;
+            work(ctx)
+        })
+    }));
 
     limits::reset();
     event_loop::clear();
@@ -145,7 +159,7 @@ fn evaluate<'js>(
     let run = || {
         extension::install(&ctx)?;
         let server = require(&ctx, "server")?;
-        let env = crate::bindings::create_env(&ctx, &config.bindings)?;
+        let env = crate::bindings::create_env(&ctx, config)?;
         limits::start_turn(config.limits.cpu);
         let main = Sources::declare_main(sources, &ctx)?;
         if sources.borrow().is_service_worker() {
@@ -173,7 +187,13 @@ fn evaluate<'js>(
     let result = run().map_err(|error| event_loop::thrown(&ctx, error));
     limits::measure_turn();
     match limits::overrun() {
-        Some(overrun) => Err(format!("{} while loading", overrun_message(overrun, config.limits))),
+        Some(overrun) => {
+            if let Err(thrown) = &result {
+                super::overrun::record(&ctx, thrown);
+            }
+            let (limit, frames) = (overrun_message(overrun, config.limits), super::overrun::take_frames());
+            Err(format!("{limit} while loading{frames}"))
+        }
         None => result.map_err(|thrown| describe(&ctx, thrown)),
     }
 }

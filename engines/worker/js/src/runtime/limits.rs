@@ -19,6 +19,8 @@ use rquickjs::{
 };
 use rustix::time::{ClockId, clock_gettime};
 
+use super::watchdog;
+
 /// Reading the CPU clock is a system call, so a shorter turn is charged its elapsed time instead.
 const CLOCK_INTERVAL: Duration = Duration::from_micros(250);
 /// QuickJS takes its small objects from blocks of this size. It handles their failure less reliably than that of
@@ -27,6 +29,10 @@ const SMALL_BLOCK: usize = 4096;
 const GRACE_BYTES: usize = 8 << 20;
 /// Allocations from this size also check the CPU limit, because they indicate a slow built-in function.
 const LARGE_BLOCK: usize = 64 << 10;
+/// They fail only this long after the limit. An interruption comes first where it can, and its error has a stack.
+const GRACE_TIME: Duration = Duration::from_millis(100);
+/// The time in storage calls after which a turn is charged for them again, because other requests wait meanwhile.
+const MAX_UNCHARGED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
 struct Turn {
@@ -40,6 +46,7 @@ struct Turn {
 thread_local! {
     static OVERRUN: Cell<Option<HandlerError>> = const { Cell::new(None) };
     static TURN: Cell<Option<Turn>> = const { Cell::new(None) };
+    static UNCHARGED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static MEMORY_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
     static HEAP_BYTES: Cell<usize> = const { Cell::new(0) };
     static NATIVE_BYTES: RefCell<Arc<AtomicUsize>> = RefCell::default();
@@ -76,6 +83,8 @@ fn cpu_time() -> Duration {
 /// Starts measuring one entry into JavaScript, which may take `budget`.
 pub(super) fn start_turn(budget: Duration) {
     let start = Instant::now();
+    watchdog::keep_awake();
+    UNCHARGED.take();
     TURN.set(Some(match TURN.get() {
         Some(last) if start - last.sampled < CLOCK_INTERVAL => Turn { start, budget, ..last },
         _ => Turn {
@@ -85,6 +94,20 @@ pub(super) fn start_turn(budget: Duration) {
             sampled: start,
         },
     }));
+}
+
+/// Runs a storage call, whose time counts as waiting.
+pub(crate) fn uncharged<T>(call: impl FnOnce() -> T) -> T {
+    let (start, cpu) = (Instant::now(), cpu_time());
+    let result = call();
+    let (cpu, elapsed) = (cpu_time().saturating_sub(cpu), start.elapsed());
+    UNCHARGED.set(UNCHARGED.get() + elapsed);
+    if let Some(mut turn) = TURN.get().filter(|_| UNCHARGED.get() <= MAX_UNCHARGED) {
+        turn.start += elapsed;
+        turn.cpu += cpu;
+        TURN.set(Some(turn));
+    }
+    result
 }
 
 /// Returns the CPU time of the current turn so far, and records an overrun.
@@ -107,8 +130,20 @@ pub(super) fn overrun() -> Option<HandlerError> {
 
 /// Checks both limits. After it returns true, the isolate is discarded whatever the script does.
 pub(crate) fn is_over_limit() -> bool {
+    watchdog::keep_awake();
     measure_turn();
     overrun().is_some()
+}
+
+/// Returns whether a built-in function has run on for [`GRACE_TIME`] after the CPU limit, or memory is exhausted.
+fn must_stop() -> bool {
+    let late = TURN.get().map(|turn| turn.budget.saturating_add(GRACE_TIME));
+    late.is_some_and(|late| measure_turn() > late) || overrun() == Some(HandlerError::MemoryLimit)
+}
+
+/// Returns the bytes that the heap leaves for all reservations together.
+pub(crate) fn free_memory() -> usize {
+    MEMORY_LIMIT.get().saturating_sub(HEAP_BYTES.get())
 }
 
 /// Returns by how many bytes an allocation would exceed the limit, and records the overrun.
@@ -131,6 +166,12 @@ impl Reservation {
         counter.fetch_add(size, Relaxed);
         Reservation(counter, size)
     }
+
+    /// Changes the size, on any thread and without recording an overrun. Returns the total of all reservations.
+    pub(crate) fn resize(&mut self, size: usize) -> usize {
+        let change = size.wrapping_sub(std::mem::replace(&mut self.1, size));
+        self.0.fetch_add(change, Relaxed).wrapping_add(change)
+    }
 }
 
 impl Drop for Reservation {
@@ -146,7 +187,7 @@ pub(super) struct Heap;
 impl Heap {
     fn admits(size: usize, growth: usize) -> bool {
         let grace = if size <= SMALL_BLOCK { GRACE_BYTES } else { 0 };
-        excess(growth) <= grace && !(size >= LARGE_BLOCK && is_over_limit())
+        excess(growth) <= grace && !(size >= LARGE_BLOCK && must_stop())
     }
 
     /// Records a block that [`RustAllocator`] has just returned.

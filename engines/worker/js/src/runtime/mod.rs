@@ -24,7 +24,7 @@
 //! - `tag(...classes)`: sets `Symbol.toStringTag` of each prototype to the name of its class.
 //!
 //! `bindings` also exports `Binding` (`Clone + Send`) and
-//! `fn create_env<'js>(ctx: &Ctx<'js>, bindings: &[(String, Binding)]) -> rquickjs::Result<Object<'js>>`, which is
+//! `fn create_env<'js>(ctx: &Ctx<'js>, config: &WorkerConfig) -> rquickjs::Result<Object<'js>>`, which is
 //! called once per isolate and may call [`require`].
 //!
 //! Native functions are synchronous, and their CPU time counts. One that can run for long polls [`is_over_limit`].
@@ -40,9 +40,11 @@ mod inbox;
 mod isolate;
 mod limits;
 mod modules;
+mod overrun;
 pub(crate) mod scope;
+mod watchdog;
 
 pub(crate) use convert::{Binary, Text};
 pub(crate) use extension::{Extension, require};
 pub(crate) use isolate::start;
-pub(crate) use limits::{Reservation, is_over_limit};
+pub(crate) use limits::{Reservation, free_memory, is_over_limit, uncharged};

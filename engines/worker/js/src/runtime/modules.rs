@@ -52,6 +52,7 @@ impl Sources {
     fn declare<'js>(this: &RefCell<Self>, ctx: &Ctx<'js>, name: &str) -> Result<Module<'js>> {
         // Compiling resolves the module's imports, which borrows `this` again.
         let source = this.borrow().modules.get(name).cloned().unwrap_or_default();
+        crate::web::prepare_regexp(ctx, &source)?;
         Module::declare(ctx.clone(), name, source)
     }
 

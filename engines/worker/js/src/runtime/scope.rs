@@ -41,6 +41,8 @@ pub(super) struct Scope {
     pub(super) cpu: Duration,
     /// Has a further reference for each open WebSocket. With one, the CPU limit applies to each turn.
     pub(super) connections: Rc<()>,
+    /// The method and path, for the message about an exceeded limit.
+    pub(super) label: String,
     /// The number of pending `waitUntil` promises.
     pub(super) background: u32,
     /// Operations that will call JavaScript.
@@ -61,6 +63,7 @@ impl Scope {
             outbound,
             cpu: Duration::ZERO,
             connections: Rc::default(),
+            label: String::new(),
             background: 0,
             operations: BTreeSet::new(),
             streams: BTreeSet::new(),

@@ -1,11 +1,21 @@
 // Blob and File (https://w3c.github.io/FileAPI/).
 const { concat, decode, encode, inspect, tag, toBytes } = require("core");
 
-let blobBytes;
+let blobBytes, bodyBlob;
 
 class Blob {
   #bytes; #type;
-  static { blobBytes = (blob) => blob.#bytes; }
+  static {
+    blobBytes = (blob) => blob.#bytes;
+    // The type of a body keeps the case of its parameters' values, such as a multipart boundary.
+    bodyBlob = (bytes, type) => {
+      const blob = new Blob(), tidy = (name) => name.toLowerCase().replace(/\s/g, "");
+      blob.#bytes = bytes;
+      blob.#type = (type ?? "").replace(/^[^;]*|;[^;=]*|("[^"]*")/g, (part, quoted) => quoted ?? tidy(part));
+      if (blob.#type.startsWith("multipart/")) blob.#type = blob.#type.replaceAll(";", "; ");
+      return blob;
+    };
+  }
   constructor(parts = [], options = {}) {
     if (Object(parts) !== parts) throw new TypeError("The parts of a Blob must be a sequence.");
     const bytesOf = (part) => (part instanceof Blob ? part.#bytes : toBytes(part) ?? encode(`${part}`));
@@ -41,4 +51,4 @@ class File extends Blob {
 }
 
 tag(Blob, File);
-return { Blob, File, blobBytes };
+return { Blob, File, blobBytes, bodyBlob };

@@ -15,7 +15,7 @@ function copyShell(value, clone) {
   if (value instanceof DOMException) return new DOMException(value.message, value.name);
   if (value instanceof Error) return new (ERRORS.find((type) => type.name === value.name) ?? Error)(value.message);
   if (name === "Map" || name === "Set") return new Class();
-  if (name === "Date" || name === "RegExp") return new Class(value);
+  if (name === "Headers" || name === "Date" || name === "RegExp") return new Class(value);
   if (["BigInt", "Boolean", "Number", "String"].includes(name)) return Object(value.valueOf());
   return name !== "Object" && Class ? refuse(`A ${name}`) : {};
 }

@@ -1,12 +1,12 @@
 // A Date whose local time is UTC, as on Cloudflare. QuickJS's own uses the time zone of the process.
 const { HostDate } = require("core");
 const { prototype, UTC } = HostDate;
-const ISO_START = /^[-+]?\d{4,}(-\d\d){0,2}(T|$)/, ISO_LOCAL_TIME = /T[\d:.,]+$/;
+// The result of `toISOString`, which QuickJS parses as V8 does.
+const ISO = /^[1-9]\d{3}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{3})?Z$/;
 
 function parse(input) {
   const text = `${input}`;
-  // In other formats, a later zone overrides the prefix.
-  return HostDate.parse(!ISO_START.test(text) ? `UTC ${text}` : ISO_LOCAL_TIME.test(text) ? `${text}Z` : text);
+  return ISO.test(text) ? HostDate.parse(text) : require("date_parser").parse(text);
 }
 
 function Date(...args) {
@@ -27,13 +27,10 @@ const formatter = (format) => function () {
 const dateText = ([weekday, day, month, year]) => `${weekday} ${month} ${day} ${year}`;
 const timeText = (parts) => `${parts[4]} ${ZONE}`;
 
-const localFormatter = (name, format) => function (locales, options) {
-  require("locale").checkOptions(name, locales, options, (key, value) => key === "timeZone" && value === "UTC");
-  return formatter(format).call(this);
+const localFormatter = (kind) => function (locales, options) {
+  const time = getTime.call(this);
+  return isNaN(time) ? "Invalid Date" : require("date_format").formatDate(kind, time, locales, options);
 };
-const localDate = (_, date) => `${date.getUTCMonth() + 1}/${date.getUTCDate()}/${date.getUTCFullYear()}`;
-const localTime = (parts, date) =>
-  `${date.getUTCHours() % 12 || 12}${parts[4].slice(2)} ${date.getUTCHours() < 12 ? "AM" : "PM"}`;
 
 for (const name of Object.getOwnPropertyNames(prototype)) {
   if (/^[gs]etUTC/.test(name)) prototype[name.replace("UTC", "")] = prototype[name];
@@ -46,9 +43,9 @@ Object.assign(prototype, {
   toDateString: formatter(dateText),
   toTimeString: formatter(timeText),
   toString: formatter((parts) => `${dateText(parts)} ${timeText(parts)}`),
-  toLocaleDateString: localFormatter("toLocaleDateString", localDate),
-  toLocaleTimeString: localFormatter("toLocaleTimeString", localTime),
-  toLocaleString: localFormatter("toLocaleString", (...args) => `${localDate(...args)}, ${localTime(...args)}`),
+  toLocaleDateString: localFormatter("date"),
+  toLocaleTimeString: localFormatter("time"),
+  toLocaleString: localFormatter("both"),
 });
 
 return { Date };

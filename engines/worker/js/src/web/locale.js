@@ -1,41 +1,73 @@
-// Number formatting and string comparison for en-US, the default locale of workerd. QuickJS ignores locales.
-const SENSITIVITIES = ["base", "accent", "variant"];
+// The locale methods of the language's own types, and the option handling of `Intl`. Only en-US is implemented, which
+// is the default of workerd. Whatever is valid there but missing here throws a RangeError that names it.
+const MAX_CACHED_FORMATS = 64;
+const TAG = /^(?:[a-z]{2,3}|[a-z]{5,8})(?:-[a-z\d]{1,8})*$/i;
 
-// Throws for other locales, and for options that `isSupported(key, value)` does not accept.
-function checkOptions(method, locales, options, isSupported) {
-  const locale = Array.isArray(locales) ? locales[0] : locales;
-  const refuse = (what) => { throw new RangeError(`${method}(): ${what} is unsupported in this runtime`); };
-  if (locale !== undefined && !/^(en|en-US|default)$/i.test(locale)) refuse(`the locale "${locale}"`);
-  for (const key in options) {
-    if (options[key] !== undefined && !isSupported(key, options[key])) refuse(`the option ${key}: ${options[key]}`);
-  }
+function refuse(what) {
+  throw new RangeError(`Intl: ${what} is unsupported in this runtime`);
 }
 
-// Returns `value * 10 ** places` as a BigInt. As in ICU, this rounds the shortest decimal form, with halves going up.
-function scale(value, places) {
-  const [, whole, fraction, exponent = 0] = /(\d+)\.?(\d*)(?:e(.+))?/.exec(value);
-  const tenths = places + 1 + +exponent - fraction.length, digits = BigInt(whole + fraction);
-  return ((tenths < 0 ? digits / 10n ** BigInt(-tenths) : digits * 10n ** BigInt(tenths)) + 5n) / 10n;
+// Returns the tags of a `locales` argument, in their usual case.
+function toTags(locales) {
+  if (locales === undefined) return [];
+  if (locales === null) throw new TypeError("Incorrect locale information provided");
+  const list = typeof locales === "string" || locales[Symbol.toStringTag] === "Intl.Locale" ? [locales] : locales;
+  const tags = Array.from(list, (tag) => {
+    if (!TAG.test(tag)) throw new RangeError(`Invalid language tag: ${tag}`);
+    const [, main, extensions] = /^(.*?)(-.-.*|)$/.exec(`${tag}`.toLowerCase());
+    const recase = (part) => (part.length === 3 ? part.toUpperCase() : `-${part[1].toUpperCase()}${part.slice(2)}`);
+    return main.replace(/-(?:[a-z]{2}|[a-z]{4})\b/g, recase) + extensions;
+  });
+  return [...new Set(tags)];
 }
 
-function formatNumber(value, locales, options) {
-  const isSupported = (key, digits) => /^m(in|ax)imumFractionDigits$/.test(key) && digits >= 0 && digits <= 100;
-  checkOptions("toLocaleString", locales, options, isSupported);
-  const { minimumFractionDigits: min = 0, maximumFractionDigits: max = Math.max(min, 3) } = options ?? {};
-  const sign = value < 0 || Object.is(value, -0) ? "-" : "";
-  if (typeof value === "number" && !isFinite(value)) return isNaN(value) ? "NaN" : `${sign}∞`;
-  const digits = `${scale(value, +max)}`.padStart(+max + 1, "0"), point = digits.length - max;
-  const fraction = digits.slice(point).replace(/0+$/, "").padEnd(min, "0");
-  return sign + digits.slice(0, point).replace(/\B(?=(\d{3})+$)/g, ",") + (fraction && `.${fraction}`);
+// Returns "en" or "en-US". A later entry of the list is no fallback, because workerd would use the first.
+function resolveLocale(locales) {
+  const [tag = "en-US"] = toTags(locales);
+  if (tag === "default" || tag === "und") return "en-US";
+  return tag === "en" || tag === "en-US" ? tag : refuse(`the locale "${tag}"`);
 }
 
-const isCompareOption = (key, value) => key === "numeric" || (key === "sensitivity" && SENSITIVITIES.includes(value));
-
-function compare(a, b, locales, options) {
-  [a, b] = [`${a}`.normalize("NFD"), `${b}`.normalize("NFD")];
-  if (locales !== undefined || options !== undefined) checkOptions("localeCompare", locales, options, isCompareOption);
-  if (options?.numeric) [a, b] = [a, b].map((text) => text.replace(/\d+/g, (digits) => digits.padStart(64, "0")));
-  return native.compare(a, b, SENSITIVITIES.indexOf(options?.sensitivity ?? "variant"));
+// Returns a function that reads one option. Its `values` are Boolean, a range, or the words that are implemented.
+function optionReader(options = {}) {
+  if (options === null) throw new TypeError("The options must be an object.");
+  return (key, values, fallback) => {
+    const value = options[key];
+    if (value === undefined) return fallback;
+    if (values === Boolean) return !!value;
+    if (typeof values === "string") {
+      return values.split(" ").includes(`${value}`) ? `${value}` : refuse(`the option ${key}: ${value}`);
+    }
+    if (!(value >= values[0] && value <= values[1])) throw new RangeError(`${key} value is out of range.`);
+    return Math.floor(value);
+  };
 }
 
-return { checkOptions, compare, formatNumber };
+// Returns a function like `create(locales, options)` that reuses its results for equal plain arguments.
+function cached(create) {
+  const cache = new Map();
+  return (locales, options) => {
+    let key = locales;
+    if (typeof locales !== "string" && locales !== undefined) return create(locales, options);
+    if (options !== undefined) {
+      if (options?.constructor !== Object) return create(locales, options);
+      for (const name in options) key += `\n${name}\n${typeof options[name]}\n${options[name]}`;
+    }
+    if (cache.size >= MAX_CACHED_FORMATS) cache.clear();
+    return cache.get(key) ?? cache.set(key, create(locales, options)).get(key);
+  };
+}
+
+const joinParts = (parts) => parts.reduce((text, part) => text + part.value, "");
+const numberFormat = cached((locales, options) => require("number_format").create(locales, options));
+const collator = cached((locales, options) => require("collation").create(locales, options));
+const formatNumber = (value, locales, options) => joinParts(numberFormat(locales, options).toParts(value));
+const compare = (a, b, locales, options) => collator(locales, options).compare(a, b);
+
+// Throws for the languages that have case rules of their own.
+function checkCasing(locales) {
+  const [tag = ""] = toTags(locales);
+  if (/^(az|el|hy|lt|tr)\b/.test(tag)) refuse(`the case mapping of the locale "${tag}"`);
+}
+
+return { cached, checkCasing, compare, formatNumber, joinParts, optionReader, refuse, resolveLocale, toTags };

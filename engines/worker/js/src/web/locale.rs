@@ -1,35 +1,25 @@
-//! Native functions of `locale.js`.
+//! Native functions of the `Intl` sources: time zones and grapheme clusters.
 
-use rquickjs::{Object, Result, function::Func};
+use jiff::{Timestamp, tz::TimeZone};
+use rquickjs::{Object, Result, convert::List, function::Func};
+use unicode_segmentation::UnicodeSegmentation;
 
 use crate::runtime::Text;
 
-/// The ASCII characters that Unicode collation sorts before digits, in its order.
-const PUNCTUATION: &str = "\t\n\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$";
-
 pub(super) fn register(native: &Object<'_>) -> Result<()> {
-    native.set("compare", Func::from(compare))
+    native.set("zoneAt", Func::from(zone_at))?;
+    native.set("graphemeLengths", Func::from(grapheme_lengths))
 }
 
-fn lower_case(text: &str) -> impl Iterator<Item = char> {
-    text.chars().flat_map(char::to_lowercase)
+/// Returns a time zone's name as the database spells it, and its offset in seconds and abbreviation at a Unix time.
+fn zone_at(Text(name): Text, seconds: f64) -> Option<List<(String, i32, String)>> {
+    let zone = TimeZone::get(&name).ok()?;
+    let info = zone.to_offset_info(Timestamp::from_second(seconds as i64).ok()?);
+    let name = zone.iana_name()?.to_owned();
+    Some(List((name, info.offset().seconds(), info.abbreviation().to_owned())))
 }
 
-/// Returns a sort key for each character other than accents.
-fn base_letters(text: &str) -> impl Iterator<Item = usize> {
-    lower_case(text)
-        .filter(|c| !matches!(c, '\u{300}'..='\u{36f}'))
-        .map(|c| PUNCTUATION.find(c).unwrap_or(PUNCTUATION.len() + c as usize))
-}
-
-/// Compares decomposed (NFD) strings by their base letters, from `level` 1 also by accents, and from 2 also by case.
-fn compare(Text(a): Text, Text(b): Text, level: u8) -> i32 {
-    let mut order = base_letters(&a).cmp(base_letters(&b));
-    if order.is_eq() && level >= 1 {
-        order = lower_case(&a).cmp(lower_case(&b));
-    }
-    if order.is_eq() && level >= 2 {
-        order = a.chars().map(char::is_uppercase).cmp(b.chars().map(char::is_uppercase));
-    }
-    order as i32
+/// Returns the length of each grapheme cluster in UTF-16 code units.
+fn grapheme_lengths(Text(text): Text) -> Vec<usize> {
+    Vec::from_iter(text.graphemes(true).map(|cluster| cluster.encode_utf16().count()))
 }

@@ -21,7 +21,11 @@ mod encoding;
 mod html;
 mod locale;
 mod pattern;
+mod regexp;
+mod sort;
 mod url;
+
+pub(crate) use regexp::prepare_regexp;
 
 use crate::runtime::Extension;
 
@@ -40,14 +44,21 @@ macro_rules! extension {
 pub(crate) const EXTENSIONS: &[Extension] = &[
     extension!("blob", |_| Ok(()), Blob File),
     extension!("clone", |_| Ok(()), structuredClone),
+    extension!("collation", |_| Ok(()),),
     extension!("compression", compression::register, CompressionStream DecompressionStream),
     extension!("date", |_| Ok(()), Date),
+    extension!("date_format", locale::register,),
+    extension!("date_parser", |_| Ok(()),),
     extension!("encoding", encoding::register, TextDecoder TextEncoder),
     extension!("events", |_| Ok(()), AbortController AbortSignal CustomEvent Event EventTarget),
     extension!("form", |_| Ok(()), FormData),
     extension!("html", html::register, HTMLRewriter),
-    extension!("locale", locale::register,),
+    extension!("intl", locale::register, Intl),
+    extension!("locale", |_| Ok(()),),
+    extension!("negotiation", |_| Ok(()),),
+    extension!("number_format", |_| Ok(()),),
     extension!("pattern", pattern::register, URLPattern),
+    extension!("regexp", regexp::register,),
     extension!("streams", |_| Ok(()),
         ByteLengthQueuingStrategy CountQueuingStrategy ReadableByteStreamController ReadableStream
         ReadableStreamBYOBReader ReadableStreamBYOBRequest ReadableStreamDefaultController ReadableStreamDefaultReader),
@@ -55,5 +66,6 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
         FixedLengthStream IdentityTransformStream TextDecoderStream TextEncoderStream TransformStream
         TransformStreamDefaultController),
     extension!("url", url::register, URL URLSearchParams),
+    extension!("v8", sort::register,),
     extension!("writable", |_| Ok(()), WritableStream WritableStreamDefaultController WritableStreamDefaultWriter),
 ];

@@ -15,6 +15,13 @@ pub(super) fn register(native: &Object<'_>) -> Result<()> {
 /// Returns the components in the order of `PARTS` in `url.js`.
 fn parts<'js>(ctx: Ctx<'js>, url: &Url) -> Result<Array<'js>> {
     use quirks::{hash, host, hostname, href, password, pathname, port, protocol, search, username};
+    // The standard has since added the caret to the characters that a path encodes.
+    let encoded = (url.path().contains('^') && !url.cannot_be_a_base()).then(|| {
+        let mut encoded = url.clone();
+        encoded.set_path(&url.path().replace('^', "%5E"));
+        encoded
+    });
+    let url = encoded.as_ref().unwrap_or(url);
     let array = Array::new(ctx)?;
     array.set(0, href(url))?;
     array.set(1, quirks::origin(url))?;

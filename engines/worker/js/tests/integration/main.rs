@@ -4,6 +4,7 @@
 
 mod cache;
 mod crypto;
+mod edge;
 mod fetch;
 mod harness;
 mod html;

@@ -97,7 +97,7 @@ fn load_errors_name_the_place() {
         ("import './missing.js';", "lib.js:1:8: ", "not found"),
         ("import './bad.json';", "lib.js:1:8: ", "line 2"),
         ("\nsetTimeout(() => {})", "lib.js:2:", "global scope"),
-        ("\nnew Intl.NumberFormat()", "lib.js:2:", "Intl is unsupported"),
+        ("\nnew EventSource()", "lib.js:2:", "EventSource is unsupported"),
         ("await new Promise(() => {})", "", "top-level await can never finish"),
         ("for (;;);", "", "CPU limit of 1000 ms while loading"),
         (
@@ -185,6 +185,10 @@ fn cpu_overruns_restart_the_isolate() {
         "/(a+)+$/.test('a'.repeat(50) + 'b')",
         "for (;;) { await scheduler.wait(0); for (let i = 0; i < 1e5; i++); }",
         "for (;;) 'x'.repeat(4e6).toUpperCase()",
+        // Each of these would run for minutes before QuickJS checked the limit by itself.
+        "for (const text = 'a'.repeat(2e5), part = 'a'.repeat(200) + 'b';;) text.indexOf(part)",
+        "for (const list = new Float64Array(5e5).map((_, i) => i % 977);;) list.sort().reverse()",
+        "for (const big = 7n ** 80000n;;) big * big",
     ] {
         assert_overrun(body, Duration::from_millis(200), HandlerError::CpuLimit);
     }
@@ -263,7 +267,7 @@ fn timers_and_microtasks_run_in_order() {
         const start = performance.now();
         await new Promise((done) => { const id = setInterval(() => seen.push('tick') == 4 && done(clearInterval(id)), 5) });
         await scheduler.wait(20);
-        return [seen, performance.now() - start >= 30, navigator.userAgent, typeof Intl]";
+        return [seen, performance.now() - start >= 30, navigator.userAgent, typeof EventSource]";
     assert_eq!(
         eval(body),
         r#"[["micro","timeout","tick","tick"],true,"Cloudflare-Workers","undefined"]"#
@@ -335,8 +339,8 @@ fn locale_methods_follow_en_us_and_refuse_the_rest() {
     assert_eq!(eval(body), r#"["1/5/2024, 12:04:00 AM","-1,234.568","aéfZ"]"#);
     for body in [
         "(1).toLocaleString('de-DE')",
-        "(1).toLocaleString('en', { style: 'percent' })",
-        "new Date().toLocaleTimeString([], { timeZone: 'Asia/Tokyo' })",
+        "(1).toLocaleString('en', { style: 'unit', unit: 'mile' })",
+        "new Date().toLocaleTimeString([], { timeZone: 'Asia/Tokyo', timeZoneName: 'long' })",
         "'a'.localeCompare('b', 'sv')",
     ] {
         assert!(eval(body).ends_with("is unsupported in this runtime"), "{body}");

@@ -1,0 +1,46 @@
+//! Records where a limit was exceeded, for the message about it.
+
+use std::cell::RefCell;
+
+use qd_worker_model::Request;
+use rquickjs::{Ctx, Value};
+
+use super::{Text, watchdog};
+
+const MAX_PATH_BYTES: usize = 200;
+
+thread_local! {
+    static FRAMES: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+/// Returns a request's method and path. The query is left out, because it may hold secrets.
+pub(super) fn label(request: &Request) -> String {
+    let path = request.url.match_indices('/').nth(2);
+    let path = path.map_or("/", |(start, _)| &request.url[start..]);
+    let path = path.split('?').next().unwrap_or_default();
+    [&request.method, " ", &path[..path.floor_char_boundary(MAX_PATH_BYTES)]].concat()
+}
+
+/// Keeps the Worker's own frames from the stack of the error that stopped it.
+pub(super) fn record<'js>(ctx: &Ctx<'js>, thrown: &Value<'js>) {
+    let Some(error) = thrown.as_object().filter(|_| FRAMES.with_borrow(String::is_empty)) else {
+        return;
+    };
+    let Ok(Text(stack)) = watchdog::suspended(|| error.get("stack")) else {
+        ctx.catch();
+        return;
+    };
+    let is_own = |line: &&str| line.starts_with("    at ") && !line.contains("(qd:") && !line.ends_with("(native)");
+    // QuickJS has no position for a function that has made no call yet.
+    let frames = stack.lines().filter(is_own);
+    FRAMES.set(
+        frames
+            .flat_map(|line| ["\n", line.trim_end_matches(" (missing)")])
+            .collect(),
+    );
+}
+
+/// Removes the recorded frames. Each starts with a line feed.
+pub(super) fn take_frames() -> String {
+    FRAMES.take()
+}
