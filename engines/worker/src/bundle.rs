@@ -9,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde::{Deserialize, de::IgnoredAny};
+use qd_worker_js::NodeCompat;
+use serde::Deserialize;
 
 use crate::{
     LoadError, Position, Project,
@@ -17,6 +18,7 @@ use crate::{
     project::{has_extension, is_trusted, read_text},
     source_map::{BUNDLE_NAME, SourceMap},
     watch::Inputs,
+    wrangler::Config,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +30,10 @@ const OPTIONS: &str = "--bundle --format=esm --target=es2022 --conditions=worker
     --loader:.js=jsx --loader:.mjs=jsx --loader:.cjs=jsx --loader:.txt=text --loader:.html=text --loader:.sql=text \
     --loader:.bin=binary --define:process.env.NODE_ENV=\"development\" \
     --define:globalThis.process.env.NODE_ENV=\"development\" --define:global.process.env.NODE_ENV=\"development\" \
-    --sourcemap=external --sources-content=false --log-level=error --color=false";
+    --external:cloudflare:* --sourcemap=external --sources-content=false --log-level=error --color=false";
+/// Gives CommonJS packages the built-in modules. esbuild's own `require` calls a variable of this name if there is one.
+const REQUIRE_BANNER: &str = "--banner:js=import { createRequire as __qdCreateRequire } from 'node:module'; \
+    const require = __qdCreateRequire('/');";
 /// An import, or something else that only a bundler resolves. It may also match in a comment or a string.
 const IMPORT: &str = r#"(?x) (?:from|import\s*\(?) \s* ["'] ([A-Za-z0-9_@./:~\#$?=-]+) ["']
     | require\s*\( | module\.exports | process\.env\.NODE_ENV"#;
@@ -50,7 +55,45 @@ pub(crate) enum Script {
 
 #[derive(Deserialize)]
 struct Metafile {
-    inputs: BTreeMap<PathBuf, IgnoredAny>,
+    inputs: BTreeMap<PathBuf, InputFile>,
+}
+
+#[derive(Deserialize)]
+struct InputFile {
+    imports: Vec<Import>,
+}
+
+#[derive(Deserialize)]
+struct Import {
+    path: String,
+}
+
+impl Metafile {
+    /// Returns the imports, such as `util/strings`, that were taken for a Node.js module because of their first part.
+    fn misdirected_imports(&self) -> BTreeSet<&str> {
+        let builtins = NodeCompat::Full.bare_modules();
+        let imports = self.inputs.values().flat_map(|file| &file.imports);
+        let paths = imports.filter_map(|import| import.path.strip_prefix("node:"));
+        // The runtime knows these two as other names of its own modules.
+        let is_copy = |path: &str| path.ends_with('/') || path.starts_with("process/browser");
+        paths
+            .filter(|path| path.contains('/') && !is_copy(path) && !builtins.contains(path))
+            .collect()
+    }
+}
+
+impl Config {
+    /// Returns the compatibility flags and date.
+    pub(crate) fn compatibility(&self) -> (Vec<String>, Option<String>) {
+        let flags = self.compatibility_flags.iter().map(|flag| flag.value.clone());
+        let date = self.compatibility_date.as_ref().map(|date| date.value.clone());
+        (flags.collect(), date)
+    }
+
+    fn node_compat(&self) -> NodeCompat {
+        let (flags, date) = self.compatibility();
+        NodeCompat::from_flags(&flags, date.as_deref())
+    }
 }
 
 /// Bundles `main` if it needs that.
@@ -63,13 +106,13 @@ pub(crate) fn prepare(project: &Project, main: &Path, inputs: &mut Inputs) -> Re
     let mut unresolved = Vec::new();
     let is_optional = is_plain && config.define.is_empty() && config.alias.is_empty();
     if is_optional {
-        unresolved = scan(main, inputs)?;
+        unresolved = scan(main, config.node_compat(), inputs)?;
         if unresolved.is_empty() {
             return Ok(Script::Plain(unresolved));
         }
     }
     match find_esbuild(main.parent().unwrap_or(main)) {
-        Some(esbuild) => run(&esbuild, project, main, inputs).map(Script::Bundled),
+        Some(esbuild) => run(&esbuild, project, main, &BTreeSet::new(), inputs).map(Script::Bundled),
         None => {
             inputs.is_incomplete = true;
             match is_optional {
@@ -90,18 +133,37 @@ fn needs_esbuild(operation: &str) -> String {
 }
 
 /// Returns the error for an import that no tool can resolve.
-fn refuse_import(specifier: &str) -> Option<String> {
-    let reason = match specifier.split_once(':') {
-        Some(("node", _)) => "Node.js modules are",
-        Some(("cloudflare", _)) => "`cloudflare:` modules are",
-        _ if specifier.trim_end_matches("?module").ends_with(".wasm") => "WebAssembly in JavaScript is",
-        _ => return None,
+fn refuse_import(specifier: &str, compat: NodeCompat) -> Option<String> {
+    let reason = if is_node_module(specifier) {
+        compat.refusal(specifier)?
+    } else if specifier.trim_end_matches("?module").ends_with(".wasm") {
+        "WebAssembly in JavaScript is unsupported".to_owned()
+    } else {
+        return None;
     };
-    Some(format!("cannot import `{specifier}`: {reason} unsupported"))
+    Some(format!("cannot import `{specifier}`: {reason}"))
+}
+
+fn is_node_module(specifier: &str) -> bool {
+    specifier.starts_with("node:") || NodeCompat::Full.bare_modules().contains(&specifier)
+}
+
+/// Returns the options that leave Node.js modules to the runtime.
+fn node_options(compat: NodeCompat) -> Vec<String> {
+    let options: &[&str] = match compat {
+        NodeCompat::Full => &["--external:node:*", REQUIRE_BANNER],
+        NodeCompat::Modules => &["--external:node:*"],
+        NodeCompat::AsyncHooks => &["--external:node:async_hooks"],
+        _ => &[],
+    };
+    // As in wrangler, a built-in module takes precedence over a package of the same name.
+    let names = compat.bare_modules().into_iter().filter(|name| !name.contains('/'));
+    let aliases = names.map(|name| format!("--alias:{name}=node:{name}"));
+    options.iter().map(|&option| option.to_owned()).chain(aliases).collect()
 }
 
 /// Follows relative imports, and returns those that the runtime cannot resolve.
-fn scan(main: &Path, inputs: &mut Inputs) -> Result<Vec<(String, LoadError)>, LoadError> {
+fn scan(main: &Path, compat: NodeCompat, inputs: &mut Inputs) -> Result<Vec<(String, LoadError)>, LoadError> {
     let imports = regex(IMPORT)?;
     let (mut pending, mut seen, mut unresolved) = (vec![main.to_owned()], BTreeSet::new(), Vec::new());
     while let Some(file) = pending.pop() {
@@ -111,6 +173,11 @@ fn scan(main: &Path, inputs: &mut Inputs) -> Result<Vec<(String, LoadError)>, Lo
                 continue;
             };
             let specifier = found.as_str();
+            if specifier.starts_with("cloudflare:")
+                || (is_node_module(specifier) && compat.refusal(specifier).is_none())
+            {
+                continue;
+            }
             let target = file.with_file_name(specifier);
             let is_missing = specifier.starts_with('.') && (target.is_dir() || !inputs.add(&target));
             let is_native = has_extension(&target, &["js", "mjs", "json", "txt", "html", "sql", "bin"]);
@@ -119,7 +186,7 @@ fn scan(main: &Path, inputs: &mut Inputs) -> Result<Vec<(String, LoadError)>, Lo
                     pending.push(target);
                 }
             } else if unresolved.len() < qd_tree::MAX_ERRORS {
-                let message = refuse_import(specifier).unwrap_or_else(|| match is_missing && is_native {
+                let message = refuse_import(specifier, compat).unwrap_or_else(|| match is_missing && is_native {
                     true => format!("cannot import `{specifier}`: file not found"),
                     false => needs_esbuild(&format!("resolve `{specifier}`")),
                 });
@@ -149,7 +216,14 @@ fn find_esbuild(dir: &Path) -> Option<PathBuf> {
     installed.chain(global).find(|file| file.is_file())
 }
 
-fn run(esbuild: &Path, project: &Project, main: &Path, inputs: &mut Inputs) -> Result<Bundle, LoadError> {
+/// Runs esbuild. The imports in `ordinary` are not Node.js modules, although they start with the name of one.
+fn run(
+    esbuild: &Path,
+    project: &Project,
+    main: &Path,
+    ordinary: &BTreeSet<&str>,
+    inputs: &mut Inputs,
+) -> Result<Bundle, LoadError> {
     let failed = |cause: io::Error| LoadError::new(format!("cannot run {}: {cause}", esbuild.display()), None);
     let (config, root) = (&project.config, &project.root);
     let scratch = tempfile::tempdir().map_err(failed)?;
@@ -158,6 +232,8 @@ fn run(esbuild: &Path, project: &Project, main: &Path, inputs: &mut Inputs) -> R
     command.current_dir(root).arg(main).args(OPTIONS.split(' '));
     command.arg(format!("--outfile={}", dir.join(BUNDLE_NAME).display()));
     command.arg(format!("--metafile={}", dir.join("meta.json").display()));
+    command.args(node_options(config.node_compat()));
+    command.args(ordinary.iter().map(|path| format!("--alias:{path}={path}")));
     command.args((config.keep_names != Some(false)).then_some("--keep-names"));
     command.args(
         config
@@ -187,13 +263,17 @@ fn run(esbuild: &Path, project: &Project, main: &Path, inputs: &mut Inputs) -> R
         // A failed build does not list its inputs.
         inputs.is_incomplete = true;
         let log = String::from_utf8_lossy(&fs::read(dir.join("log")).map_err(failed)?).into_owned();
-        let errors = parse_errors(&log, root, inputs)?;
+        let errors = parse_errors(&log, root, config.node_compat(), inputs)?;
         return Err(
             LoadError::join(errors).unwrap_or_else(|| failed(io::Error::other(format!("it failed\n{}", log.trim()))))
         );
     }
     let invalid = |error: serde_json::Error| failed(error.into());
     let metafile: Metafile = serde_json::from_str(&read_text(&dir.join("meta.json"))?).map_err(invalid)?;
+    let misdirected: BTreeSet<&str> = metafile.misdirected_imports().union(ordinary).copied().collect();
+    if misdirected.len() > ordinary.len() {
+        return run(esbuild, project, main, &misdirected, inputs);
+    }
     for file in metafile.inputs.keys() {
         inputs.add(&root.join(file));
     }
@@ -222,7 +302,7 @@ fn run_to_end(command: &mut Command) -> io::Result<bool> {
 }
 
 /// Extracts the errors of esbuild's log. The excerpts are left out, because a line of code may contain a secret.
-fn parse_errors(log: &str, root: &Path, inputs: &mut Inputs) -> Result<Vec<LoadError>, LoadError> {
+fn parse_errors(log: &str, root: &Path, compat: NodeCompat, inputs: &mut Inputs) -> Result<Vec<LoadError>, LoadError> {
     let mut errors = Vec::new();
     for error in regex(ERROR)?.captures_iter(log) {
         let group = |index| error.get(index).map_or("", |group| group.as_str());
@@ -237,20 +317,15 @@ fn parse_errors(log: &str, root: &Path, inputs: &mut Inputs) -> Result<Vec<LoadE
             });
         let specifier = group(1).split('"').nth(1).unwrap_or_default();
         let refusal = match group(1).split(" \"").next() {
-            Some("Could not resolve")
-                if log.contains(&format!(
-                    "\"{specifier}\" wasn't found on the file system but is built into node"
-                )) =>
-            {
-                refuse_import(&format!("node:{}", specifier.trim_start_matches("node:")))
-            }
-            Some("Could not resolve") if specifier.starts_with(['.', '/']) => refuse_import(specifier),
-            Some("Could not resolve") => refuse_import(specifier).or_else(|| {
+            Some("Could not resolve") if specifier.starts_with(['.', '/']) => refuse_import(specifier, compat),
+            Some("Could not resolve") => refuse_import(specifier, compat).or_else(|| {
                 Some(format!(
                     "cannot import `{specifier}`: package not found; run `npm install`"
                 ))
             }),
-            Some("No loader is configured for") => group(1).split_once(": ").and_then(|(_, file)| refuse_import(file)),
+            Some("No loader is configured for") => group(1)
+                .split_once(": ")
+                .and_then(|(_, file)| refuse_import(file, compat)),
             _ => None,
         };
         errors.push(LoadError::new(refusal.as_deref().unwrap_or(group(1)), position));

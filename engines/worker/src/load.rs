@@ -139,6 +139,7 @@ fn start(
     };
     let mut config = WorkerConfig::new(entry, filter_console(project, console, rewrite.clone()));
     (config.source, config.limits, config.bindings) = (source, project.limits, bindings(project));
+    (config.compatibility_flags, config.compatibility_date) = project.config.compatibility();
     let loaded = qd_worker_js::load(config);
     for file in loaded
         .as_ref()

@@ -10,7 +10,7 @@ use crate::{LoadError, Position, project::read_text};
 /// Keys that an environment takes from the top level unless it sets them.
 const INHERITED: &str = "main tsconfig jsx_factory jsx_fragment rules limits build no_bundle keep_names alias dev \
     compatibility_flags triggers assets site wasm_modules text_blobs data_blobs pages_build_output_dir logfwdr \
-    find_additional_modules exports access cache";
+    find_additional_modules exports access cache compatibility_date";
 /// Supported keys that each environment has to repeat.
 const NOT_INHERITED: &str = "vars define secrets kv_namespaces d1_databases";
 /// Keys that only affect deployment or wrangler itself.
@@ -47,7 +47,8 @@ pub(crate) struct Config {
     pub(crate) jsx_fragment: Option<String>,
     pub(crate) no_bundle: bool,
     pub(crate) keep_names: Option<bool>,
-    compatibility_flags: Vec<Spanned<String>>,
+    pub(crate) compatibility_flags: Vec<Spanned<String>>,
+    pub(crate) compatibility_date: Option<Spanned<String>>,
     #[serde(skip)]
     pub(crate) main_position: Option<Position>,
     /// The esbuild loader of each extension, from `rules`.

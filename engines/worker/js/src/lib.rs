@@ -15,6 +15,7 @@
 mod bindings;
 mod cache;
 mod fetch;
+mod node;
 mod runtime;
 mod socket;
 mod web;
@@ -22,6 +23,7 @@ mod web;
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 pub use bindings::Binding;
+pub use node::NodeCompat;
 use qd_worker_model::{Console, Handler, Limits};
 
 /// The code, bindings and limits of a Worker.
@@ -60,6 +62,10 @@ impl WorkerConfig {
             compatibility_flags: Vec::new(),
             compatibility_date: None,
         }
+    }
+
+    pub(crate) fn node_compat(&self) -> NodeCompat {
+        NodeCompat::from_flags(&self.compatibility_flags, self.compatibility_date.as_deref())
     }
 }
 

@@ -95,7 +95,8 @@ fn unsupported_imports_are_refused_by_name() {
     ]);
     let error = dir.error("a.js", None);
     assert!(
-        error.starts_with("a.js:2:") && error.ends_with("cannot import `node:fs`: Node.js modules are unsupported"),
+        error.starts_with("a.js:2:")
+            && error.ends_with("`node:fs`: Node.js modules need `nodejs_compat` in `compatibility_flags`"),
         "{error}"
     );
     if !install(&dir, "node_modules/wrangler/node_modules", &["esbuild"]) {
@@ -103,17 +104,48 @@ fn unsupported_imports_are_refused_by_name() {
     }
     dir.write(
         "b.ts",
-        "import 'node:fs'\nimport 'path'\nimport 'cloudflare:workers'\nimport './m.wasm'\nimport 'absent'",
+        "import 'node:fs'\nimport 'path'\nimport 'cloudflare:sockets'\nimport './m.wasm'\nimport 'absent'",
     );
     let error = dir.error("b.ts", None);
     for expected in [
         "b.ts:1:8: cannot import `node:fs`: Node.js",
-        "b.ts:2:8: cannot import `node:path`: Node.js",
-        "b.ts:3:8: cannot import `cloudflare:workers`",
+        "b.ts:2:8: cannot import `path`: Node.js",
         "b.ts:4:8: cannot import `m.wasm`: WebAssembly",
         "b.ts:5:8: cannot import `absent`: package not found",
     ] {
         assert!(error.contains(expected), "{expected}: {error}");
+    }
+    dir.write("b.ts", "\nimport 'cloudflare:sockets'");
+    let error = dir.error("b.ts", None);
+    assert_eq!(
+        error,
+        "b.ts:2:8: cannot import `cloudflare:sockets`: the module is unsupported"
+    );
+}
+
+#[test]
+fn node_modules_reach_imports_and_commonjs_packages() {
+    let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';";
+    let main =
+        imports.to_owned() + &responding("[join('a', '../b'), pkg, own, (await import('node:os')).type()].join()");
+    let package = "class A extends require('events') {}\n\
+                   module.exports = require('buffer/').Buffer.from(String(new A().emit('x'))).toString('hex')";
+    let dir = Dir::new(&[
+        (
+            "wrangler.toml",
+            "main = 'a.ts'\ncompatibility_flags = ['nodejs_compat']",
+        ),
+        ("tsconfig.json", r#"{"compilerOptions": {"baseUrl": "."}}"#),
+        ("a.ts", &main),
+        ("util/own.ts", "export default 'own'"),
+        ("node_modules/pkg/index.js", package),
+        (
+            "node_modules/path/index.js",
+            "throw new Error('not the built-in module')",
+        ),
+    ]);
+    if install(&dir, "node_modules", &["esbuild"]) {
+        assert_eq!(dir.start("", None).get("/"), "b,66616c7365,own,Linux");
     }
 }
 

@@ -2,8 +2,9 @@
 const { inspect } = require("core");
 const MAX_DEPTH = 4, MAX_ITEMS = 100, LINE_WIDTH = 72;
 // These stay undefined, so that feature detection works. Errors about them get an explanation.
-const UNSUPPORTED =
-  /^(WebAssembly|HTMLRewriter|URLPattern|EventSource|Buffer|process) is not defined$/;
+const UNSUPPORTED = /^(WebAssembly|Intl|EventSource) is not defined$/;
+const NODE_GLOBAL = /^(Buffer|process|global|setImmediate) is not defined$/;
+const NODE_HINT = ": it needs `nodejs_compat` in `compatibility_flags`, and a `compatibility_date` from 2024-09-23";
 
 const quote = (text) => `'${JSON.stringify(text).slice(1, -1).replaceAll('\\"', '"').replaceAll("'", "\\'")}'`;
 
@@ -11,8 +12,8 @@ function errorText(error) {
   const name = UNSUPPORTED.exec(error.message)?.[1];
   const isWorkerFrame = (line) => /^ +at /.test(line) && !/[( ]qd:|\(native\)$/.test(line);
   const frames = String(error.stack ?? "").split("\n").filter(isWorkerFrame);
-  const head = Error.prototype.toString.call(error) + (name ? `: ${name} is unsupported in this runtime` : "");
-  return [head, ...frames].join("\n");
+  const hint = name ? `: ${name} is unsupported in this runtime` : NODE_GLOBAL.test(error.message) ? NODE_HINT : "";
+  return [Error.prototype.toString.call(error) + hint, ...frames].join("\n");
 }
 
 function show(value, parents = []) {

@@ -74,7 +74,10 @@ globalThis.performance = { now: performance.now, timeOrigin: Date.now() - perfor
 // Libraries select their Workers code by this value.
 const navigator = { userAgent: "Cloudflare-Workers", language: "en", hardwareConcurrency: 1, platform: "" };
 
+// `node:async_hooks` replaces `bind`.
+const context = { bind: (callback) => callback };
+
 return {
-  HostDate: Date, concat, decode, defineGlobals, encode, inspect: Symbol("inspect"), markHandled, navigator, report,
-  reportError: report, tag, toBytes,
+  HostDate: Date, concat, context, decode, defineGlobals, encode, inspect: Symbol("inspect"), markHandled, navigator,
+  report, reportError: report, tag, toBytes,
 };

@@ -69,6 +69,7 @@ fn report<'js>(ctx: &Ctx<'js>, prefix: &str, value: Value<'js>) {
 /// Runs one promise job, if there is one. `Ctx::drain_jobs` would not stop at an overrun that a script has caught.
 #[allow(unsafe_code)]
 fn run_job<'js>(ctx: &Ctx<'js>) -> Option<Result<(), Value<'js>>> {
+    crate::node::async_context::before_job(ctx);
     let mut job_context = std::ptr::null_mut();
     // SAFETY: `ctx` proves that the runtime is alive and locked by this thread, and it is the only context.
     match unsafe { qjs::JS_ExecutePendingJob(qjs::JS_GetRuntime(ctx.as_raw().as_ptr()), &raw mut job_context) } {

@@ -80,9 +80,17 @@ fn all() -> impl Iterator<Item = &'static Extension> {
         crate::web::EXTENSIONS,
         crate::web::crypto::EXTENSIONS,
         crate::bindings::EXTENSIONS,
+        crate::node::EXTENSIONS,
+        crate::node::SMALL_MODULES,
+        crate::node::UNAVAILABLE_MODULES,
     ]
     .into_iter()
     .flatten()
+}
+
+/// Returns the names of all extensions.
+pub(crate) fn extension_names() -> impl Iterator<Item = &'static str> {
+    all().map(|extension| extension.name)
 }
 
 /// Returns the exports of an extension, and runs its source if this is the first use.
@@ -117,6 +125,7 @@ pub(super) fn install(ctx: &Ctx<'_>) -> Result<()> {
 
 /// Releases the exports, which must happen before the isolate is destroyed.
 pub(super) fn clear() {
+    crate::node::async_context::clear();
     drop(LOADED.take());
 }
 

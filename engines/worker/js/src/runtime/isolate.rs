@@ -55,7 +55,7 @@ fn serve(mut config: WorkerConfig, inbox: &Arc<Inbox>, loaded: mpsc::Sender<Resu
     crate::socket::configure(&config);
     console::install(config.console.clone());
     STATE.with_borrow_mut(|state| state.inbox = inbox.clone());
-    let sources = Rc::new(RefCell::new(Sources::new(&config.main, config.source.take())));
+    let sources = Rc::new(RefCell::new(Sources::new(&mut config)));
     let mut loaded = Some(loaded);
     loop {
         let result = with_context(config.limits, &sources, |ctx| {
@@ -158,6 +158,7 @@ fn evaluate<'js>(
 ) -> Result<EventLoop<'js>, String> {
     let run = || {
         extension::install(&ctx)?;
+        crate::node::install(&ctx, config)?;
         let server = require(&ctx, "server")?;
         let env = crate::bindings::create_env(&ctx, config)?;
         limits::start_turn(config.limits.cpu);

@@ -21,7 +21,11 @@
 //! - `report(error)`: logs an uncaught exception. It is also the global `reportError`.
 //! - `markHandled(promise)`: suppresses the report of its rejection, and returns it.
 //! - `inspect`: a symbol. A method of this name returns the value that `console.log` shows for the object.
+//! - `context.bind(callback)`: the callback with the current `AsyncLocalStorage` stores, which promises keep anyway.
 //! - `tag(...classes)`: sets `Symbol.toStringTag` of each prototype to the name of its class.
+//!
+//! An extension named `node:x` or `cloudflare:x` can be imported. The keys of its exports are the named exports, and the
+//! default export is `exports.default ?? exports`.
 //!
 //! `bindings` also exports `Binding` (`Clone + Send`) and
 //! `fn create_env<'js>(ctx: &Ctx<'js>, config: &WorkerConfig) -> rquickjs::Result<Object<'js>>`, which is
@@ -45,6 +49,6 @@ pub(crate) mod scope;
 mod watchdog;
 
 pub(crate) use convert::{Binary, Text};
-pub(crate) use extension::{Extension, require};
+pub(crate) use extension::{Extension, extension_names, require};
 pub(crate) use isolate::start;
 pub(crate) use limits::{Reservation, free_memory, is_over_limit, uncharged};

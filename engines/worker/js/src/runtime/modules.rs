@@ -4,7 +4,7 @@ use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     rc::Rc,
 };
 
@@ -14,7 +14,8 @@ use rquickjs::{
     loader::{ImportAttributes, Loader, Resolver},
 };
 
-use crate::{LoadError, Location};
+use super::{extension_names, require};
+use crate::{LoadError, Location, NodeCompat, WorkerConfig};
 
 const MAX_MODULE_BYTES: u64 = 64 << 20;
 
@@ -27,10 +28,13 @@ pub(super) struct Sources {
     /// The position of the latest import that failed, and its error.
     failed_import: Option<(Location, String)>,
     is_running: bool,
+    node_compat: NodeCompat,
 }
 
 impl Sources {
-    pub(super) fn new(main: &Path, source: Option<String>) -> Self {
+    /// Takes the main module's text from `config`, if it has one.
+    pub(super) fn new(config: &mut WorkerConfig) -> Self {
+        let (source, main) = (config.source.take(), &config.main);
         let name = main.file_name().unwrap_or_default().to_string_lossy().into_owned();
         Sources {
             directory: main.parent().unwrap_or(main).to_owned(),
@@ -39,6 +43,7 @@ impl Sources {
             files: BTreeSet::new(),
             failed_import: None,
             is_running: false,
+            node_compat: config.node_compat(),
         }
     }
 
@@ -140,9 +145,30 @@ impl Sources {
         Ok(())
     }
 
+    /// Returns the name of the built-in module that a specifier stands for, if it stands for one.
+    fn resolve_builtin(&self, specifier: &str) -> io::Result<Option<&'static str>> {
+        // `buffer/` and `process/browser` select npm's copies of these modules, and a bundle has them as `node:` too.
+        let wanted = specifier.trim_end_matches("/browser.js").trim_end_matches("/browser");
+        let wanted = wanted.trim_end_matches('/');
+        let is_bare = NodeCompat::Full.bare_modules().contains(&wanted);
+        let is_node = is_bare || wanted.starts_with("node:");
+        if !is_node && !wanted.starts_with("cloudflare:") {
+            return Ok(None);
+        }
+        if let Some(refusal) = self.node_compat.refusal(wanted).filter(|_| is_node) {
+            return Err(io::Error::other(refusal));
+        }
+        let prefix = if is_bare { "node:" } else { "" };
+        let name = extension_names().find(|name| name.strip_prefix(prefix) == Some(wanted));
+        name.map(Some)
+            .ok_or_else(|| io::Error::other("the module is unsupported"))
+    }
+
     /// Reads the module that `importer` calls `specifier`, and returns its name.
     fn resolve(&mut self, importer: &str, specifier: &str) -> io::Result<String> {
-        if let Some((scheme, _)) = specifier.split_once(':') {
+        if let Some(name) = self.resolve_builtin(specifier)? {
+            return Ok(name.to_owned());
+        } else if let Some((scheme, _)) = specifier.split_once(':') {
             return Err(io::Error::other(format!("`{scheme}:` modules are unsupported")));
         } else if !specifier.starts_with("./") && !specifier.starts_with("../") {
             return Err(io::Error::other(
@@ -219,6 +245,25 @@ impl Resolver for ModuleLoader {
 
 impl Loader for ModuleLoader {
     fn load<'js>(&mut self, ctx: &Ctx<'js>, name: &str, _: Option<ImportAttributes<'js>>) -> Result<Module<'js>> {
-        Sources::declare(&self.0, ctx, name)
+        if self.0.borrow().modules.contains_key(name) {
+            Sources::declare(&self.0, ctx, name)
+        } else {
+            declare_builtin(ctx, name)
+        }
     }
+}
+
+/// Declares a module with the exports of an extension.
+fn declare_builtin<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Module<'js>> {
+    let exports = require(ctx, name)?;
+    let mut source = "const { exports } = import.meta; export default exports.default ?? exports;".to_owned();
+    for (index, key) in exports.keys::<String>().enumerate() {
+        let key = key?;
+        if key != "default" {
+            source += &format!("const e{index} = exports[{key:?}]; export {{ e{index} as {key:?} }};");
+        }
+    }
+    let module = Module::declare(ctx.clone(), name, source)?;
+    module.meta()?.set("exports", exports)?;
+    Ok(module)
 }

@@ -48,4 +48,4 @@ class CompressionStream extends CodecStream { constructor(format) { super(format
 class DecompressionStream extends CodecStream { constructor(format) { super(format, false); } }
 
 tag(CompressionStream, DecompressionStream);
-return { CompressionStream, DecompressionStream };
+return { CompressionStream, DecompressionStream, createCodec: native.createCodec, step: native.step };

@@ -83,15 +83,11 @@ fn load_errors_name_the_place() {
     for (library, position, message) in [
         ("let a = 1;\nlet b = ;", "lib.js:2:", "SyntaxError"),
         ("\n\n  null.x;", "lib.js:3:", "TypeError"),
+        ("\nimport fs from 'node:fs';", "lib.js:2:16: ", "need `nodejs_compat`"),
         (
-            "\nimport fs from 'node:fs';",
-            "lib.js:2:16: ",
-            "`node:` modules are unsupported",
-        ),
-        (
-            "import 'cloudflare:workers';",
+            "import 'cloudflare:sockets';",
             "lib.js:1:8: ",
-            "`cloudflare:` modules are unsupported",
+            "`cloudflare:sockets`: the module is unsupported",
         ),
         ("import 'hono';", "lib.js:1:8: ", "esbuild"),
         ("import './missing.js';", "lib.js:1:8: ", "not found"),
