@@ -47,7 +47,8 @@ export function storesDoNotComeFromTheResolver() {
     } catch {}
     return store();
   }
-  const seen = sources.flatMap((source) => [storage.run("a", observe, source), observe(source), storage.run("b", observe, source)]);
+  const seen = sources.flatMap((source) =>
+    [storage.run("a", observe, source), observe(source), storage.run("b", observe, source)]);
   seen.push(storage.run("resolver", async () => {
     await sleep(1);
     shared.resolve();
@@ -66,14 +67,17 @@ export function storesNestAndBind() {
     seen.push(storage.exit(store), other.getStore());
     return [AsyncLocalStorage.snapshot(), AsyncLocalStorage.bind(store), new AsyncResource("type")];
   }));
-  storage.run("later", () => seen.push(snapshot(store), bound(), resource.runInAsyncScope(store), emitter.emit("event")));
+  storage.run("later", () =>
+    seen.push(snapshot(store), bound(), resource.runInAsyncScope(store), emitter.emit("event")));
   return [...seen, store()];
 }
 
 export async function promiseOrderIsUnchanged() {
   const order = [], { promise, resolve } = Promise.withResolvers();
   const steps = async (name, source) => { for (let i = 0; i < 3; i++) order.push(name + await source); };
-  const all = Promise.all([storage.run(1, steps, "a", promise), steps("b", 0), storage.run(2, steps, "c", Promise.resolve(0))]);
+  const all = Promise.all([
+    storage.run(1, steps, "a", promise), steps("b", 0), storage.run(2, steps, "c", Promise.resolve(0)),
+  ]);
   resolve(1);
   await all;
   return [order, promise.constructor === Promise, Promise.resolve(promise) === promise];

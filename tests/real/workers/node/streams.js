@@ -4,7 +4,9 @@ import { json, text } from "node:stream/consumers";
 import { finished, pipeline } from "node:stream/promises";
 import { createGunzip, createGzip } from "node:zlib";
 
-const upperCase = () => new Transform({ transform: (chunk, _, done) => done(null, `${chunk}`.toUpperCase()), flush: (done) => done(null, "!") });
+const upperCase = () => new Transform({
+  transform: (chunk, _, done) => done(null, `${chunk}`.toUpperCase()), flush: (done) => done(null, "!"),
+});
 
 export async function streamEventOrder() {
   const seen = [], stream = new PassThrough({ highWaterMark: 2 });
@@ -26,7 +28,9 @@ export async function streamReadsBySize() {
 
 export async function streamBackpressure() {
   let produced = 0, lead = 0, consumed = 0;
-  const source = new Readable({ objectMode: true, highWaterMark: 2, read() { this.push(produced < 30 ? produced++ : null); } });
+  const source = new Readable({
+    objectMode: true, highWaterMark: 2, read() { this.push(produced < 30 ? produced++ : null); },
+  });
   const write = (_, __, done) => { lead = Math.max(lead, produced - consumed++); setTimeout(done); };
   await pipeline(source, new Writable({ objectMode: true, highWaterMark: 2, write }));
   return [consumed, lead < 8];
@@ -44,7 +48,8 @@ export async function streamPipelines() {
 }
 
 export async function streamCorkAndEnd() {
-  const seen = [], stream = new Writable({ writev(chunks, done) { seen.push(chunks.map(({ chunk }) => `${chunk}`)); done(); } });
+  const seen = [];
+  const stream = new Writable({ writev(chunks, done) { seen.push(chunks.map(({ chunk }) => `${chunk}`)); done(); } });
   stream.cork();
   stream.write("a");
   stream.write("62", "hex");

@@ -29,7 +29,9 @@ function raise(message, operator, actual, expected) {
 }
 
 const comparison = (operator, test) => (...args) => {
-  if (args.length < 2) throw codedError(TypeError, "ERR_MISSING_ARGS", 'The "actual" and "expected" arguments must be specified');
+  if (args.length < 2) {
+    throw codedError(TypeError, "ERR_MISSING_ARGS", 'The "actual" and "expected" arguments must be specified');
+  }
   if (!test(args[0], args[1])) raise(args[2], operator, args[0], args[1]);
 };
 
@@ -45,9 +47,12 @@ function isExpected(error, expected) {
     if (expected.prototype !== undefined && error instanceof expected) return true;
     return expected !== Error && !Error.isPrototypeOf(expected) && expected.call({}, error) === true;
   }
-  const keys = [...Object.keys(checkType(expected, "error", "object")), ...(expected instanceof Error ? ["name", "message"] : [])];
+  const keys = [
+    ...Object.keys(checkType(expected, "error", "object")), ...(expected instanceof Error ? ["name", "message"] : []),
+  ];
   return Object(error) === error && keys.every((key) => key in error &&
-    ((expected[key] instanceof RegExp && matches(error[key], expected[key])) || isDeepEqual(error[key], expected[key], true)));
+    ((expected[key] instanceof RegExp && matches(error[key], expected[key])) ||
+      isDeepEqual(error[key], expected[key], true)));
 }
 
 // `outcome` is `{ error }`, or `undefined` after success.
@@ -57,11 +62,16 @@ function judge(operator, outcome, expected, message) {
   if (operator.startsWith("doesNot")) {
     if (!outcome) return;
     if (!isExpected(outcome.error, expected)) throw outcome.error;
-    raise(`Got unwanted ${noun}${detail}\nActual message: "${outcome.error?.message}"`, operator, outcome.error, expected);
+    raise(`Got unwanted ${noun}${detail}\nActual message: "${outcome.error?.message}"`, operator, outcome.error,
+      expected);
   }
-  if (!outcome) raise(`Missing expected ${noun}${expected?.name ? ` (${expected.name})` : ""}${detail}`, operator, undefined, expected);
+  if (!outcome) {
+    raise(`Missing expected ${noun}${expected?.name ? ` (${expected.name})` : ""}${detail}`, operator, undefined,
+      expected);
+  }
   if (isExpected(outcome.error, expected)) return;
-  raise(message ?? `The error is expected to match ${show(expected)}. Received:\n\n${show(outcome.error)}`, operator, outcome.error, expected);
+  raise(message ?? `The error is expected to match ${show(expected)}. Received:\n\n${show(outcome.error)}`, operator,
+    outcome.error, expected);
 }
 
 const throwing = (operator) => (callback, expected, message) => {
@@ -77,7 +87,9 @@ const throwing = (operator) => (callback, expected, message) => {
 
 const rejecting = (operator) => async (source, expected, message) => {
   const promise = typeof source === "function" ? source() : source;
-  if (typeof promise?.then !== "function") throw invalidType("promiseFn", "of type function or an instance of Promise", promise);
+  if (typeof promise?.then !== "function") {
+    throw invalidType("promiseFn", "of type function or an instance of Promise", promise);
+  }
   judge(operator, await promise.then(() => undefined, (error) => ({ error })), expected, message);
 };
 

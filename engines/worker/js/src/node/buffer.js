@@ -34,7 +34,9 @@ function toCodeUnits(text, Type) {
 
 function fromCodeUnits(units) {
   let text = "";
-  for (let at = 0; at < units.length; at += 8192) text += String.fromCharCode.apply(null, units.subarray(at, at + 8192));
+  for (let at = 0; at < units.length; at += 8192) {
+    text += String.fromCharCode.apply(null, units.subarray(at, at + 8192));
+  }
   return text;
 }
 
@@ -132,12 +134,17 @@ Object.assign(Buffer, {
   isEncoding: (encoding) => typeof encoding === "string" && normalize(encoding) !== undefined,
   compare: (a, b) => compare(checkBytes(a, "buf1"), checkBytes(b, "buf2")),
   copyBytesFrom(array, offset = 0, length = array?.length) {
-    if (!ArrayBuffer.isView(array) || !("length" in array)) throw invalidType("view", "an instance of TypedArray", array);
-    return new Bytes(toBytes(subarray.call(array, checkInteger(offset, "offset"), offset + checkInteger(length, "length"))));
+    if (!ArrayBuffer.isView(array) || !("length" in array)) {
+      throw invalidType("view", "an instance of TypedArray", array);
+    }
+    return new Bytes(toBytes(subarray.call(array, checkInteger(offset, "offset"),
+      offset + checkInteger(length, "length"))));
   },
   byteLength(value, encoding) {
     if (ArrayBuffer.isView(value) || isArrayBuffer(value)) return value.byteLength;
-    if (typeof value !== "string") throw invalidType("string", "of type string or an instance of Buffer or ArrayBuffer", value);
+    if (typeof value !== "string") {
+      throw invalidType("string", "of type string or an instance of Buffer or ArrayBuffer", value);
+    }
     switch (normalize(encoding)) {
       case "ascii": case "latin1": return value.length;
       case "utf16le": return value.length * 2;
@@ -179,7 +186,8 @@ function search(bytes, value, offset, encoding, step) {
   if (offset < 0) offset += bytes.length;
   if (typeof value === "number") value = Uint8Array.of(value);
   else if (typeof value === "string") value = encoders[checkEncoding(encoding)](value);
-  else if (!(value instanceof Uint8Array)) throw invalidType("value", `one of type number or string or ${BYTES}`, value);
+  else if (!(value instanceof Uint8Array)) throw invalidType("value",
+    `one of type number or string or ${BYTES}`, value);
   if (value.length === 0) return Math.min(Math.max(offset, 0), bytes.length);
   const last = bytes.length - value.length, find = Uint8Array.prototype[step > 0 ? "indexOf" : "lastIndexOf"];
   const isAligned = normalize(encoding) === "utf16le";
@@ -209,14 +217,17 @@ Object.assign(prototype, {
   },
   toJSON() { return { type: "Buffer", data: Array.from(this) }; },
   inspect() {
-    const shown = this.toString("hex", 0, INSPECT_MAX_BYTES).replace(/..(?!$)/g, "$& "), rest = this.length - INSPECT_MAX_BYTES;
+    const shown = this.toString("hex", 0, INSPECT_MAX_BYTES).replace(/..(?!$)/g, "$& ");
+    const rest = this.length - INSPECT_MAX_BYTES;
     return `<Buffer ${shown}${rest > 0 ? ` ... ${rest} more byte${rest > 1 ? "s" : ""}` : ""}>`;
   },
   equals(other) { return checkBytes(other, "otherBuffer").length === this.length && compare(this, other) === 0; },
   compare(target, targetStart = 0, targetEnd = target?.length, sourceStart = 0, sourceEnd = this.length) {
     checkBytes(target, "target");
-    const other = subarray.call(target, checkInteger(targetStart, "targetStart"), checkInteger(targetEnd, "targetEnd", 0, target.length));
-    return compare(subarray.call(this, checkInteger(sourceStart, "sourceStart"), checkInteger(sourceEnd, "sourceEnd", 0, this.length)), other);
+    const other = subarray.call(target, checkInteger(targetStart, "targetStart"),
+      checkInteger(targetEnd, "targetEnd", 0, target.length));
+    return compare(subarray.call(this, checkInteger(sourceStart, "sourceStart"),
+      checkInteger(sourceEnd, "sourceEnd", 0, this.length)), other);
   },
   copy(target, at, start, end = this.length) {
     if (!ArrayBuffer.isView(target)) throw invalidType("target", BYTES, target);
@@ -231,7 +242,8 @@ Object.assign(prototype, {
     else if (typeof end === "string") [end, encoding] = [undefined, end];
     let pattern = ArrayBuffer.isView(value) ? toBytes(value) : undefined;
     if (typeof value === "string") {
-      const name = encoding == null || encoding === "" ? "utf8" : checkEncoding(checkType(encoding, "encoding", "string"));
+      const name = encoding == null || encoding === "" ? "utf8" :
+        checkEncoding(checkType(encoding, "encoding", "string"));
       pattern = value ? encoders[name](value) : Uint8Array.of(0);
     }
     offset = offset === undefined ? 0 : checkInteger(offset, "offset");
@@ -240,7 +252,9 @@ Object.assign(prototype, {
     if (!pattern) return fillBytes.call(this, value, offset, end);
     if (pattern.length === 0) throw invalidValue("value", value);
     const target = view(this, offset, end);
-    for (let done = copy(pattern, target, 0, 0, pattern.length); done < target.length; done *= 2) target.copyWithin(done, 0, done);
+    for (let done = copy(pattern, target, 0, 0, pattern.length); done < target.length; done *= 2) {
+      target.copyWithin(done, 0, done);
+    }
     return this;
   },
   write(text, offset, length, encoding) {
@@ -315,12 +329,15 @@ function defineAccess(name, read, write) {
   }
 }
 
-const dataView = (bytes, offset, size) => new DataView(bytes.buffer, bytes.byteOffset + checkOffset(bytes, offset, size));
+const dataView = (bytes, offset, size) =>
+  new DataView(bytes.buffer, bytes.byteOffset + checkOffset(bytes, offset, size));
 for (const [order, isLittle] of [["BE", false], ["LE", true]]) {
   for (const [type, isSigned] of [["Int", true], ["UInt", false]]) {
     defineAccess(type + order,
       function (offset, size) { return readInteger(this, offset, checkSize(size), isSigned, isLittle); },
-      function (value, offset, size) { return writeInteger(this, value, offset, checkSize(size), isSigned, isLittle); });
+      function (value, offset, size) {
+        return writeInteger(this, value, offset, checkSize(size), isSigned, isLittle);
+      });
     for (const size of [1, 2, 4]) {
       defineAccess(`${type}${size * 8}${size > 1 ? order : ""}`,
         function (offset = 0) { return readInteger(this, offset, size, isSigned, isLittle); },

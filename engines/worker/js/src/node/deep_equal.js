@@ -34,7 +34,8 @@ function isDeepEqual(actual, expected, isStrict) {
   }
 
   function keysOf(value) {
-    const keys = isStrict ? Reflect.ownKeys(value).filter((key) => propertyIsEnumerable.call(value, key)) : Object.keys(value);
+    const keys = isStrict ? Reflect.ownKeys(value).filter((key) => propertyIsEnumerable.call(value, key)) :
+      Object.keys(value);
     return types.isTypedArray(value) ? keys.slice(value.length) : keys;
   }
 

@@ -9,7 +9,9 @@ class Channel {
 
   constructor(name) { this.name = name; }
   get hasSubscribers() { return this.#subscribers.length + this.#stores.size > 0; }
-  subscribe(subscriber) { this.#subscribers = [...this.#subscribers, checkType(subscriber, "subscription", "function")]; }
+  subscribe(subscriber) {
+    this.#subscribers = [...this.#subscribers, checkType(subscriber, "subscription", "function")];
+  }
   unsubscribe(subscriber) {
     const index = this.#subscribers.indexOf(subscriber);
     if (index >= 0) this.#subscribers = this.#subscribers.toSpliced(index, 1);
@@ -33,17 +35,23 @@ class Channel {
 }
 
 function channel(name) {
-  if (typeof name !== "string" && typeof name !== "symbol") throw invalidType("channel", "one of type string or symbol", name);
+  if (typeof name !== "string" && typeof name !== "symbol") {
+    throw invalidType("channel", "one of type string or symbol", name);
+  }
   return channels.get(name) ?? channels.set(name, new Channel(name)).get(name);
 }
 
 class TracingChannel {
   constructor(source) {
-    for (const event of EVENTS) this[event] = typeof source === "string" ? channel(`tracing:${source}:${event}`) : source[event];
+    for (const event of EVENTS) {
+      this[event] = typeof source === "string" ? channel(`tracing:${source}:${event}`) : source[event];
+    }
   }
   get hasSubscribers() { return EVENTS.some((event) => this[event].hasSubscribers); }
   subscribe(handlers) { for (const event of EVENTS) if (handlers[event]) this[event].subscribe(handlers[event]); }
-  unsubscribe(handlers) { return EVENTS.map((event) => !handlers[event] || this[event].unsubscribe(handlers[event])).every(Boolean); }
+  unsubscribe(handlers) {
+    return EVENTS.map((event) => !handlers[event] || this[event].unsubscribe(handlers[event])).every(Boolean);
+  }
 
   #fail(context, error) {
     context.error = error;

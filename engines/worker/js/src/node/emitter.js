@@ -40,7 +40,9 @@ function add(emitter, type, listener, isFirst) {
     list.warned = true;
     const message = `Possible EventEmitter memory leak detected. ${list.length} ${String(type)} listeners added to ` +
       `[${emitter.constructor?.name}]. MaxListeners is ${limit}. Use emitter.setMaxListeners() to increase limit`;
-    const warning = Object.assign(new Error(message), { name: "MaxListenersExceededWarning", emitter, type, count: list.length });
+    const warning = Object.assign(new Error(message), {
+      name: "MaxListenersExceededWarning", emitter, type, count: list.length,
+    });
     require("node:process").emitWarning(warning);
   }
   return emitter;
@@ -59,7 +61,9 @@ function wrapOnce(emitter, type, listener) {
 }
 
 function forwardRejection(emitter, error, type, args) {
-  if (typeof emitter[captureRejectionSymbol] === "function") return emitter[captureRejectionSymbol](error, type, ...args);
+  if (typeof emitter[captureRejectionSymbol] === "function") {
+    return emitter[captureRejectionSymbol](error, type, ...args);
+  }
   emitter[CAPTURES] = false;
   try {
     emitter.emit("error", error);
@@ -88,7 +92,8 @@ Object.assign(prototype, {
   prependOnceListener(type, listener) { this.prependListener(type, wrapOnce(this, type, listener)); return this; },
   removeListener(type, listener) {
     checkType(listener, "listener", "function");
-    const list = listenersOf(this, type), index = list.findLastIndex((item) => item === listener || item.listener === listener);
+    const list = listenersOf(this, type);
+    const index = list.findLastIndex((item) => item === listener || item.listener === listener);
     if (index < 0) return this;
     const [removed] = list.splice(index, 1);
     store(this, type, list);
@@ -96,9 +101,13 @@ Object.assign(prototype, {
     return this;
   },
   removeAllListeners(...args) {
-    const types = args.length > 0 ? [args[0]] : [...this.eventNames().filter((type) => type !== "removeListener"), "removeListener"];
+    const types = args.length > 0 ? [args[0]] : [
+      ...this.eventNames().filter((type) => type !== "removeListener"), "removeListener",
+    ];
     for (const type of types) {
-      if (this._events?.removeListener) for (const item of listenersOf(this, type).reverse()) this.removeListener(type, item);
+      if (this._events?.removeListener) for (const item of listenersOf(this, type).reverse()) {
+        this.removeListener(type, item);
+      }
       else if (this._events) store(this, type, []);
     }
     return this;
@@ -111,7 +120,9 @@ Object.assign(prototype, {
     }
     for (const listener of listenersOf(this, type)) {
       const result = listener.apply(this, args);
-      if (this[CAPTURES]) result?.then?.(undefined, (error) => queueMicrotask(() => forwardRejection(this, error, type, args)));
+      if (this[CAPTURES]) {
+        result?.then?.(undefined, (error) => queueMicrotask(() => forwardRejection(this, error, type, args)));
+      }
     }
     return true;
   },
@@ -130,7 +141,9 @@ prototype.off = prototype.removeListener;
 
 // Listens to an emitter or an EventTarget, and returns the function that stops it.
 function listen(target, type, listener) {
-  const [start, stop] = typeof target?.on === "function" ? ["on", "removeListener"] : ["addEventListener", "removeEventListener"];
+  const [start, stop] = typeof target?.on === "function" ? ["on", "removeListener"] : [
+    "addEventListener", "removeEventListener",
+  ];
   if (typeof target?.[start] !== "function") throw invalidType("emitter", "an instance of EventEmitter", target);
   target[start](type, listener);
   return () => target[stop](type, listener);
@@ -168,7 +181,8 @@ function on(emitter, type, options = {}) {
     else failure = { error };
     finish();
   }
-  const push = (...value) => (readers.length > 0 ? readers.shift().resolve({ value, done: false }) : events.push(value));
+  const push = (...value) =>
+    (readers.length > 0 ? readers.shift().resolve({ value, done: false }) : events.push(value));
   const stops = [listen(emitter, type, push), ...listenForFailure(emitter, type, signal, fail)];
   for (const name of options.close ?? []) stops.push(listen(emitter, name, finish));
   return {

@@ -14,7 +14,8 @@ function received(value) {
 
 function invalidType(name, expected, value) {
   const subject = name.endsWith(" argument") ? name : `"${name}" ${name.includes(".") ? "property" : "argument"}`;
-  return codedError(TypeError, "ERR_INVALID_ARG_TYPE", `The ${subject} must be ${expected}. Received ${received(value)}`);
+  return codedError(TypeError, "ERR_INVALID_ARG_TYPE",
+    `The ${subject} must be ${expected}. Received ${received(value)}`);
 }
 
 function invalidValue(name, value, reason = "is invalid") {
@@ -25,7 +26,9 @@ function invalidValue(name, value, reason = "is invalid") {
 
 function outOfRange(name, range, value) {
   let shown = typeof value === "bigint" ? `${value}n` : require("node/inspect").inspect(value);
-  if (/^-?\d+n?$/.test(shown) && (value > 2 ** 32 || value < -(2 ** 32))) shown = shown.replace(/\B(?=(\d{3})+n?$)/g, "_");
+  if (/^-?\d+n?$/.test(shown) && (value > 2 ** 32 || value < -(2 ** 32))) {
+    shown = shown.replace(/\B(?=(\d{3})+n?$)/g, "_");
+  }
   const message = `The value of "${name}" is out of range. It must be ${range}. Received ${shown}`;
   return codedError(RangeError, "ERR_OUT_OF_RANGE", message);
 }
@@ -53,11 +56,13 @@ function checkSignal(signal, name = "options.signal") {
   throw invalidType(name, "an instance of AbortSignal", signal);
 }
 
-const unsupportedError = (name) => codedError(Error, "ERR_METHOD_NOT_IMPLEMENTED", `${name} is unsupported in this runtime`);
+const unsupportedError = (name) =>
+  codedError(Error, "ERR_METHOD_NOT_IMPLEMENTED", `${name} is unsupported in this runtime`);
 
 // Returns functions for a space-separated list of names. They can be imported and extended, but throw when called.
 function unsupported(owner, names) {
-  const create = (name) => Object.defineProperty(function () { throw unsupportedError(`${owner}.${name}`); }, "name", { value: name });
+  const create = (name) =>
+    Object.defineProperty(function () { throw unsupportedError(`${owner}.${name}`); }, "name", { value: name });
   return Object.fromEntries(names.trim().split(/\s+/).map((name) => [name, create(name)]));
 }
 

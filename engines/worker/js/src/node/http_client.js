@@ -14,14 +14,20 @@ class ClientRequest extends OutgoingMessage {
     // The request stays open until its response has ended.
     this._writableState.autoDestroy = false;
     if (typeof args.at(-1) === "function") this.once("response", args.pop());
-    const toOptions = (value) => (typeof value === "string" || value instanceof URL ? require("node:url").urlToHttpOptions(new URL(value)) : value);
+    const toOptions = (value) => (typeof value === "string" || value instanceof URL ?
+      require("node:url").urlToHttpOptions(new URL(value)) : value);
     const options = Object.assign({}, ...args.map(toOptions)), host = options.hostname || options.host || "localhost";
-    Object.assign(this, { host, method: options.method?.toUpperCase() || "GET", path: options.path || "/", protocol: options.protocol || "http:" });
+    Object.assign(this, {
+      host, method: options.method?.toUpperCase() || "GET", path: options.path || "/",
+      protocol: options.protocol || "http:",
+    });
     const origin = new URL(`${this.protocol}//${/:.*:/.test(host) && host[0] !== "[" ? `[${host}]` : host}`);
     if (options.port) origin.port = options.port;
     this.#url = origin.origin + this.path.replace(/^\/?/, "/");
     assignHeaders(this, options.headers);
-    if (options.auth && !this.hasHeader("authorization")) this.setHeader("Authorization", `Basic ${Buffer.from(options.auth).toString("base64")}`);
+    if (options.auth && !this.hasHeader("authorization")) {
+      this.setHeader("Authorization", `Basic ${Buffer.from(options.auth).toString("base64")}`);
+    }
     if (options.timeout) this.setTimeout(options.timeout);
     if (options.signal) addAbortSignal(options.signal, this);
   }
@@ -37,9 +43,12 @@ class ClientRequest extends OutgoingMessage {
   abort() { this.aborted = true; this.emit("abort"); this.destroy(); }
   _implicitHeader() { this._header = `${this.method} ${this.path} HTTP/1.1\r\n`; }
   _send(body) {
-    const init = { method: this.method, headers: headerList(this), redirect: "manual", signal: this.#controller.signal };
+    const init = {
+      method: this.method, headers: headerList(this), redirect: "manual", signal: this.#controller.signal,
+    };
     if (this.method !== "GET" && this.method !== "HEAD") init.body = body;
-    fetch(this.#url, init).then((response) => queueMicrotask(() => this.#receive(response)), (error) => this.destroy(error));
+    fetch(this.#url, init)
+      .then((response) => queueMicrotask(() => this.#receive(response)), (error) => this.destroy(error));
   }
   #receive(response) {
     clearTimeout(this.#timer);
@@ -58,7 +67,9 @@ function createClient(protocol) {
   function Agent(options) {
     if (!(this instanceof Agent)) return new Agent(options);
     EventEmitter.call(this);
-    Object.assign(this, { options: { ...options }, keepAlive: !!options?.keepAlive, maxSockets: options?.maxSockets ?? Infinity });
+    Object.assign(this, {
+      options: { ...options }, keepAlive: !!options?.keepAlive, maxSockets: options?.maxSockets ?? Infinity,
+    });
   }
   extend(Agent, EventEmitter, { protocol, defaultPort: protocol === "https:" ? 443 : 80, destroy() {} });
   const request = (...args) => new ClientRequest({ protocol }, ...args);

@@ -4,23 +4,27 @@ const { codedError } = require("node/errors");
 const { Readable, Writable } = require("node:stream");
 const { extend } = require("node/stream_base");
 const FIELDS = Symbol("fields"), READER = Symbol("reader"), SINK = Symbol("sink");
-const METHODS = `ACL BIND CHECKOUT CONNECT COPY DELETE GET HEAD LINK LOCK M-SEARCH MERGE MKACTIVITY MKCALENDAR MKCOL MOVE
+const METHODS =
+  `ACL BIND CHECKOUT CONNECT COPY DELETE GET HEAD LINK LOCK M-SEARCH MERGE MKACTIVITY MKCALENDAR MKCOL MOVE
   NOTIFY OPTIONS PATCH POST PROPFIND PROPPATCH PURGE PUT QUERY REBIND REPORT SEARCH SOURCE SUBSCRIBE TRACE UNBIND UNLINK
   UNLOCK UNSUBSCRIBE`.split(/\s+/);
 const STATUS_CODES = {
   100: "Continue", 101: "Switching Protocols", 102: "Processing", 103: "Early Hints", 200: "OK", 201: "Created",
-  202: "Accepted", 203: "Non-Authoritative Information", 204: "No Content", 205: "Reset Content", 206: "Partial Content",
+  202: "Accepted", 203: "Non-Authoritative Information", 204: "No Content", 205: "Reset Content",
+  206: "Partial Content",
   207: "Multi-Status", 208: "Already Reported", 226: "IM Used", 300: "Multiple Choices", 301: "Moved Permanently",
   302: "Found", 303: "See Other", 304: "Not Modified", 305: "Use Proxy", 307: "Temporary Redirect",
   308: "Permanent Redirect", 400: "Bad Request", 401: "Unauthorized", 402: "Payment Required", 403: "Forbidden",
   404: "Not Found", 405: "Method Not Allowed", 406: "Not Acceptable", 407: "Proxy Authentication Required",
   408: "Request Timeout", 409: "Conflict", 410: "Gone", 411: "Length Required", 412: "Precondition Failed",
   413: "Payload Too Large", 414: "URI Too Long", 415: "Unsupported Media Type", 416: "Range Not Satisfiable",
-  417: "Expectation Failed", 418: "I'm a Teapot", 421: "Misdirected Request", 422: "Unprocessable Entity", 423: "Locked",
+  417: "Expectation Failed", 418: "I'm a Teapot", 421: "Misdirected Request", 422: "Unprocessable Entity",
+  423: "Locked",
   424: "Failed Dependency", 425: "Too Early", 426: "Upgrade Required", 428: "Precondition Required",
   429: "Too Many Requests", 431: "Request Header Fields Too Large", 451: "Unavailable For Legal Reasons",
   500: "Internal Server Error", 501: "Not Implemented", 502: "Bad Gateway", 503: "Service Unavailable",
-  504: "Gateway Timeout", 505: "HTTP Version Not Supported", 506: "Variant Also Negotiates", 507: "Insufficient Storage",
+  504: "Gateway Timeout", 505: "HTTP Version Not Supported", 506: "Variant Also Negotiates",
+  507: "Insufficient Storage",
   508: "Loop Detected", 509: "Bandwidth Limit Exceeded", 510: "Not Extended", 511: "Network Authentication Required",
 };
 
@@ -30,8 +34,12 @@ function validateHeaderName(name, label = "Header name") {
 }
 
 function validateHeaderValue(name, value) {
-  if (value === undefined) throw codedError(TypeError, "ERR_HTTP_INVALID_HEADER_VALUE", `Invalid value "undefined" for header "${name}"`);
-  if (/[^\t\x20-\x7e\x80-\xff]/.test(value)) throw codedError(TypeError, "ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`);
+  if (value === undefined) {
+    throw codedError(TypeError, "ERR_HTTP_INVALID_HEADER_VALUE", `Invalid value "undefined" for header "${name}"`);
+  }
+  if (/[^\t\x20-\x7e\x80-\xff]/.test(value)) {
+    throw codedError(TypeError, "ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`);
+  }
 }
 
 function IncomingMessage(socket) {
@@ -65,7 +73,9 @@ extend(IncomingMessage, Readable, {
 const connection = { get() { return this.socket; }, set(socket) { this.socket = socket; }, configurable: true };
 Object.defineProperties(IncomingMessage.prototype, {
   connection,
-  headersDistinct: { get() { return Object.fromEntries(Object.entries(this.headers).map(([name, value]) => [name, [value].flat()])); } },
+  headersDistinct: {
+    get() { return Object.fromEntries(Object.entries(this.headers).map(([name, value]) => [name, [value].flat()])); },
+  },
 });
 
 // Fills a message with the headers and the body of a Request or a Response.
@@ -86,7 +96,9 @@ function OutgoingMessage() {
 }
 
 function checkUnsent(message, action) {
-  if (message._header) throw codedError(Error, "ERR_HTTP_HEADERS_SENT", `Cannot ${action} headers after they are sent to the client`);
+  if (message._header) {
+    throw codedError(Error, "ERR_HTTP_HEADERS_SENT", `Cannot ${action} headers after they are sent to the client`);
+  }
 }
 
 // Sends the headers, with a stream for the body.
@@ -114,7 +126,9 @@ extend(OutgoingMessage, Writable, {
     return this.setHeader(name, previous === undefined ? value : [previous, value].flat());
   },
   setHeaders(headers) {
-    for (const [name, value] of headers) this.setHeader(name, name === "set-cookie" ? headers.getSetCookie?.() ?? value : value);
+    for (const [name, value] of headers) {
+      this.setHeader(name, name === "set-cookie" ? headers.getSetCookie?.() ?? value : value);
+    }
     return this;
   },
   removeHeader(name) { checkUnsent(this, "remove"); this[FIELDS].delete(name.toLowerCase()); },
@@ -122,7 +136,9 @@ extend(OutgoingMessage, Writable, {
   hasHeader(name) { return this[FIELDS].has(name.toLowerCase()); },
   getHeaderNames() { return [...this[FIELDS].keys()]; },
   getRawHeaderNames() { return Array.from(this[FIELDS].values(), ([name]) => name); },
-  getHeaders() { return { __proto__: null, ...Object.fromEntries(Array.from(this[FIELDS], ([name, [, value]]) => [name, value])) }; },
+  getHeaders() {
+    return { __proto__: null, ...Object.fromEntries(Array.from(this[FIELDS], ([name, [, value]]) => [name, value])) };
+  },
   flushHeaders() {
     if (!this._header) this._implicitHeader();
     if (!this[SINK]) startStream(this);
@@ -133,9 +149,12 @@ extend(OutgoingMessage, Writable, {
   },
   end(chunk, encoding, callback) {
     if (!this._header) this._implicitHeader();
-    if (this[SINK] || this.writableLength > 0 || !this.writable) return Writable.prototype.end.call(this, chunk, encoding, callback);
+    if (this[SINK] || this.writableLength > 0 || !this.writable) {
+      return Writable.prototype.end.call(this, chunk, encoding, callback);
+    }
     // The whole body is known, so it is sent with its length.
-    const body = Buffer.from(typeof chunk === "function" ? "" : chunk || "", typeof encoding === "string" ? encoding : undefined);
+    const body = Buffer.from(typeof chunk === "function" ? "" : chunk || "",
+      typeof encoding === "string" ? encoding : undefined);
     this[SINK] = {};
     this._send(body);
     return Writable.prototype.end.call(this, [chunk, encoding, callback].find((value) => typeof value === "function"));
@@ -171,7 +190,9 @@ function headerList(message) {
 
 // Sets headers from an object, a flat list or a list of pairs.
 function assignHeaders(message, headers) {
-  if (!Array.isArray(headers)) return Object.entries(headers ?? {}).forEach(([name, value]) => message.setHeader(name, value));
+  if (!Array.isArray(headers)) {
+    return Object.entries(headers ?? {}).forEach(([name, value]) => message.setHeader(name, value));
+  }
   const list = Array.isArray(headers[0]) ? headers.flat() : headers;
   for (let i = 0; i < list.length; i += 2) message.removeHeader(list[i]);
   for (let i = 0; i < list.length; i += 2) message.appendHeader(list[i], list[i + 1]);
@@ -179,5 +200,8 @@ function assignHeaders(message, headers) {
 
 return {
   assignHeaders, checkUnsent, headerList, receive,
-  exports: { IncomingMessage, METHODS, OutgoingMessage, STATUS_CODES, maxHeaderSize: 16384, validateHeaderName, validateHeaderValue },
+  exports: {
+    IncomingMessage, METHODS, OutgoingMessage, STATUS_CODES, maxHeaderSize: 16384, validateHeaderName,
+    validateHeaderValue,
+  },
 };

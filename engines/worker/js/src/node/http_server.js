@@ -17,9 +17,12 @@ extend(ServerResponse, OutgoingMessage, {
   statusMessage: undefined,
   writeHead(status, reason, headers) {
     checkUnsent(this, "write");
-    if (!(status >= 100 && status <= 999)) throw codedError(RangeError, "ERR_HTTP_INVALID_STATUS_CODE", `Invalid status code: ${status}`);
+    if (!(status >= 100 && status <= 999)) {
+      throw codedError(RangeError, "ERR_HTTP_INVALID_STATUS_CODE", `Invalid status code: ${status}`);
+    }
     this.statusCode = status | 0;
-    this.statusMessage = typeof reason === "string" ? reason : this.statusMessage || (STATUS_CODES[status] ?? "unknown");
+    this.statusMessage = typeof reason === "string" ? reason :
+      this.statusMessage || (STATUS_CODES[status] ?? "unknown");
     assignHeaders(this, typeof reason === "string" ? headers : headers ?? reason);
     this._header = `HTTP/1.1 ${this.statusCode} ${this.statusMessage}\r\n`;
     return this;
@@ -29,7 +32,9 @@ extend(ServerResponse, OutgoingMessage, {
     const hasBody = this.req?.method !== "HEAD" && ![204, 205, 304].includes(this.statusCode);
     if (!hasBody) body.pipeTo?.(new WritableStream()).catch(() => {});
     // Middleware that sets Content-Encoding has compressed the body already.
-    const init = { status: this.statusCode, statusText: this.statusMessage, headers: headerList(this), encodeBody: "manual" };
+    const init = {
+      status: this.statusCode, statusText: this.statusMessage, headers: headerList(this), encodeBody: "manual",
+    };
     this[RESPOND]?.(new Response(hasBody ? body : null, init));
   },
   assignSocket(socket) { this.socket = socket; this.emit("socket", socket); },
@@ -46,10 +51,16 @@ function Server(options, listener) {
 
 extend(Server, EventEmitter, {
   listen(...args) {
-    if (this.listening) throw codedError(Error, "ERR_SERVER_ALREADY_LISTEN", "Listen method has been called more than once without closing.");
+    if (this.listening) {
+      throw codedError(Error, "ERR_SERVER_ALREADY_LISTEN",
+        "Listen method has been called more than once without closing.");
+    }
     if (typeof args.at(-1) === "function") this.once("listening", args.pop());
-    let port = checkInteger(Number((typeof args[0] === "object" ? args[0]?.port : args[0]) ?? 0), "options.port", 0, 65535);
-    if (servers.has(port)) throw codedError(Error, "EADDRINUSE", `listen EADDRINUSE: address already in use :::${port}`);
+    let port = checkInteger(Number((typeof args[0] === "object" ? args[0]?.port : args[0]) ?? 0), "options.port",
+      0, 65535);
+    if (servers.has(port)) {
+      throw codedError(Error, "EADDRINUSE", `listen EADDRINUSE: address already in use :::${port}`);
+    }
     if (port === 0) for (port = FIRST_DYNAMIC_PORT; servers.has(port);) port++;
     servers.set(this[PORT] = port, this);
     queueMicrotask(() => this.emit("listening"));
@@ -73,7 +84,8 @@ Object.defineProperty(Server.prototype, "listening", { get() { return this[PORT]
 function describeSocket(request, port, destroy) {
   const self = function () { return this; };
   return Object.assign(new EventEmitter(), {
-    encrypted: request.url.startsWith("https:"), localAddress: "127.0.0.1", localPort: port, readable: true, writable: true,
+    encrypted: request.url.startsWith("https:"), localAddress: "127.0.0.1", localPort: port, readable: true,
+    writable: true,
     remoteAddress: request.headers.get("cf-connecting-ip") ?? "127.0.0.1", remoteFamily: "IPv4",
     destroy, setKeepAlive: self, setNoDelay: self, setTimeout: self,
   });
@@ -99,5 +111,7 @@ function httpServerHandler(target) {
   return { fetch: (request, env, ctx) => handleAsNodeRequest(port, request, env, ctx) };
 }
 
-const cloudflare = { handleAsNodeRequest, httpServerHandler, ...unsupported("cloudflare:node", "connectHandler handleAsNodeConnection") };
+const cloudflare = {
+  handleAsNodeRequest, httpServerHandler, ...unsupported("cloudflare:node", "connectHandler handleAsNodeConnection"),
+};
 return { Server, ServerResponse, cloudflare };

@@ -22,14 +22,17 @@ const colors = {
 });
 
 const paint = (text, color) => (color ? `\x1b[${colors[color][0]}m${text}\x1b[${colors[color][1]}m` : text);
-const stripEscapes = (text) => text.replace(/(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b\x9c]*(?:\x07|\x1b\\|\x9c)/g, "");
+const stripEscapes = (text) =>
+  text.replace(/(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b\x9c]*(?:\x07|\x1b\\|\x9c)/g, "");
 const plural = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 const numberText = (value) => (Object.is(value, -0) ? "-0" : typeof value === "bigint" ? `${value}n` : `${value}`);
 
 function quote(text) {
   const mark = !text.includes("'") ? "'" : !text.includes('"') ? '"' : /`|\$\{/.test(text) ? "'" : "`";
-  const hex = (code) => (code > 0xff ? `\\u${code.toString(16)}` : `\\x${code.toString(16).toUpperCase().padStart(2, "0")}`);
-  const escaped = text.replace(/[\0-\x1f\x7f-\x9f\\]|\p{Cs}/gu, (character) => ESCAPES[character] ?? hex(character.charCodeAt(0)));
+  const hex = (code) =>
+    (code > 0xff ? `\\u${code.toString(16)}` : `\\x${code.toString(16).toUpperCase().padStart(2, "0")}`);
+  const escaped = text.replace(/[\0-\x1f\x7f-\x9f\\]|\p{Cs}/gu, (character) =>
+    ESCAPES[character] ?? hex(character.charCodeAt(0)));
   return mark + (mark === "'" ? escaped.replaceAll("'", "\\'") : escaped) + mark;
 }
 
@@ -38,7 +41,8 @@ function showPrimitive(state, value) {
     const rest = value.length - (state.maxStringLength ?? Infinity), text = rest > 0 ? value.slice(0, -rest) : value;
     const isLong = state.compact !== true && text.length > 16 && text.length > state.breakLength - state.indent - 4;
     const lines = (isLong ? text.split(/(?<=\n)/) : [text]).map((line) => state.stylize(quote(line), "string"));
-    return lines.join(` +\n${" ".repeat(state.indent + 2)}`) + (rest > 0 ? `... ${plural(rest, "more character")}` : "");
+    return lines.join(` +\n${" ".repeat(state.indent + 2)}`) +
+      (rest > 0 ? `... ${plural(rest, "more character")}` : "");
   }
   let text = typeof value === "symbol" ? value.toString() : numberText(value);
   if (state.numericSeparator) text = text.replace(/^-?\d+/, (digits) => digits.replace(/\B(?=(\d{3})+$)/g, "_"));
@@ -68,7 +72,8 @@ function showProperty(state, object, key, depth, isElement) {
   if (isElement) return text;
   if (typeof key === "symbol") return `${enumerable ? key.toString() : `[${key.toString()}]`}: ${text}`;
   if (!enumerable) return `[${key}]: ${text}`;
-  return `${key === "__proto__" ? "['__proto__']" : /^[a-z_]\w*$/i.test(key) ? key : state.stylize(quote(key), "string")}: ${text}`;
+  if (key === "__proto__") return `['__proto__']: ${text}`;
+  return `${/^[a-z_]\w*$/i.test(key) ? key : state.stylize(quote(key), "string")}: ${text}`;
 }
 
 function showElements(state, list, depth) {
@@ -112,7 +117,9 @@ function describe(state, value, name, prefix, keys, depth) {
   const child = (item) => nested(state, item, depth);
   if (Array.isArray(value) || types.isTypedArray(value) || types.isArgumentsObject(value)) {
     const head = types.isArgumentsObject(value) ? "[Arguments] " : prefix("Array", `(${value.length})`);
-    return { head: head.startsWith("Array(") ? "" : head, isList: true, items: () => showElements(state, value, depth) };
+    return {
+      head: head.startsWith("Array(") ? "" : head, isList: true, items: () => showElements(state, value, depth),
+    };
   }
   if (types.isMap(value) || types.isSet(value)) {
     const Type = types.isMap(value) ? Map : Set, size = Reflect.get(Type.prototype, "size", value);
@@ -123,7 +130,8 @@ function describe(state, value, name, prefix, keys, depth) {
   if (typeof value === "function") return { label: functionLabel(value, name), style: "special" };
   if (types.isRegExp(value)) return { label: RegExp.prototype.toString.call(value), style: "regexp" };
   if (types.isDate(value)) {
-    const time = Date.prototype.getTime.call(value), label = Number.isNaN(time) ? "Invalid Date" : new Date(time).toISOString();
+    const time = Date.prototype.getTime.call(value);
+    const label = Number.isNaN(time) ? "Invalid Date" : new Date(time).toISOString();
     return { label: (name === "Date" ? "" : prefix("Date")) + label, style: "date" };
   }
   if (types.isNativeError(value) || value instanceof Error) return { label: errorLabel(state, value, name, keys) };
@@ -151,7 +159,8 @@ function describe(state, value, name, prefix, keys, depth) {
 function toColumns(state, items, list) {
   const cells = items.length > (state.maxArrayLength ?? Infinity) ? items.slice(0, -1) : items;
   const lengths = cells.map((cell) => stripEscapes(cell).length);
-  const total = lengths.reduce((sum, length) => sum + length + 2, 0), widest = lengths.reduce((a, b) => Math.max(a, b), 0) + 2;
+  const total = lengths.reduce((sum, length) => sum + length + 2, 0);
+  const widest = lengths.reduce((a, b) => Math.max(a, b), 0) + 2;
   if (widest * 3 + state.indent >= state.breakLength || (total / widest <= 5 && widest > 8)) return items;
   const biased = Math.max(widest - 3 - Math.sqrt(widest - total / items.length), 1);
   const fitting = Math.floor((state.breakLength - state.indent) / widest);
@@ -183,7 +192,8 @@ function layout(state, items, start, end, depth, list) {
 function showObject(state, original, depth) {
   const name = constructorName(original), tag = original[Symbol.toStringTag];
   const tagText = typeof tag === "string" && tag && !name?.includes(tag) ? `[${tag}] ` : "";
-  const prefix = (fallback, size = "") => `${name === null ? `[${fallback}${size}: null prototype]` : name + size} ${tagText}`;
+  const prefix = (fallback, size = "") =>
+    `${name === null ? `[${fallback}${size}: null prototype]` : name + size} ${tagText}`;
   const value = original[webInspect]?.() ?? original;
   if (typeof value !== "object" && value !== original) return prefix("Object") + showPrimitive(state, value);
   const isIndexed = Array.isArray(value) || ArrayBuffer.isView(value) || types.isArgumentsObject(value);
@@ -205,7 +215,8 @@ function showObject(state, original, depth) {
   state.parents.pop();
   const order = typeof state.sorted === "function" ? state.sorted : undefined;
   if (state.sorted) for (const group of isList ? [properties] : [items, properties]) group.sort(order);
-  const reference = state.cycles.has(original) ? `${state.stylize(`<ref *${state.cycles.get(original)}>`, "special")} ` : "";
+  const reference = state.cycles.has(original) ?
+    `${state.stylize(`<ref *${state.cycles.get(original)}>`, "special")} ` : "";
   return layout(state, [...items, ...properties], reference + start, end, depth, isList && value);
 }
 
@@ -260,7 +271,8 @@ function substitute(specifier, value, options) {
 
 function formatWithOptions(options, ...args) {
   if (typeof args[0] === "string" && args.length > 1) {
-    const replace = (match, specifier) => specifier === "%" ? "%" : args.length ? substitute(specifier, args.shift(), options) : match;
+    const replace = (match, specifier) =>
+      specifier === "%" ? "%" : args.length ? substitute(specifier, args.shift(), options) : match;
     args.unshift(args.shift().replace(/%([sdifjoOc%])/g, replace));
   }
   return args.map((value) => (typeof value === "string" ? value : inspect(value, options))).join(" ");

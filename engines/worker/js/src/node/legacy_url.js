@@ -2,7 +2,9 @@
 const { URL, URLSearchParams } = require("url");
 const querystring = require("node:querystring");
 const { checkType, codedError, invalidType } = require("node/errors");
-const FIELDS = ["protocol", "slashes", "auth", "host", "port", "hostname", "hash", "search", "query", "pathname", "path", "href"];
+const FIELDS = [
+  "protocol", "slashes", "auth", "host", "port", "hostname", "hash", "search", "query", "pathname", "path", "href",
+];
 const SLASHED = /^(https?|ftp|gopher|file|wss?):$/;
 const percent = (character) => `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
 
@@ -19,8 +21,12 @@ function parseAuthority(url, text, input) {
   end = text.search(/[/?# "%';<>\\^`{|}]|$/);
   const [, name, port] = /^(.*?)(?::(\d*))?$/s.exec(text.slice(0, end)), isIpv6 = /^\[.*\]$/.test(name);
   const host = name.length > 255 ? "" : require("node:punycode").toASCII(name.toLowerCase());
-  if (!isIpv6 && /[\0:@[\]]/.test(host)) throw Object.assign(codedError(TypeError, "ERR_INVALID_URL", "Invalid URL"), { input });
-  Object.assign(url, { port: port || null, host: port ? `${host}:${port}` : host, hostname: isIpv6 ? host.slice(1, -1) : host });
+  if (!isIpv6 && /[\0:@[\]]/.test(host)) {
+    throw Object.assign(codedError(TypeError, "ERR_INVALID_URL", "Invalid URL"), { input });
+  }
+  Object.assign(url, {
+    port: port || null, host: port ? `${host}:${port}` : host, hostname: isIpv6 ? host.slice(1, -1) : host,
+  });
   return isIpv6 && text[end] !== "/" ? `/${text.slice(end)}` : text.slice(end);
 }
 
@@ -31,8 +37,12 @@ Url.prototype.parse = function (input, parsesQuery, slashesDenoteHost) {
   const protocol = this.protocol = /^[a-z0-9.+-]+:/i.exec(rest)?.[0].toLowerCase() ?? null;
   rest = rest.slice(protocol?.length);
   if (protocol !== "javascript:" && !isSimple) {
-    if (rest.startsWith("//") && (slashesDenoteHost || protocol || /^\/\/[^@/]+@[^@/]+/.test(rest))) this.slashes = true;
-    if (this.slashes || (protocol && !SLASHED.test(protocol))) rest = parseAuthority(this, rest.slice(this.slashes ? 2 : 0), input);
+    if (rest.startsWith("//") && (slashesDenoteHost || protocol || /^\/\/[^@/]+@[^@/]+/.test(rest))) {
+      this.slashes = true;
+    }
+    if (this.slashes || (protocol && !SLASHED.test(protocol))) {
+      rest = parseAuthority(this, rest.slice(this.slashes ? 2 : 0), input);
+    }
     rest = rest.replace(/[\t\n\r "'<>\\^`{|}]/g, percent);
   }
   const [, pathname, search = null, hash = null] = /^([^?#]*)(\?[^#]*)?(#.*)?$/s.exec(rest);
@@ -48,7 +58,8 @@ Url.prototype.format = function () {
   const protocol = this.protocol ? this.protocol.replace(/:?$/, ":") : "";
   let host = this.host || "", pathname = (this.pathname || "").replace(/[#?]/g, percent);
   if (!host && this.hostname) {
-    host = (/^[^[].*:|^:/.test(this.hostname) ? `[${this.hostname}]` : this.hostname) + (this.port ? `:${this.port}` : "");
+    host = (/^[^[].*:|^:/.test(this.hostname) ? `[${this.hostname}]` : this.hostname) +
+      (this.port ? `:${this.port}` : "");
   }
   if (host && this.auth) host = `${encodeURIComponent(this.auth).replaceAll("%3A", ":")}@${host}`;
   if (this.slashes || (SLASHED.test(protocol) && host)) [host, pathname] = [`//${host}`, prefixed("/", pathname)];
@@ -63,7 +74,8 @@ function format(url, { auth = true, fragment = true, search = true, unicode = fa
   if (typeof url === "string") return parse(url).format();
   if (typeof url !== "object" || url === null) throw invalidType("urlObject", "one of type object or string", url);
   if (!(url instanceof URL)) return Url.prototype.format.call(url);
-  const copy = Object.assign(new URL(url), !auth && { username: "", password: "" }, !fragment && { hash: "" }, !search && { search: "" });
+  const copy = Object.assign(new URL(url), !auth && { username: "", password: "" }, !fragment && { hash: "" },
+    !search && { search: "" });
   return unicode ? copy.href.replace(copy.hostname, domainToUnicode(copy.hostname)) : copy.href;
 }
 
@@ -71,7 +83,9 @@ function format(url, { auth = true, fragment = true, search = true, unicode = fa
 function resolve(from, to) {
   const base = parse(from, false, true), target = parse(to, false, true), result = Object.assign(new Url(), base);
   if (target.protocol && (target.protocol !== base.protocol || target.host)) return target.href;
-  if (target.slashes) return parse((base.protocol ?? "") + target.href.slice(target.protocol?.length), false, true).href;
+  if (target.slashes) {
+    return parse((base.protocol ?? "") + target.href.slice(target.protocol?.length), false, true).href;
+  }
   result.hash = target.hash;
   if (target.pathname || target.search) [result.search, result.query] = [target.search, null];
   if (target.pathname) {
@@ -98,7 +112,9 @@ function fileURLToPath(url) {
   if (typeof url === "string") url = new URL(url);
   if (!(url instanceof URL)) throw invalidType("path", "of type string or an instance of URL", url);
   if (url.protocol !== "file:") throw codedError(TypeError, "ERR_INVALID_URL_SCHEME", "The URL must be of scheme file");
-  if (url.hostname) throw codedError(TypeError, "ERR_INVALID_FILE_URL_HOST", 'File URL host must be "localhost" or empty on linux');
+  if (url.hostname) {
+    throw codedError(TypeError, "ERR_INVALID_FILE_URL_HOST", 'File URL host must be "localhost" or empty on linux');
+  }
   if (/%2f/i.test(url.pathname)) {
     throw codedError(TypeError, "ERR_INVALID_FILE_URL_PATH", "File URL path must not include encoded / characters");
   }

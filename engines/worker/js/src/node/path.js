@@ -63,7 +63,9 @@ function extname(path) {
 
 function parse(path) {
   const [start] = lastComponent(path), root = path[0] === "/" ? "/" : "", base = basename(path), ext = extname(path);
-  return { root, dir: start > 1 ? path.slice(0, start - 1) : root, base, ext, name: base.slice(0, base.length - ext.length) };
+  return {
+    root, dir: start > 1 ? path.slice(0, start - 1) : root, base, ext, name: base.slice(0, base.length - ext.length),
+  };
 }
 
 function format(parts) {

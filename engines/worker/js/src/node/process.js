@@ -4,7 +4,8 @@ const { checkType, unsupported } = require("node/errors");
 const { getBuiltinModule, isEnabled, settings } = require("node/globals");
 const NODE_VERSION = "22.23.4";
 
-const isPopulated = isEnabled("nodejs_compat_populate_process_env", "nodejs_compat_do_not_populate_process_env", "2025-04-01");
+const isPopulated = isEnabled("nodejs_compat_populate_process_env", "nodejs_compat_do_not_populate_process_env",
+  "2025-04-01");
 const env = new Proxy(isPopulated ? { ...settings.variables } : {}, {
   set: (target, name, value) => Reflect.set(target, name, `${value}`),
 });
@@ -18,7 +19,9 @@ function nextTick(callback, ...args) {
 function emitWarning(warning, type, code) {
   if (typeof type === "object") ({ type, code } = type ?? {});
   if (!(warning instanceof Error)) {
-    warning = Object.assign(new Error(checkType(warning, "warning", "string")), { name: typeof type === "string" ? type : "Warning" });
+    warning = Object.assign(new Error(checkType(warning, "warning", "string")), {
+      name: typeof type === "string" ? type : "Warning",
+    });
     if (typeof code === "string") warning.code = code;
   }
   nextTick(() => process.emit("warning", warning) || console.warn(`${warning.name}: ${warning.message}`));
@@ -57,7 +60,8 @@ const members = {
   chdir(path) { directory = require("node:path").resolve(directory, path); },
   hrtime: Object.assign(hrtime, { bigint: nanoseconds }),
   // workerd returns these constants too, and logging libraries read them.
-  memoryUsage: Object.assign(() => ({ rss: 0, heapTotal: 0, heapUsed: 0, external: 0, arrayBuffers: 0 }), { rss: () => 0 }),
+  memoryUsage: Object.assign(() =>
+    ({ rss: 0, heapTotal: 0, heapUsed: 0, external: 0, arrayBuffers: 0 }), { rss: () => 0 }),
   uptime: () => 0, umask: () => 0o22, getuid: () => 0, geteuid: () => 0, getgid: () => 0, getegid: () => 0,
   ...unsupported("process", `abort availableMemory binding constrainedMemory cpuUsage dlopen exit getActiveResourcesInfo
     getgroups kill loadEnvFile resourceUsage setSourceMapsEnabled setUncaughtExceptionCaptureCallback setegid seteuid
@@ -65,7 +69,9 @@ const members = {
 };
 const process = Object.assign(new EventEmitter(), members, { [Symbol.toStringTag]: "process" });
 const exports = { ...members, default: process };
-for (const name of ["addListener", "emit", "off", "on", "once", "removeListener"]) exports[name] = process[name].bind(process);
+for (const name of ["addListener", "emit", "off", "on", "once", "removeListener"]) {
+  exports[name] = process[name].bind(process);
+}
 
 // The streams are created on first use. An import reads every named export, so there they are proxies.
 for (const [name, create] of Object.entries({

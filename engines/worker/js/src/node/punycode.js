@@ -62,5 +62,6 @@ function mapLabels(address, convert) {
 return {
   decode, encode, ucs2, version: "2.1.0",
   toASCII: (address) => mapLabels(address, (label) => (/[^\0-\x7f]/.test(label) ? `xn--${encode(label)}` : label)),
-  toUnicode: (address) => mapLabels(address, (label) => (label.startsWith("xn--") ? decode(label.slice(4).toLowerCase()) : label)),
+  toUnicode: (address) =>
+    mapLabels(address, (label) => (label.startsWith("xn--") ? decode(label.slice(4).toLowerCase()) : label)),
 };

@@ -45,7 +45,8 @@ function parse(text, separator, equals, options) {
 function stringify(object, separator, equals, options) {
   if (typeof object !== "object" || object === null) return "";
   const encode = options?.encodeURIComponent ?? exports.escape;
-  const text = (value) => encode(/string|boolean|bigint/.test(typeof value) || Number.isFinite(value) ? `${value}` : "");
+  const text = (value) =>
+    encode(/string|boolean|bigint/.test(typeof value) || Number.isFinite(value) ? `${value}` : "");
   const pairs = ([key, values]) => [values].flat().map((value) => `${text(key)}${equals || "="}${text(value)}`);
   return Object.entries(object).flatMap(pairs).join(separator || "&");
 }

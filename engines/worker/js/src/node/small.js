@@ -2,24 +2,30 @@
 const { codedError, unsupported } = require("node/errors");
 const { getBuiltinModule, settings } = require("node/globals");
 const pick = (source, names) => Object.fromEntries(names.split(/\s+/).map((name) => [name, source[name]]));
-const SIGNALS = { SIGHUP: 1, SIGINT: 2, SIGQUIT: 3, SIGABRT: 6, SIGKILL: 9, SIGUSR1: 10, SIGUSR2: 12, SIGPIPE: 13, SIGTERM: 15 };
+const SIGNALS = {
+  SIGHUP: 1, SIGINT: 2, SIGQUIT: 3, SIGABRT: 6, SIGKILL: 9, SIGUSR1: 10, SIGUSR2: 12, SIGPIPE: 13, SIGTERM: 15,
+};
 
 function createRequire() {
   function load(id) {
     const exports = getBuiltinModule(id);
     if (exports !== undefined) return exports;
-    throw codedError(Error, "MODULE_NOT_FOUND", `Cannot find module '${id}': require() loads only built-in modules at run time`);
+    throw codedError(Error, "MODULE_NOT_FOUND",
+      `Cannot find module '${id}': require() loads only built-in modules at run time`);
   }
   return Object.assign(load, { cache: {}, extensions: {}, resolve: (id) => load(id) && id });
 }
 
 function module() {
-  const builtinModules = settings.extensions.filter((name) => name.startsWith("node:")).map((name) => name.slice(5)).sort();
+  const builtinModules = settings.extensions.filter((name) => name.startsWith("node:")).map((name) => name.slice(5))
+    .sort();
   const { Module, ...rest } = unsupported("module", `Module SourceMap _load _resolveFilename enableCompileCache
     findPackageJSON findSourceMap register registerHooks runMain stripTypeScriptTypes syncBuiltinESMExports wrap`);
   const isBuiltin = (id) => builtinModules.includes(`${id}`.replace(/^node:/, ""));
   Module.prototype.require = createRequire();
-  return Object.assign(Module, rest, { Module, builtinModules, createRequire, isBuiltin, _cache: {}, _extensions: {}, globalPaths: [] });
+  return Object.assign(Module, rest, {
+    Module, builtinModules, createRequire, isBuiltin, _cache: {}, _extensions: {}, globalPaths: [],
+  });
 }
 
 // These are workerd's values. They reveal nothing about the machine.
@@ -31,7 +37,9 @@ function os() {
   };
   const functions = Object.entries(values).map(([name, value]) => [name, () => structuredClone(value)]);
   const constants = { errno: {}, priority: {}, signals: SIGNALS };
-  return { ...Object.fromEntries(functions), EOL: "\n", constants, devNull: "/dev/null", ...unsupported("os", "setPriority") };
+  return {
+    ...Object.fromEntries(functions), EOL: "\n", constants, devNull: "/dev/null", ...unsupported("os", "setPriority"),
+  };
 }
 
 function consumers() {
@@ -51,7 +59,8 @@ function consumers() {
 function http(protocol) {
   const { Server, ServerResponse } = require("node/http_server");
   return {
-    ...require("node/http_message").exports, ...require("node/http_client").createClient(protocol), Server, ServerResponse,
+    ...require("node/http_message").exports, ...require("node/http_client").createClient(protocol), Server,
+    ServerResponse,
     createServer: (options, listener) => new Server(options, listener),
   };
 }

@@ -2,7 +2,8 @@
 const { abortError, checkSignal, checkType, codedError, invalidType } = require("node/errors");
 const base = require("node/stream_base");
 const { Readable, ReadableState, resumeReading, webSource } = require("node/stream_readable");
-const { Writable, WritableState, defineWritableGetters, methods, resumeWriting, webSink } = require("node/stream_writable");
+const { Writable, WritableState, defineWritableGetters, methods, resumeWriting, webSink } =
+  require("node/stream_writable");
 const { Stream, extend, finished, isNodeStream, isWebReadable, isWebWritable, nextTick } = base;
 const WRITE_CALLBACK = Symbol("writeCallback");
 
@@ -11,9 +12,16 @@ function Duplex(options) {
   this._readableState = new ReadableState(options, this, true);
   this._writableState = new WritableState(options, this, true);
   this.allowHalfOpen = options?.allowHalfOpen !== false;
-  if (options?.readable === false) Object.assign(this._readableState, { readable: false, ended: true, endEmitted: true });
-  if (options?.writable === false) Object.assign(this._writableState, { writable: false, ending: true, ended: true, finished: true });
-  base.initialize(this, options, ["read", "write", "writev", "final"], () => { resumeReading(this); resumeWriting(this); });
+  if (options?.readable === false) {
+    Object.assign(this._readableState, { readable: false, ended: true, endEmitted: true });
+  }
+  if (options?.writable === false) {
+    Object.assign(this._writableState, { writable: false, ending: true, ended: true, finished: true });
+  }
+  base.initialize(this, options, ["read", "write", "writev", "final"], () => {
+    resumeReading(this);
+    resumeWriting(this);
+  });
 }
 extend(Duplex, Readable, methods);
 defineWritableGetters(Duplex.prototype);
@@ -22,7 +30,9 @@ function Transform(options) {
   if (!(this instanceof Transform)) return new Transform(options);
   Duplex.call(this, options);
   this._readableState.sync = false;
-  for (const name of ["transform", "flush"]) if (typeof options?.[name] === "function") this[`_${name}`] = options[name];
+  for (const name of ["transform", "flush"]) {
+    if (typeof options?.[name] === "function") this[`_${name}`] = options[name];
+  }
   // A subclass may have a `_final` of its own.
   this.on("prefinish", () => this._final === flush || flush.call(this, (error) => error && this.destroy(error)));
 }
@@ -46,7 +56,8 @@ extend(Transform, Duplex, {
     this._transform(chunk, encoding, (error, output) => {
       if (error) return callback(error);
       if (output != null) this.push(output);
-      if (this.writableEnded || state.ended || state.length === before || state.length < state.highWaterMark) callback();
+      if (this.writableEnded || state.ended || state.length === before ||
+        state.length < state.highWaterMark) callback();
       else this[WRITE_CALLBACK] = callback;
     });
   },
@@ -73,7 +84,8 @@ Duplex.fromWeb = ({ readable, writable }, options) => {
 // Returns a duplex stream that writes to `head` and reads from `tail`. Either may be missing.
 function join(head, tail) {
   const stream = new Duplex({
-    writable: !!head, writableObjectMode: head?.writableObjectMode, readable: !!tail, readableObjectMode: tail?.readableObjectMode,
+    writable: !!head, writableObjectMode: head?.writableObjectMode, readable: !!tail,
+    readableObjectMode: tail?.readableObjectMode,
     write(chunk, encoding, callback) { head.write(chunk, encoding, callback); },
     final(callback) { head.end(callback); },
     read() { tail.resume(); },
@@ -97,7 +109,9 @@ function toStream(stage) {
   if (isIterable(stage)) return Readable.from(stage);
   if (typeof stage?.then === "function") return Readable.from([stage]);
   if (typeof stage?.stream === "function") return Readable.fromWeb(stage.stream());
-  if (stage?.readable || stage?.writable) return join(stage.writable && toStream(stage.writable), stage.readable && toStream(stage.readable));
+  if (stage?.readable || stage?.writable) {
+    return join(stage.writable && toStream(stage.writable), stage.readable && toStream(stage.readable));
+  }
   throw invalidType("stream", "a stream, an iterable or a function", stage);
 }
 
@@ -122,7 +136,9 @@ function connect(stages, callback, { signal, end = true } = {}) {
   let pending = 0, failure, result, previous;
   function settle(error) {
     // Destroying the other stages makes them report a premature close, which hides no real error.
-    if (error && (!failure || (failure.code === "ERR_STREAM_PREMATURE_CLOSE" && error.name !== "AbortError"))) failure = error;
+    if (error && (!failure || (failure.code === "ERR_STREAM_PREMATURE_CLOSE" && error.name !== "AbortError"))) {
+      failure = error;
+    }
     if (!error) return;
     controller.abort();
     for (const stream of streams.splice(0)) stream.destroy?.(error);
@@ -178,7 +194,8 @@ const promises = {
     finished(stream, options, (error) => (error ? reject(error) : resolve()));
   }),
   pipeline: (...stages) => new Promise((resolve, reject) => {
-    const last = stages.at(-1), isStage = isNodeStream(last) || isIterable(last) || isWebWritable(last) || last?.writable;
+    const last = stages.at(-1);
+    const isStage = isNodeStream(last) || isIterable(last) || isWebWritable(last) || last?.writable;
     const options = typeof last === "object" && !isStage ? stages.pop() : undefined;
     connect(stages, (error, value) => (error ? reject(error) : resolve(value)), options);
   }),
@@ -192,7 +209,8 @@ return Object.assign(Stream, {
   getDefaultHighWaterMark, pipeline, promises, setDefaultHighWaterMark,
   destroy: (stream, error) => void stream.destroy(error ?? abortError()),
   isDestroyed: (stream) => (isNodeStream(stream) ? !!stream.destroyed : null),
-  isDisturbed: (stream) => (isWebReadable(stream) ? require("streams").isDisturbed(stream) : !!(stream?.readableDidRead || stream?.readableAborted)),
+  isDisturbed: (stream) => (isWebReadable(stream) ? require("streams").isDisturbed(stream) :
+    !!(stream?.readableDidRead || stream?.readableAborted)),
   isErrored: (stream) => !!stream?.errored,
   isReadable: (stream) => (typeof stream?.readable === "boolean" ? stream.readable : null),
   isWritable: (stream) => (typeof stream?.writable === "boolean" ? stream.writable : null),

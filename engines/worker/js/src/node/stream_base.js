@@ -1,6 +1,7 @@
 // The parts that readable and writable Node.js streams share: construction, destruction and `finished`.
 const EventEmitter = require("node/emitter");
-const { abortError, checkInteger, checkSignal, checkType, codedError, invalidType, invalidValue } = require("node/errors");
+const { abortError, checkInteger, checkSignal, checkType, codedError, invalidType, invalidValue } =
+  require("node/errors");
 const CONSTRUCTED = Symbol("constructed");
 const MESSAGES = {
   ERR_MULTIPLE_CALLBACK: "Callback called multiple times",
@@ -21,7 +22,8 @@ const nextTick = (callback, ...args) => queueMicrotask(() => callback(...args));
 const streamError = (code, subject) =>
   codedError(code === "ERR_STREAM_NULL_VALUES" ? TypeError : Error, code, MESSAGES[code].replace("%s", subject));
 const statesOf = (stream) => [stream._writableState, stream._readableState].filter(Boolean);
-const isNodeStream = (value) => typeof value?.on === "function" && (typeof value.pipe === "function" || typeof value.write === "function");
+const isNodeStream = (value) =>
+  typeof value?.on === "function" && (typeof value.pipe === "function" || typeof value.write === "function");
 const isWebReadable = (value) => typeof value?.getReader === "function";
 const isWebWritable = (value) => typeof value?.getWriter === "function";
 
@@ -39,7 +41,9 @@ function extend(child, parent, methods) {
 function defineGetters(prototype, key, getters, setters = {}) {
   for (const [name, get] of Object.entries(getters)) {
     const set = setters[name] && function (value) { if (this[key]) setters[name](this[key], value); };
-    Object.defineProperty(prototype, name, { get() { return this[key] && get(this[key], this); }, set, configurable: true });
+    Object.defineProperty(prototype, name, {
+      get() { return this[key] && get(this[key], this); }, set, configurable: true,
+    });
   }
 }
 
@@ -63,7 +67,8 @@ extend(Stream, EventEmitter, {
 // Returns the fields that both kinds of state have. `side` is the prefix of a duplex stream's options.
 function createState(options, side, isDuplex) {
   const objectMode = !!(options?.objectMode || (isDuplex && options?.[`${side}ObjectMode`]));
-  const limit = options?.highWaterMark ?? (isDuplex ? options?.[`${side}HighWaterMark`] : null) ?? highWaterMarks[+objectMode];
+  const limit = options?.highWaterMark ?? (isDuplex ? options?.[`${side}HighWaterMark`] : null) ??
+    highWaterMarks[+objectMode];
   if (!Number.isInteger(limit) || limit < 0) throw invalidValue("options.highWaterMark", limit);
   return {
     objectMode, highWaterMark: limit, length: 0, sync: true, ended: false, constructed: true, destroyed: false,
@@ -89,7 +94,9 @@ function invoke(stream, call, done) {
 
 // Takes the methods that `options` define, and runs `_construct`. `resume` starts the work that waited for it.
 function initialize(stream, options, methods, resume) {
-  for (const name of [...methods, "destroy", "construct"]) if (typeof options?.[name] === "function") stream[`_${name}`] = options[name];
+  for (const name of [...methods, "destroy", "construct"]) {
+    if (typeof options?.[name] === "function") stream[`_${name}`] = options[name];
+  }
   Stream.call(stream, options);
   if (options?.signal) addAbortSignal(options.signal, stream);
   if (typeof stream._construct !== "function") return;
@@ -163,9 +170,12 @@ function finished(stream, options, callback) {
   if (typeof options === "function") [options, callback] = [{}, options];
   checkType(callback, "callback", "function");
   if (!isNodeStream(stream)) throw invalidType("stream", "an instance of Stream", stream);
-  const { _readableState: read, _writableState: write } = stream, state = write ?? read, signal = checkSignal(options?.signal);
-  const isReadable = options?.readable ?? (typeof stream.pipe === "function" && (!write || !!read) && read?.readable !== false);
-  const isWritable = options?.writable ?? (typeof stream.write === "function" && (!read || !!write) && write?.writable !== false);
+  const { _readableState: read, _writableState: write } = stream;
+  const state = write ?? read, signal = checkSignal(options?.signal);
+  const isReadable = options?.readable ??
+    (typeof stream.pipe === "function" && (!write || !!read) && read?.readable !== false);
+  const isWritable = options?.writable ??
+    (typeof stream.write === "function" && (!read || !!write) && write?.writable !== false);
   let hasEnded = !isReadable || !!read?.endEmitted, hasFinished = !isWritable || !!write?.finished, isDone = false;
   // A stream that closes by itself is waited for, unless only one of its sides matters.
   const willClose = state?.autoDestroy && state.emitClose && !state.closed &&
@@ -184,7 +194,8 @@ function finished(stream, options, callback) {
     error: options?.error === false ? () => {} : finish,
     close() {
       const error = write?.errored || read?.errored;
-      const isComplete = (hasEnded || (read?.ended && read.length === 0)) && (hasFinished || (write?.ended && write.length === 0));
+      const isComplete = (hasEnded || (read?.ended && read.length === 0)) &&
+        (hasFinished || (write?.ended && write.length === 0));
       if (error || !isComplete) finish(error || streamError("ERR_STREAM_PREMATURE_CLOSE"));
       else finish();
     },
@@ -210,7 +221,9 @@ const sharedMethods = {
 };
 
 function defineSharedGetters(prototype, key) {
-  const getters = { closed: (state) => state.closed, destroyed: (state) => state.destroyed, errored: (state) => state.errored };
+  const getters = {
+    closed: (state) => state.closed, destroyed: (state) => state.destroyed, errored: (state) => state.errored,
+  };
   defineGetters(prototype, key, getters, { destroyed: (state, value) => state.destroyed = value });
 }
 

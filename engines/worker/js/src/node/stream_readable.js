@@ -37,7 +37,8 @@ function fillSoon(stream, state) {
   if (state.readingMore || !state.constructed) return;
   state.readingMore = true;
   nextTick(() => {
-    while (!state.ended && !state.reading && (state.length < state.highWaterMark || (state.flowing && state.length === 0))) {
+    while (!state.ended && !state.reading &&
+      (state.length < state.highWaterMark || (state.flowing && state.length === 0))) {
       const before = state.length;
       stream.read(0);
       if (state.length === before) break;
@@ -106,14 +107,16 @@ function add(stream, chunk, encoding, isFirst) {
   }
   if (state.objectMode || chunk?.length > 0) {
     if (isFirst ? state.endEmitted : state.ended) {
-      return fail(stream, streamError(isFirst ? "ERR_STREAM_UNSHIFT_AFTER_END_EVENT" : "ERR_STREAM_PUSH_AFTER_EOF")) ?? false;
+      return fail(stream,
+        streamError(isFirst ? "ERR_STREAM_UNSHIFT_AFTER_END_EVENT" : "ERR_STREAM_PUSH_AFTER_EOF")) ?? false;
     }
     if (state.destroyed || state.errored) return false;
     if (state.decoder && !isText && !isFirst) chunk = state.decoder.write(chunk);
   }
   if (!isFirst) state.reading = false;
   if (state.objectMode || chunk?.length > 0) {
-    if (state.flowing && state.length === 0 && !state.sync && stream.listenerCount("data") > 0) emitData(stream, state, chunk);
+    if (state.flowing && state.length === 0 && !state.sync &&
+      stream.listenerCount("data") > 0) emitData(stream, state, chunk);
     else {
       store(state, chunk, isFirst);
       if (state.needReadable) announceSoon(stream, state);
@@ -151,7 +154,8 @@ function endSoon(stream, state) {
     stream.emit("end");
     const write = stream._writableState;
     if (stream.writable && stream.allowHalfOpen === false) nextTick(() => stream.writable && stream.end());
-    else if (state.autoDestroy && (!write || (write.autoDestroy && (write.finished || write.writable === false)))) stream.destroy();
+    else if (state.autoDestroy &&
+      (!write || (write.autoDestroy && (write.finished || write.writable === false)))) stream.destroy();
   });
 }
 
@@ -164,7 +168,8 @@ function read(wanted) {
     (state.length === 0 && state.ended ? endSoon : announceSoon)(this, state);
     return null;
   }
-  const needsMore = state.needReadable || state.length === 0 || state.length - available(state, wanted) < state.highWaterMark;
+  const needsMore = state.needReadable || state.length === 0 ||
+    state.length - available(state, wanted) < state.highWaterMark;
   if (needsMore && !state.ended && !state.reading && !state.destroyed && !state.errored && state.constructed) {
     state.reading = state.sync = true;
     state.needReadable ||= state.length === 0;
@@ -210,7 +215,9 @@ function pipe(target, options) {
   state.pipes.push(target);
   if (state.endEmitted) nextTick(onEnd);
   else this.once("end", onEnd);
-  for (const [type, listener] of Object.entries(listeners)) target[type === "error" ? "prependListener" : "on"](type, listener);
+  for (const [type, listener] of Object.entries(listeners)) {
+    target[type === "error" ? "prependListener" : "on"](type, listener);
+  }
   this.on("data", onData);
   target.emit("pipe", this);
   if (target.writableNeedDrain === true) block();
@@ -241,7 +248,8 @@ async function* iterate(stream, options) {
     }
   } finally {
     const isHalfOpen = outcome && !outcome.error && stream.writable;
-    if (!isHalfOpen && (outcome?.error || options?.destroyOnReturn !== false)) stream.destroy(outcome ? null : abortError());
+    if (!isHalfOpen &&
+      (outcome?.error || options?.destroyOnReturn !== false)) stream.destroy(outcome ? null : abortError());
     else {
       stream.removeListener("readable", onReadable);
       stopWatching();
@@ -392,7 +400,9 @@ Object.assign(prototype, {
   async every(test, options) { return !await this.some(async (chunk) => !await test(chunk), options); },
   async reduce(combine, ...rest) {
     let result = rest.slice(0, 1);
-    for await (const chunk of chunksOf(this, rest[1])) result = [result.length > 0 ? await combine(result[0], chunk) : chunk];
+    for await (const chunk of chunksOf(this, rest[1])) {
+      result = [result.length > 0 ? await combine(result[0], chunk) : chunk];
+    }
     if (result.length === 0) throw new TypeError("Reduce of an empty stream requires an initial value");
     return result[0];
   },
@@ -419,7 +429,8 @@ function toWeb(stream, options) {
         controller.enqueue(!isObjects && Buffer.isBuffer(chunk) ? toBytes(chunk).slice() : chunk);
         if (controller.desiredSize <= 0) stream.pause();
       });
-      finished(stream, { writable: false }, (error) => isCancelled || (error ? controller.error(error) : controller.close()));
+      finished(stream, { writable: false }, (error) =>
+        isCancelled || (error ? controller.error(error) : controller.close()));
     },
     pull() { stream.resume(); },
     cancel(reason) { isCancelled = true; stream.destroy(reason ?? abortError()); },

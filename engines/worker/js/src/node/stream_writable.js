@@ -8,7 +8,8 @@ const { Stream, fail, nextTick, streamError } = base;
 function WritableState(options, _, isDuplex) {
   Object.assign(this, base.createState(options, "writable", isDuplex), {
     buffered: [], corked: 0, pendingcb: 0, writing: false, needDrain: false, ending: false, finalCalled: false,
-    prefinished: false, finished: false, isFlushing: false, endCallbacks: [], decodeStrings: options?.decodeStrings !== false,
+    prefinished: false, finished: false, isFlushing: false, endCallbacks: [],
+    decodeStrings: options?.decodeStrings !== false,
   });
 }
 WritableState.prototype.getBuffer = function () { return this.buffered.slice(); };
@@ -21,7 +22,10 @@ function Writable(options) {
 
 // A duplex stream inherits from Readable only.
 Object.defineProperty(Writable, Symbol.hasInstance, {
-  value(object) { return this.prototype.isPrototypeOf(object) || (this === Writable && object?._writableState instanceof WritableState); },
+  value(object) {
+    return this.prototype.isPrototypeOf(object) ||
+      (this === Writable && object?._writableState instanceof WritableState);
+  },
 });
 
 function resumeWriting(stream) {
@@ -36,7 +40,9 @@ function abandon(state) {
     state.length -= size;
     callback?.(state.errored ?? streamError("ERR_STREAM_DESTROYED", "write"));
   }
-  for (const callback of state.endCallbacks.splice(0)) callback(state.errored ?? streamError("ERR_STREAM_DESTROYED", "end"));
+  for (const callback of state.endCallbacks.splice(0)) {
+    callback(state.errored ?? streamError("ERR_STREAM_DESTROYED", "end"));
+  }
 }
 
 function afterWrite(stream, state, writes, error) {
@@ -74,7 +80,8 @@ function flush(stream, state) {
   if (state.isFlushing) return;
   state.isFlushing = true;
   try {
-    while (state.buffered.length > 0 && !state.writing && !state.corked && !state.errored && !state.destroyed && state.constructed) {
+    while (state.buffered.length > 0 && !state.writing && !state.corked && !state.errored && !state.destroyed &&
+      state.constructed) {
       startWrite(stream, state, stream._writev ? state.buffered.splice(0) : [state.buffered.shift()]);
     }
   } finally {
@@ -102,7 +109,9 @@ function finishIfDone(stream, state) {
       for (const callback of state.endCallbacks.splice(0)) callback(null);
       stream.emit("finish");
       const read = stream._readableState;
-      if (state.autoDestroy && (!read || (read.autoDestroy && (read.endEmitted || read.readable === false)))) stream.destroy();
+      if (state.autoDestroy && (!read || (read.autoDestroy && (read.endEmitted || read.readable === false)))) {
+        stream.destroy();
+      }
     });
   };
   if (typeof stream._final === "function") base.invoke(stream, (callback) => stream._final(callback), finish);
@@ -194,7 +203,9 @@ function defineWritableGetters(prototype) {
   }, { writable: (state, value) => state.writable = !!value });
 }
 
-base.extend(Writable, Stream, { ...base.sharedMethods, ...methods, pipe() { fail(this, streamError("ERR_STREAM_CANNOT_PIPE")); } });
+base.extend(Writable, Stream, {
+  ...base.sharedMethods, ...methods, pipe() { fail(this, streamError("ERR_STREAM_CANNOT_PIPE")); },
+});
 base.defineSharedGetters(Writable.prototype, "_writableState");
 defineWritableGetters(Writable.prototype);
 
@@ -202,7 +213,8 @@ defineWritableGetters(Writable.prototype);
 function webSink(stream) {
   if (!base.isWebWritable(stream)) throw invalidType("writableStream", "an instance of WritableStream", stream);
   const writer = stream.getWriter();
-  const report = (promise, callback) => promise.then(() => nextTick(callback), (error) => nextTick(callback, error ?? abortError()));
+  const report = (promise, callback) =>
+    promise.then(() => nextTick(callback), (error) => nextTick(callback, error ?? abortError()));
   return {
     write(chunk, _, callback) { report(writer.write(chunk), callback); },
     final(callback) { report(writer.close(), callback); },
@@ -226,6 +238,8 @@ function toWeb(stream) {
   });
 }
 
-Object.assign(Writable, { WritableState, toWeb, fromWeb: (stream, options) => new Writable({ ...options, ...webSink(stream) }) });
+Object.assign(Writable, {
+  WritableState, toWeb, fromWeb: (stream, options) => new Writable({ ...options, ...webSink(stream) }),
+});
 
 return { Writable, WritableState, defineWritableGetters, methods, resumeWriting, webSink };

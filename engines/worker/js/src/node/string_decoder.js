@@ -28,7 +28,8 @@ Object.assign(StringDecoder.prototype, {
   write(chunk) {
     if (typeof chunk === "string") return chunk;
     if (!ArrayBuffer.isView(chunk)) throw invalidType("buf", "an instance of Buffer, TypedArray, or DataView", chunk);
-    const bytes = Buffer.concat([this[PENDING], toBytes(chunk)]), end = bytes.length - incompleteLength(bytes, this.encoding);
+    const bytes = Buffer.concat([this[PENDING], toBytes(chunk)]);
+    const end = bytes.length - incompleteLength(bytes, this.encoding);
     this[PENDING] = Buffer.from(bytes.subarray(end));
     return bytes.toString(this.encoding, 0, end);
   },

@@ -8,7 +8,9 @@ const process = () => require("node:process").default;
 
 function inherits(child, parent) {
   checkType(parent?.prototype, "superCtor.prototype", "object");
-  Object.defineProperty(checkType(child, "ctor", "function"), "super_", { value: parent, writable: true, configurable: true });
+  Object.defineProperty(checkType(child, "ctor", "function"), "super_", {
+    value: parent, writable: true, configurable: true,
+  });
   Object.setPrototypeOf(child.prototype, parent.prototype);
 }
 
@@ -19,21 +21,26 @@ function withPropertiesOf(original, wrapper) {
 
 function promisify(original) {
   const custom = checkType(original, "original", "function")[PROMISIFIED];
-  const result = custom ? checkType(custom, "util.promisify.custom", "function") : withPropertiesOf(original, function (...args) {
-    return new Promise((resolve, reject) => original.call(this, ...args, (error, value) => (error ? reject(error) : resolve(value))));
-  });
+  function wrapper(...args) {
+    return new Promise((resolve, reject) =>
+      original.call(this, ...args, (error, value) => (error ? reject(error) : resolve(value))));
+  }
+  const result = custom ? checkType(custom, "util.promisify.custom", "function") : withPropertiesOf(original, wrapper);
   return Object.defineProperty(result, PROMISIFIED, { value: result, configurable: true });
 }
 promisify.custom = PROMISIFIED;
 
 function callbackify(original) {
-  const falsy = (reason) => Object.assign(codedError(Error, "ERR_FALSY_VALUE_REJECTION", "Promise was rejected with falsy value"), { reason });
+  const falsy = (reason) =>
+    Object.assign(codedError(Error, "ERR_FALSY_VALUE_REJECTION", "Promise was rejected with falsy value"), { reason });
   const wrapper = withPropertiesOf(checkType(original, "original", "function"), function (...args) {
     const callback = checkType(args.pop(), "last argument", "function");
     const finish = (...results) => queueMicrotask(() => callback.apply(this, results));
     original.apply(this, args).then((value) => finish(null, value), (reason) => finish(reason || falsy(reason)));
   });
-  return Object.defineProperties(wrapper, { length: { value: original.length + 1 }, name: { value: `${original.name}Callbackified` } });
+  return Object.defineProperties(wrapper, {
+    length: { value: original.length + 1 }, name: { value: `${original.name}Callbackified` },
+  });
 }
 
 function deprecate(original, message, code) {
@@ -69,7 +76,8 @@ return {
   inherits, inspect, promisify, styleText, types,
   _extend: (target, source) => Object.assign(target, typeof source === "object" && source),
   isDeepStrictEqual: (a, b) => require("node/deep_equal").isDeepEqual(a, b, true),
-  log: (...args) => console.log("%s - %s", new Date().toUTCString().replace(/^.{5}0?| \d{4}| GMT/g, ""), format(...args)),
+  log: (...args) =>
+    console.log("%s - %s", new Date().toUTCString().replace(/^.{5}0?| \d{4}| GMT/g, ""), format(...args)),
   stripVTControlCharacters: (text) => stripEscapes(checkType(text, "str", "string")),
   toUSVString: (text) => `${text}`.toWellFormed(),
   isArray: Array.isArray, isBoolean: hasType("boolean"), isDate: types.isDate, isFunction: hasType("function"),
@@ -81,6 +89,7 @@ return {
   isNullOrUndefined: (value) => value == null,
   isObject: (value) => typeof value === "object" && value !== null,
   isPrimitive: (value) => Object(value) !== value,
-  ...unsupported("util", `MIMEParams MIMEType diff getCallSites getSystemErrorMap getSystemErrorMessage getSystemErrorName
+  ...unsupported("util",
+    `MIMEParams MIMEType diff getCallSites getSystemErrorMap getSystemErrorMessage getSystemErrorName
     parseArgs parseEnv transferableAbortController transferableAbortSignal`),
 };

@@ -5,11 +5,13 @@ const { Buffer, kMaxLength } = require("node:buffer");
 const { checkType, codedError, invalidType, unsupported, unsupportedError } = require("node/errors");
 const { Transform } = require("node:stream");
 const constants = {
-  Z_NO_FLUSH: 0, Z_PARTIAL_FLUSH: 1, Z_SYNC_FLUSH: 2, Z_FULL_FLUSH: 3, Z_FINISH: 4, Z_BLOCK: 5, Z_OK: 0, Z_STREAM_END: 1,
+  Z_NO_FLUSH: 0, Z_PARTIAL_FLUSH: 1, Z_SYNC_FLUSH: 2, Z_FULL_FLUSH: 3, Z_FINISH: 4, Z_BLOCK: 5, Z_OK: 0,
+  Z_STREAM_END: 1,
   Z_NEED_DICT: 2, Z_ERRNO: -1, Z_STREAM_ERROR: -2, Z_DATA_ERROR: -3, Z_MEM_ERROR: -4, Z_BUF_ERROR: -5,
   Z_NO_COMPRESSION: 0, Z_BEST_SPEED: 1, Z_BEST_COMPRESSION: 9, Z_DEFAULT_COMPRESSION: -1, Z_FILTERED: 1,
   Z_HUFFMAN_ONLY: 2, Z_RLE: 3, Z_FIXED: 4, Z_DEFAULT_STRATEGY: 0, Z_DEFAULT_CHUNK: 16384, Z_DEFAULT_LEVEL: -1,
-  Z_DEFAULT_MEMLEVEL: 8, Z_DEFAULT_WINDOWBITS: 15, BROTLI_OPERATION_FLUSH: 1, BROTLI_PARAM_MODE: 0, BROTLI_PARAM_QUALITY: 1,
+  Z_DEFAULT_MEMLEVEL: 8, Z_DEFAULT_WINDOWBITS: 15, BROTLI_OPERATION_FLUSH: 1, BROTLI_PARAM_MODE: 0,
+  BROTLI_PARAM_QUALITY: 1,
 };
 // The format of each class, and whether it compresses. `Unzip` detects the format.
 const CODECS = {
@@ -19,14 +21,17 @@ const CODECS = {
 
 // Returns `convert(bytes, isLast, emit)`.
 function createConverter([format, compresses], options) {
-  if (options?.dictionary || options?.info) throw unsupportedError(`the zlib option ${options.info ? "info" : "dictionary"}`);
+  if (options?.dictionary || options?.info) {
+    throw unsupportedError(`the zlib option ${options.info ? "info" : "dictionary"}`);
+  }
   let codec;
   function next(bytes, isLast) {
     try {
       return step(codec, bytes, isLast);
     } catch (error) {
       const isCut = /unexpected end|incomplete/.test(error.message), code = isCut ? "Z_BUF_ERROR" : "Z_DATA_ERROR";
-      throw Object.assign(codedError(Error, code, isCut ? "unexpected end of file" : error.message), { errno: constants[code] });
+      throw Object.assign(codedError(Error, code, isCut ? "unexpected end of file" : error.message),
+        { errno: constants[code] });
     }
   }
   return (bytes, isLast, emit) => {
@@ -38,7 +43,9 @@ function createConverter([format, compresses], options) {
 
 function inputBytes(input, name) {
   const bytes = typeof input === "string" ? Buffer.from(input) : toBytes(input);
-  if (!bytes) throw invalidType(name, "of type string or an instance of Buffer, TypedArray, DataView, or ArrayBuffer", input);
+  if (!bytes) {
+    throw invalidType(name, "of type string or an instance of Buffer, TypedArray, DataView, or ArrayBuffer", input);
+  }
   return bytes;
 }
 
@@ -46,7 +53,9 @@ function convertAll(kind, input, options) {
   const chunks = [], limit = options?.maxOutputLength ?? kMaxLength;
   let size = 0;
   createConverter(kind, options)(inputBytes(input, "buffer"), true, (chunk) => {
-    if ((size += chunk.length) > limit) throw codedError(RangeError, "ERR_BUFFER_TOO_LARGE", `Cannot create a Buffer larger than ${limit} bytes`);
+    if ((size += chunk.length) > limit) {
+      throw codedError(RangeError, "ERR_BUFFER_TOO_LARGE", `Cannot create a Buffer larger than ${limit} bytes`);
+    }
     chunks.push(chunk);
   });
   return Buffer.concat(chunks);

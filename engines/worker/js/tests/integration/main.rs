@@ -8,6 +8,7 @@ mod edge;
 mod fetch;
 mod harness;
 mod html;
+mod node;
 mod runtime;
 mod socket;
 mod web;
