@@ -233,7 +233,7 @@ Object.assign(prototype, {
     if (!ArrayBuffer.isView(target)) throw invalidType("target", BYTES, target);
     [at, start, end] = [at, start, end].map((value) => Math.floor(value) || 0);
     if (at < 0) throw outOfRange("targetStart", ">= 0", at);
-    if (start < 0 || start > this.length) throw outOfRange("sourceStart", `>= 0 && <= ${this.length}`, start);
+    if (start < 0) throw outOfRange("sourceStart", ">= 0", start);
     if (end < 0) throw outOfRange("sourceEnd", ">= 0", end);
     return copy(this, toBytes(target), at, start, end);
   },
@@ -300,7 +300,7 @@ function checkSize(size) {
 }
 
 function checkValue(value, size, isSigned) {
-  const bits = size * 8 - isSigned, limit = 2 ** bits, n = typeof value === "bigint" ? "n" : "";
+  const bits = size * 8 - isSigned, n = typeof value === "bigint" ? "n" : "", limit = n ? 2n ** BigInt(bits) : 2 ** bits;
   if (value >= limit || value < (isSigned ? -limit : 0) || (size < 8 && value > limit - 1)) {
     const wide = `>= ${isSigned ? `-(2${n} ** ${bits}${n})` : `0${n}`} and < 2${n} ** ${bits}${n}`;
     throw outOfRange("value", size > 4 ? wide : `>= ${isSigned ? -limit : 0} and <= ${limit - 1}`, value);

@@ -1,6 +1,11 @@
 // Errors with the codes of Node.js, and checks of arguments.
+function toString() {
+  return `${this.name} [${this.code}]: ${this.message}`;
+}
+
 function codedError(Type, code, message) {
-  return Object.assign(new Type(message), { code });
+  const error = Object.assign(new Type(message), { code });
+  return Object.defineProperty(error, "toString", { value: toString, writable: true, configurable: true });
 }
 
 function received(value) {

@@ -145,9 +145,9 @@ function describe(state, value, name, prefix, keys, depth) {
     const limit = Math.min(state.maxArrayLength ?? Infinity, value.byteLength), rest = value.byteLength - limit;
     const hex = value.detached ? "" : new Uint8Array(value, 0, limit).toHex().replace(/..(?!$)/g, "$& ");
     const contents = `[Uint8Contents]: <${hex}${rest ? ` ... ${plural(rest, "more byte")}` : ""}>`;
-    items = () => [contents, `[byteLength]: ${child(value.byteLength)}`];
+    items = () => [contents, `byteLength: ${child(value.byteLength)}`];
   } else if (types.isDataView(value)) {
-    items = () => ["byteLength", "byteOffset", "buffer"].map((key) => `[${key}]: ${child(value[key])}`);
+    items = () => ["byteLength", "byteOffset", "buffer"].map((key) => `${key}: ${child(value[key])}`);
   } else if (types.isPromise(value)) {
     const status = promiseState(value);
     items = () => [status === 0 ? "<pending>" : (status === 2 ? "<rejected> " : "") + child(promiseResult(value))];

@@ -1,7 +1,7 @@
 // node:url: the standard classes, file URLs, and the older `parse`, `format` and `resolve`.
 const { URL, URLSearchParams } = require("url");
 const querystring = require("node:querystring");
-const { checkType, codedError, invalidType } = require("node/errors");
+const { checkType, codedError, invalidType, unsupportedError } = require("node/errors");
 const FIELDS = [
   "protocol", "slashes", "auth", "host", "port", "hostname", "hash", "search", "query", "pathname", "path", "href",
 ];
@@ -19,6 +19,9 @@ function parseAuthority(url, text, input) {
   if (at >= 0) url.auth = decodeURIComponent(authority.slice(0, at));
   text = authority.slice(at + 1) + text.slice(end);
   end = text.search(/[/?# "%';<>\\^`{|}]|$/);
+  // As in `git+ssh://host:path`, a colon that starts no port starts the path.
+  const colon = text.slice(0, end).search(/(?<=^[^[:]*):(?!\d*$)/);
+  if (colon >= 0) [text, end] = [`${text.slice(0, colon)}/${text.slice(colon)}`, colon];
   const [, name, port] = /^(.*?)(?::(\d*))?$/s.exec(text.slice(0, end)), isIpv6 = /^\[.*\]$/.test(name);
   const host = name.length > 255 ? "" : require("node:punycode").toASCII(name.toLowerCase());
   if (!isIpv6 && /[\0:@[\]]/.test(host)) {
@@ -82,9 +85,13 @@ function format(url, { auth = true, fragment = true, search = true, unicode = fa
 // Resolves a reference as in RFC 3986, except that the base may be relative too.
 function resolve(from, to) {
   const base = parse(from, false, true), target = parse(to, false, true), result = Object.assign(new Url(), base);
+  if (target.host && target.href.startsWith(`${base.protocol}//${base.host}/`)) return format({ ...target, auth: base.auth });
   if (target.protocol && (target.protocol !== base.protocol || target.host)) return target.href;
   if (target.slashes) {
     return parse((base.protocol ?? "") + target.href.slice(target.protocol?.length), false, true).href;
+  }
+  if (base.protocol && !base.slashes && base.host && target.pathname) {
+    throw unsupportedError("url.resolve of a path against a URL without `//`");
   }
   result.hash = target.hash;
   if (target.pathname || target.search) [result.search, result.query] = [target.search, null];

@@ -221,10 +221,12 @@ const sharedMethods = {
 };
 
 function defineSharedGetters(prototype, key) {
-  const getters = {
-    closed: (state) => state.closed, destroyed: (state) => state.destroyed, errored: (state) => state.errored,
-  };
-  defineGetters(prototype, key, getters, { destroyed: (state, value) => state.destroyed = value });
+  defineGetters(prototype, key, { closed: (state) => state.closed, errored: (state) => state.errored });
+  Object.defineProperty(prototype, "destroyed", {
+    get() { return this[key]?.destroyed ?? false; },
+    set(value) { for (const state of statesOf(this)) state.destroyed = value; },
+    configurable: true,
+  });
 }
 
 return {

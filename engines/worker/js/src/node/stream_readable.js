@@ -164,6 +164,7 @@ function read(wanted) {
   wanted = Number.parseInt(wanted, 10);
   if (wanted > state.highWaterMark) state.highWaterMark = 2 ** Math.ceil(Math.log2(wanted));
   if (wanted !== 0) state.emittedReadable = false;
+  if (wanted === 0 && state.ended && state.length > 0 && !state.needReadable) return null;
   if (wanted === 0 && state.needReadable && (state.length >= (state.highWaterMark || 1) || state.ended)) {
     (state.length === 0 && state.ended ? endSoon : announceSoon)(this, state);
     return null;
@@ -181,7 +182,7 @@ function read(wanted) {
     state.sync = false;
   }
   const size = available(state, wanted), chunk = size > 0 ? take(state, size) : null;
-  if (size === 0) state.needReadable = state.length <= state.highWaterMark;
+  if (size === 0 && !state.ended) state.needReadable = state.length <= state.highWaterMark;
   if (state.length === 0 && !state.ended) state.needReadable = true;
   if (state.length === 0 && state.ended && !state.endEmitted) endSoon(this, state);
   if (size > 0 && !state.errorEmitted && !state.closeEmitted) emitData(this, state, chunk);
@@ -202,7 +203,9 @@ function pipe(target, options) {
     error(error) {
       unpipe();
       target.removeListener("error", listeners.error);
-      if (target.listenerCount("error") === 0) target.emit("error", error);
+      if (target.listenerCount("error") > 0) return;
+      if ((target._writableState ?? target._readableState)?.errorEmitted === false) fail(target, error);
+      else target.emit("error", error);
     },
     unpipe: (source, info) => {
       if (source !== this || info?.hasUnpiped !== false) return;
@@ -247,9 +250,7 @@ async function* iterate(stream, options) {
       else await new Promise((resolve) => wake = resolve);
     }
   } finally {
-    const isHalfOpen = outcome && !outcome.error && stream.writable;
-    if (!isHalfOpen &&
-      (outcome?.error || options?.destroyOnReturn !== false)) stream.destroy(outcome ? null : abortError());
+    if (outcome?.error || options?.destroyOnReturn !== false) stream.destroy(outcome ? null : abortError());
     else {
       stream.removeListener("readable", onReadable);
       stopWatching();

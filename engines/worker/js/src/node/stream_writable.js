@@ -7,7 +7,7 @@ const { Stream, fail, nextTick, streamError } = base;
 
 function WritableState(options, _, isDuplex) {
   Object.assign(this, base.createState(options, "writable", isDuplex), {
-    buffered: [], corked: 0, pendingcb: 0, writing: false, needDrain: false, ending: false, finalCalled: false,
+    buffered: [], corked: 0, writing: false, needDrain: false, ending: false, finalCalled: false,
     prefinished: false, finished: false, isFlushing: false, endCallbacks: [],
     decodeStrings: options?.decodeStrings !== false,
   });
@@ -50,7 +50,6 @@ function afterWrite(stream, state, writes, error) {
     state.needDrain = false;
     stream.emit("drain");
   }
-  state.pendingcb -= writes.length;
   for (const { callback } of writes) callback?.(error ?? null);
   if (error || state.destroyed) abandon(state);
   if (error) fail(stream, error);
@@ -93,7 +92,7 @@ const isDrained = (state) => state.ending && state.constructed && state.length =
   !state.writing && !state.finished && !state.errored && !state.destroyed;
 
 function finishIfDone(stream, state) {
-  if (!isDrained(state) || state.finalCalled || state.pendingcb > 0) return;
+  if (!isDrained(state) || state.finalCalled) return;
   state.finalCalled = true;
   const finish = (error) => {
     if (error) {
@@ -104,7 +103,7 @@ function finishIfDone(stream, state) {
     state.prefinished = true;
     stream.emit("prefinish");
     nextTick(() => {
-      if (state.errored || state.closeEmitted) return;
+      if (state.errored || state.destroyed) return;
       state.finished = true;
       for (const callback of state.endCallbacks.splice(0)) callback(null);
       stream.emit("finish");
@@ -139,7 +138,6 @@ function write(stream, chunk, encoding, callback) {
     return error;
   }
   const size = state.objectMode ? 1 : chunk.length;
-  state.pendingcb++;
   state.length += size;
   state.buffered.push({ chunk, encoding, callback, size });
   const hasRoom = state.length < state.highWaterMark || state.length === 0;
