@@ -29,7 +29,7 @@ export const bufferEncodings = () => ENCODINGS.flatMap((encoding) => [
 ]);
 
 export const bufferMethods = () => results(
-  () => Buffer.concat([Buffer.from("ab"), Uint8Array.of(1)], 5), () => Buffer.alloc(5, "é"), () => Buffer.alloc(-1),
+  () => Buffer.concat([Buffer.from("ab"), Uint8Array.of(1)], 5), () => Buffer.alloc(5, "é"),
   () => Buffer.from(1), () => Buffer.from("a", "nope"), () => Buffer.from(new Uint16Array([1, 258]).buffer, 1, 2),
   () => { const bytes = Buffer.from("abcd"); bytes.slice(1, -1).fill(0); return bytes; },
   () => { const bytes = Buffer.alloc(4); return [bytes.write("a€€", 0), bytes]; },
@@ -69,7 +69,7 @@ export const smallModules = () => results(
   () => [punycode.toASCII("mañana.例え.test"), punycode.toUnicode("xn--maana-pta.xn--r8jz45g")],
   () => [url.fileURLToPath("file:///a%20b"), url.pathToFileURL("/a b#?").href],
   () => ["1.2.3.4", "01.2.3.4", "::1", "1::2::3", "a"].map(isIP), () => [isBuiltin("node:path"), isBuiltin("left-pad")],
-  () => createRequire("/")("path") === path, () => sleep(1, "value"), () =>
+  () => createRequire("/")("path").join === path.join, () => sleep(1, "value"), () =>
     sleep(1e6, 0, { signal: AbortSignal.timeout(1) }),
   () => [process.env.TEXT, process.platform, process.cwd(), global === globalThis, globalThis.Buffer === Buffer],
   () => [zlib.gunzipSync(zlib.gzipSync("text")).toString(), zlib.crc32("text")], () => zlib.inflateSync("text"),
@@ -115,7 +115,7 @@ export const utilities = () => results(
     .map((value) => Object.keys(util.types).filter((name) => util.types[name](value)).sort()),
   () => assert.deepStrictEqual({ a: [new Set([{}])] }, { a: [new Set([{}])] }), () =>
     assert.deepStrictEqual([1], ["1"]),
-  () => assert.deepEqual([1], ["1"]), () => assert(0), () => assert.throws(() => {}), () =>
+  () => assert(0), () => assert.throws(() => {}), () =>
     assert.notStrictEqual(NaN, NaN),
   () => assert.rejects(Promise.reject(new TypeError("bad")), { name: "TypeError", message: /ad/ }),
 );

@@ -300,7 +300,8 @@ function checkSize(size) {
 }
 
 function checkValue(value, size, isSigned) {
-  const bits = size * 8 - isSigned, n = typeof value === "bigint" ? "n" : "", limit = n ? 2n ** BigInt(bits) : 2 ** bits;
+  const bits = size * 8 - isSigned;
+  const n = typeof value === "bigint" ? "n" : "", limit = n ? 2n ** BigInt(bits) : 2 ** bits;
   if (value >= limit || value < (isSigned ? -limit : 0) || (size < 8 && value > limit - 1)) {
     const wide = `>= ${isSigned ? `-(2${n} ** ${bits}${n})` : `0${n}`} and < 2${n} ** ${bits}${n}`;
     throw outOfRange("value", size > 4 ? wide : `>= ${isSigned ? -limit : 0} and <= ${limit - 1}`, value);

@@ -185,7 +185,8 @@ Object.defineProperties(OutgoingMessage.prototype, {
 // Returns the headers of an outgoing message as pairs for fetch, which chooses the framing itself.
 function headerList(message) {
   const fields = [...message[FIELDS]].filter(([name]) => name !== "transfer-encoding");
-  return fields.flatMap(([name, [, values]]) => [values].flat().map((value) => [name, `${value}`]));
+  const lines = (name, values) => (name === "set-cookie" ? values : [values.join(", ")]).map((value) => [name, value]);
+  return fields.flatMap(([name, [, value]]) => lines(name, [value].flat()));
 }
 
 // Sets headers from an object, a flat list or a list of pairs.

@@ -85,12 +85,12 @@ function format(url, { auth = true, fragment = true, search = true, unicode = fa
 // Resolves a reference as in RFC 3986, except that the base may be relative too.
 function resolve(from, to) {
   const base = parse(from, false, true), target = parse(to, false, true), result = Object.assign(new Url(), base);
-  if (target.host && target.href.startsWith(`${base.protocol}//${base.host}/`)) return format({ ...target, auth: base.auth });
-  if (target.protocol && (target.protocol !== base.protocol || target.host)) return target.href;
-  if (target.slashes) {
-    return parse((base.protocol ?? "") + target.href.slice(target.protocol?.length), false, true).href;
+  if (target.protocol && target.protocol !== base.protocol) return target.href;
+  if (target.host) {
+    const auth = target.auth ?? (target.host === base.host ? base.auth : null);
+    Object.assign(result, target, { auth, protocol: base.protocol });
   }
-  if (base.protocol && !base.slashes && base.host && target.pathname) {
+  if (base.protocol && !base.slashes && base.host && !target.host && target.pathname) {
     throw unsupportedError("url.resolve of a path against a URL without `//`");
   }
   result.hash = target.hash;
@@ -101,10 +101,11 @@ function resolve(from, to) {
     if (/^\.\.?$/.test(parts.at(-1))) parts.push("");
     for (const part of parts.slice(isRooted)) {
       if (part === ".." && kept.length > 0 && kept.at(-1) !== "..") kept.pop();
-      else if (part !== "." && !(part === ".." && (isRooted || base.host))) kept.push(part);
+      else if (part !== "." && !(part === ".." && (isRooted || result.host))) kept.push(part);
     }
     result.pathname = (isRooted ? "/" : "") + kept.join("/");
   }
+  if (SLASHED.test(result.protocol) && result.host) result.pathname ??= "/";
   return result.format();
 }
 
