@@ -10,7 +10,7 @@ use rquickjs::{
     Array, Ctx, Function, Object, Persistent, Promise, Result, Value, function::Func, promise::PromiseState, qjs,
 };
 
-use crate::runtime::scope;
+use crate::runtime::connection;
 
 #[derive(Clone)]
 struct Hooks {
@@ -31,8 +31,8 @@ pub(super) fn register(native: &Object<'_>) -> Result<()> {
     native.set("addReaction", Func::from(add_reaction))?;
     native.set("findRejected", Func::from(find_rejected))?;
     native.set("watchFulfilment", Func::from(|on: bool| WATCHES_FULFILMENT.set(on)))?;
-    native.set("currentRequest", Func::from(scope::current_request))?;
-    native.set("isRunning", Func::from(scope::is_running))
+    native.set("currentRequest", Func::from(connection::current))?;
+    native.set("isRunning", Func::from(connection::is_alive))
 }
 
 #[allow(unsafe_code)]

@@ -162,16 +162,6 @@ pub(crate) fn is_pending(id: u64) -> bool {
     STATE.with_borrow(|state| state.scopes.get(&id).is_some_and(|scope| scope.reply.is_some()))
 }
 
-/// Returns the ID of the running request, or 0 while the script loads.
-pub(crate) fn current_request() -> u64 {
-    STATE.with_borrow(|state| state.current)
-}
-
-/// Returns whether a request or its background work has not ended yet.
-pub(crate) fn is_running(id: u64) -> bool {
-    STATE.with_borrow(|state| state.scopes.contains_key(&id))
-}
-
 /// Counts a `waitUntil` promise of request `id`, or of the running one if that has ended. Returns the ID that it used.
 pub(crate) fn add_background(id: u64, change: i32) -> u64 {
     STATE.with_borrow_mut(|state| {
