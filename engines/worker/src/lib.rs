@@ -3,11 +3,15 @@
 //! [`Worker::start`] takes [`Settings`] and returns a [`Handler`]. [`check`] loads a project without serving it, and
 //! [`Project::read`] only reads its configuration.
 
+mod assets;
 mod bundle;
+mod compatibility;
+mod deploy;
 mod dotenv;
 mod error;
 mod load;
 mod project;
+mod services;
 mod settings;
 mod source_map;
 mod watch;
@@ -16,7 +20,7 @@ mod wrangler;
 
 pub use error::{LoadError, Position};
 pub use load::check;
-pub use project::{D1Binding, Project};
+pub use project::{D1Binding, KvBinding, Project};
 pub use qd_worker_model::{Console, Handler, LogEntry, LogKind, LogLevel};
 pub use qd_worker_storage as storage;
 pub use settings::Settings;

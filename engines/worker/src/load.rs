@@ -2,14 +2,16 @@
 
 use std::{path::Path, sync::Arc, time::SystemTime};
 
-use qd_worker_js::{Binding, WorkerConfig};
+use qd_worker_js::{Binding, Service, WorkerConfig};
 use qd_worker_model::{Console, Handler, LogEntry};
 use qd_worker_wasi::{WasiConfig, WasiWorker};
 
 use crate::{
     LoadError, Position, Project, Settings,
+    assets::{AssetHandler, Assets, Router},
     bundle::{self, Bundle, Script},
     project::has_extension,
+    services::{SelfService, version_metadata},
     source_map::BUNDLE_NAME,
     watch::{Inputs, SETTLE_TIME},
 };
@@ -40,9 +42,9 @@ pub(crate) fn load(settings: &Settings, console: &Console) -> Attempt {
     let mut reads = 1;
     loop {
         let (mut inputs, begun) = (Inputs::default(), SystemTime::now());
-        let read = Project::read_watched(settings, &mut inputs).map(|project| {
-            let script = prepare(&project, &mut inputs);
-            (project, script)
+        let read = Project::read_watched(settings, &mut inputs).map(|mut project| {
+            let parts = read_parts(&mut project, console, &mut inputs);
+            (project, parts)
         });
         if reads < MAX_READS && inputs.is_unsettled(begun) {
             reads += 1;
@@ -50,8 +52,8 @@ pub(crate) fn load(settings: &Settings, console: &Console) -> Attempt {
             continue;
         }
         let (project, mut handler) = match read {
-            Ok((project, script)) => {
-                let handler = script.and_then(|script| start(&project, script, console, &mut inputs));
+            Ok((project, parts)) => {
+                let handler = parts.and_then(|parts| assemble(&project, parts, console, &mut inputs));
                 (Some(project), handler)
             }
             Err(error) => {
@@ -87,11 +89,60 @@ fn main_file(project: &Project) -> Result<&Path, LoadError> {
     project.main.as_deref().ok_or_else(|| LoadError::new(missing(), None))
 }
 
-/// Checks that the project can run, and bundles it. Returns `None` for a component.
-fn prepare(project: &Project, inputs: &mut Inputs) -> Result<Option<Script>, LoadError> {
+/// The contents of a project.
+struct Parts {
+    assets: Option<Arc<Assets>>,
+    /// `None` for a component, and for assets without a Worker.
+    script: Option<Script>,
+}
+
+/// Checks that the project can run, and reads its files.
+fn read_parts(project: &mut Project, console: &Console, inputs: &mut Inputs) -> Result<Parts, LoadError> {
     if let Some(error) = LoadError::join(project.config.refusals.iter().cloned()) {
         return Err(error);
     }
+    let assets = Assets::load(project, console, inputs)?;
+    let script = match assets.is_some() && project.main.is_none() {
+        true => None,
+        false => prepare(project, inputs)?,
+    };
+    Ok(Parts { assets, script })
+}
+
+/// Starts the Worker, and puts the assets in front of it.
+fn assemble(
+    project: &Project,
+    Parts { assets, script }: Parts,
+    console: &Console,
+    inputs: &mut Inputs,
+) -> Result<Arc<dyn Handler>, LoadError> {
+    let (mut services, own) = (Vec::new(), SelfService::new());
+    let mut bind = |name: &str, handler: Arc<dyn Handler>| {
+        services.push((name.to_owned(), Binding::Service(Service::new(handler))));
+    };
+    if let Some(assets) = &assets {
+        let handler: Arc<dyn Handler> = Arc::new(AssetHandler(Arc::clone(assets)));
+        if project.main.is_none() {
+            return Ok(handler);
+        }
+        if let Some(name) = project.config.assets_binding() {
+            bind(name, handler);
+        }
+    }
+    for service in &project.config.services {
+        bind(&service.binding, own.clone());
+    }
+    let worker = start(project, script, services, console, inputs)?;
+    let handler: Arc<dyn Handler> = match assets {
+        Some(assets) => Arc::new(Router { assets, worker }),
+        None => worker,
+    };
+    own.connect(&handler);
+    Ok(handler)
+}
+
+/// Bundles the Worker. Returns `None` for a component.
+fn prepare(project: &Project, inputs: &mut Inputs) -> Result<Option<Script>, LoadError> {
     let main = main_file(project)?;
     let refuse = |reason: &str| {
         let message = format!("cannot load {}: {reason}", main.display());
@@ -109,6 +160,8 @@ fn prepare(project: &Project, inputs: &mut Inputs) -> Result<Option<Script>, Loa
         refuse("unsupported file type: expected JavaScript, TypeScript or a .wasm component")
     } else if project.config.stores().next().is_some() {
         refuse("KV and D1 bindings are unsupported in a component")
+    } else if let Some(name) = project.config.binding_names().next() {
+        refuse(&format!("the binding `{name}` is unsupported in a component"))
     } else {
         Ok(None)
     }
@@ -117,6 +170,7 @@ fn prepare(project: &Project, inputs: &mut Inputs) -> Result<Option<Script>, Loa
 fn start(
     project: &Project,
     script: Option<Script>,
+    services: Vec<(String, Binding)>,
     console: &Console,
     inputs: &mut Inputs,
 ) -> Result<Arc<dyn Handler>, LoadError> {
@@ -140,6 +194,7 @@ fn start(
     let mut config = WorkerConfig::new(entry, filter_console(project, console, rewrite.clone()));
     (config.source, config.limits, config.bindings) = (source, project.limits, bindings(project));
     (config.compatibility_flags, config.compatibility_date) = project.config.compatibility();
+    config.bindings.extend(services);
     let loaded = qd_worker_js::load(config);
     for file in loaded
         .as_ref()
@@ -191,6 +246,9 @@ fn bindings(project: &Project) -> Vec<(String, Binding)> {
             .as_str()
             .map_or_else(|| Binding::Json(value.clone()), |text| Binding::Text(text.to_owned()));
         bindings.push((name.clone(), binding));
+    }
+    if let Some(version) = &project.config.version_metadata {
+        bindings.push((version.binding.to_string(), Binding::Json(version_metadata())));
     }
     for namespace in &project.config.kv_namespaces {
         let (dir, id) = (project.state_dir.clone(), namespace.local_id().to_owned());

@@ -8,9 +8,9 @@ use std::{
 };
 
 use qd_worker_model::Limits;
-use qd_worker_storage::{self as storage, Database};
+use qd_worker_storage::{self as storage, Database, KvNamespace};
 
-use crate::{LoadError, Settings, dotenv, watch::Inputs, wrangler};
+use crate::{LoadError, Settings, deploy, dotenv, watch::Inputs, wrangler};
 
 /// The names of wrangler files, in wrangler's order of precedence.
 const CONFIG_NAMES: [&str; 3] = ["wrangler.json", "wrangler.jsonc", "wrangler.toml"];
@@ -18,7 +18,7 @@ const MAX_FILE_BYTES: usize = 64 << 20;
 
 /// The configuration of a Worker.
 pub struct Project {
-    /// The directory of the wrangler file, or else of the script.
+    /// The directory of the user's wrangler file, even if a generated one applies, or else of the script.
     pub root: PathBuf,
     /// The script or component, if the project names one.
     pub main: Option<PathBuf>,
@@ -26,9 +26,12 @@ pub struct Project {
     pub state_dir: PathBuf,
     /// The D1 bindings.
     pub databases: Vec<D1Binding>,
+    /// The KV bindings.
+    pub namespaces: Vec<KvBinding>,
     /// Settings that are ignored or likely mistakes, each with its position.
     pub warnings: Vec<String>,
     pub(crate) config: wrangler::Config,
+    pub(crate) assets_dir: Option<PathBuf>,
     pub(crate) limits: Limits,
     /// The values to redact, longest first. They include the escaped forms and single lines of each secret.
     pub(crate) secrets: Vec<String>,
@@ -50,13 +53,32 @@ pub struct D1Binding {
     pub migrations_table: String,
 }
 
+/// A KV namespace of a project.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KvBinding {
+    /// The property of `env`.
+    pub binding: String,
+    /// The name of the data in the state directory.
+    pub id: String,
+}
+
 impl Project {
     /// Reads the wrangler file and the secrets, but no code. Unsupported bindings are no error yet.
     pub fn read(settings: &Settings) -> Result<Project, LoadError> {
         Self::read_watched(settings, &mut Inputs::default())
     }
 
+    /// Like [`Project::read`], but ignores a wrangler file that a build has generated, as wrangler's data commands do.
+    pub fn read_source(settings: &Settings) -> Result<Project, LoadError> {
+        Self::read_files(settings, false, &mut Inputs::default())
+    }
+
     pub(crate) fn read_watched(settings: &Settings, inputs: &mut Inputs) -> Result<Project, LoadError> {
+        Self::read_files(settings, true, inputs)
+    }
+
+    fn read_files(settings: &Settings, uses_generated: bool, inputs: &mut Inputs) -> Result<Project, LoadError> {
         let unreadable = |cause: io::Error| LoadError::unreadable(&settings.path, cause);
         let path = std::path::absolute(&settings.path).map_err(unreadable)?;
         // A directory changes with every file in it.
@@ -73,6 +95,14 @@ impl Project {
             Some(file) if has_extension(&file, &["toml", "json", "jsonc"]) => (Some(file), None),
             script => (find_config(&dir, inputs), script),
         };
+        let mut root = config_file.as_deref().and_then(Path::parent).unwrap_or(&dir).to_owned();
+        // Some frameworks have no wrangler file but the generated one.
+        if is_dir
+            && (uses_generated || config_file.is_none())
+            && let Some(generated) = deploy::generated_config(&root, inputs)?
+        {
+            config_file = Some(generated);
+        }
         if config_file.is_none() && script.is_none() {
             let message = format!(
                 "wrangler.jsonc or wrangler.toml not found in {}; name a script instead",
@@ -84,11 +114,28 @@ impl Project {
         let mut config = config_file
             .as_ref()
             .map_or(Ok(Default::default()), |file| wrangler::read(file, env))?;
-        let mut root = config_file.as_deref().and_then(Path::parent).unwrap_or(&dir).to_owned();
+        // The paths in a file are relative to it.
+        let base = config_file.as_deref().and_then(Path::parent).unwrap_or(&dir).to_owned();
+        let is_generated = base != root;
+        if let Some(env) = env.filter(|env| is_generated && config.target_environment.as_deref() != Some(*env)) {
+            let message = format!(
+                "the project in {} was not built for `{env}`: build it with CLOUDFLARE_ENV={env}",
+                base.display()
+            );
+            match config.target_environment {
+                Some(_) => return Err(LoadError::new(message, None)),
+                None => config.warnings.push(message),
+            }
+        }
+        if is_generated {
+            config.tsconfig = config
+                .tsconfig
+                .map(|file| base.join(file).to_string_lossy().into_owned());
+        }
         let main = config
             .main
             .as_ref()
-            .map(|main| root.join(&main.value).components().collect::<PathBuf>());
+            .map(|main| base.join(&main.value).components().collect::<PathBuf>());
         if let (Some(script), Some(main)) = (&script, &main)
             && script.canonicalize().ok() != main.canonicalize().ok()
             && let Some(file) = config_file.take()
@@ -111,11 +158,21 @@ impl Project {
         for (name, value) in secrets.iter().chain(&settings.vars) {
             config.vars.insert(name.clone(), value.as_str().into());
         }
+        // Older generators copy the path without adjusting it.
+        let migrations_dir = |path: &str| match base.join(path) {
+            dir if dir.exists() => dir,
+            _ => root.join(path),
+        };
+        let namespaces = config.kv_namespaces.iter().map(|namespace| KvBinding {
+            binding: namespace.binding.value.clone(),
+            id: namespace.local_id().to_owned(),
+        });
+        let assets_dir = config.assets.as_ref().and_then(|assets| assets.directory.as_ref());
         let databases = config.d1_databases.iter().map(|database| D1Binding {
             binding: database.binding.value.clone(),
             name: database.database_name.clone(),
             id: database.local_id().to_owned(),
-            migrations_dir: root.join(database.migrations_dir.as_deref().unwrap_or("migrations")),
+            migrations_dir: migrations_dir(database.migrations_dir.as_deref().unwrap_or("migrations")),
             migrations_table: database
                 .migrations_table
                 .as_deref()
@@ -136,6 +193,8 @@ impl Project {
             main: script.or(main),
             state_dir: settings.state_dir.clone().unwrap_or_else(|| root.join(".qd/state")),
             databases: databases.collect(),
+            namespaces: namespaces.collect(),
+            assets_dir: assets_dir.map(|dir| deploy::join(&base, dir.as_ref())),
             limits: Limits {
                 cpu: settings.cpu_limit.or(cpu).unwrap_or(Limits::default().cpu),
                 memory: settings.memory_limit.unwrap_or(Limits::default().memory),
@@ -152,11 +211,20 @@ impl Project {
         (self.config.dev.ip.as_deref(), self.config.dev.port)
     }
 
-    /// Returns the name and type (`var`, `kv` or `d1`) of each property of `env`.
+    /// Returns the name and type, such as `var`, `kv` or `d1`, of each property of `env`.
     pub fn bindings(&self) -> Vec<(&str, &'static str)> {
         let vars = self.config.vars.keys().map(|name| (name.as_str(), "var"));
         let namespaces = self.config.kv_namespaces.iter().map(|kv| (kv.binding.as_str(), "kv"));
         let databases = self.databases.iter().map(|d1| (d1.binding.as_str(), "d1"));
+        let assets = self.config.assets_binding().map(|name| (name.as_str(), "assets"));
+        let services = self
+            .config
+            .services
+            .iter()
+            .map(|service| (service.binding.as_str(), "service"));
+        let version = self.config.version_metadata.iter();
+        let version = version.map(|version| (version.binding.as_str(), "version_metadata"));
+        let vars = vars.chain(assets).chain(services).chain(version);
         vars.chain(namespaces).chain(databases).collect()
     }
 
@@ -164,6 +232,12 @@ impl Project {
     pub fn open_database(&self, database: &D1Binding) -> Result<Database, storage::Error> {
         self.hide_state_from_git();
         Database::open(&self.state_dir, &database.id)
+    }
+
+    /// Opens one of the project's namespaces, and creates it if necessary.
+    pub fn open_namespace(&self, namespace: &KvBinding) -> Result<KvNamespace, storage::Error> {
+        self.hide_state_from_git();
+        KvNamespace::open(&self.state_dir, &namespace.id)
     }
 
     /// Prepares the state directory for serving, and adds a warning for each database with pending migrations.

@@ -238,7 +238,8 @@ impl Loader {
                 .iter()
                 .filter(|warning| !self.warnings.contains(warning));
             new.for_each(|warning| log(LogLevel::Warn, relative_paths(warning, &project.root)));
-            let main = project.main.as_ref().unwrap_or(&project.root);
+            let main = project.main.as_ref().or(project.assets_dir.as_ref());
+            let main = main.unwrap_or(&project.root);
             name = relative_paths(&main.to_string_lossy(), &project.root);
             (self.warnings, status.main) = (project.warnings, project.main);
         }

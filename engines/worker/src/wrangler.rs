@@ -5,26 +5,32 @@ use std::{collections::BTreeMap, path::Path};
 use qd_tree::{ConfigError, FileId, Format, Key, Node, NodeValue, Span, Spanned};
 use serde::Deserialize;
 
-use crate::{LoadError, Position, project::read_text};
+use crate::{
+    LoadError, Position,
+    assets::AssetsConfig,
+    project::read_text,
+    services::{ServiceConfig, VersionMetadataConfig},
+};
 
 /// Keys that an environment takes from the top level unless it sets them.
 const INHERITED: &str = "main tsconfig jsx_factory jsx_fragment rules limits build no_bundle keep_names alias dev \
     compatibility_flags triggers assets site wasm_modules text_blobs data_blobs pages_build_output_dir logfwdr \
     find_additional_modules exports access cache compatibility_date";
 /// Supported keys that each environment has to repeat.
-const NOT_INHERITED: &str = "vars define secrets kv_namespaces d1_databases";
+const NOT_INHERITED: &str = "services version_metadata vars define secrets kv_namespaces d1_databases";
 /// Keys that only affect deployment or wrangler itself.
-const DEPLOYMENT: &str = "$schema name account_id zone_id compatibility_date workers_dev preview_urls previews route \
+const DEPLOYMENT: &str = "$schema name account_id zone_id workers_dev preview_urls previews route \
     routes observability logpush upload_source_maps placement minify send_metrics keep_vars usage_model type \
     compliance_region tail_consumers streaming_tail_consumers migrations base_dir preserve_file_names legacy_env \
-    first_party_worker python_modules addresses dependencies_instrumentation env";
+    first_party_worker python_modules addresses dependencies_instrumentation env configPath userConfigPath \
+    topLevelName definedEnvironments targetEnvironment";
 /// Keys that would change behaviour, but without which a Worker can still run.
 const NOT_APPLIED: &str = "triggers find_additional_modules exports access cache node_compat";
 /// Keys that configure unsupported bindings or kinds of projects.
-const UNSUPPORTED: &str = "durable_objects r2_buckets queues services workflows vectorize hyperdrive ai ai_search \
+const UNSUPPORTED: &str = "durable_objects r2_buckets queues workflows vectorize hyperdrive ai ai_search \
     ai_search_namespaces agent_memory websearch browser images media stream analytics_engine_datasets send_email \
     mtls_certificates dispatch_namespaces pipelines secrets_store_secrets ratelimits worker_loaders vpc_services \
-    vpc_networks version_metadata containers cloudchamber connect artifacts flagship logfwdr unsafe assets site \
+    vpc_networks containers cloudchamber connect artifacts flagship logfwdr unsafe site \
     unsafe_hello_world wasm_modules text_blobs data_blobs pages_build_output_dir";
 
 /// The keys that we use, for one environment.
@@ -49,6 +55,16 @@ pub(crate) struct Config {
     pub(crate) keep_names: Option<bool>,
     pub(crate) compatibility_flags: Vec<Spanned<String>>,
     pub(crate) compatibility_date: Option<Spanned<String>>,
+    /// The name under which the environment is deployed.
+    pub(crate) name: Option<String>,
+    /// The environment for which a generated file was built.
+    #[serde(rename = "targetEnvironment")]
+    pub(crate) target_environment: Option<String>,
+    pub(crate) assets: Option<AssetsConfig>,
+    pub(crate) services: Vec<ServiceConfig>,
+    pub(crate) version_metadata: Option<VersionMetadataConfig>,
+    #[serde(skip)]
+    pub(crate) assets_position: Option<Position>,
     #[serde(skip)]
     pub(crate) main_position: Option<Position>,
     /// The esbuild loader of each extension, from `rules`.
@@ -135,15 +151,23 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
         convert(first.unwrap_or_else(|| ConfigError::new("invalid syntax")))
     })?;
     let mut warnings = Vec::new();
-    let entries = select(&root, env, &mut warnings).map_err(convert)?;
+    let mut entries = select(&root, env, &mut warnings).map_err(convert)?;
+    entries.retain(|(key, value)| !has_word("assets version_metadata", &key.name) || !is_empty(value));
+    let assets_key = entries.iter().find(|(key, _)| key.name == "assets");
+    let assets_span = assets_key.and_then(|(key, _)| key.span);
     let mut refusals = Vec::new();
-    for (key, _) in entries.iter().filter(|(_, value)| !is_empty(value)) {
+    for (key, value) in entries.iter().filter(|(_, value)| !is_empty(value)) {
         let name = key.name.as_str();
-        if has_word(UNSUPPORTED, name) {
+        if name == "queues" && value.get("producers").is_none_or(is_empty) {
+            warnings.push((
+                key.span,
+                "`queues.consumers` is unsupported and has no effect".to_owned(),
+            ));
+        } else if has_word(UNSUPPORTED, name) {
             let feature = match name {
                 "durable_objects" => " (Durable Objects)",
                 "r2_buckets" => " (R2)",
-                "assets" | "site" => " (static assets)",
+                "site" => " (Workers Sites)",
                 "pages_build_output_dir" => " (Pages)",
                 _ => "",
             };
@@ -163,7 +187,7 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
     }
     let mut config: Config = qd_tree::decode(&Node::new(NodeValue::Table(entries))).map_err(convert)?;
     let mut names = Vec::from_iter(config.vars.keys());
-    for Spanned { value: name, span } in config.stores().map(|store| &store.binding) {
+    for Spanned { value: name, span } in config.binding_names() {
         if names.contains(&name) {
             return Err(at(*span, format!("the binding name `{name}` is already in use")));
         }
@@ -186,6 +210,14 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
             }
         }
     }
+    let mut services = Vec::new();
+    config.check_services(&mut services);
+    refusals.extend(services.into_iter().map(|(span, message)| at(span, message)));
+    if config.assets.as_ref().is_some_and(|assets| assets.directory.is_none()) {
+        let message = "`assets` has no `directory`: add it, or build the project first if it uses Vite";
+        refusals.push(at(assets_span, message.to_owned()));
+    }
+    config.assets_position = at(assets_span, String::new()).position;
     config.add_warnings(&mut warnings);
     let warnings = warnings.into_iter().take(qd_tree::MAX_ERRORS);
     config.warnings = warnings.map(|(span, text)| at(span, text).to_string()).collect();
@@ -197,27 +229,29 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
     Ok(config)
 }
 
-type Warnings = Vec<(Option<Span>, String)>;
+pub(crate) type Warnings = Vec<(Option<Span>, String)>;
 
 impl Config {
     pub(crate) fn stores(&self) -> impl Iterator<Item = &StoreConfig> {
         self.kv_namespaces.iter().chain(&self.d1_databases)
     }
 
+    /// Returns the name of the binding for static assets.
+    pub(crate) fn assets_binding(&self) -> Option<&Spanned<String>> {
+        self.assets.as_ref()?.binding.as_ref()
+    }
+
+    /// Returns the properties of `env` other than variables.
+    pub(crate) fn binding_names(&self) -> impl Iterator<Item = &Spanned<String>> {
+        let stores = self.stores().map(|store| &store.binding);
+        let services = self.services.iter().map(|service| &service.binding);
+        let version = self.version_metadata.iter().map(|version| &version.binding);
+        stores.chain(self.assets_binding()).chain(services).chain(version)
+    }
+
     /// Reports the values of supported keys that are not applied.
     fn add_warnings(&self, warnings: &mut Warnings) {
-        for flag in &self.compatibility_flags {
-            let is_node = flag.starts_with("nodejs_");
-            let detail = if is_node {
-                ": Node.js modules and globals are unsupported"
-            } else {
-                ""
-            };
-            warnings.push((
-                flag.span,
-                format!("the compatibility flag `{flag}` has no effect{detail}"),
-            ));
-        }
+        self.check_compatibility(warnings);
         if let Some(command) = self.build.command.as_ref().filter(|command| !command.is_empty()) {
             let message = "`build.command` is not run: run it yourself, and the Worker reloads its output";
             warnings.push((command.span, message.to_owned()));
@@ -276,6 +310,8 @@ fn select(root: &Node, env: Option<&str>, warnings: &mut Warnings) -> Result<Vec
     for (key, value) in top.into_iter().filter(|(key, _)| environment.get(&key.name).is_none()) {
         if has_word(INHERITED, &key.name) {
             selected.push((key, value));
+        } else if let Some(worker) = value.as_str().filter(|_| key.name == "name") {
+            selected.push((key, Node::new(NodeValue::String(format!("{worker}-{name}")))));
         } else if has_word(NOT_INHERITED, &key.name) && !is_empty(&value) {
             warnings.push((key.span, format!("`{}` is not inherited by `env.{name}`", key.name)));
         }
@@ -283,7 +319,7 @@ fn select(root: &Node, env: Option<&str>, warnings: &mut Warnings) -> Result<Vec
     Ok(selected)
 }
 
-fn has_word(list: &str, word: &str) -> bool {
+pub(crate) fn has_word(list: &str, word: &str) -> bool {
     list.split(' ').any(|item| item == word)
 }
 

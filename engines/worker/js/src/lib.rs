@@ -22,7 +22,7 @@ mod web;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-pub use bindings::Binding;
+pub use bindings::{Binding, Service};
 pub use node::NodeCompat;
 use qd_worker_model::{Console, Handler, Limits};
 

@@ -3,7 +3,7 @@
 use std::{path::Path, time::SystemTime};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
+use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
 use crate::{
     Error,
@@ -112,23 +112,30 @@ impl KvNamespace {
 
     /// Replaces an entry, including its expiration and metadata. A key has at most 512 bytes and a value 25 MiB.
     pub fn put(&mut self, key: &str, value: &[u8], options: &PutOptions) -> Result<(), Error> {
-        check_key(key)?;
-        let now = now();
-        let expiration = expiration(options, now)?;
-        check_size(
-            "Metadata",
-            options.metadata.as_ref().map_or(0, String::len),
-            MAX_METADATA_BYTES,
-        )?;
-        check_size("Value", value.len(), MAX_VALUE_BYTES)?;
         let transaction = self
             .connection
             .transaction_with_behavior(TransactionBehavior::Immediate)?;
-        // Each write removes more expired entries than it adds, so they cannot accumulate.
-        let purge = "DELETE FROM entries WHERE rowid IN (SELECT rowid FROM entries WHERE expiration <= ?1 LIMIT 16)";
-        transaction.execute(purge, [now])?;
-        let row = params![key.as_bytes(), expiration, options.metadata, value];
-        transaction.execute("REPLACE INTO entries VALUES (?1, ?2, ?3, ?4)", row)?;
+        insert(&transaction, key, value, options)?;
+        Ok(transaction.commit()?)
+    }
+
+    /// Replaces all of these entries, or none.
+    pub fn put_many(&mut self, entries: &[(String, Vec<u8>, PutOptions)]) -> Result<(), Error> {
+        let transaction = self
+            .connection
+            .transaction_with_behavior(TransactionBehavior::Immediate)?;
+        for (key, value, options) in entries {
+            insert(&transaction, key, value, options).map_err(|cause| bulk_error(key, cause))?;
+        }
+        Ok(transaction.commit()?)
+    }
+
+    /// Deletes all of these entries, or none.
+    pub fn delete_many(&mut self, keys: &[String]) -> Result<(), Error> {
+        let transaction = Transaction::new_unchecked(&self.connection, TransactionBehavior::Immediate)?;
+        for key in keys {
+            self.delete(key).map_err(|cause| bulk_error(key, cause))?;
+        }
         Ok(transaction.commit()?)
     }
 
@@ -185,6 +192,31 @@ impl KvNamespace {
             .filter(|_| has_more)
             .map(|key| BASE64_STANDARD.encode(&key.name));
         Ok(KvPage { keys, cursor })
+    }
+}
+
+fn insert(transaction: &Transaction<'_>, key: &str, value: &[u8], options: &PutOptions) -> Result<(), Error> {
+    check_key(key)?;
+    let now = now();
+    let expiration = expiration(options, now)?;
+    check_size(
+        "Metadata",
+        options.metadata.as_ref().map_or(0, String::len),
+        MAX_METADATA_BYTES,
+    )?;
+    check_size("Value", value.len(), MAX_VALUE_BYTES)?;
+    // Each write removes more expired entries than it adds, so they cannot accumulate.
+    let purge = "DELETE FROM entries WHERE rowid IN (SELECT rowid FROM entries WHERE expiration <= ?1 LIMIT 16)";
+    transaction.execute(purge, [now])?;
+    let row = params![key.as_bytes(), expiration, options.metadata, value];
+    transaction.execute("REPLACE INTO entries VALUES (?1, ?2, ?3, ?4)", row)?;
+    Ok(())
+}
+
+fn bulk_error(key: &str, cause: Error) -> Error {
+    Error::Bulk {
+        key: key.to_owned(),
+        cause: Box::new(cause),
     }
 }
 

@@ -12,6 +12,7 @@
 //! `expiration` (Unix seconds), `metadata` (JSON) and `value`. A database has only its user's tables.
 
 mod d1;
+mod export;
 mod file;
 mod kv;
 mod math;
@@ -21,8 +22,9 @@ mod sandbox;
 use std::{io, path::PathBuf};
 
 pub use d1::{Database, Meta, Query, QueryResult, Value};
+pub use export::ExportOptions;
 pub use kv::{KvEntry, KvKey, KvNamespace, KvPage, PutOptions};
-pub use migrations::{MIGRATIONS_TABLE, Migration};
+pub use migrations::{MIGRATIONS_TABLE, Migration, create_migration};
 pub use sandbox::Budget;
 
 /// A failed storage operation.
@@ -44,6 +46,22 @@ pub enum Error {
         path: PathBuf,
         /// The cause.
         cause: io::Error,
+    },
+    /// An export or a new migration could not be written.
+    #[error("cannot write {}: {cause}", path.display())]
+    Write {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        cause: io::Error,
+    },
+    /// One key of a bulk operation failed, so no key was changed.
+    #[error("key `{key}`: {cause}")]
+    Bulk {
+        /// The key.
+        key: String,
+        /// The cause.
+        cause: Box<Error>,
     },
     /// A KV request is invalid. The status and the message are Cloudflare's.
     #[error("{status} {message}")]

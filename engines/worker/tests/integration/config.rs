@@ -100,14 +100,14 @@ fn unsupported_bindings_are_refused_by_name() {
 
 #[test]
 fn ignored_settings_are_reported_and_a_build_command_is_not_run() {
-    let text = "main = 'out.js'\nkv_namespace = [1]\ncompatibility_flags = ['nodejs_compat']\n\
+    let text = "main = 'out.js'\nkv_namespace = [1]\ncompatibility_flags = ['url_original']\n\
                 build.command = 'touch out.js'\ntriggers.crons = ['* * * * *']\n";
     let dir = Dir::new(&[("wrangler.toml", text)]);
     let warnings = warnings(&dir, None).join("\n");
     for expected in [
         "2:1: unknown key `kv_namespace`",
         "did you mean `kv_namespaces`",
-        "`nodejs_compat`",
+        "`url_original`",
         "`build.command`",
         "`triggers`",
     ] {

@@ -9,7 +9,7 @@ use std::{
 
 use futures::{StreamExt, future::BoxFuture};
 use qd_worker::{Handler, LogEntry, Settings, Worker};
-use qd_worker_model::{Body, HandlerError, NetworkError, Outbound, Request, Response};
+use qd_worker_model::{Body, HandlerError, Headers, NetworkError, Outbound, Request, Response};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -73,6 +73,19 @@ pub(crate) struct Client {
     log: Arc<Mutex<Vec<LogEntry>>>,
 }
 
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    pub(crate) headers: Headers,
+    pub(crate) text: String,
+}
+
+impl Reply {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.headers.iter().find(|(own, _)| own == name)?;
+        str::from_utf8(value).ok()
+    }
+}
+
 struct Offline;
 
 impl Outbound for Offline {
@@ -90,19 +103,28 @@ impl Client {
     }
 
     pub(crate) fn try_get(&self, path: &str) -> Result<String, HandlerError> {
+        self.send("GET", path, &[]).map(|reply| reply.text)
+    }
+
+    pub(crate) fn send(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Result<Reply, HandlerError> {
+        let field = |(name, value): &(&str, &str)| (name.to_string().into(), value.to_string().into());
         let request = Request {
-            method: "GET".to_owned(),
+            method: method.to_owned(),
             url: format!("http://test{path}"),
-            headers: Vec::new(),
+            headers: headers.iter().map(field).collect(),
             body: Body::Empty,
         };
         let exchange = async {
-            let bytes = match self.worker.fetch(request, Arc::new(Offline)).await?.body {
+            let Response {
+                status, headers, body, ..
+            } = self.worker.fetch(request, Arc::new(Offline)).await?;
+            let bytes = match body {
                 Body::Empty => Vec::new(),
                 Body::Full(data) => data.to_vec(),
                 Body::Stream { chunks, .. } => chunks.map(|chunk| chunk.unwrap().to_vec()).concat().await,
             };
-            Ok(String::from_utf8(bytes).unwrap())
+            let text = String::from_utf8(bytes).unwrap();
+            Ok(Reply { status, headers, text })
         };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()

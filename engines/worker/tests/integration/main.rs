@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test may panic")]
 
+mod assets;
 mod bundle;
 mod config;
+mod generated;
 mod harness;
 mod reload;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use qd_command::parse_millis;
+use qd_command::{output::AlwaysJsonArgs, parse_millis};
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WorkerArgs {
@@ -17,7 +17,10 @@ pub(super) enum WorkerCommand {
     Dev(Box<DevArgs>),
     /// Bundle and load a Worker without serving it, and list its bindings
     Check(CheckArgs),
-    /// Query and migrate a project's local D1 databases
+    /// Read and write a project's local KV namespaces
+    #[command(subcommand)]
+    Kv(KvCommand),
+    /// Query, migrate and export a project's local D1 databases
     #[command(subcommand)]
     D1(D1Command),
 }
@@ -107,13 +110,24 @@ pub(super) enum D1Command {
         #[arg(long, conflicts_with = "command")]
         file: Option<PathBuf>,
     },
-    /// List or apply the .sql files in a database's migrations directory
+    /// Write a database to an SQL file that `execute --file` restores
+    Export(ExportArgs),
+    /// Create, list or apply the .sql files in a database's migrations directory
     #[command(subcommand)]
     Migrations(MigrationsCommand),
 }
 
 #[derive(Debug, Clone, Subcommand)]
 pub(super) enum MigrationsCommand {
+    /// Create an empty migration with the next number, and print its path
+    Create {
+        /// Binding or database_name
+        database: String,
+        /// Description, which becomes part of the file name
+        message: String,
+        #[command(flatten)]
+        data: DataArgs,
+    },
     /// List the migrations, and the time at which each was applied
     List(DatabaseArgs),
     /// Apply the pending migrations in order, each in one transaction
@@ -124,6 +138,41 @@ pub(super) enum MigrationsCommand {
 pub(super) struct DatabaseArgs {
     /// Binding or database_name
     pub(super) database: String,
+    #[command(flatten)]
+    pub(super) data: DataArgs,
+    /// Accepted for compatibility with wrangler; there is no prompt
+    #[arg(short, long)]
+    yes: bool,
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct ExportArgs {
+    /// Binding or database_name
+    pub(super) database: String,
+    /// File to write; it is replaced only when the export is complete
+    #[arg(long, value_name = "FILE")]
+    pub(super) output: PathBuf,
+    /// Export only this table, with its indexes and triggers (default: everything); repeatable
+    #[arg(long, value_name = "NAME")]
+    pub(super) table: Vec<String>,
+    /// Export only the rows
+    #[arg(long, conflicts_with = "no_data")]
+    pub(super) no_schema: bool,
+    /// Export only the schema
+    #[arg(long)]
+    pub(super) no_data: bool,
+    #[command(flatten)]
+    pub(super) data: DataArgs,
+    /// Accepted for compatibility with wrangler; there is no prompt
+    #[arg(short = 'y', long)]
+    skip_confirmation: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct DataArgs {
     /// Wrangler file or project directory
     #[arg(short, long, value_name = "PATH", default_value = ".")]
     pub(super) config: PathBuf,
@@ -136,10 +185,120 @@ pub(super) struct DatabaseArgs {
     /// Accepted for compatibility with wrangler; the data is always local
     #[arg(long)]
     local: bool,
-    /// Accepted for compatibility with wrangler; there is no prompt
-    #[arg(short, long)]
-    yes: bool,
-    /// Print JSON
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum KvCommand {
+    /// Write, read, list or delete keys
+    #[command(subcommand)]
+    Key(KeyCommand),
+    /// Write or delete the keys of a JSON file, all or none
+    #[command(subcommand)]
+    Bulk(BulkCommand),
+    /// List the project's namespaces
+    #[command(subcommand)]
+    Namespace(NamespaceCommand),
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum KeyCommand {
+    /// Write a value, and replace the key's expiration and metadata
+    Put(PutArgs),
+    /// Print a value as it is stored; the exit status is 1 if the key is not found
+    Get {
+        /// Key to read
+        key: String,
+        /// Decode the value as UTF-8, and add a newline
+        #[arg(long)]
+        text: bool,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
+    /// Print a JSON array of the keys, with their expiration and metadata
+    List {
+        /// List only the keys that start with this text (default: all)
+        #[arg(long, value_name = "TEXT")]
+        prefix: Option<String>,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+        #[command(flatten)]
+        _json: AlwaysJsonArgs,
+    },
+    /// Delete a key if it exists
+    Delete {
+        /// Key to delete
+        key: String,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct PutArgs {
+    /// Key to write, of at most 512 bytes
+    pub(super) key: String,
+    /// Text to store
+    #[arg(required_unless_present = "path", allow_negative_numbers = true)]
+    pub(super) value: Option<String>,
+    /// File to store instead of VALUE, of at most 25 MiB
+    #[arg(long, value_name = "FILE", conflicts_with = "value")]
+    pub(super) path: Option<PathBuf>,
+    /// Lifetime in seconds, at least 60 (default: unlimited)
+    #[arg(long, value_name = "SECONDS")]
+    pub(super) ttl: Option<i64>,
+    /// Time at which the key expires, in Unix seconds (default: never); --ttl overrides it
+    #[arg(long, value_name = "SECONDS")]
+    pub(super) expiration: Option<i64>,
+    /// JSON of at most 1,024 bytes to store with the key
+    #[arg(long, value_name = "JSON")]
+    pub(super) metadata: Option<String>,
+    #[command(flatten)]
+    pub(super) namespace: NamespaceArgs,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum BulkCommand {
+    /// Write the entries of a JSON file
+    Put {
+        /// JSON array of objects with key and value, and optionally base64, expiration, expiration_ttl and metadata
+        file: PathBuf,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
+    /// Delete the keys of a JSON file
+    Delete {
+        /// JSON array of keys, or of objects with a name, as `key list` prints them
+        file: PathBuf,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+        /// Accepted for compatibility with wrangler; there is no prompt
+        #[arg(short = 'f', long = "force")]
+        _force: bool,
+    },
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum NamespaceCommand {
+    /// Print a JSON array of the namespaces, each with its id and its binding as the title
+    List {
+        #[command(flatten)]
+        data: DataArgs,
+        #[command(flatten)]
+        _json: AlwaysJsonArgs,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct NamespaceArgs {
+    /// Binding of the namespace
+    #[arg(long, value_name = "NAME", required_unless_present = "namespace_id")]
+    pub(super) binding: Option<String>,
+    /// ID of the namespace, as `namespace list` prints it, instead of --binding
+    #[arg(long, value_name = "ID", conflicts_with = "binding")]
+    pub(super) namespace_id: Option<String>,
+    /// Accepted for compatibility with wrangler; the data is always that of `qd worker dev`
     #[arg(long)]
-    pub(super) json: bool,
+    preview: bool,
+    #[command(flatten)]
+    pub(super) data: DataArgs,
 }

@@ -2,64 +2,91 @@
 
 use qd_command::{Failure, output};
 use qd_worker::{
-    D1Binding, Project, Settings,
-    storage::{Database, QueryResult},
+    D1Binding, Project,
+    storage::{self, Database, ExportOptions, QueryResult},
 };
 use serde_json::{Map, Value, json};
 
-use super::args::{D1Command, DatabaseArgs, MigrationsCommand};
+use super::args::{D1Command, DataArgs, DatabaseArgs, ExportArgs, MigrationsCommand};
 
 pub(super) fn run(command: &D1Command) -> Result<(), Failure> {
-    let (D1Command::Execute { database: args, .. }
-    | D1Command::Migrations(MigrationsCommand::List(args) | MigrationsCommand::Apply(args))) = command;
-    let (mut database, binding) = open(args)?;
-    let (dir, table) = (&binding.migrations_dir, &binding.migrations_table);
     match command {
-        D1Command::Execute { command, file, .. } => {
+        D1Command::Execute {
+            database: args,
+            command,
+            file,
+        } => {
+            let (mut database, _) = open(&args.database, &args.data)?;
             let results = match file {
                 Some(file) => database.execute_file(file),
                 None => database.execute(command.as_deref().unwrap_or_default()),
             };
             print_results(&results.map_err(Failure::failed)?, args.json);
+            Ok(())
         }
-        D1Command::Migrations(verb) => {
-            if matches!(verb, MigrationsCommand::Apply(_)) {
-                let migrations = database.migrations(dir, table).map_err(Failure::failed)?;
-                for migration in migrations.iter().filter(|migration| migration.applied_at.is_none()) {
-                    let is_applied = database.apply_migration(dir, table, &migration.name);
-                    if is_applied.map_err(Failure::failed)? {
-                        output::print_stderr(&format!("applied {}", migration.name));
-                    }
-                }
-            }
-            let migrations = database.migrations(dir, table).map_err(Failure::failed)?;
-            if args.json {
-                output::print_json(&json!(migrations));
-            } else {
-                let rows = migrations
-                    .iter()
-                    .map(|m| vec![output::cell(&json!(m.name)), output::cell(&json!(m.applied_at))]);
-                output::print_table(&["MIGRATION", "APPLIED (UTC)"], &Vec::from_iter(rows));
+        D1Command::Export(args) => export(args),
+        D1Command::Migrations(MigrationsCommand::List(args)) => migrate(args, false),
+        D1Command::Migrations(MigrationsCommand::Apply(args)) => migrate(args, true),
+        D1Command::Migrations(MigrationsCommand::Create {
+            database,
+            message,
+            data,
+        }) => {
+            let dir = find(&data.read_project()?, database)?.migrations_dir;
+            let path = storage::create_migration(&dir, message, &format!("{:.3}", jiff::Timestamp::now()));
+            output::print_data(&format!("{}\n", path.map_err(Failure::failed)?.display()));
+            Ok(())
+        }
+    }
+}
+
+/// Lists the migrations, after applying the pending ones if `applies` is set.
+fn migrate(args: &DatabaseArgs, applies: bool) -> Result<(), Failure> {
+    let (mut database, binding) = open(&args.database, &args.data)?;
+    let (dir, table) = (&binding.migrations_dir, &binding.migrations_table);
+    if applies {
+        let migrations = database.migrations(dir, table).map_err(Failure::failed)?;
+        for migration in migrations.iter().filter(|migration| migration.applied_at.is_none()) {
+            let is_applied = database.apply_migration(dir, table, &migration.name);
+            if is_applied.map_err(Failure::failed)? {
+                output::print_stderr(&format!("applied {}", migration.name));
             }
         }
+    }
+    let migrations = database.migrations(dir, table).map_err(Failure::failed)?;
+    if args.json {
+        output::print_json(&json!(migrations));
+    } else {
+        let rows = migrations
+            .iter()
+            .map(|m| vec![output::cell(&json!(m.name)), output::cell(&json!(m.applied_at))]);
+        output::print_table(&["MIGRATION", "APPLIED (UTC)"], &Vec::from_iter(rows));
     }
     Ok(())
 }
 
-fn open(args: &DatabaseArgs) -> Result<(Database, D1Binding), Failure> {
-    let mut settings = Settings::new(&args.config);
-    (settings.env, settings.state_dir) = (args.env.clone(), args.persist_to.clone());
-    let project = Project::read(&settings).map_err(Failure::failed)?;
-    let name = &args.database;
-    let is_named = |d1: &&D1Binding| d1.binding == *name || d1.name.as_ref() == Some(name);
-    let Some(binding) = project.databases.iter().find(is_named) else {
+fn export(args: &ExportArgs) -> Result<(), Failure> {
+    let (mut database, binding) = open(&args.database, &args.data)?;
+    let mut options = ExportOptions::default();
+    (options.has_schema, options.has_data) = (!args.no_schema, !args.no_data);
+    (options.tables, options.migrations_table) = (args.table.clone(), binding.migrations_table);
+    let rows = database.export(&args.output, &options).map_err(Failure::failed)?;
+    output::print_stderr(&format!("wrote {} (rows: {rows})", args.output.display()));
+    Ok(())
+}
+
+fn find(project: &Project, name: &str) -> Result<D1Binding, Failure> {
+    let is_named = |d1: &&D1Binding| d1.binding == name || d1.name.as_deref() == Some(name);
+    project.databases.iter().find(is_named).cloned().ok_or_else(|| {
         let known = Vec::from_iter(project.databases.iter().map(|d1| d1.binding.as_str())).join(", ");
-        return Err(Failure::failed(format!(
-            "D1 database `{name}` not found: the project has [{known}]"
-        )));
-    };
-    let database = project.open_database(binding).map_err(Failure::failed)?;
-    Ok((database, binding.clone()))
+        Failure::failed(format!("D1 database `{name}` not found: the project has [{known}]"))
+    })
+}
+
+fn open(name: &str, args: &DataArgs) -> Result<(Database, D1Binding), Failure> {
+    let project = args.read_project()?;
+    let binding = find(&project, name)?;
+    Ok((project.open_database(&binding).map_err(Failure::failed)?, binding))
 }
 
 /// Prints a table for each statement that returns rows, or wrangler's JSON.

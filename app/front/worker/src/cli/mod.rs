@@ -1,8 +1,9 @@
-//! `qd worker`: serves and checks a Worker, and manages its local databases.
+//! `qd worker`: serves and checks a Worker, and manages its local data.
 
 mod args;
 mod d1;
 mod dev;
+mod kv;
 
 use args::{CheckArgs, WorkerArgs, WorkerCommand};
 use qd_command::{
@@ -27,6 +28,7 @@ impl qd_command::Command for WorkerCommands {
         match &args.command {
             WorkerCommand::Dev(args) => dev::run(cli, args),
             WorkerCommand::Check(args) => check(args),
+            WorkerCommand::Kv(command) => kv::run(command),
             WorkerCommand::D1(command) => d1::run(command),
         }
     }
@@ -50,8 +52,8 @@ fn print_warnings(project: &Project) {
 
 fn check(args: &CheckArgs) -> Result<(), Failure> {
     let settings = args.project.settings();
-    let project = read_project(&settings)?;
-    qd_worker::check(&settings).map_err(Failure::failed)?;
+    read_project(&settings)?;
+    let project = qd_worker::check(&settings).map_err(Failure::failed)?;
     print_warnings(&project);
     let main = project.main.as_ref().unwrap_or(&project.root).display().to_string();
     let bindings = project.bindings().into_iter();
@@ -63,6 +65,14 @@ fn check(args: &CheckArgs) -> Result<(), Failure> {
         output::print_data(&format!("{main}: ok\n{bindings}"));
     }
     Ok(())
+}
+
+impl args::DataArgs {
+    fn read_project(&self) -> Result<Project, Failure> {
+        let mut settings = Settings::new(&self.config);
+        (settings.env, settings.state_dir) = (self.env.clone(), self.persist_to.clone());
+        Project::read_source(&settings).map_err(Failure::failed)
+    }
 }
 
 impl args::ProjectArgs {

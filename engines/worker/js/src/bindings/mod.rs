@@ -5,6 +5,7 @@
 mod d1;
 mod kv;
 mod queue;
+mod service;
 
 use std::{
     any::Any,
@@ -17,6 +18,7 @@ use qd_worker_storage::KvNamespace;
 use rquickjs::{Ctx, Function, IntoJs, Object, Result};
 
 use self::queue::QueryQueue;
+pub use self::service::Service;
 use crate::{
     WorkerConfig,
     runtime::{Extension, require, uncharged},
@@ -30,6 +32,8 @@ pub enum Binding {
     Text(String),
     /// A value that is passed as JSON.
     Json(serde_json::Value),
+    /// An object whose `fetch` method calls a handler.
+    Service(Service),
     /// A KV namespace. Its file is created on first use.
     Kv {
         /// The storage directory, as for [`qd_worker_storage::KvNamespace::open`].
@@ -50,6 +54,12 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
     Extension {
         name: "kv",
         source: include_str!("kv.js"),
+        globals: &[],
+        natives: |_| Ok(()),
+    },
+    Extension {
+        name: "service",
+        source: include_str!("service.js"),
         globals: &[],
         natives: |_| Ok(()),
     },
@@ -77,6 +87,7 @@ pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, config: &WorkerConfig) -> Result<O
     };
     for (name, binding) in &config.bindings {
         let value = match binding {
+            Binding::Service(target) => wrap("service", service::natives(ctx, target)?)?,
             Binding::Text(text) => text.as_str().into_js(ctx)?,
             Binding::Json(json) => ctx.json_parse(json.to_string())?,
             Binding::Kv { dir, id } => wrap("kv", kv::natives(ctx, Store::new(dir, id, KvNamespace::open))?)?,

@@ -11,7 +11,8 @@ const UPGRADE = /^(?:[^\n]*\n[^\n]*\n)*?upgrade\nwebsocket(?:\n|$)/i;
 
 const originOf = (url) => /^[^/]*\/\/[^/]*/.exec(url)?.[0];
 
-async function fetch(input, init = undefined) {
+// `target` is the network or a binding.
+async function fetchFrom(target, input, init) {
   const request = messages.requestState(input, init), { signal } = request;
   let { method, url, fields } = request, source = messages.take(request);
   if (request.cache) fields = require("negotiation").bypassCaches(fields);
@@ -19,9 +20,9 @@ async function fetch(input, init = undefined) {
     url = url.split("#", 1)[0];
     if (!url.startsWith("http://") && !url.startsWith("https://")) throw new TypeError(`Fetch API cannot load: ${url}`);
     const text = toText(fields);
-    const send = UPGRADE.test(text)
+    const send = target === native && UPGRADE.test(text)
       ? (done) => require("wire").open(url, text, done)
-      : (done) => native.fetch(method, url, text, messages.toNative(source), done);
+      : (done) => target.fetch(method, url, text, messages.toNative(source), done);
     const [status, reason, received, resource, connection] = await perform(send, signal);
     const hasBody = method !== "HEAD" && !NULL_BODY_STATUSES.includes(status);
     const body = resource && new NativeSource(resource, signal);
@@ -51,4 +52,8 @@ async function fetch(input, init = undefined) {
   }
 }
 
-return { fetch };
+function fetch(input, init = undefined) {
+  return fetchFrom(native, input, init);
+}
+
+return { fetch, fetchFrom };

@@ -6,8 +6,10 @@
 mod body;
 mod coding;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use qd_worker_model::{Body, HandlerError, Headers, Request, Response};
+use qd_worker_model::{Body, HandlerError, Headers, Outbound, Request, Response};
 use rquickjs::{
     Array, CString, Ctx, Function, IntoJs, Object, Promise, Result, Value, function::Func, promise::PromiseState,
 };
@@ -158,7 +160,18 @@ fn respond(id: u64, status: u16, reason: Text, headers: Text, body: Value<'_>, i
 }
 
 fn fetch<'js>(method: String, url: Text, headers: Text, body: Value<'js>, callback: Function<'js>) -> Result<u64> {
-    let outbound = scope::outbound(callback.ctx())?;
+    send(scope::outbound(callback.ctx())?, method, url, headers, body, callback)
+}
+
+/// Sends a request to the network or to a binding, and passes its response to `callback`.
+pub(crate) fn send<'js>(
+    outbound: Arc<dyn Outbound>,
+    method: String,
+    url: Text,
+    headers: Text,
+    body: Value<'js>,
+    callback: Function<'js>,
+) -> Result<u64> {
     let memory = Reservation::new(FETCH_BYTES + url.0.len() + headers.0.len());
     let mut headers = split_headers(headers, false);
     headers.retain(|(name, _)| name != "host");

@@ -69,3 +69,19 @@ fn unknown_files_are_refused() {
         );
     }
 }
+
+#[test]
+fn a_bulk_operation_changes_all_keys_or_none() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut kv = KvNamespace::open(dir.path(), "a").unwrap();
+    let entries = |keys: [&str; 2]| keys.map(|key| (key.to_owned(), b"1".to_vec(), PutOptions::default()));
+    let count = |kv: &KvNamespace| kv.list("", None, "").unwrap().keys.len();
+    let error = kv.put_many(&entries(["a", ".."])).unwrap_err().to_string();
+    assert!(error.starts_with("key `..`: 400 Illegal key name"), "{error}");
+    assert_eq!(count(&kv), 0);
+    kv.put_many(&entries(["a", "b"])).unwrap();
+    assert!(kv.delete_many(&["a".to_owned(), String::new()]).is_err());
+    assert_eq!(count(&kv), 2);
+    kv.delete_many(&["a".to_owned(), "missing".to_owned()]).unwrap();
+    assert_eq!(count(&kv), 1);
+}

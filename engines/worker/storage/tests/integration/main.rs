@@ -3,4 +3,5 @@
 #![allow(clippy::unwrap_used)]
 
 mod d1;
+mod export;
 mod kv;

@@ -1,0 +1,43 @@
+//! `compatibility_date` and `compatibility_flags`.
+
+use crate::wrangler::{Config, Warnings, has_word};
+
+/// Flags that select a behaviour.
+const APPLIED: &str = "nodejs_compat nodejs_compat_v2 no_nodejs_compat_v2 nodejs_als \
+    nodejs_compat_populate_process_env nodejs_compat_do_not_populate_process_env \
+    assets_navigation_prefers_asset_serving assets_navigation_has_no_effect";
+/// Flags that ask for the only behaviour that the runtime has.
+const ALWAYS_ON: &str = "global_fetch_strictly_public streams_enable_constructors url_standard global_navigator \
+    transformstream_enable_standard_constructor formdata_parser_supports_files fetch_refuses_unknown_protocols \
+    http_headers_getsetcookie enable_request_signal brotli_content_encoding allow_eval_during_startup";
+/// The date from which a navigation gets `not_found_handling` instead of the Worker.
+const NAVIGATION_DATE: &str = "2025-04-01";
+
+impl Config {
+    fn has_flag(&self, name: &str) -> bool {
+        self.compatibility_flags.iter().any(|flag| flag.value == name)
+    }
+
+    pub(crate) fn prefers_assets_for_navigation(&self) -> bool {
+        // Without a date, `wrangler dev` uses today's.
+        let date = self.compatibility_date.as_ref();
+        let is_default = date.is_none_or(|date| date.as_str() >= NAVIGATION_DATE);
+        self.has_flag("assets_navigation_prefers_asset_serving")
+            || (is_default && !self.has_flag("assets_navigation_has_no_effect"))
+    }
+
+    /// Reports an invalid date, and each flag whose behaviour is not implemented.
+    pub(crate) fn check_compatibility(&self, warnings: &mut Warnings) {
+        if let Some(date) = &self.compatibility_date
+            && date.replace(|c: char| c.is_ascii_digit(), "0") != "0000-00-00"
+        {
+            let message = format!("invalid `compatibility_date` `{date}`: expected YYYY-MM-DD");
+            warnings.push((date.span, message));
+        }
+        for flag in &self.compatibility_flags {
+            if !has_word(APPLIED, flag) && !has_word(ALWAYS_ON, flag) {
+                warnings.push((flag.span, format!("the compatibility flag `{flag}` has no effect")));
+            }
+        }
+    }
+}
