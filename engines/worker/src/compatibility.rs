@@ -5,7 +5,9 @@ use crate::wrangler::{Config, Warnings, has_word};
 /// Flags that select a behaviour.
 const APPLIED: &str = "nodejs_compat nodejs_compat_v2 no_nodejs_compat_v2 nodejs_als \
     nodejs_compat_populate_process_env nodejs_compat_do_not_populate_process_env \
-    assets_navigation_prefers_asset_serving assets_navigation_has_no_effect";
+    assets_navigation_prefers_asset_serving assets_navigation_has_no_effect \
+    websocket_standard_binary_type no_websocket_standard_binary_type \
+    websocket_close_reason_byte_limit no_websocket_close_reason_byte_limit";
 /// Flags that ask for the only behaviour that the runtime has.
 const ALWAYS_ON: &str = "global_fetch_strictly_public streams_enable_constructors url_standard global_navigator \
     transformstream_enable_standard_constructor formdata_parser_supports_files fetch_refuses_unknown_protocols \
