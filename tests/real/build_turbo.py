@@ -6,14 +6,30 @@ edit changes. Given repositories are only planned: none of their scripts run. Ne
 """
 from __future__ import annotations
 
+import json
+import os
 import random
 import re
+import signal
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
-from buildlib import MANAGERS, VARIABLES, Repository, dry_run, generate, turbo_binary, use_fast_managers
-from containerlib import Checks, isolate
+from buildlib import (
+    LOCK_FILES,
+    LOCKED,
+    MANAGERS,
+    VARIABLES,
+    Repository,
+    dry_run,
+    environment,
+    generate,
+    lock_file,
+    turbo_binary,
+    use_fast_managers,
+)
+from containerlib import QD, Checks, isolate, wait_for
 
 IS_FULL = "--full" in sys.argv
 FIELDS = ("task", "package", "directory", "command", "inputs", "outputs", "excludedOutputs", "framework", "envMode")
@@ -31,7 +47,7 @@ def facts(document: Any) -> dict[str, Any]:
     found: dict[str, Any] = {"global variables": variable_names(document["globalCacheInputs"]["environmentVariables"])}
     if document["envMode"] == "loose":  # The lists have no effect, and turbo 1 leaves them out.
         found["global variables"].update(passthrough=[], passThroughEnv=[])
-    # We always hash the lock file, which turbo parses, and turbo hashes package.json if it cannot.
+    # The programs differ in the lock files that they can parse, and turbo hashes package.json if it cannot.
     files = document["globalCacheInputs"]["files"].items()
     found["global files"] = {path: blob for path, blob in files if not re.fullmatch(r"package\.json|[^/]*lock[^/]*", path)}
     for task in document["tasks"]:
@@ -123,6 +139,128 @@ def check_cache_variables(root: Path, runs: Path) -> None:
         checks.equal(f"TURBO_{setting}: the same builds run the script", results[0], results[1])
 
 
+def check_lock_file(root: Path, kind: str) -> None:
+    """Compares the tasks that a new version of each installed package changes, and the packages that git selects."""
+    repository, versions = Repository(root, 2, {}, {}), dict.fromkeys(("tool", "left", "@x/deep", "right", "unused"), "1.0.0")
+    manager, name, text = lock_file(kind, versions)
+    for path, used in LOCKED.items():
+        own = {"name": path[2:], "scripts": {"build": "true"}} if path else {"packageManager": manager, "workspaces": ["p/*"]}
+        repository.write(os.path.join(path, "package.json"), {"name": "root", **own, "dependencies": dict.fromkeys(used, "^1.0.0")})
+    repository.write("pnpm-workspace.yaml", "packages: [p/*]\n")
+    repository.write("turbo.json", {"tasks": {"build": {}}})
+    repository.write(name, text)
+    repository.git("init", "--quiet", "--initial-branch=main")
+    repository.commit()
+
+    def hashes() -> list[set[tuple[str, str]]]:
+        documents = [dry_run(run("build", "--dry=json")) for run in (repository.qd, repository.turbo)]
+        return [{(task["package"], task["hash"]) for task in document["tasks"]} for document in documents]
+
+    before = hashes()
+    for changed, expected in (("tool", "abc"), ("right", "b"), ("unused", ""), ("@x/deep", "a")):
+        repository.write(name, lock_file(kind, {**versions, changed: "1.0.1"})[2])
+        missed = ["".join(sorted(package for package, _ in new - old)) for old, new in zip(before, hashes(), strict=True)]
+        checks.equal(f"{kind}: a new {changed} changes the tasks of [{expected}]", missed, [expected] * 2)
+    compare(repository, "build", "--affected")
+    repository.commit()
+    compare(repository, "build", "--filter=[HEAD^1...HEAD]")
+    keys = []
+    for conflict in ("<<<<<<< ours\n", "<<<<<<< theirs\n"):
+        repository.write(name, conflict + text)
+        keys += [task["hash"] for task in dry_run(repository.qd("build", "--dry=json"))["tasks"]]
+    checks.equal(f"{kind}: an invalid file is hashed whole", len(set(keys)), 6)
+
+
+def scripted(root: Path, scripts: dict[str, str], tasks: dict[str, Any]) -> Repository:
+    """Creates a repository whose package `a` has these scripts."""
+    repository = Repository(root, 2, {}, {})
+    repository.write("package.json", {"name": "root", "packageManager": MANAGERS["npm"], "workspaces": ["a"]})
+    repository.write("a/package.json", {"name": "a", "scripts": scripts})
+    repository.write("turbo.json", {"tasks": {name: tasks.get(name, {"cache": False}) for name in scripts}})
+    repository.write(*LOCK_FILES["npm"])
+    repository.write(".gitignore", "dist\n.turbo\n*.log\n")
+    repository.git("init", "--quiet", "--initial-branch=main")
+    repository.commit()
+    return repository
+
+
+def check_flags(root: Path, runs: Path) -> None:
+    scripts = {"build": "mkdir -p dist; echo 1 > dist/out", "fail": "false", "after": "true",
+               "one": "echo 1; touch 1.log; until test -e 2.log; do sleep 0.01; done; echo 3",
+               "two": "until test -e 1.log; do sleep 0.01; done; echo 2; touch 2.log"}
+    tasks = {"build": {"outputs": ["dist/**"]}, "fail": {"dependsOn": ["build"]}, "after": {"dependsOn": ["fail"], "cache": False}}
+    repository = scripted(root, scripts, tasks)
+    results: list[dict[str, Any]] = []
+    for run in (repository.qd, repository.turbo):
+        result: dict[str, Any] = {"--graph": run("after", "--graph").stdout.split()}
+        for mode in ("never", "dependencies-successful", "always"):
+            runs.write_text("")
+            has_failed = run("after", f"--continue={mode}", check=False).returncode != 0
+            result[f"--continue={mode}"] = (has_failed, runs.read_text())
+        for file in root.glob("a/*.log"):
+            file.unlink()
+        lines = run("one", "two", "--parallel", "--log-order=grouped", "--log-prefix=none").stdout.splitlines()
+        result["--parallel --log-order=grouped"] = "".join(line for line in lines if line.isdigit()) in ("132", "213")
+        run("after", "--summarize", check=False)
+        file, = root.glob(".turbo/runs/*.json")
+        summary = json.loads(file.read_text())
+        file.unlink()
+        counts = {key: summary["execution"][key] for key in ("success", "failed", "cached", "attempted", "exitCode", "repoPath")}
+        outcomes = [(task["cache"]["status"], task["cache"].get("source"), task["execution"]["exitCode"], sorted(task["execution"]),
+                     "a/dist/out" in task["expandedOutputs"], task["resolvedTaskDefinition"]) for task in summary["tasks"]]
+        result["--summarize"] = (sorted(summary), summary["scm"], counts, outcomes, facts(summary))
+        results.append(result)
+    for name, ours in results[0].items():
+        checks.equal(name, ours, results[1][name])
+    repository.variables = {"TURBO_LOG_VERBOSITY": "debug", "TURBO_RUN_SUMMARY": "1"}
+    warnings = repository.qd("build").stderr
+    checks.equal("a variable works or gets a warning", (warnings, len(list(root.glob(".turbo/runs/*")))),
+                 ("qd: warning: TURBO_LOG_VERBOSITY has no effect\n", 1))
+
+
+def check_long_tasks(root: Path) -> None:
+    """Compares the input of a persistent task, the signal that it gets, and the effect of a second Ctrl-C."""
+    repository = scripted(root, {"dev": "exec python3 dev.py"}, {"dev": {"persistent": True, "cache": False}})
+    repository.write("a/dev.py", "import os, select, signal\n"
+                     "log = open('dev.log', 'a', buffering=1)\n"
+                     "for number in (signal.SIGINT, signal.SIGTERM): signal.signal(number, lambda number, _: print(number, file=log))\n"
+                     "print(os.getpid(), 'closed' if select.select([0], [], [], 0.2)[0] else 'open', file=log)\n"
+                     "while True: select.select([], [], [], 0.05)\n")
+    log = root / "a/dev.log"
+
+    def check(*command: str) -> None:
+        log.write_text("")
+        process = subprocess.Popen([*command, "dev"], cwd=root, env=environment({}), stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+                                   stderr=subprocess.DEVNULL)
+        pid = wait_for("the task's start", lambda: log.read_text().split())[0]
+        process.terminate()
+        wait_for("the task's signal", lambda: log.read_text().count("\n") == 2)
+        wait_for("the forced end", lambda: process.send_signal(signal.SIGINT) or process.poll() is not None)
+        wait_for("the task's end", lambda: not Path("/proc", pid).exists())
+        checks.equal(f"{Path(command[0]).name}: the input is open, and the signal is SIGINT", log.read_text().split()[1:], ["open", "2"])
+
+    check(QD, "build")
+    check(str(turbo_binary(2)), "run")
+
+
+def check_nested_builds(root: Path) -> None:
+    def meet(own: str, other: str) -> str:
+        return f"touch {own}.log; until test -e {other}.log; do sleep 0.01; done; {QD} build {other}"
+
+    scripts = {"build": "mkdir -p dist; echo 1 > dist/out", "outer": f"{QD} build build", "self": f"{QD} build self",
+               "ping": meet("ping", "pong"), "pong": meet("pong", "ping"), "ask": "read name; echo hello $name"}
+    tasks = {"build": {"outputs": ["dist/**"]}, "outer": {"dependsOn": ["build"]}, "ping": {}, "pong": {}, "ask": {"interactive": True}}
+    repository = scripted(root, scripts, tasks)
+    output = repository.qd("outer").stdout
+    checks.check("a script runs qd build", "a#outer: a#build: cache hit" in output and "Warning" not in output, output)
+    for names in (["self"], ["ping", "pong"]):
+        result = repository.qd(*names, check=False)
+        is_refused = result.returncode == 1 and "recursive build" in result.stdout
+        checks.check(f"{' and '.join(names)}: recursion is an error", is_refused, result.stdout)
+    result = subprocess.run([QD, "build", "ask"], cwd=root, env=environment({}), input="you\n", capture_output=True, text=True, timeout=300)
+    checks.check("an interactive task reads the input", "a#ask: hello you" in result.stdout, result.stdout)
+
+
 def check_run(home: Path, manager: str) -> None:
     """Runs the scripts of two equal checkouts, one with each program."""
     ours, theirs = (generate(home / f"run-{manager}-{name}", 1, packages=4, manager=manager) for name in ("qd", "turbo"))
@@ -159,6 +297,11 @@ def main() -> None:
         for major in (1, 2):
             check_single_package(home / f"single-turbo{major}", major)
         check_cache_variables(home / "variables", home / "bin/runs")
+        for kind in ("npm", "pnpm9", "pnpm6", "yarn", "berry", "bun"):
+            check_lock_file(home / f"lock-{kind}", kind)
+        check_flags(home / "flags", home / "bin/runs")
+        check_long_tasks(home / "long")
+        check_nested_builds(home / "nested")
         for manager in MANAGERS if IS_FULL else ["npm"]:
             check_run(home, manager)
     checks.finish("build_turbo")

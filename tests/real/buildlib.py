@@ -20,6 +20,8 @@ LOCK_FILES = {
     "pnpm": ("pnpm-lock.yaml", "lockfileVersion: '9.0'\nimporters:\n  .: {}\n"),
     "yarn": ("yarn.lock", "# yarn lockfile v1\n"),
 }
+# The directories of a workspace, with the packages that they install. `left` uses `@x/deep`.
+LOCKED: dict[str, list[str]] = {"": ["tool"], "p/a": ["left"], "p/b": ["right"], "p/c": []}
 # The variables that generated repositories refer to.
 VARIABLES = ("GLOBAL_MODE", "APP_ONE", "APP_TWO", "APP_IGNORED", "TEST_MODE", "SECRET_KEY", "NEXT_PUBLIC_URL", "VITE_URL", "UNRELATED")
 # Replaces a package manager, whose start takes most of a short script's time. It runs the script of `PROGRAM run NAME`,
@@ -115,6 +117,48 @@ class Repository:
             path = {"add": f"{directory}/src/{token}.ts", "other": rng.choice(others)}.get(kind, path)
             self.write(path, f"{token}\n")
         return f"{kind} {path}"
+
+
+def lock_file(kind: str, versions: Mapping[str, str]) -> tuple[str, str, str]:
+    """Returns the package manager, and the name and text of a lock file for the packages of `LOCKED` with these versions."""
+    edges: dict[str, list[str]] = {name: ["@x/deep"] if name == "left" else [] for name in versions}
+    wanted = {name: dict.fromkeys(used, "^1.0.0") for name, used in {**edges, **LOCKED}.items()}
+    if kind == "npm":
+        packages: dict[str, Any] = {path: {"dependencies": wanted[path]} for path in LOCKED}
+        packages.update({f"node_modules/{path[2:]}": {"resolved": path, "link": True} for path in LOCKED if path})
+        for name, version in versions.items():
+            parent = {"@x/deep": "node_modules/left/", "right": "p/b/"}.get(name, "")
+            packages[f"{parent}node_modules/{name}"] = {"version": version, "dependencies": wanted[name]}
+        return MANAGERS["npm"], "package-lock.json", json.dumps({"lockfileVersion": 3, "packages": packages})
+    if kind == "bun":
+        packages = {path[2:]: [f"{path[2:]}@workspace:{path}"] for path in LOCKED if path}
+        for name, version in versions.items():
+            parent = {"@x/deep": "left/", "right": "b/"}.get(name, "")
+            packages[parent + name] = [f"{name}@{version}", "", {"dependencies": wanted[name]}, "sha512-x"]
+        workspaces = {path: {"name": path[2:] or "root", "dependencies": wanted[path]} for path in LOCKED}
+        return "bun@1.2.0", "bun.lock", json.dumps({"lockfileVersion": 1, "workspaces": workspaces, "packages": packages})
+    if kind.startswith("pnpm"):
+        is_new = kind == "pnpm9"
+        importers = {path or ".": {"dependencies": {name: {"specifier": "^1.0.0", "version": versions[name]} for name in used}}
+                     for path, used in LOCKED.items()}
+        snapshots = {f"{'' if is_new else '/'}{name}@{version}": {"dependencies": {other: versions[other] for other in edges[name]}}
+                     for name, version in versions.items()}
+        packages = {key: {"resolution": {"integrity": "sha512-x"}, **({} if is_new else value)} for key, value in snapshots.items()}
+        document = {"lockfileVersion": f"{kind[-1]}.0", "importers": importers, "packages": packages}
+        document.update({"snapshots": snapshots} if is_new else {})
+        text = "".join(f"{key}: {json.dumps(value)}\n" for key, value in document.items())
+        return MANAGERS["pnpm"] if is_new else "pnpm@8.15.0", "pnpm-lock.yaml", text
+    if kind == "yarn":
+        blocks = [f'"{name}@^1.0.0":\n  version "{version}"\n'
+                  + "".join(f'  dependencies:\n    "{other}" "^1.0.0"\n' for other in edges[name])
+                  for name, version in versions.items()]
+        return MANAGERS["yarn"], "yarn.lock", "\n".join(["# yarn lockfile v1\n", *blocks])
+    entries = [(f"{name}@npm:^1.0.0", version, f"{name}@npm:{version}", edges[name]) for name, version in versions.items()]
+    entries += [(key := f"{path[2:] or 'root'}@workspace:{path or '.'}", "0.0.0-use.local", key, used) for path, used in LOCKED.items()]
+    blocks = [f'"{pattern}":\n  version: {version}\n  resolution: "{resolution}"\n'
+              + "".join(f'  dependencies:\n    "{other}": "npm:^1.0.0"\n' for other in used)
+              for pattern, version, resolution, used in entries]
+    return "yarn@4.5.0", "yarn.lock", "\n".join(["__metadata:\n  version: 8\n  cacheKey: 10c0\n", *blocks])
 
 
 def dry_run(result: Result) -> Any:

@@ -7,10 +7,10 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
-use qd_build_graph::{ActionState, Digest, Executor, Graph, PlanError, RunOptions};
+use qd_build_graph::{ActionState, Digest, Executor, Graph, PlanError, ProcessControl, RunOptions};
 use qd_search_live::TreeWatcher;
 
 use crate::{BuildRequest, BuildSnapshot, Listener, Phase, Plan, Update, tracker::Tracker};
@@ -74,6 +74,11 @@ impl Builder {
         move || tracker.read(BuildSnapshot::clone)
     }
 
+    /// Returns the handle on the input and the shutdown of the tasks.
+    pub fn control(&self) -> ProcessControl {
+        self.tracker.control.clone()
+    }
+
     /// Returns the plan of the latest build, if it had one.
     pub fn plan(&self) -> Option<&Plan> {
         self.plan.as_ref()
@@ -85,6 +90,7 @@ impl Builder {
         self.tracker.change(|state| {
             (state.phase, state.error, state.duration) = (Phase::Planning, None, None);
             (state.warnings, state.critical_path, state.builds) = (Vec::new(), Vec::new(), state.builds + 1);
+            state.summary_file = None;
             state.requested.clone_from(&request.options.targets);
         });
         (self.plan, self.has_just_built) = (None, true);
@@ -155,7 +161,8 @@ impl Builder {
                 .warn("no task ran: no selected package has a script of this name".to_owned());
         }
         *self.executor.options_mut() = plan.options.clone();
-        let result = self.executor.run(graph, &Arc::clone(cancel).into());
+        self.executor.options_mut().control = self.tracker.control.clone();
+        let (started, result) = (SystemTime::now(), self.executor.run(graph, &Arc::clone(cancel).into()));
         let path = result
             .critical_path
             .iter()
@@ -165,6 +172,12 @@ impl Builder {
             .collect();
         self.tracker
             .change(|state| (state.critical_path, state.duration) = (path, Some(result.duration)));
+        if plan.options.lists_outputs {
+            match plan.write_summary(request, started, &result) {
+                Ok(path) => self.tracker.change(|state| state.summary_file = Some(path)),
+                Err(error) => self.tracker.warn(format!("cannot write the run's summary: {error}")),
+            }
+        }
         self.keys = result
             .actions
             .into_iter()

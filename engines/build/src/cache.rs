@@ -4,16 +4,10 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use qd_build_graph::{CancelToken, Digest, PlanError, RemoteCache, RemoteError, RunOptions};
 
-use crate::BuildRequest;
+use crate::{BuildRequest, variables};
 
 /// The size limit for `TURBO_CACHE_MAX_SIZE=0`, which turns eviction off.
 const UNLIMITED_SIZE: u64 = u64::MAX / 2;
-/// Variables of turbo that concern its cache, and do not change a task's result.
-const IGNORED_VARIABLES: [&str; 3] = [
-    "TURBO_CACHE_MAX_AGE",
-    "TURBO_PREFLIGHT",
-    "TURBO_REMOTE_CACHE_UPLOAD_TIMEOUT",
-];
 
 /// The permitted operations on one cache.
 #[derive(Clone, Copy, Default)]
@@ -58,8 +52,11 @@ pub(crate) fn configure(
     let raw = |name: &str| request.variable(name).filter(|_| reads_variables);
     let variable = |name: &str| raw(name).filter(|value| !value.is_empty());
     let invalid = |name: &str, cause: String| PlanError::new(format!("invalid {name}: {cause}"));
-    let ignored = IGNORED_VARIABLES.iter().filter(|name| variable(name).is_some());
-    let mut warnings = Vec::from_iter(ignored.map(|name| format!("{name} has no effect")));
+    let mut warnings = if reads_variables {
+        variables::warnings(request)
+    } else {
+        Vec::new()
+    };
     let mut is_on = |name: &str| {
         let value = variable(name).unwrap_or_default();
         if !matches!(&*value, "" | "true" | "1" | "false" | "0") {
@@ -85,6 +82,7 @@ pub(crate) fn configure(
     options.force = flags.force || is_on("TURBO_FORCE") || !(local.reads || remote.reads);
     options.no_cache = flags.no_cache || !(local.writes || remote.writes);
     options.remote_only |= flags.remote_only;
+    options.lists_outputs &= flags.summarize.unwrap_or_else(|| is_on("TURBO_RUN_SUMMARY"));
     (options.reads_local_cache, options.writes_local_cache) = (local.reads, local.writes);
 
     let directory = variable("TURBO_CACHE_DIR").map(Into::into);

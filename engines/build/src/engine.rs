@@ -20,6 +20,8 @@ use crate::{BuildRequest, BuildSnapshot, Builder, Listener, Phase, Update, list_
 
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The time that tasks get to stop after a cancellation, as under turbo.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The producer of the diagnostics in build files.
 const PLAN_TASK: &str = "build files";
 
@@ -54,8 +56,15 @@ pub enum Command {
     Build(Vec<String>),
     /// Builds and then watches, or stops watching.
     Watch(bool),
-    /// Stops the build, the persistent tasks and the watcher.
+    /// Stops the build, the persistent tasks and the watcher. A second one kills the tasks that are still stopping.
     Cancel,
+    /// Writes to the standard input of a running task. A failure becomes a warning.
+    Input {
+        /// The task's ID.
+        task: String,
+        /// The text, with its newline.
+        text: String,
+    },
 }
 
 /// The refusal of a command that needs an idle engine.
@@ -92,6 +101,7 @@ impl Controller {
         })?;
         if cancel.load(Ordering::Relaxed) {
             *cancel = Arc::default();
+            self.tracker.control.set_stop_timeout(None);
         }
         *self.tracker.secrets.lock() = Some(request.secrets().into());
         let (reply, result) = oneshot::channel();
@@ -117,7 +127,11 @@ impl Controller {
     pub(crate) fn cancel(&self) {
         let (_, cancel) = &*self.current.lock();
         self.tracker.change(|state| state.is_watching = false);
-        if !cancel.swap(true, Ordering::Relaxed) {
+        if cancel.load(Ordering::Relaxed) {
+            self.tracker.control.set_stop_timeout(Some(Duration::ZERO));
+        } else {
+            self.tracker.control.set_stop_timeout(Some(STOP_TIMEOUT));
+            cancel.store(true, Ordering::Relaxed);
             let _thread_ended = self.jobs.send(Job::Stop);
         }
     }
@@ -142,6 +156,12 @@ impl Controller {
             }
             Command::Watch(false) => self.tracker.change(|state| state.is_watching = false),
             Command::Cancel => self.cancel(),
+            Command::Input { task, text } => match self.tracker.control.write(&task, text.as_bytes()) {
+                Ok(length) if length == text.len() => {}
+                _ => self.tracker.warn(format!(
+                    "cannot send the input to {task}: it has ended or does not read"
+                )),
+            },
         }
         Ok(())
     }
@@ -365,6 +385,8 @@ impl Engine for BuildEngine {
         }
         drop(listener);
         controller.cancel();
+        // A closing pane waits only briefly.
+        controller.tracker.control.set_stop_timeout(None);
         let _ended = (controller.jobs.send(Job::Exit), ended.await);
         Ok(())
     }

@@ -5,14 +5,18 @@
 
 mod builder;
 mod cache;
+mod diagram;
 mod engine;
 mod plan;
 mod request;
 mod snapshot;
 mod socket;
+mod summary;
 mod tracker;
+mod variables;
 
 pub use builder::Builder;
+pub use diagram::DiagramFormat;
 pub use engine::{BuildEngine, Command, CommandError, EngineConfig};
 pub use plan::{Plan, Target, list_targets};
 pub use qd_build_buck::run_early;

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use qd_build_graph::{Action, CacheStatus, Executor, Graph, Operation, PlanError, RunOptions};
+use qd_build_graph::{Action, CacheStatus, Executor, Graph, Operation, PARENTS_VARIABLE, PlanError, RunOptions};
 use qd_build_remote::{HttpCache, HttpCacheConfig, ReapiConfig, ReapiExecutor};
 use qd_build_turbo::{EnvMode, Environment, Repository};
 use qd_os::text::shell_quote;
@@ -14,6 +14,9 @@ use serde_json::{Value, json};
 
 use crate::request::{BuildRequest, Project, parse_jobs, processors};
 use crate::{Listener, cache, tracker::Tracker};
+
+/// turbo's default. Projects rely on it to run more servers and watchers than there are CPUs.
+const MIN_TURBO_JOBS: usize = 10;
 
 /// A validated graph with its settings. Creating one runs no task and contacts no server.
 #[non_exhaustive]
@@ -108,8 +111,13 @@ impl Plan {
             Project::Buck(root) => Self::for_buck(request, &root, cancel)?,
         };
         let options = &mut plan.options;
-        options.jobs = flags.concurrency.unwrap_or(options.jobs);
-        options.continue_on_failure = flags.continue_on_failure;
+        let jobs = if flags.parallel { usize::MAX } else { options.jobs };
+        options.jobs = flags.concurrency.unwrap_or(jobs);
+        let mode = flags.continue_mode.as_deref();
+        options.continue_on_failure = flags.continue_on_failure || mode.is_some_and(|mode| mode != "never");
+        options.runs_dependents_of_failures = mode == Some("always");
+        options.parents = request.variable(PARENTS_VARIABLE).unwrap_or_default();
+        options.lists_outputs = plan.turbo.is_some();
         if flags.remote_only && options.remote_cache.is_none() && options.remote_executor.is_none() {
             return Err(invalid("--remote-only needs a server: give --api or --remote-executor"));
         }
@@ -165,7 +173,9 @@ impl Plan {
             ));
         }
         let mut turbo = qd_build_turbo::Request::default();
-        turbo.is_dry = is_dry;
+        (turbo.is_dry, turbo.is_parallel, turbo.has_terminal) = (is_dry, flags.parallel, request.has_terminal);
+        turbo.global_dependencies.clone_from(&flags.global_deps);
+        turbo.ignores_frameworks = flags.framework_inference == Some(false);
         turbo.tasks = if flags.targets.is_empty() {
             vec!["build".to_owned()]
         } else {
@@ -184,7 +194,9 @@ impl Plan {
         let mut plan = repository.plan(&turbo).map_err(turbo_error)?;
 
         let mut env: Environment = turbo.env;
+        let timeout = flags.remote_cache_timeout.map(|seconds| seconds.to_string());
         let given = [
+            ("TURBO_REMOTE_CACHE_TIMEOUT", &timeout),
             ("TURBO_API", &flags.api),
             ("TURBO_TOKEN", &flags.token),
             ("TURBO_TEAM", &flags.team),
@@ -198,7 +210,9 @@ impl Plan {
         let mut options = RunOptions::default();
         let jobs = variable("TURBO_CONCURRENCY").map(|text| parse_jobs(&text)).transpose();
         let jobs = jobs.map_err(|cause| invalid(format_args!("invalid TURBO_CONCURRENCY: {cause}")))?;
-        options.jobs = jobs.or(repository.concurrency(processors())).unwrap_or(options.jobs);
+        options.jobs = jobs
+            .or(repository.concurrency(processors()))
+            .unwrap_or(options.jobs.max(MIN_TURBO_JOBS));
         if let Some(api) = remote.url {
             let mut config = HttpCacheConfig::default();
             (config.api, config.token, config.timeout) = (api, remote.token, remote.timeout);
@@ -221,6 +235,11 @@ impl Plan {
             ("--filter", !flags.filter.is_empty()),
             ("--affected", flags.affected),
             ("--only", flags.only),
+            ("--parallel", flags.parallel),
+            ("--summarize", flags.summarize == Some(true)),
+            ("--global-deps", !flags.global_deps.is_empty()),
+            ("--framework-inference", flags.framework_inference.is_some()),
+            ("--remote-cache-timeout", flags.remote_cache_timeout.is_some()),
         ];
         reject(&selectors, "BUCK targets")?;
         reject(&[("--env-mode", flags.env_mode.is_some())], "BUCK targets")?;

@@ -25,11 +25,17 @@ pub struct BuildOptions {
     /// Build again whenever an input changes
     #[arg(long)]
     pub watch: bool,
-    /// After a failure, still run the tasks that do not depend on it
-    #[arg(long = "continue", alias = "keep-going")]
+    /// After a failure, run nothing more, the tasks that do not depend on it (the flag alone), or all (default: never)
+    #[arg(long = "continue", value_name = "WHEN", value_parser = ["never", "dependencies-successful", "always"])]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "dependencies-successful")]
+    #[serde(default)]
+    pub continue_mode: Option<String>,
+    /// The same as --continue
+    #[arg(long = "keep-going", hide = true)]
     pub continue_on_failure: bool,
     /// Run every task, whatever the cache holds
-    #[arg(long)]
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, default_value_t = false)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub force: bool,
     /// Store no results; existing ones are still used
     #[arg(long)]
@@ -38,7 +44,8 @@ pub struct BuildOptions {
     /// (default: $TURBO_CACHE, or all)
     #[arg(long, value_name = "ACCESS", value_parser = crate::cache::parse_flag)]
     pub cache: Option<String>,
-    /// Tasks at a time: a number, or a share of the CPUs such as 50% (default: turbo.json's, or one for each CPU)
+    /// Tasks at a time: a number, or a share of the CPUs such as 50% (default: one for each CPU; for turbo.json, its
+    /// `concurrency` or at least 10)
     #[arg(short = 'j', long, value_name = "N", value_parser = parse_jobs)]
     pub concurrency: Option<usize>,
     /// Cache directory, from the project's root (default: $TURBO_CACHE_DIR, or .qd/cache)
@@ -59,6 +66,24 @@ pub struct BuildOptions {
     /// Pass scripts only the declared variables, or all (default: from turbo.json)
     #[arg(long, value_name = "MODE", value_parser = ["strict", "loose"], help_heading = TURBO)]
     pub env_mode: Option<String>,
+    /// Run any number of tasks at a time unless --concurrency is given, and do not wait for persistent ones
+    #[arg(long, help_heading = TURBO)]
+    #[serde(default)]
+    pub parallel: bool,
+    /// Write a JSON summary of the run to .turbo/runs (default: $TURBO_RUN_SUMMARY)
+    #[arg(long, value_name = "BOOL", hide_possible_values = true, help_heading = TURBO)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[serde(default)]
+    pub summarize: Option<bool>,
+    /// Files that every task depends on, as a glob from the root; repeatable
+    #[arg(long, value_name = "GLOB", help_heading = TURBO)]
+    #[serde(default)]
+    pub global_deps: Vec<String>,
+    /// Hash and pass on the variables of each package's framework (default: true)
+    #[arg(long, value_name = "BOOL", hide_possible_values = true, help_heading = TURBO)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[serde(default)]
+    pub framework_inference: Option<bool>,
     /// Override a value of .buckconfig; repeatable
     #[arg(short = 'c', long = "buckconfig", value_name = "SECTION.KEY=VALUE", help_heading = BUCK)]
     pub overrides: Vec<String>,
@@ -74,6 +99,10 @@ pub struct BuildOptions {
     /// Team slug in the remote cache (default: $TURBO_TEAM)
     #[arg(long, value_name = "SLUG", help_heading = REMOTE)]
     pub team: Option<String>,
+    /// Seconds without progress after which a request to the remote cache fails (default: $TURBO_REMOTE_CACHE_TIMEOUT)
+    #[arg(long, value_name = "SECONDS", help_heading = REMOTE)]
+    #[serde(default)]
+    pub remote_cache_timeout: Option<u64>,
     /// Remote Execution API server for BUCK actions (default: `[buck2_re_client]` in .buckconfig)
     #[arg(long, value_name = "URL", help_heading = REMOTE)]
     pub remote_executor: Option<String>,
@@ -108,6 +137,9 @@ pub struct BuildRequest {
     pub directory: PathBuf,
     /// The environment of the user's shell.
     pub env: Vec<(OsString, OsString)>,
+    /// Whether the user is at a terminal. The standard input of every script then stays open, as under turbo.
+    #[serde(default)]
+    pub has_terminal: bool,
 }
 
 /// The root of a project, by the kind of its build files.
@@ -118,12 +150,14 @@ pub(crate) enum Project {
 
 impl BuildRequest {
     /// Creates a request with the environment of this process.
-    pub fn new(options: BuildOptions, directory: PathBuf) -> Self {
+    pub fn new(mut options: BuildOptions, directory: PathBuf) -> Self {
+        options.continue_on_failure |= options.continue_mode.as_ref().is_some_and(|mode| mode != "never");
         let env = std::env::vars_os().collect();
         Self {
             options,
             directory,
             env,
+            has_terminal: false,
         }
     }
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use qd_build_graph::{Action, ActionResult, ActionState, Operation, ResultSource};
+use qd_build_graph::{Action, ActionResult, ActionState, InputMode, Operation, ResultSource};
 use qd_core::HumanDuration;
 
 use crate::Target;
@@ -59,6 +59,12 @@ impl Task {
     /// Returns false for an action that only passes changes on, such as that of a package without the script.
     pub fn is_listed(&self) -> bool {
         !matches!(self.action.operation, Operation::None) || self.result.state == ActionState::Failed
+    }
+
+    /// Returns whether it runs with an open standard input.
+    pub fn accepts_input(&self) -> bool {
+        self.result.state == ActionState::Running
+            && matches!(&self.action.operation, Operation::Run(command) if command.input != InputMode::Closed)
     }
 
     /// Returns the output as lines without escape sequences. A marker replaces the middle of a long one.
@@ -144,6 +150,8 @@ pub struct BuildSnapshot {
     pub warnings: Vec<String>,
     /// The time that the tasks took together, once they have ended.
     pub duration: Option<Duration>,
+    /// The file that `--summarize` wrote.
+    pub summary_file: Option<PathBuf>,
     /// Whether a change starts the next build.
     pub is_watching: bool,
     /// The names that can be built, once the engine has listed them.
@@ -237,6 +245,9 @@ impl BuildSnapshot {
             }
             add("Critical", steps.join(" > "));
         }
+        self.summary_file
+            .iter()
+            .for_each(|path| add("Summary", path.display().to_string()));
         self.warnings.iter().for_each(|warning| add("Warning", warning.clone()));
         for task in self.failed() {
             add(

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use parking_lot::Mutex;
-use qd_build_graph::{ActionState, Command, Event, Graph, Observer, Operation, PlanError};
+use qd_build_graph::{ActionState, Command, Event, Graph, Observer, Operation, PlanError, ProcessControl};
 use qd_redact::{
     MARKER, Redactor,
     escapes::{Class, Scanner},
@@ -52,6 +52,7 @@ pub(crate) struct Tracker {
     /// The values to redact besides recognizable secrets. With `None`, nothing is redacted.
     pub(crate) secrets: Mutex<Option<Arc<[String]>>>,
     pub(crate) listener: Listener,
+    pub(crate) control: ProcessControl,
 }
 
 /// Removes escape sequences and the text that a carriage return overwrites, and ends each line with a newline.
@@ -78,6 +79,7 @@ impl Tracker {
             state: Mutex::default(),
             secrets: Mutex::default(),
             listener,
+            control: ProcessControl::default(),
         })
     }
 
@@ -129,10 +131,12 @@ impl Tracker {
             let shown = &mut task.action;
             (shown.id, shown.location) = (action.id.clone(), action.location.clone());
             (shown.dependencies, shown.log_mode) = (action.dependencies.clone(), action.log_mode);
+            shown.is_persistent = action.is_persistent;
             shown.operation = match &action.operation {
                 Operation::Run(command) => {
                     let mut public = Command::default();
                     (public.arguments, public.directory) = (command.arguments.clone(), command.directory.clone());
+                    public.input = command.input;
                     Operation::Run(public)
                 }
                 other => other.clone(),

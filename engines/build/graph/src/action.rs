@@ -1,6 +1,6 @@
 //! The description of one action. Paths are relative to the project's root and separated by `/`.
 
-use std::{collections::BTreeMap, ffi::OsString, sync::Arc};
+use std::{collections::BTreeMap, ffi::OsString, sync::Arc, time::SystemTime};
 
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,11 @@ pub struct Action {
     pub is_cacheable: bool,
     /// Whether the action runs until it is stopped. Nothing may depend on it, and it does not count against the job limit.
     pub is_persistent: bool,
+    /// Whether a persistent action is restarted by a build in which its key differs.
+    pub is_interruptible: bool,
+    /// The files from which `settings` were computed, with their modification times. If one has changed by the end of
+    /// the command, the result is not stored.
+    pub settings_files: Vec<(String, SystemTime)>,
     /// Where the action may run.
     pub placement: Placement,
     /// The part of its log that a headless build prints.
@@ -75,6 +80,26 @@ pub struct Command {
     pub env: BTreeMap<String, OsString>,
     /// The variables that a local run also gets. They are not part of the key, and are never sent to a server.
     pub pass_through_env: Arc<BTreeMap<OsString, OsString>>,
+    /// The variable in which a local run gets the first 16 digits of the key.
+    pub key_variable: Option<String>,
+    /// The standard input of a local run.
+    pub input: InputMode,
+    /// Whether the command is supervised as turbo does a script: it runs until all its processes have closed its
+    /// output, and is stopped with SIGINT instead of SIGTERM.
+    pub is_script: bool,
+}
+
+/// The standard input of a command. [`ProcessControl`](crate::ProcessControl) writes to an open one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum InputMode {
+    /// `/dev/null`.
+    #[default]
+    Closed,
+    /// A pipe that stays open while the command runs.
+    Pipe,
+    /// A pseudo-terminal without echo. Output that lacks a newline, such as a prompt, gets one after a pause.
+    Terminal,
 }
 
 /// A selection of files.

@@ -1,5 +1,6 @@
 //! The steps of one action: hash, look up, run, check and store.
 
+mod claim;
 mod preview;
 
 use std::{
@@ -12,7 +13,7 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, Ordering},
     },
-    time::Instant,
+    time::{Instant, SystemTime},
 };
 
 use parking_lot::Mutex;
@@ -20,14 +21,16 @@ use parking_lot::Mutex;
 use crate::{
     Action, ActionResult, ActionState, CancelToken, Command, Digest, Event, FileKind, Graph, Observer, Operation,
     Outputs, Placement, Reason, RemoteCache, RemoteError, RemoteRequest, ResultSource, RunOptions, archive,
+    claims::Claims,
     disk::{self, TempPath},
     files::{File, Listing, Workspace},
     hash,
     incremental::tsc,
     key::Key,
+    nesting::Parents,
     outputs::{self, OutputArea},
     owners::Owners,
-    process::{LogBuffer, Watchdog},
+    process::{Launch, LogBuffer, Watchdog},
     store::{Entry, Store},
 };
 
@@ -40,6 +43,11 @@ pub(crate) struct Build<'a> {
     pub(crate) workspace: Workspace,
     pub(crate) owners: Owners,
     pub(crate) store: Store,
+    /// `None` in a dry run, and if the state directory is not writable.
+    pub(crate) claims: Option<Claims>,
+    parents: Parents,
+    /// The IDs of the actions that failed, and of those that ran although a dependency did.
+    tainted: Mutex<HashSet<&'a str>>,
     /// For each action that succeeded, the digest and the inputs that its dependents inherit.
     results: Vec<OnceLock<(Digest, Listing)>>,
     is_remote_cache_down: AtomicBool,
@@ -63,6 +71,9 @@ impl<'a> Build<'a> {
             owners: Owners::open(&workspace.state),
             workspace,
             store: Store::new(&graph.root().join(&options.cache_directory), options.max_cache_size),
+            claims: None,
+            parents: Parents::parse(&options.parents),
+            tainted: Mutex::default(),
             results: vec![OnceLock::new(); graph.actions().len()],
             is_remote_cache_down: AtomicBool::new(false),
             is_remote_executor_down: AtomicBool::new(false),
@@ -126,9 +137,23 @@ impl<'a> Build<'a> {
         Some(Key::new(action, inputs, &dependencies))
     }
 
+    fn is_cacheable(&self, action: &Action) -> bool {
+        action.is_cacheable && !self.tainted.lock().contains(action.id.as_str())
+    }
+
+    pub(crate) fn launch(&self, action: &Action, key: Digest) -> io::Result<Launch> {
+        Ok(Launch {
+            id: action.id.clone(),
+            key,
+            root: self.graph.root().to_owned(),
+            parents: self.parents.for_action(self.graph.root(), action)?,
+            control: self.options.control.clone(),
+        })
+    }
+
     /// Returns the reason not to look into the caches.
     fn bypass(&self, action: &Action) -> Option<Reason> {
-        if action.is_persistent || !action.is_cacheable {
+        if action.is_persistent || !self.is_cacheable(action) {
             return Some(Reason::NotCacheable);
         }
         self.options.force.then_some(Reason::Forced)
@@ -136,13 +161,24 @@ impl<'a> Build<'a> {
 
     /// Performs an action. For a persistent command, it only computes the key and returns the state `Running`.
     pub(crate) fn perform(&self, index: usize) -> ActionResult {
-        let started = Instant::now();
+        let (action, mut started) = (&self.graph.actions()[index], Instant::now());
         let mut result = ActionResult {
-            id: self.graph.actions()[index].id.clone(),
+            id: action.id.clone(),
+            started: Some(SystemTime::now()),
             ..ActionResult::default()
         };
-        if let Err(error) = self.try_perform(index, &mut result) {
+        let is_tainted = |id: &String| self.tainted.lock().contains(id.as_str());
+        if action.dependencies.iter().any(is_tainted) {
+            self.tainted.lock().insert(&action.id);
+        }
+        let outcome = self.claim(index).and_then(|()| {
+            (started, result.started) = (Instant::now(), Some(SystemTime::now()));
+            self.try_perform(index, &mut result)
+        });
+        if let Err(error) = outcome {
             result.fail(&error, &self.cancel);
+            self.tainted.lock().insert(&action.id);
+            self.results[index].get_or_init(Default::default);
         }
         result.duration = Some(started.elapsed());
         result
@@ -194,6 +230,9 @@ impl<'a> Build<'a> {
         };
         if result.source.is_some() {
             self.check_state(key.record(&self.workspace.state, &action.id));
+        }
+        if self.options.lists_outputs {
+            result.outputs = entry.files.iter().map(|file| file.path.clone()).collect();
         }
         let is_inherited = self
             .graph
@@ -358,7 +397,7 @@ impl<'a> Build<'a> {
             .unwrap_or_else(|| {
                 let watchdog = watchdog.insert(Watchdog::spawn(guard.open_marker())?);
                 Ok((
-                    watchdog.run(command, self.graph.root(), &self.cancel, &mut on_output)?,
+                    watchdog.run(command, &self.launch(action, key)?, &self.cancel, &mut on_output)?,
                     ResultSource::Local,
                 ))
             });
@@ -387,13 +426,14 @@ impl<'a> Build<'a> {
                 "output {path} not found after the command succeeded"
             )));
         }
-        if !action.is_cacheable || self.options.no_cache {
+        if !self.is_cacheable(action) || self.options.no_cache {
             return Ok(entry);
         }
         if let Err(error) = area
             .check_no_links()
             .and_then(|()| area.check_no_linked_directories(&entry))
             .and_then(|()| self.check_inputs(area, inputs, barrier))
+            .and_then(|()| self.check_claims(area.index))
         {
             if !self.cancel.is_cancelled() {
                 self.warn(Some(id), &format!("result not cached: {error}"));
@@ -475,6 +515,18 @@ impl<'a> Build<'a> {
                 _ => Err(io::Error::other(format!("{} changed while the action ran", old.path))),
             }
         };
+        for (path, time) in &self.graph.actions()[area.index].settings_files {
+            if self
+                .workspace
+                .resolve(path)
+                .metadata()
+                .and_then(|it| it.modified())
+                .ok()
+                != Some(*time)
+            {
+                return Err(io::Error::other(format!("{path} changed while the build ran")));
+            }
+        }
         let after = area.inputs()?;
         before.iter().try_for_each(|old| compare(old, after.get(&old.path)))?;
         if let Some(new) = after.iter().find(|new| before.get(&new.path).is_none()) {
@@ -506,7 +558,7 @@ impl ActionResult {
     pub(crate) fn set_status(&mut self, status: ExitStatus, cancel: &CancelToken) -> io::Result<()> {
         (self.exit_code, self.signal, self.state) = (status.code(), status.signal(), ActionState::Succeeded);
         match status.code() {
-            // A command that handles SIGTERM can exit with 0 before its work is done.
+            // A command that handles its stop signal can exit with 0 before its work is done.
             _ if cancel.is_cancelled() => Err(ErrorKind::Interrupted.into()),
             Some(0) => Ok(()),
             Some(code) => Err(io::Error::other(format!("exited with code {code}"))),

@@ -2,9 +2,8 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
-    fs, io,
+    io,
     panic::{AssertUnwindSafe, catch_unwind},
-    path::Path,
     sync::{Arc, OnceLock},
     thread::{self, JoinHandle},
     time::{Duration, Instant},
@@ -13,12 +12,11 @@ use std::{
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
-    Action, ActionPreview, ActionResult, ActionState, BuildResult, CancelToken, Command, Event, Graph, Observer,
-    Operation, ResultSource, RunOptions,
+    Action, ActionPreview, ActionResult, ActionState, BuildResult, CancelToken, Command, Digest, Event, Graph,
+    Observer, Operation, ResultSource, RunOptions,
     build::Build,
     disk,
     files::Workspace,
-    outputs,
     owners::Owners,
     process::{POLL_INTERVAL, Watchdog},
 };
@@ -37,6 +35,7 @@ pub struct Executor {
 /// A persistent command.
 struct Service {
     command: Command,
+    key: Option<Digest>,
     cancel: CancelToken,
     /// The token of the build that started the command, which its failure stops.
     stopped_build: Arc<Mutex<Option<CancelToken>>>,
@@ -50,15 +49,6 @@ struct Queue {
     ready: BTreeSet<usize>,
     running: Vec<usize>,
     results: Vec<Option<ActionResult>>,
-}
-
-/// An exclusive lock of a checkout. It is explicitly released, because a forked child may share the descriptor.
-struct CheckoutGuard(fs::File);
-
-impl Drop for CheckoutGuard {
-    fn drop(&mut self) {
-        let _ = self.0.unlock();
-    }
 }
 
 impl Executor {
@@ -77,7 +67,8 @@ impl Executor {
         &mut self.options
     }
 
-    /// Runs a graph until every action that is not persistent has ended. Waits for another build of the same checkout.
+    /// Runs a graph until every action that is not persistent has ended. An action waits while another build of
+    /// the checkout writes or needs its outputs.
     ///
     /// Persistent actions stay `Running`. The next call keeps those whose command is unchanged, and stops the others.
     /// A cancelled build, or a failure without `continue_on_failure`, stops only those that this call started.
@@ -87,16 +78,8 @@ impl Executor {
             let action = graph.index(id).map(|index| &actions[index]);
             service.thread.is_finished() || !action.is_some_and(|action| service.runs(action))
         });
-        let lock = self.lock(graph.root(), cancel);
-        let build = Build::new(graph, &self.options, &*self.observer, cancel.child());
-        if !cancel.is_cancelled() {
-            let state = &build.workspace.state;
-            let leftovers = fs::read_dir(state.join("tmp")).into_iter().flatten().flatten();
-            leftovers.for_each(|entry| drop(disk::remove_all(&entry.path())));
-            build.check_state(disk::create_private(state, &["actions", "running", "tmp"]));
-            build.check_state(build.owners.compact(graph.root()));
-            build.check_state(outputs::recover(&build.workspace, &build.owners, graph));
-        }
+        let mut build = Build::new(graph, &self.options, &*self.observer, cancel.child());
+        build.begin();
         let waiting: Vec<usize> = (0..actions.len())
             .map(|index| graph.dependencies(index).len())
             .collect();
@@ -137,7 +120,7 @@ impl Executor {
             .collect();
         build.check_state(build.workspace.save());
         build.warn_once("evict entries from", &build.store.directory, build.store.evict());
-        drop(lock);
+        build.claims = None;
         let Build { workspace, owners, .. } = build;
         self.tree = OnceLock::from((workspace, owners));
         let durations: Vec<_> = results
@@ -149,24 +132,6 @@ impl Executor {
             actions: results,
             duration: started.elapsed(),
         }
-    }
-
-    /// Returns `None` after a cancellation, and on a file system without locks.
-    fn lock(&self, root: &Path, cancel: &CancelToken) -> Option<CheckoutGuard> {
-        let (directory, mut is_reported) = (fs::File::open(root).ok()?, false);
-        while let Err(error) = directory.try_lock() {
-            if !matches!(error, fs::TryLockError::WouldBlock) || cancel.is_cancelled() {
-                return None;
-            } else if !std::mem::replace(&mut is_reported, true) {
-                let message = format!("waiting for another build in {}", root.display());
-                self.observer.on_event(Event::Warning {
-                    id: None,
-                    message: &message,
-                });
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
-        Some(CheckoutGuard(directory))
     }
 
     /// Performs ready actions until none is left. Two whose output globs overlap never run together.
@@ -199,7 +164,11 @@ impl Executor {
                 }
             });
             queue.running.retain(|&other| other != index);
-            for &dependent in graph.dependents(index).iter().filter(|_| result.state.is_success()) {
+            let unblocks = result.state.is_success() || self.options.runs_dependents_of_failures;
+            if let Some(claims) = &build.claims {
+                claims.finish(graph, index, !unblocks);
+            }
+            for &dependent in graph.dependents(index).iter().filter(|_| unblocks) {
                 queue.waiting[dependent] -= 1;
                 if queue.waiting[dependent] == 0 {
                     queue.ready.insert(dependent);
@@ -212,8 +181,11 @@ impl Executor {
 
     fn perform(&self, build: &Build<'_>, index: usize) -> ActionResult {
         let mut result = build.perform(index);
-        if let (ActionState::Running, Operation::Run(command)) = (result.state, &build.graph.actions()[index].operation)
-        {
+        let action = &build.graph.actions()[index];
+        if let (ActionState::Running, Operation::Run(command)) = (result.state, &action.operation) {
+            if action.is_interruptible {
+                self.stop_services(&|id, service| id == action.id && service.key != result.key);
+            }
             result.source = Some(ResultSource::Local);
             let key = result.key.unwrap_or_default();
             self.observer.on_event(Event::Started {
@@ -221,7 +193,7 @@ impl Executor {
                 key,
                 reasons: &result.reasons,
             });
-            match self.start_service(build, command, result.clone()) {
+            match self.start_service(build, action, command, result.clone()) {
                 Ok(()) => return result,
                 Err(error) => result.fail(&error, &build.cancel),
             }
@@ -242,7 +214,7 @@ impl Executor {
         if self.services.lock().contains_key(&result.id) {
             self.observer.on_event(Event::Started {
                 id: &result.id,
-                key: crate::Digest::default(),
+                key: Digest::default(),
                 reasons: &[],
             });
             return ActionResult {
@@ -270,22 +242,25 @@ impl Executor {
         result
     }
 
-    fn start_service(&self, build: &Build<'_>, command: &Command, mut result: ActionResult) -> io::Result<()> {
+    fn start_service(
+        &self,
+        build: &Build<'_>,
+        action: &Action,
+        command: &Command,
+        mut result: ActionResult,
+    ) -> io::Result<()> {
         let (id, mut services) = (result.id.clone(), self.services.lock());
         if services.contains_key(&id) {
             return Ok(());
         }
         let (cancel, stopped_build) = (CancelToken::default(), Arc::new(Mutex::new(Some(build.cancel.clone()))));
-        let (observer, root, stops) = (
-            self.observer.clone(),
-            build.graph.root().to_owned(),
-            !self.options.continue_on_failure,
-        );
+        let (observer, key, stops) = (self.observer.clone(), result.key, !self.options.continue_on_failure);
+        let launch = build.launch(action, key.unwrap_or_default())?;
         let shared = (command.clone(), cancel.clone(), stopped_build.clone());
         let thread = thread::Builder::new().name("build-service".to_owned()).spawn(move || {
             let ((command, cancel, build), started) = (shared, Instant::now());
             let mut on_output = |bytes: &[u8]| observer.on_event(Event::Log { id: &result.id, bytes });
-            let status = Watchdog::spawn(None).and_then(|mut it| it.run(&command, &root, &cancel, &mut on_output));
+            let status = Watchdog::spawn(None).and_then(|mut it| it.run(&command, &launch, &cancel, &mut on_output));
             if let Err(error) = status.and_then(|status| result.set_status(status, &cancel)) {
                 result.fail(&error, &cancel);
                 build.lock().iter().filter(|_| stops).for_each(CancelToken::cancel);
@@ -298,6 +273,7 @@ impl Executor {
             id,
             Service {
                 command: command.clone(),
+                key,
                 cancel,
                 stopped_build,
                 thread,

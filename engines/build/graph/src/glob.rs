@@ -86,6 +86,15 @@ impl GlobMatcher {
         literal.chars().flat_map(escape).collect()
     }
 
+    /// Returns whether the included patterns of both can match the same file.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let reaches = |outer: &Pattern, inner: &Pattern| {
+            is_within(&inner.base, &outer.base) && (outer.is_match(&inner.base) || outer.can_match_below(&inner.base))
+        };
+        let is_reached = |one| other.include.iter().any(|two| reaches(one, two) || reaches(two, one));
+        self.include.iter().any(is_reached)
+    }
+
     pub(crate) fn is_excluded(&self, path: &str) -> bool {
         self.exclude.iter().any(|pattern| pattern.is_match(path))
     }

@@ -251,11 +251,7 @@ impl Graph {
 
     /// Returns whether the output globs of two actions can match the same file.
     pub(crate) fn shares_outputs(&self, first: usize, second: usize) -> bool {
-        let reaches = |outer: &Pattern, inner: &Pattern| {
-            is_within(&inner.base, &outer.base) && (outer.is_match(&inner.base) || outer.can_match_below(&inner.base))
-        };
-        let patterns = |index: usize| self.nodes[index].outputs.include.iter();
-        patterns(first).any(|one| patterns(second).any(|other| reaches(one, other) || reaches(other, one)))
+        self.nodes[first].outputs.overlaps(&self.nodes[second].outputs)
     }
 }
 

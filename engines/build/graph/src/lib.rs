@@ -6,6 +6,8 @@
 mod action;
 mod archive;
 mod build;
+mod claims;
+mod control;
 mod disk;
 mod executor;
 mod files;
@@ -16,6 +18,7 @@ mod hash;
 mod incremental;
 mod key;
 mod modes;
+mod nesting;
 mod options;
 mod outputs;
 mod owners;
@@ -24,10 +27,12 @@ mod remote;
 mod result;
 mod store;
 
-pub use action::{Action, Command, FileSet, Location, LogMode, Operation, Outputs, Placement};
+pub use action::{Action, Command, FileSet, InputMode, Location, LogMode, Operation, Outputs, Placement};
+pub use control::ProcessControl;
 pub use executor::Executor;
 pub use glob::{GlobError, GlobMatcher};
 pub use graph::{Graph, PlanError};
+pub use nesting::PARENTS_VARIABLE;
 pub use options::{CancelToken, RunOptions};
 pub use remote::{RemoteCache, RemoteError, RemoteExecutor, RemoteOutcome, RemoteRequest};
 pub use result::{

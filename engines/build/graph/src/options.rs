@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use crate::{RemoteCache, RemoteExecutor};
+use crate::{ProcessControl, RemoteCache, RemoteExecutor};
 
 /// The settings of an [`Executor`](crate::Executor).
 #[derive(Clone)]
@@ -19,6 +19,14 @@ pub struct RunOptions {
     pub jobs: usize,
     /// Whether actions that do not depend on a failed one still run (`--continue`).
     pub continue_on_failure: bool,
+    /// Whether, with `continue_on_failure`, the dependents of a failed action run too. They bypass the caches.
+    pub runs_dependents_of_failures: bool,
+    /// Whether results list their outputs.
+    pub lists_outputs: bool,
+    /// The value of [`PARENTS_VARIABLE`](crate::PARENTS_VARIABLE) in the environment of the user's command.
+    pub parents: String,
+    /// The handle on the running commands.
+    pub control: ProcessControl,
     /// Whether to run every action without reading a cache. Results are still stored.
     pub force: bool,
     /// Whether to store no results. Existing ones are still used, as with turbo's `--no-cache`.
@@ -44,6 +52,10 @@ impl Default for RunOptions {
         Self {
             jobs: std::thread::available_parallelism().map_or(1, NonZero::get),
             continue_on_failure: false,
+            runs_dependents_of_failures: false,
+            lists_outputs: false,
+            parents: String::new(),
+            control: ProcessControl::default(),
             force: false,
             no_cache: false,
             remote_only: false,
@@ -65,7 +77,7 @@ pub struct CancelToken {
 }
 
 impl CancelToken {
-    /// Requests the stop. Commands get SIGTERM within 50 ms, and SIGKILL two seconds later.
+    /// Requests the stop. Commands get their signal within 50 ms, and SIGKILL after the timeout of [`ProcessControl`].
     pub fn cancel(&self) {
         self.flag.store(true, Ordering::Relaxed);
     }

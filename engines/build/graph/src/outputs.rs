@@ -292,6 +292,8 @@ impl OutputArea<'_> {
 
     /// Lists what the command wrote, and records the action as the owner. Call it after a failure too.
     pub(crate) fn collect(&self, guard: RunGuard, inputs: &Listing) -> io::Result<Entry> {
+        // The command may have run a build of its own.
+        self.owners.refresh();
         let (after, mut entry) = (self.list()?, Entry::default());
         let (mut written, mut has_skipped, mut state_files) = (Vec::new(), false, Vec::new());
         for file in after.iter() {
@@ -427,15 +429,25 @@ impl Marker {
     }
 }
 
-/// Attributes the files of the commands that were running when an earlier build was killed.
-pub(crate) fn recover(workspace: &Workspace, owners: &Owners, graph: &Graph) -> io::Result<()> {
+/// Attributes the files of the commands that were running when an earlier build was killed. `is_active` tests
+/// whether an action of some ID is still in progress.
+pub(crate) fn recover(
+    workspace: &Workspace,
+    owners: &Owners,
+    graph: &Graph,
+    is_active: &dyn Fn(&str) -> bool,
+) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt;
     for entry in fs::read_dir(workspace.state.join("running"))? {
-        let path = TempPath(entry?.path());
-        let Some(marker) = disk::read_record::<Marker>(&path.0) else {
+        let path = entry?.path();
+        // An unreadable marker may be one that another build is writing. The action's next run replaces it.
+        let Some(marker) = disk::read_record::<Marker>(&path).filter(|marker| !is_active(&marker.id)) else {
             continue;
         };
-        let metadata = path.0.metadata()?;
+        let path = TempPath(path);
+        let Some(metadata) = optional(path.0.metadata())? else {
+            continue;
+        };
         // A write that was in progress at the kill can end slightly after it.
         let ended = disk::nanoseconds(metadata.mtime(), metadata.mtime_nsec() + 10_000_000);
         let matcher = GlobMatcher::new(&marker.include, &marker.exclude).map_err(io::Error::other)?;

@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     fs,
-    io::{self, Write},
+    io::{self, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
 };
 
@@ -21,27 +21,48 @@ type Record = (String, Vec<(String, Digest)>);
 pub(crate) struct Owners {
     state: PathBuf,
     files: Mutex<HashMap<String, (String, Digest)>>,
+    /// The length of the journal's part that was read.
+    length: Mutex<u64>,
     needs_compaction: bool,
 }
 
 impl Owners {
     pub(crate) fn open(state: &Path) -> Self {
-        let journal = fs::read(state.join("owners")).unwrap_or_default();
-        let (mut rest, mut files, mut count) = (journal.as_slice(), HashMap::new(), 0);
+        let mut owners = Self {
+            state: state.to_owned(),
+            files: Mutex::default(),
+            length: Mutex::default(),
+            needs_compaction: false,
+        };
+        let (count, is_torn) = owners.read();
+        owners.needs_compaction = count > MAX_RECORDS || is_torn;
+        owners
+    }
+
+    /// Applies the unread records. Returns their number, and whether an incomplete one follows.
+    fn read(&self) -> (usize, bool) {
+        let (mut files, mut length, mut journal) = (self.files.lock(), self.length.lock(), Vec::new());
+        let _ = fs::File::open(self.state.join("owners")).and_then(|mut file| {
+            file.seek(SeekFrom::Start(*length))?;
+            file.read_to_end(&mut journal)
+        });
+        let (mut rest, mut count) = (journal.as_slice(), 0);
         while let Some((records, after)) = disk::decode::<Vec<Record>>(rest) {
             for (id, owned) in records {
                 files.extend(owned.into_iter().map(|(path, digest)| (path, (id.clone(), digest))));
             }
             (rest, count) = (after, count + 1);
         }
-        Self {
-            state: state.to_owned(),
-            files: Mutex::new(files),
-            needs_compaction: count > MAX_RECORDS || !rest.is_empty(),
-        }
+        *length += (journal.len() - rest.len()) as u64;
+        (count, !rest.is_empty())
     }
 
-    /// Rewrites the journal if it is long or ends in a torn record.
+    /// Reads what other builds have appended. Returns whether there was anything.
+    pub(crate) fn refresh(&self) -> bool {
+        self.read().0 > 0
+    }
+
+    /// Rewrites the journal if it is long or ends in a torn record. No other build may be running.
     pub(crate) fn compact(&self, root: &Path) -> io::Result<()> {
         if !self.needs_compaction {
             return Ok(());
@@ -51,7 +72,10 @@ impl Owners {
         files
             .iter()
             .for_each(|(path, (id, digest))| records.entry(id).or_default().push((path, digest)));
-        disk::write_atomic(&self.state, "owners", &disk::encode(&records)?)
+        let journal = disk::encode(&records)?;
+        disk::write_atomic(&self.state, "owners", &journal)?;
+        *self.length.lock() = journal.len() as u64;
+        Ok(())
     }
 
     /// Returns the action that wrote a file, and the digest that it left.
@@ -68,10 +92,15 @@ impl Owners {
         }
         let record = disk::encode(&vec![(id, &owned)])?;
         files.extend(owned.into_iter().map(|(path, digest)| (path, (id.to_owned(), digest))));
-        fs::File::options()
+        let mut journal = fs::File::options()
             .append(true)
             .create(true)
-            .open(self.state.join("owners"))?
-            .write_all(&record)
+            .open(self.state.join("owners"))?;
+        journal.write_all(&record)?;
+        let (mut length, end) = (self.length.lock(), journal.stream_position()?);
+        if *length + record.len() as u64 == end {
+            *length = end;
+        }
+        Ok(())
     }
 }

@@ -1,26 +1,29 @@
 //! Commands in sessions of their own, which end with the build.
 
+mod stop;
+
 use std::{
     collections::VecDeque,
     fs,
     io::{self, Read, Write},
     os::{fd::AsRawFd, unix::process::CommandExt},
-    path::Path,
+    path::PathBuf,
     process::{self, Child, ExitStatus, Stdio},
     time::{Duration, Instant},
 };
 
-use qd_os::process::{Field, Stat, pids, signal_group, to_pid};
+use qd_os::process::signal_group;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid},
 };
 
-use crate::{CancelToken, Command, disk::context};
+use self::stop::Stop;
+use crate::{CancelToken, Command, Digest, InputMode, PARENTS_VARIABLE, ProcessControl, disk::context};
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The time between SIGTERM and SIGKILL.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for which a program that is open for writing is tried again.
+const SPAWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for which background processes can still write after the command has exited.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_LOG_HEAD: usize = 1 << 20;
@@ -54,6 +57,16 @@ impl LogBuffer {
     }
 }
 
+/// The circumstances of one run of a command.
+pub(crate) struct Launch {
+    pub(crate) id: String,
+    pub(crate) key: Digest,
+    pub(crate) root: PathBuf,
+    /// The value of [`PARENTS_VARIABLE`].
+    pub(crate) parents: String,
+    pub(crate) control: ProcessControl,
+}
+
 /// A shell that kills a command's process group if this process dies, even by SIGKILL.
 pub(crate) struct Watchdog(Child);
 
@@ -75,21 +88,32 @@ impl Watchdog {
     pub(crate) fn run(
         &mut self,
         command: &Command,
-        root: &Path,
+        launch: &Launch,
         cancel: &CancelToken,
         on_output: &mut dyn FnMut(&[u8]),
     ) -> io::Result<ExitStatus> {
         let (program, arguments) = command.arguments.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let (reader, writer) = io::pipe()?;
         let mut builder = process::Command::new(program);
-        builder.args(arguments).current_dir(root.join(&command.directory));
+        builder
+            .args(arguments)
+            .current_dir(launch.root.join(&command.directory));
         builder
             .env_clear()
             .envs(command.pass_through_env.iter())
-            .envs(&command.env);
-        builder.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+            .envs(&command.env)
+            .envs(
+                command
+                    .key_variable
+                    .iter()
+                    .map(|name| (name, format!("{:.16}", launch.key))),
+            )
+            .env(PARENTS_VARIABLE, &launch.parents);
+        let input = launch.control.open_input(&launch.id, command.input);
+        let (input, _writer) = input.map_err(context("open the input of", program))?;
+        builder.stdin(input).stdout(writer.try_clone()?).stderr(writer);
         isolate(&mut builder, self.0.stdin.as_ref().map(AsRawFd::as_raw_fd));
-        let deadline = Instant::now() + STOP_TIMEOUT;
+        let deadline = Instant::now() + SPAWN_TIMEOUT;
         let mut child = loop {
             match builder.spawn() {
                 // A process that another thread has just forked can still hold a new program open for writing.
@@ -100,7 +124,8 @@ impl Watchdog {
             }
         };
         drop(builder);
-        supervise(Pid::from_child(&child), reader, cancel, on_output);
+        let pid = Pid::from_child(&child);
+        supervise(pid, command, reader, &launch.control, cancel, on_output);
         // The group's ID can be reused once the child is reaped.
         let _ = self.0.stdin.as_mut().map(|input| input.write_all(b"\n"));
         child.wait()
@@ -114,18 +139,29 @@ impl Drop for Watchdog {
     }
 }
 
-/// Forwards a command's output until it has exited, and leaves it unreaped.
-fn supervise(pid: Pid, mut reader: io::PipeReader, cancel: &CancelToken, on_output: &mut dyn FnMut(&[u8])) {
+/// Forwards a command's output until it has ended, and leaves it unreaped.
+fn supervise(
+    pid: Pid,
+    command: &Command,
+    mut reader: io::PipeReader,
+    control: &ProcessControl,
+    cancel: &CancelToken,
+    on_output: &mut dyn FnMut(&[u8]),
+) {
     let mut buffer = vec![0; 64 << 10];
-    let (mut is_open, mut deadline, mut escaped) = (true, None, Vec::new());
+    let (mut is_open, mut has_prompt, mut exited, mut stop) = (true, false, None, None::<Stop>);
     let mut pause = Duration::from_micros(100);
     let mut forward = |timeout: Duration| {
         let timeout = Timespec::try_from(timeout).unwrap_or_default();
         if !poll(&mut [PollFd::new(&reader, PollFlags::IN)], Some(&timeout)).is_ok_and(|ready| ready > 0) {
+            if std::mem::take(&mut has_prompt) {
+                on_output(b"\n");
+            }
             return true;
         }
         let length = reader.read(&mut buffer).unwrap_or(0);
         if length > 0 {
+            has_prompt = command.input == InputMode::Terminal && buffer[length - 1] != b'\n';
             on_output(&buffer[..length]);
         }
         length > 0
@@ -138,46 +174,28 @@ fn supervise(pid: Pid, mut reader: io::PipeReader, cancel: &CancelToken, on_outp
             pause = POLL_INTERVAL.min(pause * 2);
         }
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let has_exited = !matches!(waitid(WaitId::Pid(pid), options), Ok(None));
-        if has_exited && !is_open || deadline.is_some_and(|deadline| Instant::now() > deadline) {
+        if exited.is_none() && !matches!(waitid(WaitId::Pid(pid), options), Ok(None)) {
+            exited = Some(Instant::now());
+        }
+        if let Some(stop) = &mut stop {
+            if stop.started.elapsed() >= control.stop_timeout() || exited.is_some() && stop.is_complete() {
+                break;
+            }
+        } else if exited.is_some_and(|time| !is_open || !command.is_script && time.elapsed() > DRAIN_TIMEOUT) {
             break;
-        } else if deadline.is_none() && has_exited {
-            deadline = Some(Instant::now() + DRAIN_TIMEOUT);
-        } else if deadline.is_none() && cancel.is_cancelled() {
-            deadline = Some(Instant::now() + STOP_TIMEOUT);
-            escaped = escaped_descendants(pid);
-            signal_all(pid, &escaped, Signal::TERM);
+        } else if cancel.is_cancelled() {
+            stop = Some(Stop::start(pid, command.is_script));
         }
     }
-    signal_all(pid, &escaped, Signal::KILL);
+    signal_group(pid, Signal::KILL);
+    if let Some(mut stop) = stop {
+        stop.update();
+        for process in &stop.processes {
+            let _ = kill_process(process.pid, Signal::KILL);
+        }
+    }
     // A slow observer must not lose the end of the output, which fits the pipe's buffer.
     forward(Duration::ZERO);
-}
-
-fn signal_all(group: Pid, others: &[Pid], signal: Signal) {
-    signal_group(group, signal);
-    for &pid in others {
-        let _ = kill_process(pid, signal);
-    }
-}
-
-/// Returns the descendants of a session leader that have left its process group.
-fn escaped_descendants(leader: Pid) -> Vec<Pid> {
-    let parse = |pid: u32| -> Option<[Pid; 4]> {
-        let stat = Stat::read(pid)?;
-        let id = |field| to_pid(stat.get(field)?);
-        Some([to_pid(pid)?, id(Field::Parent)?, id(Field::Group)?, id(Field::Session)?])
-    };
-    let mut others: Vec<_> = pids().filter_map(parse).collect();
-    let (mut pending, mut escaped) = (vec![leader], Vec::new());
-    while let Some(next) = pending.pop() {
-        for [pid, _, group, _] in others.extract_if(.., |[_, parent, _, session]| *parent == next || *session == leader)
-        {
-            pending.push(pid);
-            escaped.extend((group != leader).then_some(pid));
-        }
-    }
-    escaped
 }
 
 /// Gives a child its own session, default signal handling and only the standard descriptors. It writes its ID to the

@@ -1,6 +1,9 @@
 //! The events and results of a build.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -170,6 +173,10 @@ pub struct ActionResult {
     pub key: Option<Digest>,
     /// The time from hashing the inputs to storing or restoring the outputs. `None` if it never started.
     pub duration: Option<Duration>,
+    /// The time at which `duration` starts.
+    pub started: Option<SystemTime>,
+    /// The paths of the files that it wrote or restored, with [`RunOptions::lists_outputs`](crate::RunOptions).
+    pub outputs: Vec<String>,
     /// The time that the original run took, for a result from the local or remote cache.
     pub saved: Option<Duration>,
     /// The command's exit code, if it ran and exited.

@@ -28,6 +28,14 @@ pub struct Request {
     pub env: Environment,
     /// Whether the plan is for a dry run. git then starts no program that the repository names.
     pub is_dry: bool,
+    /// Whether `--parallel` is given. No task then waits for a persistent one, or with turbo 1 for `^task`.
+    pub is_parallel: bool,
+    /// Whether the user is at a terminal. The input of every script then stays open, not only that of persistent ones.
+    pub has_terminal: bool,
+    /// The values of `--global-deps`.
+    pub global_dependencies: Vec<String>,
+    /// Whether to leave out the variables of frameworks, as with `--framework-inference=false`.
+    pub ignores_frameworks: bool,
 }
 
 /// The variables that a script receives.

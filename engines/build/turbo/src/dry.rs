@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::config::{Definition, items};
 use crate::env::{GlobalEnv, Names, TaskEnv};
-use crate::{Error, Plan, Repository, Request};
+use crate::{Environment, Error, Plan, Repository, Request, git::Git};
 
 /// The facts about a plan that its actions do not have.
 pub(crate) struct Summary {
@@ -28,6 +28,8 @@ pub(crate) struct TaskSummary {
     pub(crate) definition: Definition,
     pub(crate) env: TaskEnv,
     pub(crate) inputs: Vec<Arc<FileSet>>,
+    /// The digest of the package's part of the lock file.
+    pub(crate) locked: Option<String>,
 }
 
 impl Summary {
@@ -37,6 +39,7 @@ impl Summary {
         packages: &BTreeSet<usize>,
         env: &GlobalEnv<'_>,
         global_files: Vec<Arc<FileSet>>,
+        locked: Option<&String>,
     ) -> Summary {
         let (config, workspace) = (&repository.config, &repository.workspace);
         let variables = variables(&config.global_env, &config.global_pass_through_env, &env.names);
@@ -45,7 +48,12 @@ impl Summary {
             "monorepo": !workspace.is_single_package(),
             "packages": packages.iter().map(|index| &workspace.packages[*index].name).collect::<BTreeSet<_>>(),
             "envMode": env.mode.map_or(json!("infer"), |mode| json!(mode)),
-            "globalCacheInputs": { "environmentVariables": variables },
+            "frameworkInference": !request.ignores_frameworks,
+            "globalCacheInputs": {
+                "environmentVariables": variables,
+                "hashOfExternalDependencies": locked.map_or("", String::as_str),
+                "engines": workspace.packages[0].manifest["engines"],
+            },
         });
         let (root, arguments) = (repository.root.clone(), request.arguments.clone());
         Summary {
@@ -55,6 +63,19 @@ impl Summary {
             tasks: BTreeMap::new(),
             arguments,
         }
+    }
+}
+
+impl Repository {
+    /// Returns the `scm` object of a run's summary, with git's commit and branch if there are any.
+    pub fn scm_summary(&self, env: &Environment) -> Value {
+        let git = Git::open(&self.root, env, false).ok();
+        let line = |options, revisions| git.as_ref()?.line(options, revisions);
+        let (commit, branch) = (
+            line("rev-list --max-count=1", &["HEAD"][..]),
+            line("branch --show-current", &[]),
+        );
+        json!({"type": "git", "sha": commit, "branch": branch})
     }
 }
 
@@ -112,6 +133,7 @@ impl Plan {
                 "package": task.package,
                 "directory": task.directory,
                 "hash": preview.key.map(|key| key.to_string()),
+                "hashOfExternalDependencies": task.locked.as_deref().unwrap_or_default(),
                 "cache": { "local": is_local, "remote": is_remote, "status": status },
                 "command": task.script.as_deref().unwrap_or("<NONEXISTENT>"),
                 "cliArguments": summary.arguments,
@@ -128,6 +150,13 @@ impl Plan {
                     "cache": definition.cache != Some(false),
                     "persistent": definition.persistent == Some(true),
                     "outputLogs": action.log_mode,
+                    "interactive": definition.interactive == Some(true),
+                    "interruptible": definition.interruptible == Some(true),
+                    "dependsOn": sorted(items(&definition.depends_on)),
+                    "inputs": sorted(items(&definition.inputs)),
+                    "outputs": sorted(items(&definition.outputs)),
+                    "env": sorted(items(&definition.env)),
+                    "passThroughEnv": definition.pass_through_env.as_deref().map(sorted),
                 },
             }));
         }
@@ -136,8 +165,11 @@ impl Plan {
     }
 }
 
+fn sorted(list: &[String]) -> BTreeSet<&String> {
+    list.iter().collect()
+}
+
 fn variables(env: &[String], passed: &Option<Vec<String>>, names: &Names) -> Value {
-    let sorted = |list: &[String]| list.iter().cloned().collect::<BTreeSet<_>>();
     json!({
         "specified": { "env": sorted(env), "passThroughEnv": passed.as_deref().map(sorted) },
         "configured": names.configured,

@@ -118,6 +118,7 @@ pub(crate) struct GlobalEnv<'a> {
     pub(crate) names: Names,
     all: Arc<Environment>,
     strict: Arc<Environment>,
+    ignores_frameworks: bool,
 }
 
 impl<'a> GlobalEnv<'a> {
@@ -137,6 +138,7 @@ impl<'a> GlobalEnv<'a> {
             names,
             all,
             strict,
+            ignores_frameworks: request.ignores_frameworks,
         };
         let (system, hashed) = if config.is_legacy {
             (LEGACY_SYSTEM_VARIABLES, "VERCEL_ANALYTICS_ID")
@@ -180,7 +182,7 @@ impl<'a> GlobalEnv<'a> {
         };
         let mut frameworks = if is_legacy { LEGACY_FRAMEWORKS } else { FRAMEWORKS }.iter();
         let found = frameworks.find(|(_, names, _)| names.split(' ').any(|names| names.split('+').all(has)));
-        let (framework, _, patterns) = found.copied().unwrap_or_default();
+        let (framework, _, patterns) = found.copied().filter(|_| !self.ignores_frameworks).unwrap_or_default();
         let is_pinned = framework == "nextjs" && variable(&self.all, "VERCEL_SKEW_PROTECTION_ENABLED") == Some("1");
         let deployment = (is_pinned && !is_legacy).then_some("VERCEL_DEPLOYMENT_ID");
         let patterns = patterns.iter().flat_map(|list| list.split(' ')).chain(deployment);

@@ -7,7 +7,7 @@ use qd_build_graph::{FileSet, GlobMatcher, Location};
 use crate::config::{DEFAULT_INPUTS, Definition, InputMode, ROOT_PREFIX, items};
 use crate::source::{child, join};
 use crate::workspace::{LOCK_FILES, Package};
-use crate::{Error, Repository};
+use crate::{Error, Repository, Request};
 
 /// Patterns from the root: those to include, and those to exclude.
 pub(crate) type Patterns = (Vec<String>, Vec<String>);
@@ -71,8 +71,8 @@ impl Repository {
         Ok(named.into_iter().chain(globs((include, exclude))).collect())
     }
 
-    /// Returns the root's lock files, or its package.json if it has none, and the matches of `globalDependencies`.
-    pub(crate) fn global_files(&self) -> Result<Vec<Arc<FileSet>>, Error> {
+    /// Returns the root's lock files, or its package.json if it has none.
+    pub(crate) fn lock_files(&self) -> Arc<FileSet> {
         let names = LOCK_FILES
             .iter()
             .filter(|(manager, _)| *manager == self.workspace.manager);
@@ -81,12 +81,17 @@ impl Repository {
         if paths.is_empty() {
             paths.push("package.json".to_owned());
         }
+        Arc::new(FileSet::Paths(paths))
+    }
+
+    /// Returns the matches of `globalDependencies` and `--global-deps`.
+    pub(crate) fn global_files(&self, request: &Request) -> Result<Vec<Arc<FileSet>>, Error> {
         let location = Some(Location {
             path: self.config.path.clone(),
             line: 1,
         });
-        let declared = self.declared(resolve("", &self.config.global_dependencies, &location)?)?;
-        Ok(declared.into_iter().chain([Arc::new(FileSet::Paths(paths))]).collect())
+        let patterns = [&self.config.global_dependencies[..], &request.global_dependencies].concat();
+        self.declared(resolve("", &patterns, &location)?)
     }
 
     /// Returns a task's own inputs, which turbo lists in a dry run.

@@ -5,9 +5,19 @@ use std::collections::BTreeSet;
 use qd_build_graph::GlobMatcher;
 
 use crate::config::FILE_NAMES;
+use crate::git::{Changes, Git};
+use crate::lockfile::{CurrentLockfile, Lockfile};
 use crate::source::{child, join};
 use crate::workspace::{LOCK_FILES, reachable};
-use crate::{Error, Repository, env::is_match, files, git::Git};
+use crate::{Error, Repository, env::is_match, files};
+
+/// The means to find the packages that changed between revisions.
+pub(crate) struct History<'a> {
+    pub(crate) git: &'a Git<'a>,
+    pub(crate) lockfile: Option<&'a CurrentLockfile>,
+    /// The values of `--global-deps`.
+    pub(crate) global_dependencies: &'a [String],
+}
 
 /// One value of `--filter`: `[!][...[^]]name{directory}[[...][range]][[^]...]`.
 #[derive(Default)]
@@ -134,10 +144,10 @@ impl Repository {
     }
 
     /// Returns the packages that a selector picks. For a tag, the caller applies `...` to tasks instead.
-    pub(crate) fn select(&self, selector: &Selector, git: &Git<'_>) -> Result<BTreeSet<usize>, Error> {
+    pub(crate) fn select(&self, selector: &Selector, history: &History<'_>) -> Result<BTreeSet<usize>, Error> {
         let mut matches = self.locate(selector)?;
         if let Some(range) = &selector.range {
-            let changed = self.changed_packages(&git.changed(range)?)?;
+            let changed = self.changed_packages(&history.git.changed(range)?, history)?;
             let follows = |index| selector.follows_changes && !self.dependencies(index).is_disjoint(&changed);
             matches.retain(|index| changed.contains(index) || follows(*index));
         }
@@ -150,9 +160,11 @@ impl Repository {
     }
 
     /// Returns the packages with changes on this branch and their dependents, or `None` if git cannot tell.
-    pub(crate) fn affected(&self, git: &Git<'_>) -> Result<Option<BTreeSet<usize>>, Error> {
-        let Some(files) = git.affected()? else { return Ok(None) };
-        let changed = self.changed_packages(&files)?;
+    pub(crate) fn affected(&self, history: &History<'_>) -> Result<Option<BTreeSet<usize>>, Error> {
+        let Some(changes) = history.git.affected()? else {
+            return Ok(None);
+        };
+        let changed = self.changed_packages(&changes, history)?;
         Ok(Some(
             changed
                 .iter()
@@ -214,17 +226,44 @@ impl Repository {
         Ok(matches)
     }
 
-    fn changed_packages(&self, files: &[String]) -> Result<BTreeSet<usize>, Error> {
-        let patterns = [&self.config.global_dependencies[..], &self.config.global_inputs].concat();
+    /// Returns the packages whose part of the lock file differs, or `None` if the change may concern all.
+    fn relocked_packages(&self, changes: &Changes, git: &Git<'_>, name: &str) -> Option<BTreeSet<usize>> {
+        let versions = git.versions(changes, name)?;
+        let parsed = versions.iter().map(|source| Lockfile::parse(source, &self.workspace));
+        let versions = parsed.collect::<Option<Vec<_>>>()?;
+        let mut packages = self.all_packages();
+        packages.retain(|index| {
+            let digests = BTreeSet::from_iter(versions.iter().map(|version| version.digest(*index)));
+            digests.len() > 1 || digests.contains(&None)
+        });
+        (!packages.contains(&0)).then_some(packages)
+    }
+
+    fn changed_packages(&self, changes: &Changes, history: &History<'_>) -> Result<BTreeSet<usize>, Error> {
+        let (config, files) = (&self.config, &changes.files);
+        let name = history.lockfile.map(|lockfile| lockfile.name);
+        let name = name.filter(|name| files.iter().any(|file| file == name));
+        let relocked = name.and_then(|name| self.relocked_packages(changes, history.git, name));
+        let patterns = [
+            &config.global_dependencies[..],
+            &config.global_inputs,
+            history.global_dependencies,
+        ]
+        .concat();
         let (include, exclude) = files::resolve("", &patterns, &None)?;
         let global = files::matcher(&include, &exclude)?;
         let is_global = |file: &str| {
             let is_lock_file = LOCK_FILES.iter().any(|(_, name)| *name == file);
             let is_config = FILE_NAMES.contains(&file) || self.config.is_legacy && file == "package.json";
-            is_lock_file || is_config || global.is_match(file)
+            let is_parsed = relocked.is_some() && name == Some(file);
+            is_lock_file && !is_parsed || is_config || global.is_match(file)
         };
         let changed: BTreeSet<_> = files.iter().map(|file| self.workspace.owner(file)).collect();
         let is_everything = files.iter().any(|file| is_global(file)) || !changed.is_disjoint(&self.global_packages());
-        Ok(if is_everything { self.all_packages() } else { changed })
+        Ok(if is_everything {
+            self.all_packages()
+        } else {
+            &changed | &relocked.unwrap_or_default()
+        })
     }
 }

@@ -13,6 +13,15 @@ const RESTRICTIONS: [&str; 3] = [
     "safe.bareRepository=explicit",
 ];
 
+/// The files that differ between two states of the repository.
+pub(crate) struct Changes {
+    pub(crate) files: Vec<String>,
+    /// The revision or range that was compared.
+    range: String,
+    /// Whether the later state is the working tree.
+    is_uncommitted: bool,
+}
+
 /// The `git` program in a repository's root, with the user's environment.
 pub(crate) struct Git<'a> {
     root: &'a Path,
@@ -109,17 +118,53 @@ impl<'a> Git<'a> {
     }
 
     /// Returns the changes for a filter's `[from]`, which includes uncommitted ones, or `[from...to]`.
-    pub(crate) fn changed(&self, range: &str) -> Result<Vec<String>, Error> {
+    pub(crate) fn changed(&self, range: &str) -> Result<Changes, Error> {
         if range.starts_with("..") || range.ends_with("..") {
             return Err(Error::new(format!("invalid git range `{range}`: name both ends")));
-        } else if range.contains("..") {
-            return self.diff(&[range]);
         }
-        Ok([self.diff(&[range, "HEAD"])?, self.uncommitted()?].concat())
+        let is_uncommitted = !range.contains("..");
+        let files = if is_uncommitted {
+            [self.diff(&[range, "HEAD"])?, self.uncommitted()?].concat()
+        } else {
+            self.diff(&[range])?
+        };
+        Ok(Changes {
+            files,
+            range: range.to_owned(),
+            is_uncommitted,
+        })
+    }
+
+    /// Returns the output of a command that prints one line.
+    pub(crate) fn line(&self, options: &str, revisions: &[&str]) -> Option<String> {
+        Some(self.run(options, revisions).ok()?.first()?.trim_end().to_owned())
+    }
+
+    /// Returns the versions of a file in the commits that were compared, and in the working tree if that was.
+    pub(crate) fn versions(&self, changes: &Changes, path: &str) -> Option<Vec<Source>> {
+        let range = changes.range.as_str();
+        let revisions = match (range.split_once("..."), range.split_once("..")) {
+            (Some((from, to)), _) => [self.line("merge-base", &[from, to])?, to.to_owned()],
+            (_, Some((from, to))) => [from, to].map(str::to_owned),
+            _ => [range, "HEAD"].map(str::to_owned),
+        };
+        let show = |revision: &String| {
+            let text = self
+                .run("show --no-textconv", &[&format!("{revision}:./{path}")])
+                .ok()?;
+            let (path, text) = (path.to_owned(), text.join("\0"));
+            Some(Source { path, text })
+        };
+        let current = changes.is_uncommitted.then(|| Source::read(self.root, path).ok()?);
+        // The working tree stands for `HEAD`.
+        let committed = revisions
+            .iter()
+            .filter(|it| !changes.is_uncommitted || *it != "HEAD" || **it == revisions[0]);
+        committed.map(show).chain(current).collect()
     }
 
     /// Returns the changes for `--affected`, or `None` if the checkout lacks the base or the history that leads to it.
-    pub(crate) fn affected(&self) -> Result<Option<Vec<String>>, Error> {
+    pub(crate) fn affected(&self) -> Result<Option<Changes>, Error> {
         let exists = |revision: &str| self.run("rev-list --max-count=1", &[revision]);
         let head = variable(self.env, "TURBO_SCM_HEAD").unwrap_or("HEAD");
         exists(head)?;
@@ -135,11 +180,14 @@ impl<'a> Git<'a> {
             let event = event.and_then(|source| source.parse_json().ok()).unwrap_or_default();
             event["before"].as_str().map(str::to_owned).into_iter().collect()
         };
-        let committed = bases
-            .iter()
-            .find_map(|base| self.diff(&[&format!("{base}...{head}")]).ok());
-        committed
-            .map(|files| Ok([files, self.uncommitted()?].concat()))
-            .transpose()
+        let mut ranges = bases.iter().map(|base| format!("{base}...{head}"));
+        let Some((files, range)) = ranges.find_map(|range| Some((self.diff(&[&range]).ok()?, range))) else {
+            return Ok(None);
+        };
+        Ok(Some(Changes {
+            files: [files, self.uncommitted()?].concat(),
+            range,
+            is_uncommitted: true,
+        }))
     }
 }

@@ -11,6 +11,7 @@ mod env;
 mod files;
 mod filter;
 mod git;
+mod lockfile;
 mod plan;
 mod remote;
 mod repository;

@@ -1,13 +1,19 @@
 //! Converts tasks into actions.
 
-use std::{collections::BTreeMap, ffi::OsStr, os::unix::ffi::OsStrExt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt,
+    sync::Arc,
+};
 
-use qd_build_graph::{Action, Command, FileSet, Operation, Outputs};
+use qd_build_graph::{Action, Command, FileSet, InputMode as Stdin, Operation, Outputs};
 use ring::digest::{SHA256, digest};
 
 use crate::config::{InputMode, items};
 use crate::dry::{Summary, TaskSummary};
 use crate::env::{GlobalEnv, TaskEnv};
+use crate::lockfile::CurrentLockfile;
 use crate::tasks::{Task, TaskId};
 use crate::workspace::DEPENDENCY_KEYS;
 use crate::{Error, Plan, Repository, Request, files, source::child};
@@ -18,9 +24,15 @@ impl Repository {
     /// Cycles and dependencies on persistent tasks are left to [`qd_build_graph::Graph::new`].
     pub fn plan(&self, request: &Request) -> Result<Plan, Error> {
         let mut warnings = self.configs().flat_map(|config| config.warnings.clone()).collect();
-        let selection = self.select_tasks(request, &mut warnings)?;
+        let lockfile = CurrentLockfile::read(&self.root, &self.workspace);
+        let selection = self.select_tasks(request, lockfile.as_ref(), &mut warnings)?;
+        let used = BTreeSet::from_iter(selection.tasks.keys().map(|id| id.0).chain([0]));
+        let lock_digest = |index| Some((index, lockfile.as_ref()?.content.digest(index)?));
+        let locked = BTreeMap::from_iter(used.into_iter().filter_map(lock_digest));
+        let (lock_files, mut global_files) = (self.lock_files(), self.global_files(request)?);
+        global_files.extend((!locked.contains_key(&0)).then(|| Arc::clone(&lock_files)));
         let env = GlobalEnv::new(&self.config, request)?;
-        let mut summary = Summary::new(self, request, &selection.packages, &env, self.global_files()?);
+        let mut summary = Summary::new(self, request, &selection.packages, &env, global_files, locked.get(&0));
         let packages = &self.workspace.packages;
         let mut global_inputs = summary.global_files.clone();
         for index in self.global_packages() {
@@ -36,6 +48,15 @@ impl Repository {
             action.settings.extend(settings.clone());
             let inputs = self.inputs(package, definition)?;
             action.inputs = [&global_inputs[..], &inputs].concat();
+            match (&lockfile, locked.get(&0), locked.get(&id.0)) {
+                (Some(file), Some(root), Some(own)) => {
+                    let name = file.name;
+                    action.settings.insert(format!("{name} (root)"), root.clone());
+                    action.settings.insert(format!("{name} (package)"), own.clone());
+                    action.settings_files.push((name.to_owned(), file.modified));
+                }
+                _ => action.inputs.push(Arc::clone(&lock_files)),
+            }
             if definition
                 .deferred_inputs
                 .iter()
@@ -52,14 +73,6 @@ impl Repository {
             if self.workspace.manager == "pnpm" && self.root.join(&lock_file).is_file() {
                 action.inputs.push(Arc::new(FileSet::Paths(vec![lock_file])));
             }
-            for (key, value) in [
-                ("interactive", definition.interactive),
-                ("interruptible", definition.interruptible),
-            ] {
-                if value == Some(true) && package.script(&id.1).is_some() {
-                    warnings.push(format!("task `{}`: `{key}` has no effect", id.1));
-                }
-            }
             let script = definition.is_excluded.then_some("<OPT OUT>").or(package.script(&id.1));
             let (name, script) = (id.1.clone(), script.map(str::to_owned));
             let (package, directory, definition) =
@@ -74,6 +87,7 @@ impl Repository {
                     definition,
                     env,
                     inputs,
+                    locked: locked.get(&id.0).cloned(),
                 },
             );
             actions.push(action);
@@ -118,6 +132,7 @@ impl Repository {
         action.inherits_keys = true;
         action.is_persistent = definition.persistent == Some(true) && script.is_some();
         action.is_cacheable = definition.cache != Some(false) && !action.is_persistent;
+        action.is_interruptible = definition.interruptible == Some(true);
         action.log_mode = definition.output_logs.unwrap_or_default();
         // `inputs` can exclude package.json, so the scripts are part of the key on their own.
         let scripts = ["pre", "", "post"].map(|prefix| package.script(&format!("{prefix}{name}")).unwrap_or_default());
@@ -161,6 +176,13 @@ impl Repository {
         }
         command.directory.clone_from(&package.directory);
         command.pass_through_env = Arc::clone(&env.pass_through);
+        (command.is_script, command.key_variable) = (true, Some("TURBO_HASH".to_owned()));
+        if definition.interactive == Some(true) {
+            // Its result depends on what the user types.
+            (command.input, action.is_cacheable) = (Stdin::Terminal, false);
+        } else if action.is_persistent || request.has_terminal {
+            command.input = Stdin::Pipe;
+        }
         action.operation = Operation::Run(command);
         let (include, exclude) = self.outputs(id, task)?;
         if !include.is_empty() {

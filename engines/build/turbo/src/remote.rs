@@ -48,7 +48,13 @@ impl Repository {
             let given = given.map_err(|_| Error::new(format!("invalid {name}: expected whole seconds")))?;
             Ok::<_, Error>(given.or(shared).map(Duration::from_secs))
         };
-        let is_signed = config.signature.or(local["signature"].as_bool()) == Some(true);
+        let requested = match variable(env, "TURBO_SIGNATURE") {
+            Some("true" | "1") => Some(true),
+            Some("false" | "0") => Some(false),
+            Some(_) => return Err(Error::new("invalid TURBO_SIGNATURE: expected true, 1, false or 0")),
+            None => None,
+        };
+        let is_signed = requested.or(config.signature).or(local["signature"].as_bool()) == Some(true);
         let key = variable(env, "TURBO_REMOTE_CACHE_SIGNATURE_KEY").filter(|_| is_signed);
         let mut settings = RemoteCacheSettings {
             url: setting("TURBO_API", "apiUrl", &config.api_url),

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::{Definition, items};
-use crate::filter::{Selector, combine};
+use crate::filter::{History, Selector, combine};
+use crate::lockfile::CurrentLockfile;
 use crate::workspace::reachable;
 use crate::{Error, Repository, Request, git::Git};
 
@@ -38,7 +39,12 @@ impl Repository {
         }
     }
 
-    pub(crate) fn select_tasks(&self, request: &Request, warnings: &mut Vec<String>) -> Result<Selection, Error> {
+    pub(crate) fn select_tasks(
+        &self,
+        request: &Request,
+        lockfile: Option<&CurrentLockfile>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Selection, Error> {
         let has_filter = !request.filters.is_empty();
         for (flag, applies) in [
             ("affectedUsingTaskInputs", request.affected),
@@ -51,6 +57,11 @@ impl Repository {
         }
         let uses_git = request.affected || request.filters.iter().any(|text| text.contains('['));
         let git = Git::open(&self.root, &request.env, request.is_dry && uses_git)?;
+        let history = History {
+            git: &git,
+            lockfile,
+            global_dependencies: &request.global_dependencies,
+        };
         let mut selectors = request
             .filters
             .iter()
@@ -59,7 +70,7 @@ impl Repository {
         selectors.extend((!has_filter).then(Selector::default));
         let mut results = selectors
             .iter()
-            .map(|s| self.select(s, &git))
+            .map(|s| self.select(s, &history))
             .collect::<Result<Vec<_>, _>>()?;
         let mut candidates = self.all_packages();
         candidates.retain(|index| *index != 0 || !self.config.is_legacy);
@@ -70,7 +81,7 @@ impl Repository {
             combine(&selectors, &results, candidates)
         };
         if request.affected {
-            match self.affected(&git)? {
+            match self.affected(&history)? {
                 Some(affected) => packages = &packages & &affected,
                 None => {
                     warnings.push("--affected: no common history with a base; all packages count as changed".into())
@@ -178,7 +189,8 @@ impl Repository {
                     dependencies.insert(resolve(id.0, text)?);
                     continue;
                 };
-                for index in &self.workspace.packages[id.0].dependencies {
+                let is_ordered = !(request.is_parallel && self.config.is_legacy);
+                for index in self.workspace.packages[id.0].dependencies.iter().filter(|_| is_ordered) {
                     dependencies.insert(resolve(*index, text)?);
                 }
             }
@@ -188,6 +200,13 @@ impl Repository {
             }
             let added = dependencies.iter().filter(|id| !tasks.contains_key(*id));
             pending.extend(added.map(|id| (id.clone(), definition.location.clone())));
+            let is_persistent = |(index, name): &TaskId| {
+                self.workspace.packages[*index].script(name).is_some()
+                    && self
+                        .definition(*index, name)
+                        .is_some_and(|task| task.persistent == Some(true))
+            };
+            dependencies.retain(|id| !(request.is_parallel && is_persistent(id)));
             tasks.insert(
                 id,
                 Task {

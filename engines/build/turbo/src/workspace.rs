@@ -50,6 +50,8 @@ pub(crate) struct Workspace {
     pub(crate) directories: BTreeSet<String>,
     pub(crate) packages: Vec<Package>,
     pub(crate) indices: BTreeMap<String, usize>,
+    /// The content of pnpm-workspace.yaml or .yarnrc.yml.
+    pub(crate) settings: Node,
 }
 
 impl Workspace {
@@ -81,6 +83,7 @@ impl Workspace {
             patterns,
             packages: Vec::new(),
             indices: BTreeMap::new(),
+            settings: Node::table(),
         };
         workspace.add(ROOT.to_owned(), String::new(), manifest, None);
         for directory in workspace.directories.clone() {
@@ -118,6 +121,7 @@ impl Workspace {
             });
             workspace.packages[index].dependencies = found.collect();
         }
+        workspace.settings = tree;
         Ok(workspace)
     }
 
@@ -234,7 +238,7 @@ fn links_plain_ranges(root: &Path, manager: &str, major: u32, tree: &Node, is_le
     Ok(configured.unwrap_or(default))
 }
 
-fn catalog_range<'a>(tree: &'a Node, catalog: &str, name: &str) -> Option<&'a str> {
+pub(crate) fn catalog_range<'a>(tree: &'a Node, catalog: &str, name: &str) -> Option<&'a str> {
     let catalog = if catalog.is_empty() { "default" } else { catalog };
     let default = tree.get("catalog").filter(|_| catalog == "default");
     default

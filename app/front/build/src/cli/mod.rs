@@ -1,12 +1,17 @@
 //! `qd build`: runs a build here or in a pane, and exits with its result.
 
+mod input;
 mod printer;
 
+use std::io::{IsTerminal, Write};
 use std::os::unix::{net::UnixStream, process::CommandExt};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use qd_build::{BuildOptions, BuildRequest, Builder, Plan, Response, Update};
+use qd_build::{BuildOptions, BuildRequest, Builder, DiagramFormat, Plan, Response, Update};
 use qd_build_graph::LogMode;
 use qd_command::{Cli, Failure, ResultExt, action, control, output, pane};
 use qd_os::text::escape_line;
@@ -14,6 +19,7 @@ use sha2::{Digest, Sha256};
 
 use printer::Printer;
 
+const LOG_ORDERS: [&str; 3] = ["auto", "stream", "grouped"];
 const PANE_TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_SIDE_BY_SIDE_COLUMNS: u16 = 130;
 const MIN_STACKED_ROWS: u16 = 18;
@@ -32,12 +38,30 @@ pub(crate) struct BuildArgs {
     #[arg(long, alias = "dry-run", value_name = "FORMAT", value_parser = ["text", "json"], num_args = 0..=1)]
     #[arg(require_equals = true, default_missing_value = "text", conflicts_with_all = ["watch", "run"])]
     dry: Option<String>,
+    /// Print the graph of tasks in Graphviz's format, or write it to a .dot or .mermaid file, or through Graphviz to a
+    /// .svg, .png, .jpg or .pdf file
+    #[arg(long, value_name = "FILE", num_args = 0..=1, conflicts_with_all = ["watch", "run", "dry", "list", "json"])]
+    graph: Option<Option<PathBuf>>,
     /// Start from this directory (default: the current one)
     #[arg(long, value_name = "DIR")]
-    cwd: Option<std::path::PathBuf>,
+    cwd: Option<PathBuf>,
     /// Logs to print: full, hash-only, new-only, errors-only or none (default: each task's `outputLogs`)
     #[arg(long, value_name = "MODE", value_parser = |name: &str| serde_json::from_value::<LogMode>(name.into()))]
     output_logs: Option<LogMode>,
+    /// Print lines as they come, or each task's together; auto groups them in GitHub Actions
+    /// (default: $TURBO_LOG_ORDER, or auto)
+    #[arg(long, value_name = "ORDER", value_parser = LOG_ORDERS)]
+    log_order: Option<String>,
+    /// Start each line with its task's name, or not; auto leaves it out in the groups of GitHub Actions (default: auto)
+    #[arg(long, value_name = "PREFIX", value_parser = ["auto", "task", "none"])]
+    log_prefix: Option<String>,
+    /// With stream, the same as --headless (default: $TURBO_UI, or tui)
+    #[arg(long, value_name = "UI", value_parser = ["tui", "stream"])]
+    ui: Option<String>,
+    /// Flags of turbo for features that qd does not have
+    #[arg(long, hide = true, action = clap::ArgAction::Count)]
+    #[arg(aliases = ["no-color", "no-update-notifier", "skip-infer", "dangerously-disable-package-manager-check"])]
+    no_daemon: u8,
     /// Print each BUCK target's outputs; progress goes to standard error
     #[arg(long, conflicts_with = "watch")]
     show_output: bool,
@@ -72,7 +96,8 @@ fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
     let directory = start
         .canonicalize()
         .context(format_args!("cannot open {}", start.display()))?;
-    let request = BuildRequest::new(args.options.clone(), directory);
+    let mut request = BuildRequest::new(args.options.clone(), directory);
+    request.has_terminal = std::io::stdout().is_terminal();
     let root = request.root().map_err(Failure::failed)?;
     let (is_buck, is_quiet) = (request.is_buck(), args.run || args.show_output);
     if is_quiet && !is_buck {
@@ -91,8 +116,15 @@ fn run(cli: &Cli, args: &BuildArgs) -> Result<(), Failure> {
             .ok_or_else(|| Failure::usage("nothing was built: name a target, or //... for all"));
     } else if let Some(format) = &args.dry {
         return dry_run(&request, args.json || format == "json");
+    } else if let Some(file) = &args.graph {
+        return graph(&request, file.as_deref());
     }
-    if pane::should_open(args.headless || args.json || is_quiet) {
+    let ui = args
+        .ui
+        .clone()
+        .or_else(|| std::env::var("TURBO_UI").ok().filter(|_| !is_buck));
+    let is_streamed = matches!(ui.as_deref(), Some("stream" | "false" | "0"));
+    if pane::should_open(args.headless || args.json || is_quiet || is_streamed) {
         return run_in_pane(cli, &request, &root.display().to_string());
     }
     run_headless(request, args)
@@ -109,6 +141,49 @@ fn list(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
         output::print_table(&["NAME", "KIND", "DESCRIPTION"], &rows);
     }
     Ok(())
+}
+
+fn graph(request: &BuildRequest, file: Option<&Path>) -> Result<(), Failure> {
+    let extension = file.map_or("dot", |file| {
+        file.extension().and_then(|it| it.to_str()).unwrap_or_default()
+    });
+    let (format, is_image) = match extension {
+        "dot" | "gv" => (DiagramFormat::Dot, false),
+        "mermaid" | "mmd" => (DiagramFormat::Mermaid, false),
+        "svg" | "png" | "jpg" | "pdf" => (DiagramFormat::Dot, true),
+        _ => {
+            return Err(Failure::usage(
+                "unsupported --graph file: expected .dot, .mermaid, .svg, .png, .jpg or .pdf",
+            ));
+        }
+    };
+    let plan = Plan::for_dry_run(request, &AtomicBool::new(false)).map_err(Failure::failed)?;
+    plan.warnings
+        .iter()
+        .for_each(|message| output::print_stderr(&format!("warning: {message}")));
+    let text = plan.diagram(format);
+    let Some(file) = file.map(|file| request.directory.join(file)) else {
+        output::print_data(&text);
+        return Ok(());
+    };
+    if !is_image {
+        return std::fs::write(&file, text).context(format_args!("cannot write {}", file.display()));
+    }
+    let mut dot = std::process::Command::new("dot");
+    dot.arg(format!("-T{extension}"))
+        .arg("-o")
+        .arg(&file)
+        .stdin(Stdio::piped());
+    let mut child = dot.spawn().context("cannot run Graphviz's `dot`, which draws images")?;
+    let written = child.stdin.take().map(|mut input| input.write_all(text.as_bytes()));
+    let status = child.wait().context("cannot wait for `dot`")?;
+    if status.success() && matches!(written, Some(Ok(()))) {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "cannot write {}: `dot` failed with {status}",
+        file.display()
+    )))
 }
 
 fn dry_run(request: &BuildRequest, is_json: bool) -> Result<(), Failure> {
@@ -172,10 +247,19 @@ fn run_in_pane(cli: &Cli, request: &BuildRequest, root: &str) -> Result<(), Fail
 }
 
 fn run_headless(mut request: BuildRequest, args: &BuildArgs) -> Result<(), Failure> {
-    let (printer, lines) = Printer::new(args).map_err(Failure::failed)?;
+    let (printer, lines) = Printer::new(args, request.is_buck());
     let (listener, cancel) = (printer.clone(), &printer.cancel);
-    let mut builder = Builder::new(Box::new(move |update| listener.print(update)));
+    let input = Arc::new(input::Forwarder::default());
+    let forwarder = Arc::clone(&input);
+    let mut builder = Builder::new(Box::new(move |update| {
+        forwarder.observe(update);
+        listener.print(update);
+    }));
+    input.connect(builder.control());
     let snapshot = builder.snapshots();
+    printer
+        .handle_signals(builder.control())
+        .context("cannot install signal handlers")?;
     let writer = printer
         .start(lines, Box::new(builder.snapshots()))
         .map_err(Failure::failed)?;

@@ -1,23 +1,30 @@
 //! The output of a headless build. One thread writes it, so that a stalled reader cannot keep tasks from being stopped.
 
+use std::collections::HashMap;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use qd_build::{BuildSnapshot, Phase, Task, Update};
-use qd_build_graph::{ActionState, LogMode};
+use qd_build_graph::{ActionState, InputMode, LogMode, Operation, ProcessControl};
 use qd_command::{Failure, output};
 use qd_core::HumanDuration;
 use qd_os::text::escape_controls;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
-use signal_hook::consts::SIGPIPE;
+use signal_hook::consts::{SIGINT, SIGPIPE};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 /// Without a terminal, progress is printed after this long without output.
 const SILENCE_INTERVAL: Duration = Duration::from_secs(10);
+/// The time that tasks get to stop after a signal, as under turbo. After Ctrl-C at a terminal there is no limit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A signal this soon after the first is a copy of it, such as the one that `npm run` forwards.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// The size at which a task's grouped output is printed before the task has ended.
+const MAX_GROUP_SIZE: usize = 16 << 20;
 
 pub(super) enum Message {
     Text(String),
@@ -32,6 +39,11 @@ pub(super) struct Printer {
     signal: Arc<AtomicUsize>,
     sender: mpsc::SyncSender<Message>,
     log_mode: Option<LogMode>,
+    /// The output of the tasks in progress, with `--log-order=grouped`.
+    groups: Option<Arc<Mutex<HashMap<String, String>>>>,
+    /// Whether groups have the markers of GitHub Actions.
+    has_markers: bool,
+    has_prefix: bool,
     is_json: bool,
     uses_stderr: bool,
 }
@@ -39,22 +51,54 @@ pub(super) struct Printer {
 type Writer = mpsc::Receiver<io::Result<()>>;
 
 impl Printer {
-    /// Installs the signal handlers, and returns the queue for [`Self::start`].
-    pub(super) fn new(args: &super::BuildArgs) -> io::Result<(Self, mpsc::Receiver<Message>)> {
+    /// Creates a printer, and the queue for [`Self::start`].
+    pub(super) fn new(args: &super::BuildArgs, is_buck: bool) -> (Self, mpsc::Receiver<Message>) {
         let (cancel, signal, (sender, queue)) = (Arc::default(), Arc::default(), mpsc::sync_channel(256));
-        for number in qd_command::stop_signals() {
-            signal_hook::flag::register_usize(number, Arc::clone(&signal), number as usize)?;
-            signal_hook::flag::register(number, Arc::clone(&cancel))?;
-        }
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty() && !is_buck);
+        let order = args.log_order.clone().or_else(|| variable("TURBO_LOG_ORDER"));
+        let order = order.as_deref().unwrap_or("auto");
+        let has_markers = order != "stream" && variable("GITHUB_ACTIONS").is_some();
         let printer = Self {
             cancel,
             signal,
             sender,
             log_mode: args.output_logs,
+            groups: (has_markers || order == "grouped").then(Arc::default),
+            has_markers,
+            has_prefix: args
+                .log_prefix
+                .as_deref()
+                .filter(|it| *it != "auto")
+                .map_or(!has_markers, |it| it == "task"),
             is_json: args.json,
             uses_stderr: args.run || args.show_output,
         };
-        Ok((printer, queue))
+        (printer, queue)
+    }
+
+    /// Makes the first signal stop the tasks, and a later one kill them.
+    pub(super) fn handle_signals(&self, control: ProcessControl) -> io::Result<()> {
+        let mut signals = signal_hook::iterator::Signals::new(qd_command::stop_signals())?;
+        let (printer, mut first) = (self.clone(), None::<Instant>);
+        std::thread::Builder::new().spawn(move || {
+            for number in &mut signals {
+                if let Some(first) = first {
+                    if first.elapsed() > REPEAT_INTERVAL {
+                        control.set_stop_timeout(Some(Duration::ZERO));
+                    }
+                    continue;
+                }
+                first = Some(Instant::now());
+                let is_attended = number == SIGINT && io::stdin().is_terminal();
+                control.set_stop_timeout(Some(if is_attended { Duration::MAX } else { STOP_TIMEOUT }));
+                printer.signal.store(number as usize, Relaxed);
+                printer.cancel.store(true, Relaxed);
+                if is_attended {
+                    printer.send(Message::Error("stopping the tasks; Ctrl-C again kills them".to_owned()));
+                }
+            }
+        })?;
+        Ok(())
     }
 
     fn send(&self, mut message: Message) {
@@ -103,10 +147,44 @@ impl Printer {
                 let log = (mode == LogMode::ErrorsOnly).then(|| heading(task) + &task.log());
                 log.unwrap_or_default() + "failed: " + result.error.as_deref().unwrap_or("-")
             }
-            _ => return,
+            _ => String::new(),
         };
-        let text = String::from_iter(text.lines().flat_map(|line| [id, ": ", line, "\n"]));
-        self.send(Message::Text(escape_controls(&text).into_owned()));
+        let prefix = if self.has_prefix {
+            format!("{id}: ")
+        } else {
+            String::new()
+        };
+        let text = String::from_iter(text.lines().flat_map(|line| [&prefix, line, "\n"]));
+        let text = self.group(task, text, matches!(update, Update::Finished(_)));
+        if !text.is_empty() {
+            self.send(Message::Text(escape_controls(&text).into_owned()));
+        }
+    }
+
+    /// Adds text to a task's group, and returns what is due. A task that has no end or waits for input has no group.
+    fn group(&self, task: &Task, text: String, is_last: bool) -> String {
+        let action = &task.action;
+        let is_interactive = matches!(&action.operation, Operation::Run(it) if it.input == InputMode::Terminal);
+        let Some(groups) = self
+            .groups
+            .as_ref()
+            .filter(|_| !action.is_persistent && !is_interactive)
+        else {
+            return text;
+        };
+        let mut groups = groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let group = groups.remove(&action.id).unwrap_or_default() + &text;
+        if !is_last && group.len() < MAX_GROUP_SIZE {
+            groups.insert(action.id.clone(), group);
+            String::new()
+        } else if !self.has_markers || group.is_empty() {
+            group
+        } else if task.result.state == ActionState::Failed {
+            // GitHub folds groups, which would hide the error.
+            format!("{}\n{group}", action.id)
+        } else {
+            format!("::group::{}\n{group}::endgroup::\n", action.id)
+        }
     }
 
     pub(super) fn print_summary(&self, state: &BuildSnapshot, is_watching: bool) {

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use qd_build::{BuildEngine, BuildOptions, BuildRequest, BuildSnapshot, Command, EngineConfig, Phase, Task};
 use qd_core::{Handle, Policy, Record};
-use qd_kit::{ActionSpec, Context, Detail, Field, FieldKind, Line, Row, View, format, line};
+use qd_kit::{ActionSpec, Context, Detail, Field, FieldKind, InputError, Line, Prompt, Row, View, format, line};
 use qd_mux::PaneSpec;
 use qd_pane::{
     OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, option,
@@ -56,6 +56,8 @@ enum Action {
     /// Opens a section of the details.
     Show(usize),
     OpenDiagnostics,
+    /// Asks for a line for this task's standard input.
+    Input(String),
 }
 
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
@@ -63,6 +65,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let targets = option(spec, "targets").unwrap_or_default();
     options.targets.extend(targets.split_whitespace().map(str::to_owned));
     config.request = BuildRequest::new(options, base_dir(spec).join(option(spec, "path").unwrap_or(".")));
+    config.request.has_terminal = true;
     config.diagnostics = context.share(|| Ok(qd_diagnostics::Store::default()))?;
     let socket = option(spec, "socket")
         .filter(|name| !name.contains('/'))
@@ -111,11 +114,17 @@ impl View for BuildView {
             vec![build.hint("build").require(name.is_some(), "no target is selected")]
         } else {
             let selected = |force| run(name.clone(), force);
+            let task = cx.selected_row().and_then(|row| row.item.as_ref());
+            let input = Action::Input(name.clone().unwrap_or_default());
             let own = [
                 ActionSpec::new("l, Enter", "show the log", Action::Show(0)).hint("log"),
                 start("b", "run the selected task with its dependencies", selected(false)).hint("run one"),
                 ActionSpec::new("W", "show why it ran", Action::Show(1)),
                 start("B", "force the selected task and its dependencies", selected(true)),
+                ActionSpec::new("i", "send a line to the task's input", input).require(
+                    task.is_some_and(|task| task.accepts_input()),
+                    "the task has no open input",
+                ),
             ];
             own.map(|spec| spec.require(name.is_some(), "no task is selected"))
                 .to_vec()
@@ -150,11 +159,23 @@ impl View for BuildView {
                 cx.detail.section = section;
                 cx.focus_detail();
             }
+            Action::Input(task) => {
+                let prompt = Prompt::new("input: ", "", format!("a line for {task}"));
+                cx.prompt(prompt, Action::Input(task));
+            }
             Action::OpenDiagnostics => {
                 let root = self.state.root.display().to_string();
                 let spec = pane_spec("diagnostics", &[("path", &root), ("ruff", "off")]);
                 cx.emit(new_tab("diagnostics".to_owned(), spec));
             }
+        }
+        Ok(())
+    }
+
+    fn submit(&mut self, action: &Action, text: &str, cx: &mut Context<Self>) -> Result<(), InputError> {
+        if let Action::Input(task) = action {
+            let (task, text) = (task.clone(), format!("{text}\n"));
+            self.perform(Action::Send(Command::Input { task, text }), cx)?;
         }
         Ok(())
     }

@@ -28,6 +28,18 @@ impl OutputArea<'_> {
         Ok(self.find_conflict(entry, inputs, &self.list()?, self.has_state()))
     }
 
+    /// Returns whether [`Self::restore`] would succeed without creating or removing a file.
+    pub(crate) fn is_restored(&self, entry: &Entry, inputs: &Listing) -> io::Result<bool> {
+        let (current, has_state) = (self.list()?, self.has_state());
+        let paths: HashSet<_> = entry.files.iter().chain(&entry.required).map(|it| &it.path).collect();
+        let is_stale = |file: &File| {
+            entry.removed.contains(&file.path) || !has_state && !paths.contains(&file.path) && self.is_own(file)
+        };
+        Ok(self.find_conflict(entry, inputs, &current, has_state).is_none()
+            && entry.files.iter().all(|file| has_content(&current, file) == Some(true))
+            && !current.iter().any(is_stale))
+    }
+
     fn find_conflict(&self, entry: &Entry, inputs: &Listing, current: &Listing, has_state: bool) -> Option<Reason> {
         let is_usable = match &entry.attributes {
             Some(attributes) => {

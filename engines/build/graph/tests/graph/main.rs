@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod cache;
+mod concurrent;
 mod law;
 mod links;
 mod outputs;

@@ -114,3 +114,84 @@ fn a_second_build_waits_for_the_first() {
         assert_eq!(second.join().unwrap(), ["cached"]);
     });
 }
+
+fn script(id: &str, text: &str, input: InputMode) -> Action {
+    let mut action = command(id, text, &[]);
+    if let Operation::Run(command) = &mut action.operation {
+        (command.is_script, command.input) = (true, input);
+    }
+    action
+}
+
+#[test]
+fn dependents_of_a_failure_bypass_the_cache() {
+    let mut project = Project::new(&[]);
+    (
+        project.options.continue_on_failure,
+        project.options.runs_dependents_of_failures,
+    ) = (true, true);
+    let actions = [
+        command("#a", "test -e ok", &[]),
+        command("#b", "true", &["#a"]),
+        command("#c", "true", &["#b"]),
+    ];
+    assert_eq!(project.build(&actions)[1..], ["succeeded not cacheable"; 2]);
+    assert!(project.tree(".qd/cache").is_empty());
+}
+
+#[test]
+fn a_script_runs_until_its_output_is_closed() {
+    let project = Project::new(&[]);
+    let text = "(while test \"$(cut -d' ' -f3 /proc/$$/stat)\" != Z; do sleep 0.01; done; sleep 0.4; echo late) &";
+    project.build(&[script("#a", text, InputMode::Closed)]);
+    assert_eq!(project.log(), "late\n");
+}
+
+#[test]
+fn a_stopped_script_gets_sigint_and_its_children_get_time() {
+    let project = Project::new(&[]);
+    project.options.control.set_stop_timeout(Some(Duration::MAX));
+    project.write(
+        "child",
+        "trap 'sleep 0.2; echo $1 > $1; exit' $1; echo $$ >> pids; while :; do sleep 0.01 || :; done",
+    );
+    let text = "sh child TERM > /dev/null 2>&1 & sh child INT > /dev/null 2>&1; true";
+    let fail = "until test \"$(cat pids | wc -l)\" = 2; do sleep 0.01; done; false";
+    project.build(&[script("#a", text, InputMode::Closed), command("#fail", fail, &[])]);
+    assert_eq!(project.read("INT") + &project.read("TERM"), "INT\nTERM\n");
+    assert!(!project.read("pids").lines().any(is_alive));
+}
+
+#[test]
+fn an_interactive_command_shows_its_prompt_and_reads_a_terminal() {
+    let project = Project::new(&[]);
+    let text = "test -t 0; printf 'name? '; read name; echo hello $name";
+    std::thread::scope(|scope| {
+        scope.spawn(|| project.build(&[script("#a", text, InputMode::Terminal)]));
+        wait_until(|| *project.recorder.log.lock() == b"name? \n");
+        assert_eq!(project.options.control.interactive_action().unwrap(), "#a");
+        project.options.control.write("#a", b"you\n").unwrap();
+    });
+    assert_eq!(project.log(), "name? \nhello you\n");
+}
+
+#[test]
+fn an_interruptible_command_restarts_when_its_key_changes() {
+    let project = Project::new(&[("web/a", "1")]);
+    let mut actions = [task("web#dev", "echo $$ >> ../pids; exec sleep 300", &[], &[])];
+    (actions[0].is_persistent, actions[0].is_interruptible) = (true, true);
+    let mut executor = project.executor();
+    for (text, starts) in [("1", 1), ("1", 1), ("22", 2)] {
+        project.write("web/a", text);
+        assert!(
+            executor
+                .run(&project.graph(&actions), &CancelToken::default())
+                .is_success()
+        );
+        wait_until(|| project.read("pids").matches('\n').count() == starts);
+    }
+    assert_eq!(
+        Vec::from_iter(project.read("pids").lines().map(is_alive)),
+        [false, true]
+    );
+}
