@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import workerlib
-from containerlib import Checks
+from containerlib import Checks, wait_for
 from workerlib import Request, Server
 
 CONTINUATION, TEXT, BINARY, CLOSE, PING, PONG = 0, 1, 2, 8, 9, 10
@@ -95,7 +95,8 @@ def compare_sockets(checks: Checks, ours: Server, peer: Server, query: str) -> N
 def check_endings(checks: Checks, ours: Server, project: Path, query: str) -> None:
     restarted = closing(1012, b"The Worker has stopped or restarted")
     with Client(ours, "/pass?origin=http://127.0.0.1:1") as client:
-        checks.equal("a private address is refused", (client.status, "--allow-fetch 127.0.0.1:1" in ours.output()), (500, True))
+        checks.equal("a private address is refused", client.status, 500)
+    wait_for("the reason in the log", lambda: "--allow-fetch 127.0.0.1:1" in ours.output())
     with Client(ours, "/echo") as client, Client(ours, f"/pass{query}") as passed:
         with (project / "support.js").open("a") as source:
             source.write("export const changed = true;\n")
