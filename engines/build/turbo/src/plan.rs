@@ -55,7 +55,7 @@ impl Repository {
                     action.settings.insert(format!("{name} (package)"), own.clone());
                     action.settings_files.push((name.to_owned(), file.modified));
                 }
-                _ => action.inputs.push(Arc::clone(&lock_files)),
+                _ => action.inputs.insert(0, Arc::clone(&lock_files)),
             }
             if definition
                 .deferred_inputs
