@@ -53,7 +53,7 @@ class Origin(BaseHTTPRequestHandler):
 def mismatches(ours: object, peer: object, path: str = "") -> Iterator[str]:
     """Describes the innermost differences of two JSON values."""
     if isinstance(ours, list) and isinstance(peer, list) and len(ours) == len(peer):
-        for index, (a, b) in enumerate(zip(ours, peer)):
+        for index, (a, b) in enumerate(zip(ours, peer, strict=True)):
             yield from mismatches(a, b, f"{path}[{index}]")
     elif ours != peer:
         yield f"\n    {path}: ours {ours!r}, peer {peer!r}"

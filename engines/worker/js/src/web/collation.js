@@ -55,6 +55,8 @@ const unit = String.fromCharCode, primaries = new Map();
 for (const item of ORDER.flatMap((group) => (typeof group === "string" ? [...group] : [group]))) {
   primaries.set(item, unit(primaries.size + 2));
 }
+// The primary weight of each ASCII character, or NaN for one that is ignored.
+const ASCII = Array.from({ length: 128 }, (_, code) => primaries.get(unit(code).toLowerCase())?.charCodeAt(0) ?? NaN);
 const groups = ORDER.filter((group) => typeof group !== "string");
 
 // Returns the weights `[primary, secondary, tertiary]` of each element of a character. An accent has no primary.
@@ -155,6 +157,13 @@ function create(locales, options) {
   function compare(a, b) {
     a = `${a}`;
     b = `${b}`;
+    if (!numeric && !ignorePunctuation) {
+      // Most comparisons are decided by their first difference, between two ASCII characters. They need no keys.
+      let index = 0, x, y;
+      while ((x = a.charCodeAt(index)) === (y = b.charCodeAt(index))) index++;
+      const order = x < 128 && y < 128 ? ASCII[x] - ASCII[y] : 0;
+      if (order) return order < 0 ? -1 : 1;
+    }
     const left = keys.get(a) ?? keyOf(a), right = keys.get(b) ?? keyOf(b);
     if (left.text === right.text) return 0;
     if (left.hasUnknown || right.hasUnknown) checkKnown(left.text, right.text, [a, b]);

@@ -62,7 +62,12 @@ const joinParts = (parts) => parts.reduce((text, part) => text + part.value, "")
 const numberFormat = cached((locales, options) => require("number_format").create(locales, options));
 const collator = cached((locales, options) => require("collation").create(locales, options));
 const formatNumber = (value, locales, options) => joinParts(numberFormat(locales, options).toParts(value));
-const compare = (a, b, locales, options) => collator(locales, options).compare(a, b);
+let usualOrder;
+
+function compare(a, b, locales, options) {
+  if (locales === undefined && options === undefined) return (usualOrder ??= collator().compare)(a, b);
+  return collator(locales, options).compare(a, b);
+}
 
 // Throws for the languages that have case rules of their own.
 function checkCasing(locales) {
