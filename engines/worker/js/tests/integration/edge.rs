@@ -103,7 +103,7 @@ fn collation_is_that_of_icu_or_throws() {
     assert_eq!(sorted("ก b a😀 a"), r#""a a😀 b ก""#);
     assert_eq!(
         sorted("ก ข"),
-        r#"RangeError: Intl: the collation of "ก" (U+0E01) is unsupported in this runtime"#
+        r#"RangeError: Intl: the collation of "ข" (U+0E02) is unsupported in this runtime"#
     );
 }
 
