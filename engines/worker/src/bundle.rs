@@ -30,6 +30,7 @@ const OPTIONS: &str = "--bundle --format=esm --target=es2022 --conditions=worker
     --loader:.js=jsx --loader:.mjs=jsx --loader:.cjs=jsx --loader:.txt=text --loader:.html=text --loader:.sql=text \
     --loader:.bin=binary --define:process.env.NODE_ENV=\"development\" \
     --define:globalThis.process.env.NODE_ENV=\"development\" --define:global.process.env.NODE_ENV=\"development\" \
+    --external:*/@vercel/og/resvg.wasm?module --external:*/@vercel/og/yoga.wasm?module \
     --external:cloudflare:* --sourcemap=external --sources-content=false --log-level=error --color=false";
 /// Gives CommonJS packages the built-in modules. esbuild's own `require` calls a variable of this name if there is one.
 const REQUIRE_BANNER: &str = "--banner:js=import { createRequire as __qdCreateRequire } from 'node:module'; \
@@ -285,6 +286,9 @@ fn run(
     let code = binary
         .replace_all(&read_text(&dir.join(BUNDLE_NAME))?, "$1.buffer;")
         .into_owned();
+    // Every Next.js bundle imports these, but only generating an image uses them, which throws by name.
+    let images = regex(r#"(?m)^import ([A-Za-z0-9_$]+) from "[^"]*/@vercel/og/[a-z]+\.wasm\?module";$"#)?;
+    let code = images.replace_all(&code, "var $1 = {};").into_owned();
     Ok(Bundle { code, map })
 }
 

@@ -125,7 +125,8 @@ fn unsupported_imports_are_refused_by_name() {
 
 #[test]
 fn node_modules_reach_imports_and_commonjs_packages() {
-    let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';";
+    let imports = "import { join } from 'path'; import pkg from 'pkg'; import own from 'util/own';\
+                   import image from './@vercel/og/yoga.wasm?module'; globalThis.image = image;";
     let main =
         imports.to_owned() + &responding("[join('a', '../b'), pkg, own, (await import('node:os')).type()].join()");
     let package = "class A extends require('events') {}\n\
