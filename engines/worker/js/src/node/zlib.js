@@ -24,6 +24,7 @@ function createConverter([format, compresses], options) {
   if (options?.dictionary || options?.info) {
     throw unsupportedError(`the zlib option ${options.info ? "info" : "dictionary"}`);
   }
+  if (compresses && options?.windowBits < 15) throw unsupportedError("a zlib window below 15 bits");
   let codec;
   function next(bytes, isLast) {
     try {

@@ -6,6 +6,7 @@ use std::{
     fs, io,
     path::PathBuf,
     rc::Rc,
+    time::Duration,
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -14,10 +15,13 @@ use rquickjs::{
     loader::{ImportAttributes, Loader, Resolver},
 };
 
-use super::{extension_names, require};
+use super::{extension_names, limits, require};
 use crate::{LoadError, Location, NodeCompat, WorkerConfig};
 
 const MAX_MODULE_BYTES: u64 = 64 << 20;
+/// The CPU time for compiling at load. Unlike V8, QuickJS compiles every function at once, which takes seconds for the
+/// bundle of a large framework.
+const COMPILE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Sources {
     directory: PathBuf,
@@ -29,6 +33,7 @@ pub(super) struct Sources {
     failed_import: Option<(Location, String)>,
     is_running: bool,
     node_compat: NodeCompat,
+    cpu_limit: Duration,
 }
 
 impl Sources {
@@ -44,14 +49,20 @@ impl Sources {
             failed_import: None,
             is_running: false,
             node_compat: config.node_compat(),
+            cpu_limit: config.limits.cpu,
         }
     }
 
+    /// Compiles the main module and its imports, and then starts the turn in which they run.
     pub(super) fn declare_main<'js>(this: &RefCell<Self>, ctx: &Ctx<'js>) -> Result<Module<'js>> {
         let name = this.borrow().main.clone();
         let read = this.borrow_mut().read(&name);
         read.map_err(|error| Exception::throw_message(ctx, &format!("cannot read {name}: {error}")))?;
-        Self::declare(this, ctx, &name)
+        let cpu_limit = this.borrow().cpu_limit;
+        limits::start_turn(cpu_limit.max(COMPILE_TIMEOUT));
+        let main = Self::declare(this, ctx, &name);
+        limits::start_turn(cpu_limit);
+        main
     }
 
     fn declare<'js>(this: &RefCell<Self>, ctx: &Ctx<'js>, name: &str) -> Result<Module<'js>> {

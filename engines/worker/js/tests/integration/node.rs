@@ -96,3 +96,10 @@ fn unhandled_rejections_and_limits_work_with_a_storage() {
     assert_eq!(worker.text("/"), "2");
     worker.wait_for_log("Uncaught (in promise) Error: lost");
 }
+
+#[test]
+fn compiling_a_large_bundle_does_not_count_as_loading() {
+    let source = format!("function unused(a) {{ {} }}", "a = [a, { a }, a + 1];".repeat(100_000)) + &script("return 1");
+    let worker = TestWorker::with(&source, |config| config.limits.cpu = Duration::from_millis(250));
+    assert_eq!(worker.unwrap().text("/"), "1");
+}
