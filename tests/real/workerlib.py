@@ -60,7 +60,7 @@ def bundle(entry: Path) -> Path:
     """Bundles a Worker into one module, with wrangler's resolution conditions, and returns its path."""
     output = Path(f"{entry.parent.name}-{entry.stem}.bundle.mjs").absolute()
     run(NODE_MODULES / ".bin/esbuild", entry, "--bundle", "--format=esm", "--target=es2022",
-        "--conditions=workerd,worker,browser", f"--outfile={output}")
+        "--conditions=workerd,worker,browser", "--external:node:*", f"--outfile={output}")
     return output
 
 

@@ -81,3 +81,34 @@ fn loops_of_slow_operations_stop_at_the_cpu_limit() {
         assert_eq!(worker.send(get("/")).err(), Some(HandlerError::CpuLimit), "{call}");
     }
 }
+
+fn with_node_crypto(body: &str) -> TestWorker {
+    let source = format!("import node from 'node:crypto'; let saved; {}", script(body));
+    let worker = TestWorker::with(&source, |config| {
+        config.compatibility_flags = vec!["nodejs_compat".into()];
+        config.limits.memory = 12 << 20;
+    });
+    worker.unwrap()
+}
+
+#[test]
+fn scrypt_counts_towards_the_memory_limit() {
+    let worker = with_node_crypto("node.scryptSync('password', 'salt', 32);");
+    assert_eq!(worker.send(get("/")).err(), Some(HandlerError::MemoryLimit));
+}
+
+#[test]
+fn a_small_hash_continues_in_a_later_request() {
+    let worker = with_node_crypto("return (saved ??= node.createHash('md5')).update('a').copy().digest('hex');");
+    assert_eq!(worker.text("/"), r#""0cc175b9c0f1b6a831c399e269772661""#);
+    assert_eq!(worker.text("/"), r#""4124bc0a9335c27f086f24ba207a4912""#);
+}
+
+#[test]
+fn unsupported_node_functions_throw_by_name() {
+    let result = with_node_crypto("node.createECDH('prime256v1');").text("/");
+    assert!(
+        result.starts_with("Error: crypto.createECDH is unsupported"),
+        "{result}"
+    );
+}
