@@ -90,6 +90,7 @@ SUITES = [
     Suite("worker-sockets", f"{REAL}/worker_sockets.py", programs=("node",), needs_root=True),
     Suite("worker-ordinary", f"{REAL}/worker_ordinary.py", programs=("node",), needs_root=True),
     Suite("worker-node", f"{REAL}/worker_node.py", programs=("node",), needs_root=True),
+    Suite("worker-durable", f"{REAL}/worker_durable.py", programs=("node",), needs_root=True),
     isolated("worker-wasi", ("node",)),
     Suite("zellij-plugins", f"{REAL}/zellij_plugins.py", f"{REAL}/zellij_plugins.py --full", ("tmux",)),
     isolated("build-turbo", ("node", "npm", "git")),

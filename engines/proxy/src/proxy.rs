@@ -164,6 +164,9 @@ fn work(shared: Arc<Shared>, worker: usize, mut commands: mpsc::UnboundedReceive
     let Ok(runtime) = runtime else {
         return;
     };
+    if worker == 0 {
+        let _ = shared.first_runtime.set(runtime.handle().clone());
+    }
     let reply = runtime.block_on(async move {
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -120,6 +120,8 @@ pub(crate) struct Shared {
     pub(crate) clusters: ArcSwap<HashMap<String, Arc<Cluster>>>,
     pub(crate) ids: AtomicU64,
     pub(crate) workers: usize,
+    /// The runtime of the first thread, for requests that belong to no client.
+    pub(crate) first_runtime: tokio::sync::SetOnce<tokio::runtime::Handle>,
     /// This hop's name in `Via`.
     pub(crate) pseudonym: String,
     pub(crate) clock: Arc<dyn Clock>,
@@ -144,6 +146,7 @@ impl Shared {
     pub(crate) fn new(workers: usize, clock: Arc<dyn Clock>) -> Shared {
         Shared {
             session: crate::SessionOptions::default(),
+            first_runtime: tokio::sync::SetOnce::new(),
             conns: Arc::default(),
             meter: Meter::new(workers),
             taps: Arc::new(Taps::new(workers)),

@@ -7,13 +7,15 @@ const APPLIED: &str = "nodejs_compat nodejs_compat_v2 no_nodejs_compat_v2 nodejs
     enable_nodejs_global_timers no_nodejs_global_timers \
     nodejs_compat_populate_process_env nodejs_compat_do_not_populate_process_env \
     assets_navigation_prefers_asset_serving assets_navigation_has_no_effect \
+    delete_all_deletes_alarm delete_all_preserves_alarm enhanced_error_serialization legacy_error_serialization \
     websocket_standard_binary_type no_websocket_standard_binary_type \
     websocket_close_reason_byte_limit no_websocket_close_reason_byte_limit";
 /// Flags that ask for the only behaviour that the runtime has.
 const ALWAYS_ON: &str = "global_fetch_strictly_public streams_enable_constructors url_standard global_navigator \
     transformstream_enable_standard_constructor formdata_parser_supports_files fetch_refuses_unknown_protocols \
     http_headers_getsetcookie enable_request_signal brotli_content_encoding allow_eval_during_startup \
-    enable_nodejs_http_modules enable_nodejs_http_server_modules enable_nodejs_os_module enable_nodejs_process_v2";
+    enable_nodejs_http_modules enable_nodejs_http_server_modules enable_nodejs_os_module enable_nodejs_process_v2 \
+    enable_ctx_exports";
 /// The date from which a navigation gets `not_found_handling` instead of the Worker.
 const NAVIGATION_DATE: &str = "2025-04-01";
 

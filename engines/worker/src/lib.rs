@@ -8,6 +8,7 @@ mod bundle;
 mod compatibility;
 mod deploy;
 mod dotenv;
+mod durable;
 mod error;
 mod load;
 mod project;

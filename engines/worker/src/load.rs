@@ -195,6 +195,8 @@ fn start(
     (config.source, config.limits, config.bindings) = (source, project.limits, bindings(project));
     (config.compatibility_flags, config.compatibility_date) = project.config.compatibility();
     config.bindings.extend(services);
+    config.bindings.extend(project.config.objects.env());
+    config.durable = project.config.objects.config(&project.state_dir);
     let loaded = qd_worker_js::load(config);
     for file in loaded
         .as_ref()

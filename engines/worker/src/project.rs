@@ -225,7 +225,9 @@ impl Project {
         let version = self.config.version_metadata.iter();
         let version = version.map(|version| (version.binding.as_str(), "version_metadata"));
         let vars = vars.chain(assets).chain(services).chain(version);
-        vars.chain(namespaces).chain(databases).collect()
+        let objects = self.config.objects.bindings.iter();
+        let objects = objects.map(|object| (object.name.as_str(), "durable_object"));
+        vars.chain(namespaces).chain(databases).chain(objects).collect()
     }
 
     /// Opens one of the project's databases, and creates it if necessary.
@@ -245,7 +247,8 @@ impl Project {
         let state_dir = settings.state_dir.as_ref().map(|dir| dir.display());
         let mut flags = String::from_iter(settings.env.iter().map(|env| format!(" --env {env}")));
         flags.extend(state_dir.map(|dir| format!(" --persist-to {dir}")));
-        if self.config.stores().next().is_some() {
+        self.warnings.extend(self.config.objects.unused_data(&self.state_dir));
+        if self.config.stores().next().is_some() || !self.config.objects.is_empty() {
             self.hide_state_from_git();
         }
         for d1 @ D1Binding { binding, .. } in self.databases.iter().filter(|d1| d1.migrations_dir.is_dir()) {

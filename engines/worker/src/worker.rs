@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use qd_worker_model::{Console, Handler, HandlerError, LogEntry, LogKind, LogLevel, Outbound, Request, Response};
 use tokio::sync::watch;
 
@@ -78,6 +79,23 @@ struct Active {
     handler: Option<Arc<dyn Handler>>,
 }
 
+/// The host's instructions for Durable Objects, which apply to each version in turn.
+#[derive(Default)]
+struct Activation {
+    outbound: Option<Arc<dyn Outbound>>,
+    is_retired: bool,
+}
+
+impl Activation {
+    fn apply(&self, active: &Active) {
+        match (&active.handler, &self.outbound) {
+            (Some(handler), _) if self.is_retired => handler.retire(),
+            (Some(handler), Some(outbound)) => handler.activate(Arc::clone(outbound)),
+            _ => {}
+        }
+    }
+}
+
 #[derive(Default)]
 struct Counters {
     requests: AtomicU64,
@@ -89,6 +107,7 @@ struct Counters {
 pub struct Worker {
     settings: Settings,
     active: watch::Receiver<Active>,
+    activation: Arc<Mutex<Activation>>,
     counters: Arc<Counters>,
     reload: mpsc::SyncSender<()>,
 }
@@ -98,7 +117,9 @@ impl Worker {
     pub fn start(settings: Settings, console: Console) -> Worker {
         let (sender, active) = watch::channel(Active::default());
         let (reload, reloads) = mpsc::sync_channel(1);
+        let activation = Arc::new(Mutex::new(Activation::default()));
         let loader = Loader {
+            activation: Arc::clone(&activation),
             settings: settings.clone(),
             console,
             active: sender.clone(),
@@ -118,6 +139,7 @@ impl Worker {
         Worker {
             settings,
             active,
+            activation,
             counters: Arc::default(),
             reload,
         }
@@ -145,6 +167,18 @@ impl Worker {
 }
 
 impl Handler for Worker {
+    fn activate(&self, outbound: Arc<dyn Outbound>) {
+        let mut activation = self.activation.lock();
+        activation.outbound = Some(outbound);
+        activation.apply(&self.active.borrow());
+    }
+
+    fn retire(&self) {
+        let mut activation = self.activation.lock();
+        activation.is_retired = true;
+        activation.apply(&self.active.borrow());
+    }
+
     fn fetch(
         &self,
         request: Request,
@@ -176,6 +210,7 @@ impl Handler for Worker {
 
 /// The state of the thread that loads a Worker.
 struct Loader {
+    activation: Arc<Mutex<Activation>>,
     settings: Settings,
     console: Console,
     active: watch::Sender<Active>,
@@ -254,7 +289,13 @@ impl Loader {
                 };
                 let message = format!("{verb} {name} (version {})", status.version);
                 // A request that follows the message must reach the new code.
-                drop(self.active.send_replace(Active { status, handler }));
+                let (active, activation) = (Active { status, handler }, self.activation.lock());
+                activation.apply(&active);
+                // A request in flight may keep the old handler alive.
+                if let Some(old) = self.active.send_replace(active).handler {
+                    old.retire();
+                }
+                drop(activation);
                 log(LogLevel::Info, message);
             }
             Err(error) if is_retry && status.error.as_ref() == Some(&error) => {}

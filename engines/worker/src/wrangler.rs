@@ -8,6 +8,7 @@ use serde::Deserialize;
 use crate::{
     LoadError, Position,
     assets::AssetsConfig,
+    durable::{self, Objects},
     project::read_text,
     services::{ServiceConfig, VersionMetadataConfig},
 };
@@ -15,19 +16,19 @@ use crate::{
 /// Keys that an environment takes from the top level unless it sets them.
 const INHERITED: &str = "main tsconfig jsx_factory jsx_fragment rules limits build no_bundle keep_names alias dev \
     compatibility_flags triggers assets site wasm_modules text_blobs data_blobs pages_build_output_dir logfwdr \
-    find_additional_modules exports access cache compatibility_date";
+    find_additional_modules exports access cache compatibility_date migrations";
 /// Supported keys that each environment has to repeat.
-const NOT_INHERITED: &str = "services version_metadata vars define secrets kv_namespaces d1_databases";
+const NOT_INHERITED: &str = "services version_metadata durable_objects vars define secrets kv_namespaces d1_databases";
 /// Keys that only affect deployment or wrangler itself.
 const DEPLOYMENT: &str = "$schema name account_id zone_id workers_dev preview_urls previews route \
     routes observability logpush upload_source_maps placement minify send_metrics keep_vars usage_model type \
-    compliance_region tail_consumers streaming_tail_consumers migrations base_dir preserve_file_names legacy_env \
+    compliance_region tail_consumers streaming_tail_consumers base_dir preserve_file_names legacy_env \
     first_party_worker python_modules addresses dependencies_instrumentation env configPath userConfigPath \
     topLevelName definedEnvironments targetEnvironment";
 /// Keys that would change behaviour, but without which a Worker can still run.
 const NOT_APPLIED: &str = "triggers find_additional_modules exports access cache node_compat";
 /// Keys that configure unsupported bindings or kinds of projects.
-const UNSUPPORTED: &str = "durable_objects r2_buckets queues workflows vectorize hyperdrive ai ai_search \
+const UNSUPPORTED: &str = "r2_buckets queues workflows vectorize hyperdrive ai ai_search \
     ai_search_namespaces agent_memory websearch browser images media stream analytics_engine_datasets send_email \
     mtls_certificates dispatch_namespaces pipelines secrets_store_secrets ratelimits worker_loaders vpc_services \
     vpc_networks containers cloudchamber connect artifacts flagship logfwdr unsafe site \
@@ -65,6 +66,8 @@ pub(crate) struct Config {
     pub(crate) version_metadata: Option<VersionMetadataConfig>,
     #[serde(skip)]
     pub(crate) assets_position: Option<Position>,
+    #[serde(skip)]
+    pub(crate) objects: Objects,
     #[serde(skip)]
     pub(crate) main_position: Option<Position>,
     /// The esbuild loader of each extension, from `rules`.
@@ -165,7 +168,6 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
             ));
         } else if has_word(UNSUPPORTED, name) {
             let feature = match name {
-                "durable_objects" => " (Durable Objects)",
                 "r2_buckets" => " (R2)",
                 "site" => " (Workers Sites)",
                 "pages_build_output_dir" => " (Pages)",
@@ -173,7 +175,7 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
             };
             let message = format!("`{name}`{feature} is unsupported: only vars, KV and D1 can be bound");
             refusals.push(at(key.span, message));
-        } else if has_word(NOT_APPLIED, name) {
+        } else if has_word(NOT_APPLIED, name) && !(name == "exports" && durable::is_only_objects(value)) {
             warnings.push((key.span, format!("`{name}` is unsupported and has no effect")));
         } else if ![INHERITED, NOT_INHERITED, DEPLOYMENT]
             .iter()
@@ -185,7 +187,10 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
             warnings.push((key.span, warning.to_string()));
         }
     }
-    let mut config: Config = qd_tree::decode(&Node::new(NodeValue::Table(entries))).map_err(convert)?;
+    let selected = Node::new(NodeValue::Table(entries));
+    let mut config: Config = qd_tree::decode(&selected).map_err(convert)?;
+    config.objects = Objects::parse(&root, &selected, env).map_err(convert)?;
+    refusals.extend(config.objects.refusals.drain(..).map(|(span, text)| at(span, text)));
     let mut names = Vec::from_iter(config.vars.keys());
     for Spanned { value: name, span } in config.binding_names() {
         if names.contains(&name) {
@@ -243,7 +248,8 @@ impl Config {
 
     /// Returns the properties of `env` other than variables.
     pub(crate) fn binding_names(&self) -> impl Iterator<Item = &Spanned<String>> {
-        let stores = self.stores().map(|store| &store.binding);
+        let objects = self.objects.bindings.iter().map(|object| &object.name);
+        let stores = self.stores().map(|store| &store.binding).chain(objects);
         let services = self.services.iter().map(|service| &service.binding);
         let version = self.version_metadata.iter().map(|version| &version.binding);
         stores.chain(self.assets_binding()).chain(services).chain(version)

@@ -24,6 +24,7 @@
 //! An engine's [`Workers`] come from [`SessionOptions::workers`](crate::SessionOptions::workers).
 
 mod allow;
+mod background;
 mod client;
 mod codec;
 mod dev;

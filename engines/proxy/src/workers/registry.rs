@@ -16,7 +16,9 @@ use tokio::sync::{OnceCell, watch};
 use tokio_rustls::rustls::ClientConfig;
 
 use super::{
-    FETCH_ROUTE_PREFIX, LogReader, RouteHandler, WorkerError, WorkerEvent, WorkerSpec, WorkerView, handlers,
+    FETCH_ROUTE_PREFIX, LogReader, RouteHandler, WorkerError, WorkerEvent, WorkerSpec, WorkerView,
+    background::BackgroundFetcher,
+    handlers,
     log::Log,
     script::Script,
     spec::{Role, specs},
@@ -259,7 +261,9 @@ impl Workers {
             }
         }
         let mut backends = shared.session.workers.0.backends.lock();
-        backends.retain(|backend| !std::ptr::eq(backend.shared.as_ptr(), Arc::as_ptr(shared)));
+        for backend in backends.extract_if(.., |backend| std::ptr::eq(backend.shared.as_ptr(), Arc::as_ptr(shared))) {
+            backend.running.script.handler().retire();
+        }
     }
 }
 
@@ -294,6 +298,8 @@ impl Prepared {
                 is_dev,
                 shared: Arc::downgrade(shared),
             });
+            let outbound = BackgroundFetcher(Arc::downgrade(&backend));
+            running.script.handler().activate(Arc::new(outbound));
             endpoint.worker.store(Some(Arc::clone(&backend)));
             backends.push(backend);
         }
@@ -303,6 +309,7 @@ impl Prepared {
         for old in before {
             if !self.0.values().any(|running| Arc::ptr_eq(running, &old.running)) {
                 old.running.stopping.send_replace(());
+                old.running.script.handler().retire();
             }
         }
     }

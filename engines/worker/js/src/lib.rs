@@ -14,6 +14,7 @@
 
 mod bindings;
 mod cache;
+mod durable;
 mod fetch;
 mod node;
 mod runtime;
@@ -24,6 +25,7 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 pub use bindings::{Binding, Service};
 pub use node::NodeCompat;
+pub use durable::{DurableClass, DurableConfig};
 use qd_worker_model::{Console, Handler, Limits};
 
 /// The code, bindings and limits of a Worker.
@@ -37,6 +39,8 @@ pub struct WorkerConfig {
     pub source: Option<String>,
     /// The properties of `env`.
     pub bindings: Vec<(String, Binding)>,
+    /// The classes that [`Binding::DurableObject`] can name.
+    pub durable: DurableConfig,
     /// The CPU and memory limits.
     pub limits: Limits,
     /// The time after which a D1 query fails, including its wait for earlier ones (default: 30 s, as on Cloudflare).
@@ -56,6 +60,7 @@ impl WorkerConfig {
             main: main.into(),
             source: None,
             bindings: Vec::new(),
+            durable: DurableConfig::default(),
             limits: Limits::default(),
             query_timeout: Duration::from_secs(30),
             console,

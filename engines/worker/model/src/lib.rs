@@ -199,4 +199,12 @@ pub trait Handler: Send + Sync {
         request: Request,
         outbound: Arc<dyn Outbound>,
     ) -> BoxFuture<'static, Result<Response, HandlerError>>;
+
+    /// Starts the work that no request causes, such as alarms, and sets the network of Durable Objects. Without this
+    /// call, alarms start when an object is first used, and objects keep the network of the request that created them.
+    fn activate(&self, _outbound: Arc<dyn Outbound>) {}
+
+    /// Ends that work for good and releases the Durable Objects, so that a replacement can take them over. Dropping the
+    /// Worker does the same.
+    fn retire(&self) {}
 }

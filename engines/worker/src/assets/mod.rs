@@ -192,6 +192,14 @@ pub(crate) struct Router {
 }
 
 impl Handler for Router {
+    fn activate(&self, outbound: Arc<dyn Outbound>) {
+        self.worker.activate(outbound);
+    }
+
+    fn retire(&self) {
+        self.worker.retire();
+    }
+
     fn fetch(&self, request: Request, outbound: Arc<dyn Outbound>) -> Reply {
         let Ok(url) = Url::parse(&request.url) else {
             return ready(Ok(empty(400))).boxed();

@@ -28,8 +28,8 @@ const SCRIPT_BUDGET: Budget = |bytes| bytes > 512 << 20;
 /// The growth of the results after which the budget is checked.
 const BYTES_PER_CHECK: usize = 64 << 10;
 
-const WRONG_COUNT: &str = "Wrong number of parameter bindings for SQL query.";
-const EARLY_PARAMETERS: &str =
+pub(crate) const WRONG_COUNT: &str = "Wrong number of parameter bindings for SQL query.";
+pub(crate) const EARLY_PARAMETERS: &str =
     "When executing multiple SQL statements in a single call, only the last statement can have parameters.";
 
 /// A connection to a D1 database.
@@ -226,12 +226,12 @@ type Work<'a> = dyn FnMut(&mut Run<'_>) -> Result<Vec<QueryResult>, Failure> + '
 /// An error that still has SQLite's code.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-enum Failure {
+pub(crate) enum Failure {
     Sqlite(#[from] rusqlite::Error),
     Other(#[from] Error),
 }
 
-fn refused(message: &str) -> Failure {
+pub(crate) fn refused(message: &str) -> Failure {
     Error::Sql(message.to_owned()).into()
 }
 
@@ -334,9 +334,9 @@ fn skip_comments(mut sql: &str) -> &str {
 }
 
 /// The size of a transaction's results.
-struct ResultMeter {
-    budget: Budget,
-    bytes: usize,
+pub(crate) struct ResultMeter {
+    pub(crate) budget: Budget,
+    pub(crate) bytes: usize,
 }
 
 impl ResultMeter {
@@ -355,7 +355,11 @@ impl ResultMeter {
     }
 }
 
-fn query(statement: &mut Statement<'_>, params: &[Value], meter: &mut ResultMeter) -> Result<QueryResult, Failure> {
+pub(crate) fn query(
+    statement: &mut Statement<'_>,
+    params: &[Value],
+    meter: &mut ResultMeter,
+) -> Result<QueryResult, Failure> {
     for (index, param) in params.iter().enumerate() {
         let value = match param {
             Value::Null => ValueRef::Null,

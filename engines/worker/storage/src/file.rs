@@ -28,15 +28,19 @@ pub(crate) struct Format {
     pub(crate) schema: &'static str,
 }
 
-/// Opens the file for `id`, and creates it if necessary.
-pub(crate) fn open(dir: &Path, id: &str, format: &Format) -> Result<Connection, Error> {
-    let name = String::from_iter(id.bytes().map(|byte| match byte {
+/// Returns a name that is safe as one component of a path.
+pub(crate) fn escape(id: &str) -> String {
+    String::from_iter(id.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),
-    }));
+    }))
+}
+
+/// Opens the file for `id`, and creates it if necessary.
+pub(crate) fn open(dir: &Path, id: &str, format: &Format) -> Result<Connection, Error> {
     // The leading `./` keeps SQLite from reading a relative path as a `file:` URI.
     let dir = Path::new(".").join(dir).join(format.directory);
-    let path = dir.join(name + ".sqlite");
+    let path = dir.join(escape(id) + ".sqlite");
     let failed = |reason: String| Error::Open {
         path: path.clone(),
         reason,

@@ -10,9 +10,14 @@
 //! power failure can lose the last writes but leaves the file consistent. `application_id` is `qdkv` or `qdd1` in
 //! ASCII, and `user_version` is the format version, 1. A namespace has the table `entries`: `key` (UTF-8 as a blob),
 //! `expiration` (Unix seconds), `metadata` (JSON) and `value`. A database has only its user's tables.
+//!
+//! The Durable Objects of a Worker are in `durable/WORKER`, which has one owner at a time: see [`ObjectStore`]. An
+//! object is `CLASS/ID.sqlite` (`qddo`), with its user's tables, `_cf_KV` and `_cf_METADATA`. `alarms.sqlite` (`qdal`)
+//! has the times at which to check objects for alarms.
 
 mod d1;
 mod export;
+mod durable;
 mod file;
 mod kv;
 mod math;
@@ -23,6 +28,7 @@ use std::{io, path::PathBuf};
 
 pub use d1::{Database, Meta, Query, QueryResult, Value};
 pub use export::ExportOptions;
+pub use durable::{Access, ObjectKey, ObjectStore};
 pub use kv::{KvEntry, KvKey, KvNamespace, KvPage, PutOptions};
 pub use migrations::{MIGRATIONS_TABLE, Migration, create_migration};
 pub use sandbox::Budget;
@@ -87,6 +93,9 @@ pub enum Error {
     /// The queries exceeded their [`Budget`], and their transaction was rolled back.
     #[error("the query exceeded its CPU or memory limit")]
     OverBudget,
+    /// A Durable Object's open transaction was rolled back, with the changes of its earlier statements.
+    #[error("{0}")]
+    TransactionLost(String),
 }
 
 impl From<rusqlite::Error> for Error {

@@ -30,7 +30,7 @@ const MAX_PAGES: i64 = 10_000_000_000 / 4096;
 /// this is what stops a statement that builds thousands of large values without one.
 const MAX_HEAP_BYTES: i64 = 1 << 30;
 
-const INSTRUCTIONS_PER_CHECK: i32 = 1000;
+pub(crate) const INSTRUCTIONS_PER_CHECK: i32 = 1000;
 
 const PRAGMAS: &str = "case_sensitive_like defer_foreign_keys foreign_key_check foreign_key_list foreign_keys \
     ignore_check_constraints index_info index_list index_xinfo legacy_alter_table optimize quick_check \
@@ -138,7 +138,7 @@ impl Drop for Sandbox<'_> {
     }
 }
 
-fn is_allowed(context: &AuthContext<'_>) -> bool {
+pub(crate) fn is_allowed(context: &AuthContext<'_>) -> bool {
     use AuthAction::*;
     let is_in = |list: &str, name: &str| list.split(' ').any(|item| item.eq_ignore_ascii_case(name));
     match context.action {
@@ -160,7 +160,7 @@ fn is_allowed(context: &AuthContext<'_>) -> bool {
 
 /// Returns the memory of all connections, because SQLite has no figure for one.
 #[allow(unsafe_code)]
-fn heap_bytes() -> usize {
+pub(crate) fn heap_bytes() -> usize {
     // SAFETY: The function has no arguments and reads a counter under SQLite's own mutex, which no hook holds.
     unsafe { rusqlite::ffi::sqlite3_memory_used() }.try_into().unwrap_or(0)
 }

@@ -87,13 +87,13 @@ fn jsonc_keeps_strings_and_positions() {
 
 #[test]
 fn unsupported_bindings_are_refused_by_name() {
-    let text = "main = 'a.js'\nqueues = { producers = [] }\n[[r2_buckets]]\nbinding = 'B'\n[durable_objects]\n\
-                bindings = [{ name = 'D', class_name = 'C' }]\n[env.plain]\n";
+    let text = "main = 'a.js'\nqueues = { producers = [] }\n[[r2_buckets]]\nbinding = 'B'\n[[hyperdrive]]\n\
+                binding = 'D'\n[env.plain]\n";
     let dir = Dir::new(&[("wrangler.toml", text), ("a.js", SHOW_ENV)]);
     assert_eq!(
         dir.error("", None),
         "wrangler.toml:3:3: `r2_buckets` (R2) is unsupported: only vars, KV and D1 can be bound\n\
-         wrangler.toml:5:2: `durable_objects` (Durable Objects) is unsupported: only vars, KV and D1 can be bound"
+         wrangler.toml:5:3: `hyperdrive` is unsupported: only vars, KV and D1 can be bound"
     );
     assert_eq!(dir.start("", Some("plain")).json(), json!({}));
 }

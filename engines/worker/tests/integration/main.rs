@@ -6,5 +6,6 @@ mod assets;
 mod bundle;
 mod config;
 mod generated;
+mod durable;
 mod harness;
 mod reload;

@@ -41,6 +41,11 @@ pub enum Binding {
         /// The ID of the namespace.
         id: String,
     },
+    /// The namespace of a Durable Object class.
+    DurableObject {
+        /// The name of one of [`crate::DurableConfig::classes`].
+        class: String,
+    },
     /// A D1 database. Its file is created on first use.
     D1 {
         /// The storage directory, as for [`qd_worker_storage::Database::open`].
@@ -89,6 +94,7 @@ pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, config: &WorkerConfig) -> Result<O
         let value = match binding {
             Binding::Service(target) => wrap("service", service::natives(ctx, target)?)?,
             Binding::Text(text) => text.as_str().into_js(ctx)?,
+            Binding::DurableObject { class } => crate::durable::namespace(ctx, class)?,
             Binding::Json(json) => ctx.json_parse(json.to_string())?,
             Binding::Kv { dir, id } => wrap("kv", kv::natives(ctx, Store::new(dir, id, KvNamespace::open))?)?,
             Binding::D1 { dir, id } => {

@@ -6,7 +6,17 @@ const { peek, respond } = native;
 const listeners = [];
 // The AbortControllers of requests whose `signal` was read. Those of finished requests are removed in batches.
 const controllers = new Map();
+// The Worker's `env`, and its main `module` once that has run.
+const worker = {};
+// The output gate. `queue` exists while the running turn has uncommitted writes of Durable Objects.
+const gate = { queue: undefined };
 let handler, env, pruneAt = 64;
+
+// Calls back when the writes so far are durable, or with the error that lost them.
+function afterWrites(callback) {
+  if (gate.queue) gate.queue.push(callback);
+  else callback();
+}
 
 function waitUntil(id, promise) {
   id = native.addBackground(id, 1);
@@ -18,6 +28,7 @@ class ExecutionContext {
 
   constructor(call) { this.#call = call; }
   get props() { return this.#call.props ??= {}; }
+  get exports() { return require("entrypoints").loopback(); }
   waitUntil(promise) { waitUntil(this.#call.id, promise); }
   passThroughOnException() { this.#call.passesThrough = true; }
 }
@@ -41,6 +52,7 @@ function disconnect(id) {
 }
 
 function succeed(call, response) {
+  if (gate.queue) return afterWrites((error) => (error ? fail(call, error) : succeed(call, response)));
   try {
     const state = stateOf(response);
     if (state.status === 0) throw new TypeError("The handler returned Response.error().");
@@ -118,8 +130,12 @@ function exposeBindings(bindings) {
 
 function setHandler(module, bindings) {
   const isExposed = env !== undefined;
-  [handler, env] = [module.default, bindings];
+  [handler, env, worker.module] = [module.default, bindings, module];
   if (typeof handler?.fetch === "function") return;
+  if (typeof handler === "function" && handler.prototype instanceof require("cloudflare:workers").WorkerEntrypoint) {
+    handler = { fetch: (request, _, context) => new module.default(context, env).fetch(request) };
+    return;
+  }
   if (listeners.length === 0) {
     throw new Error("the Worker has no fetch handler: expected `export default { fetch(request, env, ctx) { ... } }`");
   }
@@ -127,4 +143,7 @@ function setHandler(module, bindings) {
   if (!isExposed) exposeBindings(bindings);
 }
 
-return { addEventListener, disconnect, dispatch, exposeBindings, setHandler, signalOf, waitUntil };
+return {
+  ExecutionContext, addEventListener, afterWrites, disconnect, dispatch, exposeBindings, gate, setHandler, signalOf,
+  waitUntil, worker,
+};

@@ -8,14 +8,14 @@ use std::{
 };
 
 use qd_worker_model::{HandlerError, LogKind, LogLevel};
-use rquickjs::{Ctx, Error, Function, Persistent, Value, qjs};
+use rquickjs::{Ctx, Error, Function, Object, Persistent, Value, qjs};
 
 use super::{
     console,
     extension::describe,
-    inbox::{Inbox, Job},
+    inbox::{Inbox, Job, Phase},
     limits,
-    scope::{self, STATE, Scope, Trigger},
+    scope::{self, FIRST_OBJECT, STATE, Scope, Trigger},
 };
 
 /// The time after a response for which `waitUntil` may continue.
@@ -23,6 +23,8 @@ const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after which a batch of requests ends, so that its responses are sent and timers run.
 const BATCH_TIME: Duration = Duration::from_micros(500);
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a retired Worker keeps its Durable Objects for the requests in flight.
+const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_IN_FLIGHT: usize = 10_000;
 const NO_RESPONSE: &str = "the Worker will never generate a response: it waits for a promise that cannot settle";
 
@@ -118,7 +120,9 @@ pub(super) fn clear() {
         while let Some(&id) = state.scopes.keys().next() {
             state.remove_scope(id);
         }
-        state.current = 0;
+        state.ready.clear();
+        state.urgent.clear();
+        (state.current, state.turn_end) = (0, None);
     });
     scope::flush();
 }
@@ -131,21 +135,31 @@ pub(super) struct EventLoop<'js> {
     pub(super) dispatch: Function<'js>,
     /// `disconnect(id)` aborts its signal.
     pub(super) disconnect: Function<'js>,
+    /// The exports of `objects.js`, if the Worker has Durable Objects.
+    pub(super) objects: Option<Object<'js>>,
 }
 
-impl EventLoop<'_> {
+/// The phase that the Durable Objects have reached.
+struct ObjectPhase {
+    phase: Phase,
+    retirement: Option<Instant>,
+}
+
+impl<'js> EventLoop<'js> {
     /// Runs until the handler is dropped and all work is done, or until a limit is exceeded.
     pub(super) fn run(&self) -> Outcome {
         let waker = self.inbox.waker(0);
+        let mut objects = ObjectPhase {
+            phase: Phase::Loaded,
+            retirement: None,
+        };
         loop {
             for id in self.inbox.take_woken() {
-                self.poll(id)?;
+                self.run_operation(id)?;
             }
             let now = Instant::now();
             while let Some((_, id)) = STATE.with_borrow(|state| state.timers.first().copied().filter(|t| t.0 <= now)) {
-                if let Some(timer) = STATE.with_borrow_mut(|state| state.remove_operation(id)) {
-                    self.turn(timer.owner, || timer.callback.restore(&self.ctx)?.call(()))?;
-                }
+                self.run_operation(id)?;
             }
             while let Some(job) = self.inbox.pop() {
                 self.start(job)?;
@@ -153,13 +167,26 @@ impl EventLoop<'_> {
                     break;
                 }
             }
+            let tasks_start = Instant::now();
+            while let Some(id) = STATE.with_borrow_mut(|state| state.ready.pop_front()) {
+                self.run_operation(id)?;
+                if tasks_start.elapsed() > BATCH_TIME {
+                    break;
+                }
+            }
             self.check_clients(&waker)?;
             let expiry = STATE.with_borrow_mut(|state| sweep(state, now));
             scope::flush();
-            let (timer, is_idle) =
-                STATE.with_borrow(|state| (state.timers.first().map(|t| t.0), state.scopes.is_empty()));
+            self.follow_phase(&mut objects, now)?;
+            let (timer, is_idle) = STATE.with_borrow(|state| {
+                let timer = state.timers.first().map(|t| t.0);
+                (state.ready.front().map(|_| now).or(timer), state.scopes.is_empty())
+            });
             if !self.inbox.wait(
-                [timer, expiry, console::flush(now)].into_iter().flatten().min(),
+                [timer, expiry, objects.retirement, console::flush(now)]
+                    .into_iter()
+                    .flatten()
+                    .min(),
                 is_idle,
             ) {
                 return Ok(());
@@ -167,22 +194,89 @@ impl EventLoop<'_> {
         }
     }
 
-    /// Calls JavaScript and runs the resulting jobs on behalf of a request.
+    /// Activates or retires the Durable Objects when the host asks for it.
+    fn follow_phase(&self, objects: &mut ObjectPhase, now: Instant) -> Outcome {
+        let Some(exports) = &self.objects else { return Ok(()) };
+        let phase = self.inbox.phase();
+        if phase == objects.phase {
+            return Ok(());
+        } else if phase == Phase::Retired {
+            let is_busy = STATE.with_borrow(|state| state.scopes.values().any(|scope| scope.reply.is_some()));
+            if (is_busy || self.inbox.has_jobs()) && now < *objects.retirement.get_or_insert(now + RETIREMENT_TIMEOUT) {
+                return Ok(());
+            }
+        }
+        (objects.phase, objects.retirement) = (phase, None);
+        let name = if phase == Phase::Retired { "retire" } else { "activate" };
+        self.turn(0, || exports.get::<_, Function<'js>>(name)?.call(()))
+    }
+
+    /// Runs an operation that is due, unless an input gate holds it back.
+    fn run_operation(&self, id: u64) -> Outcome {
+        let is_future = STATE.with_borrow_mut(|state| {
+            let is_future = matches!(state.operations.get(&id)?.trigger, Trigger::Future(..));
+            (!state.hold(id)).then_some(is_future)
+        });
+        match is_future {
+            Some(true) => self.poll(id),
+            Some(false) => match STATE.with_borrow_mut(|state| state.remove_operation(id)) {
+                Some(task) => self.turn(task.owner, || task.callback.restore(&self.ctx)?.call(())),
+                None => Ok(()),
+            },
+            None => Ok(()),
+        }
+    }
+
+    /// Runs a turn, and then starts the critical sections that it has queued. They continue its CPU time, so that an
+    /// endless chain of them is stopped.
     fn turn(&self, id: u64, call: impl FnOnce() -> rquickjs::Result<()>) -> Outcome {
+        let mut used = self.single_turn(id, Duration::ZERO, call)?;
+        while let Some(id) = STATE.with_borrow_mut(|state| state.urgent.pop_front()) {
+            let task = STATE.with_borrow_mut(|state| {
+                if state.hold(id) {
+                    None
+                } else {
+                    state.remove_operation(id)
+                }
+            });
+            if let Some(task) = task {
+                used += self.single_turn(task.owner, used, || task.callback.restore(&self.ctx)?.call(()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls JavaScript and runs the resulting jobs on behalf of a scope. Returns the CPU time that this took.
+    fn single_turn(
+        &self,
+        id: u64,
+        spent: Duration,
+        call: impl FnOnce() -> rquickjs::Result<()>,
+    ) -> Result<Duration, HandlerError> {
         let used = STATE.with_borrow_mut(|state| {
             state.current = id;
             state.scopes.get(&id).map_or(Duration::ZERO, Scope::charged_cpu)
         });
         limits::schedule_collection(&self.ctx);
-        limits::start_turn(self.cpu_limit.saturating_sub(used));
+        limits::start_turn(self.cpu_limit.saturating_sub(used + spent));
         if let Err(error) = call() {
             report(&self.ctx, "Uncaught", thrown(&self.ctx, error));
         }
         run_jobs(&self.ctx);
+        while let Some(commit) = STATE.with_borrow_mut(|state| state.turn_end.take())
+            && !limits::is_over_limit()
+        {
+            if let Err(error) = commit.restore(&self.ctx).and_then(|commit| commit.call::<_, ()>(())) {
+                report(&self.ctx, "Uncaught", thrown(&self.ctx, error));
+            }
+            run_jobs(&self.ctx);
+        }
         report_rejections(&self.ctx);
-        let used = used + limits::measure_turn();
-        STATE.with_borrow_mut(|state| state.scopes.get_mut(&id).map(|scope| scope.cpu = used));
-        limits::overrun().map_or(Ok(()), Err)
+        let taken = limits::measure_turn();
+        if id < FIRST_OBJECT {
+            STATE.with_borrow_mut(|state| state.scopes.get_mut(&id).map(|scope| scope.cpu = used + taken));
+        }
+        limits::overrun().map_or(Ok(taken), Err)
     }
 
     fn start(
@@ -194,11 +288,11 @@ impl EventLoop<'_> {
         }: Job,
     ) -> Outcome {
         let id = STATE.with_borrow_mut(|state| {
-            if reply.is_canceled() || state.scopes.len() >= MAX_IN_FLIGHT {
+            if reply.is_canceled() || state.scopes.len() - state.object_count >= MAX_IN_FLIGHT {
                 return None;
             }
             state.last_id += 1;
-            let mut scope = Scope::new(reply, outbound);
+            let mut scope = Scope::new(Some(reply), outbound);
             scope.label = super::overrun::label(&request);
             state.scopes.insert(state.last_id, scope);
             Some(state.last_id)
@@ -237,7 +331,7 @@ impl EventLoop<'_> {
         let gone: Vec<u64> = STATE.with_borrow_mut(|state| {
             state
                 .scopes
-                .iter_mut()
+                .range_mut(..FIRST_OBJECT)
                 .filter_map(|(&id, scope)| is_gone(scope).map(|_| id))
                 .collect()
         });
@@ -246,9 +340,9 @@ impl EventLoop<'_> {
     }
 }
 
-/// Removes the scopes that have finished, expired or can never continue. Returns the next expiry.
+/// Removes the requests that have finished, expired or can never continue. Returns the next expiry.
 fn sweep(state: &mut scope::State, now: Instant) -> Option<Instant> {
-    for scope in state.scopes.values_mut() {
+    for (_, scope) in state.scopes.range_mut(..FIRST_OBJECT) {
         if let Some(reply) = scope
             .reply
             .take_if(|_| scope.watch.as_ref().is_some_and(|w| w.strong_count() == 0))
@@ -258,18 +352,16 @@ fn sweep(state: &mut scope::State, now: Instant) -> Option<Instant> {
         }
     }
     // A request without operations may wait for a promise that another one settles, even a finished one.
-    let is_shared = state
-        .scopes
-        .values()
-        .any(|scope| scope.has_client() && scope.operations.is_empty());
+    let requests = || state.scopes.range(..FIRST_OBJECT).map(|(_, scope)| scope);
+    let is_shared = requests().any(|scope| scope.has_client() && scope.operations.is_empty());
     let is_wanted = |scope: &Scope| scope.has_client() || scope.background > 0 || is_shared;
     let is_expired = |scope: &Scope| !scope.has_client() && scope.expires.is_some_and(|expiry| expiry <= now);
     let is_running = |scope: &Scope| !scope.operations.is_empty() && is_wanted(scope) && !is_expired(scope);
-    let can_progress = state.scopes.values().any(is_running);
+    let can_progress = requests().any(is_running);
 
     let mut ended = Vec::new();
     let mut next_expiry: Option<Instant> = None;
-    for (&id, scope) in &mut state.scopes {
+    for (&id, scope) in state.scopes.range_mut(..FIRST_OBJECT) {
         let is_needed = scope.has_client() || scope.background > 0;
         let can_wait = is_needed && can_progress && !is_expired(scope);
         if !is_running(scope) && !can_wait {

@@ -75,6 +75,7 @@ fn all() -> impl Iterator<Item = &'static Extension> {
     [
         EXTENSIONS,
         crate::cache::EXTENSIONS,
+        crate::durable::EXTENSIONS,
         crate::fetch::EXTENSIONS,
         crate::socket::EXTENSIONS,
         crate::web::EXTENSIONS,
@@ -103,7 +104,10 @@ pub(crate) fn require<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Object<'js>> {
     };
     let mut options = EvalOptions::default();
     options.filename = Some(format!("qd:{name}"));
-    let source = format!("(function (native, require) {{{}\n}})", override_source(name).as_deref().unwrap_or(extension.source));
+    let source = format!(
+        "(function (native, require) {{{}\n}})",
+        override_source(name).as_deref().unwrap_or(extension.source)
+    );
     let body: Function<'js> = ctx.eval_with_options(source, options)?;
     let native = Object::new(ctx.clone())?;
     (extension.natives)(&native)?;
@@ -141,7 +145,12 @@ pub(super) fn describe<'js>(ctx: &Ctx<'js>, thrown: Value<'js>) -> String {
 /// TEMPORARY: returns the file below `QD_JS_DIR` whose path ends with `/NAME.js` or `NAME.js` with `/` for `:`.
 fn override_source(name: &str) -> Option<String> {
     fn find(dir: &std::path::Path, end: &str, found: &mut Vec<std::path::PathBuf>) {
-        for path in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        for path in std::fs::read_dir(dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+        {
             find(&path, end, found);
             if path.ends_with(end) {
                 found.push(path);
@@ -149,6 +158,10 @@ fn override_source(name: &str) -> Option<String> {
         }
     }
     let mut found = Vec::new();
-    find(std::env::var_os("QD_JS_DIR")?.as_ref(), &format!("{}.js", name.replace(':', "/")), &mut found);
+    find(
+        std::env::var_os("QD_JS_DIR")?.as_ref(),
+        &format!("{}.js", name.replace(':', "/")),
+        &mut found,
+    );
     std::fs::read_to_string(found.iter().min_by_key(|path| path.components().count())?).ok()
 }

@@ -30,6 +30,17 @@ struct Queues {
     /// The IDs of operations whose futures can make progress.
     woken: Vec<u64>,
     is_closed: bool,
+    /// The network of Durable Objects, once the host has activated the Worker.
+    outbound: Option<Arc<dyn Outbound>>,
+    is_retired: bool,
+}
+
+/// The stage of a Worker's Durable Objects that its host wants.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Loaded,
+    Active,
+    Retired,
 }
 
 #[derive(Default)]
@@ -45,8 +56,32 @@ impl Inbox {
         self.queues.lock().jobs.pop_front()
     }
 
+    pub(super) fn has_jobs(&self) -> bool {
+        !self.queues.lock().jobs.is_empty()
+    }
+
     pub(super) fn take_woken(&self) -> Vec<u64> {
         mem::take(&mut self.queues.lock().woken)
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        match &*self.queues.lock() {
+            queues if queues.is_retired => Phase::Retired,
+            queues if queues.outbound.is_some() => Phase::Active,
+            _ => Phase::Loaded,
+        }
+    }
+
+    pub(super) fn outbound(&self) -> Option<Arc<dyn Outbound>> {
+        self.queues.lock().outbound.clone()
+    }
+
+    /// Changes the phase, and wakes the event loop to notice it.
+    fn change_phase(&self, change: impl FnOnce(&mut Queues)) {
+        let mut queues = self.queues.lock();
+        change(&mut queues);
+        queues.woken.push(0);
+        self.changed.notify_one();
     }
 
     /// Waits for work or the deadline. Returns false instead if the Worker is idle and no request can arrive.
@@ -132,10 +167,19 @@ impl Handler for JsHandler {
         })
         .boxed()
     }
+
+    fn activate(&self, outbound: Arc<dyn Outbound>) {
+        self.0.change_phase(|queues| queues.outbound = Some(outbound));
+    }
+
+    fn retire(&self) {
+        self.0.change_phase(|queues| queues.is_retired = true);
+    }
 }
 
 impl Drop for JsHandler {
     fn drop(&mut self) {
+        self.retire();
         self.0.close();
     }
 }

@@ -11,19 +11,19 @@ use std::{
 };
 
 use qd_worker_model::{HandlerError, Limits, LogKind, LogLevel};
-use rquickjs::{Context, Ctx, Exception, Function, Runtime};
+use rquickjs::{Context, Ctx, Exception, Function, Object, Runtime};
 
 use super::{
     console,
     event_loop::{self, EventLoop},
     extension::{self, describe, require},
-    inbox::{Inbox, JsHandler},
+    inbox::{Inbox, JsHandler, Phase},
     limits::{self, Heap},
     modules::{ModuleLoader, Sources},
     scope::{self, STATE},
     watchdog::Watchdog,
 };
-use crate::{LoadError, LoadedWorker, WorkerConfig};
+use crate::{LoadError, LoadedWorker, WorkerConfig, durable};
 
 /// The stack that JavaScript may use before it gets a `RangeError`.
 const JS_STACK_BYTES: usize = 4 << 20;
@@ -70,6 +70,12 @@ fn serve(mut config: WorkerConfig, inbox: &Arc<Inbox>, loaded: mpsc::Sender<Resu
             }
             Ok(())
         });
+        durable::roll_back();
+        // Alarms cannot wait for the next request.
+        if result.is_ok() && inbox.phase() == Phase::Active && !config.durable.classes.is_empty() {
+            continue;
+        }
+        durable::unlock();
         if let Err(text) = result {
             let error = sources.borrow_mut().error(&text);
             if let Some(loaded) = loaded.take() {
@@ -160,8 +166,10 @@ fn evaluate<'js>(
         extension::install(&ctx)?;
         crate::node::install(&ctx, config)?;
         let server = require(&ctx, "server")?;
+        let objects = durable::configure(&ctx, &config.durable)?;
         let env = crate::bindings::create_env(&ctx, config)?;
         limits::start_turn(config.limits.cpu);
+        server.get::<_, Object<'js>>("worker")?.set("env", env.clone())?;
         let main = Sources::declare_main(sources, &ctx)?;
         if sources.borrow().is_service_worker() {
             server
@@ -175,6 +183,9 @@ fn evaluate<'js>(
         server
             .get::<_, Function<'js>>("setHandler")?
             .call::<_, ()>((module.namespace()?, env))?;
+        if let Some(objects) = &objects {
+            objects.get::<_, Function<'js>>("checkExports")?.call::<_, ()>(())?;
+        }
         event_loop::report_rejections(&ctx);
         let (dispatch, disconnect) = (server.get("dispatch")?, server.get("disconnect")?);
         Ok(EventLoop {
@@ -183,6 +194,7 @@ fn evaluate<'js>(
             cpu_limit: config.limits.cpu,
             dispatch,
             disconnect,
+            objects,
         })
     };
     let result = run().map_err(|error| event_loop::thrown(&ctx, error));

@@ -46,6 +46,7 @@ mod limits;
 mod modules;
 mod overrun;
 pub(crate) mod scope;
+pub(crate) mod tasks;
 mod watchdog;
 
 pub(crate) use convert::{Binary, Text};

@@ -6,7 +6,7 @@
 use std::{
     any::Any,
     cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     rc::{Rc, Weak},
     sync::Arc,
     task::Waker,
@@ -29,6 +29,8 @@ use super::{
 
 /// The approximate native size of an operation or a resource.
 const OVERHEAD_BYTES: usize = 512;
+/// The scopes of Durable Objects have IDs from here, and those of requests below.
+pub(super) const FIRST_OBJECT: u64 = 1 << 52;
 
 pub(super) type Callback = Persistent<Function<'static>>;
 pub(super) type Completion = Box<dyn for<'js> FnOnce(&Ctx<'js>) -> Result<Value<'js>>>;
@@ -54,12 +56,16 @@ pub(super) struct Scope {
     /// A resource that only the reactions of the handler's promise refer to. Without them it can never settle.
     pub(super) watch: Option<Weak<Slot>>,
     pub(super) resources: Vec<Weak<Slot>>,
+    /// For each open critical section of an object, the last ID before it.
+    pub(super) barriers: Vec<u64>,
+    /// The operations that wait for a critical section to end.
+    pub(super) held: Vec<u64>,
 }
 
 impl Scope {
-    pub(super) fn new(reply: Reply, outbound: Arc<dyn Outbound>) -> Self {
+    pub(super) fn new(reply: Option<Reply>, outbound: Arc<dyn Outbound>) -> Self {
         Scope {
-            reply: Some(reply),
+            reply,
             outbound,
             cpu: Duration::ZERO,
             connections: Rc::default(),
@@ -70,6 +76,8 @@ impl Scope {
             expires: None,
             watch: None,
             resources: Vec::new(),
+            barriers: Vec::new(),
+            held: Vec::new(),
         }
     }
 
@@ -82,6 +90,12 @@ impl Scope {
 pub(super) enum Trigger {
     Timer(Instant),
     Future(LocalBoxFuture<'static, Completion>, Waker),
+    /// A call from another scope.
+    Event,
+    /// The result of a call to another scope.
+    Task,
+    /// The start of a critical section.
+    Section,
 }
 
 pub(super) struct Operation {
@@ -97,6 +111,14 @@ pub(super) struct State {
     pub(super) scopes: BTreeMap<u64, Scope>,
     pub(super) operations: BTreeMap<u64, Operation>,
     pub(super) timers: BTreeSet<(Instant, u64)>,
+    /// The operations that can run now.
+    pub(super) ready: VecDeque<u64>,
+    /// The starts of critical sections, which run before anything else.
+    pub(super) urgent: VecDeque<u64>,
+    /// The function that commits the writes of the running turn.
+    pub(super) turn_end: Option<Callback>,
+    /// The number of `scopes` that belong to Durable Objects.
+    pub(super) object_count: usize,
     /// Results that wait for the end of the batch, so that the callers' thread is woken once.
     pub(super) outbox: Vec<(Reply, std::result::Result<Response, HandlerError>)>,
     /// The scope of the running turn; 0 while the script loads.
@@ -125,6 +147,7 @@ impl State {
     /// Cancels a scope's operations and closes its resources.
     pub(super) fn remove_scope(&mut self, id: u64) {
         let Some(scope) = self.scopes.remove(&id) else { return };
+        self.object_count -= usize::from(id >= FIRST_OBJECT);
         for &operation in scope.operations.iter().chain(&scope.streams) {
             self.remove_operation(operation);
         }
@@ -190,7 +213,18 @@ pub(crate) fn outbound(ctx: &Ctx<'_>) -> Result<Arc<dyn Outbound>> {
     outbound.ok_or_else(|| outside_request(ctx))
 }
 
-fn add_operation(
+pub(super) fn add_operation(
+    callback: Function<'_>,
+    id: Option<u64>,
+    is_stream: bool,
+    trigger: impl FnOnce(&mut State, u64) -> Trigger,
+) -> Result<u64> {
+    let owner = STATE.with_borrow(|state| state.current);
+    add_operation_to(owner, callback, id, is_stream, trigger)
+}
+
+pub(super) fn add_operation_to(
+    owner: u64,
     callback: Function<'_>,
     id: Option<u64>,
     is_stream: bool,
@@ -200,7 +234,7 @@ fn add_operation(
     let callback = Persistent::save(&ctx, callback);
     let id = STATE.with_borrow_mut(|state| {
         state.last_id += 1;
-        let (id, owner) = (id.unwrap_or(state.last_id), state.current);
+        let id = id.unwrap_or(state.last_id);
         let scope = state.scopes.get_mut(&owner)?;
         if is_stream {
             &mut scope.streams

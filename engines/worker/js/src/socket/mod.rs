@@ -73,7 +73,7 @@ pub(crate) fn configure(config: &WorkerConfig) {
 }
 
 /// Returns whether a feature is on, by one of its two flags or else by the date from which it is the default.
-fn is_enabled(on: String, off: String, since: String) -> bool {
+pub(crate) fn is_enabled(on: String, off: String, since: String) -> bool {
     COMPATIBILITY.with_borrow(|(flags, date)| {
         flags.contains(&on) || !flags.contains(&off) && date.as_ref().is_some_and(|date| *date >= since)
     })

@@ -1,0 +1,42 @@
+//! The outbound requests of Durable Objects, which belong to no client's request.
+
+use std::sync::{Arc, Weak};
+
+use futures::future::BoxFuture;
+use qd_worker_model::{NetworkError, Outbound, Request, Response};
+
+use super::{Backend, fetch::Fetcher};
+
+/// The network of a Worker's objects. It does not keep the Worker alive.
+#[derive(Clone)]
+pub(super) struct BackgroundFetcher(pub(super) Weak<Backend>);
+
+impl BackgroundFetcher {
+    async fn fetcher(self) -> Result<Fetcher, NetworkError> {
+        let stopped = || NetworkError("cannot fetch: the Worker has stopped".to_owned());
+        let backend = self.0.upgrade().ok_or_else(stopped)?;
+        let shared = backend.shared.upgrade().ok_or_else(stopped)?;
+        let runtime = shared.first_runtime.wait().await.clone();
+        Ok(Fetcher {
+            backend,
+            origin: String::new(),
+            thread: 0,
+            runtime,
+            caller: None,
+            subrequests: Arc::default(),
+            upgrade: None,
+        })
+    }
+}
+
+impl Outbound for BackgroundFetcher {
+    fn fetch(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
+        let this = self.clone();
+        Box::pin(async move { this.fetcher().await?.fetch(request).await })
+    }
+
+    fn open_websocket(&self, request: Request) -> BoxFuture<'static, Result<Response, NetworkError>> {
+        let this = self.clone();
+        Box::pin(async move { this.fetcher().await?.open_websocket(request).await })
+    }
+}

@@ -1,0 +1,33 @@
+// `ctx.exports`: stubs for the Worker's own exports. An entrypoint runs as part of the request that calls it.
+const { ExecutionContext, worker } = require("server");
+const { WorkerEntrypoint } = require("cloudflare:workers");
+const rpc = require("rpc");
+let stubs;
+
+function serviceStub(exported, props, base) {
+  const isClass = typeof exported === "function";
+  const context = () => new ExecutionContext({ id: rpc.currentScope(), props: structuredClone(props) });
+  // The functions of a plain object take one argument, followed by `env` and `ctx`.
+  const wrap = ([name, value]) => [name, (argument) => value.call(exported, argument, worker.env, context())];
+  const create = () => (isClass
+    ? new exported(context(), worker.env)
+    : Object.fromEntries(Object.entries(exported).filter(([, value]) => typeof value === "function").map(wrap)));
+  const send = async (work) => work(create());
+  base.fetch = (input, init) => rpc.fetch(send, input, init);
+  return rpc.createStub(base, rpc.invoker(send, true));
+}
+
+function loopback() {
+  if (stubs || !worker.module) return stubs ?? {};
+  stubs = {};
+  for (const [name, exported] of Object.entries(worker.module)) {
+    if (worker.classes?.has(name)) {
+      stubs[name] = require("namespaces").create(name);
+    } else if (exported?.prototype instanceof WorkerEntrypoint || (typeof exported === "object" && exported)) {
+      stubs[name] = serviceStub(exported, {}, ({ props = {} } = {}) => serviceStub(exported, props, {}));
+    }
+  }
+  return stubs;
+}
+
+return { loopback };
