@@ -25,6 +25,11 @@ socket.on("close", (code) => console.log(JSON.stringify([received, code])));
 """
 
 
+def start(project: Path, *flags: str) -> Server:
+    """Starts qd with a CPU limit that an unoptimised build cannot reach."""
+    return workerlib.qd(project, "--cpu-limit", "60s", *flags)
+
+
 def workerd(project: Path) -> Server:
     """Starts workerd with the keys that wrangler derives, on which the IDs depend."""
     port, config = workerlib.free_port(), json.loads((project / "wrangler.json").read_text())
@@ -49,7 +54,7 @@ def workerd(project: Path) -> Server:
 
 
 def compare(checks: Checks, project: Path) -> None:
-    with workerlib.qd(project) as ours, workerd(project) as peer, ThreadPoolExecutor(2) as pool:
+    with start(project) as ours, workerd(project) as peer, ThreadPoolExecutor(2) as pool:
         for name in peer.send(Request("/cases")).json():
             mine, theirs = pool.map(Server.send, (ours, peer), [Request(f"/case/{name}")] * 2)
             if (mine.status, theirs.status) != (200, 200):
@@ -57,6 +62,7 @@ def compare(checks: Checks, project: Path) -> None:
                 continue
             found = "".join(f"\n    ours: {a}\n    peer: {b}" for a, b in zip(mine.json(), theirs.json(), strict=False) if a != b)
             checks.check(name, mine.json() == theirs.json(), found)
+        checks.check("an oversized value is refused", "SQLITE_TOOBIG" in str(bank(ours, "oversized")), ours.output())
         replies = [run("node", "-e", CLIENT, workerlib.NODE_MODULES / "ws", f"ws://127.0.0.1:{server.port}/socket").stdout
                    for server in (ours, peer)]
         checks.check("a client's WebSocket", replies[0] == replies[1] and "pong" in replies[0], str(replies))
@@ -79,7 +85,7 @@ def kills(checks: Checks, project: Path) -> None:
             pass
 
     for number in range(3):
-        with workerlib.qd(project, "--persist-to", "killed") as server, ThreadPoolExecutor(4) as pool:
+        with start(project, "--persist-to", "killed") as server, ThreadPoolExecutor(4) as pool:
             if number > 0:
                 credit, debit = bank(server, "balance")
                 checks.check(f"acknowledged writes survive kill {number}", credit == debit >= max(acknowledged),
@@ -98,7 +104,7 @@ def kills(checks: Checks, project: Path) -> None:
 def full_disk(checks: Checks, project: Path) -> None:
     Path("small").mkdir()
     run("mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", "small")
-    with workerlib.qd(project, "--persist-to", "small") as server:
+    with start(project, "--persist-to", "small") as server:
         counts = [bank(server, "deposit/200000") for _ in range(8)]
         checks.check("a full disk fails the request", counts[0] == 1 and None in counts, str(counts))
         checks.check("a full disk is logged", "could not be stored" in server.output(), server.output())
@@ -127,9 +133,9 @@ def alarms_and_second_process(checks: Checks, project: Path) -> None:
     threading.Thread(target=receiver.serve_forever, daemon=True).start()
     address = f"127.0.0.1:{receiver.server_port}"
     flags = ("--persist-to", "shared", "--allow-fetch", address)
-    with workerlib.qd(project, *flags) as first:
+    with start(project, *flags) as first:
         bank(first, "deposit/1")
-        with workerlib.qd(project, *flags) as second:
+        with start(project, *flags) as second:
             bank(first, f"remind/{urllib.parse.quote(f'http://{address}/', safe='')}")
             wait_for("the alarm's request", called.is_set)
             checks.check("the first process keeps its objects", bank(first, "deposit/1") == 2)

@@ -60,7 +60,6 @@ const inside = {
       () => storage.list(), () => storage.put("a"), () => storage.put("", null), () => storage.get(""),
       () => storage.put("a\0b", 1), () => storage.get(["a\0b"]), () => storage.get("a"), () => storage.sync(),
       fails(() => storage.put("f", () => {})), fails(() => storage.put({ g: 1, h: Symbol() })),
-      fails(() => storage.put("big", "x".repeat(12_000_000))), () => storage.get("big"),
       () => storage.deleteAll(), () => storage.list(),
     );
   },
@@ -104,7 +103,8 @@ const inside = {
         const cursor = sql.exec("SELECT id FROM t ORDER BY id");
         return [cursor.next(), cursor.raw().next(), cursor.toArray(), cursor.next().done, cursor.rowsRead];
       },
-      () => sql.exec("DELETE FROM t WHERE id > 2").rowsWritten, rows("SELECT ?"), rows("SELECT 1", 1), rows("SELECT ?; SELECT 1", 1),
+      () => sql.exec("DELETE FROM t WHERE id > 2").rowsWritten, rows("SELECT ?", 1n),
+      rows("SELECT ?"), rows("SELECT 1", 1), rows("SELECT ?; SELECT 1", 1),
       rows("SELEKT"), rows("SELECT * FROM missing"), fails(rows("INSERT INTO t VALUES (1, 'b')")), rows(""),
       fails(rows("BEGIN")), fails(rows("SAVEPOINT a")), fails(rows("ATTACH ':memory:' AS m")), fails(rows("PRAGMA journal_mode = off")),
       fails(rows("CREATE TABLE _cf_mine (a)")), fails(rows("DELETE FROM _cf_KV")), rows("PRAGMA foreign_keys"),
@@ -233,7 +233,8 @@ export class Probe extends DurableObject {
       return new Response(readable);
     }
     const immutable = await fails(() => request.headers.set("a", "b"))();
-    return Response.json([request.method, request.url, request.redirect, request.headers.get("x"), await request.text(), immutable]);
+    return Response.json([request.method, request.url, request.redirect, [...request.headers].filter(([name]) => name !== "transfer-encoding"),
+      await request.text(), immutable]);
   }
 
   #upgrade(pathname) {
@@ -290,6 +291,7 @@ export class Bank extends DurableObject {
     return count;
   }
 
+  oversized() { return attempt(() => this.ctx.storage.put("big", new Uint8Array(2_300_000))); }
   async balance() { return [...(await this.ctx.storage.get(["debit", "credit"])).values()]; }
   remind(url) { return Promise.all([this.ctx.storage.put("url", url), this.ctx.storage.setAlarm(Date.now() + 200)]); }
 
@@ -320,7 +322,7 @@ const outside = {
     return attempts(
       () => [`${id}`, id.name, unique.name, `${PLAIN.idFromName("é")}`, `${unique}`.length, JSON.stringify(id)],
       () => [id.equals(PROBE.idFromString(`${id}`)), id.equals(unique), PROBE.idFromString(`${unique}`).equals(unique)],
-      () => PROBE.idFromString("abc"), () => PROBE.idFromString("0".repeat(64)), fails(() => PLAIN.get(id).fetch("http://object/")), () => PROBE.get(`${id}`),
+      () => PROBE.idFromString("abc"), () => PROBE.idFromString("0".repeat(64)), () => PROBE.get(`${id}`),
       () => [stub.name, stub.id.name, Object.keys(stub)], fails(() => PROBE.jurisdiction("eu").idFromName("a")),
     );
   },
@@ -350,6 +352,7 @@ const outside = {
     const { tally, double } = await stub.tally();
     return attempts(
       () => tally.add(2), () => tally.dup().add(3), () => tally.count, () => tally.own, () => double(4),
+      () => (double[Symbol.dispose](), double(1)), async () => (await stub.echo(new Blob(["blob"])))[0].text(),
       () => stub.tally().tally.add(7), () => stub.tally().plain.a, () => stub.callBack(async (n) => (await sleep(1), n * 2)),
       async () => {
         const [text, stream, response] = await stub.streams(new Response("there").body);

@@ -3,7 +3,7 @@
 // An owner is `{ scope, calls, error }`: a Durable Object, or a request that has passed a callback. Each side of a call
 // runs in its own turns, so it keeps its own timers and CPU time. `send(work)` runs `work(target)` on the far side.
 const { RpcStub, RpcTarget } = require("cloudflare:workers");
-const { report } = require("core");
+const { encode, report } = require("core");
 const { find, remove, toList } = require("headers");
 const messages = require("messages");
 const { ERRORS, HAS_FULL_ERRORS, pack, unpack } = require("serialize");
@@ -18,6 +18,7 @@ const owners = new Map();
 // A stub works in any scope, so it is passed as it is.
 const stubs = new WeakSet();
 const ignore = () => {};
+const disposeAll = (list) => list.forEach((stub) => stub[Symbol.dispose]());
 
 // Returns the error that the caller sees. Before enhanced error serialization, only its type and message cross.
 function remoteError(error) {
@@ -81,11 +82,14 @@ function passWritable(stream) {
   return () => new WritableStream({ write: (chunk) => write(chunk), close: () => close(), abort: (why) => abort(why) });
 }
 
-// Returns a function that recreates an object that is not plain data.
-function external(value) {
+// Returns a function that recreates an object that is not plain data. New stubs are added to `created`.
+function external(value, created) {
   const constant = (result) => () => result;
   if (stubs.has(value)) return constant(value);
-  if (typeof value === "function" || value instanceof RpcTarget) return constant(stubFor(value));
+  if (typeof value === "function" || value instanceof RpcTarget) {
+    created.push(stubFor(value));
+    return constant(created.at(-1));
+  }
   if (value instanceof Request) return constant(new Request(INTERNAL, passRequest(stateOf(value))));
   if (value instanceof Response) return constant(new Response(INTERNAL, passMessage(stateOf(value))));
   if (value[Symbol.toStringTag] === "WritableStream") return passWritable(value);
@@ -117,15 +121,22 @@ function lookUp(target, path, isEntrypoint) {
 // Returns `invoke(path, args)`, which calls a remote method, or reads a property if there are no arguments.
 function invoker(send, isEntrypoint) {
   return async (path, args) => {
-    const packed = args && pack(args, external);
+    // The stubs in the arguments end with the call, and those in the result when that is disposed of.
+    const lent = [], returned = [], packed = args && pack(args, (value) => external(value, lent));
     const result = await send(async (target) => {
       const [parent, value] = lookUp(target, path, isEntrypoint);
       if (args && typeof value !== "function") throw new TypeError(`"${path.join(".")}" is not a function.`);
-      return pack(await (args ? Reflect.apply(value, parent, unpack(packed)) : value), external);
-    });
+      const outcome = await (args ? Reflect.apply(value, parent, unpack(packed)) : value);
+      // A stub that is returned must outlive the arguments.
+      return pack(outcome, (item) => {
+        if (lent.includes(item)) returned.push(...lent.splice(lent.indexOf(item), 1));
+        return external(item, returned);
+      });
+    }).finally(() => disposeAll(lent));
     const value = unpack(result);
     if (typeof value === "object" && value !== null && !stubs.has(value)) {
-      Object.defineProperty(value, Symbol.dispose, { value: ignore, writable: true, configurable: true });
+      const dispose = () => disposeAll(returned);
+      Object.defineProperty(value, Symbol.dispose, { value: dispose, writable: true, configurable: true });
     }
     return value;
   };
@@ -168,8 +179,10 @@ function stubFor(target) {
   // The target is disposed of with the last of its duplicates.
   let count = 0;
   const duplicate = () => {
-    const base = Object.setPrototypeOf((...args) => member(invoke, [])(...args), RpcStub.prototype);
     let isDisposed = false;
+    const use = (path, args) =>
+      (isDisposed ? Promise.reject(new Error("RPC stub used after being disposed.")) : invoke(path, args));
+    const base = Object.setPrototypeOf((...args) => member(use, [])(...args), RpcStub.prototype);
     delete base.name;
     delete base.length;
     count++;
@@ -179,7 +192,7 @@ function stubFor(target) {
       isDisposed = true;
       if (--count === 0 && target[Symbol.dispose]) send(() => target[Symbol.dispose]()).catch(report);
     };
-    return createStub(base, invoke);
+    return createStub(base, use);
   };
   return duplicate();
 }
@@ -212,7 +225,10 @@ async function fetch(send, input, init) {
   const request = Object.assign(passRequest(state), { redirect: "manual", isImmutable: true });
   if (request.method !== "GET" && request.method !== "HEAD") request.source ??= "";
   for (let redirects = 0; ; redirects++) {
-    const copy = { ...request, fields: request.fields.slice() };
+    const copy = { ...request, fields: request.fields.slice() }, { source } = copy;
+    const length = (typeof source === "string" ? encode(source) : source)?.length;
+    remove(copy.fields, "content-length", 0);
+    if (typeof length === "number") copy.fields.push("content-length", `${length}`);
     const response = await untilAborted(send((target) => respond(target, copy)), signal), { status, fields } = response;
     const isRedirect = redirect === "follow" && messages.REDIRECT_STATUSES.includes(status);
     const index = isRedirect ? find(fields, "location", 0) : -1;
@@ -224,7 +240,6 @@ async function fetch(send, input, init) {
       throw new TypeError(`Invalid Location header; unable to follow redirect: ${fields[index + 1]}`);
     } else if (status === 303 ? request.method !== "HEAD" : status < 303 && request.method === "POST") {
       [request.method, request.source] = ["GET", null];
-      remove(request.fields, "content-type", 0);
     } else if (!isInMemory(request.source)) {
       throw new TypeError("Cannot follow a redirect that needs the request body again, because it was a stream.");
     }

@@ -78,6 +78,7 @@ function pack(root, external) {
     const name = Object.prototype.toString.call(value).slice(8, -1);
     if (name === "Date") return ["date", visit(value.getTime())];
     if (BOXES.some((type) => value instanceof type)) return ["box", visit(value.valueOf())];
+    if (name === "Blob" && external) return ["external", () => value];
     if (name === "Headers") return ["headers", [...value]];
     // Storage keeps the properties of a Worker's own classes.
     if (external || name !== "Object") refuseType(value);

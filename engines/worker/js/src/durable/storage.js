@@ -235,6 +235,7 @@ class Cursor {
 
 function toParameter(value) {
   if (value === undefined || value === null || typeof value === "number") return value;
+  if (typeof value === "bigint") throw new TypeError("Cannot convert a BigInt value to a number");
   return toBytes(value) ?? `${value}`;
 }
 
