@@ -95,7 +95,7 @@ SUITES = [
     Suite("zellij-plugins", f"{REAL}/zellij_plugins.py", f"{REAL}/zellij_plugins.py --full", ("tmux",)),
     isolated("build-turbo", ("node", "npm", "git")),
     Suite("build-random", f"{REAL}/build_random.py", f"{REAL}/build_random.py --full", ("git",)),
-    Suite("build-buck", f"{REAL}/build_buck.py", programs=("c++", "ar", "rustc")),
+    Suite("build-buck", f"{REAL}/build_buck.py", programs=("c++", "ar", "rustc", "pkg-config", "curl", "git")),
     isolated("build-remote", ("node", "npm", "git", "g++", "bwrap", "openssl")),
     isolated("lint-ruff", ("ruff",)),
     Suite("proxy-curl", f"{REAL}/proxy_curl.py"),

@@ -33,6 +33,8 @@ pub(crate) struct Job {
     pub(crate) patterns: Vec<String>,
     overrides: Vec<String>,
     pub(crate) env: Vec<(OsString, OsString)>,
+    /// The `PKG_CONFIG_*` variables. Only pkg-config gets them, while the plan is made.
+    pub(crate) pkg_config_env: Vec<(OsString, OsString)>,
     pub(crate) includes_tests: bool,
     pub(crate) is_listing: bool,
     memory_mib: u64,
@@ -57,12 +59,15 @@ impl Job {
             ..
         } = request.clone();
         let env = lower::inherited_env(request).into_iter().collect();
+        let mut pkg_config_env = Vec::from_iter(request.env.clone());
+        pkg_config_env.retain(|(name, _)| name.as_encoded_bytes().starts_with(b"PKG_CONFIG_"));
         Self {
             root: root.into(),
             directory,
             patterns,
             overrides,
             env,
+            pkg_config_env,
             includes_tests,
             is_listing,
             memory_mib: 0,

@@ -109,8 +109,8 @@ impl Config {
         &self.cells[&self.root_cell]
     }
 
-    /// Returns the cell that files in the cell `from` mean by `alias`.
-    pub(crate) fn resolve(&self, alias: &str, from: &str) -> Result<(&str, &Cell), Error> {
+    /// Returns the name of the cell that files in the cell `from` mean by `alias`. It may not exist.
+    pub(crate) fn cell_name<'a>(&'a self, alias: &'a str, from: &'a str) -> &'a str {
         let mut name = if alias.is_empty() { from } else { alias };
         for cell in self.cells.get(from).into_iter().chain([self.root()]) {
             name = cell
@@ -128,7 +128,18 @@ impl Config {
         if name == "config" && !self.cells.contains_key(name) {
             name = "prelude";
         }
-        if name != "prelude" && self.root().get("external_cells", name).is_some() {
+        name
+    }
+
+    /// Returns whether buck2 would download a cell.
+    pub(crate) fn is_external(&self, name: &str) -> bool {
+        name != "prelude" && self.root().get("external_cells", name).is_some()
+    }
+
+    /// Returns the cell that files in the cell `from` mean by `alias`.
+    pub(crate) fn resolve(&self, alias: &str, from: &str) -> Result<(&str, &Cell), Error> {
+        let name = self.cell_name(alias, from);
+        if self.is_external(name) {
             return Err(Error::new(format!(
                 "unsupported external cell `{name}`: check it out as an ordinary cell"
             )));

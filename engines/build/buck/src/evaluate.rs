@@ -2,23 +2,29 @@
 
 #![allow(unsafe_code, reason = "starlark's derive macros implement unsafe traits")]
 
+mod load;
+
 use std::{
     cell::{Cell, OnceCell, RefCell},
     collections::HashMap,
     rc::Rc,
 };
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use qd_build_graph::Location;
 use starlark::{
     ErrorKind, PrintHandler,
     any::ProvidesStaticType,
     codemap::FileSpan,
     environment::{FrozenModule, Globals, GlobalsBuilder, LibraryExtension as Extension, Module},
-    eval::{Evaluator, FileLoader},
+    eval::Evaluator,
     starlark_module,
-    syntax::{AstModule, Dialect, DialectTypes},
-    values::{Heap, Value, dict::AllocDict, list_or_tuple::UnpackListOrTuple, none::NoneType},
+    values::{
+        Heap, Value,
+        dict::{AllocDict, DictRef},
+        list_or_tuple::UnpackListOrTuple,
+        none::NoneType,
+    },
 };
 
 use crate::{
@@ -35,16 +41,18 @@ const PRELUDE: &str = concat!(
     include_str!("prelude/actions.bzl"),
     include_str!("prelude/analysis.bzl"),
     include_str!("prelude/general.bzl"),
+    include_str!("prelude/configuration.bzl"),
+    include_str!("prelude/scripts.bzl"),
+    include_str!("prelude/download.bzl"),
     include_str!("prelude/cxx.bzl"),
+    include_str!("prelude/prebuilt.bzl"),
     include_str!("prelude/rust.bzl"),
+    include_str!("prelude/cargo.bzl"),
+    include_str!("prelude/library.bzl"),
 );
 /// The deepest call stack while a file loads, and during analysis, where each level of dependencies takes a few calls.
 const MAX_LOAD_CALLS: usize = 200;
 const MAX_ANALYSIS_CALLS: usize = 20_000;
-const DIALECT: Dialect = Dialect {
-    enable_types: DialectTypes::ParseOnly,
-    ..Dialect::AllOptionsInternal
-};
 
 /// The state of one evaluation.
 #[derive(ProvidesStaticType)]
@@ -111,6 +119,10 @@ impl<'a> Session<'a> {
                     .and_then(|v| Some((name.as_str(), v.value().unpack_frozen()?))),
             );
         }
+        let unsupported = prelude.get_any_visibility("_UNSUPPORTED_GLOBALS")?.0;
+        let unsupported = DictRef::from_value(unsupported.value()).context("invalid prelude")?;
+        let entries = unsupported.iter();
+        symbols.extend(entries.filter_map(|(name, value)| Some((name.unpack_str()?, value.unpack_frozen()?))));
         symbols.iter().for_each(|(name, value)| globals.set(name, *value));
         globals.set("native", starlark::values::structs::AllocStruct(symbols));
         let entry = prelude
@@ -163,16 +175,11 @@ impl<'a> Session<'a> {
     }
 
     fn module(&self, path: &str) -> Result<FrozenModule, Error> {
-        let (prelude, globals) = self
+        let (_, globals) = self
             .prelude
             .get()
             .ok_or_else(|| Error::new("the prelude cannot load files"))?;
-        if let Some(module) = self
-            .modules
-            .borrow()
-            .get(path)
-            .or_else(|| self.is_bundled(path).then_some(prelude))
-        {
+        if let Some(module) = self.modules.borrow().get(path) {
             return Ok(module.clone());
         }
         if let Some(start) = self.loading.borrow().iter().position(|file| file == path) {
@@ -201,14 +208,24 @@ impl<'a> Session<'a> {
         self.custom_prelude
             .get()
             .inspect(|prelude| module.import_public_symbols(prelude));
+        let syntax = load::parse(path, text)?;
+        let loader = load::Loader::new(self, &syntax);
         let mut eval = Evaluator::new(&module);
         eval.extra = Some(self);
-        eval.set_loader(self);
+        eval.set_loader(&loader);
         eval.set_print_handler(self);
         eval.set_max_callstack_size(MAX_LOAD_CALLS)?;
-        eval.eval_module(AstModule::parse(path, text, &DIALECT)?, globals)?;
+        eval.eval_module(syntax, globals)?;
         drop(eval);
-        Ok(module.freeze()?)
+        let module = module.freeze()?;
+        object::check_conditions().map_err(|error| {
+            let location = Location {
+                path: path.into(),
+                line: 1,
+            };
+            anyhow::Error::new(Error::at(location, error.to_string()))
+        })?;
+        Ok(module)
     }
 
     fn report_position(&self) {
@@ -247,11 +264,6 @@ impl<'a> Session<'a> {
             .iter()
             .filter_map(|frame| frame.location.as_ref());
         let mut locations: Vec<_> = calls.chain(error.span()).filter_map(user_location).collect();
-        if let Some(span) = error.span().filter(|_| message.starts_with("Module has no symbol"))
-            && span.file.source().contains("prelude//")
-        {
-            message += " (qd supports only a part of buck2's prelude)";
-        }
         if let Some((label, location)) = self
             .target
             .borrow()
@@ -280,25 +292,6 @@ impl<'a> Session<'a> {
         eval.extra
             .and_then(|extra| extra.downcast_ref())
             .context("no evaluation is running")
-    }
-}
-
-impl FileLoader for Session<'_> {
-    fn load(&self, name: &str) -> starlark::Result<FrozenModule> {
-        let (file, config) = (self.current_file()?, &self.project.config);
-        let path = match name.trim_start_matches('@').split_once("//") {
-            Some((alias, rest)) => {
-                let (_, cell) = config
-                    .resolve(alias, config.owner(&file).0)
-                    .map_err(anyhow::Error::new)?;
-                join(&cell.directory, &format!("./{}", rest.replace(':', "/")))
-            }
-            None => join(parent(&file), name.trim_start_matches(':')),
-        };
-        if is_outside(&path) || !path.ends_with(".bzl") {
-            return Err(anyhow!("cannot load `{name}`: expected a .bzl file in the project").into());
-        }
-        Ok(self.module(&path).map_err(anyhow::Error::new)?)
     }
 }
 
@@ -340,6 +333,28 @@ fn natives(builder: &mut GlobalsBuilder) {
         let (cell, package) = session.project.config.owner(parent(&file));
         let declarations = eval.module().extra_value().unwrap_or(Value::new_none());
         Ok(eval.heap().alloc((declarations, file.as_str(), (cell, package))))
+    }
+
+    fn is_loading(eval: &mut Evaluator<'_, '_, '_>) -> anyhow::Result<bool> {
+        Ok(!Session::from_evaluator(eval)?.loading.borrow().is_empty())
+    }
+
+    /// Returns whether a regular expression matches a part of a text.
+    fn is_match(pattern: &str, text: &str) -> anyhow::Result<bool> {
+        Ok(regex::bytes::Regex::new(pattern)?.is_match(text.as_bytes()))
+    }
+
+    /// Runs pkg-config, and returns the words that it prints. Its failure is `None` unless it is required.
+    fn pkg_config<'v>(
+        arguments: UnpackListOrTuple<&str>,
+        is_required: bool,
+        eval: &mut Evaluator<'v, '_, '_>,
+    ) -> anyhow::Result<Value<'v>> {
+        match tools::pkg_config(Session::from_evaluator(eval)?.job, &arguments.items) {
+            Ok(words) => Ok(eval.heap().alloc(words)),
+            Err(error) if is_required => Err(error.into()),
+            Err(_) => Ok(Value::new_none()),
+        }
     }
 
     /// Returns the line of the outermost call.
@@ -436,6 +451,7 @@ fn natives(builder: &mut GlobalsBuilder) {
     /// Sets the target that errors refer to. An empty label means none.
     fn enter(label: &str, path: &str, line: u32, eval: &mut Evaluator<'_, '_, '_>) -> anyhow::Result<NoneType> {
         let session = Session::from_evaluator(eval)?;
+        object::check_conditions()?;
         session.target.replace((!label.is_empty()).then(|| {
             (
                 label.into(),

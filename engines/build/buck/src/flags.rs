@@ -100,7 +100,7 @@ impl Flags {
 }
 
 /// Splits a text as gcc splits a response file.
-fn unquote(text: &str) -> Vec<String> {
+pub(crate) fn unquote(text: &str) -> Vec<String> {
     let (mut words, mut word, mut quote, mut characters) = (Vec::new(), String::new(), None, text.chars());
     while let Some(character) = characters.next() {
         match (character, quote) {

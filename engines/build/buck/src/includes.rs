@@ -103,7 +103,7 @@ impl<'a> Scanner<'a> {
     /// Adds the files that a step's flags name to its inputs, and those that its sources include.
     pub(crate) fn scan(&mut self, step: &mut Step) {
         // Of the commands that work on copies, only rustc runs in the root.
-        if step.is_staged && step.arguments.first().is_none_or(|program| program != "rustc") {
+        if step.is_staged && !step.arguments.iter().any(|word| word == "rustc") {
             return;
         }
         let flags = self.flags(step);

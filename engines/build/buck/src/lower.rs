@@ -28,6 +28,17 @@ const INHERITED_VARIABLES: [&str; 6] = [
     "RUSTUP_TOOLCHAIN",
 ];
 
+/// The further variables that downloads get, in either case. A checksum fixes their result.
+const NETWORK_VARIABLES: [&str; 7] = [
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "ALL_PROXY",
+    "NO_PROXY",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "SSH_AUTH_SOCK",
+];
+
 /// An action, or a target's command, as the prelude describes it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -43,6 +54,7 @@ pub(crate) struct Step {
     pub(crate) globs: BTreeSet<String>,
     pub(crate) outputs: Vec<String>,
     is_local: bool,
+    is_download: bool,
     /// Whether the command works on copies of its inputs, so that it cannot include other files.
     pub(crate) is_staged: bool,
     /// The ID of a step without a command, whose inputs are the declared headers of this one.
@@ -170,6 +182,11 @@ pub(crate) fn complete(project: &Project, job: &Job, mut analysis: Analysis) -> 
 
 pub(crate) fn into_plan(analysis: Analysis, request: &Request) -> Plan {
     let inherited = Arc::new(inherited_env(request));
+    let mut network = request.env.clone();
+    network.retain(|name, _| {
+        inherited.contains_key(name) || NETWORK_VARIABLES.iter().any(|known| name.eq_ignore_ascii_case(known))
+    });
+    let network = Arc::new(network);
     let command = |step: &Step| {
         let mut command = Command::default();
         command.arguments = step.arguments.clone();
@@ -178,7 +195,7 @@ pub(crate) fn into_plan(analysis: Analysis, request: &Request) -> Plan {
             .iter()
             .map(|(name, value)| (name.clone(), value.into()))
             .collect();
-        command.pass_through_env = inherited.clone();
+        command.pass_through_env = Arc::clone(if step.is_download { &network } else { &inherited });
         command
     };
     let headers = analysis.headers.into_iter();

@@ -85,6 +85,12 @@ pub struct ExecutionPlatform {
     pub local_enabled: bool,
     /// Whether actions may run on the server.
     pub remote_enabled: bool,
+    /// Whether results are looked up on the server, even if actions cannot run there.
+    #[serde(default)]
+    pub remote_cache_enabled: bool,
+    /// Whether the results of local actions are uploaded to a server that only caches.
+    #[serde(default)]
+    pub allow_cache_uploads: bool,
     /// The `remote_execution_properties`, which select a worker.
     pub properties: BTreeMap<String, String>,
 }

@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code, reason = "starlark's derive macros implement unsafe traits")]
 
-use std::{fmt, hash::Hash, sync::OnceLock};
+use std::{cell::Cell, fmt, hash::Hash, sync::OnceLock};
 
 use allocative::Allocative;
 use starlark::{
@@ -17,6 +17,22 @@ use starlark::{
         starlark_value,
     },
 };
+
+/// The kind of a placeholder for something of buck2 that we lack. Its field `_reason` explains that.
+const UNSUPPORTED: &str = "unsupported";
+
+thread_local! {
+    /// A placeholder that was used as a condition. Starlark's truth test cannot fail, so the error is raised later.
+    static TESTED_PLACEHOLDER: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// Fails if a placeholder was used as a condition since the last call.
+pub(crate) fn check_conditions() -> anyhow::Result<()> {
+    match TESTED_PLACEHOLDER.take() {
+        Some(reason) => anyhow::bail!("a condition depends on the {reason}"),
+        None => Ok(()),
+    }
+}
 
 /// The part of an object that holds no Starlark values.
 #[derive(Debug)]
@@ -66,9 +82,32 @@ impl<'v, V: ValueLike<'v>> Object<V> {
         DictRef::from_value(self.fields.to_value())?.get_str(name)
     }
 
+    /// Returns the reason, if this is a placeholder.
+    fn unsupported_reason(&self) -> Option<&'v str> {
+        self.field("_reason")
+            .filter(|_| self.identity.kind == UNSUPPORTED)?
+            .unpack_str()
+    }
+
+    fn check_supported(&self) -> starlark::Result<()> {
+        match self.unsupported_reason() {
+            Some(reason) => Err(anyhow::anyhow!("{reason}").into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns this placeholder as the result of an operation on it, or `None` for any other object.
+    fn propagate(&self, heap: &'v Heap) -> Option<Value<'v>> {
+        self.unsupported_reason()
+            .map(|_| allocate(heap, UNSUPPORTED, self.fields.to_value(), self.identity.key.as_deref()))
+    }
+
     /// Returns the sum as a selector, whose parts are added once the configuration is known.
     fn concatenate(&self, other: Value<'v>, is_first: bool, heap: &'v Heap) -> Option<starlark::Result<Value<'v>>> {
         let selector = |fields| allocate(heap, "selector", fields, None);
+        if let Some(placeholder) = self.propagate(heap) {
+            return Some(Ok(placeholder));
+        }
         (self.identity.kind == "selector").then(|| {
             let this = selector(self.fields.to_value());
             let parts = if is_first { (this, other) } else { (other, this) };
@@ -102,8 +141,20 @@ where
 {
     type Canonical = Object<Value<'v>>;
 
-    fn get_attr(&self, name: &str, _: &'v Heap) -> Option<Value<'v>> {
-        self.field(name)
+    fn get_attr(&self, name: &str, heap: &'v Heap) -> Option<Value<'v>> {
+        self.field(name).or_else(|| self.propagate(heap))
+    }
+
+    fn to_bool(&self) -> bool {
+        if let Some(reason) = self.unsupported_reason() {
+            TESTED_PLACEHOLDER.set(Some(reason.into()));
+        }
+        true
+    }
+
+    fn iterate_collect(&self, _: &'v Heap) -> starlark::Result<Vec<Value<'v>>> {
+        self.check_supported()?;
+        ValueError::unsupported(self, "(iter)")
     }
 
     fn dir_attr(&self) -> Vec<String> {
@@ -131,6 +182,9 @@ where
     }
 
     fn at(&self, index: Value<'v>, heap: &'v Heap) -> starlark::Result<Value<'v>> {
+        if let Some(placeholder) = self.propagate(heap) {
+            return Ok(placeholder);
+        }
         if !self.is_in(index)? {
             return Err(anyhow::anyhow!("`{self}` has no provider `{index}`").into());
         }
@@ -138,6 +192,7 @@ where
     }
 
     fn is_in(&self, other: Value<'v>) -> starlark::Result<bool> {
+        self.check_supported()?;
         self.field("_items")
             .map_or_else(|| ValueError::unsupported(self, "[]"), |items| items.is_in(other))
     }
@@ -151,11 +206,15 @@ where
     }
 
     fn equals(&self, other: Value<'v>) -> starlark::Result<bool> {
+        if !other.is_none() {
+            self.check_supported()?;
+        }
         let Identity { kind, key, .. } = &self.identity;
         Ok(key.is_some() && identity(other).is_some_and(|other| other.kind == *kind && other.key == *key))
     }
 
     fn write_hash(&self, hasher: &mut StarlarkHasher) -> starlark::Result<()> {
+        self.check_supported()?;
         self.identity
             .key
             .as_ref()

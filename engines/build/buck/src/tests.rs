@@ -223,11 +223,11 @@ fn errors_name_the_file_and_line() {
         ),
         (
             "\ncxx_binary(name = 't', sources = [])",
-            "BUCK:2: unknown or unsupported attribute `sources` of cxx_binary",
+            "BUCK:2: //:t: unknown or unsupported attribute `sources` of cxx_binary",
         ),
         (
-            "cxx_binary(name = 't', link_style = 'shared')",
-            "BUCK:1: //:t: invalid or unsupported value \"shared\"",
+            "cxx_binary(name = 't', link_style = 'dynamic')",
+            "BUCK:1: //:t: invalid or unsupported value \"dynamic\"",
         ),
         (
             "cxx_binary(name = 't', srcs = 'a.c')",
@@ -237,7 +237,7 @@ fn errors_name_the_file_and_line() {
             "\ncxx_binary(name = 't', srcs = ['a.c'])",
             "BUCK:2: //:t: source file `a.c` not found",
         ),
-        ("alias(name = 't')", "BUCK:1: missing attribute `actual` of alias"),
+        ("alias(name = 't')", "BUCK:1: //:t: missing attribute `actual` of alias"),
         (
             "filegroup(name = 't')\nfilegroup(name = 't')",
             "BUCK:2: target `t` is already declared on line 1",
@@ -265,8 +265,8 @@ fn errors_name_the_file_and_line() {
         ),
         ("\nload(':a.bzl', 'a')", "BUCK:2: cannot load a.bzl"),
         (
-            "\nload('@prelude//:paths.bzl', 'paths')",
-            "BUCK:2: Module has no symbol `paths`",
+            "\nload(':a.bzl', 'absent')\n--- a.bzl\n",
+            "BUCK:2: Module has no symbol `absent`",
         ),
         (
             "genrule(name = 't', out = 'o', cmd = 'echo $(date)')",

@@ -1,4 +1,4 @@
-//! Identifies the programs that actions run, so that a new compiler invalidates their results.
+//! Identifies the programs that actions run, so that a new compiler invalidates their results, and queries pkg-config.
 
 use std::{
     ffi::OsStr,
@@ -10,7 +10,7 @@ use std::{
 
 use ring::digest::{SHA256, digest};
 
-use crate::child::Job;
+use crate::{Error, child::Job, flags::unquote};
 
 /// Larger files are identified by size and modification time instead of content.
 const MAX_HASHED_SIZE: u64 = 8 << 20;
@@ -83,6 +83,27 @@ fn output(job: &Job, program: &Path, arguments: &[&str], directory: &Path) -> Ve
     command.env_clear().envs(job.env.iter().cloned());
     let output = command.env("RUSTUP_AUTO_INSTALL", "0").output();
     output.map(|output| output.stdout).unwrap_or_default()
+}
+
+/// Runs the installed pkg-config in the root, and returns the words that it prints.
+pub(crate) fn pkg_config(job: &Job, arguments: &[&str]) -> Result<Vec<String>, Error> {
+    let failed = |cause: &str| Error::new(format!("`pkg-config {}` failed: {cause}", arguments.join(" ")));
+    let program = find_program(job, "pkg-config").ok_or_else(|| failed("pkg-config not found in PATH"))?;
+    if !is_installed(job, &program) {
+        return Err(failed("a pkg-config that the project supplies is unsupported"));
+    }
+    let mut command = Command::new(program);
+    command.args(arguments).current_dir(&job.root).stdin(Stdio::null());
+    command
+        .env_clear()
+        .envs(job.env.iter().chain(&job.pkg_config_env).cloned());
+    let output = command.output().map_err(|error| failed(&error.to_string()))?;
+    if !output.status.success() {
+        return Err(failed(
+            &Vec::from_iter(String::from_utf8_lossy(&output.stderr).lines()).join(" "),
+        ));
+    }
+    Ok(unquote(&String::from_utf8_lossy(&output.stdout)))
 }
 
 /// Returns a program's fingerprint. That of an installed compiler also covers the compiler to which it may forward.

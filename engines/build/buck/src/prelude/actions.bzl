@@ -52,7 +52,8 @@ def _format_path(path, scopes):
 def _expand(value, files, scopes = []):
     """Returns the arguments of a value, and adds its artifacts to `files.inputs` and `files.outputs`."""
     kind = type(value)
-    if kind == "string":
+    if kind in ("string", "unsupported"):
+        _check_supported(value)
         return [value]
     if kind in ("list", "tuple"):
         return [argument for item in value for argument in _expand(item, files, scopes)]
@@ -136,13 +137,13 @@ def _new_actions(name, target, steps):
             declared[path] = True
         steps[id] = dict(id = id, location = target.location, outputs = outputs, **step)
 
-    def run(arguments, category, identifier = None, env = None, local_only = False, _is_staged = False, _headers = None, **options):
+    def run(arguments, category, identifier = None, env = None, local_only = False, _is_staged = False, _is_download = False, _headers = None, **options):
         for option, value in options.items():
             if value and option not in _TUNING_OPTIONS:
                 fail("unsupported option `{}` of actions.run".format(option))
         files = _new_files()
         command = _command(arguments, env, files)
-        add(category, identifier, files.outputs.keys(), inputs = files.inputs.keys(), is_local = bool(local_only), is_staged = _is_staged, headers = _headers, **command)
+        add(category, identifier, files.outputs.keys(), inputs = files.inputs.keys(), is_local = bool(local_only or _is_download), is_staged = _is_staged or _is_download, is_download = _is_download, headers = _headers, **command)
 
     def header_list(paths):
         """Registers source files that several commands have as inputs, and returns the value for their `_headers`."""
@@ -178,13 +179,15 @@ def _new_actions(name, target, steps):
         run(["sh", "-c", script, tree.as_output(), pairs, "--"], "copy", tree._path.removeprefix(directory + "/"), _is_staged = True)
         return tree
 
-    def download_file(path, _url, **_options):
+    def download_file(path, url, sha1 = None, sha256 = None, is_executable = False, **_options):
         file = output(path)
-        add("download", file.short_path, [file._path], unsupported = "unsupported action `download_file`: add the file to the repository")
+        if sha1 or sha256:
+            run(_download_command(file, url, sha1, sha256, is_executable), "download", file.short_path, _is_download = True)
+        else:
+            add("download", file.short_path, [file._path], unsupported = "unsupported download without a checksum: set `sha256`")
         return file
 
     methods = {method: _unsupported("actions." + method) for method in "anon_target anon_targets artifact_tag cas_artifact dynamic_output dynamic_output_new tset".split(" ")}
     methods.update(declare_output = declare_output, run = run, write = write, write_json = write_json, download_file = download_file)
     methods.update(copy_file = copy_file, copy_dir = copy_file, symlink_file = copy_file, copied_dir = copied_dir, symlinked_dir = copied_dir)
     return _qd.object("actions", methods | {"_directory": directory, "_header_list": header_list}), declared
-

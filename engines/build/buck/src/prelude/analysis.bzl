@@ -9,8 +9,20 @@ def _directory(cell, package):
 def _targets(state, cell, package):
     """Returns the targets of a package by name, or None if it has no build file."""
     if (cell, package) not in state.packages:
-        state.packages[(cell, package)] = _qd.declarations(_directory(cell, package))
+        targets = _qd.declarations(_directory(cell, package))
+        if targets and ":unsupported" in targets:
+            targets = dict(targets)
+            state.unsupported_calls[(cell, package)] = targets.pop(":unsupported")
+        state.packages[(cell, package)] = targets
     return state.packages[(cell, package)]
+
+def _check_complete(state, label):
+    """Fails if a target that is not declared may come from a call that qd could not evaluate."""
+    calls = [target for target in _targets(state, label.cell, label.package).values() if target.rule._reason and label.name.startswith(target.label.name)]
+    calls = ["{path}:{line}: ".format(**target.location) + target.rule._reason for target in calls]
+    cause = state.unsupported_calls.get((label.cell, label.package)) or (calls + [None])[0]
+    if cause:
+        fail("target `{}` not found, but this call may declare it: {}".format(_display(state, label), cause))
 
 def _find(state, label):
     targets = _targets(state, label.cell, label.package)
@@ -19,21 +31,20 @@ def _find(state, label):
     if targets == None:
         fail("target `{}` not found: {}/ has no build file".format(_display(state, label), _directory(label.cell, label.package) or "."))
     if label.name not in targets:
+        _check_complete(state, label)
         fail("target `{}` not found: its package has {}".format(_display(state, label), ", ".join(targets.keys()[:20]) or "no targets"))
     return targets[label.name]
 
 def _package_patterns(state, label, key):
     """Returns the `visibility` or `within_view` of the enclosing PACKAGE files, each with the label it is relative to."""
-    parts, patterns = label.package.split("/") if label.package else [], []
-    for count in range(len(parts) + 1):
-        package = "/".join(parts[:count])
-        values = _qd.declarations(_directory(label.cell, package), "PACKAGE") or {"inherit": True}
+    patterns = []
+    for package, values in _package_files(label.cell, label.package):
         own = [(pattern, _label(label.cell, package, "")) for pattern in values.get(key, [])]
-        patterns = own + (patterns if values["inherit"] else [])
+        patterns = own + (patterns if values.get("inherit", True) else [])
     return patterns
 
 def _check_visibility(state, user, target):
-    if user.label.path == target.label.path:
+    if user.label.path == target.label.path or target.rule._reason:
         return
     for key, owner, other in (("visibility", target, user), ("within_view", user, target)):
         own = [(pattern, owner.label) for pattern in owner.values.get(key, [])]
@@ -85,19 +96,42 @@ def _dependency(state, label, user = None):
         result = result.sub_target(name)
     return result
 
+def _check_attributes(target):
+    known = target.rule._attrs
+    for name, attribute in known.items():
+        _check_supported(attribute)
+        if name not in target.values and "default" not in attribute.options and attribute.kind != "option":
+            fail("missing attribute `{}` of {}".format(name, target.rule))
+    for name in target.values:
+        if name not in known or known[name].kind == "default_only":
+            fail("unknown or unsupported attribute `{}` of {}".format(name, target.rule))
+
+def _attribute_values(state, target):
+    """Resolves a target's attributes. The entries of `platform_x` whose expression matches are added to `x`."""
+    known = target.rule._attrs
+    values = {name: _attribute_value(state, target, name) for name in known if known[name].kind != "per_platform"}
+    for name in [name for name in target.values if known[name].kind == "per_platform"]:
+        base, entries = name.replace("platform_", ""), _select(state, target.label, target.values[name])
+        for pattern, value in _coerce(state, target, name, attrs.list(attrs.tuple(attrs.string(), attrs.any())), entries):
+            if _qd.is_match(pattern, "linux-" + _qd.arch.replace("aarch64", "arm64")):
+                value = _coerce(state, target, name, known[base], value)
+                values[base] = _by_name(values[base]) | _by_name(value) if "headers" in name else values[base] + value
+    return values
+
 def _analyse(state, target):
-    if not target.rule._impl:
-        fail("unsupported rule `{}`".format(target.values.get("_rule", target.rule)))
+    if target.rule._reason:
+        fail(target.rule._reason)
+    _check_attributes(target)
 
     # PACKAGE files can change a configuration in unsupported ways. Loading them reports that.
     _package_patterns(state, target.label, "visibility")
     if not _is_compatible(state, target):
         fail("the target is incompatible with the platform")
-    values = {name: _attribute_value(state, target, name) for name in target.rule._attrs}
+    values = _attribute_values(state, target)
     actions, declared = _new_actions(_display(state, target.label), target, state.steps)
     toolchain = lambda name: _dependency(state, _toolchain_label(state, name))
     fields = dict(attrs = struct(**values), actions = actions, label = target.label, _toolchain = toolchain)
-    context = _qd.object("context", fields | {"_source": partial(_source, state, target)})
+    context = _qd.object("context", fields | {"_source": partial(_source, state, target), "_resolve": partial(_coerce, state, target, "")})
     result = _collection(target.label, target.rule._impl(context))
     for path, is_produced in declared.items():
         if not is_produced:
@@ -107,6 +141,8 @@ def _analyse(state, target):
 def _toolchain_label(state, name):
     cell = _qd.cell("toolchains", state.root_cell, False)
     is_declared = cell and name in (_targets(state, cell[0], "") or {})
+    if cell and not is_declared and (cell[0], "") in state.unsupported_calls:
+        _check_complete(state, _label(cell[0], "", name))
     return _label(cell[0], "", name) if is_declared else _label("prelude", "toolchains", name)
 
 def _conditions(state, label):
@@ -126,6 +162,8 @@ def _select(state, base, value):
         return value
     if hasattr(value, "_parts"):
         left, right = [_select(state, base, part) for part in value._parts]
+        if "unsupported" in (type(left), type(right)):
+            return left if type(left) == "unsupported" else right
         return left | right if type(left) == "dict" else left + right
     choices = {key: _conditions(state, _parse_label(key, base)) for key in value._choices if key != "DEFAULT"}
     matches = {key: conditions for key, (conditions, is_met) in choices.items() if is_met}
@@ -144,6 +182,7 @@ def _attribute_value(state, target, name):
 _VALUE_TYPES = {"bool": ["bool"], "int": ["int"], "dict": ["dict"], "list": ["list", "tuple"], "tuple": ["list", "tuple"]}
 
 def _accepts(attribute, value):
+    _check_supported(attribute)
     if attribute.kind in ("option", "one_of", "default_only"):
         return (attribute.kind == "option" and value == None) or any([_accepts(inner, value) for inner in attribute.inner])
     if attribute.kind == "enum":
@@ -155,6 +194,7 @@ def _accepts(attribute, value):
 
 def _coerce(state, target, name, attribute, value):
     value, kind, inner = _select(state, target.label, value), attribute.kind, attribute.inner
+    _check_supported(value)
     if not _accepts(attribute, value):
         described = inner[0] if kind == "option" else attribute
         expected = " or ".join(map(repr, described.options.get("variants", []))) or "attrs." + described.kind
@@ -211,7 +251,7 @@ def _macros(state, target, text):
 def _start(request):
     """Returns the state, and each label that the patterns match with whether it was named on its own."""
     (patterns, _), (cell, directory), root_cell = request
-    state = struct(root_cell = root_cell, packages = {}, results = {}, stack = {}, steps = {}, constraints = {})
+    state = struct(root_cell = root_cell, packages = {}, unsupported_calls = {}, results = {}, stack = {}, steps = {}, constraints = {})
     labels = {}
     for text in patterns or [root_cell + "//..."]:
         found, package, name = _parse_pattern(text, cell, directory)
@@ -221,13 +261,15 @@ def _start(request):
         for package in _qd.packages(_directory(found, package)) if name else [package]:
             if _targets(state, found, package) == None:
                 fail("package `{}` not found: it has no build file".format(text))
+            if (found, package) in state.unsupported_calls:
+                print("targets may be missing: " + state.unsupported_calls[(found, package)])
             for target in _targets(state, found, package).values():
                 labels.setdefault(target.label, False)
     return state, labels
 
 def _list(request):
     state, labels = _start(request)
-    describe = lambda target: dict(rule = target.values.get("_rule", str(target.rule)), location = target.location)
+    describe = lambda target: dict(rule = str(target.rule), location = target.location)
     return [dict(label = _display(state, label), **describe(_find(state, label))) for label in labels]
 
 def _target_platform(state, target):
@@ -239,6 +281,32 @@ def _target_platform(state, target):
         if _matches(pattern, root, target.label):
             return _parse_label(platform, root)
     return _label("prelude", "platforms", "default")
+
+def _modifiers(state, target):
+    """Returns the labels of the constraints that PACKAGE files and then the target add to its platform."""
+    label = target.label
+    lists = [(_label(label.cell, package, ""), file.get("modifiers", [])) for package, file in _package_files(label.cell, label.package)]
+    entries = [(base, modifier) for base, modifiers in lists + [(label, target.values.get("modifiers", []))] for modifier in modifiers]
+    if entries and not any([file.get("has_constructor") for _, file in _package_files(state.root_cell, "")]):
+        fail("unsupported modifiers: the root's PACKAGE file does not call set_cfg_constructor")
+    return tuple([_parse_label(modifier, base) for base, modifier in entries])
+
+def _configure(state, labels):
+    """Sets the constraints of the build, on which the requested targets must agree."""
+    configurations = {}
+    for target in [_find(state, label) for label in labels]:
+        _enter(state, target)
+        configurations.setdefault((_target_platform(state, target), _modifiers(state, target)), target.label)
+        _leave(state, target)
+    found = []
+    for (platform, modifiers), label in configurations.items():
+        infos = [_dependency(state, platform)[PlatformInfo].configuration] + [_dependency(state, modifier)[ConfigurationInfo] for modifier in modifiers]
+
+        # The system's compilers build for the host, so its constraints apply unless the platform sets them.
+        found.append({setting: value.label for setting, value in (_HOST_CONSTRAINTS | _merged(infos).constraints).items()})
+        if found[-1] != found[0]:
+            fail("unsupported mix of target platforms: build {} and {} separately".format(_display(state, configurations.values()[0]), _display(state, label)))
+    state.constraints.update(found[0] if found else {})
 
 def _describe(state, label):
     result, files = _dependency(state, label), _new_files()
@@ -252,23 +320,25 @@ def _describe(state, label):
     _leave(state, target)
     return described | {"needs": files.inputs.keys()}
 
+def _tests(state, target, seen):
+    """Returns the labels in a target's `tests`, and those of the test suites among them."""
+    for label in _attribute_value(state, target, "tests"):
+        if label not in seen:
+            seen[label] = None
+            if _find(state, label).rule == test_suite:
+                _tests(state, _find(state, label), seen)
+    return seen.keys()
+
 def _plan(request):
     (_, includes_tests), _, _ = request
     state, labels = _start(request)
-    platforms = _unique([_target_platform(state, _find(state, label)) for label in labels])
-    platforms = [_dependency(state, platform)[PlatformInfo] for platform in platforms]
-    for index, platform in enumerate(platforms):
-        # The system's compilers build for the host, so its constraints apply unless the platform sets them.
-        constraints = {setting: value.label for setting, value in (_HOST_CONSTRAINTS | platform.configuration.constraints).items()}
-        if index and constraints != state.constraints:
-            fail("unsupported mix of target platforms: build the targets of {} and {} separately".format(platforms[0].label, platform.label))
-        state.constraints.update(constraints)
+    _configure(state, labels)
     requested = []
     for label, is_named in labels.items():
         target = _find(state, label)
         _enter(state, target)
         if is_named or _is_compatible(state, target):
-            requested += [label] + (_attribute_value(state, target, "tests") if includes_tests else [])
+            requested += [label] + (_tests(state, target, {}) if includes_tests else [])
         else:
             print("skipped {}: it is incompatible with the platform".format(_display(state, label)))
         _leave(state, target)
@@ -278,4 +348,3 @@ def _plan(request):
         registry = _dependency(state, _parse_label(registry, _label(state.root_cell, "", "")))[ExecutionPlatformRegistrationInfo]
         result["execution_platform"] = registry.platforms[0].executor_config if registry.platforms else None
     return result | {"steps": state.steps.values()}
-

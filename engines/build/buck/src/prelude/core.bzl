@@ -20,10 +20,38 @@ def isinstance(value, expected):
         fail("unsupported isinstance: test for each type of the union separately")
     return _qd.is_instance(value, expected)
 
-def _unsupported(name):
-    return lambda *_args, **_kwargs: fail("unsupported function `{}`".format(name))
+def _unsupported(name, reason = None):
+    """Returns a placeholder for something of buck2 that qd lacks. Only the targets that use it fail.
 
-transitive_set, transition, anon_rule = map(_unsupported, ["transitive_set", "transition", "anon_rule"])
+    Its attributes, items, sums and results are the placeholder again. In a string, it leaves `_UNSUPPORTED_MARK`.
+    """
+    reason = reason or "unsupported function `{}`".format(name)
+    return _qd.object("unsupported", {"_call": _call_unsupported, "_name": name, "_reason": reason}, "⟦" + reason + "⟧")
+
+_UNSUPPORTED_MARK = "⟦unsupported "
+
+def _check_supported(value):
+    if type(value) == "unsupported":
+        fail(value._reason)
+    if type(value) == "string" and _UNSUPPORTED_MARK in value:
+        fail("unsupported " + value.partition(_UNSUPPORTED_MARK)[2].partition("⟧")[0])
+
+def _call_unsupported(placeholder, _args, values):
+    if not _qd.is_loading() or _is_package_file():
+        fail(placeholder._reason)
+    targets, file, _ = _qd.file()
+    if file.endswith(".bzl"):
+        return placeholder
+    if type(values.get("name")) == "string":
+        fields = dict(_impl = None, _attrs = _COMMON_ATTRS, _reason = placeholder._reason)
+        _declare(_qd.object("rule", fields, placeholder._name), [], values)
+    else:
+        # The call may stand for any targets. No target's name starts with a colon.
+        targets.setdefault(":unsupported", "{}:{}: {}".format(file, _qd.line(), placeholder._reason))
+    return placeholder
+
+def _is_package_file():
+    return _qd.file()[1].split("/")[-1] == "PACKAGE"
 
 def _join(*parts):
     return "/".join([part for part in parts if part and part != "."])
@@ -57,6 +85,7 @@ def _parse_pattern(text, cell, package):
 def _parse_label(text, base):
     if type(text) == "label":
         return text
+    _check_supported(text)
     if type(text) != "string" or not ("//" in text or text.startswith(":")):
         fail("invalid target {}: expected `:name` or `//package:name`".format(repr(text)))
     cell, package, name = _parse_pattern(text, base.cell, base.package)
@@ -101,18 +130,35 @@ ConstraintValueInfo = provider(["setting", "label"])
 ConfigurationInfo = provider(["constraints", "values"])
 PlatformInfo = provider(["label", "configuration"])
 ExecutionPlatformInfo = provider(["label", "configuration", "executor_config"])
-ExecutionPlatformRegistrationInfo = provider(["platforms", "fallback"])
+ExecutionPlatformRegistrationInfo = provider(["platforms", "fallback", "exec_marker_constraint"])
+TemplatePlaceholderInfo = provider(["unkeyed_variables", "keyed_variables"])
 
-def CommandExecutorConfig(local_enabled, remote_enabled, remote_execution_properties = None, **_tuning):
-    return dict(local_enabled = local_enabled, remote_enabled = remote_enabled, properties = remote_execution_properties or {})
+def CommandExecutorConfig(local_enabled, remote_enabled, remote_execution_properties = None, remote_cache_enabled = None, allow_cache_uploads = False, **_tuning):
+    cache = dict(remote_cache_enabled = bool(remote_cache_enabled), allow_cache_uploads = allow_cache_uploads)
+    return dict(local_enabled = local_enabled, remote_enabled = remote_enabled, properties = remote_execution_properties or {}, **cache)
 
 def select(choices):
     return _qd.object("selector", {"_choices": dict(choices)})
 
+def select_map(value, function):
+    if type(value) != "selector":
+        return function(value)
+    if hasattr(value, "_parts"):
+        return _qd.object("selector", {"_parts": [select_map(part, function) for part in value._parts]})
+    return select({key: select_map(choice, function) for key, choice in value._choices.items()})
+
+def select_test(value, function):
+    if type(value) != "selector":
+        return function(value)
+    return any([select_test(part, function) for part in (value._parts if hasattr(value, "_parts") else value._choices.values())])
+
+def dedupe(items):
+    return _unique(items)
+
 def _attribute(kind, *inner, **options):
     unknown = [name for name in options if name not in ("default", "doc", "providers", "sorted", "allow_directory", "variants")]
     if unknown:
-        fail("unsupported option `{}` of attrs.{}".format(unknown[0], kind))
+        return _unsupported(kind, "unsupported option `{}` of attrs.{}".format(unknown[0], kind))
     return _qd.object("attribute", dict(kind = kind, inner = inner, options = options))
 
 attrs = struct(
@@ -124,7 +170,7 @@ attrs = struct(
     default_only = lambda inner, doc = "": _attribute("default_only", inner, default = inner.options.get("default")),
     named_set = lambda value_type, sorted = False, **options: attrs.one_of(attrs.dict(attrs.string(), value_type), attrs.list(value_type), **options),
     **({kind: partial(_attribute, kind) for kind in "any arg bool dep exec_dep int label one_of source string toolchain_dep tuple".split(" ")} |
-       {kind: _unsupported("attrs." + kind) for kind in "configured_dep plugin_dep query split_transition_dep transition_dep".split(" ")})
+       {kind: _unsupported("attrs." + kind) for kind in "configured_dep plugin_dep query regex split_transition_dep transition_dep versioned".split(" ")})
 )
 
 _STRINGS = attrs.list(attrs.string(), default = [])
@@ -138,6 +184,7 @@ _COMMON_ATTRS = dict(
     visibility = _STRINGS,
     within_view = _STRINGS,
     tests = _LABELS,
+    modifiers = attrs.any(default = []),
     metadata = attrs.any(default = {}),
     default_target_platform = attrs.option(attrs.label(), default = None),
     compatible_with = _LABELS,
@@ -155,12 +202,6 @@ def _declare(rule, args, values):
     if _checked_path(name) in targets:
         fail("target `{}` is already declared on line {}".format(name, targets[name].location["line"]))
     values = {key: _snapshot(value) for key, value in values.items() if value != None}
-    for key in values if rule._impl else []:
-        if key not in rule._attrs or rule._attrs[key].kind == "default_only":
-            fail("unknown or unsupported attribute `{}` of {}".format(key, rule))
-    for key, attribute in rule._attrs.items():
-        if key not in values and "default" not in attribute.options and attribute.kind != "option":
-            fail("missing attribute `{}` of {}".format(key, rule))
     location = {"path": file, "line": _qd.line()}
     targets[name] = struct(rule = rule, values = values, label = _label(cell, package, name), location = location)
 
@@ -171,19 +212,47 @@ def _snapshot(value):
     return [_snapshot(item) for item in value] if type(value) == "list" else value
 
 def rule(impl, attrs, doc = "", is_toolchain_rule = False, is_configuration_rule = False, **others):
-    if any(others.values()):
-        fail("unsupported argument of rule: " + ", ".join(others.keys()))
-    fields = dict(_call = _declare, _impl = impl, _attrs = _COMMON_ATTRS | attrs)
+    others = [name for name, value in others.items() if type(value) == "unsupported" or value]
+    reasons = ["unsupported argument of rule: " + ", ".join(others)] if others else []
+    reasons += [value._reason for value in (impl, attrs) if type(value) == "unsupported"]
+    fields = dict(_call = _declare, _impl = impl, _attrs = _COMMON_ATTRS | ({} if reasons else attrs), _reason = (reasons + [None])[0])
     return _qd.object("rule", fields, "rule {}".format(_qd.unique_id()))
 
 def glob(include, exclude = []):
     return _qd.glob(include, exclude)
 
+def _package_declarations(function):
+    if not _is_package_file():
+        fail("`{}` is available only in PACKAGE files".format(function))
+    return _qd.file()[0]
+
+def _package_files(cell, package):
+    """Returns the directory and the declarations of each PACKAGE file at or above a package, outermost first."""
+    parts = package.split("/") if package else []
+    found = [(path, _qd.declarations(_directory(cell, path), "PACKAGE")) for path in ["/".join(parts[:count]) for count in range(len(parts) + 1)]]
+    return [entry for entry in found if entry[1] != None]
+
 def package(visibility = [], within_view = [], inherit = False):
-    declarations, file, _ = _qd.file()
-    if file.split("/")[-1] != "PACKAGE":
-        fail("`package` is available only in PACKAGE files")
-    declarations.update(visibility = visibility, within_view = within_view, inherit = inherit)
+    _package_declarations("package").update(visibility = visibility, within_view = within_view, inherit = inherit)
+
+def write_package_value(key, value, overwrite = False):
+    values = _package_declarations("write_package_value").setdefault("values", {})
+    if key in values or (not overwrite and read_parent_package_value(key) != None):
+        fail("package value `{}` is already set".format(key))
+    values[key] = value
+
+def _inherited_value(cell, package, key):
+    return ([None] + [file["values"][key] for _, file in _package_files(cell, package) if key in file.get("values", {})])[-1]
+
+def read_parent_package_value(key):
+    cell, package = _qd.file()[2]
+    return _inherited_value(cell, package.rpartition("/")[0], key) if package else None
+
+def read_package_value(key):
+    declarations, _, (cell, package) = _qd.file()
+    if _is_package_file():
+        return declarations.get("values", {}).get(key, read_parent_package_value(key))
+    return _inherited_value(cell, package, key)
 
 def oncall(_name):
     pass
@@ -212,4 +281,3 @@ def host_info():
         os = flags("linux macos windows freebsd unknown", "linux"),
         arch = flags("x86_64 aarch64 arm armeb i386 mips mips64 mipsel mipsel64 powerpc ppc64 riscv64 unknown", _qd.arch),
     )
-

@@ -1,7 +1,12 @@
-# The rules that belong to no language, and the targets of the prelude cell.
+# The rules that belong to no language.
+
+_SOURCES = attrs.list(attrs.source(), default = [])
+_OPTIONAL_SOURCE = attrs.option(attrs.source())
+_FALSE = attrs.bool(default = False)
 
 def _prelude_rule(impl, **attributes):
-    return rule(impl, dict(labels = _STRINGS, contacts = _STRINGS, licenses = attrs.list(attrs.source(), default = []), **attributes))
+    tuning = {name: attrs.any(default = None) for name in ("allow_cache_upload", "has_content_based_path")}
+    return rule(impl, dict(labels = _STRINGS, contacts = _STRINGS, licenses = _SOURCES, **(tuning | attributes)))
 
 _NAMED_SOURCES = attrs.named_set(attrs.source(), default = [])
 
@@ -29,7 +34,7 @@ def _genrule(ctx):
         ["sh", "-c", _GENRULE_SCRIPT, directory, inside(a.bash or a.cmd), pairs, "--", _unique(parents)],
         category = "genrule",
         env = env | {name: inside(value) for name, value in a.env.items()},
-        local_only = a.remote == False,
+        local_only = a.remote == False or a.cacheable == False,
         _is_staged = True,
     )
     describe = lambda files, **more: [DefaultInfo(default_outputs = files, **more)] + ([RunInfo(args = files)] if a.executable else [])
@@ -48,6 +53,7 @@ genrule = _prelude_rule(
     env = _ENV,
     executable = attrs.bool(default = False),
     remote = attrs.option(attrs.bool()),
+    cacheable = attrs.option(attrs.bool()),
 )
 
 def _export_file(ctx):
@@ -63,55 +69,11 @@ filegroup = _prelude_rule(
 )
 alias = _prelude_rule(lambda ctx: ctx.attrs.actual.providers, actual = attrs.dep())
 toolchain_alias = alias
+test_suite = _prelude_rule(lambda _: [])
 
 def _test_providers(ctx, kind, program):
     command = [program] + ctx.attrs.args
     return [DefaultInfo(program), RunInfo(args = command), ExternalRunnerTestInfo(type = kind, command = command, env = ctx.attrs.env)]
-
-def _constraint(setting, label):
-    return ConfigurationInfo(constraints = {setting: ConstraintValueInfo(setting = ConstraintSettingInfo(label = setting), label = label)}, values = {})
-
-def _merged(configurations, values = {}):
-    return ConfigurationInfo(constraints = {key: value for info in configurations for key, value in info.constraints.items()}, values = values)
-
-def _platform(ctx):
-    inherited = [dep[PlatformInfo].configuration for dep in ctx.attrs.deps]
-    return [PlatformInfo(label = str(ctx.label), configuration = _merged(inherited + [dep[ConfigurationInfo] for dep in ctx.attrs.constraint_values]))]
-
-constraint_setting = _prelude_rule(lambda ctx: [ConstraintSettingInfo(label = ctx.label)])
-constraint_value = _prelude_rule(lambda ctx: [_constraint(ctx.attrs.constraint_setting[ConstraintSettingInfo].label, ctx.label)], constraint_setting = attrs.dep())
-config_setting = _prelude_rule(
-    lambda ctx: [_merged([dep[ConfigurationInfo] for dep in ctx.attrs.constraint_values], ctx.attrs.values)],
-    constraint_values = _DEPS,
-    values = attrs.dict(attrs.string(), attrs.string(), default = {}),
-)
-platform = _prelude_rule(_platform, constraint_values = _DEPS, deps = _DEPS)
-
-_PRELUDE_CONSTRAINTS = {
-    "os": "android freebsd fuchsia ios iphoneos linux macos netbsd none openbsd unknown wasi watchos windows".split(" "),
-    "cpu": "arm32 arm64 riscv64 wasm32 x86_32 x86_64".split(" "),
-    "abi": "gnu msvc musl".split(" "),
-}
-
-def _prelude_constraint(setting, name):
-    return _constraint(_label("prelude", setting + "/constraints", setting), _label("prelude", setting + "/constraints", name))
-
-_HOST_CONSTRAINTS = _merged([_prelude_constraint("os", "linux"), _prelude_constraint("cpu", _qd.arch.replace("aarch64", "arm64"))]).constraints
-
-host_configuration = struct(os = "prelude//os:linux", cpu = "prelude//cpu:" + _qd.arch.replace("aarch64", "arm64"))
-
-def _host_platform(ctx):
-    configuration = ConfigurationInfo(constraints = _HOST_CONSTRAINTS, values = {})
-    return [PlatformInfo(label = str(ctx.label), configuration = configuration), ExecutionPlatformRegistrationInfo(platforms = [])]
-
-def _builtin_target(label):
-    setting = label.package.removesuffix("/constraints")
-    found = {"platforms:default": rule(_host_platform, {}), "toolchains:cxx": system_cxx_toolchain, "toolchains:rust": system_rust_toolchain}.get(label.package + ":" + label.name)
-    if label.name in _PRELUDE_CONSTRAINTS.get(setting, []):
-        found = rule(lambda _: [_prelude_constraint(setting, label.name)], {})
-    if not found:
-        fail("unsupported target `{}`: qd supports only a part of buck2's prelude".format(label))
-    return struct(rule = found, values = dict(name = label.name, visibility = ["PUBLIC"]), label = label, location = {"path": ".buckconfig", "line": 1})
 
 def system_demo_toolchains():
     system_cxx_toolchain(name = "cxx", visibility = ["PUBLIC"])
@@ -120,17 +82,5 @@ def system_demo_toolchains():
 # These toolchains have no settings that the supported rules use.
 system_genrule_toolchain = _prelude_rule(lambda _: [])
 system_python_bootstrap_toolchain = _prelude_rule(lambda _: [], interpreter = _OPTIONAL_STRING)
-system_python_toolchain = _prelude_rule(lambda _: [], interpreter = _OPTIONAL_STRING)
 noop_test_toolchain = _prelude_rule(lambda _: [])
 remote_test_execution_toolchain = _prelude_rule(lambda _: [])
-
-def _unsupported_rules(names):
-    """Returns rules whose targets can be declared, so that the rest of their package builds, but not analysed."""
-    placeholder = rule(None, {})
-    return [partial(placeholder, _rule = name) for name in names.split(" ")]
-
-python_binary, python_library, python_test = _unsupported_rules("python_binary python_library python_test")
-go_binary, go_library, go_test = _unsupported_rules("go_binary go_library go_test")
-sh_binary, sh_test, command_alias, test_suite = _unsupported_rules("sh_binary sh_test command_alias test_suite")
-http_archive, http_file, prebuilt_cxx_library = _unsupported_rules("http_archive http_file prebuilt_cxx_library")
-
