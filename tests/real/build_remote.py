@@ -22,7 +22,7 @@ from containerlib import Checks, Result, isolate, run, skip, wait_for
 
 FULL = "--full" in sys.argv
 PACKAGES = 50 if FULL else 5
-CACHE_PORT, BUILDBOX_PORT, TLS_PORT, CLOSED_PORT = 3000, 50051, 50052, 9
+CACHE_PORT, BUILDBOX_PORT, TLS_PORT, CACHE_ONLY_PORT, CLOSED_PORT = 3000, 50051, 50052, 50053, 9
 TOKEN, KEY = "right-token", "a-signature-key-of-32-characters!"
 BUCK_FILES = {
     ".buckconfig": "[cells]\nroot = .\n",
@@ -41,6 +41,11 @@ genrule(name = "fails", out = "none", cmd = "cat /proc/sys/kernel/random/uuid; e
 genrule(name = "where", out = "where", cmd = "pwd > $OUT")
 """,
 }
+PLATFORMS = """
+def _all(ctx):
+    return [ExecutionPlatformRegistrationInfo(platforms = [ExecutionPlatformInfo(executor_config = CommandExecutorConfig({}))])]
+rule(impl = _all, attrs = dict())(name = "all")
+"""
 checks = Checks()
 check = checks.check
 
@@ -170,6 +175,7 @@ def check_execution() -> None:
     second = checkout(project, "buck-second")
     result = build(second, "--show-output", "//:tree")
     check("a second checkout uses the action cache", snapshot(output(second, result, "tree")) == tree)
+    check("its hit is printed as one", "remote cache hit" in text(result) and "cache miss" not in text(result), text(result))
     result = build(second, "--show-output", "--force", "//:tree")
     check("--force does not", snapshot(output(second, result, "tree")) != tree)
 
@@ -195,6 +201,41 @@ def check_execution() -> None:
         check(name, result.returncode == code and expected in text(result), text(result))
 
 
+def check_cache_only() -> None:
+    """Uses a BuildBox without a worker, which has no Execution service."""
+    def build(name: str, *arguments: str, platform: str = "") -> tuple[Result, dict[str, object]]:
+        project = Repository(Path(name).absolute(), 0, {}, {})
+        for path, content in {**BUCK_FILES, "large.bin": "x" * (3 << 20)}.items():
+            project.write(path, content)
+        server = ["--remote-executor", f"grpc://127.0.0.1:{CACHE_ONLY_PORT}"]
+        if platform:
+            project.write("platforms/BUCK", PLATFORMS.format(platform))
+            project.write(".buckconfig.local", "[build]\nexecution_platforms = //platforms:all\n[buck2_re_client]\ntls = false\n"
+                          f"cas_address = 127.0.0.1:{CACHE_ONLY_PORT}\naction_cache_address = 127.0.0.1:{CACHE_ONLY_PORT}\n")
+        result = project.qd(*([] if platform else server), *arguments, check=False)
+        return result, snapshot(project.root / "buck-out")
+
+    def counts(result: Result) -> tuple[int, ...]:
+        return (result.returncode, *(text(result).count(word) for word in ("cache miss", "remote cache hit", "warning")))
+
+    targets = ("//:tree", "//:large", "//:where")
+    result, _ = build("read-only", "--remote-cache-read-only", *targets)
+    check("a server that only caches is accepted", counts(result) == (0, 3, 0, 0), text(result))
+    result, first = build("uploads", *targets)
+    check("--remote-cache-read-only uploaded nothing", counts(result) == (0, 3, 0, 0), text(result))
+    result, second = build("downloads", "--remote-only", *targets)
+    check("local results come back from the server", counts(result) == (0, 0, 3, 0) and first == second, text(result))
+    results = [build(f"failure-{number}", "//:fails")[0] for number in range(2)]
+    check("a failure is not uploaded", all(counts(result)[:3] == (1, 1, 0) for result in results), text(results[1]))
+    cached = "local_enabled = True, remote_enabled = False, remote_cache_enabled = True"
+    for number, (settings, expected) in enumerate([("", (0, 1, 1, 0)), (", allow_cache_uploads = True", (0, 1, 1, 0)), ("", (0, 0, 2, 0))]):
+        result, _ = build(f"platform-{number}", "//:copy", platform=cached + settings)
+        check(f"remote_cache_enabled{settings}: {expected[1]} misses", counts(result) == expected, text(result))
+    result, _ = build("no-local", "--remote-executor", f"grpc://127.0.0.1:{CACHE_ONLY_PORT}", "//util:lib",
+                      platform="local_enabled = False, remote_enabled = True")
+    check("local_enabled = False needs execution", result.returncode == 1 and "execution is unsupported" in text(result), text(result))
+
+
 def main() -> None:
     buildbox = Path(os.environ.get("QD_BUILDBOX") or skip("QD_BUILDBOX is not set"))
     server = node_modules() / "turborepo-remote-cache/dist/index.js"
@@ -208,8 +249,11 @@ def main() -> None:
     mounts = [f"--runner-arg=--ro-bind-mount={os.path.realpath(path)}:{path}" for path in directories]
     start("buildbox", buildbox / "buildbox-casd", f"--bind=127.0.0.1:{BUILDBOX_PORT}", f"--buildbox-run={buildbox}/buildbox-run",
           "--jobs=2", "--reserved=1M", *mounts, home / "buildbox", BUILDBOX_STAGER="copy-or-link")
+    start("cache-only", buildbox / "buildbox-casd", f"--bind=127.0.0.1:{CACHE_ONLY_PORT}", "--reserved=1M", home / "cache-only")
     wait_for("BuildBox", lambda: is_listening(BUILDBOX_PORT))
     check_execution()
+    wait_for("the second BuildBox", lambda: is_listening(CACHE_ONLY_PORT))
+    check_cache_only()
     wait_for("the cache servers", lambda: is_listening(CACHE_PORT) and is_listening(CACHE_PORT + 1))
     check_cache(home / "storage")
     checks.finish("build_remote")

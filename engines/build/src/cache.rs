@@ -81,6 +81,7 @@ pub(crate) fn configure(
         .map(|server| Arc::new(RestrictedCache { server, access: remote }) as _);
     options.force = flags.force || is_on("TURBO_FORCE") || !(local.reads || remote.reads);
     options.no_cache = flags.no_cache || !(local.writes || remote.writes);
+    options.writes_action_cache = remote.writes;
     options.remote_only |= flags.remote_only;
     options.lists_outputs &= flags.summarize.unwrap_or_else(|| is_on("TURBO_RUN_SUMMARY"));
     (options.reads_local_cache, options.writes_local_cache) = (local.reads, local.writes);

@@ -265,7 +265,8 @@ impl Plan {
         let platform = plan.execution_platform.as_ref();
         let needs_server = platform.is_some_and(|platform| platform.remote_enabled && !platform.local_enabled);
         let has_address = plan.remote_client.keys().any(|key| key.ends_with("address"));
-        let may_use_server = flags.remote_only || platform.is_some_and(|platform| platform.remote_enabled);
+        let may_use_server =
+            flags.remote_only || platform.is_some_and(|it| it.remote_enabled || it.remote_cache_enabled);
         if flags.remote_executor.is_some() || needs_server || (has_address && may_use_server) {
             let mut config = ReapiConfig::default();
             for (key, value) in &plan.remote_client {
@@ -279,6 +280,11 @@ impl Plan {
             config
                 .properties
                 .extend(platform.into_iter().flat_map(|platform| platform.properties.clone()));
+            config.requires_execution = needs_server;
+            if let Some(platform) = platform.filter(|_| flags.remote_executor.is_none()) {
+                config.is_cache_only = platform.remote_cache_enabled && !platform.remote_enabled;
+                config.is_read_only = !platform.allow_cache_uploads;
+            }
             options.remote_executor = Some(Arc::new(ReapiExecutor::new(config).map_err(invalid)?));
             options.remote_only = needs_server;
         }

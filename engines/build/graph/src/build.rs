@@ -2,8 +2,10 @@
 
 mod claim;
 mod preview;
+mod remote;
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, HashSet},
     io::{self, ErrorKind, Write},
     os::unix::process::ExitStatusExt,
@@ -20,7 +22,7 @@ use parking_lot::Mutex;
 
 use crate::{
     Action, ActionResult, ActionState, CancelToken, Command, Digest, Event, FileKind, Graph, Observer, Operation,
-    Outputs, Placement, Reason, RemoteCache, RemoteError, RemoteRequest, ResultSource, RunOptions, archive,
+    Reason, RemoteCache, RemoteError, ResultSource, RunOptions, archive,
     claims::Claims,
     disk::{self, TempPath},
     files::{File, Listing, Workspace},
@@ -375,11 +377,16 @@ impl<'a> Build<'a> {
         if self.cancel.is_cancelled() {
             return Err(ErrorKind::Interrupted.into());
         }
-        self.observer.on_event(Event::Started {
-            id,
-            key,
-            reasons: &result.reasons,
-        });
+        // A server's action cache may still have the result, so the start is reported only after its miss.
+        let (is_started, reasons) = (Cell::new(false), &result.reasons);
+        let start = || {
+            if !is_started.replace(true) {
+                self.observer.on_event(Event::Started { id, key, reasons });
+            }
+        };
+        if self.remote_executor(action).is_none() {
+            start();
+        }
         let guard = area
             .prepare(inputs, &result.reasons)
             .inspect_err(|_| self.workspace.invalidate())?;
@@ -392,9 +399,10 @@ impl<'a> Build<'a> {
         // The watchdog lives until the outputs have an owner.
         let mut watchdog = None;
         let outcome = self
-            .run_remotely(area, command, inputs, &mut on_output)
+            .run_remotely(area, command, inputs, key, &start, &mut on_output)
             .transpose()
             .unwrap_or_else(|| {
+                start();
                 let watchdog = watchdog.insert(Watchdog::spawn(guard.open_marker())?);
                 Ok((
                     watchdog.run(command, &self.launch(action, key)?, &self.cancel, &mut on_output)?,
@@ -441,6 +449,9 @@ impl<'a> Build<'a> {
             return Ok(entry);
         }
         self.store_locally(&entry);
+        if source == ResultSource::Local {
+            self.store_in_action_cache(action, command, inputs, &entry)?;
+        }
         if let Some(remote) = self.remote_cache() {
             let archive = TempPath::new(&self.workspace.state);
             let packed = archive::pack(&entry, &self.workspace, &archive.0);
@@ -449,59 +460,6 @@ impl<'a> Build<'a> {
             self.tolerate(id, &self.is_remote_cache_down, response)?;
         }
         Ok(entry)
-    }
-
-    /// Returns `None` if the command has to run on this machine.
-    fn run_remotely(
-        &self,
-        area: &OutputArea<'_>,
-        command: &Command,
-        inputs: &Listing,
-        on_output: &mut dyn FnMut(&[u8]),
-    ) -> io::Result<Option<(ExitStatus, ResultSource)>> {
-        let action = &self.graph.actions()[area.index];
-        let is_eligible = action.placement == Placement::Any
-            && !matches!(action.outputs, Outputs::Globs { .. })
-            && !self.is_remote_executor_down.load(Ordering::Relaxed);
-        let Some(executor) = self.options.remote_executor.as_ref().filter(|_| is_eligible) else {
-            return Ok(None);
-        };
-        let staging =
-            TempPath::directory(&self.workspace.state).map_err(disk::context("write", disk::STATE_DIRECTORY))?;
-        let files = self.workspace.portable(inputs).into_iter();
-        let response = executor.execute(&RemoteRequest {
-            action,
-            command,
-            root: self.graph.root(),
-            inputs: &files.map(File::to_input).collect::<Vec<_>>(),
-            outputs: action.output_paths(),
-            staging: &staging.0,
-            skip_cache: self.bypass(action).is_some(),
-            cancel: &self.cancel,
-        });
-        let Some(outcome) = self.tolerate(&action.id, &self.is_remote_executor_down, response)? else {
-            return if self.cancel.is_cancelled() {
-                Err(ErrorKind::Interrupted.into())
-            } else {
-                Ok(None)
-            };
-        };
-        outcome.log.chunks(64 << 10).for_each(on_output);
-        for path in action.output_paths().iter().filter(|_| outcome.exit_code == 0) {
-            disk::check_no_links(&staging.0, disk::split(path).0)?;
-            if staging.0.join(path).symlink_metadata().is_ok() {
-                area.install(&staging.0.join(path), path)?;
-            }
-        }
-        let status = ExitStatus::from_raw(i32::from(u8::try_from(outcome.exit_code).unwrap_or(u8::MAX)) << 8);
-        Ok(Some((
-            status,
-            if outcome.is_cached {
-                ResultSource::RemoteCache
-            } else {
-                ResultSource::Remote
-            },
-        )))
     }
 
     /// Fails if an input differs from its digest in the key, or was written after the time `barrier`.

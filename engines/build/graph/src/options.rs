@@ -37,6 +37,8 @@ pub struct RunOptions {
     pub reads_local_cache: bool,
     /// Whether results are stored in the local cache. Default: true.
     pub writes_local_cache: bool,
+    /// Whether local results are offered to the remote executor's action cache. Default: true.
+    pub writes_action_cache: bool,
     /// The cache's directory. A relative path starts at the root. Default: `.qd/cache`.
     pub cache_directory: PathBuf,
     /// The size in bytes above which the least recently used entries are removed. Default: 10 GiB.
@@ -61,6 +63,7 @@ impl Default for RunOptions {
             remote_only: false,
             reads_local_cache: true,
             writes_local_cache: true,
+            writes_action_cache: true,
             cache_directory: PathBuf::from(".qd/cache"),
             max_cache_size: 10 << 30,
             remote_cache: None,

@@ -33,6 +33,23 @@ pub trait RemoteCache: Send + Sync {
 pub trait RemoteExecutor: Send + Sync {
     /// Runs the command. A command that fails is an outcome, not an error.
     fn execute(&self, request: &RemoteRequest<'_>) -> Result<RemoteOutcome, RemoteError>;
+
+    /// Returns a cached result, or else calls `on_miss` and runs the command. `None` means that the server only
+    /// caches, so that the caller has to run the command.
+    fn look_up_or_execute(
+        &self,
+        request: &RemoteRequest<'_>,
+        on_miss: &dyn Fn(),
+    ) -> Result<Option<RemoteOutcome>, RemoteError> {
+        on_miss();
+        self.execute(request).map(Some)
+    }
+
+    /// Offers the result of a successful local run to the server. The `files` are below the request's root, and sorted.
+    /// The request's `staging` must not be used.
+    fn store(&self, _request: &RemoteRequest<'_>, _files: &[InputFile], _log: &[u8]) -> Result<(), RemoteError> {
+        Ok(())
+    }
 }
 
 /// A command to run remotely.

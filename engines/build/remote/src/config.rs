@@ -37,6 +37,12 @@ pub struct HttpCacheConfig {
 pub struct ReapiConfig {
     /// The platform properties of every action.
     pub properties: BTreeMap<String, String>,
+    /// Whether a server without remote execution is an error. Otherwise it serves as a cache.
+    pub requires_execution: bool,
+    /// Whether commands run on this machine, even if the server could run them.
+    pub is_cache_only: bool,
+    /// Whether the results of local commands stay out of the action cache.
+    pub is_read_only: bool,
     settings: BTreeMap<String, String>,
 }
 

@@ -1,6 +1,12 @@
 //! The client of the Remote Execution API, version 2.1 or later.
 
-use std::{cell::RefCell, collections::HashMap, fs, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::HashMap,
+    fs,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use bazel_remote_apis::{
     build::bazel::remote::execution::v2::{
@@ -14,7 +20,7 @@ use bazel_remote_apis::{
 };
 use http::Uri;
 use prost::Message;
-use qd_build_graph::{CancelToken, RemoteError, RemoteExecutor, RemoteOutcome, RemoteRequest};
+use qd_build_graph::{CancelToken, InputFile, RemoteError, RemoteExecutor, RemoteOutcome, RemoteRequest};
 use qd_core::retry::{Retry, RetryPolicy};
 use tokio::{sync::OnceCell, time::sleep};
 use tonic::{Code, Status};
@@ -23,7 +29,7 @@ use crate::{
     cas::{Blob, Cas, check, digest, file_error},
     config::{ConfigError, ReapiConfig},
     transport::{Channel, IDLE_TIMEOUT, Transport},
-    tree::{add_blob, add_inputs, invalid, write_outputs},
+    tree::{add_blob, add_inputs, add_outputs, invalid, write_outputs},
 };
 
 /// Half of gRPC's default limit on a message.
@@ -37,7 +43,7 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Workers start commands with an empty environment, in which gcc cannot find its assembler.
 const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
-/// An executor that runs commands on a Remote Execution API server.
+/// An executor that runs commands on a Remote Execution API server. A server that cannot run them serves as a cache.
 pub struct ReapiExecutor {
     config: ReapiConfig,
     engine: Uri,
@@ -46,6 +52,10 @@ pub struct ReapiExecutor {
     instance: String,
     transport: Transport,
     batch_limit: OnceCell<usize>,
+    /// Set by the configuration, or once the server turns out to have no Execution service.
+    is_cache_only: AtomicBool,
+    /// Set by the configuration, or once the server refuses or fails uploads. Lookups continue.
+    is_read_only: AtomicBool,
 }
 
 /// An action in the protocol's form.
@@ -67,8 +77,11 @@ impl ReapiExecutor {
         transport.ca_file = config.get("tls_ca_certs");
         transport.identity_file = config.get("tls_client_cert");
         transport.headers = config.headers()?;
+        let has_engine = config.requires_execution || config.get("engine_address").or(config.get("address")).is_some();
         Ok(Self {
-            engine: config.origin("engine_address")?,
+            engine: config.origin(if has_engine { "engine_address" } else { "cas_address" })?,
+            is_cache_only: (config.is_cache_only || !has_engine).into(),
+            is_read_only: config.is_read_only.into(),
             storage: config.origin("cas_address")?,
             action_cache: config.origin("action_cache_address")?,
             instance: config.get("instance_name").unwrap_or_default(),
@@ -129,13 +142,18 @@ impl ReapiExecutor {
                 result => result.map(tonic::Response::into_inner),
             }
         };
-        let engine = get(&self.engine).await?;
         let cache = get(&self.storage).await?.cache_capabilities.unwrap_or_default();
         let (functions, sha256) = (&cache.digest_functions, re::digest_function::Value::Sha256 as i32);
-        let version = engine.high_api_version.map(|version| (version.major, version.minor));
-        let missing = if !engine.execution_capabilities.unwrap_or_default().exec_enabled {
-            "remote execution"
-        } else if version == Some((2, 0)) {
+        let mut version = None;
+        if !self.is_cache_only.load(Ordering::Relaxed) {
+            let engine = get(&self.engine).await?;
+            if engine.execution_capabilities.unwrap_or_default().exec_enabled {
+                version = engine.high_api_version.map(|version| (version.major, version.minor));
+            } else {
+                self.stop_executing()?;
+            }
+        }
+        let missing = if version == Some((2, 0)) {
             "API 2.1"
         } else if !functions.is_empty() && !functions.contains(&sha256) {
             "SHA-256"
@@ -144,6 +162,26 @@ impl ReapiExecutor {
             return Ok(limit.unwrap_or(usize::MAX).min(MAX_BATCH_SIZE));
         };
         Err(Status::unimplemented(format!("{missing} is unsupported by the server")))
+    }
+
+    /// Makes the server a cache, unless commands must not run on this machine.
+    fn stop_executing(&self) -> Result<(), Status> {
+        if self.config.requires_execution {
+            return Err(no_execution());
+        }
+        self.is_cache_only.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn storage(&self, channel: &Channel) -> Result<Cas<'_>, Status> {
+        let batch_limit = self.batch_limit.get_or_try_init(|| self.check_capabilities(channel));
+        let streams = ByteStreamClient::with_origin(channel.clone(), self.storage.clone());
+        Ok(Cas {
+            batches: ContentAddressableStorageClient::with_origin(channel.clone(), self.storage.clone()),
+            streams: streams.max_decoding_message_size(MAX_MESSAGE_SIZE),
+            instance: &self.instance,
+            batch_limit: *batch_limit.await?,
+        })
     }
 
     /// Returns the successful result in the action cache, if there is one.
@@ -196,24 +234,17 @@ impl ReapiExecutor {
         }
     }
 
+    /// Returns `None` after a miss in a server that only caches.
     async fn attempt(
         &self,
         channel: &Channel,
         request: &RemoteRequest<'_>,
         action: &EncodedAction,
         skip_cache: bool,
-    ) -> Result<RemoteOutcome, Status> {
+        on_miss: &dyn Fn(),
+    ) -> Result<Option<RemoteOutcome>, Status> {
         channel.watchdog.set_limit(IDLE_TIMEOUT);
-        let mut cas = Cas {
-            batches: ContentAddressableStorageClient::with_origin(channel.clone(), self.storage.clone()),
-            streams: ByteStreamClient::with_origin(channel.clone(), self.storage.clone()),
-            instance: &self.instance,
-            batch_limit: *self
-                .batch_limit
-                .get_or_try_init(|| self.check_capabilities(channel))
-                .await?,
-        };
-        cas.streams = cas.streams.max_decoding_message_size(MAX_MESSAGE_SIZE);
+        let mut cas = self.storage(channel).await?;
         let mut found = if skip_cache {
             None
         } else {
@@ -221,13 +252,22 @@ impl ReapiExecutor {
         };
         let is_cached = found.is_some();
         if !is_cached {
+            on_miss();
+            if self.is_cache_only.load(Ordering::Relaxed) {
+                return Ok(None);
+            }
             cas.upload(&action.blobs).await?;
         }
         let mut result = loop {
             if let Some(result) = found {
                 break result;
             }
-            found = self.follow(channel, action).await?;
+            found = match self.follow(channel, action).await {
+                Err(status) if status.code() == Code::Unimplemented && action.operation.borrow().is_empty() => {
+                    return self.stop_executing().map(|()| None);
+                }
+                result => result?,
+            };
             // A proxy may cut the stream of a long operation any number of times, so reattaching is not counted.
             if found.is_none() && action.operation.borrow().is_empty() {
                 return Err(Status::unavailable("the stream ended without an operation"));
@@ -256,11 +296,21 @@ impl ReapiExecutor {
             fs::create_dir_all(&base).map_err(file_error(&base))?;
             write_outputs(&mut cas, result, &action.outputs, &base).await?;
         }
-        Ok(RemoteOutcome {
+        Ok(Some(RemoteOutcome {
             exit_code,
             log,
             is_cached,
-        })
+        }))
+    }
+
+    /// Uploads the blobs of a local run, and then its entry in the action cache.
+    async fn upload(&self, channel: &Channel, action: &EncodedAction, result: &re::ActionResult) -> Result<(), Status> {
+        self.storage(channel).await?.upload(&action.blobs).await?;
+        let mut request = re::UpdateActionResultRequest::default();
+        (request.instance_name, request.action_digest) = (self.instance.clone(), action.digest.clone());
+        request.action_result = Some(result.clone());
+        let mut client = ActionCacheClient::with_origin(channel.clone(), self.action_cache.clone());
+        client.update_action_result(request).await.map(drop)
     }
 
     /// Repeats the attempt after transient errors, and once after an input, output or operation has expired.
@@ -269,11 +319,12 @@ impl ReapiExecutor {
         channel: &Channel,
         request: &RemoteRequest<'_>,
         action: &EncodedAction,
-    ) -> Result<RemoteOutcome, Status> {
+        on_miss: &dyn Fn(),
+    ) -> Result<Option<RemoteOutcome>, Status> {
         let (mut backoff, mut has_expired) = (RetryPolicy::REQUEST.backoff(), false);
         loop {
             let skip_cache = has_expired || request.skip_cache || !request.action.is_cacheable;
-            let result = self.attempt(channel, request, action, skip_cache).await;
+            let result = self.attempt(channel, request, action, skip_cache, on_miss).await;
             match result.as_ref().map_err(Status::code) {
                 Err(Code::FailedPrecondition | Code::NotFound | Code::DataLoss) if !has_expired => {
                     has_expired = true;
@@ -292,8 +343,17 @@ impl ReapiExecutor {
 
 impl RemoteExecutor for ReapiExecutor {
     fn execute(&self, request: &RemoteRequest<'_>) -> Result<RemoteOutcome, RemoteError> {
+        self.look_up_or_execute(request, &|| {})?
+            .ok_or_else(|| convert(no_execution()))
+    }
+
+    fn look_up_or_execute(
+        &self,
+        request: &RemoteRequest<'_>,
+        on_miss: &dyn Fn(),
+    ) -> Result<Option<RemoteOutcome>, RemoteError> {
         let action = self.encode(request).map_err(convert)?;
-        let call = async |channel| self.retry(&channel, request, &action).await.map_err(convert);
+        let call = async |channel| self.retry(&channel, request, &action, on_miss).await.map_err(convert);
         let result = self.transport.run(request.cancel, IDLE_TIMEOUT, call);
         let request = CancelOperationRequest {
             name: action.operation.take(),
@@ -309,6 +369,39 @@ impl RemoteExecutor for ReapiExecutor {
         }
         result
     }
+
+    fn store(&self, request: &RemoteRequest<'_>, files: &[InputFile], log: &[u8]) -> Result<(), RemoteError> {
+        // A server that runs commands fills its own cache.
+        if !self.is_cache_only.load(Ordering::Relaxed) || self.is_read_only.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut action = self.encode(request).map_err(convert)?;
+        // The protocol requires the action and its command, but not the input files.
+        action.blobs.retain(|_, blob| matches!(blob, Blob::Bytes(_)));
+        let mut result = add_outputs(&mut action.blobs, request, files).map_err(convert)?;
+        result.stdout_digest = (!log.is_empty()).then(|| add_blob(&mut action.blobs, log.to_vec()));
+        let uploaded = self.transport.run(request.cancel, IDLE_TIMEOUT, async |channel| {
+            let mut backoff = RetryPolicy::REQUEST.backoff();
+            loop {
+                let uploaded = self.upload(&channel, &action, &result).await;
+                let is_transient = uploaded
+                    .as_ref()
+                    .is_err_and(|status| status.code() == Code::Unavailable);
+                if !channel.wait(&mut backoff, Retry::when(is_transient)).await {
+                    return uploaded.map_err(convert);
+                }
+            }
+        });
+        match uploaded {
+            Err(RemoteError::Unavailable(_)) if self.is_read_only.swap(true, Ordering::Relaxed) => Ok(()),
+            Err(RemoteError::Unavailable(cause)) => Err(RemoteError::Failed(format!("{cause}; uploads are now off"))),
+            other => other,
+        }
+    }
+}
+
+fn no_execution() -> Status {
+    Status::unimplemented("remote execution is unsupported by the server")
 }
 
 fn convert(status: Status) -> RemoteError {

@@ -9,7 +9,7 @@ use std::{
 
 use bazel_remote_apis::build::bazel::remote::execution::v2::{self as re, Digest};
 use prost::Message;
-use qd_build_graph::{FileKind, RemoteRequest};
+use qd_build_graph::{FileKind, InputFile, RemoteRequest};
 use tonic::Status;
 
 use crate::cas::{Blob, Cas, digest, file_error};
@@ -34,42 +34,107 @@ pub(crate) fn add_blob(blobs: &mut HashMap<Digest, Blob>, data: Vec<u8>) -> Dige
 
 /// Adds the inputs and their directories to `blobs`, and returns the root's digest.
 pub(crate) fn add_inputs(blobs: &mut HashMap<Digest, Blob>, request: &RemoteRequest<'_>) -> Result<Digest, Status> {
+    let files = request.inputs.iter().map(|file| (file.path.as_str(), file));
+    let tree = encode_tree(blobs, request.root, &request.command.directory, files.collect())?;
+    for directory in tree.children {
+        add_blob(blobs, directory);
+    }
+    Ok(add_blob(blobs, tree.root))
+}
+
+/// Adds the outputs of a local run to `blobs`, and returns the result that lists them.
+pub(crate) fn add_outputs(
+    blobs: &mut HashMap<Digest, Blob>,
+    request: &RemoteRequest<'_>,
+    files: &[InputFile],
+) -> Result<re::ActionResult, Status> {
+    let mut result = re::ActionResult::default();
+    for output in request.outputs {
+        let path = output.strip_prefix(&format!("{}/", request.command.directory));
+        let path = path.unwrap_or(output).to_owned();
+        match files
+            .iter()
+            .find(|file| file.path == *output && file.kind != FileKind::Directory)
+        {
+            Some(link) if link.kind == FileKind::Symlink => {
+                let node = result.output_symlinks.push_mut(Default::default());
+                (node.path, node.target) = (path, link_target(request.root, link)?);
+            }
+            Some(file) => {
+                let node = result.output_files.push_mut(Default::default());
+                (node.path, node.digest) = (path, Some(add_file(blobs, request.root, file)));
+                node.is_executable = file.kind == FileKind::Executable;
+            }
+            None => {
+                let prefix = format!("{output}/");
+                let inside = files
+                    .iter()
+                    .filter_map(|file| Some((file.path.strip_prefix(&prefix)?, file)));
+                let tree = encode_tree(blobs, request.root, "", inside.collect())?;
+                let node = result.output_directories.push_mut(Default::default());
+                (node.path, node.tree_digest) = (path, Some(add_blob(blobs, tree.encode_to_vec())));
+            }
+        }
+    }
+    Ok(result)
+}
+
+fn add_file(blobs: &mut HashMap<Digest, Blob>, root: &Path, file: &InputFile) -> Digest {
+    let (hash, size_bytes) = (file.digest.to_string(), file.size as i64);
+    let digest = Digest { hash, size_bytes };
+    blobs.insert(digest.clone(), Blob::File(root.join(&file.path)));
+    digest
+}
+
+fn link_target(root: &Path, link: &InputFile) -> Result<String, Status> {
+    let path = root.join(&link.path);
+    let target = fs::read_link(&path).map_err(file_error(&path))?.into_os_string();
+    let error = |_| Status::unknown(format!("the target of {} is not UTF-8", link.path));
+    target.into_string().map_err(error)
+}
+
+/// Adds files to `blobs`, and returns their directories, which include `directory`. Each has its path in the tree.
+fn encode_tree(
+    blobs: &mut HashMap<Digest, Blob>,
+    root: &Path,
+    directory: &str,
+    files: Vec<(&str, &InputFile)>,
+) -> Result<EncodedTree, Status> {
     let split = |path| str::rsplit_once(path, '/').unwrap_or(("", path));
-    let mut directories = BTreeMap::from([(request.command.directory.as_str(), re::Directory::default())]);
-    // The inputs are sorted by path, so the files and links of each directory are sorted by name.
-    for input in request.inputs {
-        let ((parent, name), path) = (split(input.path.as_str()), request.root.join(&input.path));
+    let mut directories = BTreeMap::from([(directory, re::Directory::default())]);
+    // The files are sorted by path, so the files and links of each directory are sorted by name.
+    for (path, file) in files {
+        let (parent, name) = split(path);
         let (directory, name) = (directories.entry(parent).or_default(), name.to_owned());
-        match input.kind {
-            FileKind::Directory => _ = directories.entry(&input.path).or_default(),
+        match file.kind {
+            FileKind::Directory => _ = directories.entry(path).or_default(),
             FileKind::Symlink => {
-                let target = fs::read_link(&path).map_err(file_error(&path))?.into_os_string();
-                let error = |_| Status::unknown(format!("the target of {} is not UTF-8", input.path));
                 let node = directory.symlinks.push_mut(re::SymlinkNode::default());
-                (node.name, node.target) = (name, target.into_string().map_err(error)?);
+                (node.name, node.target) = (name, link_target(root, file)?);
             }
             kind => {
-                let (hash, size_bytes) = (input.digest.to_string(), input.size as i64);
-                let digest = Digest { hash, size_bytes };
-                blobs.insert(digest.clone(), Blob::File(path));
                 let node = directory.files.push_mut(re::FileNode::default());
-                (node.name, node.digest, node.is_executable) = (name, Some(digest), kind == FileKind::Executable);
+                (node.name, node.digest) = (name, Some(add_file(blobs, root, file)));
+                node.is_executable = kind == FileKind::Executable;
             }
         }
     }
     // A directory sorts after its parent, so the last one has all its children, and the root comes last.
-    let mut digest = Digest::default();
+    let mut tree = EncodedTree::default();
     while let Some((path, mut directory)) = directories.pop_last() {
         directory.directories.sort_by(|a, b| a.name.cmp(&b.name));
-        digest = add_blob(blobs, directory.encode_to_vec());
-        if !path.is_empty() {
+        let encoded = directory.encode_to_vec();
+        if path.is_empty() {
+            tree.root = encoded;
+        } else {
             let (parent, name) = split(path);
-            let (name, digest) = (name.to_owned(), Some(digest.clone()));
+            let (name, digest) = (name.to_owned(), Some(digest(&encoded)));
             let parent = directories.entry(parent).or_default();
             parent.directories.push(re::DirectoryNode { name, digest });
+            tree.children.push(encoded);
         }
     }
-    Ok(digest)
+    Ok(tree)
 }
 
 /// Writes the outputs below `base`. Links are created last, so that nothing is written through one.
