@@ -1,5 +1,7 @@
 //! Plans small projects in this process. tests/real/build_buck.py covers the child process and real builds.
 
+mod unsupported;
+
 use std::fs;
 
 use qd_build_graph::{Action, FileSet, Operation, Placement};
@@ -137,9 +139,18 @@ d = shared
 d = local
 --- defs.bzl
 Info = provider(fields = {"x": provider_field(str | None, default = "default")})
+def _old(ctx: "context") -> ["provider"]:
+    pass
 def _impl(ctx: AnalysisContext) -> list[Provider]:
     return [DefaultInfo(ctx.actions.write("out", ctx.attrs.value))]
 show = rule(impl = _impl, attrs = {"value": attrs.any()})
+--- a.toml
+[package]
+version = "1.2"
+--- a.json
+{"a": ["x"]}
+--- PACKAGE
+write_package_value("a.b", "inherited")
 --- a.c
 --- d/b.c
 --- .hidden.c
@@ -193,13 +204,31 @@ platform(name = "platform", constraint_values = [":fast"])
             "default|True|False",
         ),
         (
+            "[toml['package']['version'], json['a'][0], read_package_value('a.b')]",
+            "",
+            "1.2|x|inherited",
+        ),
+        (
+            "select_map(['a'] + select({'DEFAULT': ['b']}), lambda words: [words[0].upper()])",
+            "",
+            "A|B",
+        ),
+        (
+            "[paths.join('a', '/b', 'c'), paths.normalize('a/../../b/.'), paths.relativize('a/b', 'a'), paths.dirname('/a')]",
+            "",
+            "/b/c|../b|b|/",
+        ),
+        (
             "str(host_info().os.is_linux and not host_info().os.is_windows)",
             "",
             "True",
         ),
     ] {
-        let text =
-            format!("{files}--- BUCK\nload(':defs.bzl', 'show', 'Info')\nshow(name = 't', value = {expression})");
+        let loads =
+            "load(':a.toml', toml = 'value')\nload(':a.json', json = 'value')\nload('@prelude//:paths.bzl', 'paths')";
+        let text = format!(
+            "{files}--- BUCK\n{loads}\nload(':defs.bzl', 'show', 'Info')\nshow(name = 't', value = {expression})"
+        );
         let plan = plan(&text, &format!(":t {arguments}")).unwrap_or_else(|error| panic!("{expression}: {error}"));
         let Operation::Write { content, .. } = &plan.actions[0].operation else {
             panic!("{plan:?}")
@@ -354,6 +383,38 @@ cxx_library(name = "b", srcs = ["a.c"], deps = [":a"], exported_linker_flags = [
         Vec::from_iter(names)[3..],
         ["a.c.o", "-before", "libb.a", "-after", "liba.a", "-lz"]
     );
+}
+
+#[test]
+fn modifiers_and_platform_attributes_select_flags() {
+    let text = r#"--- PACKAGE
+load("@prelude//cfg/modifier:cfg_constructor.bzl", "cfg_constructor_pre_constraint_analysis")
+load("@prelude//cfg/modifier:set_cfg_modifiers.bzl", "set_cfg_modifiers")
+native.set_cfg_constructor(stage0 = cfg_constructor_pre_constraint_analysis)
+set_cfg_modifiers(["//:a"])
+--- BUCK
+constraint_setting(name = "mode")
+[constraint_value(name = name, constraint_setting = ":mode") for name in ("a", "b")]
+[cxx_binary(
+    name = name,
+    srcs = ["a.c"],
+    modifiers = modifiers,
+    compiler_flags = select({":a": ["-DA"], ":b": ["-DB"]}),
+    platform_compiler_flags = [("^linux", ["-DLINUX"]), ("^macos", ["-DMACOS"])],
+    lang_compiler_flags = {"c": ["-DC"], "cxx": ["-DCXX"]},
+) for name, modifiers in [("inherits", []), ("overrides", [":b"])]]
+--- a.c
+"#;
+    for (name, first) in [("inherits", "-DA"), ("overrides", "-DB")] {
+        let plan = plan(text, &format!(":{name}")).unwrap();
+        let words = arguments(action(&plan, &format!("//:{name} (compile a.c)"))).iter();
+        assert_eq!(
+            Vec::from_iter(words.filter(|word| word.starts_with("-D"))),
+            [first, "-DLINUX", "-DC"]
+        );
+    }
+    let error = plan(text, ":inherits :overrides").unwrap_err();
+    assert!(error.message.starts_with("unsupported mix"), "{error}");
 }
 
 #[test]

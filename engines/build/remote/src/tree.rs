@@ -71,6 +71,10 @@ pub(crate) fn add_outputs(
                     .iter()
                     .filter_map(|file| Some((file.path.strip_prefix(&prefix)?, file)));
                 let tree = encode_tree(blobs, request.root, "", inside.collect())?;
+                // BuildBox treats a result as expired unless it also has each directory as a blob.
+                for directory in tree.children.iter().chain([&tree.root]) {
+                    add_blob(blobs, directory.clone());
+                }
                 let node = result.output_directories.push_mut(Default::default());
                 (node.path, node.tree_digest) = (path, Some(add_blob(blobs, tree.encode_to_vec())));
             }

@@ -523,3 +523,50 @@ fn executor_recovers_from_faults_or_reports_them() {
         );
     }
 }
+
+#[test]
+fn denied_uploads_to_a_cache_only_server_stop_uploads_but_not_lookups() {
+    let (runtime, root) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let shared = calls.clone();
+    let address = serve(
+        &runtime,
+        Arc::new(move |head, _| {
+            let method = head.uri.path().rsplit('/').next()?;
+            shared.lock().push(method.to_owned());
+            let response = Response::builder().header("content-type", "application/grpc");
+            let code = match method {
+                "FindMissingBlobs" => return response.body(vec![0; 5]).ok(),
+                "GetActionResult" => Code::NotFound,
+                "UpdateActionResult" => Code::PermissionDenied,
+                _ => Code::Unimplemented,
+            };
+            response.header("grpc-status", code as i32).body(Vec::new()).ok()
+        }),
+    );
+    let mut config = ReapiConfig::default();
+    config.set_address(&address);
+    // Without capabilities, only the first Execute shows that the service is missing.
+    config.set("capabilities", "false").unwrap();
+    let (executor, mut action) = (ReapiExecutor::new(config).unwrap(), Action::default());
+    action.is_cacheable = true;
+    let request = RemoteRequest {
+        action: &action,
+        command: &Command::default(),
+        root: root.path(),
+        inputs: &[],
+        outputs: &[],
+        staging: root.path(),
+        skip_cache: false,
+        cancel: &CancelToken::default(),
+    };
+    assert!(executor.look_up_or_execute(&request, &|| {}).unwrap().is_none());
+    let Err(RemoteError::Failed(message)) = executor.store(&request, &[], b"") else {
+        panic!("the upload did not fail on its own")
+    };
+    assert!(message.ends_with("uploads are now off"), "{message}");
+    calls.lock().clear();
+    assert!(executor.look_up_or_execute(&request, &|| {}).unwrap().is_none());
+    executor.store(&request, &[], b"").unwrap();
+    assert_eq!(*calls.lock(), ["GetActionResult"]);
+}
