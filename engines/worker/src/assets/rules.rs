@@ -121,6 +121,8 @@ struct RedirectRule {
     source: Pattern,
     destination: String,
     status: u16,
+    /// Whether this rule or an earlier one has a wildcard or placeholder.
+    is_dynamic: bool,
 }
 
 struct HeaderRule {
@@ -159,7 +161,7 @@ impl Rules {
     ) -> Result<Rules, LoadError> {
         let (mut rules, mut sources, mut dynamic, mut current) = (Rules::default(), HashSet::new(), 0, None);
         parse_lines(&dir.join("_redirects"), inputs, warnings, &mut |line| {
-            let (source, rule) = parse_redirect(line, html_handling)?;
+            let (source, mut rule) = parse_redirect(line, html_handling)?;
             let is_dynamic = dynamic > 0 || matches!(rule.source, Pattern::Regex(_));
             if is_dynamic && dynamic == MAX_DYNAMIC_REDIRECTS {
                 return Err(LineError::TooMany(MAX_DYNAMIC_REDIRECTS));
@@ -169,6 +171,7 @@ impl Rules {
                 return Err(LineError::Duplicate);
             }
             dynamic += usize::from(is_dynamic);
+            rule.is_dynamic = is_dynamic;
             rules.redirects.push(rule);
             Ok(())
         })?;
@@ -205,7 +208,7 @@ impl Rules {
     pub(super) fn redirect(&self, url: &Url) -> Option<Redirect> {
         let rule = self.redirects.iter().find(|rule| rule.source.is_match(url.path()))?;
         let mut destination = rule.source.expand(url.path(), &rule.destination);
-        if matches!(rule.source, Pattern::Regex(_)) && !destination.starts_with(HTTPS) {
+        if rule.is_dynamic && !destination.starts_with(HTTPS) {
             destination = merge_slashes(&destination);
         }
         let destination = url.join(&destination).ok()?;
@@ -239,10 +242,7 @@ impl Rules {
                     headers.retain(|(own, _)| own != name);
                 }
                 let value = rule.pattern.expand(subject, template);
-                match headers.iter_mut().find(|(own, _)| own == name && name != "set-cookie") {
-                    Some((_, earlier)) => *earlier = [&earlier[..], b", ", value.as_bytes()].concat().into(),
-                    None => headers.push((name.clone().into(), value.into())),
-                }
+                headers.push((name.clone().into(), value.into()));
             }
         }
     }
@@ -341,6 +341,7 @@ fn parse_redirect(line: &str, html_handling: HtmlHandling) -> Result<(String, Re
         source: Pattern::from_rule(source)?,
         destination: origin + path,
         status,
+        is_dynamic: false,
     };
     Ok((source.to_owned(), rule))
 }

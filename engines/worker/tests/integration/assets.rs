@@ -236,11 +236,11 @@ fn header_rules_replace_add_and_remove() {
     let client = dir.start("", None);
     let fields = |path| {
         let reply = client.send("GET", path, &[]).unwrap();
-        ["x-all", "x-tag", "x-host", "cache-control"].map(|name| reply.header(name).unwrap_or("-").to_owned())
+        ["x-all", "x-tag", "x-host", "cache-control"].map(|name| reply.values(name).join(", "))
     };
     assert_eq!(fields("/a.txt")[..3], ["1", "all", "test"]);
-    assert_eq!(fields("/img/b.png"), ["-", "all, b.png", "-", "max-age=9"]);
-    assert_eq!(fields("/worker"), ["-"; 4]);
+    assert_eq!(fields("/img/b.png"), ["", "all, b.png", "", "max-age=9"]);
+    assert_eq!(fields("/worker"), [""; 4]);
 }
 
 #[test]

@@ -80,9 +80,14 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
+    /// Returns the first value of a header.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let (_, value) = self.headers.iter().find(|(own, _)| own == name)?;
-        str::from_utf8(value).ok()
+        self.values(name).first().copied()
+    }
+
+    pub(crate) fn values(&self, name: &str) -> Vec<&str> {
+        let fields = self.headers.iter().filter(|(own, _)| own == name);
+        fields.map(|(_, value)| str::from_utf8(value).unwrap()).collect()
     }
 }
 

@@ -8,6 +8,8 @@ use rquickjs::{Ctx, Function, Object, Result, Value, function::Func};
 
 use crate::runtime::{Text, scope};
 
+type Reply = BoxFuture<'static, std::result::Result<Response, NetworkError>>;
+
 /// The receiver of a binding's requests. Two are equal if they have the same handler.
 #[derive(Clone)]
 pub struct Service(Arc<dyn Handler>);
@@ -34,9 +36,22 @@ struct Connection {
 }
 
 impl Outbound for Connection {
-    fn fetch(&self, request: Request) -> BoxFuture<'static, std::result::Result<Response, NetworkError>> {
-        let response = self.handler.fetch(request, Arc::clone(&self.network));
+    fn fetch(&self, request: Request) -> Reply {
+        let response = self.handler.fetch(request, Arc::new(Network(Arc::clone(&self.network))));
         response.map_err(|error| NetworkError(error.to_string())).boxed()
+    }
+}
+
+/// The caller's network, without its client's connection. A service cannot accept a WebSocket.
+struct Network(Arc<dyn Outbound>);
+
+impl Outbound for Network {
+    fn fetch(&self, request: Request) -> Reply {
+        self.0.fetch(request)
+    }
+
+    fn open_websocket(&self, request: Request) -> Reply {
+        self.0.open_websocket(request)
     }
 }
 
