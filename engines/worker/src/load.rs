@@ -117,20 +117,17 @@ fn assemble(
     inputs: &mut Inputs,
 ) -> Result<Arc<dyn Handler>, LoadError> {
     let (mut services, own) = (Vec::new(), SelfService::new());
-    let mut bind = |name: &str, handler: Arc<dyn Handler>| {
-        services.push((name.to_owned(), Binding::Service(Service::new(handler))));
-    };
     if let Some(assets) = &assets {
         let handler: Arc<dyn Handler> = Arc::new(AssetHandler(Arc::clone(assets)));
         if project.main.is_none() {
             return Ok(handler);
         }
         if let Some(name) = project.config.assets_binding() {
-            bind(name, handler);
+            services.push((name.to_string(), Binding::Service(Service::new(handler))));
         }
     }
     for service in &project.config.services {
-        bind(&service.binding, own.clone());
+        services.push((service.binding.to_string(), service.to_binding(&own)));
     }
     let worker = start(project, script, services, console, inputs)?;
     let handler: Arc<dyn Handler> = match assets {

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use futures::future::{BoxFuture, ready};
 use qd_tree::Spanned;
+use qd_worker_js::{Binding, Service};
 use qd_worker_model::{Handler, HandlerError, Outbound, Request, Response};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -18,7 +19,7 @@ pub(crate) struct ServiceConfig {
     pub(crate) binding: Spanned<String>,
     service: String,
     entrypoint: Option<String>,
-    props: Option<serde::de::IgnoredAny>,
+    props: Option<serde_json::Value>,
 }
 
 #[derive(Deserialize)]
@@ -27,22 +28,26 @@ pub(crate) struct VersionMetadataConfig {
 }
 
 impl Config {
-    /// Reports each service binding that is not to the default entrypoint of this Worker.
+    /// Reports each service binding to another Worker.
     pub(crate) fn check_services(&self, refusals: &mut Warnings) {
-        for config @ ServiceConfig { binding, service, .. } in &self.services {
-            let reason = if self.name.as_ref() != Some(service) {
-                format!("`{service}` is another Worker")
-            } else if config.entrypoint.as_ref().is_some_and(|name| name != "default") {
-                "it has an `entrypoint`".to_owned()
-            } else if config.props.is_some() {
-                "it has `props`".to_owned()
-            } else {
-                continue;
-            };
-            refusals.push((
-                binding.span,
-                format!("`{binding}` in `services` is unsupported: {reason}"),
-            ));
+        for ServiceConfig { binding, service, .. } in &self.services {
+            if self.name.as_ref() != Some(service) {
+                let message = format!("`{binding}` in `services` is unsupported: `{service}` is another Worker");
+                refusals.push((binding.span, message));
+            }
+        }
+    }
+}
+
+impl ServiceConfig {
+    /// Returns the binding. Only a plain one goes through `own`, and so through the static assets.
+    pub(crate) fn to_binding(&self, own: &Arc<SelfService>) -> Binding {
+        match (self.entrypoint.as_deref().unwrap_or("default"), &self.props) {
+            ("default", None) => Binding::Service(Service::new(own.clone())),
+            (name, props) => Binding::Entrypoint {
+                name: name.to_owned(),
+                props: props.clone().unwrap_or_else(|| serde_json::json!({})),
+            },
         }
     }
 }

@@ -74,6 +74,25 @@ fn a_worker_can_bind_itself_but_no_other() {
 }
 
 #[test]
+fn a_named_entrypoint_has_rpc_and_its_props() {
+    let config = "name = 'app'\nmain = 'a.js'\n\
+                  services = [{ binding = 'MATH', service = 'app', entrypoint = 'Sums', props = { base = 10 } }]";
+    let script = "import { WorkerEntrypoint } from 'cloudflare:workers';
+        export class Sums extends WorkerEntrypoint {
+            add(a, b) { return { sum: this.ctx.props.base + a + b }; }
+            fetch(request) { return new Response(request.url); }
+        }
+        export default { async fetch(request, { MATH }) {
+            return Response.json([await MATH.add(1, 2), await (await MATH.fetch('http://sums/a')).text()]);
+        } };";
+    let dir = Dir::new(&[("wrangler.toml", config), ("a.js", script)]);
+    assert_eq!(dir.start("", None).json(), json!([{"sum": 13}, "http://sums/a"]));
+    dir.write("a.js", SHOW_ENV);
+    let error = dir.error("", None);
+    assert!(error.contains("`Sums` in `services` is not exported"), "{error}");
+}
+
+#[test]
 fn version_metadata_has_an_id_and_the_time_of_loading() {
     let dir = Dir::new(&[
         ("wrangler.toml", "main = 'a.js'\nversion_metadata.binding = 'V'"),

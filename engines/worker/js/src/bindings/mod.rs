@@ -34,6 +34,13 @@ pub enum Binding {
     Json(serde_json::Value),
     /// An object whose `fetch` method calls a handler.
     Service(Service),
+    /// A stub for one of the Worker's own exports, with `fetch` and RPC.
+    Entrypoint {
+        /// The name of the export.
+        name: String,
+        /// The value of its `ctx.props`.
+        props: serde_json::Value,
+    },
     /// A KV namespace. Its file is created on first use.
     Kv {
         /// The storage directory, as for [`qd_worker_storage::KvNamespace::open`].
@@ -93,6 +100,9 @@ pub(crate) fn create_env<'js>(ctx: &Ctx<'js>, config: &WorkerConfig) -> Result<O
     for (name, binding) in &config.bindings {
         let value = match binding {
             Binding::Service(target) => wrap("service", service::natives(ctx, target)?)?,
+            Binding::Entrypoint { name, props } => require(ctx, "entrypoints")?
+                .get::<_, Function<'js>>("bind")?
+                .call((name.as_str(), ctx.json_parse(props.to_string())?))?,
             Binding::Text(text) => text.as_str().into_js(ctx)?,
             Binding::DurableObject { class } => crate::durable::namespace(ctx, class)?,
             Binding::Json(json) => ctx.json_parse(json.to_string())?,

@@ -37,7 +37,9 @@ struct Connection {
 
 impl Outbound for Connection {
     fn fetch(&self, request: Request) -> Reply {
-        let response = self.handler.fetch(request, Arc::new(Network(Arc::clone(&self.network))));
+        let response = self
+            .handler
+            .fetch(request, Arc::new(Network(Arc::clone(&self.network))));
         response.map_err(|error| NetworkError(error.to_string())).boxed()
     }
 }

@@ -30,4 +30,16 @@ function loopback() {
   return stubs;
 }
 
-return { loopback };
+// Returns a service binding to one of the Worker's own exports, before the main module has run.
+function bind(name, props) {
+  let stub;
+  const connect = () => stub ??= serviceStub(worker.module[name], props, {});
+  (worker.entrypoints ??= []).push(name);
+  const base = { fetch: (input, init) => connect().fetch(input, init), [Symbol.toStringTag]: "Fetcher" };
+  return rpc.createStub(base, async (path, args) => {
+    const member = path.reduce((parent, key) => parent[key], connect());
+    return args ? member(...args) : member;
+  });
+}
+
+return { bind, loopback };

@@ -131,6 +131,8 @@ function exposeBindings(bindings) {
 function setHandler(module, bindings) {
   const isExposed = env !== undefined;
   [handler, env, worker.module] = [module.default, bindings, module];
+  const missing = worker.entrypoints?.find((name) => Object(module[name]) !== module[name]);
+  if (missing) throw new Error(`the entrypoint \`${missing}\` in \`services\` is not exported by the main module`);
   if (typeof handler?.fetch === "function") return;
   if (typeof handler === "function" && handler.prototype instanceof require("cloudflare:workers").WorkerEntrypoint) {
     handler = { fetch: (request, _, context) => new module.default(context, env).fetch(request) };
