@@ -8,6 +8,7 @@ const APPLIED: &str = "nodejs_compat nodejs_compat_v2 no_nodejs_compat_v2 nodejs
     nodejs_compat_populate_process_env nodejs_compat_do_not_populate_process_env \
     assets_navigation_prefers_asset_serving assets_navigation_has_no_effect \
     delete_all_deletes_alarm delete_all_preserves_alarm enhanced_error_serialization legacy_error_serialization \
+    web_socket_auto_reply_to_close web_socket_manual_reply_to_close \
     websocket_standard_binary_type no_websocket_standard_binary_type \
     websocket_close_reason_byte_limit no_websocket_close_reason_byte_limit";
 /// Flags that ask for the only behaviour that the runtime has.

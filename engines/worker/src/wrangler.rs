@@ -173,7 +173,7 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
                 "pages_build_output_dir" => " (Pages)",
                 _ => "",
             };
-            let message = format!("`{name}`{feature} is unsupported: only vars, KV and D1 can be bound");
+            let message = format!("`{name}`{feature} is unsupported");
             refusals.push(at(key.span, message));
         } else if has_word(NOT_APPLIED, name) && !(name == "exports" && durable::is_only_objects(value)) {
             warnings.push((key.span, format!("`{name}` is unsupported and has no effect")));

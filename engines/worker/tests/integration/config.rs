@@ -92,8 +92,8 @@ fn unsupported_bindings_are_refused_by_name() {
     let dir = Dir::new(&[("wrangler.toml", text), ("a.js", SHOW_ENV)]);
     assert_eq!(
         dir.error("", None),
-        "wrangler.toml:3:3: `r2_buckets` (R2) is unsupported: only vars, KV and D1 can be bound\n\
-         wrangler.toml:5:3: `hyperdrive` is unsupported: only vars, KV and D1 can be bound"
+        "wrangler.toml:3:3: `r2_buckets` (R2) is unsupported\n\
+         wrangler.toml:5:3: `hyperdrive` is unsupported"
     );
     assert_eq!(dir.start("", Some("plain")).json(), json!({}));
 }

@@ -44,5 +44,7 @@ const exports = new Proxy({}, {
 });
 
 return {
-  DurableObject, RpcStub, RpcTarget, WorkerEntrypoint, WorkflowEntrypoint, env: server.worker.env, exports, waitUntil,
+  DurableObject, RpcStub, RpcTarget, WorkerEntrypoint, WorkflowEntrypoint, exports, waitUntil,
+  // A binding may load this source before `env` exists.
+  get env() { return server.worker.env; },
 };
