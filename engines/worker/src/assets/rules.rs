@@ -175,14 +175,15 @@ impl Rules {
             rules.redirects.push(rule);
             Ok(())
         })?;
+        let mut blocks: Vec<(String, HeaderRule)> = Vec::new();
         parse_lines(&dir.join("_headers"), inputs, warnings, &mut |line| {
             let is_url = line.split_whitespace().next().is_some_and(|word| word.contains("://"));
             if !is_url && !line.starts_with('/') {
-                let rule = current.and_then(|index| rules.headers.get_index_mut(index));
+                let rule = current.and_then(|index: usize| blocks.get_mut(index));
                 return rule.ok_or(LineError::MissingPath)?.1.add(line);
             }
             current = None;
-            if rules.headers.len() == MAX_HEADER_RULES {
+            if blocks.len() == MAX_HEADER_RULES {
                 return Err(LineError::TooMany(MAX_HEADER_RULES));
             }
             let (origin, path) = parse_url(line)?;
@@ -198,9 +199,12 @@ impl Rules {
                 set: IndexMap::new(),
                 unset: Vec::new(),
             };
-            current = Some(rules.headers.insert_full(text, rule).0);
+            current = Some(blocks.len());
+            blocks.push((text, rule));
             Ok(())
         })?;
+        blocks.retain(|(_, rule)| !rule.set.is_empty() || !rule.unset.is_empty());
+        rules.headers.extend(blocks);
         Ok(rules)
     }
 

@@ -231,7 +231,7 @@ fn redirects_apply_before_files() {
 fn header_rules_replace_add_and_remove() {
     let dir = project(json!({"main": "a.js", "assets": {}}), "a.txt img/b.png");
     let rules = "/*\n  X-All: 1\n  X-Tag: all\n/img/:name\n  ! X-All\n  X-Tag: :name\n  Cache-Control: max-age=9\n\
-                 https://:host/a.txt\n  X-Host: :host\n";
+                 https://:host/a.txt\n  X-Host: :host\n/*\n";
     dir.write("public/_headers", rules);
     let client = dir.start("", None);
     let fields = |path| {
