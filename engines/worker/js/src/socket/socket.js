@@ -7,7 +7,7 @@
 const { encode, inspect, tag, toBytes } = require("core");
 const { Event, EventTarget } = require("events");
 const { TOKEN } = require("headers");
-const server = require("server");
+const { afterWrites, waitUntil, worker } = require("server");
 const INTERNAL = Symbol("internal");
 const MAX_ATTACHMENT_BYTES = 16384, MAX_REASON_BYTES = 123;
 const DISCONNECTED = { code: 1006, reason: "WebSocket disconnected without sending Close frame.", wasClean: false };
@@ -46,8 +46,7 @@ const ErrorEvent = eventClass("ErrorEvent", { message: "", filename: "", lineno:
 const MessageEvent =
   eventClass("MessageEvent", { data: null, origin: "", lastEventId: "", source: null, ports: Object.freeze([]) });
 
-const afterWrites = server.afterWrites ?? ((callback) => callback());
-const runningObject = () => server.worker?.classes && require("rpc").owners.get(native.current());
+const runningObject = () => worker.classes && require("rpc").owners.get(native.current());
 const isMessage = (item) => typeof item === "string" || item instanceof ArrayBuffer;
 
 function createEnds() {
@@ -60,7 +59,7 @@ function createEnds() {
 function schedule(end, item) {
   if (end.object) return end.object.post(() => end.sink(item));
   const isAlive = native.onBehalfOf(end.owner, () => {
-    server.waitUntil(0, new Promise((resolve) => setTimeout(() => (resolve(), end.sink(item)))));
+    waitUntil(0, new Promise((resolve) => setTimeout(() => (resolve(), end.sink(item)))));
   });
   if (!isAlive) abort(end, DISCONNECTED);
 }
