@@ -222,9 +222,9 @@ def check_long_tasks(root: Path) -> None:
     """Compares the input of a persistent task, the signal that it gets, and the effect of a second Ctrl-C."""
     repository = scripted(root, {"dev": "exec python3 dev.py"}, {"dev": {"persistent": True, "cache": False}})
     repository.write("a/dev.py", "import os, select, signal\n"
-                     "log = open('dev.log', 'a', buffering=1)\n"
-                     "for number in (signal.SIGINT, signal.SIGTERM): signal.signal(number, lambda number, _: print(number, file=log))\n"
-                     "print(os.getpid(), 'closed' if select.select([0], [], [], 0.2)[0] else 'open', file=log)\n"
+                     "log = os.open('dev.log', os.O_WRONLY | os.O_APPEND)\n"
+                     "for number in (signal.SIGINT, signal.SIGTERM): signal.signal(number, lambda n, _: os.write(log, b'%d\\n' % n))\n"
+                     "os.write(log, b'%d %s\\n' % (os.getpid(), b'closed' if select.select([0], [], [], 0.2)[0] else b'open'))\n"
                      "while True: select.select([], [], [], 0.05)\n")
     log = root / "a/dev.log"
 

@@ -208,6 +208,9 @@ struct Progress {
     demand: Vec<usize>,
 }
 
+/// A test for the IDs of the actions that are in progress.
+type IsActive<'a> = &'a dyn Fn(&str) -> bool;
+
 /// The result of an attempt to start an action.
 pub(crate) enum Attempt {
     /// The action is this build's to perform.
@@ -290,14 +293,14 @@ impl Claims {
 
     /// Tries to start an action. With `must_write`, the result is never [`Attempt::ReadOnly`].
     ///
-    /// `recover` is called if a build was killed, with a test for the IDs of the actions that are in progress.
+    /// `recover` is called if a build was killed.
     pub(crate) fn try_start(
         &self,
         root: &Path,
         index: usize,
         must_write: bool,
         cancel: &CancelToken,
-        recover: &dyn Fn(&dyn Fn(&str) -> bool),
+        recover: &dyn Fn(IsActive<'_>),
     ) -> io::Result<Attempt> {
         let (mut peers, Header { parents, claims }) = (self.peers.lock(), &self.own.header);
         let (_lock, own) = (lock_checkout(root, cancel), &claims[index]);

@@ -24,6 +24,9 @@ pub(super) struct Stop {
     /// The living processes of the leader's session and their descendants.
     pub(super) processes: Vec<Process>,
     signal: Signal,
+    /// The processes that ignored SIGINT before the stop, as a shell's background commands do. They get SIGTERM.
+    /// One that ignores it only while it cleans up is left alone.
+    ignoring: Vec<Pid>,
 }
 
 impl Stop {
@@ -35,8 +38,11 @@ impl Stop {
             updated: Instant::now(),
             processes: Vec::new(),
             signal: if is_script { Signal::INT } else { Signal::TERM },
+            ignoring: Vec::new(),
         };
         stop.update();
+        let pids = stop.processes.iter().map(|process| process.pid);
+        stop.ignoring = pids.filter(|pid| is_script && ignores_interrupt(*pid)).collect();
         signal_group(leader, stop.signal);
         if !is_script {
             stop.signal_rest(true);
@@ -59,8 +65,7 @@ impl Stop {
         for process in self.processes.iter_mut().filter(|process| !process.is_signalled) {
             let signal = match process.is_in_group {
                 false if !includes_escaped => continue,
-                // A shell starts background commands with SIGINT ignored.
-                _ if self.signal == Signal::INT && ignores_interrupt(process.pid) => Signal::TERM,
+                _ if self.ignoring.contains(&process.pid) => Signal::TERM,
                 true => continue,
                 false => self.signal,
             };
