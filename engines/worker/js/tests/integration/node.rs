@@ -103,3 +103,10 @@ fn compiling_a_large_bundle_does_not_count_as_loading() {
     let worker = TestWorker::with(&source, |config| config.limits.cpu = Duration::from_millis(250));
     assert_eq!(worker.unwrap().text("/"), "1");
 }
+
+#[test]
+fn compiling_webassembly_rejects_without_stopping_the_load() {
+    let source = "const module = WebAssembly.compile(new Uint8Array());".to_owned() + &script("await module");
+    let text = with_node(&source).text("/");
+    assert_eq!(text, "Error: WebAssembly is unsupported in this runtime");
+}
