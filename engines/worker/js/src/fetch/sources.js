@@ -71,6 +71,8 @@ class StreamSource {
     const hold = native.onClose(sink, cancel);
     const write = (bytes) => perform((done) => native.write(sink, bytes, done));
     const pump = async () => {
+      // As on workerd, pending promise jobs run before the first read. React then sends what is ready in its place.
+      await new Promise((resolve) => require("timers").setTimeout(resolve));
       for (let bytes; (bytes = await this.read());) {
         for (let start = 0; start < bytes.length; start += MAX_WRITE_BYTES) {
           if (!(await write(bytes.subarray(start, start + MAX_WRITE_BYTES)))) return cancel();

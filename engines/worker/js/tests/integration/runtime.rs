@@ -143,7 +143,8 @@ fn failures_give_an_exception_and_keep_the_isolate() {
         ("const f = () => [1].map(f); f()", "RangeError"),
         ("JSON.parse('['.repeat(1e6))", "RangeError"),
         ("new EventSource()", "EventSource is unsupported"),
-        ("WebAssembly.compile()", "WebAssembly is unsupported"),
+        ("await WebAssembly.compile()", "CompileError: WebAssembly is unsupported"),
+        ("new WebAssembly.Module()", "WebAssembly is unsupported"),
     ] {
         let mut source = "let count = 0; export default { async fetch(request) {\n".to_owned();
         source += &format!("if (++count == 1) {{ {body} }} return new Response(`${{count}}`) }} }}");
@@ -390,4 +391,17 @@ fn the_console_is_bounded_and_counts_losses() {
         dropped + messages.iter().filter(|message| *message == "line").count(),
         20_000
     );
+}
+
+#[test]
+fn a_streamed_body_is_first_read_after_the_pending_promise_jobs() {
+    let worker = TestWorker::new(
+        "export default { fetch() {
+            let state = 'pending';
+            (async () => { for (let i = 0; i < 100; i++) await null; state = 'ready' })();
+            const pull = (controller) => { controller.enqueue(new TextEncoder().encode(state)); controller.close() };
+            return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }));
+        } }",
+    );
+    assert_eq!(worker.text("/"), "ready");
 }
