@@ -67,6 +67,5 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
         TransformStreamDefaultController),
     extension!("url", url::register, URL URLSearchParams),
     extension!("v8", sort::register,),
-    extension!("wasm", |_| Ok(()), WebAssembly),
     extension!("writable", |_| Ok(()), WritableStream WritableStreamDefaultController WritableStreamDefaultWriter),
 ];
