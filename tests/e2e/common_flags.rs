@@ -16,7 +16,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // They only group other commands.
     (
         ALL,
-        "logs, kv, kv snapshot, pod, probe, vm, worker, worker d1, worker d1 migrations",
+        "logs, kv, kv snapshot, pod, probe, vm, worker, worker d1, worker d1 migrations, worker kv, worker kv key, \
+         worker kv bulk, worker kv namespace",
     ),
     // They are interactive, or run a program or a server.
     (
@@ -35,6 +36,12 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ),
     // They print a document in a format of its own.
     (ALL, "setup, host report, logs graph, vm api"),
+    // They have wrangler's flags and output.
+    (
+        ALL,
+        "worker d1 export, worker d1 migrations create, worker kv key put, worker kv key get, worker kv key list, \
+         worker kv key delete, worker kv bulk put, worker kv bulk delete, worker kv namespace list",
+    ),
     // They print one result.
     (
         NO_ROWS,
