@@ -24,8 +24,8 @@ mod web;
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 pub use bindings::{Binding, Service};
-pub use node::NodeCompat;
 pub use durable::{DurableClass, DurableConfig};
+pub use node::NodeCompat;
 use qd_worker_model::{Console, Handler, Limits};
 
 /// The code, bindings and limits of a Worker.

@@ -8,19 +8,6 @@ function isEnabled(enableFlag, disableFlag, since) {
   return !settings.flags.includes(disableFlag) && (settings.date ?? since) >= since;
 }
 
-// Adds the methods of V8's call sites that QuickJS lacks. Express calls them while it loads.
-function completeCallSites() {
-  Error.prepareStackTrace = (_, sites) => sites;
-  const prototype = Object.getPrototypeOf(new Error().stack[0]);
-  Error.prepareStackTrace = undefined;
-  for (const name of ["isAsync", "isConstructor", "isEval", "isToplevel"]) prototype[name] ??= () => false;
-  for (const name of ["getEvalOrigin", "getMethodName", "getThis", "getTypeName"]) prototype[name] ??= () => undefined;
-  prototype.toString = function () {
-    const position = `${this.getFileName()}:${this.getLineNumber()}:${this.getColumnNumber()}`;
-    return `${this.getFunctionName() || "<anonymous>"} (${position})`;
-  };
-}
-
 // Astro compiles a module while it loads, and never uses it. That is a rejection on workerd too, not an exception.
 function createWebAssembly() {
   const { unsupported, unsupportedError } = require("node/errors");
@@ -32,7 +19,6 @@ function createWebAssembly() {
 function install(flags, date, variables, extensions, hasGlobals) {
   Object.assign(settings, { flags, date, variables, extensions });
   if (!hasGlobals) return;
-  completeCallSites();
   globalThis.global = globalThis;
   defineGlobals("node:buffer", ["Buffer"]);
   defineGlobals("node/globals", ["process", "WebAssembly"]);

@@ -104,10 +104,7 @@ pub(crate) fn require<'js>(ctx: &Ctx<'js>, name: &str) -> Result<Object<'js>> {
     };
     let mut options = EvalOptions::default();
     options.filename = Some(format!("qd:{name}"));
-    let source = format!(
-        "(function (native, require) {{{}\n}})",
-        override_source(name).as_deref().unwrap_or(extension.source)
-    );
+    let source = format!("(function (native, require) {{{}\n}})", extension.source);
     let body: Function<'js> = ctx.eval_with_options(source, options)?;
     let native = Object::new(ctx.clone())?;
     (extension.natives)(&native)?;
@@ -140,28 +137,4 @@ pub(super) fn describe<'js>(ctx: &Ctx<'js>, thrown: Value<'js>) -> String {
         ctx.catch();
         "exception that cannot be displayed".into()
     })
-}
-
-/// TEMPORARY: returns the file below `QD_JS_DIR` whose path ends with `/NAME.js` or `NAME.js` with `/` for `:`.
-fn override_source(name: &str) -> Option<String> {
-    fn find(dir: &std::path::Path, end: &str, found: &mut Vec<std::path::PathBuf>) {
-        for path in std::fs::read_dir(dir)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-        {
-            find(&path, end, found);
-            if path.ends_with(end) {
-                found.push(path);
-            }
-        }
-    }
-    let mut found = Vec::new();
-    find(
-        std::env::var_os("QD_JS_DIR")?.as_ref(),
-        &format!("{}.js", name.replace(':', "/")),
-        &mut found,
-    );
-    std::fs::read_to_string(found.iter().min_by_key(|path| path.components().count())?).ok()
 }
