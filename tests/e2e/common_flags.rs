@@ -39,8 +39,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // They have wrangler's flags and output.
     (
         ALL,
-        "worker d1 export, worker d1 migrations create, worker kv key put, worker kv key get, worker kv key list, \
-         worker kv key delete, worker kv bulk put, worker kv bulk delete, worker kv namespace list",
+        "worker d1 export, worker d1 migrations create, worker kv key put, worker kv key get, worker kv key delete, \
+         worker kv bulk put, worker kv bulk delete",
     ),
     // They print one result.
     (
@@ -54,7 +54,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     (
         NO_ROWS,
         "fleet run, fleet search, pod run, pod node, worker dev, worker d1 execute, worker d1 migrations list, \
-         worker d1 migrations apply",
+         worker d1 migrations apply, worker kv key list, worker kv namespace list",
     ),
     // Their rows describe the present.
     (

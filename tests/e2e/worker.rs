@@ -313,3 +313,48 @@ fn a_loop_a_hog_and_a_broken_reload_disturb_neither_another_route_nor_the_screen
     house.file("app.js", &SCRIPT.replace("first", "second"));
     until("the new code", || (body(at, "/") == "second proxy").then_some(()));
 }
+
+#[test]
+fn the_kv_commands_write_all_keys_or_none() {
+    let house = House::new();
+    house.file("wrangler.toml", "kv_namespaces = [{ binding = 'KV' }]\n");
+    house.file("good.json", r#"[{"key": "b", "value": "/w==", "base64": true}]"#);
+    house.file(
+        "bad.json",
+        r#"[{"key": "c", "value": ""}, {"key": "d", "value": "", "expiration_ttl": 5}]"#,
+    );
+    let kv = |command: &str| house.run(&Vec::from_iter(format!("worker kv {command} --binding KV").split(' ')));
+    assert!(kv("key put a 1 --metadata [2]").status.success());
+    assert!(kv("bulk put good.json").status.success());
+    let refused = String::from_utf8(kv("bulk put bad.json").stderr).unwrap();
+    assert!(refused.contains("key `d`: 400 Invalid expiration_ttl"), "{refused}");
+    assert_eq!(
+        json(str::from_utf8(&kv("key list").stdout).unwrap()),
+        json!([{"name": "a", "metadata": [2]}, {"name": "b"}])
+    );
+    assert_eq!(kv("key get b").stdout, [0xff]);
+    assert!(kv("key delete b").status.success());
+    assert_eq!(kv("key get b").status.code(), Some(1));
+}
+
+#[test]
+fn a_d1_export_restores_into_an_empty_database() {
+    let house = House::new();
+    house.file("wrangler.toml", D1_CONFIG);
+    let d1 = |command: &str| house.ok(&Vec::from_iter(format!("worker d1 {command}").split(' ')));
+    d1("migrations create shop items");
+    let migration = house.path().join("migrations/0001_items.sql");
+    assert!(migration.exists());
+    fs::write(
+        migration,
+        "CREATE TABLE t (v); INSERT INTO t VALUES ('it''s'), (0.1), (NULL);",
+    )
+    .unwrap();
+    d1("migrations apply shop");
+    d1("export shop --output shop.sql");
+    d1("execute shop --file shop.sql --persist-to copy");
+    assert_eq!(
+        json(&d1("execute shop --command SELECT*FROM[t] --persist-to copy --json"))[0]["results"],
+        json!([{"v": "it's"}, {"v": 0.1}, {"v": null}])
+    );
+}
