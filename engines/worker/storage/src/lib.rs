@@ -16,8 +16,8 @@
 //! has the times at which to check objects for alarms.
 
 mod d1;
-mod export;
 mod durable;
+mod export;
 mod file;
 mod kv;
 mod math;
@@ -27,8 +27,8 @@ mod sandbox;
 use std::{io, path::PathBuf};
 
 pub use d1::{Database, Meta, Query, QueryResult, Value};
-pub use export::ExportOptions;
 pub use durable::{Access, ObjectKey, ObjectStore};
+pub use export::ExportOptions;
 pub use kv::{KvEntry, KvKey, KvNamespace, KvPage, PutOptions};
 pub use migrations::{MIGRATIONS_TABLE, Migration, create_migration};
 pub use sandbox::Budget;

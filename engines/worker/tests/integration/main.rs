@@ -5,7 +5,7 @@
 mod assets;
 mod bundle;
 mod config;
-mod generated;
 mod durable;
+mod generated;
 mod harness;
 mod reload;
