@@ -20,6 +20,10 @@ pub mod metric;
 pub mod telemetry;
 mod throttle;
 pub mod zone;
+#[cfg(test)]
+#[allow(unreachable_pub, reason = "the root of another crate")]
+#[path = "../../zones/lib.rs"]
+mod zones;
 
 pub use batch::{Batch, EventKind, Line, Lines, LogBatch, MAX_BATCH_BYTES, MAX_BATCH_EVENTS, Origin, Rows};
 pub use catalog::{Catalog, Entry};
