@@ -34,6 +34,7 @@ mod exhaustion;
 mod first_screen;
 mod firsts;
 mod fleet;
+mod forks;
 mod habits;
 mod harness;
 mod host;

@@ -58,13 +58,16 @@ impl Attachment {
 
     /// Runs the client until it detaches, following session switches.
     pub(crate) fn run(mut self, cli: &Cli) -> Result<(), Failure> {
-        qd_session::release_startup_memory_later();
         // Consecutive failed reconnects.
         let mut lost = 0_u32;
         let mut is_first = true;
         loop {
             let since = Instant::now();
             let stream = self.connect(cli, lost)?;
+            // A process with a second thread could not have forked the session.
+            if is_first {
+                qd_session::release_startup_memory_later();
+            }
             let (hello, options) = self.attach_request(cli, std::mem::take(&mut is_first))?;
             let exit = match qd_client::run(stream, hello, options) {
                 // The replacement server also exited, before its greeting.

@@ -2,7 +2,7 @@
 
 use std::{
     os::{
-        fd::OwnedFd,
+        fd::{AsFd, OwnedFd},
         unix::{net::UnixStream, process::CommandExt},
     },
     process::{Command, Stdio},
@@ -24,6 +24,7 @@ use qd_sockets::{SocketDir, SocketError};
 use crate::{
     attach::{Attachment, SessionLocation},
     cli::{AttachArgs, LsArgs, RunArgs, ServerArgs},
+    fork,
     remote::{self, Host, Installer},
     require_terminal, serve,
 };
@@ -116,7 +117,7 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
                     restore: a.restore,
                     ..in_background()
                 };
-                launch(cli, &dir, &name, &args)?;
+                launch(cli, &dir, &name, &args, StartMethod::Fork)?;
                 Ok(dir.ask(&name, Purpose::Info).map(drop)?)
             }
             Err(e) => Err(Failure::from_error(&e)),
@@ -206,7 +207,7 @@ fn attach_temporary(cli: &Cli, prefix: &str, args: &ServerArgs) -> Result<(), Fa
     let dir = sockets();
     let name = format!("{prefix}-{}", std::process::id());
     check_not_nested(cli, &name)?;
-    launch(cli, &dir, &name, args)?;
+    launch(cli, &dir, &name, args, StartMethod::Exec)?;
     Attachment::new(SessionLocation::Local(dir), name).run(cli)
 }
 
@@ -228,7 +229,7 @@ impl Launcher for LocalLauncher {
         let dir = sockets();
         match dir.connect(name) {
             Ok(_) => Ok(()),
-            Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background()),
+            Err(SocketError::Missing(_)) => launch(cli, &dir, name, &in_background(), StartMethod::Exec),
             Err(e) => Err(Failure::from_error(&e)),
         }
     }
@@ -254,9 +255,17 @@ pub(crate) fn watch(cli: &Cli, name: Option<&str>, remote_qd: &str) -> Result<()
     attachment.run(cli)
 }
 
+/// The way to start a session's holder.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StartMethod {
+    /// Forks if possible. For commands that have done nothing else, since the session inherits their statics and heap.
+    Fork,
+    Exec,
+}
+
 /// Starts the server of a session that the caller has just failed to find. The socket is bound first, so
 /// clients can connect immediately.
-pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) -> Result<(), Failure> {
+fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs, method: StartMethod) -> Result<(), Failure> {
     // A client that attaches sees the error in the session.
     if args.detached.is_some() {
         check_layout(cli)?;
@@ -271,7 +280,8 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     };
     let claim = claim?;
     // The server reports a log that cannot be opened, and retries.
-    let log = SessionLog::open(&paths().state_dir, name).map_or_else(|_| Stdio::null(), Stdio::from);
+    let log = SessionLog::open(&paths().state_dir, name).ok();
+    let may_fork = method == StartMethod::Fork && scope.is_none();
     let exe = std::env::current_exe().context("cannot find the qd executable")?;
     let mut command = if let Some(mut scope) = scope {
         scope.arg(exe);
@@ -291,10 +301,15 @@ pub(crate) fn launch(cli: &Cli, dir: &SocketDir, name: &str, args: &ServerArgs) 
     let Some((listener, lock)) = claim.into_parts() else {
         return Err(Failure::failed("cannot pass the session's socket to its server"));
     };
+    if let Some(log) = log.as_ref().filter(|_| may_fork)
+        && fork::start(cli.fronts, &mut command, &[listener.as_fd(), lock.as_fd(), log.as_fd()]).is_some()
+    {
+        return Ok(());
+    }
     command
         .stdin(Stdio::from(OwnedFd::from(listener)))
         .stdout(Stdio::from(lock))
-        .stderr(log);
+        .stderr(log.map_or_else(Stdio::null, Stdio::from));
     command.spawn().context("cannot start the session's server")?;
     Ok(())
 }
@@ -305,7 +320,7 @@ pub(crate) fn launch_and_connect(cli: &Cli, dir: &SocketDir, name: &str, restore
         restore,
         ..ServerArgs::default()
     };
-    launch(cli, dir, name, &args)?;
+    launch(cli, dir, name, &args, StartMethod::Fork)?;
     Ok(dir.connect(name)?)
 }
 

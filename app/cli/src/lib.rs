@@ -8,6 +8,7 @@ mod connect;
 mod dispatch;
 mod doctor;
 mod events;
+mod fork;
 mod manual;
 mod parser;
 mod records;
@@ -115,15 +116,19 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
     result.unwrap_or_else(|| Err(Failure::usage(format!("invalid arguments for `qd {name}`"))))
 }
 
-/// Prints a command's error, if it has one, and returns the exit status.
 fn exit_code(result: Result<(), Failure>) -> ExitCode {
+    exit_status(result).into()
+}
+
+/// Prints a command's error, if it has one, and returns the exit status.
+fn exit_status(result: Result<(), Failure>) -> u8 {
     let Err(failure) = result.and_then(|()| output::finish()) else {
-        return ExitCode::SUCCESS;
+        return 0;
     };
     if !failure.text.is_empty() {
         print_stderr(&failure.text);
     }
-    ExitCode::from(failure.status)
+    failure.status
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::{
         unix::{net::UnixListener, process::CommandExt},
     },
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
 };
 
 use qd_command::{Cli, Failure, ResultExt, session};
@@ -18,10 +18,11 @@ use qd_session::{HolderResources, Options, RestorePolicy, SessionLog, TestPanes,
 use qd_sockets::SocketDir;
 use qd_terminal::{Link, LinkError};
 use qd_tty::Size;
+use rustix::process::Pid;
 use signal_hook::consts::{SIGHUP, SIGXFSZ};
 use tracing_subscriber::EnvFilter;
 
-use crate::cli::ServerArgs;
+use crate::{cli::ServerArgs, fork};
 
 fn internal_command(name: &str) -> Failure {
     Failure::usage(format!("qd {name} is an internal command started by qd itself"))
@@ -40,23 +41,27 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     // Keeps the socket reachable for the next server and its clients after the file is removed.
     let _pin = address.as_pathname().map(SocketPin::open);
     let cwd = daemonize()?;
-    qd_session::release_startup_memory_later();
     // This build, even if the file on disk has been replaced.
     let own = PathBuf::from("/proc/self/exe");
+    let mut is_first = true;
     let mut start = |exe: Option<&Path>, link: OwnedFd| {
         let mut command = Command::new(exe.unwrap_or(&own));
         command.arg0("qd").args(server_args(cli, a, "server"));
         if let Some(cwd) = cwd.as_ref().filter(|dir| dir.join(".").is_dir()) {
             command.current_dir(cwd);
         }
-        command.stdin(Stdio::from(link));
-        command.spawn()
+        let mut forked = None;
+        if std::mem::take(&mut is_first) {
+            forked = fork::start(cli.fronts, &mut command, &[link.as_fd()]);
+            qd_session::release_startup_memory_later();
+        }
+        forked.map_or_else(|| Ok(Pid::from_child(&command.stdin(link).spawn()?)), Ok)
     };
     let keep = qd_terminal::SessionFds {
         listener: listener.into(),
         lock,
     };
-    match qd_terminal::hold(keep, &mut start) {
+    match qd_terminal::hold_by_pid(keep, &mut start) {
         Ok(qd_terminal::HoldOutcome::Ended) => Ok(()),
         // The server has already logged the cause.
         Ok(qd_terminal::HoldOutcome::Never(_)) => Err(Failure::failed("the session's server did not start")),

@@ -20,7 +20,7 @@ DEFAULT_MULTIPLEXERS = ("qd", "tmux")
 # These measurements are repeated with the multiplexers in turns, and their medians are compared.
 ROUNDS = {"startup": 3, "latency": 3}
 # The highest ratio to tmux, and the most private MiB per idle pane.
-RATIO_GOALS = {"startup": 1.0, "latency": 1.0}
+RATIO_GOALS = {"startup": 1.0, "latency": 0.95}
 MEMORY_GOALS = {"rss": 0.1, "used": 0.1}
 UNITS = {"cat": "s", "slow": "s", "rss": "MiB per pane", "used": "MiB per pane"}
 
@@ -49,6 +49,8 @@ def main() -> int:
     if not qd.is_file():
         parser.error(f"{qd} not found: run cargo build --release")
 
+    # The pages of a file that was just written would count as private memory.
+    os.sync()
     status, start = 0, perf_counter()
     summary: list[str] = []
     with tempfile.TemporaryDirectory() as scratch:

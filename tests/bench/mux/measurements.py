@@ -10,7 +10,7 @@ from pathlib import Path
 from statistics import median
 from time import perf_counter, sleep
 
-from multiplexers import PROMPT, Multiplexer, Session
+from multiplexers import MULTIPLEXERS, PROMPT, Multiplexer, Session
 from terminal import Terminal
 
 WORDS = (
@@ -20,6 +20,7 @@ WORDS = (
 # No flood and no log line contains these.
 KEYS = b"QZXJKVY"
 SESSIONS = 5
+SESSION_GOAL_MIB = 4
 
 
 @dataclass(frozen=True)
@@ -183,7 +184,7 @@ def resize(mux: Multiplexer, directory: Path) -> Result:
 
 
 def rss(mux: Multiplexer, directory: Path, lines: int = 0) -> Result:
-    """Resident MiB of each server process, with the private part, after opening tabs. The figure is their private MiB per tab."""
+    """Private MiB of the server processes after opening tabs, in which pages that forks share count once. The figure is that per tab."""
     results, private = [], {}
     session = Session(mux, directory)
     session.env["MUXBENCH_LINES"] = str(lines)
@@ -196,9 +197,11 @@ def rss(mux: Multiplexer, directory: Path, lines: int = 0) -> Result:
                 session.terminal.drain(0.02, 0.3)
             session.terminal.drain(1, 4)
             usage = [dict(re.findall(r"(\w+): +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())) for pid in session.servers()]
-            sizes = (f"{int(kib['Rss']) / 1024:.1f} ({int(kib['Private_Dirty']) / 1024:.1f})" for kib in usage)
-            results.append(f"{tabs} tabs: {' + '.join(sizes)} MiB")
-            private[tabs] = sum(int(kib["Private_Dirty"]) for kib in usage) / 1024
+            private[tabs] = (sum(int(kib["Private_Dirty"]) for kib in usage) + max(int(kib["Shared_Dirty"]) for kib in usage)) / 1024
+            parts = " + ".join(f"{int(kib['Private_Dirty']) / 1024:.1f}" for kib in usage)
+            results.append(f"{tabs} tabs: {private[tabs]:.1f} MiB ({parts} unshared)")
+    if not lines and mux.start == MULTIPLEXERS["qd"].start:
+        results.append(f"the goal of {SESSION_GOAL_MIB} MiB for one is {'met' if private[1] <= SESSION_GOAL_MIB else 'MISSED'}")
     return Result("; ".join(results), (private[50] - private[1]) / 49)
 
 

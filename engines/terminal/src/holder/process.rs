@@ -67,9 +67,11 @@ struct HeldTerminal {
     exit: Option<ExitStatus>,
 }
 
+type StartServer<'a> = dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Pid> + 'a;
+
 /// The running server and its socket.
 struct Server {
-    child: Child,
+    pid: Pid,
     link: OwnedFd,
     since: Instant,
     ready: bool,
@@ -105,10 +107,17 @@ pub fn hold(
     keep: SessionFds,
     start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>,
 ) -> io::Result<HoldOutcome> {
+    hold_by_pid(keep, &mut |exe, link| Ok(Pid::from_child(&start(exe, link)?)))
+}
+
+/// Like [`hold`], with a `start` that returns the child's PID. Its first call precedes any signal handler, so it may fork.
+///
+/// # Errors
+/// As [`hold`].
+pub fn hold_by_pid(keep: SessionFds, start: &mut StartServer<'_>) -> io::Result<HoldOutcome> {
     let (mut children, write) = UnixStream::pair()?;
     children.set_nonblocking(true)?;
     write.set_nonblocking(true)?;
-    signal_hook::low_level::pipe::register(SIGCHLD, write)?;
     let mut holder = Holder {
         keep,
         state: rustix::fs::memfd_create("quarterdeck-session", rustix::fs::MemfdFlags::CLOEXEC)?,
@@ -127,6 +136,8 @@ pub fn hold(
         bye: false,
     };
     let mut server = Some(holder.start(start)?);
+    // A server that has exited before this is noticed by its socket.
+    signal_hook::low_level::pipe::register(SIGCHLD, write)?;
     let mut reserve = Reserve::new(RESERVED_DESCRIPTORS);
     let mut again: Option<Instant> = None;
     loop {
@@ -145,7 +156,7 @@ pub fn hold(
         if let Some(s) = &mut server {
             let gone = holder.handle_messages(s);
             holder.reap(Some(&s.link));
-            if let Some(status) = ended(&mut s.child, gone) {
+            if let Some(status) = ended(s.pid, gone) {
                 // Its final messages may have arrived in the meantime.
                 holder.handle_messages(s);
                 if holder.bye {
@@ -177,16 +188,19 @@ pub fn hold(
 }
 
 /// Returns the server's exit status. Blocks only if the server has closed its socket and so is exiting.
-fn ended(child: &mut Child, gone: bool) -> Option<ExitStatus> {
-    let status = if gone {
-        child.wait().ok()
+fn ended(pid: Pid, gone: bool) -> Option<ExitStatus> {
+    let options = if gone {
+        WaitOptions::empty()
     } else {
-        child.try_wait().ok().flatten()
+        WaitOptions::NOHANG
     };
-    status.map(|s| ExitStatus {
-        code: s.code(),
-        signal: std::os::unix::process::ExitStatusExt::signal(&s),
-    })
+    let (code, signal) = match rustix::process::waitpid(Some(pid), options) {
+        Ok(Some((_, status))) => (status.exit_status(), status.terminating_signal()),
+        Ok(None) | Err(Errno::INTR) => return None,
+        // The kernel has reaped it, because SIGCHLD was ignored then.
+        Err(_) => (None, None),
+    };
+    Some(ExitStatus { code, signal })
 }
 
 /// Renumbers a descriptor to above the soft limit on open files, once half of the numbers below it are in use. Only the
@@ -233,16 +247,16 @@ fn has_too_many_in_flight(error: &io::Error) -> bool {
 }
 
 impl Holder {
-    fn start(&self, start: &mut dyn FnMut(Option<&Path>, OwnedFd) -> io::Result<Child>) -> io::Result<Server> {
+    fn start(&self, start: &mut StartServer<'_>) -> io::Result<Server> {
         let (ours, theirs) = pair()?;
         // Fall back to the current executable if the new one cannot be started.
         let theirs_too = theirs.try_clone()?;
-        let child = match start(self.exe.as_deref(), theirs) {
+        let pid = match start(self.exe.as_deref(), theirs) {
             Err(_) if self.exe.is_some() => start(None, theirs_too)?,
             other => other?,
         };
         let server = Server {
-            child,
+            pid,
             link: ours,
             since: Instant::now(),
             ready: false,
