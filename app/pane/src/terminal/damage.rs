@@ -75,13 +75,20 @@ impl DamageTracker {
             return None;
         }
         let (new_column, new_row) = vt.cursor_cell();
+        let was_ground = self.state == ParserState::Ground;
         let mut is_in_row = new_row == row;
         for byte in output {
             is_in_row &= self.state.advance(*byte);
         }
         self.is_wrap_clear = is_in_row && (was_wrap_clear || new_column != column);
         // Overwriting a wide character that was wrapped also clears its placeholder in the row above.
-        (is_in_row && was_wrap_clear).then(|| row.saturating_sub(1)..row + 1)
+        let is_past_first_character = column >= 2 && output.iter().all(|byte| (b' '..=b'~').contains(byte));
+        let first = if was_ground && is_past_first_character {
+            row
+        } else {
+            row.saturating_sub(1)
+        };
+        (is_in_row && was_wrap_clear).then_some(first..row + 1)
     }
 
     /// Updates the state from the last escape sequence, without a pass over every byte of a flood.
@@ -132,7 +139,8 @@ mod tests {
             None
         );
         assert_eq!(feed(&mut tracker, &mut vt, b"a"), None);
-        for echo in ["a", "漢", "\x08\x1b[K", "\x1b[32mls\x1b[m"] {
+        assert_eq!(feed(&mut tracker, &mut vt, b"a"), Some(2..3));
+        for echo in ["漢", "\x08\x1b[K", "\x1b[32mls\x1b[m"] {
             assert_eq!(feed(&mut tracker, &mut vt, echo.as_bytes()), Some(1..3), "{echo:?}");
         }
     }

@@ -108,7 +108,8 @@ pub(super) fn offer(name: Option<&str>) -> Option<String> {
 }
 
 struct Reader<'a> {
-    text: &'a str,
+    /// The offsets of the text's newlines.
+    line_ends: Vec<usize>,
     file: &'a str,
 }
 
@@ -134,13 +135,7 @@ const UNDERLINES: &[(&str, Underline)] = &[
 
 impl Reader<'_> {
     fn line(&self, span: Range<usize>) -> usize {
-        self.text
-            .as_bytes()
-            .iter()
-            .take(span.start)
-            .filter(|b| **b == b'\n')
-            .count()
-            + 1
+        self.line_ends.partition_point(|end| *end < span.start) + 1
     }
 
     fn error(&self, span: Range<usize>, what: String, help: Option<String>) -> ThemeError {
@@ -284,7 +279,8 @@ impl Reader<'_> {
 }
 
 pub(super) fn read(text: &str, file: &str) -> Result<ThemeFile, ThemeError> {
-    let r = Reader { text, file };
+    let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
+    let r = Reader { line_ends, file };
     let table =
         DeTable::parse(text).map_err(|e| r.error(e.span().unwrap_or(0..0), e.message().trim().to_owned(), None))?;
     let mut raw = ThemeFile::default();

@@ -163,7 +163,13 @@ pub(super) fn convert(cells: &[Src], out: &mut [Cell]) {
             if src.c >= '\u{1f1e6}' && unsure_char(src.c) {
                 out[i].attrs = Attrs::UNSURE_WIDTH;
             }
+            let (first, converted) = (i, out[i]);
             i += 1;
+            // Most of a row is usually one run of blanks.
+            if src.c == ' ' {
+                i += cells[i..n].iter().take_while(|next| *next == src).count();
+                out[first..i].fill(converted);
+            }
             continue;
         }
         let s = style(src);
