@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Times `qd search` and rg in a tree of three small files, in turns: start.py [ROUNDS]
 
-The goal is a median within 2 ms of rg's. Nearly all of the time is the start of the process, so the page faults and the size of the
+The goal is a median within 1 ms of rg's. Nearly all of the time is the start of the process, so the page faults and the size of the
 data that the loader must relocate are printed too.
 """
 import os
@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 QD = os.path.abspath(os.environ.get("QD", "target/release/qd"))
-GOAL_MS = 2
+GOAL_MS = 1
 ARGUMENTS = ["needle", "."]
 EXPECTED = b"./b.txt:a needle\n"
 

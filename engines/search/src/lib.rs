@@ -32,6 +32,7 @@ mod sorted_writer;
 mod sorting;
 mod spool;
 mod summary;
+mod tiny;
 mod worker;
 
 use std::ffi::OsString;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use grep_printer::Stats;
-use ignore::WalkState;
+use ignore::{WalkBuilder, WalkState};
 use termcolor::{Buffer, BufferWriter, WriteColor};
 
 use crate::chunks::{ChunkedOutcome, ChunkedSearch};
@@ -25,6 +25,7 @@ use crate::sorted_writer::{Results, SortedWriter};
 use crate::sorting::sorted;
 use crate::spool::Spool;
 use crate::summary;
+use crate::tiny::is_tiny;
 use crate::worker::{Outcome, Worker};
 
 const EXIT_MATCH: u8 = 0;
@@ -218,13 +219,21 @@ impl Run<'_> {
         Ok(outcome.and_then(|outcome| flushed.map(|()| outcome)))
     }
 
+    fn parallel_walk(&self) -> WalkBuilder {
+        let mut walk = self.plan.walk(self.report);
+        if is_tiny(&self.plan.paths.all, &self.plan.low) {
+            walk.threads(1);
+        }
+        walk
+    }
+
     /// Searches on many threads and prints each file's results as they come.
     fn as_found(&self, show: OutputMode) -> Result<bool, Error> {
         let plan = &self.plan;
         let (writer, tally) = (plan.buffers(), Tally::default());
         let mut first = Worker::new(plan, show, writer.buffer(), false)?;
         let walk = match &self.narrowed {
-            None => Some(plan.walk(self.report)),
+            None => Some(self.parallel_walk()),
             Some(narrowed) => {
                 let more = narrowed.each(plan, self.report, || {
                     let (mut worker, tally, writer) = (first.clone(), &tally, &writer);
@@ -408,7 +417,7 @@ impl Run<'_> {
         let writer = plan.buffers();
         let any = AtomicBool::new(false);
         let failure = Mutex::new(None);
-        plan.walk(self.report).build_parallel().run(|| {
+        self.parallel_walk().build_parallel().run(|| {
             let (any, failure) = (&any, &failure);
             let mut list = List::new(plan, &writer, failure);
             Box::new(move |result| {
