@@ -1,5 +1,7 @@
 //! The `qd` binary: the list of fronts.
 
+#[cfg(target_arch = "x86_64")]
+mod entry;
 #[cfg(all(target_arch = "x86_64", any(target_env = "musl", test)))]
 mod memory;
 #[cfg(test)]
@@ -9,6 +11,10 @@ mod tests;
 #[cfg(target_env = "musl")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+#[cfg(all(feature = "lint", not(target_env = "musl")))]
+#[global_allocator]
+static ALLOCATOR: qd_front_lint::Allocator = qd_front_lint::Allocator::new();
 
 /// Each line has a cargo feature, the other names that it provides, and its fronts. The help lists commands in this order.
 const FRONTS: qd_pane::Fronts = qd_pane::fronts! {

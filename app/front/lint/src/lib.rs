@@ -3,6 +3,7 @@
 mod diagnostics;
 
 use qd_command::{Cli, Commands, DropIn, Failure};
+pub use qd_lint_cli::Allocator;
 use qd_pane::Front;
 
 /// The front, for the list in the binary.

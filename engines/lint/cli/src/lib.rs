@@ -3,6 +3,7 @@
 //! ruff truncates a file and then writes its new text. `rewrite` turns that into one call of `replace`, which leaves
 //! either text whole. The executable must be linked with `--wrap` for `write`, `close` and `open64` (`open` with musl).
 
+mod allocator;
 mod intercept;
 mod replace;
 mod rewrite;
@@ -18,6 +19,8 @@ use anyhow::Context;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use colored::Colorize;
 use ruff::{ExitStatus, args::Args};
+
+pub use allocator::Allocator;
 
 /// Runs ruff with these arguments. `name` is the command's name in help and usage errors.
 ///
@@ -43,17 +46,23 @@ fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result
     let parsed = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
     if let Some(("check" | "format", options)) = matches.subcommand() {
         rewrite::enable(exceptions(options)).context("cannot protect the source files")?;
+        if !is_watching(options) {
+            allocator::enable();
+        }
     }
     ruff::run(parsed)
 }
 
+fn is_watching(options: &ArgMatches) -> bool {
+    matches!(options.try_get_one("watch"), Ok(Some(&true)))
+}
+
 fn exceptions(options: &ArgMatches) -> rewrite::Exceptions {
-    let is_watching = matches!(options.try_get_one("watch"), Ok(Some(&true)));
     let named = options
         .get_many::<PathBuf>("files")
         .into_iter()
         .flatten()
-        .filter(|_| is_watching);
+        .filter(|_| is_watching(options));
     rewrite::Exceptions {
         report: options.try_get_one::<PathBuf>("output_file").ok().flatten().cloned(),
         watched: named.filter_map(|path| path.canonicalize().ok()).collect(),
