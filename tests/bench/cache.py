@@ -3,6 +3,7 @@
 
 With PREVIOUS_QD, an absolute path, it also compares a route without a cache in both binaries. Each proxy has one worker on one
 processor; the origin and 64 connections of h2load share another. Figures are medians of alternating rounds. Needs root.
+The goal for a hit of any size is at most the CPU time of nginx.
 """
 from __future__ import annotations
 
@@ -51,10 +52,11 @@ def microseconds(server: Server, path: str, requests: int) -> float:
     return (cpu_nanoseconds(server.process.pid) - before) / requests / 1e3
 
 
-def compare(what: str, ours: Server, name: str, peer: Server, path: str, requests: int) -> None:
+def compare(what: str, ours: Server, name: str, peer: Server, path: str, requests: int, goal: float) -> None:
     rounds = [[microseconds(server, path, requests) for server in (ours, peer)] for _ in range(ROUNDS)]
     own, other = (statistics.median(column) for column in zip(*rounds, strict=True))
-    print(f"{what:20} qd {own:6.2f} us   {name:8} {other:6.2f} us   ratio {own / other:.2f}", flush=True)
+    verdict = f"goal {goal:.2f}: {'met' if own <= goal * other else 'MISSED'}"
+    print(f"{what:20} qd {own:6.2f} us   {name:8} {other:6.2f} us   ratio {own / other:.2f}   {verdict}", flush=True)
 
 
 def main() -> None:
@@ -77,9 +79,9 @@ def main() -> None:
                     status, body = response.headers["Cache-Status"], response.read()
             if "hit" not in status.lower() or len(body) != size:
                 sys.exit(f"port {port} does not cache {name}: {status}")
-        compare(f"hit, {name}", cached, "nginx", peer, name, REQUESTS // (10 if size > 100_000 else 1))
+        compare(f"hit, {name}", cached, "nginx", peer, name, REQUESTS // (10 if size > 100_000 else 1), 1.0)
     if before:
-        compare("no cache, 1KiB", plain, "previous", before, "1KiB", REQUESTS)
+        compare("no cache, 1KiB", plain, "previous", before, "1KiB", REQUESTS, 1.03)
 
 
 main()

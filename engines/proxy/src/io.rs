@@ -7,8 +7,12 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
+use rustix::{
+    io::Errno,
+    net::{SendAncillaryBuffer, SendFlags, send, sendmsg},
+};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::{TcpStream, UnixStream},
 };
 use tokio_rustls::TlsStream;
@@ -18,6 +22,8 @@ const MIN_READ: usize = 2 * 1024;
 const MAX_READ: usize = 64 * 1024;
 /// High-water mark of the write buffer.
 pub(crate) const HIGH_WATER: usize = 64 * 1024;
+/// The longest write that is tried without a check for readiness.
+const MAX_EAGER_BYTES: usize = 4 * 1024;
 /// Buffer capacities that an idle connection keeps.
 const IDLE_WRITE_CAPACITY: usize = 4 * 1024;
 const IDLE_READ_CAPACITY: usize = 32 * 1024;
@@ -226,6 +232,14 @@ impl Conn {
     }
 
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // A socket nearly always has room for a short message, so the reactor is consulted only if it has not.
+        if let (Io::Tcp(socket), 0, 1..=MAX_EAGER_BYTES) = (&self.io, self.written, self.wbuf.len()) {
+            self.written = match send(socket, &self.wbuf, SendFlags::NOSIGNAL) {
+                Err(Errno::AGAIN) => 0,
+                sent => sent?,
+            };
+            self.sent += self.written as u64;
+        }
         while let Some(rest) = self.wbuf.get(self.written..).filter(|r| !r.is_empty()) {
             let n = ready!(Pin::new(&mut self.io).poll_write(cx, rest))?;
             if n == 0 {
@@ -245,9 +259,29 @@ impl Conn {
 
     /// Writes buffered bytes and then `data` in one call. Returns the number of bytes of `data` that were written.
     pub(crate) fn poll_write_after_buffer(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_both(cx, data, false)
+    }
+
+    /// Writes like [`Conn::poll_write_after_buffer`], but lets TCP wait for the next write, which must follow at once.
+    pub(crate) fn poll_write_more(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_both(cx, data, true)
+    }
+
+    fn poll_write_both(&mut self, cx: &mut Context<'_>, data: &[u8], has_more: bool) -> Poll<io::Result<usize>> {
         let buffered = self.wbuf.get(self.written..).unwrap_or_default();
         let slices = [buffered, data].map(io::IoSlice::new);
-        let n = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, &slices))?;
+        let n = match &mut self.io {
+            Io::Tcp(socket) if has_more => loop {
+                ready!(socket.poll_write_ready(cx))?;
+                let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
+                let write = || Ok(sendmsg(&*socket, &slices, &mut SendAncillaryBuffer::default(), flags)?);
+                match socket.try_io(Interest::WRITABLE, write) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                    sent => break sent?,
+                }
+            },
+            io => ready!(Pin::new(io).poll_write_vectored(cx, &slices))?,
+        };
         if n == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
@@ -294,6 +328,14 @@ impl Conn {
             self.wbuf = Vec::new();
         }
         if self.rbuf.is_empty() && self.rbuf.capacity() > IDLE_READ_CAPACITY {
+            self.rbuf = BytesMut::new();
+        }
+    }
+
+    /// Makes the next read a short one, so that it takes little more than a head. The buffer must be empty.
+    pub(crate) fn shorten_next_read(&mut self) {
+        self.next_read = MIN_READ;
+        if self.rbuf.try_reclaim(2 * MIN_READ) {
             self.rbuf = BytesMut::new();
         }
     }

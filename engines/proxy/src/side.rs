@@ -467,6 +467,8 @@ pub(crate) struct PumpState {
     pub(crate) ended: bool,
     /// Something moved since this was last cleared.
     pub(crate) moved: bool,
+    /// The last spliced chunk was sent with `SPLICE_F_MORE`.
+    pub(crate) is_corked: bool,
 }
 
 #[derive(Debug)]
@@ -495,6 +497,7 @@ pub(crate) fn poll_pump(
 ) -> Poll<Result<(), PumpError>> {
     while !state.ended {
         if let (Some(source), Some(sink)) = (from.direct_source(), to.direct_sink())
+            && splice::is_eligible(source, sink, state)
             && watch.as_deref().is_none_or(|watch| !watch.needs_data())
             && ready!(splice::poll_chunk(cx, source, sink, state))?
         {

@@ -14,6 +14,7 @@ use qd_proxy_config::CacheConfig;
 use qd_proxy_wire::{Fields, KnownHeader, RequestHead, ResponseHead};
 
 use crate::{
+    body::BodyPages,
     directives::{Directives, MAX_DELTA, date, list, number, seconds, single, values},
     request::CacheRequest,
     store::Reservation,
@@ -46,6 +47,7 @@ pub struct Entry {
     pub(crate) id: u64,
     pub(crate) head: ResponseHead,
     pub(crate) body: Bytes,
+    pub(crate) pages: Option<BodyPages>,
     /// The names in `Vary`, and the lines that the request had for them.
     pub(crate) vary: Vec<Box<[u8]>>,
     variant: Fields,
@@ -105,6 +107,7 @@ impl Entry {
             id: 0,
             head,
             body: Bytes::new(),
+            pages: None,
             vary,
             variant,
             directives,
@@ -287,6 +290,11 @@ impl Entry {
         };
         push("Content-Length", format_args!("{}", body.len()));
         body
+    }
+
+    /// Returns the memory of a large body, from which [`Entry::respond`] returns slices.
+    pub fn pages(&self) -> Option<&BodyPages> {
+        self.pages.as_ref()
     }
 
     fn is_unmodified(&self, request: &Fields) -> bool {

@@ -13,10 +13,11 @@ use qd_proxy_wire::{Fields, Framing, RequestHead, ResponseHead};
 use tokio::sync::watch;
 
 use crate::{
+    body::Body,
     directives::values,
     entry::Entry,
     request::{CONDITIONS, CacheRequest, Key, UrlPattern},
-    store::{Flight, Reservation, Store, Usage},
+    store::{Flight, Store, Usage},
 };
 
 /// The time after an uncacheable response for which requests for its URL are not collapsed.
@@ -297,7 +298,7 @@ impl Fetch {
         let entry = |head: &ResponseHead| Entry::new(&self.request.key.0, &self.fields, head, self.sent, now);
         if let (304, Some(stale)) = (response.status, &self.stale) {
             let mut entry = entry(&stale.updated_head(&response.fields));
-            entry.body = stale.body.clone();
+            (entry.body, entry.pages) = (stale.body.clone(), stale.pages.clone());
             return Decision::Revalidated(match entry.refusal(&self.request, &cache.config) {
                 None => self.store(entry, now.mono),
                 Some(_) => {
@@ -400,19 +401,6 @@ impl Drop for Fetch {
     }
 }
 
-/// A body, which counts against the budget until its last reader is done.
-#[derive(Debug)]
-struct Body {
-    data: Vec<u8>,
-    reservation: Reservation,
-}
-
-impl AsRef<[u8]> for Body {
-    fn as_ref(&self) -> &[u8] {
-        &self.data
-    }
-}
-
 /// A response that is being stored.
 #[derive(Debug)]
 pub struct Fill {
@@ -454,11 +442,9 @@ impl Fill {
 
     /// Ends the fill and returns the body so far. It is stored only for [`FetchOutcome::Stored`].
     pub fn finish(self, outcome: FetchOutcome, now: Mono) -> Bytes {
-        let (fetch, mut entry, mut body) = (self.fetch, self.entry, self.body);
-        body.data.shrink_to_fit();
-        body.reservation.shrink_to(body.data.len());
-        let body = Bytes::from_owner(body);
-        entry.body = body.clone();
+        let (fetch, mut entry) = (self.fetch, self.entry);
+        (entry.body, entry.pages) = self.body.freeze();
+        let body = entry.body.clone();
         match outcome {
             FetchOutcome::Stored => drop(fetch.store(entry, now)),
             FetchOutcome::Uncacheable => fetch.refuse(now),

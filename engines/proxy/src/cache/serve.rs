@@ -12,7 +12,7 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use qd_core::Mono;
-use qd_proxy_cache::{CacheRequest, Decision, Entry, Fetch, FetchOutcome, Fill, Key, Step, push_formatted};
+use qd_proxy_cache::{BodyPages, CacheRequest, Decision, Entry, Fetch, FetchOutcome, Fill, Key, Step, push_formatted};
 use qd_proxy_wire::{Framing, KnownHeader, RequestHead, ResponseHead, rules::Trust};
 use tokio::time::{Instant, timeout};
 
@@ -30,6 +30,7 @@ use crate::{
     route_state::RouteState,
     shared::ListenerState,
     side::{Encoder, H1, PumpState, Watch, poll_pump},
+    splice,
     workers::Subrequests,
 };
 
@@ -126,9 +127,15 @@ fn decide(
     }
 }
 
+/// The body for the head in [`RequestScratch::answer`].
+#[derive(Default)]
+struct LocalBody {
+    data: Bytes,
+    pages: Option<BodyPages>,
+}
+
 enum Reply {
-    /// The body for the head in [`RequestScratch::answer`].
-    Local(Bytes),
+    Local(LocalBody),
     Sent(ConnAction),
 }
 
@@ -167,7 +174,7 @@ impl CacheRunner<'_> {
         (is_plain && self.cx.again.is_none()).then(|| CacheRequest::parse(head, self.route.cache.config()))?
     }
 
-    fn hit(&self, scratch: &mut RequestScratch, sum: &mut RequestSummary) -> Option<Bytes> {
+    fn hit(&self, scratch: &mut RequestScratch, sum: &mut RequestSummary) -> Option<LocalBody> {
         // These select a variant, and the origin will not see the values of an untrusted client.
         if forward::trust(self.state, self.cx.peer.map(|peer| peer.ip())) == Trust::Stranger {
             let is_replaced = |known| matches!(known, KnownHeader::XForwardedProto | KnownHeader::XForwardedHost);
@@ -187,8 +194,8 @@ impl CacheRunner<'_> {
         now: Mono,
         scratch: &mut RequestScratch,
         sum: &mut RequestSummary,
-    ) -> Bytes {
-        let (body, ttl) = (
+    ) -> LocalBody {
+        let (data, ttl) = (
             entry.respond(&scratch.head, now, &mut scratch.answer),
             entry.ttl(self.route.cache.config(), now),
         );
@@ -198,7 +205,8 @@ impl CacheRunner<'_> {
             format_args!("qd; {status}; ttl={ttl}"),
         );
         sum.cache = Some(result);
-        body
+        let pages = entry.pages().cloned();
+        LocalBody { data, pages }
     }
 
     async fn miss(
@@ -236,7 +244,7 @@ impl CacheRunner<'_> {
                         .answer
                         .fields
                         .push(STATUS_HEADER.as_bytes(), b"qd; detail=only-if-cached");
-                    return Ok(Reply::Local(Bytes::new()));
+                    return Ok(Reply::Local(LocalBody::default()));
                 }
                 Step::Wait(waiter) => {
                     let wait = waiter.timeout.min(max_wait.saturating_sub(self.begun.elapsed()));
@@ -354,7 +362,7 @@ impl CacheRunner<'_> {
 
     async fn send(
         &self,
-        body: Bytes,
+        LocalBody { data, pages }: LocalBody,
         scratch: &mut RequestScratch,
         down: &mut Down<'_>,
         sum: &mut RequestSummary,
@@ -367,7 +375,7 @@ impl CacheRunner<'_> {
         forward::begin_span(self.cx, self.state, head, sum);
         self.route_state.filter_response(head, &mut answer.fields);
         let is_head = head.method() == b"HEAD";
-        let mut body = BufferedBody(if is_head { Bytes::new() } else { body });
+        let mut body = BufferedBody(if is_head { Bytes::new() } else { data });
         let framing = match body.0.len() {
             0 => Framing::None,
             length => Framing::Length(length as u64),
@@ -400,7 +408,7 @@ impl CacheRunner<'_> {
         };
         let sent = poll_fn(|cx| {
             let (from, mut watch) = (&mut body, capture.as_mut().map(|watch| watch as &mut dyn Watch));
-            let direct = poll_write_direct(cx, &mut from.0, down, &mut pump, &mut watch)?;
+            let direct = poll_write_direct(cx, &mut from.0, pages.as_ref(), down, &mut pump, &mut watch)?;
             let pumped = match &mut encoder {
                 _ if direct.is_pending() => Poll::Pending,
                 Some(encoder) => poll_pump(cx, &mut Compressed { from, encoder }, down, &mut pump, watch),
@@ -425,6 +433,7 @@ impl CacheRunner<'_> {
 fn poll_write_direct(
     cx: &mut Context<'_>,
     body: &mut Bytes,
+    pages: Option<&BodyPages>,
     down: &mut Down<'_>,
     pump: &mut PumpState,
     watch: &mut Option<&mut dyn Watch>,
@@ -433,7 +442,11 @@ fn poll_write_direct(
         && let Down::H1(side) = down
         && let Encoder::Length(left) = &mut side.encoder
     {
-        let n = ready!(side.conn.poll_write_after_buffer(cx, body)).map_err(|_| Fault::ClientGone)?;
+        let written = match pages {
+            Some(pages) => splice::poll_write_pages(cx, &mut side.conn, body, pages),
+            None => side.conn.poll_write_after_buffer(cx, body),
+        };
+        let n = ready!(written).map_err(|_| Fault::ClientGone)?;
         watch.iter_mut().for_each(|watch| watch.data(&body[..n]));
         body.advance(n);
         (*left, pump.bytes, pump.moved) = (body.len() as u64, pump.bytes + n as u64, true);

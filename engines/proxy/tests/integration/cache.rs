@@ -92,7 +92,7 @@ impl Site {
         message
     }
 
-    fn store(&self, path: &str, headers: &str, body: &str) {
+    pub(crate) fn store(&self, path: &str, headers: &str, body: &str) {
         let (head, _) = self.miss(&format!("GET {path}"), "", &response(200, headers, body));
         assert!(cache_status(&head).ends_with("stored"), "{head}");
     }

@@ -10,6 +10,7 @@ mod balance;
 mod bodies;
 mod both;
 mod cache;
+mod cache_large;
 mod compress;
 mod engine;
 mod every_key;
