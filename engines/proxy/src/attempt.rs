@@ -102,6 +102,7 @@ impl AttemptRunner<'_> {
             Ok(response) => response,
             Err(fault) => return cancel(up, fault),
         };
+        dispatched.has_data = matches!(response.framing, Framing::Length(_)) && !up.front().is_empty();
         self.record_head(&scratch.answer, response.is_grpc, dispatched);
         if let Some(wait) = self.retry_after_head(scratch, &response, sum, dispatched) {
             up.cancel();
@@ -203,6 +204,9 @@ impl AttemptRunner<'_> {
         exchange.replay_most = self.route_state.route.retry.body;
         exchange.body_most = self.state.plan.bounds.body;
         exchange.watches.request = observer.as_mut().map(|observer| observer as &mut dyn Watch);
+        if self.framing == Framing::None {
+            exchange.skip_empty_request_body();
+        }
         exchange.arm(true);
         let framing = loop {
             match poll_fn(|cx| exchange.poll_head(cx, answer, head.method())).await {

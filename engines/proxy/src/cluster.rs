@@ -416,6 +416,13 @@ impl Selection {
         }
     }
 
+    /// Like [`Selection::settle`], but saves reading the clock.
+    pub(crate) fn settle_at(&mut self, now: Mono) {
+        if let Some(dispatch) = self.dispatch.take() {
+            dispatch.settle_at(now);
+        }
+    }
+
     /// Applies the load penalty for a 429 or 503.
     pub(crate) fn refused(&mut self, wait: Option<Duration>) {
         if let Some(dispatch) = self.dispatch.take() {

@@ -213,15 +213,17 @@ impl Down<'_> {
             Down::H1(side) => {
                 let buf = &mut side.conn.wbuf;
                 head.write_line(buf);
-                for (known, name, value) in head.fields.iter_known() {
-                    // Content-Length with chunked encoding would be ambiguous.
-                    let clash = known == KnownHeader::ContentLength
-                        && (matches!(out.framing, Framing::Chunked | Framing::UntilClose) && !out.is_head
-                            || head.status < 200
-                            || head.status == 204);
-                    if !clash {
+                // Content-Length with chunked encoding would be ambiguous.
+                let omits_length = matches!(out.framing, Framing::Chunked | Framing::UntilClose) && !out.is_head
+                    || head.status < 200
+                    || head.status == 204;
+                if omits_length && head.fields.has(KnownHeader::ContentLength) {
+                    let lines = head.fields.iter_known();
+                    for (_, name, value) in lines.filter(|(known, ..)| *known != KnownHeader::ContentLength) {
                         fields::line(buf, name, value);
                     }
+                } else {
+                    head.fields.write(buf);
                 }
                 if let Some(value) = &side.alt_svc {
                     fields::line(buf, b"Alt-Svc", value.as_bytes());
@@ -567,6 +569,20 @@ impl<'x, 'd> Exchange<'x, 'd> {
                 self.response.moved = false;
             }
             self.arm(true);
+        }
+    }
+
+    /// Ends a request without a body at once, so that only its head is left to flush.
+    pub(crate) fn skip_empty_request_body(&mut self) {
+        if let (Down::H1(from), Up::H1(to)) = (&*self.down, &*self.up)
+            && from.decoder.is_over()
+            && to.side.encoder == Encoder::None
+            && self.replay.data.is_empty()
+            && !self.replay.ended
+            && self.watches.request.is_none()
+        {
+            self.replay.end(None);
+            (self.request.ended, self.request.moved) = (true, true);
         }
     }
 

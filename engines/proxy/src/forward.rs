@@ -1,6 +1,7 @@
 //! Handles one request: routing, attempts and the response.
 
 use std::{
+    borrow::Cow,
     net::{IpAddr, SocketAddr},
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -96,6 +97,8 @@ pub(crate) struct RequestScratch {
     pub(crate) prefilled: bool,
     /// The protocol that an extended CONNECT wants to switch to.
     pub(crate) switch: Option<Vec<u8>>,
+    /// The end of the last request.
+    pub(crate) finished: Option<Instant>,
 }
 
 /// The action on the connection after a request.
@@ -118,6 +121,7 @@ pub(crate) struct RequestSummary {
     pub(crate) request_bytes: u64,
     pub(crate) response_bytes: u64,
     pub(crate) route_state: Option<Arc<RouteState>>,
+    /// Set if `info` or `capture` is.
     pub(crate) cluster: Option<Arc<str>>,
     /// The endpoint of the last attempt, and when that began.
     pub(crate) endpoint: Option<Arc<Endpoint>>,
@@ -137,14 +141,24 @@ pub(crate) struct RequestSummary {
 }
 
 /// Serves the request whose head is in `scratch`.
-pub(crate) async fn serve(
+pub(crate) fn serve(
     cx: &ConnCx,
+    scratch: &mut RequestScratch,
+    down: &mut Down<'_>,
+    framing: Framing,
+) -> impl Future<Output = ConnAction> {
+    serve_with(cx, Cow::Owned(cx.slot.state.load_full()), scratch, down, framing)
+}
+
+/// Like [`serve`], for a caller that has just loaded the listener's state.
+pub(crate) async fn serve_with(
+    cx: &ConnCx,
+    state: Cow<'_, Arc<ListenerState>>,
     scratch: &mut RequestScratch,
     down: &mut Down<'_>,
     framing: Framing,
 ) -> ConnAction {
     let begun = Instant::now();
-    let state = cx.slot.state.load_full();
     let mut sum = RequestSummary {
         capture: begin(cx, &scratch.head, begun, scratch.head.version.name()),
         info: state.sinks.begin(&scratch.head),
@@ -192,6 +206,7 @@ pub(crate) async fn serve(
     // A held request that was not forwarded leaves its body here.
     scratch.prefilled = false;
     let end = Instant::now();
+    scratch.finished = Some(end);
     account::over(cx, &state, &mut sum, fault.as_ref(), begun, end);
     if let Some(mut capture) = sum.capture.take() {
         if let Some(result) = sum.cache {
@@ -361,7 +376,7 @@ async fn route(
         return attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await;
     }
     let (route_state, prefix) = find(cx, state, head, &client)?;
-    sum.route_state = Some(Arc::clone(&route_state));
+    sum.route_state = Some(Arc::clone(route_state));
     let host = head.host().unwrap_or_default();
     let counted = route_state.stats.counted(&cx.shared.metrics, host, cx.tls);
     counted.begin();
@@ -385,7 +400,7 @@ async fn route(
             begun += held;
             // An edit may have changed the route.
             let (route_state, prefix) = find(cx, state, head, &client)?;
-            sum.route_state = Some(Arc::clone(&route_state));
+            sum.route_state = Some(Arc::clone(route_state));
             (route_state, prefix)
         }
     };
@@ -407,7 +422,7 @@ async fn route(
         let runner = CacheRunner {
             cx,
             state,
-            route_state: &route_state,
+            route_state,
             route,
             options: &options,
             prefix,
@@ -416,8 +431,8 @@ async fn route(
         };
         return runner.run(scratch, down, sum).await;
     }
-    rewrite(cx, state, &route_state, prefix, head, sum);
-    attempts(cx, state, &route_state, scratch, down, framing, begun, &options, sum).await
+    rewrite(cx, state, route_state, prefix, head, sum);
+    attempts(cx, state, route_state, scratch, down, framing, begun, &options, sum).await
 }
 
 /// Applies the route's request filters and adds the forwarding headers.
@@ -456,12 +471,12 @@ pub(crate) fn begin_span(cx: &ConnCx, state: &ListenerState, head: &mut RequestH
 }
 
 /// The route of a request, if the client may take it, and how much of the path it matched.
-fn find(
+fn find<'a>(
     cx: &ConnCx,
-    state: &ListenerState,
+    state: &'a ListenerState,
     head: &RequestHead,
     client: &Client<'_>,
-) -> Result<(Arc<RouteState>, usize), Fault> {
+) -> Result<(&'a Arc<RouteState>, usize), Fault> {
     // Replays are the operator's, so they bypass access policies.
     let free = cx.again.is_some();
     let found = router::find(&state.router, head);
@@ -472,7 +487,7 @@ fn find(
     }
     let (route_state, prefix) = found.ok_or(Fault::NoRoute)?;
     match free || client.may(route_state.route.access.as_ref(), family) {
-        true => Ok((Arc::clone(route_state), prefix)),
+        true => Ok((route_state, prefix)),
         false => Err(Fault::Denied),
     }
 }

@@ -34,6 +34,8 @@ const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A dispatched request. Dropped without a verdict, it does not affect the breaker.
 pub(crate) struct Dispatched<'a> {
     pub(crate) sent: Selection,
+    /// Set if the response's first data came with its head, so that the verdict also ends the pending time.
+    pub(crate) has_data: bool,
     cluster: &'a Cluster,
     shared: &'a Shared,
     worker: usize,
@@ -44,6 +46,9 @@ impl Dispatched<'_> {
     pub(crate) fn verdict(&mut self, verdict: Verdict) {
         let now = self.shared.clock.mono();
         let sent = &mut self.sent;
+        if self.has_data {
+            sent.settle_at(now);
+        }
         if verdict == Verdict::Failure && self.cluster.must_keep(&sent.endpoint) {
             return sent.abandon(now);
         }
@@ -87,6 +92,7 @@ pub(crate) async fn choose<'a>(
     let shared = &*cx.shared;
     let dispatched = |sent| Dispatched {
         sent,
+        has_data: false,
         cluster,
         shared,
         worker: cx.worker,
@@ -249,7 +255,9 @@ async fn tries(
     let lane = route_state.lane(|| cx.shared.with_rng(cx.worker, |rng| rng.bits()));
     let lane = lane.ok_or_else(|| Fault::NoEndpoint(Arc::clone(&route_state.route.name)))?;
     let cluster = &lane.cluster;
-    sum.cluster = Some(Arc::clone(&cluster.name));
+    if sum.info.is_some() || sum.capture.is_some() {
+        sum.cluster = Some(Arc::clone(&cluster.name));
+    }
     if !lane.request_headers.is_empty() {
         lane.request_headers.apply(&mut scratch.head.fields);
     }

@@ -1,6 +1,7 @@
 //! Serves the HTTP/1 requests of a client connection.
 
 use std::{
+    borrow::Cow,
     future::poll_fn,
     sync::{Arc, atomic::Ordering},
     task::Poll,
@@ -53,8 +54,9 @@ async fn read_head(
     let mut scan = Scan::default();
     let mut begun = !side.conn.rbuf.is_empty();
     let mut armed = false;
+    let mut finished = scratch.finished.take();
     poll_fn(|task| {
-        if cx.entry.poll_drain(task).is_ready() {
+        if cx.entry.is_draining() {
             match cx.drain_mode() {
                 Some(DrainMode::HandOver) => return Poll::Ready(Err(ReadHeadError::HandOver)),
                 Some(DrainMode::CloseAfterGrace) if idle > IDLE_GRACE => (idle, armed) = (IDLE_GRACE, false),
@@ -77,7 +79,8 @@ async fn read_head(
                 Poll::Pending => {
                     if !armed {
                         armed = true;
-                        scratch.alarm.after(if begun { bounds.head_timeout } else { idle });
+                        let now = finished.take().filter(|_| !begun).unwrap_or_else(Instant::now);
+                        scratch.alarm.set(now + if begun { bounds.head_timeout } else { idle });
                         if !begun {
                             side.conn.rest();
                             scratch.head.fields.shrink(4096);
@@ -123,6 +126,8 @@ pub(crate) async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
     let mut side = H1::new(conn, state.plan.bounds.head);
     side.alt_svc = cx.slot.alt_svc();
     let mut scratch = RequestScratch::default();
+    // The task stays the same, so it registers for the drain only once.
+    let _ = poll_fn(|task| Poll::Ready(cx.entry.poll_drain(task))).await;
     loop {
         let read = read_head(&cx, &mut side, &mut scratch, &state, idle).await;
         let fault = match read {
@@ -141,6 +146,9 @@ pub(crate) async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
             Err(ReadHeadError::Slow) => Some(Fault::SlowClient),
         };
         scratch.alarm.clear();
+        if !Arc::ptr_eq(&cx.slot.state.load(), &state) {
+            state = cx.slot.state.load_full();
+        }
         let framing = match fault.or_else(|| check_host(&scratch)) {
             Some(fault) => Err(fault),
             None => body::request_framing(&scratch.head).map_err(Fault::Body),
@@ -149,7 +157,14 @@ pub(crate) async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
             Ok(framing) => {
                 scratch.head.scheme = rules::scheme(cx.tls);
                 expect_body(&mut side, framing);
-                forward::serve(&cx, &mut scratch, &mut Down::H1(&mut side), framing).await
+                forward::serve_with(
+                    &cx,
+                    Cow::Borrowed(&state),
+                    &mut scratch,
+                    &mut Down::H1(&mut side),
+                    framing,
+                )
+                .await
             }
             Err(fault) => {
                 // The message's end is unknown.
@@ -164,9 +179,13 @@ pub(crate) async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
                 answer::fault(&mut Down::H1(&mut side), &fault, kind).await
             }
         };
-        // Bytes inside a tunnel are already counted.
-        cx.entry.received.fetch_max(side.conn.received, Ordering::Relaxed);
-        cx.entry.sent.fetch_max(side.conn.sent, Ordering::Relaxed);
+        // Bytes inside a tunnel are already counted. Only this task writes the counters.
+        for (counter, bytes) in [
+            (&cx.entry.received, side.conn.received),
+            (&cx.entry.sent, side.conn.sent),
+        ] {
+            counter.store(bytes.max(counter.load(Ordering::Relaxed)), Ordering::Relaxed);
+        }
         match after {
             ConnAction::Keep => {}
             ConnAction::Close => {
@@ -175,11 +194,7 @@ pub(crate) async fn http1_within(cx: ConnCx, conn: Conn, mut idle: Duration) {
             }
             ConnAction::Cut => break,
         }
-        let now = cx.slot.state.load();
-        if !Arc::ptr_eq(&now, &state) {
-            state = Arc::clone(&now);
-            side.limits = state.plan.bounds.head;
-        }
+        side.limits = state.plan.bounds.head;
         idle = state.plan.bounds.idle_timeout;
     }
 }

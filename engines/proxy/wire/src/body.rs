@@ -204,11 +204,13 @@ impl Decoder {
     }
 
     /// Whether the whole body was seen.
+    #[inline]
     pub fn is_over(&self) -> bool {
         matches!(self.state, State::Over)
     }
 
     /// Returns the remaining length, if it is known.
+    #[inline]
     pub fn remaining(&self) -> Option<u64> {
         match (self.framing, self.state) {
             (Framing::Length(_), State::Data(n)) => Some(n),
@@ -277,6 +279,7 @@ impl Decoder {
     }
 
     /// Records that the caller removed `count` bytes of data.
+    #[inline]
     pub fn taken(&mut self, count: usize) {
         if let State::Data(left) = self.state {
             let left = match self.framing {

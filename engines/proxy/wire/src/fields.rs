@@ -67,6 +67,12 @@ pub enum KnownHeader {
 }
 
 impl KnownHeader {
+    /// Returns its bit in a set of names.
+    #[inline]
+    pub(crate) const fn bit(self) -> u32 {
+        1 << self as u32
+    }
+
     /// Looks up a name, ignoring case.
     pub fn of(name: &[u8]) -> KnownHeader {
         match name.len() {
@@ -131,6 +137,8 @@ pub struct Fields {
     list: SmallVec<[Entry; INLINE]>,
     /// Whether `bytes` is still the unmodified text of the parsed head.
     as_read: bool,
+    /// The set of known names that were added. Most lookups are for absent names, and end here.
+    added: u32,
 }
 
 impl Clone for Fields {
@@ -139,6 +147,7 @@ impl Clone for Fields {
             bytes: self.bytes.clone(),
             list: SmallVec::from_slice(&self.list),
             as_read: self.as_read,
+            added: self.added,
         }
     }
 }
@@ -168,14 +177,31 @@ static TOKEN_BYTES: [bool; 256] = {
     table
 };
 
+const ONES: u64 = u64::from_ne_bytes([1; 8]);
+
 /// Returns the number of leading bytes that a name may contain.
 pub(crate) fn name_length(text: &[u8]) -> usize {
-    text.iter().take_while(|b| TOKEN_BYTES[usize::from(**b)]).count()
+    let mut at = 0;
+    // Letters and hyphens, eight at a time. With the top bits cleared, no sum carries into the next byte.
+    while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
+        let word = u64::from_le_bytes(*word);
+        let ascii = word & (ONES * 0x7f);
+        let at_least = |bytes: u64, low: u8| bytes + ONES * u64::from(0x80 - low);
+        let lower = ascii | (ONES * 0x20);
+        let letters = at_least(lower, b'a') & !at_least(lower, b'z' + 1);
+        let hyphens = at_least(ascii, b'-') & !at_least(ascii, b'-' + 1);
+        let others = (!(letters | hyphens) | word) & (ONES * 0x80);
+        at += others.trailing_zeros() as usize / 8;
+        if others != 0 {
+            break;
+        }
+    }
+    let rest = text.get(at..).unwrap_or_default();
+    at + rest.iter().take_while(|b| TOKEN_BYTES[usize::from(**b)]).count()
 }
 
 /// Returns the number of leading bytes that a value may contain.
 pub(crate) fn value_length(text: &[u8]) -> usize {
-    const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let mut at = 0;
     // Eight bytes at a time. The lowest marked byte is exact; those above it may be marked wrongly by a borrow.
     while let Some(word) = text.get(at..).and_then(<[u8]>::first_chunk) {
@@ -193,6 +219,16 @@ pub(crate) fn value_length(text: &[u8]) -> usize {
     }
     let rest = text.get(at..).unwrap_or_default();
     at + rest.iter().take_while(|b| is_value(&[**b])).count()
+}
+
+/// Returns the position of a byte that is expected early. Choosing a vector routine at run time would cost more.
+#[inline]
+pub(crate) fn find_byte(byte: u8, text: &[u8]) -> Option<usize> {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(searcher) = memchr::arch::x86_64::sse2::memchr::One::new(byte) {
+        return searcher.find(text);
+    }
+    memchr::memchr(byte, text)
 }
 
 /// Checks for a valid header name.
@@ -225,11 +261,13 @@ impl Fields {
     /// Removes all fields, keeping the capacity.
     pub fn clear(&mut self) {
         self.as_read = false;
+        self.added = 0;
         self.bytes.clear();
         self.list.clear();
     }
 
     /// Returns the number of fields.
+    #[inline]
     pub fn len(&self) -> usize {
         self.list.len()
     }
@@ -240,17 +278,20 @@ impl Fields {
     }
 
     /// Bytes of memory held.
+    #[inline]
     pub fn memory(&self) -> usize {
         self.bytes.capacity() + self.list.capacity() * size_of::<Entry>()
     }
 
     /// Clears the fields and frees their memory if it exceeds `to` bytes.
+    #[inline]
     pub fn shrink(&mut self, to: usize) {
         if self.memory() > to {
             *self = Fields::default();
         }
     }
 
+    #[inline]
     pub(crate) fn text(&self, span: Span) -> &[u8] {
         let start = span.start as usize;
         self.bytes.get(start..start + span.len as usize).unwrap_or_default()
@@ -273,6 +314,7 @@ impl Fields {
         self.as_read = true;
     }
 
+    #[inline]
     pub(crate) fn part(&self, start: usize, end: usize) -> Span {
         Span {
             start: u32::try_from(start).unwrap_or(u32::MAX),
@@ -291,13 +333,42 @@ impl Fields {
 
     pub(crate) fn push_spans(&mut self, name: Span, value: Span) {
         let known = KnownHeader::of(self.text(name));
+        self.added |= known.bit();
         self.list.push(Entry { name, value, known });
+    }
+
+    /// Returns false if there is no field with a name in `set`, a union of [`KnownHeader::bit`].
+    #[inline]
+    pub(crate) fn may_have(&self, set: u32) -> bool {
+        self.added & set != 0
+    }
+
+    /// Adds a field whose name is `known`. It is stored as a line, so that [`Fields::write`] can copy many at once.
+    #[inline]
+    pub(crate) fn push_known(&mut self, known: KnownHeader, name: &[u8], value: &[u8]) {
+        let start = self.bytes.len();
+        line(&mut self.bytes, name, value);
+        let value_start = start + name.len() + b": ".len();
+        let name = self.part(start, start + name.len());
+        let value = self.part(value_start, value_start + value.len());
+        self.as_read = false;
+        self.added |= known.bit();
+        self.list.push(Entry { name, value, known });
+    }
+
+    /// Like [`Fields::set`], for a name that is `known`.
+    #[inline]
+    pub(crate) fn set_known(&mut self, known: KnownHeader, name: &[u8], value: &[u8]) {
+        if self.may_have(known.bit()) {
+            self.set(name, value);
+        } else {
+            self.push_known(known, name, value);
+        }
     }
 
     /// Adds a field at the end. Name and value are taken as they are.
     pub fn push(&mut self, name: &[u8], value: &[u8]) {
-        let (name, value) = (self.store(name), self.store(value));
-        self.push_spans(name, value);
+        self.push_known(KnownHeader::of(name), name, value);
     }
 
     /// Replaces the first field of that name and removes the others, or appends one.
@@ -348,21 +419,28 @@ impl Fields {
     }
 
     /// Every value of a known name, in order.
+    #[inline]
     pub fn all(&self, known: KnownHeader) -> impl Iterator<Item = &[u8]> {
-        self.list
-            .iter()
+        let list = if self.may_have(known.bit()) {
+            &self.list[..]
+        } else {
+            &[]
+        };
+        list.iter()
             .filter(move |e| e.known == known)
             .map(|e| self.text(e.value))
     }
 
     /// The first value of a known name.
+    #[inline]
     pub fn first(&self, known: KnownHeader) -> Option<&[u8]> {
         self.all(known).next()
     }
 
     /// Whether it is there.
+    #[inline]
     pub fn has(&self, known: KnownHeader) -> bool {
-        self.list.iter().any(|e| e.known == known)
+        self.may_have(known.bit()) && self.list.iter().any(|e| e.known == known)
     }
 
     /// Keeps those for which `keep(known, name, value)` holds.
@@ -375,7 +453,9 @@ impl Fields {
     /// Removes all fields of a known name.
     pub fn remove(&mut self, known: KnownHeader) {
         self.as_read = false;
-        self.list.retain(|e| e.known != known);
+        if self.may_have(known.bit()) {
+            self.list.retain(|e| e.known != known);
+        }
     }
 
     /// Removes all fields of a name.
@@ -384,25 +464,46 @@ impl Fields {
     }
 
     /// Whether a list-valued field (`Connection`, `TE`, `Trailer`) holds the word.
+    #[inline]
     pub fn lists(&self, known: KnownHeader, word: &[u8]) -> bool {
-        self.all(known)
-            .any(|v| elements(v).any(|e| e.eq_ignore_ascii_case(word)))
+        self.may_have(known.bit())
+            && self
+                .all(known)
+                .any(|v| elements(v).any(|e| e.eq_ignore_ascii_case(word)))
     }
 
     /// Appends them as lines of a head.
     pub fn write(&self, out: &mut Vec<u8>) {
-        for (name, value) in self.iter() {
-            line(out, name, value);
+        // Adjacent lines that are stored as they must be written are copied together.
+        let mut run = 0..0;
+        for entry in &self.list {
+            let (start, value_start) = (entry.name.start as usize, entry.value.start as usize);
+            let (colon, value_end) = (start + entry.name.len as usize, value_start + entry.value.len as usize);
+            let is_line = value_start == colon + 2
+                && matches!(self.bytes.get(colon..value_start), Some(b": "))
+                && matches!(self.bytes.get(value_end..value_end + 2), Some(b"\r\n"));
+            if !is_line || start != run.end {
+                out.extend_from_slice(self.bytes.get(run).unwrap_or_default());
+                run = start..start;
+            }
+            if is_line {
+                run.end = value_end + 2;
+            } else {
+                line(out, self.text(entry.name), self.text(entry.value));
+            }
         }
+        out.extend_from_slice(self.bytes.get(run).unwrap_or_default());
     }
 }
 
+#[inline]
 fn slice(bytes: &[u8], span: Span) -> &[u8] {
     let start = span.start as usize;
     bytes.get(start..start + span.len as usize).unwrap_or_default()
 }
 
 /// Appends one line of a head.
+#[inline]
 pub fn line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(name);
     out.extend_from_slice(b": ");
@@ -431,6 +532,17 @@ mod tests {
     }
 
     #[test]
+    fn a_name_ends_at_its_first_invalid_byte() {
+        for filler in *b"aZ-7" {
+            for (at, byte) in (0..20).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+                let mut text = [filler; 20];
+                text[at] = byte;
+                assert_eq!(name_length(&text), if is_token(byte) { 20 } else { at }, "{text:?}");
+            }
+        }
+    }
+
+    #[test]
     fn known_names_ignore_only_the_case_of_letters() {
         for (at, byte) in (0..14).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
             let mut name = *b"HTTP2-Settings";
@@ -451,6 +563,21 @@ mod tests {
         let mut out = Vec::new();
         f.write(&mut out);
         assert_eq!(out, b"X-B: 9\r\nx-a: 2\r\n");
+    }
+
+    #[test]
+    fn written_lines_are_normalized_however_they_are_stored() {
+        let text = b"A: 1\r\nB: 2\r\nC:3\r\nD: 4 \r\nE:\t5\r\nF: \r\nG:\r\nVia: x\r\nH: 8\r\nI: 9\r\n\r\n";
+        let mut fields = crate::head::parse_trailers(text, &crate::Limits::default()).unwrap();
+        fields.remove(KnownHeader::Via);
+        fields.set(b"i", b"nine");
+        fields.push(b"J", b"10");
+        fields.push(b"Host", b"k");
+        let mut out = Vec::new();
+        fields.write(&mut out);
+        let expected = "A: 1|B: 2|C: 3|D: 4|E: 5|F: |G: |H: 8|I: nine|J: 10|Host: k|";
+        assert_eq!(String::from_utf8(out).unwrap(), expected.replace('|', "\r\n"));
+        assert!(!fields.has(KnownHeader::Via) && fields.clone().has(KnownHeader::Host));
     }
 
     #[test]

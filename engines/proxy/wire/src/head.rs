@@ -3,12 +3,10 @@
 //! Anything that two parsers could read differently (line ends, space before a colon, folded lines, control bytes) is
 //! an error and is never forwarded. Order, case and bytes are preserved.
 
-use memchr::memchr;
-
 pub use crate::status::reason;
 use crate::{
     Limits,
-    fields::{Fields, Span, is_name, is_token, is_value, name_length, trimmed, value_length},
+    fields::{Fields, Span, find_byte, is_name, is_token, is_value, name_length, trimmed, value_length},
 };
 
 /// The protocol's version of a message.
@@ -120,7 +118,7 @@ impl Scan {
     /// `None` if it is incomplete. One leading empty line is allowed.
     /// Fails on a bare line feed or if `limits` are exceeded.
     pub fn find(&mut self, buffer: &[u8], limits: &Limits) -> Result<Option<usize>, HeadError> {
-        while let Some(found) = buffer.get(self.at..).and_then(|rest| memchr(b'\n', rest)) {
+        while let Some(found) = buffer.get(self.at..).and_then(|rest| find_byte(b'\n', rest)) {
             let end = self.at + found;
             if end == 0 || buffer.get(end - 1) != Some(&b'\r') {
                 return Err(HeadError::BareLf);
@@ -223,7 +221,7 @@ fn check_last_line(rest: &[u8]) -> Result<(), HeadError> {
     if rest.starts_with(b"\r\n") {
         return Ok(());
     }
-    let Some(end) = memchr(b'\n', rest) else {
+    let Some(end) = find_byte(b'\n', rest) else {
         return Ok(());
     };
     let line = rest.get(..end).and_then(|line| line.strip_suffix(b"\r"));
@@ -259,14 +257,14 @@ impl RequestHead {
     pub fn parse(&mut self, text: &[u8], limits: &Limits) -> Result<(), HeadError> {
         let text = text.strip_prefix(b"\r\n").unwrap_or(text);
         self.fields.take_text(text);
-        let end = memchr(b'\n', text).ok_or(HeadError::RequestLine)?;
+        let end = find_byte(b'\n', text).ok_or(HeadError::RequestLine)?;
         let line = text.get(..end.saturating_sub(1)).ok_or(HeadError::RequestLine)?;
-        let method = memchr(b' ', line).ok_or(HeadError::RequestLine)?;
+        let method = find_byte(b' ', line).ok_or(HeadError::RequestLine)?;
         if !is_name(line.get(..method).unwrap_or_default()) {
             return Err(HeadError::RequestLine);
         }
         let rest = line.get(method + 1..).unwrap_or_default();
-        let target = memchr(b' ', rest).ok_or(HeadError::RequestLine)?;
+        let target = find_byte(b' ', rest).ok_or(HeadError::RequestLine)?;
         let raw = rest.get(..target).unwrap_or_default();
         // Controls and spaces enable request splitting. Bytes above 127 are passed through.
         if raw.is_empty() || raw.iter().fold(false, |bad, b| bad | (*b <= 0x20) | (*b == 0x7f)) {
@@ -279,11 +277,13 @@ impl RequestHead {
     }
 
     /// The method.
+    #[inline]
     pub fn method(&self) -> &[u8] {
         self.fields.text(self.method)
     }
 
     /// Returns the raw target, neither decoded nor normalized.
+    #[inline]
     pub fn target(&self) -> &[u8] {
         self.fields.text(self.target)
     }
@@ -291,17 +291,18 @@ impl RequestHead {
     /// The path, without the query.
     pub fn path(&self) -> &[u8] {
         let target = self.target();
-        let end = memchr(b'?', target).unwrap_or(target.len());
+        let end = find_byte(b'?', target).unwrap_or(target.len());
         target.get(..end).unwrap_or_default()
     }
 
     /// The query, without its question mark.
     pub fn query(&self) -> Option<&[u8]> {
         let target = self.target();
-        memchr(b'?', target).and_then(|at| target.get(at + 1..))
+        find_byte(b'?', target).and_then(|at| target.get(at + 1..))
     }
 
     /// The value of `Host`.
+    #[inline]
     pub fn host(&self) -> Option<&[u8]> {
         self.fields.first(crate::KnownHeader::Host)
     }
@@ -365,7 +366,7 @@ impl ResponseHead {
     /// Parses a complete head found by [`Scan`]. Fails if it is invalid or ambiguous.
     pub fn parse(&mut self, text: &[u8], limits: &Limits) -> Result<(), HeadError> {
         self.fields.take_text(text);
-        let end = memchr(b'\n', text).ok_or(HeadError::StatusLine)?;
+        let end = find_byte(b'\n', text).ok_or(HeadError::StatusLine)?;
         let line = text.get(..end.saturating_sub(1)).ok_or(HeadError::StatusLine)?;
         let (first, rest) = line.split_at_checked(8).ok_or(HeadError::StatusLine)?;
         self.version = version(first).map_err(|e| match e {
@@ -491,7 +492,7 @@ mod tests {
                 Some(b' ' | b'\t') => return Err(HeadError::Folded),
                 Some(_) => {}
             }
-            let (name, rest) = line.split_at(memchr(b':', line).ok_or(HeadError::Name)?);
+            let (name, rest) = line.split_at(find_byte(b':', line).ok_or(HeadError::Name)?);
             match &rest[1..] {
                 _ if name.is_empty() || !name.iter().all(|b| is_token(*b)) => return Err(HeadError::Name),
                 value if value.contains(&b'\r') => return Err(HeadError::BareCr),

@@ -33,26 +33,28 @@ fn is_protected(known: KnownHeader) -> bool {
     )
 }
 
+const HOP_BY_HOP: u32 = KnownHeader::Connection.bit()
+    | KnownHeader::KeepAlive.bit()
+    | KnownHeader::ProxyConnection.bit()
+    | KnownHeader::Te.bit()
+    | KnownHeader::Upgrade.bit()
+    | KnownHeader::TransferEncoding.bit()
+    | KnownHeader::Http2Settings.bit();
+
 fn hop_only(known: KnownHeader) -> bool {
-    matches!(
-        known,
-        KnownHeader::Connection
-            | KnownHeader::KeepAlive
-            | KnownHeader::ProxyConnection
-            | KnownHeader::Te
-            | KnownHeader::Upgrade
-            | KnownHeader::TransferEncoding
-            | KnownHeader::Http2Settings
-    )
+    HOP_BY_HOP & known.bit() != 0
 }
 
 fn strip(fields: &mut Fields, also: Option<KnownHeader>) -> Hop {
     let mut hop = Hop::default();
+    let removed = HOP_BY_HOP | also.map_or(0, KnownHeader::bit);
+    if !fields.may_have(removed) {
+        return hop;
+    }
     let mut named: Vec<Vec<u8>> = Vec::new();
-    let mut any = false;
     for (known, _, value) in fields.iter_known() {
-        any |= hop_only(known) || Some(known) == also;
         match known {
+            KnownHeader::Connection if value == b"keep-alive" => hop.keep_alive = true,
             KnownHeader::Connection => {
                 for e in elements(value) {
                     match e {
@@ -70,11 +72,7 @@ fn strip(fields: &mut Fields, also: Option<KnownHeader>) -> Hop {
         }
     }
     hop.upgrade &= fields.has(KnownHeader::Upgrade);
-    if any {
-        fields.retain(|known, name, _| {
-            !hop_only(known) && Some(known) != also && !named.iter().any(|n| n.eq_ignore_ascii_case(name))
-        });
-    }
+    fields.retain(|known, name, _| removed & known.bit() == 0 && !named.iter().any(|n| n.eq_ignore_ascii_case(name)));
     hop
 }
 
@@ -168,10 +166,10 @@ pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
     let fields = &mut head.fields;
     if trust == Trust::Stranger {
         fields.remove(KnownHeader::Forwarded);
-        fields.set(b"X-Forwarded-For", &client);
-        fields.set(b"X-Forwarded-Proto", proto.as_bytes());
+        fields.set_known(KnownHeader::XForwardedFor, b"X-Forwarded-For", &client);
+        fields.set_known(KnownHeader::XForwardedProto, b"X-Forwarded-Proto", proto.as_bytes());
         if let Some(host) = host {
-            fields.set(b"X-Forwarded-Host", &host);
+            fields.set_known(KnownHeader::XForwardedHost, b"X-Forwarded-Host", &host);
         }
         return;
     }
@@ -206,7 +204,7 @@ pub fn forwarded(head: &mut RequestHead, client: Option<IpAddr>, trust: Trust) {
 
 /// Appends this hop to `Via`.
 pub fn via(fields: &mut Fields, version: Version, pseudonym: &str) {
-    let mut value = Vec::with_capacity(48);
+    let mut value = ShortText::new();
     for v in fields.all(KnownHeader::Via) {
         value.extend_from_slice(v);
         value.extend_from_slice(b", ");
@@ -218,10 +216,7 @@ pub fn via(fields: &mut Fields, version: Version, pseudonym: &str) {
         Version::Http3 => b"3.0 ",
     });
     value.extend_from_slice(pseudonym.as_bytes());
-    match fields.has(KnownHeader::Via) {
-        true => fields.set(b"Via", &value),
-        false => fields.push(b"Via", &value),
-    }
+    fields.set_known(KnownHeader::Via, b"Via", &value);
 }
 
 /// Counts the occurrences of `pseudonym` in `Via`.
