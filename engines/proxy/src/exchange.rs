@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use h2::{Reason, RecvStream, SendStream, client::ResponseFuture, server::SendResponse};
+use h2::{Reason, SendStream, client::ResponseFuture};
 use qd_proxy_wire::{Framing, KnownHeader, RequestHead, ResponseHead, Scan, Scheme, Version, body, fields, rules};
 use tokio::time::Instant;
 
@@ -24,23 +24,13 @@ use crate::{
     fault::Fault,
     forward::ConnAction,
     grpc_web::{Web, WebBody},
+    http2::DownH2,
     http3::DownH3,
     side::{
         Encoder, Filled, H1, H2, PumpError, PumpState, Replay, Replayed, Sink, Source, TransferError, Watch, poll_pump,
     },
     switch, translate,
 };
-
-/// An HTTP/2 client stream.
-#[derive(Debug)]
-pub(crate) struct DownH2 {
-    pub(crate) body: H2,
-    pub(crate) respond: SendResponse<Bytes>,
-    /// The stream to read after a protocol switch.
-    pub(crate) later: Option<RecvStream>,
-    /// The listener's `Alt-Svc` value, if it serves HTTP/3.
-    pub(crate) alt_svc: Option<Arc<str>>,
-}
 
 #[derive(Debug)]
 pub(crate) enum Down<'a> {
@@ -85,16 +75,16 @@ macro_rules! either {
 
 impl Source for Down<'_> {
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<Filled, TransferError>> {
-        either!(self, a => a.poll_fill(cx), b => b.body.poll_fill(cx), c => c.poll_fill(cx))
+        either!(self, a => a.poll_fill(cx), b => b.poll_fill(cx), c => c.poll_fill(cx))
     }
     fn front(&self) -> &[u8] {
-        either!(self, a => a.front(), b => b.body.front(), c => c.front())
+        either!(self, a => a.front(), b => b.front(), c => c.front())
     }
     fn consume(&mut self, n: usize) {
-        either!(self, a => a.consume(n), b => b.body.consume(n), c => c.consume(n))
+        either!(self, a => a.consume(n), b => b.consume(n), c => c.consume(n))
     }
     fn take(&mut self, n: usize) -> Bytes {
-        either!(self, a => a.take(n), b => b.body.take(n), c => c.take(n))
+        either!(self, a => a.take(n), b => b.take(n), c => c.take(n))
     }
     fn direct_source(&mut self) -> Option<&mut H1> {
         either!(self, a => Some(a), _b => None, _c => None)
@@ -103,16 +93,16 @@ impl Source for Down<'_> {
 
 impl Sink for Down<'_> {
     fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, TransferError>> {
-        either!(self, a => a.poll_room(cx), b => b.body.poll_room(cx), c => c.poll_room(cx))
+        either!(self, a => a.poll_room(cx), b => b.poll_room(cx), c => c.poll_room(cx))
     }
     fn put(&mut self, from: &mut dyn Source, n: usize) -> Result<(), TransferError> {
-        either!(self, a => a.put(from, n), b => b.body.put(from, n), c => c.put(from, n))
+        either!(self, a => a.put(from, n), b => b.put(from, n), c => c.put(from, n))
     }
     fn end(&mut self, trailers: Option<Box<qd_proxy_wire::Fields>>) -> Result<(), TransferError> {
-        either!(self, a => a.end(trailers), b => b.body.end(trailers), c => c.end(trailers))
+        either!(self, a => a.end(trailers), b => b.end(trailers), c => c.end(trailers))
     }
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransferError>> {
-        either!(self, a => a.poll_flush(cx), b => b.body.poll_flush(cx), c => c.poll_flush(cx))
+        either!(self, a => a.poll_flush(cx), b => b.poll_flush(cx), c => c.poll_flush(cx))
     }
     fn direct_sink(&mut self) -> Option<&mut H1> {
         either!(self, a => Some(a), _b => None, _c => None)
@@ -181,10 +171,7 @@ impl Down<'_> {
                     _ => return Poll::Ready(()),
                 }
             },
-            Down::H2(stream) => match stream.body.send.is_some() {
-                true => stream.body.poll_reset(cx).map(|_| ()),
-                false => stream.respond.poll_reset(cx).map(|_| ()),
-            },
+            Down::H2(stream) => stream.poll_gone(cx),
             Down::H3(stream) => stream.poll_gone(cx),
         }
     }
@@ -198,11 +185,7 @@ impl Down<'_> {
             }
             Down::H1(_) => {}
             Down::H3(stream) => drop(stream.send_head(head, false)),
-            Down::H2(stream) => {
-                if let Some(response) = translate::response_to_h2(head) {
-                    let _ = stream.respond.send_informational(response);
-                }
-            }
+            Down::H2(stream) => stream.send_interim(head),
         }
     }
 
@@ -261,17 +244,7 @@ impl Down<'_> {
                 buf.extend_from_slice(b"\r\n");
                 Ok(())
             }
-            Down::H2(stream) => {
-                let mut response = translate::response_to_h2(head).ok_or(Fault::Protocol)?;
-                if let Some(value) = stream.alt_svc.as_deref().and_then(|value| value.parse().ok()) {
-                    response.headers_mut().append(http::header::ALT_SVC, value);
-                }
-                let end = out.framing == Framing::None;
-                let send = stream.respond.send_response(response, end);
-                let send = send.map_err(|_| Fault::ClientGone)?;
-                stream.body.send = (!end).then_some(send);
-                Ok(())
-            }
+            Down::H2(stream) => stream.send_head(head, out.framing == Framing::None),
             Down::H3(stream) => stream.send_head(head, out.framing == Framing::None),
         }
     }
@@ -285,8 +258,7 @@ impl Down<'_> {
             }
             Down::H1(_) => ConnAction::Close,
             Down::H2(stream) => {
-                stream.body.reset(Reason::INTERNAL_ERROR);
-                stream.respond.send_reset(Reason::INTERNAL_ERROR);
+                stream.reset(Reason::INTERNAL_ERROR);
                 ConnAction::Cut
             }
             Down::H3(stream) => {
@@ -676,7 +648,7 @@ impl<'x, 'd> Exchange<'x, 'd> {
     pub(crate) fn switch_to_tunnel(&mut self) {
         match self.down {
             Down::H1(side) => side.tunnel(),
-            Down::H2(stream) => stream.body.receive(stream.later.take()),
+            Down::H2(stream) => stream.tunnel(),
             // HTTP/3 requests cannot ask for a switch.
             Down::H3(_) => {}
         }

@@ -1,8 +1,8 @@
 //! The proxy's data plane, which forwards traffic from listeners to cluster endpoints. Observers never slow it down.
 //!
-//! HTTP/1 uses [`qd_proxy_wire`], HTTP/2 the `h2` crate and HTTP/3 `h3`. A request is one exchange, with no task or
-//! channel between client and upstream. Each worker thread has its own reactor and connection pool. Workers share
-//! counters and the plan, which [`Proxy::apply`] replaces atomically.
+//! HTTP/1 uses [`qd_proxy_wire`], HTTP/2 to upstreams the `h2` crate and HTTP/3 `h3`. A request is one exchange, with
+//! no task or channel between client and upstream. Each worker thread has its own reactor and connection pool. Workers
+//! share counters and the plan, which [`Proxy::apply`] replaces atomically.
 
 mod access;
 mod account;
@@ -11,7 +11,6 @@ mod alarm;
 mod answer;
 mod attempt;
 mod background;
-mod batched_io;
 mod cache;
 mod checks;
 mod client;
@@ -33,6 +32,7 @@ mod from_config;
 mod grpc_web;
 mod handover;
 mod hold;
+mod http2;
 mod http3;
 mod identity;
 mod inject;

@@ -5,128 +5,233 @@
 
 use std::{
     future::poll_fn,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicUsize, Ordering},
-    },
-    task::Poll,
+    io,
+    sync::{Arc, Weak, atomic::Ordering},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::FutureExt;
-use h2::{RecvStream, server::SendResponse};
-use http::Request;
 use parking_lot::Mutex;
 use qd_os::handover::IDLE_GRACE;
-use qd_proxy_wire::{Framing, HeadError, body};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout},
-};
+use qd_proxy_wire::{Framing, HeadError, KnownHeader, body};
+use tokio::{sync::oneshot, time::Instant};
+use tokio_rustls::TlsStream;
 
 use crate::{
-    batched_io::BatchedIo,
+    alarm::Alarm,
     conns::ConnProtocol,
-    exchange::{Down, DownH2},
+    exchange::Down,
     fault::Fault,
     forward::{self, ConnCx, RequestScratch},
-    io::Conn,
+    http2::{DownH2, Request, Session},
+    io::{Conn, HIGH_WATER, Io},
+    plan::Bounds,
     shared::ListenerState,
-    side::H2,
-    switch,
     task::boxed,
-    translate,
 };
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which an idle connection stays open after its GOAWAY.
+const IDLE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which a task without a stream waits for the next one.
 const TASK_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Bytes that a connection reads before other tasks run.
+const MAX_BYTES_PER_TURN: usize = 64 * 1024;
 
-pub(crate) async fn connection(cx: ConnCx, state: &ListenerState, conn: Conn) {
+pub(crate) async fn connection(cx: ConnCx, state: &ListenerState, mut conn: Conn) {
     cx.entry.speaks(ConnProtocol::Http2);
+    if let Io::Tls(tls) = &mut conn.io
+        && let TlsStream::Server(tls) = &mut **tls
+    {
+        // A batch exceeds the high-water mark by part of a frame, and should still take one write.
+        tls.get_mut().1.set_buffer_limit(Some(HIGH_WATER + HIGH_WATER / 2));
+    }
     let bounds = &state.plan.bounds;
-    let io = BatchedIo::new(conn);
-    let shake = h2::server::Builder::new()
-        .initial_window_size(256 * 1024)
-        .initial_connection_window_size(1 << 20)
-        .max_concurrent_streams(bounds.streams)
-        .max_header_list_size(u32::try_from(bounds.head.head_bytes).unwrap_or(u32::MAX))
-        .max_send_buffer_size(128 * 1024)
-        .enable_connect_protocol()
-        .max_concurrent_reset_streams(64)
-        .handshake::<_, Bytes>(io.clone());
-    let Ok(Ok(mut connection)) = timeout(bounds.handshake_timeout, shake).await else {
-        return;
+    let mut session = Session::new(bounds.streams, bounds.head.head_bytes);
+    // Protocol detection may have read frames already.
+    conn.consume(session.receive(&conn.rbuf));
+    let mut connection = Connection {
+        cx,
+        bounds,
+        conn,
+        session: Arc::new(Mutex::new(session)),
+        requests: Vec::new(),
+        idle_tasks: Arc::default(),
+        alarm: Alarm::default(),
+        stage: Stage::Handshake,
+        has_yielded: false,
     };
-    io.start_batching();
-    let streams = Arc::new(AtomicUsize::new(0));
-    let idle_tasks = Arc::new(IdleTasks::default());
-    let (mut draining, mut upgrading) = (false, false);
-    let mut alarm = crate::alarm::Alarm::default();
-    alarm.after(bounds.idle_timeout);
-    loop {
-        let next = poll_fn(|task| {
-            if !draining && cx.entry.poll_drain(task).is_ready() {
-                draining = true;
-                connection.graceful_shutdown();
-                upgrading = cx.slot.handing_over.load(Ordering::Acquire);
-                // An idle client may not read the GOAWAY, and an upgrade must not wait for it.
-                alarm.after(if upgrading { IDLE_GRACE } else { DRAIN_TIMEOUT });
-            }
-            if let Poll::Ready(next) = connection.poll_accept(task) {
-                return Poll::Ready(next);
-            }
-            let is_sending = match io.poll_send(task, streams.load(Ordering::Relaxed) == 0) {
-                Poll::Ready(Err(_)) => return Poll::Ready(None),
-                sent => sent.is_pending(),
-            };
-            loop {
-                match alarm.poll(task) {
-                    Poll::Pending => return Poll::Pending,
-                    Poll::Ready(()) if upgrading && (is_sending || connection.has_streams()) => alarm.after(IDLE_GRACE),
-                    Poll::Ready(()) if draining => return Poll::Ready(None),
-                    Poll::Ready(()) if streams.load(Ordering::Relaxed) > 0 => alarm.after(bounds.idle_timeout),
-                    Poll::Ready(()) => {
-                        draining = true;
-                        connection.graceful_shutdown();
-                        alarm.after(Duration::from_secs(1));
-                    }
-                }
-            }
-        })
-        .await;
-        let Some(Ok((request, respond))) = next else {
-            break;
-        };
-        if !draining {
-            alarm.after(bounds.idle_timeout);
-        }
-        let stream = Stream {
-            request,
-            respond,
-            guard: StreamGuard::new(&streams),
-        };
-        if let Err(stream) = idle_tasks.offer(stream) {
-            tokio::spawn(boxed(|| serve_streams(cx.clone(), stream, Arc::downgrade(&idle_tasks))));
-        }
+    connection.alarm.after(bounds.handshake_timeout);
+    // An I/O error concerns only this client, whose streams are aborted.
+    while let Ok(Step::Yield) = poll_fn(|task| connection.poll(task)).await {
+        tokio::task::yield_now().await;
     }
 }
 
-struct Stream {
-    request: Request<RecvStream>,
-    respond: SendResponse<Bytes>,
-    guard: StreamGuard,
+enum Step {
+    /// Poll the reactor once without blocking, so that responses which have already arrived share the next write.
+    Yield,
+    Close,
+}
+
+/// The meaning of a connection's alarm.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Handshake,
+    Serving,
+    Draining,
+    /// Draining for a binary upgrade, which waits for streams but not for an idle client.
+    Upgrading,
+}
+
+struct Connection<'a> {
+    cx: ConnCx,
+    bounds: &'a Bounds,
+    conn: Conn,
+    session: Arc<Mutex<Session>>,
+    #[allow(clippy::vec_box, reason = "requests are large, and move between tasks")]
+    requests: Vec<Box<Request>>,
+    idle_tasks: Arc<IdleTasks>,
+    alarm: Alarm,
+    stage: Stage,
+    /// Whether the unsent output has already waited for more.
+    has_yielded: bool,
+}
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        self.session.lock().close();
+    }
+}
+
+impl Connection<'_> {
+    fn poll(&mut self, task: &mut Context<'_>) -> Poll<io::Result<Step>> {
+        let waker = self.session.lock().unpark();
+        self.receive(task)?;
+        self.dispatch();
+        if self.poll_deadlines(task).is_ready() {
+            return Poll::Ready(Ok(Step::Close));
+        }
+        let mut session = self.session.lock();
+        session.close_if_drained();
+        self.has_yielded = !self.has_yielded && session.expects_more_output();
+        if self.has_yielded {
+            return Poll::Ready(Ok(Step::Yield));
+        }
+        let was_backlogged = !session.wants_input();
+        if poll_send(&mut self.conn, &mut session, task)?.is_ready() && session.is_closed() {
+            return self.conn.poll_shutdown(task).map_ok(|()| Step::Close);
+        }
+        if was_backlogged && session.wants_input() {
+            task.waker().wake_by_ref();
+        }
+        let waker = waker.filter(|waker| waker.will_wake(task.waker()));
+        session.park(waker.unwrap_or_else(|| task.waker().clone()));
+        Poll::Pending
+    }
+
+    /// Handles the available input, and collects its requests.
+    fn receive(&mut self, task: &mut Context<'_>) -> io::Result<()> {
+        let mut session = self.session.lock();
+        let mut received = 0;
+        while session.wants_input()
+            && let Poll::Ready(length) = self.conn.poll_read(task)?
+        {
+            if length == 0 {
+                session.close();
+                break;
+            }
+            self.conn.consume(session.receive(&self.conn.rbuf));
+            received += length;
+            if received >= MAX_BYTES_PER_TURN {
+                task.waker().wake_by_ref();
+                break;
+            }
+        }
+        session.take_requests(&mut self.requests);
+        if self.stage == Stage::Handshake && session.has_preface() {
+            self.stage = Stage::Serving;
+            self.alarm.after(self.bounds.idle_timeout);
+        }
+        Ok(())
+    }
+
+    /// Passes each new request to a task. The session must be unlocked, because dropping a stream locks it.
+    fn dispatch(&mut self) {
+        if !self.requests.is_empty() && self.stage == Stage::Serving {
+            self.alarm.after(self.bounds.idle_timeout);
+        }
+        for request in self.requests.drain(..) {
+            let stream = DownH2::new(Arc::clone(&self.session), request, self.cx.slot.alt_svc());
+            if let Err(stream) = self.idle_tasks.offer(stream) {
+                let idle_tasks = Arc::downgrade(&self.idle_tasks);
+                tokio::spawn(boxed(|| serve_streams(self.cx.clone(), stream, idle_tasks)));
+            }
+        }
+    }
+
+    /// Starts a graceful shutdown when it is due. Resolves when the connection's time is up.
+    fn poll_deadlines(&mut self, task: &mut Context<'_>) -> Poll<()> {
+        if self.stage == Stage::Serving && self.cx.entry.poll_drain(task).is_ready() {
+            // An idle client may not read the GOAWAY, and an upgrade must not wait for it.
+            if self.cx.slot.handing_over.load(Ordering::Acquire) {
+                self.shut_down(Stage::Upgrading, IDLE_GRACE);
+            } else {
+                self.shut_down(Stage::Draining, DRAIN_TIMEOUT);
+            }
+        }
+        loop {
+            ready!(self.alarm.poll(task));
+            let has_streams = self.session.lock().has_streams();
+            let stage = self.stage;
+            match stage {
+                Stage::Serving if has_streams => self.alarm.after(self.bounds.idle_timeout),
+                Stage::Serving => self.shut_down(Stage::Draining, IDLE_CLOSE_TIMEOUT),
+                Stage::Upgrading if has_streams || self.is_sending(task) => self.alarm.after(IDLE_GRACE),
+                Stage::Handshake | Stage::Draining | Stage::Upgrading => return Poll::Ready(()),
+            }
+        }
+    }
+
+    fn is_sending(&mut self, task: &mut Context<'_>) -> bool {
+        let mut session = self.session.lock();
+        // Input may have waited for this output.
+        task.waker().wake_by_ref();
+        poll_send(&mut self.conn, &mut session, task).is_pending()
+    }
+
+    fn shut_down(&mut self, stage: Stage, timeout: Duration) {
+        self.session.lock().shut_down();
+        self.stage = stage;
+        self.alarm.after(timeout);
+    }
+}
+
+/// Sends the frames of all streams, with one write if the socket has capacity.
+fn poll_send(conn: &mut Conn, session: &mut Session, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+    loop {
+        if conn.wbuf.is_empty() {
+            session.take_output(&mut conn.wbuf);
+        }
+        ready!(conn.poll_flush(task))?;
+        if !session.has_output() {
+            break;
+        }
+    }
+    if !session.has_streams() {
+        conn.rest();
+    }
+    Poll::Ready(Ok(()))
 }
 
 /// A connection's tasks that wait for a stream. The stream limit bounds them: a task is created only if none waits.
 #[derive(Default)]
-struct IdleTasks(Mutex<Vec<oneshot::Sender<Stream>>>);
+struct IdleTasks(Mutex<Vec<oneshot::Sender<DownH2>>>);
 
 impl IdleTasks {
     /// Passes a stream to the task that was busy last. Returns the stream if no task waits.
-    #[allow(clippy::result_large_err, reason = "boxing would cost an allocation")]
-    fn offer(&self, stream: Stream) -> Result<(), Stream> {
+    fn offer(&self, stream: DownH2) -> Result<(), DownH2> {
         let task = self.0.lock().pop();
         match task {
             Some(task) => task.send(stream),
@@ -136,7 +241,7 @@ impl IdleTasks {
 }
 
 /// Serves `first`, and then further streams until none arrives in time or the connection ends.
-async fn serve_streams(cx: ConnCx, first: Stream, idle_tasks: Weak<IdleTasks>) -> Option<()> {
+async fn serve_streams(cx: ConnCx, first: DownH2, idle_tasks: Weak<IdleTasks>) -> Option<()> {
     let mut scratch = RequestScratch::default();
     let mut stream = first;
     loop {
@@ -159,53 +264,25 @@ async fn serve_streams(cx: ConnCx, first: Stream, idle_tasks: Weak<IdleTasks>) -
     }
 }
 
-struct StreamGuard(Arc<AtomicUsize>);
-
-impl StreamGuard {
-    fn new(all: &Arc<AtomicUsize>) -> StreamGuard {
-        all.fetch_add(1, Ordering::Relaxed);
-        StreamGuard(Arc::clone(all))
-    }
-}
-
-impl Drop for StreamGuard {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-async fn serve_stream(cx: &ConnCx, scratch: &mut RequestScratch, stream: Stream) {
-    let Stream {
-        request,
-        respond,
-        guard: _guard,
-    } = stream;
-    let (mut parts, recv) = request.into_parts();
-    scratch.switch = switch::from_h2(&mut parts);
-    let translated = translate::request_from_h2(&parts, &mut scratch.head);
+async fn serve_stream(cx: &ConnCx, scratch: &mut RequestScratch, mut down: DownH2) {
+    let Some(request) = down.request_mut() else { return };
+    std::mem::swap(&mut scratch.head, &mut request.head);
     scratch.head.scheme = qd_proxy_wire::rules::scheme(cx.tls);
-    let ended = recv.is_end_stream();
-    let (now, later) = match scratch.switch {
-        Some(_) => (None, Some(recv)),
-        None => (Some(recv), None),
-    };
-    let mut down = DownH2 {
-        body: H2::new(None, now),
-        respond,
-        later,
-        alt_svc: cx.slot.alt_svc(),
-    };
-    let framing = match (ended, body::request_framing(&scratch.head)) {
+    scratch.switch = request.protocol.take();
+    let (has_body, error) = (request.has_body, request.error);
+    let framing = match (has_body, body::request_framing(&scratch.head)) {
         // What follows is the other protocol's.
         _ if scratch.switch.is_some() => Framing::None,
-        (true, _) => Framing::None,
-        (false, Ok(Framing::Length(n))) => Framing::Length(n),
-        (false, _) => Framing::Chunked,
+        (false, _) => Framing::None,
+        (true, Ok(Framing::Length(n))) => Framing::Length(n),
+        // Chunked encoding must not accompany `Content-Length: 0`.
+        (true, _) if scratch.head.fields.has(KnownHeader::ContentLength) => Framing::Length(0),
+        (true, _) => Framing::Chunked,
     };
     // Fields are counted as HTTP/1 would send them: with `Host`, and with all cookies in one.
     let has_too_many = scratch.head.fields.len() > cx.slot.state.load().plan.bounds.head.fields;
     let too_many = has_too_many.then_some(Fault::Head(HeadError::TooMany));
-    if let Some(fault) = translated.err().map(Fault::Translate).or(too_many) {
+    if let Some(fault) = error.map(Fault::Translate).or(too_many) {
         let begun = Instant::now();
         let kind = crate::answer::Kind::of(&scratch.head, true);
         crate::answer::fault(&mut Down::H2(&mut down), &fault, kind).await;

@@ -1,7 +1,7 @@
 //! Protocol-independent body streaming.
 //!
 //! [`poll_pump`] moves data and trailers from a [`Source`] to a [`Sink`], never more than the sink can take. [`H1`] is
-//! an HTTP/1 connection or tunnel, and [`H2`] an HTTP/2 stream.
+//! an HTTP/1 connection or tunnel, and [`H2`] an HTTP/2 stream to an upstream.
 
 use std::{
     io,
@@ -225,27 +225,11 @@ impl H2 {
         }
     }
 
-    pub(crate) fn receive(&mut self, recv: Option<RecvStream>) {
-        self.ended = recv.is_none();
-        self.recv = recv;
-    }
-
     pub(crate) fn reset(&mut self, reason: Reason) {
         if let Some(send) = &mut self.send {
             send.send_reset(reason);
         }
         self.recv = None;
-    }
-
-    /// Resolves when the peer resets the stream.
-    pub(crate) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<TransferError> {
-        match &mut self.send {
-            Some(send) => match ready!(send.poll_reset(cx)) {
-                Ok(reason) => Poll::Ready(TransferError::Reset(reason)),
-                Err(e) => Poll::Ready(e.into()),
-            },
-            None => Poll::Pending,
-        }
     }
 
     pub(crate) fn is_over(&self) -> bool {

@@ -28,16 +28,6 @@ pub(crate) fn is_websocket(protocol: &[u8]) -> bool {
     protocol.eq_ignore_ascii_case(b"websocket")
 }
 
-/// Converts an extended CONNECT to its HTTP/1 form and returns the protocol.
-pub(crate) fn from_h2(parts: &mut http::request::Parts) -> Option<Vec<u8>> {
-    let protocol = parts.extensions.remove::<Protocol>()?;
-    if parts.method != Method::CONNECT {
-        return None;
-    }
-    parts.method = Method::GET;
-    Some(protocol.as_str().as_bytes().to_vec())
-}
-
 /// Adds the WebSocket headers that an HTTP/1 upstream needs.
 pub(crate) fn for_h1(head: &mut RequestHead, protocol: &[u8]) {
     if is_websocket(protocol) && head.fields.get(KEY).is_none() {

@@ -31,19 +31,24 @@ fn add(fields: &mut Fields, map: &HeaderMap) {
     }
 }
 
+/// Returns whether a field concerns one HTTP/1 connection, so that HTTP/2 does not allow it.
+pub(crate) fn is_forbidden(known: KnownHeader, value: &[u8]) -> bool {
+    match known {
+        KnownHeader::Connection
+        | KnownHeader::KeepAlive
+        | KnownHeader::ProxyConnection
+        | KnownHeader::TransferEncoding
+        | KnownHeader::Upgrade => true,
+        KnownHeader::Te => !value.eq_ignore_ascii_case(b"trailers"),
+        _ => false,
+    }
+}
+
 /// A map of fields; what HTTP/2 does not allow is left out.
 pub(crate) fn map(fields: &Fields) -> HeaderMap {
     let mut map = HeaderMap::with_capacity(fields.len());
     for (known, name, value) in fields.iter_known() {
-        if matches!(
-            known,
-            KnownHeader::Connection
-                | KnownHeader::KeepAlive
-                | KnownHeader::ProxyConnection
-                | KnownHeader::TransferEncoding
-                | KnownHeader::Upgrade
-                | KnownHeader::Host
-        ) {
+        if known == KnownHeader::Host || is_forbidden(known, value) {
             continue;
         }
         if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(name), HeaderValue::from_bytes(value)) {
@@ -53,7 +58,7 @@ pub(crate) fn map(fields: &Fields) -> HeaderMap {
     map
 }
 
-/// Converts an HTTP/2 request to an HTTP/1 head.
+/// Converts an HTTP/3 request, which has the fields of HTTP/2, to an HTTP/1 head.
 pub(crate) fn request_from_h2(parts: &http::request::Parts, head: &mut RequestHead) -> Result<(), Untranslatable> {
     head.clear();
     head.version = Version::Http2;
@@ -85,14 +90,7 @@ pub(crate) fn request_from_h2(parts: &http::request::Parts, head: &mut RequestHe
     for (name, value) in &parts.headers {
         match KnownHeader::of(name.as_str().as_bytes()) {
             KnownHeader::Host => {}
-            KnownHeader::Connection
-            | KnownHeader::KeepAlive
-            | KnownHeader::ProxyConnection
-            | KnownHeader::TransferEncoding
-            | KnownHeader::Upgrade => return Err(Untranslatable::Forbidden),
-            KnownHeader::Te if !value.as_bytes().eq_ignore_ascii_case(b"trailers") => {
-                return Err(Untranslatable::Forbidden);
-            }
+            known if is_forbidden(known, value.as_bytes()) => return Err(Untranslatable::Forbidden),
             // HTTP/2 may split cookies; HTTP/1 needs one header.
             KnownHeader::Cookie => match &mut cookie {
                 Some(all) => {

@@ -407,3 +407,108 @@ fn control_bytes_in_a_value_never_reach_an_upstream_of_http_1() {
         assert!(!origin.was_asked(), "{evil:?}");
     }
 }
+
+#[test]
+fn an_empty_body_with_a_length_is_not_sent_in_chunks() {
+    let origin = Origin::new();
+    let front = h1_front(&origin);
+    let mut client = raw(&front);
+    // `content-length: 0`, and the end of the stream in a frame of its own.
+    client.send([frame(1, 4, 1, &[HEADERS, b"\x5c\x010"].concat()), frame(0, 1, 1, &[])].concat());
+    let head = origin.accept().head();
+    assert_eq!(headers(&head, "content-length"), ["0"]);
+    assert_eq!(header(&head, "transfer-encoding"), None);
+}
+
+#[test]
+fn an_idle_connection_gets_goaway_and_is_closed() {
+    let origin = Origin::new();
+    let front = front_with(&origin, |plan| {
+        plan.listeners[0].bounds.idle_timeout = std::time::Duration::from_millis(50);
+    });
+    let mut client = raw(&front);
+    let goaway = frame(7, 0, 0, &[0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
+    let goaway = String::from_iter(goaway.into_iter().map(char::from));
+    assert!(client.rest().contains(&goaway));
+}
+
+/// The `h2` crate's HPACK is the reference. The tables of both directions overflow many times.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn header_compression_agrees_with_another_implementation() {
+    let origin = Origin::new();
+    let front = h1_front(&origin);
+    let (mut client, mut upstream) = (connect(&front).await, None);
+    let names = [
+        "accept",
+        "accept-charset",
+        "accept-encoding",
+        "accept-language",
+        "accept-ranges",
+        "age",
+        "allow",
+        "access-control-allow-origin",
+        "authorization",
+        "cache-control",
+        "content-disposition",
+        "content-encoding",
+        "content-language",
+        "content-location",
+        "content-range",
+        "content-type",
+        "cookie",
+        "date",
+        "etag",
+        "expires",
+        "from",
+        "if-match",
+        "if-modified-since",
+        "if-none-match",
+        "if-range",
+        "if-unmodified-since",
+        "last-modified",
+        "link",
+        "location",
+        "range",
+        "referer",
+        "refresh",
+        "retry-after",
+        "server",
+        "set-cookie",
+        "strict-transport-security",
+        "user-agent",
+        "vary",
+        "www-authenticate",
+        "x-one",
+        "x-two",
+    ];
+    for round in 0..16_usize {
+        // Half of the values repeat. The others contain every byte from 0x20 on, except DEL.
+        let value = |index: usize| {
+            let byte = (0x20 + (index / 2 + round * 20) % 224) as u8;
+            let byte = if index.is_multiple_of(2) || byte == 0x7f {
+                b'-'
+            } else {
+                byte
+            };
+            [&b"aaaaaaaaaaaaaaaa"[..], &[byte], b"a"].concat()
+        };
+        let (mut sent, mut reply) = (request("GET", "/"), b"HTTP/1.1 204 No Content\r\n".to_vec());
+        for (index, name) in names.into_iter().enumerate() {
+            sent = sent.header(name, value(index));
+            reply.extend([name.as_bytes(), b": ", &value(index), b"\r\n"].concat());
+        }
+        let (response, _) = ask(&mut client, sent.body(()).unwrap(), true).await;
+        let head = tokio::task::block_in_place(|| {
+            let upstream = upstream.get_or_insert_with(|| origin.accept());
+            let head = upstream.head();
+            upstream.send([&reply[..], b"\r\n"].concat());
+            head
+        });
+        let response = response.await.unwrap().unwrap();
+        for (index, name) in names.into_iter().enumerate() {
+            let text = String::from_iter(value(index).into_iter().map(char::from));
+            assert_eq!(headers(&head, name), [text.as_str()], "{name}");
+            assert_eq!(response.headers()[name].as_bytes(), value(index), "{name}");
+        }
+    }
+}
