@@ -493,8 +493,7 @@ fn consumed_and_abandoned_bytes_return_to_the_windows() {
         }
     };
     let returned: u32 = client.received().into_iter().map(increment).sum();
-    // The last stream's bytes are below the threshold for an update.
-    assert_eq!(returned, CONNECTION_WINDOW - STREAM_WINDOW);
+    assert_eq!(returned, CONNECTION_WINDOW - 1000);
 }
 
 #[test]

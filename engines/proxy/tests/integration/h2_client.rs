@@ -426,7 +426,8 @@ fn an_idle_connection_gets_goaway_and_is_closed() {
     let front = front_with(&origin, |plan| {
         plan.listeners[0].bounds.idle_timeout = std::time::Duration::from_millis(50);
     });
-    let mut client = raw(&front);
+    let mut client = front.connect();
+    client.send([&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat());
     let goaway = frame(7, 0, 0, &[0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
     let goaway = String::from_iter(goaway.into_iter().map(char::from));
     assert!(client.rest().contains(&goaway));
