@@ -42,7 +42,8 @@ pub(crate) struct WriteCounts {
 #[derive(Debug, Default)]
 struct Layer {
     cfs: [BTreeMap<Version, Option<Vec<u8>>>; 4],
-    regions: BTreeMap<(RegionId, Reverse<u64>), RegionState>,
+    /// Each region's states with their batch numbers, oldest first.
+    regions: BTreeMap<RegionId, Vec<(u64, RegionState)>>,
     bytes: usize,
 }
 
@@ -135,8 +136,10 @@ impl Overlay {
     fn region(&self, id: RegionId) -> Option<RegionState> {
         self.layers.iter().find_map(|l| {
             let layer = l.read();
-            let (found, state) = layer.regions.range((id, Reverse(self.batch))..).next()?;
-            (found.0 == id).then(|| state.clone())
+            let mut states = layer.regions.get(&id)?.iter();
+            states
+                .rfind(|(batch, _)| *batch <= self.batch)
+                .map(|(_, state)| state.clone())
         })
     }
 }
@@ -192,12 +195,8 @@ impl Memtable {
                     }
                 }
             }
-            let mut last = None;
-            for ((id, _), state) in &layer.regions {
-                if last != Some(*id) {
-                    last = Some(*id);
-                    batch.put_region(state)?;
-                }
+            for (_, state) in layer.regions.values().filter_map(|states| states.last()) {
+                batch.put_region(state)?;
             }
             // From here on, a new reader may see this layer in the database.
             self.0.write().commits += 1;
@@ -349,7 +348,7 @@ impl Batch {
             }
             for (id, state) in self.regions {
                 layer.bytes += 64;
-                layer.regions.insert((id, Reverse(batch)), state);
+                layer.regions.entry(id).or_default().push((batch, state));
             }
         }
         heads.batch = batch;
@@ -392,28 +391,29 @@ impl Target for Batch {
     type Error = DiskError;
 
     fn modify(&mut self, m: &Modify) -> Result<(), DiskError> {
+        self.modify_owned(m.clone())
+    }
+
+    fn modify_owned(&mut self, m: Modify) -> Result<(), DiskError> {
         match m {
             Modify::Put(cf, k, v) => {
-                self.cfs[*cf as usize].insert(k.clone(), Some(v.clone()));
+                self.cfs[cf as usize].insert(k, Some(v));
             }
             Modify::Delete(cf, k) => {
-                self.cfs[*cf as usize].insert(k.clone(), None);
+                self.cfs[cf as usize].insert(k, None);
             }
-            Modify::DeleteRange(cf, start, end) => {
-                let mut from = start.clone();
-                loop {
-                    let rows = self.scan(*cf, Range::new(&from, end), 1024, Direction::Forward)?;
-                    let more = rows.len() == 1024;
-                    for (k, _) in rows {
-                        from.clone_from(&k);
-                        self.cfs[*cf as usize].insert(k, None);
-                    }
-                    if !more {
-                        break;
-                    }
-                    from.push(0);
+            Modify::DeleteRange(cf, mut from, end) => loop {
+                let rows = self.scan(cf, Range::new(&from, &end), 1024, Direction::Forward)?;
+                let more = rows.len() == 1024;
+                for (k, _) in rows {
+                    from.clone_from(&k);
+                    self.cfs[cf as usize].insert(k, None);
                 }
-            }
+                if !more {
+                    break;
+                }
+                from.push(0);
+            },
         }
         Ok(())
     }

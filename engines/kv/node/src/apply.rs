@@ -17,6 +17,11 @@ pub trait Target: Snapshot {
     /// Applies one write. Any error aborts the transaction.
     fn modify(&mut self, m: &Modify) -> Result<(), Self::Error>;
 
+    /// Like [`Target::modify`], for a target that would otherwise copy the write.
+    fn modify_owned(&mut self, m: Modify) -> Result<(), Self::Error> {
+        self.modify(&m)
+    }
+
     /// Writes a region's state. Any error aborts the transaction.
     fn put_region(&mut self, state: &RegionState) -> Result<(), Self::Error>;
 
@@ -132,14 +137,14 @@ fn one<T: Target>(target: &mut T, e: &LogEntry, done: &mut ApplyResult) -> Resul
                     region.id
                 )));
             }
-            for m in &all {
+            for m in all {
                 match m {
                     Modify::DeleteRange(cf, start, end) => {
-                        if let Some((start, end)) = region.clip(start, end) {
-                            target.modify(&Modify::DeleteRange(*cf, start, end))?;
+                        if let Some((start, end)) = region.clip(&start, &end) {
+                            target.modify(&Modify::DeleteRange(cf, start, end))?;
                         }
                     }
-                    m => target.modify(m)?,
+                    m => target.modify_owned(m)?,
                 }
             }
             Ok(Outcome::Written)

@@ -94,6 +94,10 @@ impl MemLog {
         }
     }
 
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.wanted.get()
+    }
+
     pub(crate) fn take_wanted(&self) -> bool {
         self.wanted.replace(false)
     }

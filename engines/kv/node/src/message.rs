@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use protobuf::Message as _;
+use protobuf::{CodedOutputStream, Message as _};
 use qd_kv_model::{CodecError, Epoch, Reader, Region, Writer};
 use raft::eraftpb::{Message, MessageType};
 
@@ -32,8 +32,24 @@ impl Envelope {
         }
     }
 
+    /// Returns roughly the encoded size in bytes, without a snapshot's data.
+    pub fn size_hint(&self) -> usize {
+        let entries = match &self.body {
+            Body::Raft(m) => m.entries.iter().map(|e| e.data.len() + 24).sum(),
+            _ => 0,
+        };
+        entries + self.range.0.len() + self.range.1.len() + 96
+    }
+
     /// Encodes the message. Fails if the Raft message is larger than 2 GiB.
     pub fn encode(&self) -> Result<Vec<u8>, MessageError> {
+        let mut out = Vec::new();
+        self.encode_into(&mut out)?;
+        Ok(out)
+    }
+
+    /// Appends the encoded message to a buffer. Fails like [`Envelope::encode`], and may then have appended a part.
+    pub fn encode_into(&self, out: &mut Vec<u8>) -> Result<(), MessageError> {
         let mut w = Writer::with_capacity(256);
         for n in [self.from, self.to, self.region, self.from_peer, self.to_peer] {
             w.num(n);
@@ -42,8 +58,13 @@ impl Envelope {
         w.bytes(&self.range.0).bytes(&self.range.1);
         match &self.body {
             Body::Raft(m) => {
-                let bytes = m.write_to_bytes().map_err(|e| MessageError::Raft(e.to_string()))?;
-                w.byte(0).bytes(&bytes);
+                let size = m.compute_size();
+                w.byte(0).num(size.into());
+                out.extend_from_slice(&w.finish());
+                let start = out.len();
+                out.resize(start + size as usize, 0);
+                let written = m.write_to_with_cached_sizes(&mut CodedOutputStream::bytes(&mut out[start..]));
+                return written.map_err(|e| MessageError::Raft(e.to_string()));
             }
             Body::Gone(epoch) => {
                 w.byte(1).num(epoch.conf_ver).num(epoch.version);
@@ -58,7 +79,8 @@ impl Envelope {
                 w.byte(4);
             }
         }
-        Ok(w.finish())
+        out.extend_from_slice(&w.finish());
+        Ok(())
     }
 
     /// Decodes a message from an authenticated node.

@@ -421,7 +421,9 @@ impl Node {
             return Err(e);
         }
         let mut waits = Vec::new();
-        let ids: Vec<RegionId> = self.peers.keys().copied().collect();
+        let has_work = |peer: &Peer| !peer.new_reads.is_empty() || peer.raw.store().is_wanted() || peer.raw.has_ready();
+        let active = self.peers.iter().filter(|(_, peer)| has_work(peer));
+        let ids: Vec<RegionId> = active.map(|(id, _)| *id).collect();
         for region in ids {
             self.ready(region, &mut waits)?;
         }
