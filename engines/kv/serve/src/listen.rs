@@ -217,6 +217,11 @@ async fn answer(request: Request<Incoming>, front: Frontend, routes: Routes) -> 
     if is_grpc {
         return routes.answer(request.map(Body::new)).await;
     }
+    // Boxed, so that the future of a gRPC request stays small.
+    Box::pin(answer_rest(request, front, routes)).await
+}
+
+async fn answer_rest(request: Request<Incoming>, front: Frontend, routes: Routes) -> Response<Body> {
     let scope = match request.uri().query() {
         Some("local") => Scope::Local,
         _ => Scope::Cluster,

@@ -1,8 +1,10 @@
 //! Mutual authentication of nodes by a shared secret that is never sent.
 //!
-//! Each side sends a nonce, then proves that it knows the secret with an HMAC over both. Every later message carries an
-//! HMAC over its sequence number and body, with a key derived from the nonces. Only TLS provides encryption.
+//! Each side sends a nonce, then proves that it knows the secret with an HMAC over both. Every later message carries a
+//! MAC over its sequence number and body, with a key derived from the nonces. That is AES-GMAC if both nonces offer it,
+//! and otherwise HMAC-SHA256, which is many times slower. Only TLS provides encryption.
 
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac::{Context, HMAC_SHA256, Key, sign, verify};
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -18,6 +20,11 @@ impl std::fmt::Debug for Secret {
 
 /// Minimum length of a secret in bytes.
 const MIN_SECRET_LEN: usize = 16;
+/// The number of random bytes in a nonce.
+const RANDOM_BYTES: usize = 32;
+/// Follows the random bytes in the nonce of a node that supports GMAC. Older nodes treat it as part of the nonce. The
+/// handshake authenticates both nonces, so it cannot be removed in transit.
+const GMAC_OFFER: &[u8] = b"gmac";
 
 fn parts<'p>(all: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
@@ -56,41 +63,76 @@ impl Secret {
 
     /// Derives the authenticator for one stream from both nonces.
     pub(crate) fn auth(&self, a: &[u8], b: &[u8]) -> StreamAuth {
-        StreamAuth {
-            key: Key::new(HMAC_SHA256, &self.seal("row", &[a, b])),
-            next: 0,
-        }
+        let offers_gmac = |nonce: &[u8]| {
+            nonce
+                .get(RANDOM_BYTES..)
+                .is_some_and(|rest| rest.starts_with(GMAC_OFFER))
+        };
+        let gmac = UnboundKey::new(&AES_256_GCM, &self.seal("gmac", &[a, b]));
+        let key = match gmac {
+            Ok(key) if offers_gmac(a) && offers_gmac(b) => StreamKey::Gmac(Box::new(LessSafeKey::new(key))),
+            _ => StreamKey::Hmac(Box::new(Key::new(HMAC_SHA256, &self.seal("row", &[a, b])))),
+        };
+        StreamAuth { key, next: 0 }
     }
 }
 
-/// Returns a cryptographically random nonce.
+/// Returns a cryptographically random nonce that offers GMAC.
 pub(crate) fn nonce() -> Result<Vec<u8>, String> {
-    let mut bytes = vec![0; 32];
-    let filled = SystemRandom::new().fill(&mut bytes);
+    let mut random = [0; RANDOM_BYTES];
+    let filled = SystemRandom::new().fill(&mut random);
     filled
-        .map(|()| bytes)
+        .map(|()| [&random, GMAC_OFFER].concat())
         .map_err(|_| "cannot get random bytes from the operating system".to_owned())
 }
 
+enum StreamKey {
+    Hmac(Box<Key>),
+    Gmac(Box<LessSafeKey>),
+}
+
 /// Authenticates a sequence of messages, so that none can be dropped, replayed or reordered.
+///
+/// Only one side of a stream may call [`StreamAuth::seal`], because GMAC must never use an IV twice with one key.
 pub(crate) struct StreamAuth {
-    key: Key,
+    key: StreamKey,
     next: u64,
 }
 
+/// Returns the GMAC IV for a sequence number.
+fn iv(sequence: u64) -> Nonce {
+    let mut iv = [0; NONCE_LEN];
+    iv[..8].copy_from_slice(&sequence.to_le_bytes());
+    Nonce::assume_unique_for_key(iv)
+}
+
 impl StreamAuth {
-    /// Returns the HMAC of the next sequence number and a body, laid out as by [`parts`].
+    /// Returns the MAC of the next sequence number and a body.
     pub(crate) fn seal(&mut self, body: &[u8]) -> Vec<u8> {
         self.next += 1;
-        let mut context = Context::with_key(&self.key);
-        context.update([8, self.next, body.len() as u64].map(u64::to_le_bytes).as_flattened());
-        context.update(body);
-        context.sign().as_ref().to_vec()
+        match &self.key {
+            StreamKey::Hmac(key) => {
+                // The same layout as `parts`.
+                let mut context = Context::with_key(key);
+                context.update([8, self.next, body.len() as u64].map(u64::to_le_bytes).as_flattened());
+                context.update(body);
+                context.sign().as_ref().to_vec()
+            }
+            // Only an oversized plaintext fails, and there is none. The receiver would reject the empty MAC.
+            StreamKey::Gmac(key) => key
+                .seal_in_place_separate_tag(iv(self.next), Aad::from(body), &mut [])
+                .map_or_else(|_| Vec::new(), |tag| tag.as_ref().to_vec()),
+        }
     }
 
     pub(crate) fn is_next(&mut self, body: &[u8], seal: &[u8]) -> bool {
         self.next += 1;
-        verify(&self.key, &parts([&self.next.to_le_bytes(), body]), seal).is_ok()
+        match &self.key {
+            StreamKey::Hmac(key) => verify(key, &parts([&self.next.to_le_bytes(), body]), seal).is_ok(),
+            StreamKey::Gmac(key) => key
+                .open_in_place(iv(self.next), Aad::from(body), &mut seal.to_vec())
+                .is_ok_and(|plaintext| plaintext.is_empty()),
+        }
     }
 }
 
@@ -110,6 +152,33 @@ mod tests {
         assert!(!a.verifies("other", &[b"x", b"y"], &seal));
         assert!(!b.verifies("hello", &[b"x", b"y"], &seal));
         assert!(Secret::new(b"short").is_err());
+    }
+
+    #[test]
+    fn gmac_is_used_only_if_both_nodes_offer_it() {
+        let secret = Secret::new(&[7; 20]).unwrap();
+        let (new, old) = (nonce().unwrap(), vec![1; RANDOM_BYTES]);
+        assert_eq!(secret.auth(&new, &nonce().unwrap()).seal(b"one").len(), 16);
+        for (a, b) in [(&new, &old), (&old, &new)] {
+            let key = Key::new(HMAC_SHA256, &secret.seal("row", &[a, b]));
+            let released = sign(&key, &parts([&1u64.to_le_bytes()[..], b"one"]));
+            assert_eq!(secret.auth(a, b).seal(b"one"), released.as_ref());
+        }
+    }
+
+    #[test]
+    fn gmac_rejects_modified_repeated_and_foreign_messages() {
+        let secret = Secret::new(&[7; 20]).unwrap();
+        let (a, b) = (nonce().unwrap(), nonce().unwrap());
+        let mut sender = secret.auth(&a, &b);
+        let (one, two) = (sender.seal(b"one"), sender.seal(b"two"));
+        let mut receiver = secret.auth(&a, &b);
+        assert!(receiver.is_next(b"one", &one) && receiver.is_next(b"two", &two));
+        assert!(!receiver.is_next(b"two", &two));
+        for (body, seal) in [(b"One", &one[..]), (b"two", &two), (b"one", &one[..15]), (b"one", &[])] {
+            assert!(!secret.auth(&a, &b).is_next(body, seal));
+        }
+        assert!(!secret.auth(&b, &a).is_next(b"one", &one));
     }
 
     #[test]

@@ -140,13 +140,19 @@ async fn handshake(
     Ok((other, tx, auth, inbound))
 }
 
-/// Encodes messages as a batch. Batches can be concatenated.
-fn encode_batch(messages: &[Vec<u8>]) -> Vec<u8> {
-    let mut w = Writer::with_capacity(messages.iter().map(|message| message.len() + 8).sum());
-    for message in messages {
-        w.bytes(message);
+/// Appends a message to a batch, unless `encode` fails. Batches can be concatenated.
+fn push_message(batch: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>) -> bool) {
+    // The length is not known yet, so its varint is padded to a fixed width.
+    const LENGTH_BYTES: usize = 5;
+    let start = batch.len();
+    batch.extend_from_slice(&[0; LENGTH_BYTES]);
+    if !encode(batch) {
+        return batch.truncate(start);
     }
-    w.finish()
+    let len = (batch.len() - start - LENGTH_BYTES) as u64;
+    for (i, byte) in batch[start..][..LENGTH_BYTES].iter_mut().enumerate() {
+        *byte = (len >> (7 * i)) as u8 & 0x7f | u8::from(i + 1 < LENGTH_BYTES) << 7;
+    }
 }
 
 /// Extends a batch with those queued after it, so that they are signed and sent together.
@@ -336,8 +342,7 @@ impl RemoteNodes {
         }
     }
 
-    fn enqueue(&self, node: NodeId, messages: &[Vec<u8>]) {
-        let batch = encode_batch(messages);
+    fn enqueue(&self, node: NodeId, batch: Vec<u8>) {
         if let Some(o) = self.0.known.write().get_mut(&node) {
             let _ = o.queue.try_send(batch);
         }
@@ -366,8 +371,10 @@ impl RemoteNodes {
             let now = w.finish();
             silent += 1;
             if now != before || silent >= MAX_SKIPPED_REPORTS {
+                let mut batch = Writer::default();
+                batch.bytes(&now);
                 for (n, _) in addresses {
-                    self.enqueue(n, std::slice::from_ref(&now));
+                    self.enqueue(n, batch.clone().finish());
                 }
                 (before, silent) = (now, 0);
             }
@@ -536,8 +543,14 @@ impl RemoteTransport for RemoteNodes {
     }
 
     fn send_to(&self, node: NodeId, messages: Vec<Envelope>) {
-        let encode = |env: Envelope| Some([&[0], env.encode().ok()?.as_slice()].concat());
-        self.enqueue(node, &messages.into_iter().filter_map(encode).collect::<Vec<_>>());
+        let mut batch = Vec::with_capacity(messages.iter().map(Envelope::size_hint).sum());
+        for env in messages {
+            push_message(&mut batch, |out| {
+                out.push(0);
+                env.encode_into(out).is_ok()
+            });
+        }
+        self.enqueue(node, batch);
     }
 
     fn timestamps(&self, count: u64) -> BoxFuture<Ts> {
@@ -577,5 +590,26 @@ impl RemoteTransport for RemoteNodes {
             safe_point: to.0,
         };
         self.ask(make, |r| Some(Ts(r.new_safe_point)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn padded_lengths_decode_and_failed_messages_are_dropped() {
+        let mut batch = Vec::new();
+        for len in [0, 127, 5, 20_000] {
+            push_message(&mut batch, |out| {
+                out.resize(out.len() + len, 7);
+                len != 5
+            });
+        }
+        let mut reader = Reader::new("batch", &batch);
+        for len in [0, 127, 20_000] {
+            assert_eq!(reader.bytes().unwrap(), vec![7; len]);
+        }
+        reader.end().unwrap();
     }
 }
