@@ -20,6 +20,8 @@ use crate::file::{StoreFile, sync_dir};
 const HEADER_BYTES: usize = 12;
 /// The minimum distance by which a reused file is zeroed ahead. A larger commit may need a second sync.
 const ZERO_AHEAD_BYTES: u64 = 512 << 10;
+/// For larger commits, writing zeros first would cost more than it saves.
+const MAX_SMALL_COMMIT_BYTES: usize = 64 << 10;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
@@ -32,6 +34,8 @@ pub(crate) struct Commit {
 pub(crate) struct Segment {
     file: StoreFile,
     len: u64,
+    /// A lower bound on the file's size.
+    size: u64,
     /// The part of a reused file that still has its old content.
     stale: Range<u64>,
     // The other fields describe only the commits since the segment was opened.
@@ -65,7 +69,8 @@ impl Segment {
         let segment = match spare {
             Some(spare) => {
                 let mut segment = Self::new(spare, 0, after);
-                segment.stale = 0..segment.file.len()?;
+                segment.size = segment.file.len()?;
+                segment.stale = 0..segment.size;
                 segment.zero_durably(HEADER_BYTES as u64)?;
                 segment.file = segment.file.rename(segment_path(dir, after))?;
                 segment
@@ -86,6 +91,7 @@ impl Segment {
         Self {
             file,
             len,
+            size: len,
             stale: 0..0,
             regions: BTreeMap::new(),
             other_writes: Vec::new(),
@@ -147,6 +153,7 @@ impl Segment {
         self.zero_durably(len + HEADER_BYTES as u64)?;
         self.file.write_at(self.len, &record)?;
         self.zero(len + ZERO_AHEAD_BYTES)?;
+        self.extend(len, record.len())?;
         self.file.sync()?;
         self.len = len;
         self.end = sequence.end;
@@ -180,6 +187,16 @@ impl Segment {
         self.file.write_at(self.stale.start, &zeros)?;
         self.stale.start = end;
         Ok(true)
+    }
+
+    /// Extends a growing file with zeros after a small commit that ends at `end`, so that the syncs of the next ones
+    /// have no blocks to allocate.
+    fn extend(&mut self, end: u64, commit_bytes: usize) -> Result<(), StoreError> {
+        if end >= self.size && end >= ZERO_AHEAD_BYTES && commit_bytes <= MAX_SMALL_COMMIT_BYTES {
+            self.file.write_at(end, &vec![0; ZERO_AHEAD_BYTES as usize])?;
+            self.size = end + ZERO_AHEAD_BYTES;
+        }
+        Ok(())
     }
 
     fn zero_durably(&mut self, end: u64) -> Result<(), StoreError> {

@@ -468,3 +468,25 @@ proptest! {
         prop_assert_eq!(logs, model.0.into_values().collect::<Vec<_>>());
     }
 }
+
+#[test]
+fn commits_into_preallocated_space_survive_a_restart() {
+    let tmp = tempfile::tempdir().unwrap();
+    let dir = StoreDir::open(tmp.path(), ME).unwrap();
+    let (mut log, _) = LogDb::open(&dir, DurableIndexes::new()).unwrap();
+    // The third entry is followed by zeros, and the fourth overruns them.
+    let entries: Vec<LogEntry> = (1..)
+        .zip([10, 600 << 10, 10, 600 << 10, 10, 10])
+        .map(|(index, len)| LogEntry {
+            data: vec![1; len],
+            ..entry(index, 1)
+        })
+        .collect();
+    for entry in &entries {
+        log.commit(&[LogWrite::Append(1, vec![entry.clone()])]).unwrap();
+    }
+    drop(log);
+    assert!(tmp.path().join("raft-0.log").metadata().unwrap().len() > (1200 + 512) << 10);
+    let (_, logs) = LogDb::open(&dir, DurableIndexes::new()).unwrap();
+    assert!(logs[0].entries == entries);
+}
