@@ -3,7 +3,7 @@
 //! The apply thread runs everything that may be slow. While it is idle, the Raft thread applies small writes itself.
 //! Their responses then do not wait behind the next log sync.
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use qd_kv_node::{ApplyResult, ApplyTask, Outcome};
 
 use crate::disk::apply_batch;
 use crate::feed::Feed;
+use crate::input::InputSender;
 use crate::member::{Input, Reclaim, Task};
 use crate::{DataDisk, DiskError, Views};
 
@@ -101,7 +102,7 @@ impl ApplyQueue {
 pub(crate) struct Applier {
     data: DataDisk,
     todo: Receiver<Task>,
-    out: Sender<Input>,
+    out: InputSender,
     feed: Feed,
     flush_thread: Option<JoinHandle<()>>,
     /// The deadline for the next flush.
@@ -120,7 +121,7 @@ impl Drop for Applier {
 }
 
 impl Applier {
-    pub(crate) fn new(data: DataDisk, todo: Receiver<Task>, out: Sender<Input>, feed: Feed) -> Self {
+    pub(crate) fn new(data: DataDisk, todo: Receiver<Task>, out: InputSender, feed: Feed) -> Self {
         Self {
             data,
             todo,

@@ -13,6 +13,8 @@ mod compat;
 mod concurrency;
 mod disk;
 mod feed;
+mod group_commit;
+mod input;
 mod member;
 mod memtable;
 mod outbox;

@@ -1,13 +1,13 @@
 //! A running node: a Raft thread that also writes the log, and an apply thread.
 //!
-//! Inputs that arrive during a log sync form the next commit. This group commit adds no other delay. The input queue is
-//! bounded: when it is full, requests fail as busy and messages are dropped, which Raft tolerates. After a fatal error
-//! the member records the cause and stops. It restarts from disk.
+//! Inputs that arrive during a log sync form the next commit ([`crate::group_commit`]). The input queue is bounded:
+//! when it is full, requests fail as busy and messages are dropped, which Raft tolerates. After a fatal error the member
+//! records the cause and stops. It restarts from disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use tokio::sync::{broadcast, oneshot};
 
 use crate::applier::{Applier, ApplyQueue};
 use crate::feed::{Feed, Update};
+use crate::input::{self, InputSender};
 use crate::memtable::WriteCounts;
 use crate::threads::RaftWorker;
 use crate::{Disk, DiskError, Flusher, View, Views};
@@ -150,7 +151,7 @@ pub struct MemberStats {
 #[derive(Clone)]
 pub struct MemberHandle {
     node: NodeId,
-    input: Sender<Input>,
+    input: InputSender,
     shared: Arc<Shared>,
     readers: Views,
     feed: Feed,
@@ -179,7 +180,7 @@ impl Member {
         tick: Duration,
         transport: impl Transport,
     ) -> std::io::Result<Self> {
-        let (input, inbox) = channel();
+        let (input, inbox) = input::channel();
         let (tasks, todo) = sync_channel(MAX_TASKS);
         let readers = disk.readers();
         let (log, data) = disk.split();

@@ -10,14 +10,17 @@ use std::time::{Duration, Instant};
 use qd_kv_model::{PeerId, RegionId};
 use qd_kv_node::Envelope;
 
-/// The longest delay of a commit notice, and so the extra lag of a follower's data.
-const MAX_NOTICE_DELAY: Duration = Duration::from_millis(10);
+/// Held notices are checked at this interval, and sent if they are at least this old. A follower's data can therefore
+/// lag by twice as much.
+const NOTICE_DELAY: Duration = Duration::from_millis(10);
 
 /// The commit notices that are being held, at most one for each peer.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    notices: BTreeMap<(RegionId, PeerId), Envelope>,
+    /// Each peer's latest notice, and the time since which it has been waiting for one.
+    notices: BTreeMap<(RegionId, PeerId), (Envelope, Instant)>,
     deadline: Option<Instant>,
+    is_urgent: bool,
 }
 
 impl Outbox {
@@ -27,8 +30,8 @@ impl Outbox {
     }
 
     /// Makes the next call of [`Outbox::filter`] hold nothing back.
-    pub(crate) fn expedite(&mut self) {
-        self.deadline = Some(Instant::now());
+    pub(crate) const fn expedite(&mut self) {
+        self.is_urgent = true;
     }
 
     /// Takes new messages, and returns those to send now.
@@ -37,7 +40,10 @@ impl Outbox {
         for message in messages {
             let peer = (message.region, message.to_peer);
             match message.appended_entries() {
-                Some(0) => drop(self.notices.insert(peer, message)),
+                Some(0) => {
+                    let since = self.notices.get(&peer).map_or(now, |(_, since)| *since);
+                    self.notices.insert(peer, (message, since));
+                }
                 Some(_) => {
                     self.notices.remove(&peer);
                     ready.push(message);
@@ -45,10 +51,14 @@ impl Outbox {
                 None => ready.push(message),
             }
         }
-        if self.deadline.is_some_and(|deadline| deadline <= now) {
-            ready.extend(std::mem::take(&mut self.notices).into_values());
+        let is_urgent = std::mem::take(&mut self.is_urgent);
+        if self.deadline.take_if(|deadline| *deadline <= now).is_some() || is_urgent {
+            let due = self
+                .notices
+                .extract_if(.., |_, (_, since)| is_urgent || *since + NOTICE_DELAY <= now);
+            ready.extend(due.map(|(_, (notice, _))| notice));
         }
-        self.deadline = (!self.notices.is_empty()).then(|| self.deadline.unwrap_or(now + MAX_NOTICE_DELAY));
+        self.deadline = (!self.notices.is_empty()).then(|| self.deadline.unwrap_or(now + NOTICE_DELAY));
         ready
     }
 }

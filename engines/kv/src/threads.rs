@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, sync_channel};
+use std::sync::mpsc::{TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
 use qd_kv_model::{Admin, Payload};
@@ -11,6 +11,8 @@ use qd_kv_node::{ApplyResult, Node, Outcome, Refusal, ReplicaList};
 
 use crate::LogDisk;
 use crate::applier::ApplyQueue;
+use crate::group_commit::GroupCommit;
+use crate::input::InputReceiver;
 use crate::member::{Input, Reply, Shared, Task, Transport};
 use crate::outbox::Outbox;
 
@@ -26,7 +28,8 @@ const MAX_EVENTS: usize = 1024;
 pub(crate) struct RaftWorker<T> {
     node: Node,
     log: LogDisk,
-    inbox: Receiver<Input>,
+    group: GroupCommit,
+    inbox: InputReceiver,
     tasks: ApplyQueue,
     transport: T,
     outbox: Outbox,
@@ -42,7 +45,7 @@ impl<T: Transport> RaftWorker<T> {
     pub(crate) fn new(
         node: Node,
         log: LogDisk,
-        inbox: Receiver<Input>,
+        inbox: InputReceiver,
         tasks: ApplyQueue,
         transport: T,
         shared: Arc<Shared>,
@@ -50,6 +53,7 @@ impl<T: Transport> RaftWorker<T> {
         Self {
             node,
             log,
+            group: GroupCommit::default(),
             inbox,
             tasks,
             transport,
@@ -74,7 +78,7 @@ impl<T: Transport> RaftWorker<T> {
         });
         if let Err(why) = ended {
             // If the apply thread failed first, its error is the cause.
-            let cause = self.inbox.try_iter().find_map(|i| match i {
+            let cause = std::iter::from_fn(|| self.inbox.try_recv().ok()).find_map(|i| match i {
                 Input::Failed(why) => Some(why),
                 _ => None,
             });
@@ -95,33 +99,22 @@ impl<T: Transport> RaftWorker<T> {
                     self.shared.resumed.wait(&mut turn);
                 }
             }
-            let mut left = MAX_BATCH;
-            let wake = self.outbox.deadline().map_or(due, |deadline| deadline.min(due));
             // After a sync, inputs are read first, so that its acknowledgements and the next appends go out together.
-            let wait = if is_idle {
-                wake.saturating_duration_since(Instant::now())
-            } else {
-                Duration::ZERO
-            };
-            match self.inbox.recv_timeout(wait) {
-                Ok(i) => {
-                    if !self.take(i)? {
-                        return Ok(());
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) => left = 0,
-                Err(RecvTimeoutError::Disconnected) => return Ok(()),
-            }
-            while left > 0 {
-                left -= 1;
-                match self.inbox.try_recv() {
-                    Ok(i) => {
-                        if !self.take(i)? {
+            let mut next = if is_idle { self.wait(due) } else { self.inbox.try_recv() };
+            for taken in 1.. {
+                match next {
+                    Ok(input) => {
+                        if !self.take(input)? {
                             return Ok(());
                         }
                     }
-                    Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
+                    Err(TryRecvError::Empty) => break,
+                    Err(TryRecvError::Disconnected) => return Ok(()),
                 }
+                if taken == MAX_BATCH {
+                    break;
+                }
+                next = self.inbox.try_recv();
             }
             let now = Instant::now();
             let is_tick = now >= due;
@@ -136,6 +129,18 @@ impl<T: Transport> RaftWorker<T> {
                 self.tasks.tick()?;
             }
         }
+    }
+
+    /// Waits for an input until the next tick, or until held messages or writes are due.
+    fn wait(&self, tick: Instant) -> Result<Input, TryRecvError> {
+        let now = Instant::now();
+        let delayed = self.group.delayed_until(now);
+        let commit = delayed.or_else(|| self.group.has_work().then_some(now));
+        let deadline = commit
+            .into_iter()
+            .chain(self.outbox.deadline())
+            .fold(tick, Instant::min);
+        self.inbox.wait(deadline, delayed.is_some())
     }
 
     fn proposed(&mut self, reply: Reply<Outcome>, f: impl FnOnce(&mut Node, u64) -> Result<(), Refusal>) {
@@ -253,14 +258,19 @@ impl<T: Transport> RaftWorker<T> {
 
     /// Performs all of the node's pending work.
     fn work(&mut self) -> Result<(), String> {
-        while self.step()? {}
-        Ok(())
+        loop {
+            self.group.expedite();
+            if !self.step()? {
+                return Ok(());
+            }
+        }
     }
 
     /// Performs one batch of work, with at most one log sync. Returns false if there was none.
     fn step(&mut self) -> Result<bool, String> {
         let mut work = self.node.work().map_err(|e| e.to_string())?;
         let has_work = !work.is_empty();
+        self.group.add(&mut work);
         if !work.apply.is_empty() {
             let done = self.tasks.apply(std::mem::take(&mut work.apply))?;
             self.on_applied(done)?;
@@ -290,15 +300,18 @@ impl<T: Transport> RaftWorker<T> {
             self.tasks.send(Task::Install(work.installs, done))?;
             wait.recv().map_err(|_| "cannot install a snapshot".to_owned())?;
         }
-        if let Some(seq) = work.seq {
-            if !work.writes.is_empty() {
+        let due = self.group.take_due(Instant::now());
+        if let Some((seq, writes)) = &due {
+            if !writes.is_empty() {
                 let begun = Instant::now();
-                let written = self.log.commit(&work.writes).map_err(|e| e.to_string())?;
+                let written = self.log.commit(writes).map_err(|e| e.to_string())?;
                 let c = &self.shared.work;
                 c.commits.fetch_add(1, Ordering::Relaxed);
                 c.entries.fetch_add(written.entries, Ordering::Relaxed);
                 c.bytes.fetch_add(written.bytes, Ordering::Relaxed);
-                let took = begun.elapsed().as_micros() as u64;
+                let latency = begun.elapsed();
+                self.group.committed(written.entries, latency, begun + latency);
+                let took = latency.as_micros() as u64;
                 c.micros.fetch_add(took, Ordering::Relaxed);
                 let mut recent = c.recent.lock();
                 if recent.len() >= SYNC_SAMPLES {
@@ -306,7 +319,7 @@ impl<T: Transport> RaftWorker<T> {
                 }
                 recent.push_back(u32::try_from(took).unwrap_or(u32::MAX));
             }
-            self.node.persisted(seq).map_err(|e| e.to_string())?;
+            self.node.persisted(*seq).map_err(|e| e.to_string())?;
         }
         if !work.snapshots.is_empty() {
             self.tasks.send(Task::Build(work.snapshots))?;
@@ -317,6 +330,6 @@ impl<T: Transport> RaftWorker<T> {
             let over = events.len().saturating_sub(MAX_EVENTS);
             events.drain(..over);
         }
-        Ok(has_work)
+        Ok(has_work || due.is_some())
     }
 }
