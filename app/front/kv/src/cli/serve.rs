@@ -2,12 +2,15 @@
 
 use std::{
     io::Read,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use qd_command::{
-    Failure,
+    Failure, ResultExt,
     output::{print, print_stderr},
     session,
 };
@@ -40,6 +43,21 @@ fn remote_nodes(a: &ServeArgs) -> Result<Option<RemoteNodes>, Failure> {
     Ok(Some(RemoteNodes::new(node, secret, dialer)))
 }
 
+/// Creates the runtime, leaving half the CPUs to the threads that write and apply the log.
+fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let workers = std::thread::available_parallelism().map_or(1, |n| (n.get() / 2).clamp(1, 8));
+    if workers > 1 {
+        return super::runtime(workers);
+    }
+    // Requests that the Raft thread has completed run before the connection tasks, so their responses share a write.
+    tokio::runtime::Builder::new_current_thread()
+        .global_queue_interval(1)
+        .thread_name("qd-kv")
+        .enable_all()
+        .build()
+        .context("cannot start the async runtime")
+}
+
 pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     let root = a.data.clone().unwrap_or_else(|| session::paths().state_dir.join("kv"));
     let region: Bytes = a.region_size.parse().map_err(Failure::usage)?;
@@ -47,8 +65,7 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         return Err(Failure::usage("invalid --region-size: the minimum is 64 KiB"));
     }
     let keep_versions = parse_duration(&a.keep_versions).map_err(Failure::usage)?;
-    // Leave half the CPUs to the threads that write and apply the log.
-    let runtime = super::runtime(std::thread::available_parallelism().map_or(1, |n| (n.get() / 2).clamp(1, 8)))?;
+    let runtime = runtime()?;
     let files = a.tls.files();
     let tls = (files != Tls::default()).then(|| Acceptor::new(&files));
     let tls = tls.transpose().map_err(Failure::usage)?;
@@ -104,6 +121,21 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
             root.display()
         ));
     }
+    // A single-threaded runtime serves only while this thread is in `block_on`.
+    let watched = cluster.clone();
+    let monitor = runtime.spawn_blocking(move || report_failures(&watched, &ended));
+    runtime.block_on(monitor).context("cannot monitor the nodes")?;
+    if a.node.is_some() {
+        runtime.block_on(transfer_leaderships(&cluster));
+    }
+    drop(server);
+    // Let in-flight responses finish.
+    runtime.shutdown_timeout(Duration::from_secs(2));
+    cluster.shut_down().map_err(Failure::from)
+}
+
+/// Prints the failures and recoveries of the local nodes until `ended` is set.
+fn report_failures(cluster: &Cluster, ended: &AtomicBool) {
     let mut failures = std::collections::BTreeMap::new();
     while !ended.load(Ordering::Relaxed) {
         for node in &cluster.settings().members {
@@ -118,13 +150,6 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    if a.node.is_some() {
-        runtime.block_on(transfer_leaderships(&cluster));
-    }
-    drop(server);
-    // Let in-flight responses finish.
-    runtime.shutdown_timeout(Duration::from_secs(2));
-    cluster.shut_down().map_err(Failure::from)
 }
 
 /// Transfers this process's leaderships, so that the other nodes need not wait for an election.
