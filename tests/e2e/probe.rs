@@ -171,7 +171,9 @@ fn a_signal_or_a_closed_output_stops_a_probe_with_its_totals() {
         let mut rest = String::new();
         errors.read_to_string(&mut rest).unwrap();
         assert!(
-            rest.starts_with("qd: stopped; ") && rest.ends_with(", 0 lost\n"),
+            rest.starts_with("qd: cost: ")
+                && rest.contains("% of one CPU (budget: 5%)\nqd: stopped; ")
+                && rest.ends_with(", 0 lost\n"),
             "{rest}"
         );
     }

@@ -99,6 +99,7 @@ fn requests_are_listed_filtered_and_exported_without_secrets() {
     let Some(server) = Server::start(&house) else { return };
     let t = server.open_pane(&house);
     t.wait_text("Not seen: HTTP/2");
+    t.wait_text(" cost ");
     assert_eq!(get(server.at, "/broken"), 500);
     assert_eq!(ask(server.at, "POST", "/form?token=abc123&id=ACME-4711", "x=1").0, 200);
     t.wait_text("/broken");

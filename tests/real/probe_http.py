@@ -25,6 +25,8 @@ from typing import Any, NamedTuple
 import ports
 from session import QD, enter_home, until
 
+# The most that the default budget may add to nginx's CPU time per request.
+SLOWDOWN_GOAL = 0.10
 FILES = {"empty": 0, "small": 100, "medium": 30_000, "large": 700_000}
 NGINX = shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin")
 NGINX_CONFIG = """
@@ -179,10 +181,13 @@ def access_log(count: int) -> list[Entry]:
 
 
 class Probe:
-    """A running `qd probe http`. `flows` and `messages` are set when the block ends."""
+    """A running `qd probe http`. `flows` and `messages` are set when the block ends.
 
-    def __init__(self, *arguments: str) -> None:
-        self.arguments = arguments
+    It has no budget by default, since most checks expect every request. With `None` it has the command's own default.
+    """
+
+    def __init__(self, *arguments: str, budget: str | None = "off") -> None:
+        self.arguments = ("--budget", budget, *arguments) if budget else arguments
         self.flows: list[dict[str, Any]] = []
         self.messages = ""
 
@@ -405,8 +410,56 @@ def check_calls() -> None:
     assert endpoints == {"unix:a.sock": 4, "unix:@qd-test-": 4, "127.0.0.1:": 4}, endpoints
 
 
+def sample(target: Nginx, is_tls: bool) -> None:
+    """Keeps connections busy, also within bodies, until the probe has paused and resumed."""
+    stop, received = threading.Event(), list[Entry]()
+    quote = b"GET /invented HTTP/1.1\r\nHost: h\r\n\r\n"
+
+    def client(number: int) -> None:
+        with contextlib.closing(connect(target.tls_port if is_tls else target.port, is_tls)) as connection:
+            while not stop.is_set():
+                n = len(received)
+                if number:
+                    name = ["small", "copied/medium", "missing", "medium", "empty"][n % 5]
+                    received.append(fetch(connection, Request("GET", f"/{name}?{number}-{n}"), closes=number == 1))
+                    continue
+                path, parts = f"/upstream/201/{n % 1000}?{n}", [quote] * 20 + [b"end"]
+                connection.request("POST", path, iter(parts), {"Content-Length": str(sum(map(len, parts)))})
+                response = connection.getresponse()
+                received.append(Entry("POST", path, response.status, len(response.read())))
+
+    def has_resumed() -> bool:
+        with open("flows.json") as output:
+            numbers = sorted(int(n) for n in re.findall(r'\?\d-(\d+)"', output.read()))
+        return any(after - before > 100 for before, after in zip(numbers[:-10], numbers[1:], strict=False))
+
+    flags, budget = (["--tls"], "0.5") if is_tls else ([], "0.05")
+    with (Probe("--pid", str(target.pid), "--filter", "role:server", *flags, budget=budget) as probe,
+          concurrent.futures.ThreadPoolExecutor(4) as pool):
+        clients = [pool.submit(client, number) for number in range(4)]
+        is_resumed = until(has_resumed)
+        stop.set()
+        for running in clients:
+            running.result()
+    assert is_resumed and "sampling: tracing " in probe.messages, probe.messages
+    assert re.search(r"; sampled \S+% of the time: \d+ requests", probe.messages), probe.messages
+    assert any(flow.get("sampled") for flow in probe.flows)
+    assert {flow.get("error") for flow in probe.flows} <= {None, "unfinished", "unmatched", "capture-gap"}
+    seen, sent = probe.entries(), {entry.path: entry for entry in received}
+    wrong = [entry for entry in seen if entry.path not in sent or entry.status not in (None, sent[entry.path].status)
+             or entry.size not in (None, sent[entry.path].size)]
+    assert not wrong and len({entry.path for entry in seen}) == len(seen), wrong[:5]
+    print(f"sampling{' with TLS' * is_tls}: {len(seen)} of {len(sent)} requests are listed, and none wrongly")
+
+
+def check_sampling() -> None:
+    with nginx(log="off") as target:
+        for is_tls in (False, True):
+            sample(target, is_tls)
+
+
 def check_slowdown() -> None:
-    """Prints nginx's rate and its own CPU time per request, with and without the probe."""
+    """Prints nginx's rate and its own CPU time per request: alone, under the default budget and without a budget."""
     if not shutil.which("wrk"):
         print("skipped: wrk is not installed")
         return
@@ -423,15 +476,19 @@ def check_slowdown() -> None:
 
     with nginx(log="off") as target:
         for url, flags in [(f"http://127.0.0.1:{target.port}/small", []), (f"https://127.0.0.1:{target.tls_port}/small", ["--tls"])]:
-            runs = collections.defaultdict(list)
+            runs, reports = collections.defaultdict(list), {}
             for _ in range(3):
                 runs["alone"].append(measure(target, url))
-                with Probe("--pid", str(target.pid), "--filter", "status:500", *flags) as probe:
-                    runs["traced"].append(measure(target, url))
+                for name, budget in [("default budget", None), ("no budget", "off")]:
+                    with Probe("--pid", str(target.pid), "--filter", "status:500", *flags, budget=budget) as probe:
+                        runs[name].append(measure(target, url))
+                    reports[name] = "; ".join(probe.messages.replace("qd: ", "").splitlines()[-2:])
+            alone = statistics.median(cpu for _, cpu in runs["alone"])
             for name, results in runs.items():
                 rate, cpu = map(statistics.median, zip(*results, strict=True))
-                print(f"{url.split(':')[0]} {name}: {rate:.0f} requests/s, {cpu:.1f} µs of nginx's CPU each")
-            print(f"lost in the last run: {probe.lost()}")
+                goal = f", goal {SLOWDOWN_GOAL:+.0%}" if name == "default budget" else ""
+                change = f" ({cpu / alone - 1:+.0%}{goal}); its last run: {reports[name]}" if name in reports else ""
+                print(f"{url.split(':')[0]}, {name}: {rate:.0f} requests/s, {cpu:.1f} µs of nginx's CPU each{change}")
 
 
 def prepare() -> None:
@@ -454,7 +511,7 @@ def main() -> None:
         print("skipped: nginx or openssl is not installed")
         return
     checks = {"nginx": check_nginx, "overload": check_overload, "tls": check_tls, "python": check_python, "node": check_node,
-              "calls": check_calls, "pipelined": check_pipelined_overload}
+              "calls": check_calls, "pipelined": check_pipelined_overload, "sampling": check_sampling}
     names = sys.argv[1:] or list(checks)
     prepare()
     for name in names:

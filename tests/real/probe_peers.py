@@ -77,7 +77,9 @@ class Tracer:
 
 class Probe(Tracer):
     def __init__(self, *arguments: str) -> None:
-        super().__init__([QD, "probe", *arguments, "--json"], "qd: tracing")
+        # The checks expect every event of their loads.
+        budget = [] if arguments[0] == "object" else ["--budget", "off"]
+        super().__init__([QD, "probe", *arguments, *budget, "--json"], "qd: tracing")
         assert self.process.poll() is None, self.errors.read_text()
         self.lost = 0
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
 // Histograms of the time from issuing a block request to its completion, by disk and operation.
-#include "probe.h"
+#include "cost.h"
 
 #define BUCKETS 32
 #define REQ_OP_MASK 0xff
@@ -55,6 +55,7 @@ static __always_inline int issue(u64 request)
 	u64 bio = (u64)BPF_CORE_READ((struct request *)request, bio), now = bpf_ktime_get_ns();
 	if (is_filtered && bpf_map_delete_elem(&target_bios, &bio))
 		return 0;
+	MEASURE_COST;
 	if (bpf_map_update_elem(&issued, &request, &now, BPF_ANY))
 		count_lost();
 	return 0;
@@ -92,6 +93,7 @@ int complete(u64 *ctx)
 	u64 address = ctx[0], *start = bpf_map_lookup_elem(&issued, &address);
 	if (!start)
 		return 0;
+	MEASURE_COST;
 	u64 nanos = bpf_ktime_get_ns() - *start;
 	bpf_map_delete_elem(&issued, &address);
 

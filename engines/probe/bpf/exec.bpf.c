@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
 // Executed programs, failed calls of execve, and exits of processes.
-#include "probe.h"
+#include "cost.h"
 
 #define MAX_PATH 1024
 #define MAX_ARGUMENT_BYTES 4096
@@ -62,6 +62,7 @@ int exec_success(u64 *ctx)
 	struct exec_event *event = bpf_map_lookup_elem(&scratch, &buffer);
 	if (!event || !is_target(task))
 		return 0;
+	MEASURE_COST;
 	fill_process(&event->process, EXEC, task, 0);
 	u64 path_length = bpf_probe_read_kernel_str(event->text, MAX_PATH, BPF_CORE_READ(binary, filename));
 	if (path_length > MAX_PATH)
@@ -105,6 +106,7 @@ int exec_failure(u64 *ctx)
 	struct exec_event *event = bpf_map_lookup_elem(&scratch, &buffer);
 	if (!event || !is_target(task) || is_compat_syscall(task))
 		return 0;
+	MEASURE_COST;
 	bool has_directory = number == calls.execveat;
 	u64 first = syscall_argument(regs, 0), second = syscall_argument(regs, 1), third = syscall_argument(regs, 2);
 	u64 *arguments = (void *)(has_directory ? third : second);
@@ -141,6 +143,7 @@ int process_exit(u64 *ctx)
 	struct signal_struct *group = BPF_CORE_READ(task, signal);
 	if (BPF_CORE_READ(group, live.counter) || !is_target(task))
 		return 0;
+	MEASURE_COST;
 	bool is_group_exit = BPF_CORE_READ(group, flags) & SIGNAL_GROUP_EXIT;
 	s32 status = is_group_exit ? BPF_CORE_READ(group, group_exit_code) : BPF_CORE_READ(task, exit_code);
 	struct process_event event;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
 // Calls of open, openat, openat2 and creat. The path is read at the exit, when the kernel has paged it in.
-#include "probe.h"
+#include "cost.h"
 
 #define PATH_MAX 4096
 #define AT_FDCWD -100
@@ -32,6 +32,7 @@ int open_exit(u64 *ctx)
 	struct task_struct *task = current_task();
 	if (!is_target(task) || is_compat_syscall(task))
 		return 0;
+	MEASURE_COST;
 	u32 zero = 0;
 	struct open_event *event = bpf_map_lookup_elem(&scratch, &zero);
 	if (!event)

@@ -145,10 +145,9 @@ __noinline int is_in_cgroup(u64 task)
 	return false;
 }
 
-// Returns whether a task is traced. The probe itself, the idle task and tasks outside qd's pid namespace never are.
-static __always_inline bool is_target(struct task_struct *task)
+// Does the work of `is_target` for a caller that has the task's `task_pid`.
+static __always_inline bool is_target_with_pid(struct task_struct *task, u32 pid)
 {
-	u32 pid = task_pid(task);
 	if (!pid || pid == settings.own_pid || pid == settings.excluded_pid)
 		return false;
 	if (settings.has_pid && !bpf_map_lookup_elem(&target_pids, &pid))
@@ -156,6 +155,12 @@ static __always_inline bool is_target(struct task_struct *task)
 	if (settings.uid != ANY_UID && task_uid(task) != settings.uid)
 		return false;
 	return !settings.cgroup_id || is_in_cgroup(address_of(task));
+}
+
+// Returns whether a task is traced. The probe itself, the idle task and tasks outside qd's pid namespace never are.
+static __always_inline bool is_target(struct task_struct *task)
+{
+	return is_target_with_pid(task, task_pid(task));
 }
 
 // Sets every field of a header. `comm` is the name of the process, not of the thread.

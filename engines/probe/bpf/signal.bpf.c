@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
 // Signals that the target sends or receives, its failed calls of kill, and kills by the OOM killer.
-#include "probe.h"
+#include "cost.h"
 
 #define SIGKILL 9
 #define SIGCHLD 17
@@ -29,6 +29,7 @@ MAP(last_killed, PERCPU_ARRAY, u32, u64, 1);
 
 static __always_inline void report(u32 kind, struct task_struct *receiver, s32 signal, s32 result)
 {
+	MEASURE_COST;
 	struct signal_event event = { .signal = signal, .result = result };
 	fill_header(&event.sender, kind, current_task());
 	fill_header(&event.receiver, kind, receiver);
@@ -98,6 +99,7 @@ int kill_failure(u64 *ctx)
 	struct task_struct *task = current_task();
 	if (!is_target(task) || is_compat_syscall(task))
 		return 0;
+	MEASURE_COST;
 	u64 second = syscall_argument(regs, 1), third = syscall_argument(regs, 2);
 	struct signal_event event = { .signal = number == calls.tgkill ? third : second, .result = ctx[1] };
 	// Signal 0 only checks that a process exists.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
 // TCP connections. Most state changes run in a softirq, on behalf of no process. So the owner is stored where the
 // process itself acts, in connect, accept or close, and later events use it.
-#include "probe.h"
+#include "cost.h"
 
 #define AF_INET 2
 #define AF_INET6 10
@@ -180,6 +180,7 @@ int state_change(u64 *ctx)
 			bpf_map_delete_elem(&owners, &key);
 			return 0;
 		}
+		MEASURE_COST;
 		fill_header(&owner, CONNECT, task);
 		bpf_map_delete_elem(&soft_errors, &key);
 		if (new == TCP_SYN_SENT)
@@ -191,6 +192,7 @@ int state_change(u64 *ctx)
 	}
 	if (!stored)
 		return 0;
+	MEASURE_COST;
 	owner = *stored;
 	if (old == TCP_SYN_SENT && new == TCP_ESTABLISHED)
 		report(CONNECT, sk, &owner, 0);
@@ -273,6 +275,7 @@ int socket_call_exit(u64 *ctx)
 	struct task_struct *task = current_task();
 	if (!is_target(task) || is_compat_syscall(task))
 		return 0;
+	MEASURE_COST;
 	if (number == calls.connect)
 		connect_exit(regs, task, -result);
 	else

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT OR GPL-2.0
 // The start of every packet that an interface receives. Packets always pass unchanged.
-#include "probe.h"
+#include "cost.h"
 
 #define XDP_PASS 2
 #define CAPTURE_BYTES 160
@@ -19,6 +19,7 @@ struct packet_event {
 SEC("xdp")
 int packet(struct xdp_md *ctx)
 {
+	MEASURE_COST;
 	u64 start = ctx->data, end = ctx->data_end;
 	struct packet_event event = { .time = bpf_ktime_get_ns(), .length = end - start };
 	u64 captured = event.length;

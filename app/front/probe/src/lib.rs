@@ -1,6 +1,7 @@
 //! The probe pane and `qd probe`.
 
 mod cli;
+mod overhead;
 mod pane;
 
 use qd_command::{

@@ -46,14 +46,28 @@ struct tls_call {
 	u64 count_address; // for the `_ex` forms
 	u64 direction;
 	u64 sock; // the socket that the call has used, if any
+	u64 window;
 };
 
 MAP(tls_calls, LRU_HASH, u64, struct tls_call, 8192);
 
-__noinline int classify_syscall(u64 number)
+// The registers of a system call. Unlike the functions of probe.h, plain loads need no helper call.
+struct pt_regs___x86_64 {
+	unsigned long orig_ax, di, si, dx;
+} RELOCATED;
+
+static __always_inline s32 call_number(struct pt_regs *regs)
 {
-#define SYSCALL(x86_64, arm64, name)                        \
-	if (number == (settings.is_arm64 ? arm64 : x86_64)) \
+	return settings.is_arm64 ? syscall_number(regs) : ((struct pt_regs___x86_64 *)regs)->orig_ax;
+}
+
+#define CALL_ARGUMENT(regs, index, x86_64) \
+	(settings.is_arm64 ? syscall_argument(regs, index) : ((struct pt_regs___x86_64 *)(regs))->x86_64)
+
+static __always_inline int classify_for(u64 number, bool is_arm64)
+{
+#define SYSCALL(x86_64, arm64, name)               \
+	if (number == (is_arm64 ? arm64 : x86_64)) \
 	return name
 	SYSCALL(0, 63, SYS_READ);
 	SYSCALL(1, 64, SYS_WRITE);
@@ -73,23 +87,28 @@ __noinline int classify_syscall(u64 number)
 	return SYS_OTHER;
 }
 
-static __always_inline bool is_traced_syscall(void)
+__noinline int classify_syscall(u64 number)
 {
-	struct task_struct *task = current_task();
-	return is_target(task) && !is_compat_syscall(task);
+	return settings.is_arm64 ? classify_for(number, true) : classify_for(number, false);
+}
+
+static __always_inline bool is_traced(void)
+{
+	return is_target_with_pid(current_task(), current_pid()) && !is_paused();
 }
 
 // The inode tells a socket from an earlier one at the same address.
 static __always_inline struct connection *known_connection(struct stream_socket *socket)
 {
-	struct connection *connection = find_connection((u64)socket->sock, 0);
+	struct connection *connection = find_current_connection((u64)socket->sock, 0);
 	return connection && connection->inode == socket->inode ? connection : NULL;
 }
 
+// Returns NULL unless it is a stream socket.
 static __always_inline struct connection *socket_connection(struct stream_socket *socket)
 {
 	struct connection *connection = known_connection(socket);
-	if (connection)
+	if (connection || !is_stream(socket->sock))
 		return connection;
 	create_connection((u64)socket->sock, 0, socket->inode, false);
 	return find_connection((u64)socket->sock, 0);
@@ -97,11 +116,8 @@ static __always_inline struct connection *socket_connection(struct stream_socket
 
 // Compares a call with TCP's own count. Bytes that took another way, such as io_uring, become a gap. Returns false if
 // this call's bytes are part of an earlier gap.
-__noinline int check_sequence_number(u64 object, u64 direction, u64 length)
+static __always_inline bool check_sequence_number(struct connection *connection, u64 object, u64 direction, u64 length)
 {
-	struct connection *connection = find_connection(object, 0);
-	if (!connection)
-		return false;
 	struct tcp_sock___http *tcp = (void *)object;
 	u32 number = direction == WRITE ? BPF_CORE_READ(tcp, write_seq) : BPF_CORE_READ(tcp, copied_seq);
 	direction = clamp(direction, WRITE);
@@ -134,21 +150,21 @@ __noinline int transferred(u64 descriptor, u64 address, u64 vectors_and_directio
 	if (!find_socket(descriptor, &socket))
 		return 0;
 	u64 object = (u64)socket.sock;
+	struct connection *connection = socket_connection(&socket);
+	if (!connection)
+		return 0;
 	if (has_tls) {
 		u64 thread = bpf_get_current_pid_tgid();
 		struct tls_call *tls = bpf_map_lookup_elem(&tls_calls, &thread);
 		if (tls)
 			tls->sock = object;
 	}
-	struct connection *connection = socket_connection(&socket);
-	if (!connection)
-		return 0;
 	if (result > 0 && connection->mode <= MODE_HTTP) {
-		if (connection->mode == MODE_UNUSED) {
+		if (!connection->addresses.family) {
 			store_addresses(object, 0, object);
 			connection->uses_sequence_numbers = has_sequence_numbers(socket.sock);
 		}
-		if (!connection->uses_sequence_numbers || check_sequence_number(object, call.direction, result))
+		if (!connection->uses_sequence_numbers || check_sequence_number(connection, object, call.direction, result))
 			report_call(connection, object, 0, &call);
 	} else if (!result && call.direction == READ && connection->mode == MODE_HTTP) {
 		send_chunk(object, 0, 0, 0, READ | END_OF_STREAM << KIND_SHIFT);
@@ -163,14 +179,16 @@ int syscall_enter(u64 *ctx)
 {
 	struct pt_regs *regs = (void *)ctx[0];
 	int syscall = classify_syscall(ctx[1]);
-	if ((syscall != SYS_CLOSE && syscall < SYS_WRITE) || !is_traced_syscall())
+	if (syscall != SYS_CLOSE && (syscall < SYS_WRITE || syscall == SYS_SPLICE))
 		return 0;
 	// Only another thread can read the response before the write of its request returns.
-	struct task_struct *task = current_task();
-	if (syscall != SYS_CLOSE && (syscall == SYS_SPLICE || BPF_CORE_READ(task, signal, live.counter) == 1))
+	struct task_struct *task = typed_task();
+	struct signal_struct *group = TASK_READ(task, signal);
+	if ((syscall != SYS_CLOSE && TASK_READ(group, live.counter) == 1) || !is_traced())
 		return 0;
+	MEASURE_COST;
 	struct stream_socket socket;
-	if (!find_socket(syscall_argument(regs, 0), &socket))
+	if (is_compat_syscall(current_task()) || !find_socket(CALL_ARGUMENT(regs, 0, di), &socket))
 		return 0;
 	if (syscall != SYS_CLOSE) {
 		struct connection *connection = socket_connection(&socket);
@@ -189,7 +207,7 @@ static __always_inline void connection_changed(int syscall, struct pt_regs *regs
 	struct stream_socket socket;
 	if (result < 0 && !(syscall == SYS_CONNECT && result == -EINPROGRESS))
 		return;
-	if (!find_socket(syscall == SYS_ACCEPT ? result : syscall_argument(regs, 0), &socket))
+	if (!find_socket(syscall == SYS_ACCEPT ? result : syscall_argument(regs, 0), &socket) || !is_stream(socket.sock))
 		return;
 	if (syscall != SYS_SHUTDOWN) {
 		create_connection((u64)socket.sock, 0, socket.inode, true);
@@ -205,19 +223,20 @@ int syscall_exit(u64 *ctx)
 {
 	struct pt_regs *regs = (void *)ctx[0];
 	s64 result = ctx[1];
-	int syscall = classify_syscall(syscall_number(regs));
-	if (syscall <= SYS_CLOSE || !is_traced_syscall())
+	int syscall = classify_syscall(call_number(regs));
+	u64 direction = syscall >= SYS_WRITE ? WRITE : READ;
+	// A failed write still ends `is_writing`.
+	if (syscall <= SYS_CLOSE || (syscall >= SYS_READ && direction == READ && result < 0) || !is_traced())
+		return 0;
+	MEASURE_COST;
+	if (is_compat_syscall(current_task()))
 		return 0;
 	if (syscall < SYS_READ) {
 		connection_changed(syscall, regs, result);
 		return 0;
 	}
-	u64 direction = syscall >= SYS_WRITE ? WRITE : READ;
-	// A failed write still ends `is_writing`.
-	if (result < 0 && direction == READ)
-		return 0;
-	u64 descriptor = (u32)syscall_argument(regs, 0), address = syscall_argument(regs, 1);
-	u64 third = syscall_argument(regs, 2), vectors = 0, flags = 0;
+	u64 descriptor = (u32)CALL_ARGUMENT(regs, 0, di), address = CALL_ARGUMENT(regs, 1, si);
+	u64 third = CALL_ARGUMENT(regs, 2, dx), vectors = 0, flags = 0;
 	if (syscall == SYS_READV || syscall == SYS_WRITEV) {
 		vectors = (u32)third;
 	} else if (syscall == SYS_RECVMSG || syscall == SYS_SENDMSG) {
@@ -254,7 +273,7 @@ int socket_destroyed(u64 *ctx)
 	u64 object = 0;
 	// The verifier does not let a pointer pass as a scalar.
 	bpf_probe_read_kernel(&object, sizeof(object), ctx);
-	struct connection *connection = find_connection(object, 0);
+	struct connection *connection = is_paused() ? NULL : find_current_connection(object, 0);
 	if (connection) {
 		report_close(connection, object, 0);
 		remove_connection(object, 0);
@@ -280,14 +299,17 @@ static __always_inline u64 function_result(struct pt_regs *regs)
 
 static __always_inline int enter_tls_call(struct pt_regs *regs, u64 direction, bool is_ex)
 {
-	if (!is_target(current_task()))
+	count_uprobe_call();
+	if (!is_traced())
 		return 0;
+	MEASURE_COST;
 	u64 thread = bpf_get_current_pid_tgid();
 	struct tls_call call = {
 		.ssl = function_argument(regs, 0),
 		.buffer = function_argument(regs, 1),
 		.count_address = is_ex ? function_argument(regs, 3) : 0,
 		.direction = direction,
+		.window = current_window(),
 	};
 	bpf_map_update_elem(&tls_calls, &thread, &call, BPF_ANY);
 	return 0;
@@ -325,14 +347,20 @@ int tls_return(struct pt_regs *regs)
 	struct tls_call *found = bpf_map_lookup_elem(&tls_calls, &thread);
 	if (!found)
 		return 0;
+	MEASURE_COST;
 	struct tls_call tls = *found;
 	bpf_map_delete_elem(&tls_calls, &thread);
+	// After a pause, these may be the arguments of an earlier call.
+	if (tls.window != current_window())
+		return 0;
 	s64 length = (s32)function_result(regs);
 	if (length > 0 && tls.count_address)
 		bpf_probe_read_user(&length, sizeof(length), (void *)tls.count_address);
-	if (!find_connection(tls.ssl, process))
+	struct connection *connection = find_current_connection(tls.ssl, process);
+	if (!connection) {
 		create_connection(tls.ssl, process, 0, false);
-	struct connection *connection = find_connection(tls.ssl, process);
+		connection = find_connection(tls.ssl, process);
+	}
 	if (!connection)
 		return 0;
 	if (tls.sock && !connection->addresses.family)
@@ -346,7 +374,8 @@ int tls_return(struct pt_regs *regs)
 SEC("uretprobe")
 int tls_new(struct pt_regs *regs)
 {
-	if (is_target(current_task()))
+	count_uprobe_call();
+	if (is_traced())
 		create_connection(function_result(regs), bpf_get_current_pid_tgid() >> 32, 0, true);
 	return 0;
 }
@@ -355,7 +384,8 @@ SEC("uprobe")
 int tls_free(struct pt_regs *regs)
 {
 	u64 ssl = function_argument(regs, 0), process = bpf_get_current_pid_tgid() >> 32;
-	struct connection *connection = find_connection(ssl, process);
+	count_uprobe_call();
+	struct connection *connection = is_paused() ? NULL : find_current_connection(ssl, process);
 	if (connection)
 		report_close(connection, ssl, process);
 	return 0;

@@ -2,7 +2,7 @@
 // From a descriptor to its stream socket, and a socket's addresses and sequence numbers.
 #pragma once
 
-#include "probe.h"
+#include "cost.h"
 
 #define AF_UNIX 1
 #define AF_INET 2
@@ -104,7 +104,7 @@ struct addresses {
 		};
 		u8 path[112];
 	};
-};
+} __attribute__((aligned(8)));
 
 struct stream_socket {
 	struct file___http *file;
@@ -112,12 +112,31 @@ struct stream_socket {
 	u32 inode;
 };
 
-// Finds the TCP or unix stream socket behind a descriptor of the current task.
+// Whether the kernel has `bpf_get_current_task_btf`, which came with Linux 5.11.
+const volatile u8 has_typed_task = false;
+
+static __always_inline struct task_struct *typed_task(void)
+{
+	return has_typed_task ? bpf_get_current_task_btf() : current_task();
+}
+
+// Reads a field of `typed_task`, or of a structure that it leads to. A plain load saves a helper call.
+#define TASK_READ(pointer, field) (has_typed_task ? (pointer)->field : BPF_CORE_READ(pointer, field))
+
+static __always_inline u32 current_pid(void)
+{
+	if (settings.pid_namespace == INITIAL_PID_NAMESPACE)
+		return bpf_get_current_pid_tgid() >> 32;
+	return task_pid(current_task());
+}
+
+// Finds the socket behind a descriptor of the current task.
 static __always_inline bool find_socket(u32 descriptor, struct stream_socket *found)
 {
-	struct task_struct___http *task = (void *)current_task();
-	struct fdtable___http *table = BPF_CORE_READ(task, files, fdt);
-	if (descriptor >= BPF_CORE_READ(table, max_fds))
+	struct task_struct___http *task = (void *)typed_task();
+	struct files_struct___http *files = TASK_READ(task, files);
+	struct fdtable___http *table = TASK_READ(files, fdt);
+	if (descriptor >= TASK_READ(table, max_fds))
 		return false;
 	struct file___http *file = NULL;
 	bpf_probe_read_kernel(&file, sizeof(file), BPF_CORE_READ(table, fd) + descriptor);
@@ -127,12 +146,17 @@ static __always_inline bool find_socket(u32 descriptor, struct stream_socket *fo
 	if ((BPF_CORE_READ(inode, i_mode) & S_IFMT) != S_IFSOCK)
 		return false;
 	struct socket___http *socket = BPF_CORE_READ(file, private_data);
-	struct sock___http *sock = BPF_CORE_READ(socket, sk);
+	found->file = file;
+	found->sock = BPF_CORE_READ(socket, sk);
+	found->inode = BPF_CORE_READ(inode, i_ino);
+	return true;
+}
+
+// Returns whether a socket is a TCP or unix stream socket.
+static __always_inline bool is_stream(struct sock___http *sock)
+{
 	if (BPF_CORE_READ(sock, sk_type) != SOCK_STREAM)
 		return false;
-	found->file = file;
-	found->sock = sock;
-	found->inode = BPF_CORE_READ(inode, i_ino);
 	u16 family = BPF_CORE_READ(sock, __sk_common.skc_family);
 	if (family != AF_INET && family != AF_INET6)
 		return family == AF_UNIX;

@@ -10,7 +10,8 @@
 #define MAX_VECTORS 128
 #define MAX_BYTES_PER_CALL (512 << 10)
 #define PREFIX_BYTES 16
-#define SCAN_BLOCK 128
+// With this on the stack, the deepest chain of calls takes the 8 frames and 512 bytes that Linux 5.10 allows.
+#define SCAN_BLOCK 64
 #define BPF_RB_NO_WAKEUP 1
 
 // These constants and `struct chunk` are repeated in src/event.rs.
@@ -37,6 +38,7 @@ struct chunk {
 enum mode {
 	MODE_UNUSED,
 	MODE_UNRECOGNIZED, // the start of every call is inspected
+	MODE_RESUMED, // likewise, after a pause; it is not counted as unrecognized
 	MODE_HTTP,
 	MODE_OPAQUE, // it was HTTP, so the reader still needs its end
 	MODE_IGNORED,
@@ -54,6 +56,7 @@ struct connection {
 	u32 sequence_numbers[2];
 	u32 inode;
 	u32 pid;
+	u32 window;
 	// Requests without a final response. It is -1 if the response came before the request's write returned.
 	s32 unanswered;
 	u8 has_sequence_number[2];
@@ -74,6 +77,9 @@ MAP(connections, LRU_HASH, struct connection_key, struct connection, MAX_CONNECT
 // By connection ID, the offsets up to which the reader needs only lengths.
 MAP(skip_hints, LRU_HASH, u64, struct skip_hint, 4096);
 MAP(counters, PERCPU_ARRAY, u32, s64, COUNTERS);
+// The number of pauses and resumptions, so it is odd during a pause. The programs are attached one by one, and this
+// starts and stops them all at once.
+MAP(window_number, ARRAY, u32, u32, 1);
 
 // The `options` of the global functions, which can take only five scalars. The lowest bit is the direction.
 #define KIND_SHIFT 1
@@ -112,6 +118,17 @@ static __always_inline void add(u32 counter, s64 amount)
 		__sync_fetch_and_add(value, amount);
 }
 
+static __always_inline u32 current_window(void)
+{
+	u32 zero = 0, *window = bpf_map_lookup_elem(&window_number, &zero);
+	return window ? *window : 0;
+}
+
+static __always_inline bool is_paused(void)
+{
+	return current_window() & 1;
+}
+
 static __always_inline struct connection *find_connection(u64 object, u64 process)
 {
 	struct connection_key key = { object, process };
@@ -124,12 +141,50 @@ static __always_inline void remove_connection(u64 object, u64 process)
 	bpf_map_delete_elem(&connections, &key);
 }
 
+static __always_inline u64 new_connection_id(void)
+{
+	return bpf_ktime_get_ns() ^ (u64)bpf_get_prandom_u32() << 32;
+}
+
 __noinline int create_connection(u64 object, u64 process, u64 inode, u64 is_from_start)
 {
 	struct connection_key key = { object, process };
 	struct connection connection = { .inode = inode, .is_from_start = is_from_start };
-	connection.id = bpf_ktime_get_ns() ^ (u64)bpf_get_prandom_u32() << 32;
+	connection.id = new_connection_id();
+	connection.window = current_window();
+	if (connection.window && !is_from_start)
+		connection.mode = MODE_RESUMED;
 	return bpf_map_update_elem(&connections, &key, &connection, BPF_ANY);
+}
+
+// Presents a connection from before a pause to the reader as a new one, whose start was not seen. Pipelining is
+// remembered, as is a socket that is not HTTP.
+__noinline int resume_connection(u64 object, u64 process)
+{
+	struct connection *connection = find_connection(object, process);
+	if (!connection)
+		return 0;
+	connection->id = new_connection_id();
+	connection->offsets[READ] = connection->offsets[WRITE] = 0;
+	connection->has_sequence_number[READ] = connection->has_sequence_number[WRITE] = false;
+	connection->unanswered = 0;
+	connection->is_from_start = connection->is_writing = false;
+	// The address of an `SSL` may belong to another connection by now.
+	if (process)
+		__builtin_memset(&connection->addresses, 0, sizeof(connection->addresses));
+	if (process || connection->mode == MODE_UNUSED || connection->mode == MODE_HTTP)
+		connection->mode = MODE_RESUMED;
+	connection->window = current_window();
+	return 0;
+}
+
+// Finds a connection at the start of a program.
+static __always_inline struct connection *find_current_connection(u64 object, u64 process)
+{
+	struct connection *connection = find_connection(object, process);
+	if (connection && connection->window != current_window())
+		resume_connection(object, process);
+	return connection;
 }
 
 static __always_inline void add_unanswered(struct connection *connection, s32 count)
@@ -187,7 +242,7 @@ static __always_inline bool output(struct connection *connection, bool is_plaint
 	chunk->kind = OPTION_KIND(options);
 	chunk->flags = connection->is_from_start * FROM_START | connection->is_pipelined * PIPELINED |
 		       connection->is_writing * OVERLAPS_WRITE | is_plaintext * PLAINTEXT;
-	bpf_probe_read_kernel(&chunk->addresses, sizeof(chunk->addresses), &connection->addresses);
+	chunk->addresses = connection->addresses;
 	chunk->captured = 0;
 	if (capacity && !bpf_probe_read_user(chunk->data, clamp(length, capacity), (void *)address))
 		chunk->captured = length;
@@ -199,11 +254,8 @@ static __always_inline bool output(struct connection *connection, bool is_plaint
 
 // Reports the next `length` bytes of a stream: up to MAX_CHUNK at `address`, or any number without an address. Returns
 // whether the ring buffer had space.
-__noinline int send_chunk(u64 object, u64 process, u64 address, u64 length, u64 options)
+static __noinline int send_to(struct connection *connection, u64 process, u64 address, u64 length, u64 options)
 {
-	struct connection *connection = find_connection(object, process);
-	if (!connection)
-		return false;
 	// A reservation has a constant size. Unlike a per-CPU buffer, it is safe from preemption.
 	bool is_sent;
 	if (!address)
@@ -233,6 +285,13 @@ __noinline int send_chunk(u64 object, u64 process, u64 address, u64 length, u64 
 	return false;
 }
 
+// Calls `send_to`. This is verified only once, but costs a lookup, since a global function cannot take a pointer.
+__noinline int send_chunk(u64 object, u64 process, u64 address, u64 length, u64 options)
+{
+	struct connection *connection = find_connection(object, process);
+	return connection && send_to(connection, process, address, length, options);
+}
+
 // Returns whether 16 bytes start with a method, a space and the start of a target.
 __noinline int is_request_start(u64 low, u64 high)
 {
@@ -253,15 +312,12 @@ __noinline int is_request_start(u64 low, u64 high)
 	return false;
 }
 
-enum content { CONTENT_NONE, CONTENT_BODY, CONTENT_REQUEST };
+enum content { CONTENT_NONE, CONTENT_BODY, CONTENT_REQUEST, CONTENT_RESPONSE };
 
 // Inspects the first bytes of a call. Returns CONTENT_NONE if the connection is not HTTP/1.
-__noinline int inspect_call(u64 object, u64 process, u64 address, u64 length, u64 direction)
+static __always_inline int inspect_call(struct connection *connection, u64 process, u64 address, u64 length, u64 direction)
 {
 	const u64 status_line = 0x002e312f50545448, http2_preface = 0x5448202a20495250;
-	struct connection *connection = find_connection(object, process);
-	if (!connection)
-		return CONTENT_NONE;
 	union {
 		u64 words[2];
 		u8 bytes[PREFIX_BYTES];
@@ -269,9 +325,9 @@ __noinline int inspect_call(u64 object, u64 process, u64 address, u64 length, u6
 	if (address)
 		bpf_probe_read_user(&prefix, clamp(length, PREFIX_BYTES), (void *)address);
 	bool is_response = (prefix.words[0] & 0x00ffffffffffffff) == status_line;
-	bool is_request = is_request_start(prefix.words[0], prefix.words[1]);
+	bool is_request = address && !is_response && is_request_start(prefix.words[0], prefix.words[1]);
 	if (connection->mode != MODE_HTTP) {
-		bool is_first = connection->mode == MODE_UNUSED;
+		bool is_first = connection->mode == MODE_UNUSED, is_resumed = connection->mode == MODE_RESUMED;
 		bool is_http2 = prefix.words[0] == http2_preface;
 		bool is_tls = !process && (prefix.bytes[0] == 0x16 || prefix.bytes[0] == 0x17) && prefix.bytes[1] == 3 &&
 			      prefix.bytes[2] <= 4 && length >= 3;
@@ -281,12 +337,13 @@ __noinline int inspect_call(u64 object, u64 process, u64 address, u64 length, u6
 		if (is_first && process)
 			add(TLS_SESSIONS, 1);
 		if (!is_response && !is_request && !may_be_request && !is_http2 && !is_tls) {
-			if (is_first)
+			if (is_first) {
 				add(UNRECOGNIZED, 1);
-			connection->mode = MODE_UNRECOGNIZED;
+				connection->mode = MODE_UNRECOGNIZED;
+			}
 			return CONTENT_NONE;
 		}
-		if (!is_first)
+		if (!is_first && !is_resumed)
 			add(UNRECOGNIZED, -1);
 		if (is_http2 || is_tls) {
 			add(is_tls ? TLS_SOCKETS : HTTP2, 1);
@@ -306,7 +363,7 @@ __noinline int inspect_call(u64 object, u64 process, u64 address, u64 length, u6
 	}
 	if (is_response && prefix.bytes[9] != '1')
 		connection->unanswered = direction == READ && connection->is_writing && !connection->unanswered ? -1 : 0;
-	return CONTENT_BODY;
+	return is_response ? CONTENT_RESPONSE : CONTENT_BODY;
 }
 
 // Reports up to MAX_BYTES_PER_CALL bytes of one buffer.
@@ -331,49 +388,72 @@ struct call {
 	u64 direction;
 };
 
+// Reports `length` bytes from a list of iovecs, of which it copies up to MAX_BYTES_PER_CALL. `options_and_vectors` has
+// the number of iovecs in its upper half.
+__noinline int send_vectors(u64 object, u64 process, u64 address, u64 length, u64 options_and_vectors)
+{
+	u64 vectors = options_and_vectors >> 32, options = (u32)options_and_vectors;
+	u64 budget = min(length, MAX_BYTES_PER_CALL);
+#pragma nounroll
+	for (u32 i = 0; i < MAX_VECTORS && i < vectors && budget; i++) {
+		struct iovec segment;
+		if (bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)address + i))
+			break;
+		u64 size = min(segment.length, budget);
+		send_buffer(object, process, segment.base, size, options);
+		// The call starts with its first byte, which may follow empty iovecs. This has no branch either.
+		u64 mask = -min(size, 1);
+		options = (options & ~mask) | (CONTINUE(options) & mask);
+		budget -= size;
+		length -= size;
+	}
+	if (length)
+		send_chunk(object, process, 0, length, options);
+	return 0;
+}
+
+// Returns the offset up to which the reader needs only lengths.
+static __always_inline u64 skip_hint(struct connection *connection, u64 direction)
+{
+	struct skip_hint *hint = bpf_map_lookup_elem(&skip_hints, &connection->id);
+	return !hint ? 0 : direction == WRITE ? hint->offsets[WRITE] : hint->offsets[READ];
+}
+
 static __always_inline void report_call(struct connection *connection, u64 object, u64 process, struct call *call)
 {
-	u64 left = call->length, next = 0, options = call->direction;
+	u64 length = call->length, options = call->direction;
 	u64 *offset = call->direction == WRITE ? &connection->offsets[WRITE] : &connection->offsets[READ];
-	struct iovec segment = { call->address, left };
+	struct iovec first = { call->address, length };
 	if (call->vectors) {
-		bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++);
-		if (!segment.length && next < call->vectors)
-			bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++);
+		bpf_probe_read_user(&first, sizeof(first), (struct iovec *)call->address);
+		if (!first.length && call->vectors > 1)
+			bpf_probe_read_user(&first, sizeof(first), (struct iovec *)call->address + 1);
 	}
-	connection->pid = task_pid(current_task());
-	int content = inspect_call(object, process, segment.base, min(segment.length, left), call->direction);
+	connection->pid = current_pid();
+	int content = inspect_call(connection, process, first.base, min(first.length, length), call->direction);
 	if (content == CONTENT_NONE) {
-		*offset += left;
+		*offset += length;
 		return;
 	}
 	if (content == CONTENT_REQUEST)
 		options |= OPTION_STARTS_REQUEST;
-	u64 budget = call->address ? min(left, MAX_BYTES_PER_CALL) : 0;
-	struct skip_hint *hint = bpf_map_lookup_elem(&skip_hints, &connection->id);
-	if (hint) {
-		u64 until = call->direction == WRITE ? hint->offsets[WRITE] : hint->offsets[READ];
-		if (until == ~0ull) {
-			connection->mode = MODE_OPAQUE;
-			return;
-		}
-		if (*offset + left <= until)
-			budget = 0;
+	// A hint is about a long body or a tunnel, so a call that starts with a head is not worth the lookup.
+	u64 until = content == CONTENT_BODY ? skip_hint(connection, call->direction) : 0;
+	if (until == ~0ull) {
+		connection->mode = MODE_OPAQUE;
+		return;
 	}
-#pragma nounroll
-	for (u32 i = 0; i < MAX_VECTORS && budget; i++) {
-		u64 length = min(segment.length, budget);
-		send_buffer(object, process, segment.base, length, options);
-		options = CONTINUE(options);
-		budget -= length;
-		left -= length;
-		if (next >= call->vectors)
-			break;
-		if (bpf_probe_read_user(&segment, sizeof(segment), (struct iovec *)call->address + next++))
-			break;
+	bool is_copied = call->address && *offset + length > until;
+	// Most calls fit into one chunk.
+	if (!is_copied || (length <= first.length && length <= MAX_CHUNK)) {
+		send_to(connection, process, is_copied ? first.base : 0, length, options);
+	} else if (call->vectors) {
+		send_vectors(object, process, call->address, length, call->vectors << 32 | options);
+	} else {
+		send_buffer(object, process, call->address, length, options);
+		if (length > MAX_BYTES_PER_CALL)
+			send_chunk(object, process, 0, length - MAX_BYTES_PER_CALL, CONTINUE(options));
 	}
-	if (left)
-		send_chunk(object, process, 0, left, options);
 }
 
 // Reports the end of a connection and forgets it. If the report is lost, a later hook may try again.

@@ -3,6 +3,9 @@
 //! While every head since the start of the connection has been seen, responses are matched by counting. After a gap,
 //! a response belongs to the last request only if requests are not pipelined. A connection that has both a gap and any
 //! sign of pipelining therefore reports its requests without responses.
+//!
+//! After a pause of the source, a connection may continue within a body that quotes requests. Until it carries a
+//! response, its requests are therefore reported only with their response, and counted as lost otherwise.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -24,6 +27,8 @@ const MAX_PIPELINED: usize = 1024;
 const MAX_DEFERRED: usize = 32;
 /// The time for which a chunk waits for an overlapping write, and a flow for a response that would disprove it.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
+/// The same time for a flow at the start of a pause, since the source may have been tracing for less than `SETTLE_TIME`.
+const PAUSE_SETTLE_TIME: Duration = Duration::from_millis(20);
 /// A connection that has carried this many bytes and no valid head is not HTTP.
 const MAX_BYTES_WITHOUT_HEAD: usize = 1 << 20;
 /// The smallest rest of a body that the source is asked not to copy.
@@ -44,6 +49,8 @@ pub(crate) struct Connection {
     /// Whether no head has been missed.
     is_exact: bool,
     is_confirmed: bool,
+    /// Whether it has carried no response since a pause of the source.
+    is_tentative: bool,
     is_pipelined: bool,
     has_valid_head: bool,
     bytes_without_head: usize,
@@ -59,7 +66,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(first: &Chunk<'_>) -> Self {
+    pub(crate) fn new(first: &Chunk<'_>, is_after_pause: bool) -> Self {
         Self {
             id: first.connection,
             streams: [Stream::new(first.is_from_start), Stream::new(first.is_from_start)],
@@ -69,6 +76,7 @@ impl Connection {
             deferred: Vec::new(),
             is_exact: first.is_from_start,
             is_confirmed: false,
+            is_tentative: is_after_pause && !first.is_from_start,
             is_pipelined: false,
             has_valid_head: false,
             bytes_without_head: 0,
@@ -117,6 +125,15 @@ impl Connection {
         if elapsed(self.time, now) >= SETTLE_TIME {
             self.process_deferred(out);
             self.confirm(out);
+        }
+    }
+
+    /// Takes back a response whose match the bytes after a pause might have disproved.
+    pub(crate) fn interrupt(&mut self, time: Timestamp, out: &mut Output) {
+        self.process_deferred(out);
+        let is_settled = elapsed(self.time, time) >= PAUSE_SETTLE_TIME;
+        if let Some(exchange) = self.unconfirmed.as_mut().filter(|_| !is_settled) {
+            exchange.unmatch();
         }
     }
 
@@ -275,7 +292,8 @@ impl Connection {
     fn parse(&mut self, side: Side, mut is_call_start: bool, out: &mut Output) {
         let time = self.time;
         loop {
-            if self.stream(side).start_next_head(time) && side == Side::Request && !is_call_start {
+            let is_early = !is_call_start || self.is_tentative && !self.queue.is_empty();
+            if self.stream(side).start_next_head(time) && side == Side::Request && is_early {
                 self.set_pipelined();
             }
             is_call_start = false;
@@ -365,6 +383,7 @@ impl Connection {
             return true;
         }
         let Some(exchange) = exchange else {
+            self.is_tentative = false;
             if let Some(exchange) = &mut self.unconfirmed {
                 exchange.unmatch();
                 self.set_pipelined();
@@ -484,7 +503,10 @@ impl Connection {
             .pop_front_if(|first| first.is_request_done && first.is_response_done)
         {
             self.confirm(out);
-            if exchange.is_assumed && exchange.flow.status.is_some() && !self.is_confirmed {
+            self.is_tentative &= exchange.flow.status.is_none();
+            if self.is_tentative && exchange.observation.incomplete != Some(Incomplete::NoResponse) {
+                out.stats.lost_requests += 1;
+            } else if exchange.is_assumed && exchange.flow.status.is_some() && !self.is_confirmed {
                 self.unconfirmed = Some(exchange);
             } else {
                 out.flow(exchange.into_flow(self.local.as_ref(), self.peer.as_ref(), self.is_tls));

@@ -14,6 +14,8 @@ mod probe;
 mod reassembler;
 mod stream;
 mod tls;
+mod uprobe_multi;
+mod uprobes;
 
 pub use chunk::{Address, Chunk, ChunkKind, Direction};
 pub use flow::{Incomplete, Observation, ObservedFlow, PendingRequest, Role, Stats, schema};

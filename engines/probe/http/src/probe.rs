@@ -2,9 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use aya::maps::{HashMap, MapData, PerCpuArray};
-use qd_core::{Clock, RealClock};
-use qd_probe_loader::{Capability, LoadError, Object, Probe, Progress, Target, include_bytes_aligned};
+use aya::{
+    maps::{Array, HashMap, MapData, PerCpuArray},
+    util::KernelVersion,
+};
+use qd_core::{Clock, RealClock, Timestamp};
+use qd_probe_loader::{
+    Budget, Capability, LoadError, Object, Overhead, Probe, Progress, Target, Throttle, include_bytes_aligned,
+};
 
 use crate::{
     Config, ObservedFlow, Reassembler, Stats,
@@ -12,6 +17,7 @@ use crate::{
     tls::TlsProbes,
 };
 
+pub(crate) static OBJECT: &[u8] = include_bytes_aligned!("../bpf/http.bpf.o");
 const RING_BYTES: u32 = 16 << 20;
 /// The programs never wake the reader, since that would slow down the traced process.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -26,6 +32,12 @@ pub struct HttpProbe {
     tls: Option<TlsProbes>,
     ticked_at: Instant,
     lost_events: u64,
+    throttle: Throttle,
+    window_number: Array<MapData, u32>,
+    /// The value in `window_number`: the number of pauses and resumptions.
+    window: u32,
+    /// The start of the current pause, until the reassembler has reached it.
+    paused_at: Option<Timestamp>,
 }
 
 impl HttpProbe {
@@ -37,9 +49,13 @@ impl HttpProbe {
                 "cannot decode TLS without a process whose library to trace: give a pid or a port".to_owned(),
             ));
         }
+        let has_typed_task = KernelVersion::current().is_ok_and(|version| version >= KernelVersion::new(5, 11, 0));
         let object = Object {
-            bytes: include_bytes_aligned!("../bpf/http.bpf.o"),
-            globals: &[("has_tls", &[has_tls.into()])],
+            bytes: OBJECT,
+            globals: &[
+                ("has_tls", &[has_tls.into()]),
+                ("has_typed_task", &[has_typed_task.into()]),
+            ],
             map_sizes: &[("events", RING_BYTES)],
             capabilities: if has_tls {
                 &[Capability::SysPtrace, Capability::SysAdmin]
@@ -53,7 +69,15 @@ impl HttpProbe {
         probe.attach("syscall_exit", "sys_exit")?;
         probe.attach("syscall_enter", "sys_enter")?;
         let tls = has_tls.then(|| TlsProbes::start(&mut probe)).transpose()?;
+        let mut throttle = Throttle::new(&mut probe)?;
+        if let Some(tls) = &tls {
+            throttle.set_uprobe_cost(tls.uprobes.call_cost);
+        }
         Ok(Self {
+            throttle,
+            window_number: probe.take_map("window_number")?,
+            window: 0,
+            paused_at: None,
             counters: probe.take_map("counters")?,
             skip_hints: probe.take_map("skip_hints")?,
             probe,
@@ -67,12 +91,16 @@ impl HttpProbe {
     /// Waits briefly for traffic, and returns the flows that have ended.
     pub fn poll(&mut self) -> Result<Vec<ObservedFlow>, LoadError> {
         let (clock, mut newest) = (self.probe.clock(), None);
-        self.probe.poll(POLL_INTERVAL, |bytes| {
+        let count = self.probe.poll(POLL_INTERVAL, |bytes| {
             if let Some(chunk) = event::decode(bytes, clock) {
                 newest = Some(chunk.time);
                 self.reassembler.push(chunk);
             }
         })?;
+        if count == 0 && self.throttle.is_paused() {
+            self.continue_pause()?;
+        }
+        self.enforce_budget();
         for hint in self.reassembler.take_hints() {
             let _only_an_optimization = self.skip_hints.insert(hint.connection, hint.offsets, 0);
         }
@@ -83,22 +111,62 @@ impl HttpProbe {
                 self.reassembler.note_loss(now);
             }
             // With a backlog, timeouts follow the time of the events.
-            self.reassembler.tick(newest.unwrap_or(now));
-            if let Some(tls) = &mut self.tls {
+            let time = newest.unwrap_or(now);
+            self.reassembler
+                .tick(self.paused_at.map_or(time, |paused_at| time.min(paused_at)));
+            if let Some(tls) = self.tls.as_mut().filter(|_| !self.throttle.is_paused()) {
                 tls.rescan(&mut self.probe)?;
             }
         }
         Ok(self.reassembler.take_flows())
     }
 
+    /// Handles a pause whose events have all been read.
+    fn continue_pause(&mut self) -> Result<(), LoadError> {
+        if let Some(paused_at) = self.paused_at.take() {
+            self.reassembler.interrupt(paused_at);
+        }
+        if self.throttle.should_resume() {
+            self.probe.resume()?;
+            if let Some(tls) = &mut self.tls {
+                tls.resume(&mut self.probe)?;
+            }
+            self.next_window()?;
+            self.throttle.resume();
+        }
+        Ok(())
+    }
+
+    fn next_window(&mut self) -> Result<(), LoadError> {
+        self.window = self.window.wrapping_add(1);
+        let written = self.window_number.set(0, self.window, 0);
+        written.map_err(|error| LoadError::failed("write map `window_number`", &error))
+    }
+
+    /// Stops all programs at once, and detaches them.
+    fn pause(&mut self) {
+        let _reported_at_resumption = self.next_window();
+        self.probe.pause();
+        if let Some(tls) = &mut self.tls {
+            self.throttle.add_uncounted(tls.uprobes.detach());
+        }
+    }
+
     /// Stops tracing, and returns the remaining flows, including unfinished ones. [`HttpProbe::stats`] is then final.
     pub fn finish(&mut self) -> Vec<ObservedFlow> {
+        self.throttle.measure();
+        if !self.throttle.is_paused() {
+            self.pause();
+        }
         let clock = self.probe.clock();
         self.probe.finish(|bytes| {
             if let Some(chunk) = event::decode(bytes, clock) {
                 self.reassembler.push(chunk);
             }
         });
+        if let Some(paused_at) = self.paused_at.take() {
+            self.reassembler.interrupt(paused_at);
+        }
         self.reassembler.finish();
         self.reassembler.take_flows()
     }
@@ -111,15 +179,19 @@ impl HttpProbe {
             per_cpu.map_or(0, |counts| u64::try_from(counts.iter().sum::<i64>()).unwrap_or(0))
         };
         let own = self.reassembler.stats();
+        let tls_libraries = self.tls.as_ref().map(|tls| tls.libraries.clone()).unwrap_or_default();
+        // A pause can hide the session of a socket that has been counted.
+        let is_tls_count_valid = tls_libraries.is_empty() || !self.throttle.overhead().total.is_sampled();
+        // A library that does no I/O itself, as in node, cannot be linked to its socket.
+        let tls_connections = count(Counter::TlsSockets).saturating_sub(count(Counter::TlsSessions));
         Stats {
             lost_requests: own.lost_requests + count(Counter::LostRequests),
             invalid_requests: own.invalid_requests + count(Counter::InvalidRequests),
             lost_events: self.probe.lost(),
             http2_connections: count(Counter::Http2),
-            // A library that does no I/O itself, as in node, cannot be linked to its socket.
-            tls_connections: count(Counter::TlsSockets).saturating_sub(count(Counter::TlsSessions)),
+            tls_connections: if is_tls_count_valid { tls_connections } else { 0 },
             other_connections: count(Counter::Unrecognized),
-            tls_libraries: self.tls.as_ref().map(|tls| tls.libraries.clone()).unwrap_or_default(),
+            tls_libraries,
             ..own
         }
     }
@@ -133,5 +205,20 @@ impl Progress for HttpProbe {
 
     fn target_end(&mut self) -> Option<String> {
         self.probe.target_end()
+    }
+
+    fn overhead(&self) -> Option<Overhead> {
+        Some(self.throttle.overhead())
+    }
+
+    fn set_budget(&mut self, budget: Budget) {
+        self.throttle.set_budget(budget);
+    }
+
+    fn enforce_budget(&mut self) {
+        if self.throttle.try_pause() {
+            self.paused_at = Some(RealClock::new().now().wall);
+            self.pause();
+        }
     }
 }

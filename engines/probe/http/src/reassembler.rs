@@ -74,6 +74,7 @@ pub struct Reassembler {
     memory: usize,
     max_memory: usize,
     last_loss: Option<Timestamp>,
+    has_paused: bool,
     out: Output,
 }
 
@@ -86,6 +87,7 @@ impl Reassembler {
             memory: 0,
             max_memory: config.max_memory,
             last_loss: None,
+            has_paused: false,
             out: Output {
                 max_body: config.max_body,
                 ..Output::default()
@@ -97,7 +99,7 @@ impl Reassembler {
     pub fn push(&mut self, chunk: Chunk<'_>) {
         let (id, is_close) = (chunk.connection, chunk.kind == ChunkKind::Close);
         let connection = self.connections.entry(id).or_insert_with(|| {
-            let connection = Box::new(Connection::new(&chunk));
+            let connection = Box::new(Connection::new(&chunk, self.has_paused));
             self.memory += connection.memory();
             connection
         });
@@ -135,6 +137,15 @@ impl Reassembler {
         for id in self.ids_by_age() {
             self.remove(id, Incomplete::Unfinished);
         }
+    }
+
+    /// Ends all connections because the source paused at `time`. It must continue them under new IDs.
+    pub fn interrupt(&mut self, time: Timestamp) {
+        self.has_paused = true;
+        for connection in self.connections.values_mut() {
+            connection.interrupt(time, &mut self.out);
+        }
+        self.finish();
     }
 
     /// Removes the finished flows. They accumulate until this is called.

@@ -3,25 +3,14 @@
 use std::{
     collections::HashSet,
     fs,
-    os::fd::AsRawFd,
     path::PathBuf,
     time::{Duration, Instant},
 };
 
-use aya::programs::{
-    ProgramError, UProbe,
-    uprobe::{UProbeError, UProbeScope},
-};
 use qd_probe_loader::{LoadError, Probe};
 
-/// The functions that transfer plaintext, with their entry programs.
-const TRANSFERS: [(&str, &str); 4] = [
-    ("SSL_read", "tls_read"),
-    ("SSL_write", "tls_write"),
-    ("SSL_read_ex", "tls_read_ex"),
-    ("SSL_write_ex", "tls_write_ex"),
-];
-const OTHER_PROGRAMS: [&str; 3] = ["tls_return", "tls_new", "tls_free"];
+use crate::uprobes::{Library, Uprobes};
+
 /// Besides the executable, files with one of these in their names are searched for the functions.
 const LIBRARY_NAMES: [&str; 3] = ["ssl", "libnode", "libpython"];
 const RESCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,8 +20,9 @@ const MAX_LIBRARIES: usize = 16;
 
 /// An executable mapping of a file.
 #[derive(Debug, PartialEq)]
-struct Mapping<'a> {
+pub(crate) struct Mapping<'a> {
     range: &'a str,
+    offset: &'a str,
     device: &'a str,
     inode: &'a str,
     path: &'a str,
@@ -40,17 +30,25 @@ struct Mapping<'a> {
 
 impl<'a> Mapping<'a> {
     /// Parses a line of `/proc/PID/maps`.
-    fn parse(line: &'a str) -> Option<Self> {
-        let [range, permissions, _, device, inode, path] = line.splitn(6, ' ').collect::<Vec<_>>()[..] else {
+    pub(crate) fn parse(line: &'a str) -> Option<Self> {
+        let [range, permissions, offset, device, inode, path] = line.splitn(6, ' ').collect::<Vec<_>>()[..] else {
             return None;
         };
         let path = path.trim_start();
         (permissions.contains('x') && path.starts_with('/')).then_some(Self {
             range,
+            offset,
             device,
             inode,
             path,
         })
+    }
+
+    /// Returns the offset in the file of an address, if this mapping contains it.
+    pub(crate) fn file_offset(&self, address: u64) -> Option<u64> {
+        let (start, end) = self.range.split_once('-')?;
+        let [start, end, offset] = [start, end, self.offset].map(|hex| u64::from_str_radix(hex, 16).ok());
+        (address < end?).then_some(address.checked_sub(start?)? + offset?)
     }
 
     /// Returns a path to the mapped file, also if it is in a container or an upgrade has replaced it.
@@ -68,6 +66,8 @@ impl<'a> Mapping<'a> {
 pub(crate) struct TlsProbes {
     /// The paths of the files with uprobes.
     pub(crate) libraries: Vec<String>,
+    files: Vec<Library>,
+    pub(crate) uprobes: Uprobes,
     /// The devices and inodes of the files that have been searched.
     searched: HashSet<(String, String)>,
     /// The processes that the current round has yet to scan.
@@ -77,12 +77,10 @@ pub(crate) struct TlsProbes {
 
 impl TlsProbes {
     pub(crate) fn start(probe: &mut Probe) -> Result<Self, LoadError> {
-        for name in TRANSFERS.map(|(_, program)| program).into_iter().chain(OTHER_PROGRAMS) {
-            let loaded = probe.program::<UProbe>(name)?.load();
-            loaded.map_err(|error| LoadError::from_program(name, error))?;
-        }
         let mut probes = Self {
             libraries: Vec::new(),
+            files: Vec::new(),
+            uprobes: Uprobes::load(probe)?,
             searched: HashSet::new(),
             unscanned: Vec::new(),
             scanned_at: Instant::now(),
@@ -91,6 +89,12 @@ impl TlsProbes {
             probes.scan(pid, probe)?;
         }
         Ok(probes)
+    }
+
+    /// Attaches the uprobes again after [`Uprobes::detach`].
+    pub(crate) fn resume(&mut self, probe: &mut Probe) -> Result<(), LoadError> {
+        let mut files = self.files.iter();
+        files.try_for_each(|file| self.uprobes.attach(file, probe).map(drop))
     }
 
     /// Looks at some of the processes again, since they may start other programs or load the library late.
@@ -127,42 +131,18 @@ impl TlsProbes {
             if !is_candidate || is_full || self.searched.contains(&key) {
                 continue;
             }
-            // An open file stays reachable if the process exits between two attachments.
             let Some(file) = mapping.locate(pid).and_then(|path| fs::File::open(path).ok()) else {
                 continue;
             };
             self.searched.insert(key);
-            if attach_all(&format!("/proc/self/fd/{}", file.as_raw_fd()), probe)? {
+            let library = Library::new(file);
+            if self.uprobes.attach(&library, probe)? {
+                self.files.push(library);
                 self.libraries.push(mapping.path.to_owned());
             }
         }
         Ok(())
     }
-}
-
-/// Returns whether the file defines the functions.
-fn attach_all(path: &str, probe: &mut Probe) -> Result<bool, LoadError> {
-    let mut attach = |program, function: &str| {
-        // The programs select the processes, so that a child is traced from its first call.
-        match probe
-            .program::<UProbe>(program)?
-            .attach(function, path, UProbeScope::AllProcesses)
-        {
-            Ok(_) => Ok(true),
-            Err(ProgramError::UProbeError(UProbeError::SymbolError { .. })) => Ok(false),
-            Err(error) => Err(LoadError::from_program(program, error)),
-        }
-    };
-    if !attach("tls_free", "SSL_free")? {
-        return Ok(false);
-    }
-    let mut has_transfers = false;
-    for (function, program) in TRANSFERS {
-        has_transfers |= attach("tls_return", function)? && attach(program, function)?;
-    }
-    // Only from now on is every byte of a new connection seen.
-    attach("tls_new", "SSL_new")?;
-    Ok(has_transfers)
 }
 
 #[cfg(test)]
@@ -177,6 +157,8 @@ mod tests {
             (mapping.inode, mapping.path),
             ("42", "/opt/my app/libssl.so.3 (deleted)")
         );
+        let offsets = [0x7f0fff, 0x7f1010, 0x7f2000].map(|address| mapping.file_offset(address));
+        assert_eq!(offsets, [None, Some(0x1f010), None]);
         assert_eq!(Mapping::parse(&line.replace("r-xp", "r--p")), None);
         assert_eq!(Mapping::parse("7f1000-7f2000 r-xp 00000000 00:00 0      [vdso]"), None);
     }

@@ -11,8 +11,8 @@ use std::{
 
 use aya::{
     Btf, Ebpf, EbpfLoader,
-    maps::{Map, MapData, MapError, PerCpuArray, RingBuf},
-    programs::{BtfTracePoint, Program, ProgramError},
+    maps::{HashMap, Map, MapData, MapError, PerCpuArray, RingBuf},
+    programs::{BtfTracePoint, Program, ProgramError, tp_btf::BtfTracePointLinkId},
 };
 use bytemuck::{Pod, Zeroable};
 use rustix::{
@@ -21,7 +21,7 @@ use rustix::{
 };
 
 use crate::{
-    Capability, KernelClock, LoadError, Target,
+    Budget, Capability, KernelClock, LoadError, Overhead, Target,
     cgroup::Cgroup,
     kernel_btf, require,
     target::{ProcessTree, open_process},
@@ -31,6 +31,9 @@ const MAX_TARGET_PROCESSES: u32 = 32_768;
 const PRUNE_INTERVAL: Duration = Duration::from_millis(500);
 /// The most events of one `poll`, so that a flood cannot keep its caller from stopping.
 const MAX_BATCH: usize = 4096;
+/// The least time between two batches while events keep coming. A reader that kept up with each event would have to be
+/// woken by the traced process, and would compete with it for the ring buffer's cache lines.
+const BATCH_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The offsets in `struct pt_regs` of a system call's number and arguments. On aarch64 the result overwrites the first
 /// argument, so it is read from `orig_x0`.
@@ -78,6 +81,17 @@ pub trait Progress {
 
     /// Returns the reason to stop, once the target no longer exists.
     fn target_end(&mut self) -> Option<String>;
+
+    /// Returns the cost to other processes, if the probe measures it.
+    fn overhead(&self) -> Option<Overhead> {
+        None
+    }
+
+    /// Limits that cost by pausing the probe for part of the time. There is no limit at first.
+    fn set_budget(&mut self, _: Budget) {}
+
+    /// Pauses the probe if it is over its budget. Polling does this too, and only polling resumes it.
+    fn enforce_budget(&mut self) {}
 }
 
 /// A loaded object. Dropping it detaches its programs.
@@ -93,6 +107,10 @@ pub struct Probe {
     tree: Option<ProcessTree>,
     cgroup: Option<Cgroup>,
     pruned_at: Instant,
+    /// The programs that `attach` has attached, in order. They have no links during a pause.
+    tracepoints: Vec<(String, Option<BtfTracePointLinkId>)>,
+    /// The time of the last `poll`, if it read some events and left none.
+    drained_at: Option<Instant>,
 }
 
 impl Probe {
@@ -146,9 +164,13 @@ impl Probe {
             tree: None,
             cgroup,
             pruned_at: Instant::now(),
+            tracepoints: Vec::new(),
+            drained_at: None,
         };
         if let Some((pid, pidfd)) = target.pid.zip(pidfd) {
             probe.attach("follow_fork", "sched_process_fork")?;
+            // Children are also followed during a pause.
+            probe.tracepoints.clear();
             probe.tree = Some(ProcessTree::new(pid, pidfd, probe.take_map("target_pids")?)?);
         }
         Ok(probe)
@@ -160,10 +182,44 @@ impl Probe {
         let loaded = self.program::<BtfTracePoint>(program)?;
         let result = loaded.load(tracepoint, &btf).and_then(|()| loaded.attach());
         self.btf = Some(btf);
-        result.map(drop).map_err(|error| match error {
+        let link = result.map_err(|error| match error {
             ProgramError::Btf(_) => LoadError::Unsupported(format!("this kernel has no tracepoint `{tracepoint}`")),
             error => LoadError::from_program(program, error),
-        })
+        })?;
+        self.tracepoints.push((program.to_owned(), Some(link)));
+        Ok(())
+    }
+
+    /// Detaches the programs that [`Probe::attach`] has attached, in reverse order. They stay loaded.
+    pub fn pause(&mut self) {
+        for (name, link) in self.tracepoints.iter_mut().rev() {
+            if let (Some(Program::BtfTracePoint(program)), Some(link)) = (self.ebpf.program_mut(name), link.take()) {
+                let _already_unloaded = program.detach(link);
+            }
+        }
+    }
+
+    /// Attaches the programs again after [`Probe::pause`].
+    pub fn resume(&mut self) -> Result<(), LoadError> {
+        for (name, link) in &mut self.tracepoints {
+            if let (Some(Program::BtfTracePoint(program)), None) = (self.ebpf.program_mut(name), &link) {
+                *link = Some(program.attach().map_err(|error| LoadError::from_program(name, error))?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes all elements of a hash map, as they may be stale after a pause.
+    pub fn clear_map<K: aya::Pod, V: aya::Pod>(&mut self, name: &str) -> Result<(), LoadError> {
+        let map = self.ebpf.map_mut(name);
+        let map = map.ok_or(MapError::InvalidName { name: name.to_owned() });
+        let cleared = map.and_then(HashMap::<_, K, V>::try_from).and_then(|mut map| {
+            for key in map.keys().collect::<Result<Vec<_>, _>>()? {
+                let _already_removed = map.remove(&key);
+            }
+            Ok(())
+        });
+        cleared.map_err(|error| LoadError::failed(format!("clear map `{name}`"), &error))
     }
 
     /// Returns a program of another type, for the caller to load and attach. See [`LoadError::from_program`].
@@ -189,6 +245,10 @@ impl Probe {
     /// the wait early.
     pub fn poll(&mut self, timeout: Duration, mut handle: impl FnMut(&[u8])) -> Result<usize, LoadError> {
         self.btf = None;
+        if let Some(drained_at) = self.drained_at {
+            std::thread::sleep(BATCH_INTERVAL.saturating_sub(drained_at.elapsed()).min(timeout));
+        }
+        let started_at = Instant::now();
         let timeout = Timespec::try_from(timeout).ok();
         match poll(&mut [PollFd::new(&self.events, PollFlags::IN)], timeout.as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
@@ -202,6 +262,7 @@ impl Probe {
             handle(&event);
             count += 1;
         }
+        self.drained_at = (1..MAX_BATCH).contains(&count).then_some(started_at);
         Ok(count)
     }
 

@@ -7,8 +7,9 @@ use std::{
 
 use aya::maps::{HashMap, MapData};
 use qd_core::{Bytes, Clock, Key, RealClock, Record, Severity, Value, filter::FieldType};
-use qd_probe_loader::{LoadError, Object, Probe, Progress, Target, c_string, include_bytes_aligned};
+use qd_probe_loader::{Budget, LoadError, Object, Overhead, Probe, Progress, Target, c_string, include_bytes_aligned};
 
+use super::RingSource;
 use crate::{EventKind, EventSource, Histogram, event::field, histogram::BUCKETS};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -50,7 +51,8 @@ type HistogramKey = [u8; DISK_NAME_BYTES + 4];
 type Counters = [u64; 3 + BUCKETS];
 
 struct BlockSource {
-    probe: Probe,
+    /// Its ring buffer stays empty.
+    source: RingSource,
     histograms: HashMap<MapData, HistogramKey, Counters>,
     reported: BTreeMap<HistogramKey, Counters>,
     reported_at: Instant,
@@ -78,9 +80,15 @@ pub fn start(target: &Target) -> Result<Box<dyn EventSource>, LoadError> {
         attach_either("create", "block_getrq")?;
         notices.push("background writeback and flushes belong to no process, and are not counted".to_owned());
     }
+    let histograms = probe.take_map("histograms")?;
+    let mut source = RingSource::new(probe, Box::new(|_, _| None))?;
+    source.reset = |source| {
+        source.probe.clear_map::<u64, u64>("issued")?;
+        source.probe.clear_map::<u64, u8>("target_bios")
+    };
     Ok(Box::new(BlockSource {
-        histograms: probe.take_map("histograms")?,
-        probe,
+        source,
+        histograms,
         reported: BTreeMap::new(),
         reported_at: Instant::now(),
         notices,
@@ -122,18 +130,30 @@ impl BlockSource {
 
 impl Progress for BlockSource {
     fn lost(&self) -> u64 {
-        self.probe.lost()
+        self.source.lost()
     }
 
     fn target_end(&mut self) -> Option<String> {
-        self.probe.target_end()
+        self.source.target_end()
+    }
+
+    fn overhead(&self) -> Option<Overhead> {
+        self.source.overhead()
+    }
+
+    fn set_budget(&mut self, budget: Budget) {
+        self.source.set_budget(budget);
+    }
+
+    fn enforce_budget(&mut self) {
+        self.source.enforce_budget();
     }
 }
 
 impl EventSource for BlockSource {
     fn poll(&mut self, timeout: Duration, emit: &mut dyn FnMut(Record)) -> Result<(), LoadError> {
-        self.probe
-            .poll(timeout.min(INTERVAL.saturating_sub(self.reported_at.elapsed())), |_| {})?;
+        self.source
+            .poll(timeout.min(INTERVAL.saturating_sub(self.reported_at.elapsed())), emit)?;
         if self.reported_at.elapsed() >= INTERVAL {
             self.report(emit);
         }
@@ -141,7 +161,7 @@ impl EventSource for BlockSource {
     }
 
     fn finish(&mut self, emit: &mut dyn FnMut(Record)) {
-        self.probe.finish(|_| {});
+        self.source.finish(emit);
         self.report(emit);
     }
 

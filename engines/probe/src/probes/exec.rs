@@ -7,7 +7,7 @@ use qd_core::{Record, Severity, Value, filter::FieldType};
 use qd_os::text::shell_quote;
 use qd_probe_loader::{Header, KernelClock, LoadError, Target, c_string, include_bytes_aligned, split_event};
 
-use super::{PID, PROCESS, RingSource, TID, UID, known_id, process_fields};
+use super::{Decoder, PID, PROCESS, RingSource, TID, UID, known_id, process_fields};
 use crate::{
     EventField, EventKind, EventSource,
     event::field,
@@ -78,10 +78,18 @@ pub fn start(target: &Target) -> Result<Box<dyn EventSource>, LoadError> {
         &programs,
         target,
     )?;
+    let mut source = RingSource::new(probe, decoder())?;
+    // A process may have executed another program during the pause.
+    source.reset = |source| {
+        source.decode = decoder();
+        Ok(())
+    };
+    Ok(Box::new(source))
+}
+
+fn decoder() -> Decoder {
     let mut decoder = ExecDecoder::default();
-    Ok(Box::new(RingSource::new(probe, move |bytes, clock| {
-        decoder.decode(bytes, clock)
-    })))
+    Box::new(move |bytes, clock| decoder.decode(bytes, clock))
 }
 
 #[derive(Default)]

@@ -10,7 +10,9 @@ pub mod xdp;
 use std::time::Duration;
 
 use qd_core::{Record, Value, filter::FieldType};
-use qd_probe_loader::{Header, KernelClock, LoadError, Object, Probe, Progress, Target, c_string};
+use qd_probe_loader::{
+    Budget, Header, KernelClock, LoadError, Object, Overhead, Probe, Progress, Target, Throttle, c_string,
+};
 
 use crate::{EventField, EventSource, event::field};
 
@@ -60,15 +62,20 @@ struct RingSource {
     probe: Probe,
     decode: Decoder,
     undecoded: u64,
+    throttle: Throttle,
+    /// Forgets the state that a pause has made stale.
+    reset: fn(&mut Self) -> Result<(), LoadError>,
 }
 
 impl RingSource {
-    fn new(probe: Probe, decode: impl FnMut(&[u8], KernelClock) -> Option<Record> + 'static) -> Self {
-        Self {
+    fn new(mut probe: Probe, decode: Decoder) -> Result<Self, LoadError> {
+        Ok(Self {
+            throttle: Throttle::new(&mut probe)?,
             probe,
-            decode: Box::new(decode),
+            decode,
             undecoded: 0,
-        }
+            reset: |_| Ok(()),
+        })
     }
 
     fn read<T>(
@@ -92,14 +99,37 @@ impl Progress for RingSource {
     fn target_end(&mut self) -> Option<String> {
         self.probe.target_end()
     }
+
+    fn overhead(&self) -> Option<Overhead> {
+        Some(self.throttle.overhead())
+    }
+
+    fn set_budget(&mut self, budget: Budget) {
+        self.throttle.set_budget(budget);
+    }
+
+    fn enforce_budget(&mut self) {
+        if self.throttle.try_pause() {
+            self.probe.pause();
+        }
+    }
 }
 
 impl EventSource for RingSource {
     fn poll(&mut self, timeout: Duration, emit: &mut dyn FnMut(Record)) -> Result<(), LoadError> {
-        self.read(emit, |probe, handle| probe.poll(timeout, handle)).map(drop)
+        let timeout = self.throttle.limit_wait(timeout);
+        let count = self.read(emit, |probe, handle| probe.poll(timeout, handle))?;
+        if count == 0 && self.throttle.should_resume() {
+            (self.reset)(self)?;
+            self.probe.resume()?;
+            self.throttle.resume();
+        }
+        self.enforce_budget();
+        Ok(())
     }
 
     fn finish(&mut self, emit: &mut dyn FnMut(Record)) {
         self.read(emit, |probe, handle| probe.finish(handle));
+        self.throttle.measure();
     }
 }

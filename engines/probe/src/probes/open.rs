@@ -55,7 +55,7 @@ pub fn start(target: &Target) -> Result<Box<dyn EventSource>, LoadError> {
         &[("open_exit", "sys_exit")],
         target,
     )?;
-    Ok(Box::new(RingSource::new(probe, decode)))
+    Ok(Box::new(RingSource::new(probe, Box::new(decode))?))
 }
 
 fn decode(bytes: &[u8], clock: KernelClock) -> Option<Record> {

@@ -67,7 +67,7 @@ pub fn start(target: &Target) -> Result<Box<dyn EventSource>, LoadError> {
         &programs,
         target,
     )?;
-    Ok(Box::new(RingSource::new(probe, decode)))
+    Ok(Box::new(RingSource::new(probe, Box::new(decode))?))
 }
 
 fn decode(bytes: &[u8], clock: KernelClock) -> Option<Record> {

@@ -57,7 +57,12 @@ pub fn start(target: &Target) -> Result<Box<dyn EventSource>, LoadError> {
     ];
     let calls = [libc::SYS_connect, libc::SYS_accept, libc::SYS_accept4];
     let probe = super::attach(include_bytes_aligned!("../../bpf/tcp.bpf.o"), &calls, &programs, target)?;
-    Ok(Box::new(RingSource::new(probe, decode)))
+    let mut source = RingSource::new(probe, Box::new(decode))?;
+    source.reset = |source| {
+        source.probe.clear_map::<u64, [u8; size_of::<Header>()]>("owners")?;
+        source.probe.clear_map::<u32, u64>("connecting")
+    };
+    Ok(Box::new(source))
 }
 
 fn address(family: i32, bytes: [u8; 16], port: [u8; 2]) -> Option<SocketAddr> {

@@ -13,10 +13,12 @@ use aya::{
 };
 use etherparse::{LaxNetSlice, LaxSlicedPacket, LinkSlice, TcpSlice, TransportSlice};
 use qd_core::{Bytes, Record, Severity, Timestamp, Value, filter::FieldType};
-use qd_probe_loader::{Capability, LoadError, Object, Probe, Progress, Target, include_bytes_aligned, split_event};
+use qd_probe_loader::{
+    Budget, Capability, LoadError, Object, Overhead, Probe, Progress, Target, include_bytes_aligned, split_event,
+};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netdevice, socket_with};
 
-use super::RingSource;
+use super::{Decoder, RingSource};
 use crate::{EventKind, EventSource, event::field};
 
 /// The probe's name and fields.
@@ -146,12 +148,12 @@ pub fn start(interface: &str) -> Result<Box<dyn EventSource>, LoadError> {
         .load()
         .map_err(|error| LoadError::from_program("packet", error))?;
     let link = Some(interface.attach("packet", program)?);
-    let source = RingSource::new(probe, move |bytes, clock| {
+    let decoder: Decoder = Box::new(move |bytes, clock| {
         let ([time, length], packet) = split_event::<[u64; 2]>(bytes)?;
         Some(decode(clock.timestamp(time), length, packet, is_ethernet))
     });
     Ok(Box::new(XdpSource {
-        source,
+        source: RingSource::new(probe, decoder)?,
         interface,
         link,
     }))
@@ -165,11 +167,30 @@ impl Progress for XdpSource {
     fn target_end(&mut self) -> Option<String> {
         self.interface.end()
     }
+
+    fn overhead(&self) -> Option<Overhead> {
+        self.source.overhead()
+    }
+
+    fn set_budget(&mut self, budget: Budget) {
+        self.source.set_budget(budget);
+    }
+
+    fn enforce_budget(&mut self) {
+        self.source.enforce_budget();
+        self.link.take_if(|_| self.source.throttle.is_paused());
+    }
 }
 
 impl EventSource for XdpSource {
     fn poll(&mut self, timeout: Duration, emit: &mut dyn FnMut(Record)) -> Result<(), LoadError> {
-        self.source.poll(timeout, emit)
+        self.source.poll(timeout, emit)?;
+        if self.source.throttle.is_paused() {
+            self.link = None;
+        } else if self.link.is_none() && self.interface.end().is_none() {
+            self.link = Some(self.interface.attach("packet", self.source.probe.program("packet")?)?);
+        }
+        Ok(())
     }
 
     fn finish(&mut self, emit: &mut dyn FnMut(Record)) {

@@ -280,3 +280,36 @@ fn events_and_losses_add_up_when_the_ring_overflows() {
     assert!(source.lost() > 0);
     assert_eq!(events.len() as u64 + source.lost(), 20_000);
 }
+
+#[test]
+fn a_probe_over_its_budget_pauses_and_resumes() {
+    if !can_trace() {
+        return;
+    }
+    let mut workload = Workload::start(
+        r#"
+libc = ctypes.CDLL(None)
+ready()
+for n in range(1 << 60):
+    libc.open(b"/missing/%d" % n, 0)
+    n % 20 or time.sleep(0.002)
+"#,
+    );
+    let mut source = open::start(&workload.target()).unwrap();
+    workload.resume();
+    let mut polls = 0;
+    collect(source.as_mut(), |source, events| {
+        // A pause under so small a budget is long, so it is ended early.
+        polls += 1;
+        source.set_budget(if polls % 10 == 0 { "off" } else { "0.01" }.parse().unwrap());
+        let number = |event: &serde_json::Value| event["path"].as_str()?.strip_prefix("/missing/")?.parse().ok();
+        // An event after a gap that losses do not explain.
+        let last: Option<u64> = events.last().and_then(number);
+        last.is_some_and(|last| last >= events.len() as u64 + source.lost())
+    });
+    let total = source.overhead().unwrap().total;
+    assert!(
+        total.is_sampled() && total.coverage > 0.0 && total.cost > 0.0,
+        "{total:?}"
+    );
+}

@@ -23,7 +23,7 @@ use qd_command::{Cli, Failure, ResultExt, filter::FilterArgs, output, pane};
 use qd_core::{Fields, Filter, Schema, parse_duration};
 use qd_os::text::escape_line;
 use qd_probe::protocol::{EXIT_NO_PERMISSION, SUPERVISED_FLAG, Status};
-use qd_probe_loader::{LoadError, Progress, Target, start_ticks};
+use qd_probe_loader::{Budget, LoadError, Progress, Target, start_ticks};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{Access, access},
@@ -34,12 +34,15 @@ use signal_hook::{
     iterator::Signals,
 };
 
-use super::session;
+use super::{session, writer::Writer};
+use crate::overhead::{OverheadReport, cost_text, coverage};
 
 /// The longest wait for events between two calls of [`Run::tick`].
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
-const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
+const COST_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// A running probe prints its cost only from this share of one CPU.
+const MIN_REPORTED_COST: f64 = 0.01;
 /// The time that a probe may take to stop after its parent has closed its input.
 const STOP_TIMEOUT: Duration = Duration::from_secs(6);
 /// Signals within this time count as one, since timeout(1) and sudo can send the same one twice.
@@ -94,6 +97,26 @@ pub(super) struct OutputArgs {
     /// See `qd_probe::protocol`.
     #[arg(long, hide = true, value_name = "PID")]
     pub(super) supervised: Option<u32>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct BudgetArgs {
+    /// CPU time that the probe may cost other processes, in percent of one CPU, or `off`; beyond it, the probe traces
+    /// only part of the time (default: 5, or off with a command)
+    #[arg(long, value_name = "PERCENT")]
+    budget: Option<Budget>,
+}
+
+impl BudgetArgs {
+    pub(super) fn setting(&self) -> Setting {
+        ("budget", self.budget.map(|budget| budget.to_string()))
+    }
+
+    /// Returns the budget. A command that is run in order to be traced has none by default.
+    pub(super) fn or_default(&self, has_command: bool) -> Budget {
+        self.budget
+            .unwrap_or(if has_command { Budget::OFF } else { Budget::DEFAULT })
+    }
 }
 
 impl CommonArgs {
@@ -174,6 +197,7 @@ pub(super) struct Run {
     filter: Filter,
     is_interrupted: Arc<AtomicBool>,
     buffer: Vec<u8>,
+    writer: Writer,
     output_error: Option<io::Error>,
     command: Option<Child>,
     attached_at: Instant,
@@ -181,6 +205,9 @@ pub(super) struct Run {
     target_end: Option<String>,
     printed: u64,
     reported_lost: (u64, Instant),
+    /// The report of the last `tick`.
+    overhead: Option<OverheadReport>,
+    cost_reported_at: Instant,
 }
 
 impl Run {
@@ -196,6 +223,7 @@ impl Run {
             filter,
             is_interrupted,
             buffer: Vec::new(),
+            writer: Writer::start().context("cannot start a thread")?,
             output_error: None,
             command: None,
             attached_at: now,
@@ -203,6 +231,8 @@ impl Run {
             target_end: None,
             printed: 0,
             reported_lost: (0, now),
+            overhead: None,
+            cost_reported_at: now,
         })
     }
 
@@ -263,6 +293,14 @@ impl Run {
         self.write(&output::json_line(json));
     }
 
+    /// Like [`Run::print_json`], and adds `"sampled": true` while the probe is sampling.
+    pub(super) fn print_event(&mut self, mut event: serde_json::Value) {
+        if self.args.supervised.is_none() && self.overhead.as_ref().is_some_and(OverheadReport::is_sampling) {
+            event["sampled"] = true.into();
+        }
+        self.print_json(&event);
+    }
+
     /// Prints an event as one line with its control characters escaped, and counts it.
     pub(super) fn print_line(&mut self, line: &str) {
         self.printed += 1;
@@ -272,22 +310,41 @@ impl Run {
     /// Prints text that is escaped already and is not an event, such as a header.
     pub(super) fn write(&mut self, text: &str) {
         self.buffer.extend_from_slice(text.as_bytes());
-        if self.buffer.len() >= OUTPUT_BUFFER_BYTES {
-            self.flush();
+    }
+
+    fn flush(&mut self, on_wait: &mut dyn FnMut()) {
+        let bytes = std::mem::take(&mut self.buffer);
+        if !bytes.is_empty() && self.output_error.is_none() {
+            self.output_error = self.writer.write(bytes, on_wait).err();
         }
     }
 
-    fn flush(&mut self) {
-        if !self.buffer.is_empty() && self.output_error.is_none() {
-            let mut stdout = io::stdout().lock();
-            self.output_error = stdout.write_all(&self.buffer).and_then(|()| stdout.flush()).err();
+    /// Sends each change of the cost to the pane. Otherwise it prints the start of sampling at once, and a noticeable
+    /// cost at intervals.
+    fn report_overhead(&mut self, probe: &dyn Progress) {
+        let Some(overhead) = probe.overhead() else { return };
+        let report = OverheadReport::new(&overhead);
+        let previous = self.overhead.replace(report.clone());
+        if self.args.supervised.is_some() {
+            if previous.as_ref() != Some(&report) {
+                self.write(&report.to_line());
+            }
+        } else if report.has_sampled && !previous.is_some_and(|previous| previous.has_sampled) {
+            self.cost_reported_at = Instant::now();
+            self.notices(report.warning().map(|text| text + "; --budget off traces everything"));
+        } else if self.cost_reported_at.elapsed() >= COST_REPORT_INTERVAL
+            && (report.is_sampling() || overhead.recent.cost >= MIN_REPORTED_COST)
+        {
+            self.cost_reported_at = Instant::now();
+            let sampling = coverage(overhead.recent).map(|coverage| format!("; tracing {coverage} of the time"));
+            self.notice(cost_text(overhead.recent, &overhead) + &sampling.unwrap_or_default());
         }
-        self.buffer.clear();
     }
 
-    /// Flushes the output and reports new losses. Returns false when it is time to stop.
+    /// Flushes the output, and reports the cost and new losses. Returns false when it is time to stop.
     pub(super) fn tick(&mut self, probe: &mut dyn Progress) -> bool {
-        self.flush();
+        self.report_overhead(probe);
+        self.flush(&mut || probe.enforce_budget());
         if self.checked_at.elapsed() >= POLL_INTERVAL {
             self.checked_at = Instant::now();
             self.target_end = probe.target_end();
@@ -318,7 +375,8 @@ impl Run {
 
     /// Like [`Run::finish`], with other totals than the count of events, such as `990 samples`.
     pub(super) fn finish_with(mut self, probe: &dyn Progress, totals: &str) -> Result<(), Failure> {
-        self.flush();
+        self.report_overhead(probe);
+        self.flush(&mut || ());
         let total = probe.lost();
         let mut reason = self.target_end.take().unwrap_or_else(|| "stopped".to_owned());
         if let Some(Ok(Some(status))) = self.command.as_mut().map(Child::try_wait)
@@ -329,7 +387,11 @@ impl Run {
         if self.args.supervised.is_some() {
             self.report(&Status::Lost { total }, "");
         }
-        let text = format!("{reason}; {totals}, {total} lost");
+        let overhead = probe.overhead().filter(|_| self.args.supervised.is_none());
+        self.notices(overhead.map(|overhead| cost_text(overhead.total, &overhead)));
+        let coverage = overhead.and_then(|overhead| coverage(overhead.total));
+        let sampling = coverage.map(|coverage| format!("sampled {coverage} of the time: "));
+        let text = format!("{reason}; {}{totals}, {total} lost", sampling.unwrap_or_default());
         self.report(&Status::Ended { reason }, &text);
         check_output(self.output_error.take())
     }

@@ -10,15 +10,25 @@ use qd_os::text::escape_line;
 use qd_probe::{EventField, EventKind, EventSource, Histograms, object, object::ObjectFile, xdp};
 use qd_probe_loader::{LoadError, Target};
 
-use super::common::{CommonArgs, OutputArgs, POLL_INTERVAL, Run, load_failure};
+use super::common::{BudgetArgs, CommonArgs, OutputArgs, POLL_INTERVAL, Run, load_failure};
 
 const TIME_WIDTH: usize = "00:00:00.000".len();
 const BAR_WIDTH: usize = 40;
 
 #[derive(Debug, Clone, Args)]
+pub(super) struct EventArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+    #[command(flatten)]
+    budget: BudgetArgs,
+}
+
+#[derive(Debug, Clone, Args)]
 pub(super) struct XdpArgs {
     /// Network interface, for example eth0
     interface: String,
+    #[command(flatten)]
+    budget: BudgetArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -40,26 +50,28 @@ pub(super) struct ObjectArgs {
 /// Runs a probe whose target is a set of processes.
 pub(super) fn run(
     cli: &Cli,
-    args: &CommonArgs,
+    EventArgs { common: args, budget }: &EventArgs,
     kind: EventKind,
     start: fn(&Target) -> Result<Box<dyn EventSource>, LoadError>,
 ) -> Result<(), Failure> {
     if args.opens_pane() {
-        return args.open_pane(cli, kind.name, &[]);
+        return args.open_pane(cli, kind.name, &[budget.setting()]);
     }
     let mut run = Run::new(&args.output, &kind.schema())?;
-    let source = start(&args.target()).map_err(load_failure)?;
+    let mut source = start(&args.target()).map_err(load_failure)?;
+    source.set_budget(budget.or_default(!args.target.command.is_empty()));
     run.attached(args)?;
     print_events(run, kind, source)
 }
 
 pub(super) fn run_xdp(cli: &Cli, args: &XdpArgs) -> Result<(), Failure> {
     if args.output.opens_pane() {
-        let settings = [("interface", Some(args.interface.clone()))];
+        let settings = [("interface", Some(args.interface.clone())), args.budget.setting()];
         return args.output.open_pane(cli, xdp::KIND.name, &settings);
     }
     let mut run = Run::new(&args.output, &xdp::KIND.schema())?;
-    let source = xdp::start(&args.interface).map_err(load_failure)?;
+    let mut source = xdp::start(&args.interface).map_err(load_failure)?;
+    source.set_budget(args.budget.or_default(false));
     run.announce(format!("packets into {}", args.interface), None);
     print_events(run, xdp::KIND, source)
 }
@@ -80,6 +92,7 @@ pub(super) fn run_object(cli: &Cli, args: &ObjectArgs) -> Result<(), Failure> {
     let mut run = Run::new(&args.output, &object::KIND.schema())?;
     let source = object::start(&file, args.interface.as_deref()).map_err(load_failure)?;
     run.announce(args.file.file_name().unwrap_or_default().display().to_string(), None);
+    run.notice("the cost of your own object is neither measured nor limited");
     print_events(run, object::KIND, source)
 }
 
@@ -165,7 +178,7 @@ impl Printer {
             return;
         }
         if self.run.args.json {
-            return self.run.print_json(&qd_probe::to_json(record));
+            return self.run.print_event(qd_probe::to_json(record));
         }
         let date_time = record.wall().date_time(&self.local_time.zone);
         let cell = |column: &EventField| column.text(record).unwrap_or_else(|| "-".to_owned());

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use qd_command::{Cli, Failure};
 use qd_core::Bytes;
 use qd_probe_http::{Config, HttpProbe, ObservedFlow, Stats, listener_of, schema};
-use qd_probe_loader::{Capability, require};
+use qd_probe_loader::{Capability, Progress, require};
 use qd_proxy_telemetry::{Flow, export::redact_flow};
 use serde_json::{Value, json};
 
-use super::common::{CommonArgs, Run, load_failure};
+use super::common::{BudgetArgs, CommonArgs, Run, load_failure};
 use crate::or_dash;
 
 const STATS_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,6 +24,8 @@ pub(super) struct HttpArgs {
     /// Also show HTTPS, by tracing the process's OpenSSL library; needs --pid or --port
     #[arg(long)]
     tls: bool,
+    #[command(flatten)]
+    budget: BudgetArgs,
 }
 
 pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
@@ -35,6 +37,7 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
         let settings = [
             ("port", args.port.map(|port| port.to_string())),
             ("tls", args.tls.then(|| "true".to_owned())),
+            args.budget.setting(),
         ];
         return common.open_pane(cli, "http", &settings);
     }
@@ -45,6 +48,7 @@ pub(super) fn run(cli: &Cli, args: &HttpArgs) -> Result<(), Failure> {
         target.pid = Some(listener_of(port).map_err(load_failure)?);
     }
     let mut probe = HttpProbe::start(&target, args.tls, Config::default()).map_err(load_failure)?;
+    probe.set_budget(args.budget.or_default(!common.target.command.is_empty()));
     match args.port {
         // Without start ticks, a restarted probe follows whichever process listens then.
         Some(_) => run.announce(target.to_string(), None),
@@ -91,7 +95,7 @@ impl Printer {
             if self.is_supervised {
                 self.run.write(&format!("{{\"flow\":\"{}\"}}\n", observed.encode()));
             } else if self.run.args.json {
-                self.run.print_json(&to_json(&observed));
+                self.run.print_event(to_json(&observed));
             } else {
                 self.run.print_line(&to_line(&observed));
             }

@@ -5,11 +5,12 @@ mod events;
 mod http;
 mod profile;
 mod session;
+mod writer;
 
 use qd_command::{Cli, Failure, FlagMeaning::Foreign, ShortFlag};
 use qd_probe::{block, exec, open, signal, tcp};
 
-use common::CommonArgs;
+use events::EventArgs;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ProbeArgs {
@@ -20,15 +21,15 @@ pub(crate) struct ProbeArgs {
 #[derive(Debug, Clone, clap::Subcommand)]
 enum ProbeCommand {
     /// Trace executed programs with their arguments, failed executions, and exits
-    Exec(CommonArgs),
+    Exec(EventArgs),
     /// Trace the files that processes open, with flags and results
-    Open(CommonArgs),
+    Open(EventArgs),
     /// Trace TCP connections: connect, accept and close, with bytes and duration
-    Tcp(CommonArgs),
+    Tcp(EventArgs),
     /// Trace the signals that processes send and receive, and OOM kills
-    Signal(CommonArgs),
+    Signal(EventArgs),
     /// Measure the latency of each disk, every second and as a histogram
-    Block(CommonArgs),
+    Block(EventArgs),
     /// Sample stacks on the CPU, for a flame graph
     Profile(profile::ProfileArgs),
     /// Show the HTTP/1 requests of a running process, without restarting it

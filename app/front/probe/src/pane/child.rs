@@ -1,7 +1,14 @@
 //! The part that all probe views share: the engine that runs `qd probe`, its state on screen, and its actions.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
+use parking_lot::Mutex;
 use qd_core::{
     Handle, Record,
     supervise::{Policy, Restart},
@@ -13,7 +20,10 @@ use qd_pane::{
     view::{EngineGuard, refused},
 };
 use qd_probe::{Phase, ProbeCommand, ProbeConfig, ProbeEngine, ProbeState};
+use qd_probe_loader::Budget;
 use qd_ui::Role;
+
+use crate::overhead::OverheadReport;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,6 +37,22 @@ pub(crate) enum ChildAction {
     StartRootView,
 }
 
+/// The child's lines, sorted into events and reports of its cost.
+#[derive(Default)]
+struct Received {
+    events: AtomicU64,
+    overhead: Mutex<Option<OverheadReport>>,
+}
+
+/// Returns the argument for the option `budget`, if the pane has it.
+pub(crate) fn budget_argument(spec: &PaneSpec) -> Result<Option<String>, Refused> {
+    let argument = |value: &str| match value.parse::<Budget>() {
+        Ok(_) => Ok(format!("--budget={value}")),
+        Err(error) => Err(Refused(format!("invalid `budget` option `{value}`: {error}"))),
+    };
+    option(spec, "budget").map(argument).transpose()
+}
+
 /// A running `qd probe`. Dropping it stops the child.
 pub(crate) struct ProbeChild {
     handle: EngineGuard<ProbeEngine>,
@@ -37,6 +63,7 @@ pub(crate) struct ProbeChild {
     is_built_in: bool,
     /// The child's lines per second.
     pub(crate) rate: Series,
+    received: Arc<Received>,
 }
 
 impl ProbeChild {
@@ -64,6 +91,19 @@ impl ProbeChild {
         let shown = words.iter().filter(|word| !word.starts_with("--started=")).cloned();
         let sudo_command = qd_probe::sudo_command(["probe".to_owned()].into_iter().chain(shown));
         let is_built_in = qd_root::ProbeRequest::from_arguments(&words).is_some();
+        let received = Arc::new(Received::default());
+        let (receiver, counts) = (Arc::clone(&received), Arc::clone(&received));
+        let handler = move |line: &str| {
+            let Some(mut report) = OverheadReport::from_line(line) else {
+                receiver.events.fetch_add(1, Ordering::Relaxed);
+                return handler(line);
+            };
+            let mut overhead = receiver.overhead.lock();
+            // The pane keeps the events of earlier runs.
+            report.has_sampled |= overhead.as_ref().is_some_and(|earlier| earlier.has_sampled);
+            *overhead = Some(report);
+            None
+        };
         let config = ProbeConfig {
             arguments: words,
             handler: Arc::new(handler),
@@ -77,9 +117,9 @@ impl ProbeChild {
         let handle = handle.map_err(refused)?;
         let rate = Series::default();
         rate.record_total(0);
-        let (series, snapshots, wake) = (rate.clone(), handle.snapshots().clone(), Arc::clone(&context.wake));
+        let (series, wake) = (rate.clone(), Arc::clone(&context.wake));
         let on_change = move || {
-            series.record_total(snapshots.load().events);
+            series.record_total(counts.events.load(Ordering::Relaxed));
             wake();
         };
         let handle = EngineGuard::new(handle, Arc::new(on_change), SHUTDOWN_TIMEOUT);
@@ -90,6 +130,7 @@ impl ProbeChild {
             sudo_command,
             is_built_in,
             rate,
+            received,
         })
     }
 
@@ -110,7 +151,19 @@ impl ProbeChild {
         }
     }
 
-    /// Returns the losses and the phase, for the pane's frame.
+    /// Returns the cost of a probe that is attached and measures it.
+    pub(crate) fn overhead(&self) -> Option<OverheadReport> {
+        let overhead = self.received.overhead.lock().clone();
+        overhead.filter(|_| self.state().phase == Phase::Attached)
+    }
+
+    /// Returns whether the pane's counts lack the events of a pause.
+    pub(crate) fn has_sampled(&self) -> bool {
+        let overhead = self.received.overhead.lock();
+        overhead.as_ref().is_some_and(|overhead| overhead.has_sampled)
+    }
+
+    /// Returns the losses, the cost and the phase, for the pane's frame.
     pub(crate) fn status(&self) -> String {
         let state = self.state();
         let phase = match state.phase {
@@ -119,10 +172,9 @@ impl ProbeChild {
             Phase::Ended(_) => "ended",
             Phase::Failed { .. } => "failed",
         };
-        match state.lost {
-            0 => phase.to_owned(),
-            lost => format!("{} lost {phase}", format::count(lost)),
-        }
+        let lost = (state.lost > 0).then(|| format!("{} lost", format::count(state.lost)));
+        let cost = self.overhead().map(|overhead| overhead.status());
+        Vec::from_iter(lost.into_iter().chain(cost).chain([phase.to_owned()])).join(" ")
     }
 
     /// Returns the text of a view without data. `waiting` is that of a probe which is attached.
@@ -160,7 +212,7 @@ impl ProbeChild {
         Ok(())
     }
 
-    /// Returns the end of the probe and its latest notice. An error that `empty_text` shows is not repeated.
+    /// Returns the end of the probe, its sampling and its latest notice. An error that `empty_text` shows is not repeated.
     pub(crate) fn banners(&self, has_data: bool) -> Vec<Line> {
         let state = self.state();
         let end = match &state.phase {
@@ -169,7 +221,9 @@ impl ProbeChild {
             _ => None,
         };
         let notice = state.notices.last().map(|notice| line(notice, Role::TextWarn));
-        end.into_iter().chain(notice).collect()
+        let sampling = self.overhead().and_then(|overhead| overhead.warning());
+        let sampling = sampling.map(|text| line(text, Role::TextWarn));
+        end.into_iter().chain(sampling).chain(notice).collect()
     }
 
     /// Returns the actions with the keys `#`, `r`, `R`, `P` and `M`.

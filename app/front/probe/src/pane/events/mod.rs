@@ -18,7 +18,7 @@ use qd_redact::Redactor;
 use qd_tty::Size;
 use qd_ui::Role;
 
-use super::child::{ChildAction, ProbeChild};
+use super::child::{ChildAction, ProbeChild, budget_argument};
 use rows::EventRows;
 use store::EventStore;
 
@@ -50,13 +50,18 @@ fn arguments(spec: &PaneSpec, kind: EventKind) -> Result<Vec<String>, Refused> {
     let required =
         |key| option(spec, key).ok_or_else(|| Refused(format!("the {} probe needs the `{key}` option", kind.name)));
     let (options, operand) = match kind.name {
-        name if name == xdp::KIND.name => (None, required("interface")?.to_owned()),
+        name if name == xdp::KIND.name => (budget_argument(spec)?, required("interface")?.to_owned()),
         name if name == object::KIND.name => {
+            if option(spec, "budget").is_some() {
+                return Err(Refused(
+                    "the `budget` option is unsupported for your own object".to_owned(),
+                ));
+            }
             let interface = option(spec, "interface").map(|name| format!("--interface={name}"));
             let file = base_dir(spec).join(qd_os::path::expand(required("file")?));
             (interface, file.display().to_string())
         }
-        _ => return Ok(Vec::new()),
+        _ => return Ok(Vec::from_iter(budget_argument(spec)?)),
     };
     for key in ["pid", "uid", "cgroup"] {
         if option(spec, key).is_some() {
@@ -200,8 +205,13 @@ impl View for EventView {
     fn summary(&self, _: &Context<Self>) -> Option<Line> {
         let state = self.child.state();
         let listed = self.rows.events.len() as u64;
+        let noun = if self.child.has_sampled() {
+            "sampled event"
+        } else {
+            "event"
+        };
         let parts = [
-            Some(format::plural(self.received, "event")),
+            Some(format::plural(self.received, noun)),
             Some(format!("{} lost", format::grouped(state.lost))),
             (self.filter.is_empty() && listed < self.total).then(|| format!("{} listed", format::grouped(listed))),
             (state.unrecorded > 0).then(|| format!("{} not recorded", format::grouped(state.unrecorded))),
@@ -226,7 +236,12 @@ impl View for EventView {
 
     fn charts(&self, _: &Context<Self>) -> Vec<Chart> {
         let has_chart = self.total > 0 && self.rows.kind.name != block::KIND.name;
-        Vec::from_iter(has_chart.then(|| Chart::new("events/s", Unit::Number, Role::TextInfo, &self.child.rate)))
+        let title = if self.child.has_sampled() {
+            "sampled events/s"
+        } else {
+            "events/s"
+        };
+        Vec::from_iter(has_chart.then(|| Chart::new(title, Unit::Number, Role::TextInfo, &self.child.rate)))
     }
 }
 

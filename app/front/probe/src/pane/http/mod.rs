@@ -19,7 +19,7 @@ use qd_probe_http::Stats;
 use qd_tty::Size;
 use qd_ui::Role;
 
-use super::child::{ChildAction, ProbeChild};
+use super::child::{ChildAction, ProbeChild, budget_argument};
 use feed::Feed;
 use rows::{ERRORS, PATHS};
 
@@ -57,6 +57,7 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
     };
     let mut arguments = Vec::from_iter(option(spec, "port").map(|port| format!("--port={port}")));
     arguments.extend(has_tls.then(|| "--tls".to_owned()));
+    arguments.extend(budget_argument(spec)?);
     let clock = Arc::clone(context.outlet.bus().clock());
     let feed = Arc::new(Feed::new(context.outlet.source().clone(), clock));
     let receiver = Arc::clone(&feed);
@@ -231,10 +232,12 @@ impl View for HttpView {
     }
 
     fn status(&self, cx: &Context<Self>) -> String {
+        let cost = self.child.overhead().map(|overhead| format!(" {}", overhead.status()));
+        let cost = cost.unwrap_or_default();
         match self.stats().lost_requests {
             _ if !self.is_attached() => self.child.status(),
-            0 => self.flows.frame_status("", cx),
-            lost => self.flows.frame_status(&format!(" {} lost", count(lost)), cx),
+            0 => self.flows.frame_status(&cost, cx),
+            lost => self.flows.frame_status(&format!(" {} lost{cost}", count(lost)), cx),
         }
     }
 
@@ -246,7 +249,12 @@ impl View for HttpView {
             return Some(Vec::new());
         };
         let (total, stored) = (self.feed.requests.total(), self.feed.store.counts().stored);
-        let text = format!("{}, {} lost", plural(total, "request"), count(stats.lost_requests));
+        let noun = if self.child.has_sampled() {
+            "sampled request"
+        } else {
+            "request"
+        };
+        let text = format!("{}, {} lost", plural(total, noun), count(stats.lost_requests));
         let errors = self.feed.errors.total();
         let counts = [
             (errors, if errors == 1 { "error" } else { "errors" }),
@@ -260,7 +268,10 @@ impl View for HttpView {
         if !self.is_attached() {
             return Vec::new();
         }
-        rates(&self.feed.requests.series, &self.feed.errors.series)
+        let rates = rates(&self.feed.requests.series, &self.feed.errors.series);
+        let is_sampling = self.child.overhead().is_some_and(|overhead| overhead.is_sampling());
+        let mark = if is_sampling { " sampled" } else { "" };
+        rates.into_iter().map(|rate| rate + mark).collect()
     }
 
     fn overview(&self, _: Size, cx: &Context<Self>) -> Vec<Line> {
@@ -292,10 +303,15 @@ impl View for HttpView {
         if self.feed.requests.total() == 0 || cx.main_tab() == PATHS {
             return Vec::new();
         }
+        let (requests, errors) = if self.child.has_sampled() {
+            ("sampled requests/s", "sampled errors/s")
+        } else {
+            ("requests/s", "errors/s")
+        };
         vec![
-            Chart::new("requests/s", Unit::Number, Role::TextInfo, &self.feed.requests.series),
+            Chart::new(requests, Unit::Number, Role::TextInfo, &self.feed.requests.series),
             Chart::new("slowest", Unit::Seconds, Role::TextWarn, &self.feed.latency),
-            Chart::new("errors/s", Unit::Number, Role::Http5xx, &self.feed.errors.series),
+            Chart::new(errors, Unit::Number, Role::Http5xx, &self.feed.errors.series),
         ]
     }
 }
