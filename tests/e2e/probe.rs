@@ -172,7 +172,7 @@ fn a_signal_or_a_closed_output_stops_a_probe_with_its_totals() {
         errors.read_to_string(&mut rest).unwrap();
         assert!(
             rest.starts_with("qd: cost: ")
-                && rest.contains("% of one CPU (budget: 5%)\nqd: stopped; ")
+                && rest.contains("% of one CPU (budget: 3%)\nqd: stopped; ")
                 && rest.ends_with(", 0 lost\n"),
             "{rest}"
         );

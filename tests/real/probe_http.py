@@ -430,8 +430,9 @@ def sample(target: Nginx, is_tls: bool) -> None:
 
     def has_resumed() -> bool:
         with open("flows.json") as output:
-            numbers = sorted(int(n) for n in re.findall(r'\?\d-(\d+)"', output.read()))
-        return any(after - before > 100 for before, after in zip(numbers[:-10], numbers[1:], strict=False))
+            text = output.read()
+        numbers = sorted(int(n) for n in re.findall(r'\?\d-(\d+)"', text))
+        return '"sampled"' in text and any(after - before > 40 for before, after in zip(numbers[:-10], numbers[1:], strict=False))
 
     flags, budget = (["--tls"], "0.5") if is_tls else ([], "0.05")
     with (Probe("--pid", str(target.pid), "--filter", "role:server", *flags, budget=budget) as probe,

@@ -95,6 +95,7 @@ __noinline u64 append_argument(u64 offset, u64 address)
 SEC("tp_btf/sys_exit")
 int exec_failure(u64 *ctx)
 {
+	count_syscall();
 	struct pt_regs *regs = (void *)ctx[0];
 	if ((s64)ctx[1] >= 0)
 		return 0;

@@ -24,6 +24,7 @@ MAP(scratch, PERCPU_ARRAY, u32, struct open_event, 1);
 SEC("tp_btf/sys_exit")
 int open_exit(u64 *ctx)
 {
+	count_syscall();
 	struct pt_regs *regs = (void *)ctx[0];
 	s32 number = syscall_number(regs);
 	bool has_directory = number == calls.openat || number == calls.openat2;

@@ -90,6 +90,7 @@ static __always_inline bool shares_pid_namespace(struct task_struct *task)
 SEC("tp_btf/sys_exit")
 int kill_failure(u64 *ctx)
 {
+	count_syscall();
 	struct pt_regs *regs = (void *)ctx[0];
 	if ((s64)ctx[1] >= 0)
 		return 0;

@@ -268,6 +268,7 @@ static __always_inline void accept_exit(struct task_struct *task, s32 descriptor
 SEC("tp_btf/sys_exit")
 int socket_call_exit(u64 *ctx)
 {
+	count_syscall();
 	struct pt_regs *regs = (void *)ctx[0];
 	s32 number = syscall_number(regs), result = ctx[1];
 	if (number != calls.connect && number != calls.accept && number != calls.accept4)

@@ -221,6 +221,7 @@ static __always_inline void connection_changed(int syscall, struct pt_regs *regs
 SEC("tp_btf/sys_exit")
 int syscall_exit(u64 *ctx)
 {
+	count_syscall();
 	struct pt_regs *regs = (void *)ctx[0];
 	s64 result = ctx[1];
 	int syscall = classify_syscall(call_number(regs));

@@ -17,7 +17,7 @@ impl Budget {
     /// No limit.
     pub const OFF: Self = Self(None);
     /// The default of the commands.
-    pub const DEFAULT: Self = Self(Some(5.0));
+    pub const DEFAULT: Self = Self(Some(3.0));
 
     fn share(self) -> Option<f64> {
         self.0.map(|percent| percent / 100.0)

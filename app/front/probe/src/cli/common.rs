@@ -102,7 +102,7 @@ pub(super) struct OutputArgs {
 #[derive(Debug, Clone, Args)]
 pub(super) struct BudgetArgs {
     /// CPU time that the probe may cost other processes, in percent of one CPU, or `off`; beyond it, the probe traces
-    /// only part of the time (default: 5, or off with a command)
+    /// only part of the time (default: 3, or off with a command)
     #[arg(long, value_name = "PERCENT")]
     budget: Option<Budget>,
 }
