@@ -107,6 +107,8 @@ pub(crate) struct Account {
     is_paused: bool,
     totals: Totals,
     period_start: Totals,
+    /// The totals when the debt began to grow.
+    debt_start: Totals,
     recent: Usage,
 }
 
@@ -119,6 +121,7 @@ impl Account {
             is_paused: false,
             totals,
             period_start: totals,
+            debt_start: totals,
             recent: totals.usage_since(totals),
         }
     }
@@ -126,6 +129,9 @@ impl Account {
     /// Records the cost of the time since the last call.
     pub(crate) fn advance(&mut self, elapsed: Duration, cost: Duration) {
         let (elapsed, cost) = (elapsed.as_secs_f64(), cost.as_secs_f64());
+        if self.debt == 0.0 && !self.is_paused {
+            self.debt_start = self.totals;
+        }
         self.totals.elapsed += elapsed;
         self.totals.cost += cost;
         let debt = |share: f64| (self.debt + cost - elapsed * share).max(0.0);
@@ -154,7 +160,7 @@ impl Account {
     pub(crate) fn set_paused(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
         if !is_paused {
-            self.recent = self.totals.usage_since(self.period_start);
+            self.recent = self.totals.usage_since(self.debt_start);
             self.period_start = self.totals;
         }
     }
@@ -170,7 +176,7 @@ impl Account {
         Overhead {
             budget: self.budget,
             recent: if self.is_paused {
-                at_resumption.usage_since(self.period_start)
+                at_resumption.usage_since(self.debt_start)
             } else {
                 self.recent
             },
@@ -222,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_heavy_load_costs_the_budget_until_it_ends() {
-        for cost in [0.1, 0.8, 20.0] {
+        for cost in [0.2, 0.8, 20.0] {
             let mut account = account("5%");
             let overhead = run(&mut account, 200, cost);
             assert_near(overhead.total, 0.05, 0.05 / cost);
@@ -230,6 +236,14 @@ mod tests {
             let overhead = run(&mut account, 10, 0.01);
             assert!(overhead.total.is_sampled() && !overhead.recent.is_sampled());
         }
+    }
+
+    #[test]
+    fn a_pause_is_reported_with_all_the_tracing_that_caused_it() {
+        let mut account = account("5");
+        run(&mut account, 10, 0.0);
+        // The burst lasts 2.5 s, and the pause 1 s.
+        assert_near(run(&mut account, 3, 0.07).recent, 0.05, 2.5 / 3.5);
     }
 
     #[test]
