@@ -1,8 +1,8 @@
 //! A running node: a Raft thread that also writes the log, and an apply thread.
 //!
 //! Inputs that arrive during a log sync form the next commit ([`crate::group_commit`]). The input queue is bounded:
-//! when it is full, requests fail as busy and messages are dropped, which Raft tolerates. After a fatal error the member
-//! records the cause and stops. It restarts from disk.
+//! when it is full, requests fail as busy and messages are dropped, which Raft tolerates. After a fatal error the
+//! member records the cause and stops. It restarts from disk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
