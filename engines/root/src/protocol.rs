@@ -93,6 +93,7 @@ pub struct ProbeRequest {
     frequency: Option<u32>,
     has_tls: bool,
     interface: Option<String>,
+    budget: Option<String>,
 }
 
 impl ProbeRequest {
@@ -118,6 +119,7 @@ impl ProbeRequest {
                 Some(("--cgroup", value)) => request.cgroup = Some(value.to_owned()),
                 Some(("--port", value)) => request.port = Some(value.parse().ok()?),
                 Some(("--frequency", value)) => request.frequency = Some(value.parse().ok()?),
+                Some(("--budget", value)) => request.budget = Some(value.to_owned()),
                 None if option == "--tls" => request.has_tls = true,
                 _ => return None,
             }
@@ -136,6 +138,7 @@ impl ProbeRequest {
         words.extend(self.port.map(|port| format!("--port={port}")));
         words.extend(self.frequency.map(|hertz| format!("--frequency={hertz}")));
         words.extend(self.has_tls.then(|| "--tls".to_owned()));
+        words.extend(self.budget.as_ref().map(|budget| format!("--budget={budget}")));
         match &self.interface {
             // For every other probe, the words after `--` are a command to run.
             Some(interface) if name == "xdp" => words.extend(["--".to_owned(), interface.clone()]),
@@ -188,7 +191,8 @@ mod tests {
         for (line, options) in [
             ("http", "--pid=7 --started=9 --uid=0 --cgroup=/a=b --port=80 --tls"),
             ("profile", "--frequency=49"),
-            ("xdp", "-- eth0"),
+            ("open", "--budget=off"),
+            ("xdp", "--budget=10 -- eth0"),
         ] {
             let words = parse(&format!("{line} {options}")).unwrap().arguments(5).unwrap();
             assert_eq!(words.join(" "), format!("{line} --json --supervised=5 {options}"));

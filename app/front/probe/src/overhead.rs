@@ -51,7 +51,7 @@ impl OverheadReport {
     /// Explains the sampling, if the probe is sampling now.
     pub(crate) fn warning(&self) -> Option<String> {
         Some(format!(
-            "sampling: tracing {} of the time, to stay within {} of one CPU; counts and rates are incomplete",
+            "sampling: tracing {} of the time, so counts are incomplete (budget: {})",
             self.coverage.as_ref()?,
             self.budget
         ))
@@ -103,6 +103,10 @@ mod tests {
         };
         let received = OverheadReport::from_line(report.to_line().trim_end()).unwrap();
         assert_eq!(received.status(), "sampled 25% cost 5.0%");
+        assert_eq!(
+            received.warning().unwrap(),
+            "sampling: tracing 25% of the time, so counts are incomplete (budget: 5%)"
+        );
         assert_eq!(received, report);
         assert_eq!(OverheadReport::from_line(r#"{"path":"{\"overhead\":{}}"}"#), None);
     }

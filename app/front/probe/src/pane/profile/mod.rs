@@ -78,6 +78,11 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
         store.load(&path, &context.wake)?;
         Origin::File(path, None)
     } else {
+        if option(spec, "budget").is_some() {
+            return Err(Refused(
+                "the `budget` option is unsupported for a profile; use `frequency`".to_owned(),
+            ));
+        }
         let frequency = option(spec, "frequency");
         if let Some(text) = frequency.filter(|text| !text.parse().is_ok_and(|hz| (1..=MAX_FREQUENCY).contains(&hz))) {
             return Err(format!("invalid `frequency` option `{text}`: expected 1-{MAX_FREQUENCY}").into());
