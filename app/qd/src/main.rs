@@ -1,5 +1,6 @@
 //! The `qd` binary: the list of fronts.
 
+mod backtrace;
 #[cfg(target_arch = "x86_64")]
 mod entry;
 #[cfg(all(target_arch = "x86_64", any(target_env = "musl", test)))]
@@ -35,6 +36,9 @@ const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
     "plugin" => qd_front_plugin::FRONT;
 };
 
+#[allow(unsafe_code, reason = "no thread has started")]
 fn main() -> std::process::ExitCode {
+    // SAFETY: this is the only thread.
+    unsafe { backtrace::disable_for_errors() };
     qd_cli::main(FRONTS)
 }
