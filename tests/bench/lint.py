@@ -41,6 +41,8 @@ def measure(command: list[str], directory: Path) -> tuple[float, float]:
 
 
 def main() -> None:
+    # With backtraces, ruff captures one for each fix that it cannot make.
+    os.environ["RUST_BACKTRACE"] = "0"
     ruff = shutil.which("ruff") or skip("ruff is not installed")
     programs = {"qd": [QD, "lint"], "ruff": [ruff]}
     if len({run(*program, "--version").stdout for program in programs.values()}) != 1:

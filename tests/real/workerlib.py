@@ -151,6 +151,11 @@ def qd(path: Path, *arguments: str) -> Server:
     return Server("qd", port, [QD, "worker", "dev", "--headless", "--listen", f"127.0.0.1:{port}", *arguments, path])
 
 
+def workerd_program() -> Path:
+    """Returns workerd's native executable. Without its install script, `.bin/workerd` is a wrapper that node runs."""
+    return next(NODE_MODULES.glob("@cloudflare/workerd-linux-*/bin/workerd"), NODE_MODULES / ".bin/workerd")
+
+
 def workerd(script: Path, variables: Mapping[str, str] | None = None, flags: Sequence[str] = ()) -> Server:
     """Starts workerd on a module without imports. `variables` become text bindings. It may fetch from loopback."""
     port = free_port()
@@ -168,7 +173,7 @@ def workerd(script: Path, variables: Mapping[str, str] | None = None, flags: Seq
                 (name = "internet", network = (allow = ["local"]))],
             sockets = [(name = "http", address = "127.0.0.1:{port}", service = "main")]);
     """)
-    return Server("workerd", port, [NODE_MODULES / ".bin/workerd", "serve", config])
+    return Server("workerd", port, [workerd_program(), "serve", config])
 
 
 def miniflare(script: Path, **options: Any) -> Server:
