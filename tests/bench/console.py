@@ -53,7 +53,7 @@ def family(pid):
 
 
 def ops():
-    began, term = time.monotonic(), Terminal("ops")
+    began, term = time.monotonic(), Terminal("ops", "--layout", "ops")
     signs = {"terminal": "host>", "logs": r"line \d", "search": "Type to search", "proxy": r"/metrics +200", "pipeline": "judge",
              "kv": r"leader", "vm": r"demo>|/dev/kvm"}
     for pane in json.loads(qd("action", "list-panes", "--json")):

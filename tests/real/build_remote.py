@@ -86,7 +86,8 @@ def check_cache(storage: Path) -> None:
     result = build(second, "demo")
     check("a second checkout restores everything", misses(result) == 0 and second.outputs() == first.outputs() != {}, text(result))
 
-    for name, token, port, cause in [("wrong-token", "wrong-token", CACHE_PORT, "401"), ("dead", TOKEN, CLOSED_PORT, "cannot connect")]:
+    failures = [("wrong-token", "wrong-token", CACHE_PORT, "401 Unauthorized"), ("dead", TOKEN, CLOSED_PORT, "cannot connect")]
+    for name, token, port, cause in failures:
         copy = checkout(first, name)
         result = build(copy, "demo", "--remote-only", token=token, port=port)
         check(f"{name}: --remote-only fails", result.returncode == 1 and cause in text(result), text(result))

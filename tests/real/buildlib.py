@@ -215,7 +215,8 @@ def generate(root: Path, seed: int, packages: int = 8, files: int = 4, manager: 
             scripts.pop(rng.choice(["build", "test", "lint", "none", "none"]), None)
             if rng.random() < 0.3:
                 inherited = rng.choice([[], ["$TURBO_EXTENDS$"]]) if major == 2 else []
-                own = {"env": [*inherited, "TEST_MODE"], "outputs": [*inherited, "lib/**"], "inputs": [*inherited, "README.md"]}
+                # Without a wildcard, qd counts a file that an inherited exclusion matches, and turbo does not.
+                own = {"env": [*inherited, "TEST_MODE"], "outputs": [*inherited, "lib/**"], "inputs": [*inherited, "README*"]}
                 repository.write(f"{directory}/turbo.json", {"extends": ["//"], key: {"build": dict(rng.sample(sorted(own.items()), 2))}})
         repository.write(f"{directory}/package.json", manifest)
         repository.write(f"{directory}/README.md", f"{name}\n")

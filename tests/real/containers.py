@@ -484,7 +484,7 @@ def check_local() -> None:
 
 def main() -> None:
     targets = []
-    for name in sys.argv[1:] or ["docker", "podman"]:
+    for name in [word for word in sys.argv[1:] if word != "--full"] or ["docker", "podman"]:
         client = Docker() if name == "docker" else Podman()
         target = Target(name, client, client.server if isinstance(client, Docker) else client.serve())
         targets.append(target)

@@ -81,6 +81,7 @@ count.check("so does a login with another group", run(other_group).stdout == "ma
 
 terminal = log_in()
 count.check("the same panes and processes", sorted(panes()) == before)
+remote("qd action go-to-tab 1")
 shell("echo $kept-shell")
 count.check("the same shell", terminal.wait("same-shell"))
 count.check("nginx is still proxied and followed", is_proxied_and_logged("/second"))

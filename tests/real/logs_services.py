@@ -159,10 +159,11 @@ def opensearch(bench):
                 "path.data": bench.path / "data", "path.logs": bench.path / "log",
                 "cluster.routing.allocation.disk.threshold_enabled": "false"}
     # conda-forge's package has its Java beside it.
-    java = Path(shutil.which("opensearch")).resolve().parents[3] / "lib/jvm"
+    program = Path(shutil.which("opensearch")).resolve()
+    java = program.parents[3] / "lib/jvm"
     environment = {"OPENSEARCH_JAVA_HOME": str(java), **os.environ} if java.exists() else os.environ
     options = [f"-E{key}={value}" for key, value in settings.items()]
-    server = bench.start(*UNPRIVILEGED, "opensearch", *options, stdout=subprocess.DEVNULL, env=environment)
+    server = bench.start(*UNPRIVILEGED, program, *options, stdout=subprocess.DEVNULL, env=environment)
     mapping = {"settings": {"index.blocks.write": True}, "mappings": {"properties": {"n": {"type": "long"}}}}
     assert until(lambda: server.poll() is not None or fetch(f"{url}/logs", json.dumps(mapping), "PUT"), 300) and server.poll() is None
 

@@ -172,7 +172,7 @@ def bad_input() -> None:
         "-subj", "/CN=kube-apiserver-kubelet-client", "-addext", "basicConstraints=CA:FALSE")
     foreign = cluster.kubeconfig("foreign", {"token": "node-token"}, **{"certificate-authority": str(HOME / "foreign.crt")})
     refused("an untrusted server", "cannot establish TLS", foreign)
-    refused("a port in use", "already in use", cluster.node, f"--listen=127.0.0.1:{cluster.port}")
+    refused("a port in use", "in use (os error 98)", cluster.node, f"--listen=127.0.0.1:{cluster.port}")
     refused("a name that is a path", "invalid node name", cluster.node, "--node-name=../x")
     kubelet = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "linux"}, "status": {"nodeInfo": {"architecture": "amd64"}}}
     cluster.create([kubelet, {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "qd"}}])

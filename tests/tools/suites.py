@@ -14,7 +14,7 @@ class Suite:
     needs_root: bool = False
     needs_guest: bool = False
     needs_oci_runtime: bool = False
-    # It measures the whole machine.
+    # It measures the whole machine, or a time that other load would lengthen.
     needs_idle_machine: bool = False
     # It builds in the shared target directory.
     runs_cargo: bool = False
@@ -69,7 +69,7 @@ SUITES = [
     Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),
     Suite("kv-processes", None, f"{REAL}/kv_processes.py"),
     Suite("kv-bad-input", None, f"{REAL}/kv_bad_input.py", ("curl", "faketime"), needs_root=True),
-    Suite("kv-namespaces", None, f"{REAL}/kv_namespaces.py", ("ip",), needs_root=True),
+    Suite("kv-namespaces", None, f"{REAL}/kv_namespaces.py", ("ip",), needs_root=True, needs_idle_machine=True),
     Suite("kv-pane", None, f"{REAL}/kv_pane.py", ("tmux", "openssl", "etcd", "etcdctl")),
     Suite("server-kill", f"{REAL}/survive.py --qd $QD --cycles 10", f"{REAL}/survive.py --qd $QD"),
     Suite("server-upgrade", f"{REAL}/survive.py --qd $QD --upgrade --cycles 5", f"{REAL}/survive.py --qd $QD --upgrade"),
