@@ -418,6 +418,8 @@ impl SocketDir {
         match UnixStream::connect(&path) {
             Ok(stream) => return Ok(stream),
             Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => self.sweep(name),
+            // The server may have restored a removed file since the attempt.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) if path.exists() => return Err(io_at("cannot connect to", &path)(e)),
             Err(_) => {}
         }
@@ -529,6 +531,28 @@ mod tests {
         let again = dir.claim("a").unwrap();
         drop(again);
         assert!(!dir.socket("a").exists());
+    }
+
+    #[test]
+    fn a_socket_file_that_reappears_during_a_connect_is_no_io_error() {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = SocketDir::open(tmp.path()).unwrap();
+        let claim = dir.claim("a").unwrap();
+        let (socket, aside) = (dir.socket("a"), tmp.path().join("aside"));
+        std::thread::scope(|scope| {
+            let mover = scope.spawn(|| {
+                for _ in 0..5000 {
+                    fs::rename(&socket, &aside).unwrap();
+                    fs::rename(&aside, &socket).unwrap();
+                }
+            });
+            while !mover.is_finished() {
+                match dir.connect("a") {
+                    Ok(_client) => drop(claim.listener.accept().unwrap()),
+                    Err(error) => assert!(matches!(error, SocketError::Missing(_)), "{error}"),
+                }
+            }
+        });
     }
 
     #[test]
