@@ -120,6 +120,35 @@ fn a_program_that_cannot_be_started_fails_the_command() {
 }
 
 #[test]
+fn an_engine_that_cannot_start_is_reported_and_keeps_its_pane() {
+    let house = session();
+    for (id, options, reason) in [
+        (2, "nonesuch", "unknown pane kind `nonesuch`"),
+        (3, "logs --arg filter=a:>", "invalid `filter` option"),
+        (
+            4,
+            "probe --arg probe=profile --arg budget=5%",
+            "`budget` option is unsupported",
+        ),
+        (
+            5,
+            "probe --arg probe=profile --arg file=a --arg pid=1",
+            "`pid` option is unsupported",
+        ),
+    ] {
+        let line = format!("action new-tab --kind {options}");
+        let warning = house.fails(&Vec::from_iter(line.split(' ')), 0);
+        assert!(
+            warning.starts_with(&format!("qd: pane {id} did not start: ")),
+            "{warning}"
+        );
+        assert!(warning.contains(reason), "{warning}");
+        assert_eq!(house.list("list-panes").len(), id);
+    }
+    assert_eq!(house.fails(&["action", "new-tab", "--kind", "search"], 0), "");
+}
+
+#[test]
 fn a_waiting_caller_learns_of_a_late_failure() {
     let house = session();
     std::thread::scope(|scope| {

@@ -165,7 +165,11 @@ pub fn send(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failur
         ServerMsg::Action(reply) => {
             print(&reply.output);
             match reply.status {
-                0 => Ok(()),
+                0 if reply.error.is_empty() => Ok(()),
+                0 => {
+                    crate::output::print_stderr(&reply.error);
+                    Ok(())
+                }
                 status => Err(Failure::new(status, reply.error)),
             }
         }

@@ -64,13 +64,19 @@ impl EnvironmentChanges {
     }
 }
 
+struct FailedStart {
+    pane: PaneId,
+    runs_program: bool,
+    error: String,
+}
+
 /// The state of the request that is being run, and the variables of the panes that requests have opened.
 #[derive(Default)]
 pub(super) struct CallerState {
     /// The variables of the request that is being run.
     current: Option<Arc<EnvironmentChanges>>,
-    /// The programs that this request could not start, with their errors. `None` outside a request.
-    failures: Option<Vec<(PaneId, String)>>,
+    /// The panes that this request could not open. `None` outside a request.
+    failures: Option<Vec<FailedStart>>,
     /// Kept until a pane closes, since its program may start later or again.
     programs: HashMap<PaneId, Arc<EnvironmentChanges>>,
     /// The same for the commands of `pipe-pane`.
@@ -139,16 +145,25 @@ impl Panes {
         self.callers.failures = Some(Vec::new());
     }
 
-    /// Ends a request. If one of its programs could not be started, the reply becomes a failure. Returns the panes to
-    /// close: the caller has the error, so they need not stay to show it.
+    /// Ends a request, and adds the errors of the panes that it could not open to the reply. Only a program's error
+    /// changes the status. Returns the panes to close: the caller has the error, so they need not stay to show it.
     pub(crate) fn end_request(&mut self, reply: &mut ActionReply) -> Vec<PaneId> {
         self.callers.current = None;
-        let (mut ids, errors): (Vec<_>, Vec<_>) = self.callers.failures.take().into_iter().flatten().unzip();
-        if !errors.is_empty() {
-            (reply.status, reply.error) = (EXIT_NOT_STARTED, errors.join("\n"));
+        let mut programs = Vec::new();
+        for failure in self.callers.failures.take().into_iter().flatten() {
+            if !reply.error.is_empty() {
+                reply.error.push('\n');
+            }
+            if failure.runs_program {
+                reply.status = EXIT_NOT_STARTED;
+                reply.error.push_str(&failure.error);
+                programs.push(failure.pane);
+            } else {
+                reply.error += &format!("pane {} did not start: {}", failure.pane.0, failure.error);
+            }
         }
-        ids.retain(|id| self.closes_on_exit(*id));
-        ids
+        programs.retain(|id| self.closes_on_exit(*id));
+        programs
     }
 
     pub(crate) fn closes_on_exit(&self, id: PaneId) -> bool {
@@ -157,8 +172,12 @@ impl Panes {
 
     /// Reports a pane that could not be opened to the current request.
     pub(crate) fn note_failed_start(&mut self, id: PaneId, spec: &PaneSpec, error: &str) {
-        if let Some(failures) = self.callers.failures.as_mut().filter(|_| runs_program(spec)) {
-            failures.push((id, error.to_owned()));
+        if let Some(failures) = &mut self.callers.failures {
+            failures.push(FailedStart {
+                pane: id,
+                runs_program: runs_program(spec),
+                error: error.to_owned(),
+            });
         }
     }
 }

@@ -73,16 +73,22 @@ enum Action {
 
 pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
     let (store, directory) = (ProfileStore::default(), base_dir(spec));
+    if option(spec, "budget").is_some() {
+        return Err(Refused(
+            "the `budget` option is unsupported for a profile; use `frequency`".to_owned(),
+        ));
+    }
     let origin = if let Some(file) = option(spec, "file") {
+        if let Some(key) = ["pid", "uid", "cgroup"]
+            .into_iter()
+            .find(|key| option(spec, key).is_some())
+        {
+            return Err(format!("the `{key}` option is unsupported for a profile from a file").into());
+        }
         let path = directory.join(qd_os::path::expand(file));
         store.load(&path, &context.wake)?;
         Origin::File(path, None)
     } else {
-        if option(spec, "budget").is_some() {
-            return Err(Refused(
-                "the `budget` option is unsupported for a profile; use `frequency`".to_owned(),
-            ));
-        }
         let frequency = option(spec, "frequency");
         if let Some(text) = frequency.filter(|text| !text.parse().is_ok_and(|hz| (1..=MAX_FREQUENCY).contains(&hz))) {
             return Err(format!("invalid `frequency` option `{text}`: expected 1-{MAX_FREQUENCY}").into());
