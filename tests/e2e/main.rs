@@ -58,6 +58,7 @@ mod logs_cli;
 mod logs_delivery;
 mod logs_patterns;
 mod logs_reading;
+mod memory;
 mod mirror;
 mod new_pane;
 mod panes;

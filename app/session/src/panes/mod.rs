@@ -149,6 +149,7 @@ impl Panes {
         self.unwatch(id);
         self.callers.forget(id);
         self.orphans_due = Some(Instant::now() + HANGUP_GRACE);
+        self.settling.trim_after_close();
         let Some(slot) = self.remove(id) else { return };
         let file = slot.spec.args.get(PaneSpec::EDIT).map(PathBuf::from);
         if let Some(file) = file.filter(|file| file.starts_with(ops::scrollback_dir(settings))) {

@@ -1,6 +1,7 @@
-//! Releases the memory of idle terminals: their output rings and, unless they have the focus, their grids.
+//! Releases the memory of idle terminals: their output rings and, unless they have the focus, their grids. Trims the heap
+//! after that, and after a pane is closed.
 //!
-//! Only output starts a timer, so an idle session is never woken for this.
+//! Only output or closing starts a timer, so an idle session is never woken for this.
 
 use std::{
     collections::BTreeSet,
@@ -10,7 +11,7 @@ use std::{
 use qd_mux::PaneId;
 
 use super::Panes;
-use crate::error::Result;
+use crate::{error::Result, process::heap};
 
 /// The time without output after which a terminal is idle.
 const IDLE_DELAY: Duration = Duration::from_millis(500);
@@ -21,6 +22,8 @@ const PERIODIC_WAKEUPS: u8 = 4;
 /// How long the session's thread settles terminals at a time, and the shortest pause before it continues.
 const TURN_TIME: Duration = Duration::from_millis(1);
 const TURN_PAUSE: Duration = Duration::from_millis(10);
+/// The time that a closed pane's engine gets to free its data before the heap is trimmed.
+const CLOSE_DELAY: Duration = Duration::from_secs(2);
 /// Trimming the heap locks the allocator's arenas, so the pause after it is this many times its duration.
 const TRIM_PAUSE_FACTOR: u32 = 100;
 
@@ -58,8 +61,8 @@ pub(super) struct SettleState {
     /// The terminals whose timers run, and when to check those.
     timed: BTreeSet<PaneId>,
     due: Option<Instant>,
-    /// Whether grids were freed since the heap was last trimmed.
-    needs_trim: bool,
+    /// The time from which a trim is wanted, if memory was freed since the last one.
+    trim_wanted: Option<Instant>,
     /// The earliest time of the next trim, or `None` while one runs.
     next_trim: Option<Instant>,
 }
@@ -69,7 +72,7 @@ impl SettleState {
         Self {
             timed: BTreeSet::new(),
             due: None,
-            needs_trim: false,
+            trim_wanted: None,
             next_trim: Some(now),
         }
     }
@@ -80,11 +83,19 @@ impl SettleState {
         let due = timer.restart(Instant::now());
         self.due = Some(self.due.map_or(due, |other| other.min(due)));
     }
+
+    pub(super) fn trim_after_close(&mut self) {
+        self.trim_wanted = Some(Instant::now() + CLOSE_DELAY);
+    }
+
+    fn trim_due(&self) -> Option<Instant> {
+        Some(self.trim_wanted?.max(self.next_trim?))
+    }
 }
 
 fn trim() -> Result<Duration> {
     let start = Instant::now();
-    qd_os::memory::trim();
+    heap::trim();
     Ok(start.elapsed())
 }
 
@@ -92,8 +103,7 @@ impl Panes {
     /// Returns when [`Panes::settle`] has work.
     pub(super) fn settle_due(&self) -> Option<Instant> {
         let state = &self.settling;
-        let trim_due = state.next_trim.filter(|_| state.needs_trim);
-        state.due.into_iter().chain(trim_due).min()
+        state.due.into_iter().chain(state.trim_due()).min()
     }
 
     /// Releases memory if that is due. May return background work, whose result goes to [`Panes::finish_trim`].
@@ -106,8 +116,12 @@ impl Panes {
             self.settle_terminals(now, is_focused);
         }
         let state = &mut self.settling;
-        state.next_trim.take_if(|at| state.needs_trim && now >= *at)?;
-        state.needs_trim = false;
+        state.trim_due().filter(|due| now >= *due)?;
+        (state.trim_wanted, state.next_trim) = (None, None);
+        if heap::IS_PER_THREAD {
+            self.finish_trim(trim());
+            return None;
+        }
         Some(trim)
     }
 
@@ -129,7 +143,7 @@ impl Panes {
             } else if !terminal.engine().vt().is_packed() {
                 terminal.pack();
                 slot.idle.packed_at = Some(now);
-                state.needs_trim = true;
+                state.trim_wanted.get_or_insert(now);
             }
             if now.elapsed() >= TURN_TIME {
                 break;

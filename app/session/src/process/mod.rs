@@ -1,5 +1,6 @@
 //! The server's process: its log, its memory, its login, and the commands that it runs.
 
+pub(crate) mod heap;
 mod log;
 pub mod logind;
 pub(crate) mod probe;

@@ -35,7 +35,7 @@ pub(crate) fn release_startup_memory() {
         let _still_mapped = unsafe { madvise(start, range.len(), Advice::LinuxDontNeed) };
     }
     drop(smaps);
-    qd_os::memory::trim();
+    super::heap::trim();
 }
 
 struct Mapping<'a> {
