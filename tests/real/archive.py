@@ -30,7 +30,8 @@ for name in ["man/man1/qd.1.gz", "bash-completion/completions/qd", "zsh/vendor-c
              "doc/quarterdeck/LICENSE-MIT", "doc/quarterdeck/LICENSE-APACHE", "doc/quarterdeck/THIRD-PARTY-LICENSES"]:
     assert Path("tar/share", name).stat().st_size > 500, name
 size = Path("tar/bin/qd").stat().st_size
-assert size < (MAX_SERVER_BYTES if any(dist.glob("quarterdeck-server-*")) else MAX_BYTES), f"qd has {size} bytes"
+is_server = any(dist.glob("quarterdeck-server-*"))
+assert size < (MAX_SERVER_BYTES if is_server else MAX_BYTES), f"qd has {size} bytes"
 assert json.loads(shell("env -u QD_OCI tar/bin/qd oci features"))["linux"]["seccomp"]["enabled"]
 assert "libcontainer v" in Path("tar/share/doc/quarterdeck/THIRD-PARTY-LICENSES").read_text()
 assert "libseccomp2" in shell(f"dpkg-deb --field '{dist}'/*.deb Recommends")
@@ -64,6 +65,11 @@ terminal.type("httpd -p 127.0.0.1:8081 -h /tmp; qd proxy --headless --listen 127
 terminal.type("until wget -qO- http://127.0.0.1:8080/; do sleep 1; done")
 terminal.wait("served by name")
 print("host names resolve")
+
+if not is_server:
+    Path("root/tmp/deep.py").write_text("x = 1" + " + 1" * 300_000 + "\n")
+    assert "stack overflow" in shell(f"! {CHROOT} root qd lint check --no-cache /tmp/deep.py 2>&1")
+    print("a stack overflow is reported")
 
 Path("root/tmp/a.log").write_text("2026-03-04 10:00:00 ERROR disk full\n")
 Path("root/tmp/p.yaml").write_text("""

@@ -19,8 +19,12 @@ use anyhow::Context;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use colored::Colorize;
 use ruff::{ExitStatus, args::Args};
+use rustix::process::{Resource, getrlimit};
 
 pub use allocator::Allocator;
+
+/// The stack that ruff gets with musl if `ulimit -s` is higher. It is address space only.
+const MAX_STACK_BYTES: usize = 256 << 20;
 
 /// Runs ruff with these arguments. `name` is the command's name in help and usage errors.
 ///
@@ -50,7 +54,25 @@ fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result
             allocator::enable();
         }
     }
-    ruff::run(parsed)
+    if cfg!(target_env = "musl") {
+        run_on_thread(parsed)
+    } else {
+        ruff::run(parsed)
+    }
+}
+
+/// Runs ruff on a thread with the main thread's stack size. With musl, Rust recognises a stack overflow only on the
+/// threads that it starts.
+fn run_on_thread(arguments: Args) -> anyhow::Result<ExitStatus> {
+    let limit = getrlimit(Resource::Stack)
+        .current
+        .and_then(|bytes| usize::try_from(bytes).ok());
+    let thread = std::thread::Builder::new()
+        .name("main".to_owned())
+        .stack_size(limit.unwrap_or(MAX_STACK_BYTES).min(MAX_STACK_BYTES))
+        .spawn(|| ruff::run(arguments))
+        .context("cannot start a thread")?;
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn is_watching(options: &ArgMatches) -> bool {
