@@ -229,8 +229,23 @@ fn migrations_and_queries_reach_the_running_worker() {
     assert!(
         house
             .fails(&["worker", "d1", "migrations", "list", "other"], 1)
-            .contains("`other` not found")
+            .contains("`other` not found: expected DB")
     );
+    house.file("bare/wrangler.toml", "main = \"app.js\"");
+    let error = house.fails(
+        &[
+            "worker",
+            "kv",
+            "key",
+            "list",
+            "--binding",
+            "X",
+            "--config",
+            "bare/wrangler.toml",
+        ],
+        1,
+    );
+    assert!(error.contains("the wrangler file has no `kv_namespaces`"), "{error}");
     assert!(!dev.stop().contains("GET"));
 }
 

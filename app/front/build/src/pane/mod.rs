@@ -121,10 +121,12 @@ impl View for BuildView {
                 start("b", "run the selected task with its dependencies", selected(false)).hint("run one"),
                 ActionSpec::new("W", "show why it ran", Action::Show(1)),
                 start("B", "force the selected task and its dependencies", selected(true)),
-                ActionSpec::new("i", "send a line to the task's input", input).require(
-                    task.is_some_and(|task| task.accepts_input()),
-                    "the task has no open input",
-                ),
+                ActionSpec::new("i", "send a line to the task's input", input)
+                    .hint("input")
+                    .require(
+                        task.is_some_and(|task| task.accepts_input()),
+                        "the task has no open input",
+                    ),
             ];
             own.map(|spec| spec.require(name.is_some(), "no task is selected"))
                 .to_vec()

@@ -78,8 +78,8 @@ fn export(args: &ExportArgs) -> Result<(), Failure> {
 fn find(project: &Project, name: &str) -> Result<D1Binding, Failure> {
     let is_named = |d1: &&D1Binding| d1.binding == name || d1.name.as_deref() == Some(name);
     project.databases.iter().find(is_named).cloned().ok_or_else(|| {
-        let known = Vec::from_iter(project.databases.iter().map(|d1| d1.binding.as_str())).join(", ");
-        Failure::failed(format!("D1 database `{name}` not found: the project has [{known}]"))
+        let known = Vec::from_iter(project.databases.iter().map(|d1| d1.binding.clone()));
+        super::not_found("D1 database", name, &known, "d1_databases")
     })
 }
 

@@ -64,10 +64,8 @@ fn open(args: &NamespaceArgs) -> Result<KvNamespace, Failure> {
     let wanted = wanted.map_or("", String::as_str);
     let name = |kv: &KvBinding| if args.binding.is_some() { &kv.binding } else { &kv.id }.clone();
     let Some(binding) = project.namespaces.iter().find(|kv| name(kv) == wanted) else {
-        let known = Vec::from_iter(project.namespaces.iter().map(name)).join(", ");
-        return Err(Failure::failed(format!(
-            "KV namespace `{wanted}` not found: the project has [{known}]"
-        )));
+        let known = Vec::from_iter(project.namespaces.iter().map(name));
+        return Err(super::not_found("KV namespace", wanted, &known, "kv_namespaces"));
     };
     project.open_namespace(binding).map_err(Failure::failed)
 }

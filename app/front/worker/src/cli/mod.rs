@@ -82,3 +82,12 @@ impl args::ProjectArgs {
         settings
     }
 }
+
+/// Returns the error for a binding that is not among the `known` ones, which the wrangler file lists under `key`.
+fn not_found(noun: &str, name: &str, known: &[String], key: &str) -> Failure {
+    let hint = match known {
+        [] => format!("the wrangler file has no `{key}` for this environment"),
+        _ => format!("expected {}", known.join(", ")),
+    };
+    Failure::failed(format!("{noun} `{name}` not found: {hint}"))
+}
