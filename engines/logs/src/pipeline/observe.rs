@@ -177,8 +177,10 @@ impl Core {
 
     /// Updates each output's list of matching taps.
     pub(crate) fn attach_taps(&self) {
-        let rings: Vec<_> = self.taps.lock().iter().filter_map(std::sync::Weak::upgrade).collect();
         let graph = self.graph.read();
+        // The lock is held throughout, or a concurrent call could replace a newer list with its older one.
+        let taps = self.taps.lock();
+        let rings: Vec<_> = taps.iter().filter_map(std::sync::Weak::upgrade).collect();
         let attach = |port: &Port| {
             let feeds = graph.feeds(port);
             let wanted: Vec<_> = rings

@@ -319,6 +319,37 @@ async fn a_tap_sees_what_passes_and_never_holds_it_up() {
     assert_eq!(sink.sorted(), (0..100).collect::<Vec<_>>());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tap_that_opens_while_another_closes_receives_events() {
+    let feed = Feed::new();
+    let p = plan()
+        .source("in", 0, feed.clone())
+        .sink("out", 0, Collector::default(), &["in"]);
+    let pipeline = Pipeline::start(checked(p), Options::default()).await.unwrap();
+    let open = || {
+        pipeline.tap(TapRequest {
+            outputs_of: vec!["in".into()],
+            ..TapRequest::default()
+        })
+    };
+    for round in 0..2000 {
+        let (other, start) = (open(), std::sync::Barrier::new(2));
+        let tap = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                start.wait();
+                drop(other);
+            });
+            start.wait();
+            // The delay varies, so that some rounds overlap.
+            (0..round).for_each(|_| std::hint::spin_loop());
+            open()
+        });
+        feed.give(batch(0..1));
+        let received = tokio::time::timeout(Duration::from_secs(30), tap.next()).await;
+        assert!(matches!(received, Ok(Some(_))), "no event in round {round}");
+    }
+}
+
 #[tokio::test]
 async fn an_unhealthy_sink_ends_the_start_only_if_that_is_asked_for() {
     let make = |require| {
