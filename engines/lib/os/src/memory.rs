@@ -1,6 +1,6 @@
 //! Returns freed memory to the system.
 
-/// Releases the pages that glibc's allocator keeps after large amounts were freed. Other allocators do so by themselves.
+/// Releases the pages that glibc's allocator keeps after large amounts were freed. Has no effect on other allocators.
 #[allow(unsafe_code, reason = "calls the C library")]
 pub fn trim() {
     #[cfg(target_env = "gnu")]
