@@ -135,6 +135,11 @@ fn an_engine_that_cannot_start_is_reported_and_keeps_its_pane() {
             "probe --arg probe=profile --arg file=a --arg pid=1",
             "`pid` option is unsupported",
         ),
+        (
+            6,
+            "probe --arg probe=profile --arg file=a --arg frequency=9",
+            "`frequency` option is unsupported",
+        ),
     ] {
         let line = format!("action new-tab --kind {options}");
         let warning = house.fails(&Vec::from_iter(line.split(' ')), 0);
@@ -146,6 +151,8 @@ fn an_engine_that_cannot_start_is_reported_and_keeps_its_pane() {
         assert_eq!(house.list("list-panes").len(), id);
     }
     assert_eq!(house.fails(&["action", "new-tab", "--kind", "search"], 0), "");
+    let error = house.fails(&["action", "new-pane", "--kind", "nonesuch", "--blocking"], 127);
+    assert!(error.contains("unknown pane kind `nonesuch`"), "{error}");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::{
     error::{Error, Result},
     invocation::{self, ActionOutput, on_pane},
     overlays::{confirm, pickers, prompts, sessions, viewers},
+    panes::EXIT_NOT_STARTED,
     persist, record, replay, status,
 };
 
@@ -122,6 +123,11 @@ impl Session {
         let Some((pane, until)) = awaited.filter(|_| reply.status == 0) else {
             return Some(reply);
         };
+        // The pane was refused, so it will never have an exit status.
+        if !reply.error.is_empty() {
+            reply.status = EXIT_NOT_STARTED;
+            return Some(reply);
+        }
         self.clients.wait_for(client, pane, until);
         None
     }
