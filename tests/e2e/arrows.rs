@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     process::Command,
+    sync::LazyLock,
 };
 
 pub(crate) fn cargo(args: &[&str]) -> String {
@@ -17,16 +18,14 @@ pub(crate) fn cargo(args: &[&str]) -> String {
     String::from_utf8(out.stdout).expect("text")
 }
 
-pub(crate) fn metadata() -> serde_json::Value {
-    // A build downloads only this platform's crates.
-    serde_json::from_str(&cargo(&[
-        "metadata",
-        "--format-version",
-        "1",
-        "--filter-platform",
-        "host-tuple",
-    ]))
-    .expect("JSON")
+/// Returns cargo's description of the workspace and its dependencies. All tests share one run of cargo.
+pub(crate) fn metadata() -> &'static serde_json::Value {
+    static METADATA: LazyLock<serde_json::Value> = LazyLock::new(|| {
+        // A build downloads only this platform's crates.
+        let text = cargo(&["metadata", "--format-version=1", "--filter-platform=host-tuple"]);
+        serde_json::from_str(&text).expect("JSON")
+    });
+    &METADATA
 }
 
 fn graph() -> BTreeMap<String, BTreeSet<String>> {
@@ -75,8 +74,8 @@ fn root() -> PathBuf {
 
 /// Returns the name and directory of each of our crates below `folder`.
 fn crates_in(folder: &str) -> BTreeMap<String, PathBuf> {
-    let meta: serde_json::Value =
-        serde_json::from_str(&cargo(&["metadata", "--format-version=1", "--no-deps"])).expect("JSON");
+    let meta = metadata();
+    let members = meta["workspace_members"].as_array().expect("members");
     let entry = |package: &serde_json::Value| {
         let dir = Path::new(package["manifest_path"].as_str()?)
             .parent()?
@@ -84,7 +83,10 @@ fn crates_in(folder: &str) -> BTreeMap<String, PathBuf> {
             .ok()?;
         Some((package["name"].as_str()?.to_owned(), dir))
     };
-    let all = meta["packages"].as_array().expect("packages").iter().filter_map(entry);
+    let packages = meta["packages"].as_array().expect("packages").iter();
+    let all = packages
+        .filter(|package| members.contains(&package["id"]))
+        .filter_map(entry);
     let found = BTreeMap::from_iter(all.filter(|(_, dir)| dir.starts_with(root().join(folder))));
     assert!(!found.is_empty(), "no crate in {folder}");
     found

@@ -245,6 +245,11 @@ fn is_text(cell: &Cell) -> bool {
     text.chars().any(|c| c.is_alphanumeric() || c.is_ascii_punctuation())
 }
 
+/// Returns whether two cells are equal in everything that [`problem`] reads.
+fn has_same_problems(a: &Cell, b: &Cell) -> bool {
+    a.fg == b.fg && a.bg == b.bg && a.attrs == b.attrs && (a.sym == b.sym || is_text(a) == is_text(b))
+}
+
 /// Returns what is wrong with a cell on a terminal with these default colours.
 fn problem(
     cell: &Cell,
@@ -300,9 +305,7 @@ fn text_is_readable_in_every_theme_on_dark_and_light_terminals() {
                 let selected = theme.style(Role::ListSelected).bg;
                 for y in 0..size.rows {
                     highlighted_states += usize::from(!selected.is_default() && frame.row(y)[4].bg == selected);
-                    let cells = frame
-                        .row(y)
-                        .chunk_by(|a, b| (a.fg, a.bg, a.attrs, is_text(a)) == (b.fg, b.bg, b.attrs, is_text(b)));
+                    let cells = frame.row(y).chunk_by(has_same_problems);
                     for cell in cells.map(|run| &run[0]) {
                         let found = [(WHITE, BLACK), (BLACK, WHITE)]
                             .into_iter()
