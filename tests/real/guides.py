@@ -34,7 +34,8 @@ if not os.environ.get("GUIDE"):
     unshare = ["unshare", "-mnpf", "--mount-proc", "--kill-child", sys.executable, __file__]
     sys.exit(any([subprocess.run(unshare, env={**os.environ, "GUIDE": name}, check=False).returncode for name in names]))
 kernel = f"{vmlib.GUEST}/vmlinux" if os.environ["GUIDE"] in VM_GUIDES else os.devnull
-shell(f"""set -e; mount -t tmpfs -o mode=755 none /run; mkdir -m 700 /run/remote; mkdir /run/bin; cp '{session.QD}' /run/bin/qd
+shell(f"""set -e; mount -t tmpfs -o mode=755 none /run; mkdir -m 700 /run/remote; mkdir /run/bin
+    touch /run/bin/qd; mount --bind -o ro '{session.QD}' /run/bin/qd
     cp '{kernel}' /run/vmlinuz; mount -t tmpfs none /tmp; mount -t tmpfs none /boot; mv /run/vmlinuz /boot
     mount -t tmpfs none /var/log; echo 'Oct 10 13:55:36 host cron[1]: started' >/var/log/syslog
     mount -t tmpfs none /srv; ip link set lo up; ip addr add 10.77.0.1/32 dev lo; ip addr add 10.77.0.2/32 dev lo""")

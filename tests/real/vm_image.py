@@ -73,16 +73,19 @@ def check_pipes(checks: Checks, image: str) -> None:
     home = Path("nobody").absolute()
     home.mkdir(0o700)
     shutil.copy(KERNEL, home)
-    shutil.copy(QD, home / "qd")
+    (home / "qd").touch()
     os.mknod(home / "kvm", 0o20600, os.stat("/dev/kvm").st_rdev)
     run("chown", "-R", "65534:65534", home)
     run("mount", "--bind", home / "kvm", "/dev/kvm")
+    # A copy of the quick build takes a minute on an emulated machine.
+    run("mount", "--bind", "-o", "ro", QD, home / "qd")
     result = subprocess.run(
         [home / "qd", "vm", "run", "--kernel", home / "vmlinux", "--image", image, "--plain-http", "--id", "web", "-e", "FROM_FLAG=a b",
          *SMALL, "--", *ARGUMENTS],
         input=data, capture_output=True, timeout=BOOT_SECONDS, user=65534, group=65534, extra_groups=[], env={"HOME": str(home),
         "XDG_RUNTIME_DIR": str(home)})
     run("umount", "/dev/kvm")
+    run("umount", "--lazy", home / "qd")
     checks.equal("the command's exit status and standard error", (result.returncode, result.stderr), (42, b"problem\n"))
     checks.check("binary input comes back unchanged", result.stdout.endswith(data), result.stdout[-200:])
     arguments = "".join(f"[{argument}]" for argument in ARGUMENTS) + "\n"

@@ -27,8 +27,9 @@ TOOLS = TARGET / "tools"
 BUILD_GUEST = ["tests/guest/build", str(TOOLS / "guest")]
 SHORT_TIMEOUT = 15 * 60
 FULL_TIMEOUT = 3 * 60 * 60
+PROCESSORS = len(os.sched_getaffinity(0))
 # The short forms wait for much of their time, so more of them run at once than there are processors.
-PARALLEL_SUITES = min(len(os.sched_getaffinity(0)) + 1, 6)
+PARALLEL_SUITES = min(PROCESSORS + 1, 6)
 # `nohup` and a shell's `&` ignore these signals. Children inherit that, and the tests send them.
 DEFAULT_SIGNALS = ["env", "--default-signal=HUP,INT,QUIT"]
 # Set when the run is interrupted, to end the suites in other threads.
@@ -45,16 +46,22 @@ def build(*arguments: str) -> bool:
     return subprocess.run(command, check=False).returncode == 0
 
 
-def run_emulated(prefix: list[str], harness: Harness, names: list[str], results: Results) -> list[tuple[str, str]]:
-    """Runs the named tests in the emulated machine, and returns their skips."""
-    print(f"\n-- {len(names)} tests of {harness.package} on emulated KVM", flush=True)
-    command = ["timeout", str(SHORT_TIMEOUT), *prefix, harness.executable, "--exact", *names]
-    passed, failures = results.passed, len(results.failed)
-    with subprocess.Popen(command, cwd=harness.directory, env=harness.environment(), stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, text=True, errors="replace") as tests:
-        skips = count_tests(tests.stdout or [], results)
-    if (tests.returncode != 0 or results.passed - passed != len(names)) and len(results.failed) == failures:
-        results.failed.append(f"{harness.package} on emulated KVM")
+def run_emulated(prefix: list[str], wanted: list[tuple[Harness, list[str]]], results: Results) -> list[tuple[str, str]]:
+    """Runs the named tests of each harness in an emulated machine, one machine per processor. Returns their skips."""
+
+    def run(harness: Harness, names: list[str]) -> subprocess.CompletedProcess[str]:
+        command = ["timeout", str(SHORT_TIMEOUT), *prefix, harness.executable, "--exact", *names]
+        return subprocess.run(command, cwd=harness.directory, env=harness.environment(), stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT, text=True, errors="replace", check=False)
+
+    skips = []
+    with ThreadPoolExecutor(PROCESSORS) as pool:
+        for (harness, names), tests in zip(wanted, pool.map(lambda pair: run(*pair), wanted), strict=True):
+            print(f"\n-- {len(names)} tests of {harness.package} on emulated KVM", flush=True)
+            passed, failures = results.passed, len(results.failed)
+            skips += count_tests(tests.stdout.splitlines(keepends=True), results)
+            if (tests.returncode != 0 or results.passed - passed != len(names)) and len(results.failed) == failures:
+                results.failed.append(f"{harness.package} on emulated KVM")
     return skips
 
 
@@ -82,11 +89,11 @@ def run_cargo(arguments: list[str], results: Results, on_built: Callable[[], Non
     if cargo.returncode != 0 and len(results.failed) == failures:
         results.failed.append("cargo test")
     if prefix:
-        for harness, names in needing_kvm(harnesses, skips):
-            # Only the second run of these tests counts.
-            repeated = {f"{harness.package}::{name}" for name in names}
-            results.passed -= len(names)
-            skips = [skip for skip in skips if skip[0] not in repeated] + run_emulated(prefix, harness, names, results)
+        wanted = list(needing_kvm(harnesses, skips))
+        # Only the second run of these tests counts.
+        repeated = [f"{harness.package}::{name}" for harness, names in wanted for name in names]
+        results.passed -= len(repeated)
+        skips = [skip for skip in skips if skip[0] not in repeated] + run_emulated(prefix, wanted, results)
     for test, reason in skips:
         results.skip(test, reason)
     results.passed -= len({test for test, _ in skips})
