@@ -10,6 +10,7 @@ in running text often have placeholders, so only their subcommands and flags are
 in namespaces of this test. `ssh` runs its command on this machine, in another home; the suite `ssh` uses the real one.
 """
 
+import functools
 import json
 import os
 import re
@@ -170,17 +171,22 @@ class Reader:
         assert "exit status" not in self.terminals[-1].screen(), f"{command}:\n{self.terminals[-1].screen()}"
 
 
+@functools.cache
+def help_text(*path: str) -> str:
+    return session.qd(*path, "--help")
+
+
 def check_mention(command: str) -> None:
     """Checks that the subcommands and long flags of a command in running text exist."""
     words = command.split(" -- ")[0].split()[1:]
     if words[0] == "oci":
         return  # Its help comes from qd-oci, which is built separately.
-    path, text = [], session.qd("--help")
+    path, text = [], help_text()
     for word in words:
         is_action = path == ["action"] and re.fullmatch("[a-z-]+", word)
         if is_action or f"\n  {word}  " in text.partition("Commands:")[2]:
             path.append(word)
-            text = session.qd(*path, "--help")
+            text = help_text(*path)
     assert "Commands:" not in text or not path or words == path or path == ["proxy"], f"{command}: unknown subcommand"
     for flag in re.findall(r"(?<= )--[a-z-]+", " " + " ".join(words)):
         assert flag in text or flag == "--help", f"{command}: unknown flag {flag}"
