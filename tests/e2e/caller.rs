@@ -135,11 +135,6 @@ fn an_engine_that_cannot_start_is_reported_and_keeps_its_pane() {
             "probe --arg probe=profile --arg file=a --arg pid=1",
             "`pid` option is unsupported",
         ),
-        (
-            6,
-            "probe --arg probe=profile --arg file=a --arg frequency=9",
-            "`frequency` option is unsupported",
-        ),
     ] {
         let line = format!("action new-tab --kind {options}");
         let warning = house.fails(&Vec::from_iter(line.split(' ')), 0);

@@ -79,7 +79,7 @@ pub(super) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
         ));
     }
     let origin = if let Some(file) = option(spec, "file") {
-        if let Some(key) = ["pid", "uid", "cgroup", "frequency"]
+        if let Some(key) = ["pid", "uid", "cgroup"]
             .into_iter()
             .find(|key| option(spec, key).is_some())
         {
