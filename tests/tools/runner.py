@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import itertools
 import os
 import re
 import shlex
@@ -65,11 +66,17 @@ def run_emulated(prefix: list[str], wanted: list[tuple[Harness, list[str]]], res
     return skips
 
 
+def default_packages(arguments: list[str]) -> list[str]:
+    """Returns the flag that selects all packages, unless the arguments select some: cargo ignores `-p` beside it."""
+    for_cargo = itertools.takewhile(lambda word: word != "--", arguments)
+    return [] if any(word.startswith(("-p", "--package", "--workspace")) for word in for_cargo) else ["--workspace"]
+
+
 def run_cargo(arguments: list[str], results: Results, on_built: Callable[[], None], prefix: list[str]) -> None:
     """Runs the Rust tests, which report their skips to the file that QD_SKIP_LOG names. Those that need KVM run again
     after `prefix`, if it is not empty."""
     messages = [] if any(word.startswith("--message-format") for word in arguments) else ["--message-format=json-render-diagnostics"]
-    command = ["cargo", "test", "--profile", profile(), "--workspace", "--no-fail-fast", *messages, *arguments]
+    command = ["cargo", "test", "--profile", profile(), *default_packages(arguments), "--no-fail-fast", *messages, *arguments]
     failures = len(results.failed)
     harnesses: list[Harness] = []
 

@@ -12,7 +12,7 @@ from unittest import mock
 
 from background import BackgroundJob
 from results import Results, report
-from runner import run_cargo, run_suite, run_suites, selected
+from runner import default_packages, run_cargo, run_suite, run_suites, selected
 from suites import Suite
 
 
@@ -45,6 +45,14 @@ class Accounting(unittest.TestCase):
     def test_a_suite_does_not_inherit_nohup(self):
         self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_IGN))
         self.assertEqual(outcome("sh -c 'kill -HUP $$'; [ $? = 129 ]"), (0, "1 passed, 0 failed, 0 skipped"))
+
+
+class Packages(unittest.TestCase):
+    def test_a_named_package_replaces_the_workspace(self):
+        for arguments in (["-p", "qd-ui"], ["--lib", "-pqd-ui"], ["--package", "qd-ui"], ["--package=qd-ui"], ["--workspace"]):
+            self.assertEqual(default_packages(arguments), [], arguments)
+        for arguments in ([], ["--test", "e2e", "pane"], ["--exclude", "qd-ui"], ["--", "-p"]):
+            self.assertEqual(default_packages(arguments), ["--workspace"], arguments)
 
 
 class SideBySide(unittest.TestCase):
