@@ -38,8 +38,21 @@ pub(super) fn identify(headers: &mut Headers, fields: &Fields, peer: Option<IpAd
             client = address;
         }
     }
-    let address = client.to_canonical().to_string();
-    headers.push((Bytes::from_static(CONNECTING_IP.as_bytes()), address.into()));
+    headers.push((Bytes::from_static(CONNECTING_IP.as_bytes()), address_text(client)));
+}
+
+/// Returns an address as text. For IPv4 this avoids `Display`, which takes 1 % of a small request's instructions.
+fn address_text(address: IpAddr) -> Bytes {
+    let IpAddr::V4(address) = address.to_canonical() else {
+        return address.to_string().into();
+    };
+    let mut text = Vec::with_capacity("255.255.255.255.".len());
+    for octet in address.octets() {
+        text.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
+        text.push(b'.');
+    }
+    text.pop();
+    text.into()
 }
 
 /// Parses an entry of `X-Forwarded-For`. Some load balancers add the port.
@@ -47,4 +60,17 @@ fn parse_address(entry: &[u8]) -> Option<IpAddr> {
     let entry = str::from_utf8(entry).ok()?;
     let with_port = || entry.parse().ok().map(|address: SocketAddr| address.ip());
     entry.parse().ok().or_else(with_port)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_have_their_usual_text() {
+        for text in ["0.0.0.0", "192.0.2.17", "255.255.255.255", "2001:db8::1"] {
+            assert_eq!(address_text(text.parse().unwrap()), text);
+        }
+        assert_eq!(address_text("::ffff:192.0.2.1".parse().unwrap()), "192.0.2.1");
+    }
 }

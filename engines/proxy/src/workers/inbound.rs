@@ -147,7 +147,7 @@ impl WorkerIo {
         match (codec::framing(&response.body), declared, status) {
             (.., 204) | (_, None, 304) => {}
             (Framing::Length(n), None, _) | (_, Some(n), _) => {
-                fields::line(text, b"Content-Length", n.to_string().as_bytes());
+                fields::line(text, b"Content-Length", itoa::Buffer::new().format(n).as_bytes());
             }
             _ if !has_body => {}
             (Framing::None, ..) => fields::line(text, b"Content-Length", b"0"),

@@ -284,6 +284,6 @@ for (const { prototype } of [Body, Request, Response]) {
 }
 
 return {
-  INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Request, Response, isInMemory, requestState,
+  INTERNAL, NULL_BODY_STATUSES, REDIRECT_STATUSES, Request, Response, TEXT_FIELDS, isInMemory, requestState,
   resolveUrl: native.resolveUrl, stateOf, take, toNative,
 };

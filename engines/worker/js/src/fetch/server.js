@@ -1,7 +1,7 @@
 // Calls the Worker's handler and returns its response to the host.
 const { report, tag } = require("core");
 const { toText } = require("headers");
-const { INTERNAL, Request, Response, stateOf, take, toNative } = require("messages");
+const { INTERNAL, Request, Response, TEXT_FIELDS, stateOf, take, toNative } = require("messages");
 const { peek, respond } = native;
 const listeners = [];
 // The AbortControllers of requests whose `signal` was read. Those of finished requests are removed in batches.
@@ -51,8 +51,13 @@ function disconnect(id) {
   controllers.delete(id);
 }
 
+// A closure inside `succeed` would slow down every call of it.
+function succeedAfterWrites(call, response) {
+  afterWrites((error) => (error ? fail(call, error) : succeed(call, response)));
+}
+
 function succeed(call, response) {
-  if (gate.queue) return afterWrites((error) => (error ? fail(call, error) : succeed(call, response)));
+  if (gate.queue) return succeedAfterWrites(call, response);
   try {
     const state = stateOf(response);
     if (state.status === 0) throw new TypeError("The handler returned Response.error().");
@@ -61,7 +66,7 @@ function succeed(call, response) {
     if (typeof body === "string" && !state.isUsed && !state.stream) state.isUsed = true;
     else body = toNative(take(state));
     let fields = toText(state.fields);
-    if (!state.isEncoded && fields.includes("content-encoding")) {
+    if (fields !== TEXT_FIELDS && !state.isEncoded && fields.includes("content-encoding")) {
       fields = toText(require("negotiation").negotiate(call.fields, fields));
     }
     respond(call.id, state.status, state.statusText ?? "", fields, body, state.isEncoded === true);
@@ -100,6 +105,15 @@ function dispatch(id, method, url, fields, body) {
   if (result instanceof Response) succeed(call, result);
   else settle(call, Promise.resolve(result));
 }
+
+// QuickJS builds the shape of an object anew, property by property, unless a live object has each of those stages.
+// These keep the shapes of `call` above, of a Response's state, and of the classes that every request uses.
+const stages = (names) => names.map((_, last) => Object.fromEntries(names.slice(0, last + 1).map((name) => [name])));
+const shapes = [
+  stages(["id", "method", "url", "fields", "source", "redirect", "isImmutable"]),
+  stages(["status", "fields", "source", "isUsed"]),
+  new Request(INTERNAL, {}), new Response(INTERNAL, {}), new ExecutionContext(),
+];
 
 function addEventListener(type, listener) {
   if (type === "fetch") listeners.push(listener);
@@ -146,6 +160,6 @@ function setHandler(module, bindings) {
 }
 
 return {
-  ExecutionContext, addEventListener, afterWrites, disconnect, dispatch, exposeBindings, gate, setHandler, signalOf,
-  waitUntil, worker,
+  ExecutionContext, addEventListener, afterWrites, disconnect, dispatch, exposeBindings, gate, setHandler, shapes,
+  signalOf, waitUntil, worker,
 };

@@ -7,7 +7,7 @@ use super::scope::{STATE, Scope};
 impl Scope {
     /// Returns the CPU time that counts against the next turn.
     pub(super) fn charged_cpu(&self) -> Duration {
-        if Rc::strong_count(&self.connections) > 1 {
+        if self.connections.get().is_some_and(|count| Rc::strong_count(count) > 1) {
             Duration::ZERO
         } else {
             self.cpu
@@ -25,7 +25,10 @@ impl ConnectionGuard {
     pub(crate) fn new() -> Self {
         STATE.with_borrow(|state| ConnectionGuard {
             owner: state.current,
-            _count: state.scopes.get(&state.current).map(|scope| scope.connections.clone()),
+            _count: state
+                .scopes
+                .get(&state.current)
+                .map(|scope| scope.connections.get_or_init(Rc::default).clone()),
         })
     }
 }

@@ -153,6 +153,7 @@ impl<'js> EventLoop<'js> {
             phase: Phase::Loaded,
             retirement: None,
         };
+        let mut requests = 0;
         loop {
             for id in self.inbox.take_woken() {
                 self.run_operation(id)?;
@@ -162,6 +163,8 @@ impl<'js> EventLoop<'js> {
                 self.run_operation(id)?;
             }
             while let Some(job) = self.inbox.pop() {
+                requests += 1;
+                super::spare::renew(&self.ctx, requests);
                 self.start(job)?;
                 if now.elapsed() > BATCH_TIME {
                     break;

@@ -2,7 +2,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::HashSet,
     ptr::null_mut,
     sync::{
         Arc,
@@ -17,6 +16,7 @@ use rquickjs::{
     allocator::{Allocator, RustAllocator},
     qjs,
 };
+use rustc_hash::FxHashSet;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::watchdog;
@@ -25,7 +25,7 @@ use super::watchdog;
 const CLOCK_INTERVAL: Duration = Duration::from_micros(250);
 /// QuickJS takes its small objects from blocks of this size. It handles their failure less reliably than that of
 /// strings and arrays, so they may exceed the limit by [`GRACE_BYTES`] while the script is being interrupted.
-const SMALL_BLOCK: usize = 4096;
+pub(super) const SMALL_BLOCK: usize = 4096;
 const GRACE_BYTES: usize = 8 << 20;
 /// Allocations from this size also check the CPU limit, because they indicate a slow built-in function.
 const LARGE_BLOCK: usize = 64 << 10;
@@ -50,7 +50,7 @@ thread_local! {
     static MEMORY_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
     static HEAP_BYTES: Cell<usize> = const { Cell::new(0) };
     static NATIVE_BYTES: RefCell<Arc<AtomicUsize>> = RefCell::default();
-    static BLOCKS: RefCell<HashSet<*mut u8>> = RefCell::default();
+    static BLOCKS: RefCell<FxHashSet<*mut u8>> = RefCell::default();
 }
 
 /// Clears the overrun and the reservations of the previous isolate.

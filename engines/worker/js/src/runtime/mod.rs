@@ -46,6 +46,7 @@ mod limits;
 mod modules;
 mod overrun;
 pub(crate) mod scope;
+mod spare;
 pub(crate) mod tasks;
 mod watchdog;
 

@@ -15,9 +15,9 @@ thread_local! {
 
 /// Returns a request's method and path. The query is left out, because it may hold secrets.
 pub(super) fn label(request: &Request) -> String {
-    let path = request.url.match_indices('/').nth(2);
-    let path = path.map_or("/", |(start, _)| &request.url[start..]);
-    let path = path.split('?').next().unwrap_or_default();
+    let mut slashes = request.url.bytes().enumerate().filter(|(_, byte)| *byte == b'/');
+    let path = slashes.nth(2).map_or("/", |(start, _)| &request.url[start..]);
+    let path = &path[..path.bytes().position(|byte| byte == b'?').unwrap_or(path.len())];
     [&request.method, " ", &path[..path.floor_char_boundary(MAX_PATH_BYTES)]].concat()
 }
 

@@ -5,7 +5,7 @@
 
 use std::{
     any::Any,
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet, VecDeque},
     rc::{Rc, Weak},
     sync::Arc,
@@ -42,7 +42,7 @@ pub(super) struct Scope {
     pub(super) outbound: Arc<dyn Outbound>,
     pub(super) cpu: Duration,
     /// Has a further reference for each open WebSocket. With one, the CPU limit applies to each turn.
-    pub(super) connections: Rc<()>,
+    pub(super) connections: OnceCell<Rc<()>>,
     /// The method and path, for the message about an exceeded limit.
     pub(super) label: String,
     /// The number of pending `waitUntil` promises.
@@ -68,7 +68,7 @@ impl Scope {
             reply,
             outbound,
             cpu: Duration::ZERO,
-            connections: Rc::default(),
+            connections: OnceCell::new(),
             label: String::new(),
             background: 0,
             operations: BTreeSet::new(),

@@ -206,6 +206,17 @@ fn memory_overruns_restart_the_isolate() {
 }
 
 #[test]
+fn an_isolate_restarts_after_it_has_reserved_room_for_requests() {
+    let worker = limited("new ArrayBuffer(1e9)", Duration::from_secs(20));
+    for _ in 0..3 {
+        for count in 1..300 {
+            assert_eq!(worker.text("/"), count.to_string());
+        }
+        assert_eq!(worker.send(get("/bad")).err(), Some(HandlerError::MemoryLimit));
+    }
+}
+
+#[test]
 fn cycles_are_collected_before_the_limit() {
     let body =
         "globalThis.live ??= new ArrayBuffer(11e6); const cycle = { data: new ArrayBuffer(1e5) }; cycle.self = cycle";
