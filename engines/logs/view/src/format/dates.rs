@@ -1,6 +1,6 @@
 //! Infers from a sample what a source's timestamps leave ambiguous, and warns about the rest.
 
-use super::{Family, Profile, SampleLine, record};
+use super::{Family, Profile, Quick, SampleLine, record};
 use crate::resolve::Resolver;
 use crate::settings::SourceSettings;
 use crate::stamp::{DAY, DateOrder, Missing, SECOND, Stamp, Zone, civil};
@@ -93,18 +93,24 @@ fn date_order(
     (order, warning)
 }
 
-/// Sets the profile's date order and what its timestamps leave out, and adds warnings.
-pub(super) fn settle(profile: &mut Profile, lines: &[SampleLine<'_>], reading: &SourceSettings, modified: i64) {
+/// Sets the profile's date order and what its timestamps leave out, and adds warnings. Each line comes with the
+/// result of [`Profile::find`].
+pub(super) fn settle<'a>(
+    profile: &mut Profile,
+    lines: impl Iterator<Item = (&'a SampleLine<'a>, Option<(u8, Quick)>)>,
+    reading: &SourceSettings,
+    modified: i64,
+) {
     let mut stamps: Vec<(Stamp, &[u8])> = Vec::new();
     let mut unreadable = None;
-    for line in lines {
+    for (line, found) in lines {
         let last_resort = || {
             Some((
                 profile.tried as u8,
                 profile.formats[profile.tried].quick(line.text, line.following)?,
             ))
         };
-        let Some((number, quick)) = profile.find(line.text, line.following).or_else(last_resort) else {
+        let Some((number, quick)) = found.or_else(last_resort) else {
             continue;
         };
         match (quick.stamp, &profile.formats[usize::from(number)].0.family) {

@@ -183,6 +183,17 @@ fn timed_format(lines: &[&[u8]], words: usize, is_main: bool) -> Format {
     Format::new(name, Family::Timed(layout), is_main)
 }
 
+impl Format {
+    /// Whether [`Format::quick`] reads a line.
+    fn takes(&self, line: &SampleLine<'_>) -> bool {
+        match &self.0.family {
+            // The level decides only for other formats.
+            Family::Timed(layout) if self.0.is_main => layout.find(line.text).is_some(),
+            _ => self.quick(line.text, line.following).is_some(),
+        }
+    }
+}
+
 /// The lines of a sample that no format has taken yet, and the formats that have taken the others.
 struct Detection<'a> {
     open: Vec<&'a SampleLine<'a>>,
@@ -201,7 +212,7 @@ impl<'a> Detection<'a> {
         let before = self.open.len();
         let is_indented = |line: &SampleLine<'_>| line.text.first().is_none_or(u8::is_ascii_whitespace);
         self.open
-            .retain(|line| is_indented(line) && !format.0.is_main || format.quick(line.text, line.following).is_none());
+            .retain(|line| is_indented(line) && !format.0.is_main || !format.takes(line));
         before - self.open.len()
     }
 
@@ -213,10 +224,7 @@ impl<'a> Detection<'a> {
     }
 
     fn taken_by(&self, format: &Format) -> Vec<&'a [u8]> {
-        let taken = self
-            .open
-            .iter()
-            .filter(|line| format.quick(line.text, line.following).is_some());
+        let taken = self.open.iter().filter(|line| format.takes(line));
         taken.map(|line| line.text).collect()
     }
 
@@ -262,9 +270,7 @@ fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
     };
     let mut others = Vec::new();
     for format in user {
-        let is_in_sample = lines
-            .iter()
-            .any(|line| format.quick(line.text, line.following).is_some());
+        let is_in_sample = lines.iter().any(|line| format.takes(line));
         if !(is_in_sample && detection.add(format.clone())) {
             others.push(format.clone());
         }
@@ -282,7 +288,8 @@ fn detect_formats(lines: &[SampleLine<'_>], user: &[Format]) -> Profile {
         let is_skipped = matches!(family, Family::Compose) && !is_main
             || matches!(family, Family::Cef | Family::Elb | Family::Journald) && taken.is_empty();
         let format = Format::new(name, family, is_main);
-        if !is_skipped && !detection.add(format.clone()) {
+        // A format that takes no line as a main one takes none otherwise.
+        if !is_skipped && (taken.is_empty() || !detection.add(format.clone())) {
             others.push(format);
         }
     }
@@ -370,14 +377,14 @@ pub(crate) fn detect(sample: &[SampleLine<'_>], reading: &SourceSettings, modifi
         );
     }
     profile.warnings = warnings;
+    let found = Vec::from_iter(lines.iter().map(|line| profile.find(line.text, line.following)));
     if profile.tried > 0 {
         profile.has_postgres = lines.iter().any(|line| postgres::label(line.text).is_some());
-        profile.has_requests = lines.iter().any(|line| {
-            let found = profile.find(line.text, line.following);
-            let number = found.map_or(profile.tried, |(number, _)| usize::from(number));
+        profile.has_requests = lines.iter().zip(&found).any(|(line, found)| {
+            let number = found.as_ref().map_or(profile.tried, |(number, _)| usize::from(*number));
             profile.formats[number].http_status(line.text).is_some()
         });
     }
-    dates::settle(&mut profile, &lines, reading, modified);
+    dates::settle(&mut profile, lines.iter().zip(found), reading, modified);
     profile
 }

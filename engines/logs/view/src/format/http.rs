@@ -184,6 +184,8 @@ fn after_target<'a>(words: impl Iterator<Item = &'a [u8]>) -> Option<u16> {
 
 /// Returns the status beside `METHOD TARGET` in text.
 fn positional(text: &[u8]) -> Option<u16> {
+    // Every method, `Completed` and `Sent` have one of these letters.
+    memchr::memchr2(b'T', b'D', text).or_else(|| memchr::memchr2(b'C', b'S', text))?;
     let mut words = text
         .split(|c| matches!(c, b' ' | b'\t' | b'|'))
         .filter(|word| !word.is_empty());

@@ -55,19 +55,25 @@ pub(crate) fn may_be_styled(text: &[u8]) -> bool {
 
 impl Profile {
     /// Returns the first format that takes a line, apart from [`Family::LevelFirst`] as a last resort.
-    #[inline]
+    // A call would copy the result just after it is written field by field, which stalls the processor.
+    #[inline(always)]
     pub(super) fn find(&self, line: &[u8], following: &[u8]) -> Option<(u8, Quick)> {
         let is_indented = line.first().is_none_or(u8::is_ascii_whitespace);
         let formats = self.formats[..self.tried].iter().enumerate();
         let is_prose = super::prose::is_prose(line);
-        let mut formats = formats.filter(|(_, format)| {
+        let formats = formats.filter(|(_, format)| {
             if is_prose {
                 format.0.family.may_take_prose()
             } else {
                 format.0.is_main || !is_indented
             }
         });
-        formats.find_map(|(number, format)| Some((number as u8, format.quick(line, following)?)))
+        for (number, format) in formats {
+            if let Some(quick) = format.quick(line, following) {
+                return Some((number as u8, quick));
+            }
+        }
+        None
     }
 }
 
@@ -188,7 +194,7 @@ impl Reader {
         self.profile.has_requests && matches!(self.entry.level, ..ERROR | UNKNOWN) && http::status(line) >= Some(500)
     }
 
-    #[inline]
+    #[inline(always)]
     fn start(&mut self, number: u8, quick: &Quick, time: i64, line: &[u8], end: u64) {
         let family = &self.profile.formats[usize::from(number)].0.family;
         let is_multiline = self.profile.is_structured && family.has_multiline_messages();

@@ -49,6 +49,15 @@ fn status_5xx_is_an_error_in_every_shape_and_wrapper() {
 }
 
 #[test]
+fn every_method_and_response_word_has_a_status() {
+    let methods = "GET POST PUT DELETE PATCH HEAD OPTIONS CONNECT PROPFIND".split(' ');
+    let responses = ["Sent 503 in 3ms", "Completed 503 Unavailable in 3ms"].map(String::from);
+    for line in methods.map(|method| format!("{method} /a 503")).chain(responses) {
+        assert_eq!(scan(&line, |entry| entry.http_status()), [Some(503)], "{line}");
+    }
+}
+
+#[test]
 fn other_numbers_are_no_status() {
     for line in [
         r#"{"level":"info","job":"mail","status":500}"#,
