@@ -1,5 +1,8 @@
 //! Recognizes the single messages about failing hardware, file-system errors and full tables.
 
+use std::sync::LazyLock;
+
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use qd_core::Severity;
 
 use super::ReportKind;
@@ -131,6 +134,16 @@ const HARDWARE_WARNINGS: &str = " corrected|=corrected| correctable|=correctable
 /// Errors of empty drives, and of optional commands that a device lacks.
 const HARMLESS: &str = "dev fd0|device fd0|dev sr|device sr|operation not supported error|(discard)|(write_zeroes)";
 
+/// Finds the phrases that are failures whatever a message starts with. Most messages have none.
+static UNANCHORED: LazyLock<Option<AhoCorasick>> = LazyLock::new(|| {
+    let hardware = HARDWARE.iter().filter(|rule| rule.0.is_empty()).map(|rule| rule.1);
+    let lists = TABLES.iter().map(|rule| rule.0).chain(hardware);
+    // The default, a DFA, is larger and slower to build.
+    let mut builder = AhoCorasick::builder();
+    builder.kind(Some(AhoCorasickKind::ContiguousNFA));
+    builder.build(lists.flat_map(|list| list.split('|'))).ok()
+});
+
 /// The position of a device's name in a message.
 #[derive(Clone, Copy)]
 enum Subject {
@@ -213,8 +226,8 @@ impl<'a> Message<'a> {
         ))
     }
 
-    fn hardware(&self) -> Option<Failure> {
-        let mut rules = HARDWARE.iter();
+    fn hardware(&self, has_unanchored: bool) -> Option<Failure> {
+        let mut rules = HARDWARE.iter().filter(|rule| has_unanchored || !rule.0.is_empty());
         let (.., subject) =
             rules.find(|(starts, phrases, _)| starts_with_any(&self.lower, starts) && self.has(phrases))?;
         let device = match *subject {
@@ -253,10 +266,12 @@ impl Failure {
             text,
             lower: text.to_ascii_lowercase(),
         };
-        message
-            .full_table()
+        let has_unanchored = UNANCHORED
+            .as_ref()
+            .is_none_or(|phrases| phrases.is_match(&message.lower));
+        (has_unanchored.then(|| message.full_table()).flatten())
             .or_else(|| message.filesystem())
-            .or_else(|| message.hardware())
+            .or_else(|| message.hardware(has_unanchored))
     }
 
     /// Returns the first of the gravest messages, and its failure.

@@ -40,14 +40,35 @@ const NAMED_WARNINGS: &str = "WARNING: possible circular locking|WARNING: possib
 const PAGE_COUNTS: &str = "total pagecache pages|pages ";
 const LOCK_COUNTS: &str = "lock held by |locks held by ";
 
+/// Whether `text` starts with one of the alternatives in `list`. An empty list allows any text.
 pub(super) fn starts_with_any(text: &str, list: &str) -> bool {
-    list.split('|').any(|prefix| text.starts_with(prefix))
+    let (text, list) = (text.as_bytes(), list.as_bytes());
+    let Some(&first) = text.first().filter(|_| !list.is_empty()) else {
+        return list.is_empty();
+    };
+    let is_match = |start: usize| {
+        let common = list[start..]
+            .iter()
+            .zip(text)
+            .take_while(|(a, b)| a == b && **a != b'|');
+        matches!(list.get(start + common.count()), None | Some(b'|'))
+    };
+    // Only the alternatives that have the text's first byte are compared.
+    memchr::memchr_iter(first, list).any(|start| (start == 0 || list[start - 1] == b'|') && is_match(start))
+}
+
+/// As `trim_start_matches`, which would first prepare a search for `prefix`.
+fn without_prefix<'a>(mut text: &'a str, prefix: &str) -> &'a str {
+    while let Some(rest) = text.strip_prefix(prefix) {
+        text = rest;
+    }
+    text
 }
 
 /// Returns the kind of report that a line is the headline of.
 pub(super) fn headline(text: &str) -> Option<ReportKind> {
     let text = text.trim_start();
-    let watchdog = text.trim_start_matches("NMI ").trim_start_matches("watchdog: ");
+    let watchdog = without_prefix(without_prefix(text, "NMI "), "watchdog: ");
     Some(if text.starts_with(RUST_PANIC) {
         ReportKind::RustPanic
     } else if text.starts_with(PANIC) {
@@ -81,7 +102,7 @@ pub(super) fn headline(text: &str) -> Option<ReportKind> {
         ReportKind::Oom
     } else if text.starts_with("INFO: task ") && (text.contains(" for more than ") && text.contains(" seconds")) {
         ReportKind::HungTask
-    } else if text.trim_start_matches("rcu: ").starts_with("INFO: rcu") && text.contains(" stall") {
+    } else if without_prefix(text, "rcu: ").starts_with("INFO: rcu") && text.contains(" stall") {
         ReportKind::RcuStall
     } else if FaultLine::parse(text).is_some() {
         ReportKind::Segfault
@@ -106,7 +127,8 @@ pub(super) fn is_warn(text: &str) -> bool {
 
 /// Matches the line of `die()`, such as `Oops: 0002 [#1] SMP`.
 pub(super) fn is_die(text: &str) -> bool {
-    text.split_once(" [#").is_some_and(|(before, after)| {
+    let parts = text.contains('#').then(|| text.split_once(" [#"));
+    parts.flatten().is_some_and(|(before, after)| {
         let has_count = after
             .split_once(']')
             .is_some_and(|(count, _)| count.parse::<u32>().is_ok());
