@@ -162,7 +162,8 @@ impl<'a> Build<'a> {
     }
 
     /// Performs an action. For a persistent command, it only computes the key and returns the state `Running`.
-    pub(crate) fn perform(&self, index: usize) -> ActionResult {
+    /// It calls `before_wait` before it waits for a command, a server or another build.
+    pub(crate) fn perform(&self, index: usize, before_wait: &dyn Fn()) -> ActionResult {
         let (action, mut started) = (&self.graph.actions()[index], Instant::now());
         let mut result = ActionResult {
             id: action.id.clone(),
@@ -173,9 +174,9 @@ impl<'a> Build<'a> {
         if action.dependencies.iter().any(is_tainted) {
             self.tainted.lock().insert(&action.id);
         }
-        let outcome = self.claim(index).and_then(|()| {
+        let outcome = self.claim(index, before_wait).and_then(|()| {
             (started, result.started) = (Instant::now(), Some(SystemTime::now()));
-            self.try_perform(index, &mut result)
+            self.try_perform(index, &mut result, before_wait)
         });
         if let Err(error) = outcome {
             result.fail(&error, &self.cancel);
@@ -186,7 +187,7 @@ impl<'a> Build<'a> {
         result
     }
 
-    fn try_perform(&self, index: usize, result: &mut ActionResult) -> io::Result<()> {
+    fn try_perform(&self, index: usize, result: &mut ActionResult, before_wait: &dyn Fn()) -> io::Result<()> {
         let (action, area) = (&self.graph.actions()[index], self.area(index));
         let inputs = area.inputs()?;
         let key = self
@@ -225,10 +226,18 @@ impl<'a> Build<'a> {
                 (result.state, result.reasons) = (ActionState::Running, vec![Reason::NotCacheable]);
                 return Ok(());
             }
-            Operation::Run(command) => match self.restore(&area, &key, &inputs, result)? {
-                Some(entry) => entry,
-                None => self.run(&area, command, key.digest, &inputs, result)?,
-            },
+            Operation::Run(command) => {
+                if self.remote_cache().is_some() {
+                    before_wait();
+                }
+                match self.restore(&area, &key, &inputs, result)? {
+                    Some(entry) => entry,
+                    None => {
+                        before_wait();
+                        self.run(&area, command, key.digest, &inputs, result)?
+                    }
+                }
+            }
         };
         if result.source.is_some() {
             self.check_state(key.record(&self.workspace.state, &action.id));

@@ -3,8 +3,9 @@
 use std::{
     collections::{BTreeSet, HashMap},
     io,
+    num::NonZero,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, OnceLock},
+    sync::{Arc, Once, OnceLock},
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
@@ -51,6 +52,21 @@ struct Queue {
     results: Vec<Option<ActionResult>>,
 }
 
+/// Runs `work` on up to `jobs` threads. Cache hits need only one for each core, so the others start when one of those
+/// calls its argument, which it does before it waits for a command, a server or another build.
+fn run_workers(jobs: usize, work: &(impl Fn(&dyn Fn()) + Sync)) {
+    let first = jobs.min(thread::available_parallelism().map_or(1, NonZero::get));
+    let (builder, once) = (|| thread::Builder::new().name("build".to_owned()), &Once::new());
+    thread::scope(|scope| {
+        // If a thread cannot start, the build is only slower.
+        let start_others = move || {
+            once.call_once(|| (first..jobs).for_each(|_| drop(builder().spawn_scoped(scope, || work(&|| ())))));
+        };
+        (1..first).for_each(|_| drop(builder().spawn_scoped(scope, move || work(&start_others))));
+        work(&start_others);
+    });
+}
+
 impl Executor {
     /// Creates an executor that reports to `observer`. Nothing is read or started yet.
     pub fn new(options: RunOptions, observer: Arc<dyn Observer>) -> Self {
@@ -91,16 +107,8 @@ impl Executor {
             results: vec![None; actions.len()],
         });
         let changed = Condvar::new();
-        thread::scope(|scope| {
-            let work = || self.work(&build, &queue, &changed);
-            for _ in 1..self.options.jobs.min(actions.len()).min(MAX_JOBS) {
-                // With fewer threads, the build is only slower.
-                let _ = thread::Builder::new()
-                    .name("build".to_owned())
-                    .spawn_scoped(scope, work);
-            }
-            work();
-        });
+        let jobs = self.options.jobs.min(actions.len()).min(MAX_JOBS);
+        run_workers(jobs, &|before_wait| self.work(&build, &queue, &changed, before_wait));
         let mut results = queue.into_inner().results;
         let is_stopped = build.cancel.is_cancelled();
         let ended = self.stop_services(&|_, service| {
@@ -135,7 +143,7 @@ impl Executor {
     }
 
     /// Performs ready actions until none is left. Two whose output globs overlap never run together.
-    fn work(&self, build: &Build<'_>, queue: &Mutex<Queue>, changed: &Condvar) {
+    fn work(&self, build: &Build<'_>, queue: &Mutex<Queue>, changed: &Condvar, before_wait: &dyn Fn()) {
         let (graph, mut queue) = (build.graph, queue.lock());
         while !build.cancel.is_cancelled() {
             let is_free = |&index: &usize| !queue.running.iter().any(|&other| graph.shares_outputs(index, other));
@@ -152,7 +160,7 @@ impl Executor {
                 changed.notify_one();
             }
             let result = MutexGuard::unlocked(&mut queue, || {
-                catch_unwind(AssertUnwindSafe(|| self.perform(build, index)))
+                catch_unwind(AssertUnwindSafe(|| self.perform(build, index, before_wait)))
             });
             let result = result.unwrap_or_else(|_| {
                 let (id, error) = (graph.actions()[index].id.clone(), Some("internal error".to_owned()));
@@ -179,8 +187,8 @@ impl Executor {
         changed.notify_all();
     }
 
-    fn perform(&self, build: &Build<'_>, index: usize) -> ActionResult {
-        let mut result = build.perform(index);
+    fn perform(&self, build: &Build<'_>, index: usize, before_wait: &dyn Fn()) -> ActionResult {
+        let mut result = build.perform(index, before_wait);
         let action = &build.graph.actions()[index];
         if let (ActionState::Running, Operation::Run(command)) = (result.state, &action.operation) {
             if action.is_interruptible {

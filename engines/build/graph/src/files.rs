@@ -18,6 +18,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 use rustix::time::ClockId;
 use serde::{Deserialize, Serialize};
 
@@ -141,7 +142,7 @@ pub(crate) struct Workspace {
     cancel: CancelToken,
     repository: OnceLock<Repository>,
     /// Digests by a hash of the path.
-    digests: Mutex<HashMap<u64, CachedDigest>>,
+    digests: Mutex<FxHashMap<u64, CachedDigest>>,
     has_new_digests: AtomicBool,
     /// The file sets that were listed since an action last wrote.
     listings: Mutex<HashMap<usize, SharedListing>>,
@@ -421,6 +422,7 @@ impl Workspace {
                 let mut current = (directory.clone(), git.rules(directory));
                 // A package that git ignores as a whole still has sources.
                 let takes_all = current.1.is_ignored && !git.has_tracked_below(directory);
+                let is_tracked_file = git.tracked_within(directory);
                 let mut accepts = |path: &str, is_directory| {
                     let (parent, name) = split(path);
                     if parent != current.0 {
@@ -429,7 +431,7 @@ impl Workspace {
                     let is_tracked = if is_directory {
                         git.has_tracked_below(path)
                     } else {
-                        git.is_tracked(path)
+                        is_tracked_file(path)
                     };
                     !disk::is_reserved(name)
                         && !matcher.is_excluded(path)

@@ -11,6 +11,7 @@ use std::{
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
 use parking_lot::Mutex;
+use rustc_hash::FxHashSet;
 
 use crate::disk::{self, join, split};
 
@@ -155,6 +156,14 @@ impl Repository {
 
     pub(crate) fn is_tracked(&self, path: &str) -> bool {
         self.is_unreadable || self.tracked.binary_search_by(|other| other.as_str().cmp(path)).is_ok()
+    }
+
+    /// Returns [`Self::is_tracked`] for the paths within `directory`, without a search of the whole index.
+    pub(crate) fn tracked_within(&self, directory: &str) -> impl Fn(&str) -> bool {
+        let rest = &self.tracked[self.tracked.partition_point(|path| path.as_str() < directory)..];
+        let paths = &rest[..rest.partition_point(|path| path.starts_with(directory))];
+        let paths: FxHashSet<&str> = paths.iter().map(String::as_str).collect();
+        move |path| self.is_unreadable || paths.contains(path)
     }
 
     pub(crate) fn has_tracked_below(&self, directory: &str) -> bool {

@@ -44,7 +44,7 @@ impl Build<'_> {
     }
 
     /// Waits until no other build is in the way of an action.
-    pub(super) fn claim(&self, index: usize) -> io::Result<()> {
+    pub(super) fn claim(&self, index: usize, before_wait: &dyn Fn()) -> io::Result<()> {
         let action = &self.graph.actions()[index];
         let Some(claims) = &self.claims else { return Ok(()) };
         match action.operation {
@@ -59,6 +59,7 @@ impl Build<'_> {
                 if !std::mem::replace(&mut has_waited, true) {
                     let message = format!("waiting for another build, which runs or needs {other}");
                     self.warn(Some(&action.id), &message);
+                    before_wait();
                 }
                 thread::sleep(POLL_INTERVAL);
                 continue;

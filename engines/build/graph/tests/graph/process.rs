@@ -30,6 +30,21 @@ fn continue_skips_only_dependents() {
 }
 
 #[test]
+fn more_commands_than_cores_run_together_after_cache_hits() {
+    let mut project = Project::new(&[]);
+    let jobs = std::thread::available_parallelism().unwrap().get() + 3;
+    project.options.jobs = jobs;
+    let mut actions = vec![command("#first", "mkdir -p started", &[])];
+    assert_eq!(project.build(&actions), ["succeeded first run"]);
+    // Each waits, for up to a minute, until all have started.
+    let wait = format!("for _ in $(seq 600); do test $(ls started | wc -l) = {jobs} && exit; sleep 0.1; done; false");
+    actions.extend((0..jobs).map(|n| command(&format!("#{n}"), &format!("touch started/{n}; {wait}"), &["#first"])));
+    let states = project.build(&actions);
+    assert_eq!(states[0], "cached");
+    assert_eq!(states[1..], vec!["succeeded first run"; jobs]);
+}
+
+#[test]
 fn a_failure_ends_other_commands_with_their_descendants() {
     let project = Project::new(&[]);
     let slow = "trap 'exit 0' TERM; setsid sleep 300 & a=$!; sleep 300 & echo $a $! > pids; wait";
