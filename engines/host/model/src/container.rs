@@ -18,6 +18,9 @@ pub fn short_container_id(id: &str) -> &str {
 /// Returns the ID of the innermost container in a cgroup's path, such as `/docker/ID` or `…/libpod-ID.scope/container`.
 #[must_use]
 pub fn container_id(cgroup: &str) -> Option<&str> {
+    if cgroup.len() < ID_LENGTH {
+        return None;
+    }
     cgroup.rsplit('/').find_map(|part| {
         let part = part.strip_suffix(".scope").unwrap_or(part);
         let (runtime, id) = part.rsplit_once(['-', ':']).unwrap_or(("", part));
