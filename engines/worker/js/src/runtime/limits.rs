@@ -146,10 +146,18 @@ pub(crate) fn free_memory() -> usize {
     MEMORY_LIMIT.get().saturating_sub(HEAP_BYTES.get())
 }
 
+/// Returns the bytes that neither the heap nor a reservation uses.
+pub(super) fn unreserved_memory() -> usize {
+    MEMORY_LIMIT.get().saturating_sub(used_memory())
+}
+
+fn used_memory() -> usize {
+    HEAP_BYTES.get() + NATIVE_BYTES.with_borrow(|bytes| bytes.load(Relaxed))
+}
+
 /// Returns by how many bytes an allocation would exceed the limit, and records the overrun.
 fn excess(size: usize) -> usize {
-    let used = HEAP_BYTES.get() + NATIVE_BYTES.with_borrow(|bytes| bytes.load(Relaxed));
-    let excess = used.saturating_add(size).saturating_sub(MEMORY_LIMIT.get());
+    let excess = used_memory().saturating_add(size).saturating_sub(MEMORY_LIMIT.get());
     if excess > 0 {
         OVERRUN.set(overrun().or(Some(HandlerError::MemoryLimit)));
     }

@@ -17,7 +17,7 @@ const MIN_FREE_BYTES: usize = 4 << 20;
 
 /// Renews the room each time the number of requests has doubled, because lasting values use it up.
 pub(super) fn renew(ctx: &Ctx<'_>, requests: u64) {
-    if requests.is_power_of_two() && requests >= MIN_REQUESTS && limits::free_memory() >= MIN_FREE_BYTES {
+    if requests.is_power_of_two() && requests >= MIN_REQUESTS && limits::unreserved_memory() >= MIN_FREE_BYTES {
         for size in (SIZE_STEP..=MAX_SIZE).step_by(SIZE_STEP) {
             reserve(ctx, size);
         }
@@ -41,5 +41,28 @@ fn reserve(ctx: &Ctx<'_>, size: usize) {
             probes.push(probe);
         }
         probes.into_iter().for_each(|probe| qjs::js_free_rt(runtime, probe));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rquickjs::{Context, Runtime};
+
+    use super::*;
+
+    #[test]
+    fn room_is_not_taken_while_native_buffers_fill_the_limit() {
+        let runtime = Runtime::new_with_alloc(limits::Heap).unwrap();
+        let context = Context::full(&runtime).unwrap();
+        limits::set_memory_limit(4 * MIN_FREE_BYTES);
+        let free = limits::free_memory();
+
+        let buffer = limits::Reservation::new(free - SMALL_BLOCK);
+        context.with(|ctx| renew(&ctx, MIN_REQUESTS));
+        assert_eq!((limits::overrun(), limits::free_memory()), (None, free));
+
+        drop(buffer);
+        context.with(|ctx| renew(&ctx, MIN_REQUESTS));
+        assert!(limits::free_memory() < free - SMALL_BLOCK);
     }
 }
