@@ -167,6 +167,20 @@ fn a_log_is_cut_by_every_spelling_of_a_time() {
 }
 
 #[test]
+fn a_file_in_place_of_a_log_command_gets_a_tip() {
+    let house = House::new();
+    let tip = "to open a file, use 'qd logs view FILE'";
+    for args in [&["logs", "app.log"][..], &["-s", "one", "logs", "/var/log/syslog"]] {
+        let error = house.fails(args, 2);
+        assert!(error.contains(tip), "{error}");
+    }
+    for args in [&["kv", "app.log"][..], &["app.log", "logs"]] {
+        let error = house.fails(args, 2);
+        assert!(!error.contains("view FILE"), "{error}");
+    }
+}
+
+#[test]
 fn sort_and_limit_in_a_filter_apply_or_are_refused() {
     let house = House::new();
     house.file("app.log", "INFO one\nWARN two words\nWARN three more words\n");

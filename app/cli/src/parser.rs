@@ -3,7 +3,10 @@
 
 use std::ffi::OsString;
 
-use clap::{ArgMatches, Command, CommandFactory};
+use clap::{
+    ArgMatches, Command, CommandFactory,
+    error::{ContextKind, ContextValue},
+};
 use qd_command::{Cli, Commands};
 use qd_pane::Fronts;
 
@@ -53,5 +56,22 @@ pub fn command(fronts: Fronts) -> Command {
 pub fn parse(fronts: Fronts, args: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let args = crate::short_flags::resolve(fronts, args)?;
     let named = build(all_commands(fronts).filter(|commands| is_named(commands, &args)));
-    (named.try_get_matches_from(&args)).or_else(|_| command(fronts).try_get_matches_from(args))
+    named.try_get_matches_from(&args).or_else(|_| {
+        let mut all = command(fronts);
+        (all.try_get_matches_from_mut(&args)).map_err(|error| suggest_view(&all, &args, error))
+    })
+}
+
+/// Adds a tip to the error for an unknown subcommand beside `view`, as in `qd logs app.log`.
+fn suggest_view(root: &Command, args: &[OsString], mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
+        return error;
+    };
+    let before = args.iter().skip(1).take_while(|arg| *arg != word.as_str());
+    let mut parents = before.filter_map(|arg| root.find_subcommand(arg));
+    if let Some(parent) = parents.find(|parent| parent.find_subcommand("view").is_some()) {
+        let tip = format!("to open a file, use 'qd {} view FILE'", parent.get_name());
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
 }
