@@ -181,6 +181,20 @@ fn a_file_in_place_of_a_log_command_gets_a_tip() {
 }
 
 #[test]
+fn a_usage_error_escapes_the_argument_that_it_quotes() {
+    let house = House::new().env("CLICOLOR_FORCE", "1");
+    for args in [
+        &["logs", "x\x1b]0;T\x07"][..],
+        &["logs", "query", "--x\x1b]0;T\x07"],
+        &["logs", "query", "app.log", "--since", "x\x1b]0;T\x07"],
+    ] {
+        let error = house.fails(args, 2);
+        assert!(error.to_lowercase().contains(r"x\x1b]0;t\x07"), "{error:?}");
+        assert!(!error.contains("\x1b]") && !error.contains('\x07'), "{error:?}");
+    }
+}
+
+#[test]
 fn sort_and_limit_in_a_filter_apply_or_are_refused() {
     let house = House::new();
     house.file("app.log", "INFO one\nWARN two words\nWARN three more words\n");

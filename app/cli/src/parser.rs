@@ -5,9 +5,11 @@ use std::ffi::OsString;
 
 use clap::{
     ArgMatches, Command, CommandFactory,
+    builder::Styles,
     error::{ContextKind, ContextValue},
 };
 use qd_command::{Cli, Commands};
+use qd_os::text::escape_controls;
 use qd_pane::Fronts;
 
 use crate::cli::{SessionCommand, StartupCommand, ToolCommand};
@@ -58,8 +60,22 @@ pub fn parse(fronts: Fronts, args: Vec<OsString>) -> Result<ArgMatches, clap::Er
     let named = build(all_commands(fronts).filter(|commands| is_named(commands, &args)));
     named.try_get_matches_from(&args).or_else(|_| {
         let mut all = command(fronts);
-        (all.try_get_matches_from_mut(&args)).map_err(|error| suggest_view(&all, &args, error))
+        let has_controls = (args.iter()).any(|arg| arg.to_string_lossy().contains(char::is_control));
+        if has_controls {
+            all = all.styles(Styles::plain());
+        }
+        let result = (all.try_get_matches_from_mut(&args)).map_err(|error| suggest_view(&all, &args, error));
+        result.map_err(|error| if has_controls { escape_error(error) } else { error })
     })
+}
+
+/// Escapes the control characters in an error that has no styles. clap quotes arguments, such as file names, verbatim.
+fn escape_error(error: clap::Error) -> clap::Error {
+    let text = error.render().ansi().to_string();
+    match text.strip_prefix("error: ") {
+        Some(message) => clap::Error::raw(error.kind(), escape_controls(message)),
+        None => error,
+    }
 }
 
 /// Adds a tip to the error for an unknown subcommand beside `view`, as in `qd logs app.log`.
