@@ -16,6 +16,7 @@ pub mod members;
 pub mod multiline;
 pub mod native;
 pub mod template;
+mod yearless;
 
 #[allow(deprecated)]
 pub use compat::{Decoded, Encoded};
@@ -29,6 +30,7 @@ pub use encode::{
 };
 pub use framing::{Framer, FramingConfig, FramingEncoder, FramingEncoderConfig, FramingError};
 pub use template::{EventRef, RenderError, Template, TemplateError, UnsignedIntTemplate, timezone_offset};
+pub use yearless::vrl_functions;
 
 /// Deserializes a string of exactly one ASCII character, as in Vector's configuration.
 pub(crate) mod ascii_char {

@@ -10,7 +10,7 @@ mod json;
 mod native_json;
 mod protobuf;
 mod statsd;
-mod syslog;
+pub(crate) mod syslog;
 mod vrl;
 
 use std::sync::Arc;

@@ -1,33 +1,48 @@
 //! Syslog decoding. The version number distinguishes RFC 5424 from RFC 3164.
 
-use chrono::{DateTime, Datelike, Utc};
+use chrono::{DateTime, Utc};
 use qd_logs_model::{LogSchema, Value};
-use syslog_loose::{IncompleteDate, ProcId, Protocol, Variant};
-use vrl::{path::OwnedValuePath, value::ObjectMap};
+use syslog_loose::{IncompleteDate, Message, ProcId, Protocol, Variant};
+use vrl::{compiler::TimeZone, value::ObjectMap};
 
 use super::ParsedEvents;
+use crate::yearless;
 
 pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut ParsedEvents) -> Result<(), String> {
     let text = super::text(frame, lossy)?;
-    out.log(message(text.trim(), schema)?);
+    let message = parse_message(text.trim(), TimeZone::Local, Utc::now)?;
+    let mut value = Value::Object(ObjectMap::new());
+    value.insert(&schema.message_key, Value::from(message.msg));
+    if let (Some(path), Some(time)) = (&schema.timestamp_key, message.timestamp) {
+        value.insert(path, Value::Timestamp(time.into()));
+    }
+    out.log(with_fields(value.into_object().unwrap_or_default(), &message));
     Ok(())
 }
 
-/// Infers the year: a December message received in January belongs to the previous year.
-fn year((month, ..): IncompleteDate) -> i32 {
-    let now = Utc::now();
-    now.year() - i32::from(now.month() == 1 && month == 12)
+/// Returns the result of VRL's `parse_syslog`, which requires a timestamp.
+pub(crate) fn vrl_value(line: &str, zone: TimeZone, now: fn() -> DateTime<Utc>) -> Result<Value, String> {
+    let message = parse_message(line, zone, now)?;
+    let time = (message.timestamp).ok_or("unable to parse input as valid syslog message")?;
+    let mut fields = ObjectMap::new();
+    fields.insert("message".into(), message.msg.into());
+    fields.insert("timestamp".into(), Value::Timestamp(time.into()));
+    Ok(with_fields(fields, &message))
 }
 
-fn message(line: &str, schema: &LogSchema) -> Result<Value, String> {
-    let m = syslog_loose::parse_message_with_year_exact(line, year, Variant::Either).map_err(|e| e.to_string())?;
-    let mut value = Value::Object(ObjectMap::new());
-    value.insert(&schema.message_key, Value::from(m.msg));
-    if let (Some(path), Some(t)) = (&schema.timestamp_key, m.timestamp) {
-        value.insert(path, Value::Timestamp(DateTime::<Utc>::from(t)));
-    }
+fn parse_message(line: &str, zone: TimeZone, now: fn() -> DateTime<Utc>) -> Result<Message<&str>, String> {
+    let zone = match zone {
+        TimeZone::Local => None,
+        TimeZone::Named(zone) => Some(zone),
+    };
+    let year = |(month, day, ..): IncompleteDate| yearless::year(month, day, now());
+    syslog_loose::parse_message_with_year_exact_tz(line, year, zone, Variant::Either)
+}
+
+/// Adds everything but the text and the time.
+fn with_fields(mut fields: ObjectMap, m: &Message<&str>) -> Value {
     let mut set = |name: &str, v: Value| {
-        value.insert(&OwnedValuePath::single_field(name), v);
+        fields.insert(name.into(), v);
     };
     if let Some(host) = m.hostname {
         set("hostname", host.into());
@@ -59,5 +74,5 @@ fn message(line: &str, schema: &LogSchema) -> Result<Value, String> {
             .collect();
         set(element.id, Value::Object(params));
     }
-    Ok(value)
+    Value::Object(fields)
 }

@@ -30,7 +30,7 @@ impl Program {
             let name = timezone.unwrap_or_default();
             BuildError::at("decoding.vrl.timezone", format!("unknown time zone `{name}`"))
         })?;
-        let compiled = qd_logs_limits::compile(source, vrl::stdlib::all(), &Default::default(), &Default::default)
+        let compiled = qd_logs_limits::compile(source, crate::vrl_functions(), &Default::default(), &Default::default)
             .map_err(|found| BuildError::at("decoding.vrl.source", found.to_string()))?;
         Ok(Program {
             program: Arc::new(compiled.program),
