@@ -189,6 +189,14 @@ impl Frame {
             return 0;
         }
         let mut at = x;
+        if text.is_ascii() {
+            // Each character is a grapheme of one column.
+            for (column, byte) in (x..end).zip(text.bytes().filter(|byte| !byte.is_ascii_control())) {
+                self.set(column, y, style.cell(Sym::from_char(byte.into())));
+                at = column + 1;
+            }
+            return at - x;
+        }
         for g in text.graphemes(true) {
             let mut chars = g.chars();
             let first = chars.next().unwrap_or(' ');
