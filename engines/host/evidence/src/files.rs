@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read},
+    mem::MaybeUninit,
     os::{fd::AsRawFd, unix::fs::MetadataExt},
     path::Path,
 };
@@ -10,19 +11,29 @@ use std::{
 use qd_core::Timestamp;
 use qd_host_model::{Process, Sample};
 use qd_os::process::{Field, Stat};
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
+use rustix::fs::{CWD, Mode, OFlags, RawDir, ResolveFlags};
 
 /// The descriptors of one process that are examined. Servers open their logs and locks early.
 const MAX_DESCRIPTORS: usize = 256;
 
 /// Returns the first descriptors of a process with their targets.
 pub(crate) fn descriptors(pid: u32) -> io::Result<Vec<(u32, String)>> {
-    let entries = fs::read_dir(format!("/proc/{pid}/fd"))?.flatten().take(MAX_DESCRIPTORS);
-    let read = |entry: fs::DirEntry| {
-        let target = fs::read_link(entry.path()).ok()?.to_string_lossy().into_owned();
-        Some((entry.file_name().to_str()?.parse().ok()?, target))
-    };
-    Ok(entries.filter_map(read).collect())
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let directory = rustix::fs::open(format!("/proc/{pid}/fd"), flags, Mode::empty())?;
+    let mut buffer = [MaybeUninit::uninit(); 8192];
+    let (mut entries, mut found, mut count) = (RawDir::new(&directory, &mut buffer), Vec::new(), 0);
+    while count < MAX_DESCRIPTORS
+        && let Some(Ok(entry)) = entries.next()
+    {
+        let Ok(descriptor) = entry.file_name().to_string_lossy().parse() else {
+            continue;
+        };
+        count += 1;
+        if let Ok(target) = rustix::fs::readlinkat(&directory, entry.file_name(), Vec::new()) {
+            found.push((descriptor, target.to_string_lossy().into_owned()));
+        }
+    }
+    Ok(found)
 }
 
 /// Returns whether a descriptor is open for writing. The permissions of its link are its access mode.
@@ -124,4 +135,29 @@ pub(crate) fn command_words(process: &Process) -> impl Iterator<Item = &str> {
 pub(crate) fn join(directory: &str, path: &str) -> String {
     let joined = Path::new(directory).join(path.trim_start_matches("./"));
     joined.to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descriptors_are_listed_up_to_the_limit() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().canonicalize().unwrap().display().to_string();
+        let script = r#"for n in {3..400}; do eval "exec $n>>\"\$0\""; done; echo; read"#;
+        let mut child = std::process::Command::new("bash")
+            .args(["-c", script, &path])
+            .stdin(std::process::Stdio::piped())
+            .stdout(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        let found = descriptors(child.id()).unwrap();
+        child.wait().unwrap();
+        let expected: Vec<_> = (3..256).map(|descriptor| (descriptor, path.clone())).collect();
+        assert_eq!(found[3..], expected);
+        assert!(found[1].1.starts_with("pipe:"), "{found:?}");
+        assert_eq!(descriptors(u32::MAX).unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
 }

@@ -228,8 +228,12 @@ impl Search<'_> {
         };
         let is_same =
             |path: &String| fs::metadata(path).is_ok_and(|it| (it.dev(), it.ino()) == (info.dev(), info.ino()));
-        let paths = [target.to_owned(), format!("/proc/{pid}/root{target}")];
-        let path = paths.into_iter().find(is_same).unwrap_or(link);
+        // Many processes may share one log.
+        let known = self.files.get(&(info.dev(), info.ino())).map(|file| file.path.clone());
+        let path = known.unwrap_or_else(|| {
+            let paths = [target.to_owned(), format!("/proc/{pid}/root{target}")];
+            paths.into_iter().find(is_same).unwrap_or(link)
+        });
         // A runtime writes the output of a container.
         let writer = match container_id(target) {
             Some(id) => (self.sample.processes.iter()).find(|it| it.info.container_id() == Some(id)),
@@ -250,9 +254,8 @@ impl Search<'_> {
     }
 
     fn container_output(&mut self, process: &Arc<Process>) {
-        let parent = self.sample.process_by_pid(process.ppid);
-        let outer = parent.and_then(|parent| parent.info.container_id());
-        let Some(id) = process.info.container_id().filter(|id| Some(*id) != outer) else {
+        let outer = || self.sample.process_by_pid(process.ppid)?.info.container_id();
+        let Some(id) = process.info.container_id().filter(|id| Some(*id) != outer()) else {
             return;
         };
         let kubelet = kubelet_log(id).and_then(|link| fs::canonicalize(link).ok());
