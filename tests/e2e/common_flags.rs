@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::{House, until};
+use crate::harness::{House, qd, until};
 
 const ALL: &str = "--since --until --filter --json";
 const NO_TIME: &str = "--since --until";
@@ -190,6 +190,30 @@ fn a_usage_error_escapes_the_argument_that_it_quotes() {
     ] {
         let error = house.fails(args, 2);
         assert!(error.to_lowercase().contains(r"x\x1b]0;t\x07"), "{error:?}");
+        assert!(!error.contains("\x1b]") && !error.contains('\x07'), "{error:?}");
+    }
+}
+
+#[test]
+fn errors_of_other_programs_command_lines_escape_arguments() {
+    let house = House::new().env("CLICOLOR_FORCE", "1");
+    for (program, args, status) in [
+        ("rg", &["--x\x1b]0;T\x07"][..], 2),
+        ("rg", &["text", "x\x1b]0;T\x07"], 2),
+        ("ruff", &["check", "--x\x1b]0;T\x07"], 2),
+        ("ruff", &["@x\x1b]0;T\x07"], 2),
+        ("firecracker", &["x\x1b]0;T\x07"], 153),
+    ] {
+        let link = house.path().join(program);
+        if !link.exists() {
+            std::os::unix::fs::symlink(qd(), &link).unwrap();
+        }
+        let mut command = std::process::Command::new(link);
+        command.args(args).env_clear().envs(house.vars());
+        let output = command.current_dir(house.path()).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{error:?}");
+        assert!(error.contains('x'), "{error:?}");
         assert!(!error.contains("\x1b]") && !error.contains('\x07'), "{error:?}");
     }
 }

@@ -300,6 +300,8 @@ def bad_input() -> None:
                       ["exec", "none", "true"], ["create", "-b", str(broken), "broken"], ["create", "-b", "/missing", "broken"],
                       ["create", "-b", str(bundle("good", ["true"])), "../up"]):
         checks.equal(f"exit code of {' '.join(arguments)}", ours(*arguments).returncode, runc(*arguments).returncode)
+    result = ours("x\x1b]0;T\x07")
+    checks.check("a usage error has no control characters", result.returncode == 2 and "x ]0;T " in result.stdout, result)
     ours("--log", "errors.json", "--log-format", "json", "create", "-b", broken, "broken")
     entry = json.loads(Path("errors.json").read_text())
     checks.check("errors are logged", entry["level"] == "error" and "config.json" in entry["msg"] and "line 1" in entry["msg"], entry)

@@ -16,7 +16,7 @@ mod staging;
 mod state;
 mod workload;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{io::Write, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, Result, bail};
 use clap::{Arg, CommandFactory, FromArgMatches};
@@ -99,7 +99,16 @@ fn parse() -> Cli {
                 })
                 .mut_arg("pids_limit", |a| a.allow_negative_numbers(true))
         });
-    Cli::from_arg_matches(&command.get_matches()).unwrap_or_else(|e| e.exit())
+    let matches = command.try_get_matches().unwrap_or_else(|error| {
+        if !error.use_stderr() {
+            error.exit();
+        }
+        // clap quotes arguments verbatim.
+        let text = error.to_string().replace(|c: char| c.is_control() && c != '\n', " ");
+        let _ = std::io::stderr().write_all(text.as_bytes());
+        std::process::exit(error.exit_code())
+    });
+    Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit())
 }
 
 /// Parses bytes with an optional binary suffix. -1 means unlimited.

@@ -134,9 +134,10 @@ impl Report {
 
 /// Writes one message. It locks standard output too, so that it does not interleave with other threads' results.
 fn emit(name: &str, what: &dyn Display) {
+    let text = what.to_string();
     let _results = io::stdout().lock();
     // A failure to write to standard error cannot be reported.
-    let _ = writeln!(io::stderr().lock(), "{name}: {what}");
+    let _ = writeln!(io::stderr().lock(), "{name}: {}", qd_os::text::escape_controls(&text));
 }
 
 static LOGGER: OnceLock<Logger> = OnceLock::new();

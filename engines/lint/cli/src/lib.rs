@@ -18,6 +18,7 @@ use std::{
 use anyhow::Context;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use colored::Colorize;
+use qd_os::text::escape_controls;
 use ruff::{ExitStatus, args::Args};
 use rustix::process::{Resource, getrlimit};
 
@@ -44,9 +45,16 @@ fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result
         .context("Failed to read CLI arguments from files")?;
     let hint = format!("For help with a specific command, see: `{name} help <command>`.");
     let mut command = Args::command().bin_name(name).after_help(hint);
-    let matches = command
-        .try_get_matches_from_mut(arguments)
-        .unwrap_or_else(|error| error.exit());
+    let has_controls = (arguments.iter()).any(|argument| argument.to_string_lossy().contains(char::is_control));
+    let matches = match command.try_get_matches_from_mut(arguments) {
+        Ok(matches) => matches,
+        // clap quotes arguments verbatim.
+        Err(error) if has_controls && error.use_stderr() => {
+            let _ = io::stderr().write_all(escape_controls(&error.to_string()).as_bytes());
+            return Ok(ExitStatus::Error);
+        }
+        Err(error) => error.exit(),
+    };
     let parsed = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
     if let Some(("check" | "format", options)) = matches.subcommand() {
         rewrite::enable(exceptions(options)).context("cannot protect the source files")?;
@@ -97,7 +105,8 @@ fn report(error: &anyhow::Error) -> ExitCode {
     if io_errors.any(|cause| cause.kind() == io::ErrorKind::BrokenPipe) {
         return ExitCode::SUCCESS;
     }
-    let causes = error.chain().map(|cause| format!("  {} {cause}\n", "Cause:".bold()));
+    let causes =
+        (error.chain()).map(|cause| format!("  {} {}\n", "Cause:".bold(), escape_controls(&cause.to_string())));
     let _ = write!(
         io::stderr(),
         "{}\n{}",

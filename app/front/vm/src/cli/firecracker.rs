@@ -1,5 +1,6 @@
 //! Firecracker's flags, defaults and exit statuses, used when the program is run as `firecracker`.
 
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use qd_command::{
     Failure, ResultExt,
     output::{print, print_stderr},
 };
+use qd_os::text::escape_controls;
 use qd_vm_host::{
     Instance, Settings,
     model::{
@@ -102,10 +104,13 @@ struct Flags {
 pub(crate) fn run() -> u8 {
     let flags = match Flags::try_parse() {
         Ok(flags) => flags,
-        Err(e) => {
-            let help = !e.use_stderr();
-            let _gone = e.print();
-            return if help { 0 } else { BAD_ARGUMENTS };
+        Err(e) if e.use_stderr() => {
+            let _gone = io::stderr().write_all(escape_controls(&e.to_string()).as_bytes());
+            return BAD_ARGUMENTS;
+        }
+        Err(help) => {
+            let _gone = help.print();
+            return 0;
         }
     };
     if flags.version {
