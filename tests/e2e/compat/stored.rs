@@ -20,7 +20,7 @@ use crate::{
     worker::Dev,
 };
 
-const RELEASES: [&str; 2] = ["0.1.0", "fe26cdc3"];
+const RELEASES: [&str; 3] = ["0.1.0", "fe26cdc3", "84a136d9"];
 
 fn unpacked() -> impl Iterator<Item = House> {
     unpacked_since(RELEASES[0])
@@ -141,6 +141,15 @@ fn the_kv_and_d1_data_of_a_worker() {
         let (_dev, address) = Dev::start(&house, "worker");
         let (_, response) = ask(address, "GET", "/", "");
         assert!(response.ends_with(r#"["stored",{"n":7},"tea"]"#), "{response}");
+    }
+}
+
+#[test]
+fn a_durable_object() {
+    for house in unpacked_since("84a136d9") {
+        let (_dev, address) = Dev::start(&house, "durable");
+        let (_, response) = ask(address, "GET", "/", "");
+        assert!(response.ends_with(r#"[3,"row"]"#), "{response}");
     }
 }
 
