@@ -5,6 +5,7 @@
 
 pub mod backup;
 mod compat;
+mod discovery;
 mod raw;
 mod region_cache;
 mod txn;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use qd_core::retry::{Backoff, Retry, RetryPolicy};
 use qd_kv_model::{Space, Ts, contains};
@@ -13,8 +12,9 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::ClientError;
+use crate::discovery::find;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Total time allowed for retries.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Leader changes and locks pass within milliseconds.
@@ -115,9 +115,10 @@ pub(crate) fn is_transient(s: &tonic::Status) -> bool {
 }
 
 impl Client {
-    /// Connects to a cluster through its PD endpoints. Fails if no endpoint is reachable.
+    /// Connects to a cluster through its PD endpoints, and stays with that cluster.
+    /// Fails if no endpoint is reachable, or if they belong to different clusters.
     pub async fn connect(endpoints: &[String], dialer: Dialer) -> Result<Self, ClientError> {
-        let pd = find(endpoints, &dialer).await?;
+        let pd = find(endpoints, &dialer, None).await?;
         Ok(Self(
             Arc::new(Inner {
                 endpoints: endpoints.to_vec(),
@@ -177,7 +178,7 @@ impl Client {
                 Ok(reply) => return Ok(reply),
                 Err(s) if is_transient(&s) => {
                     wait(&mut backoff, s.message()).await?;
-                    if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer).await {
+                    if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer, Some(cluster_id)).await {
                         *self.0.pd.lock() = pd;
                     }
                 }
@@ -213,7 +214,7 @@ impl Client {
                 Err(_) => "timestamp request timed out".to_owned(),
             };
             wait(&mut backoff, why).await?;
-            if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer).await {
+            if let Ok(pd) = find(&self.0.endpoints, &self.0.dialer, Some(cluster_id)).await {
                 *self.0.pd.lock() = pd;
             }
         }
@@ -419,43 +420,4 @@ impl<T: Unpin> futures::Stream for SingleItemStream<T> {
             None => std::task::Poll::Pending,
         }
     }
-}
-
-/// Returns a channel to the PD leader, and the cluster ID.
-async fn find(endpoints: &[String], dialer: &Dialer) -> Result<(Channel, u64), ClientError> {
-    // Query all endpoints concurrently, because a partitioned one never responds.
-    let mut asked = FuturesUnordered::new();
-    for endpoint in endpoints {
-        let channel = dialer.channel_to(endpoint)?;
-        asked.push(async move {
-            (
-                call(&channel, pd::GetMembersRequest { header: None }, CALL_TIMEOUT).await,
-                channel,
-                endpoint,
-            )
-        });
-    }
-    let mut why = "no address given".to_owned();
-    while let Some((members, channel, endpoint)) = asked.next().await {
-        match members {
-            Ok(m) => {
-                let url = m.leader.and_then(|l| l.client_urls.into_iter().next());
-                let leader = url
-                    .filter(|u| !u.ends_with(endpoint.as_str()))
-                    .and_then(|u| dialer.channel_to(&u).ok());
-                return Ok((leader.unwrap_or(channel), m.header.map_or(0, |h| h.cluster_id)));
-            }
-            Err(s) if s.code() == Code::Unavailable => why = s.message().to_owned(),
-            Err(s) => {
-                why = format!(
-                    "{}; check that this is a PD endpoint and, if it uses TLS, check the certificates",
-                    s.message()
-                )
-            }
-        }
-    }
-    Err(ClientError::NoCluster {
-        endpoints: endpoints.join(", "),
-        why,
-    })
 }

@@ -109,7 +109,12 @@ impl Probes {
     fn routes(&self, known: &ClusterState, cluster_status: &ClusterStatus) -> Vec<MemberRoute> {
         let leader = known.leader().0;
         let mut all: Vec<(u8, MemberRoute)> = Vec::new();
-        for (seen, client) in known.seen.iter().zip(&self.clients) {
+        for (seen, client) in known
+            .seen
+            .iter()
+            .zip(&self.clients)
+            .filter(|(seen, _)| !seen.is_foreign)
+        {
             let node = seen.member.unwrap_or(0);
             let rank = match &seen.last {
                 Some(Ok(_)) if seen.member == leader => 0,

@@ -24,6 +24,8 @@ pub(crate) struct EndpointState {
     pub(crate) member: Option<NodeId>,
     /// The latest result, or `None` before the first.
     pub(crate) last: Option<Result<Status, RpcError>>,
+    /// Whether its latest response came from another cluster. It then gets no requests.
+    pub(crate) is_foreign: bool,
     took: Duration,
     heard: Option<Timestamp>,
     measures: ProcessMetrics,
@@ -35,6 +37,7 @@ impl EndpointState {
             address,
             member: None,
             last: None,
+            is_foreign: false,
             took: Duration::ZERO,
             heard: None,
             measures: ProcessMetrics::default(),
@@ -71,7 +74,17 @@ impl ClusterState {
             } => {
                 if let Ok(status) = &result {
                     let header = status.header.clone().unwrap_or_default();
-                    self.cluster = header.cluster_id;
+                    let is_foreign = !self.is_shown(header.cluster_id);
+                    if let Some(seen) = self.seen.get_mut(probe) {
+                        seen.is_foreign = is_foreign;
+                        if seen.is_foreign {
+                            seen.last = Some(Err(RpcError::Refused(format!(
+                                "cluster ID mismatch: this pane shows cluster {:x}, and found {:x}; open a new pane for it",
+                                self.cluster, header.cluster_id
+                            ))));
+                            return;
+                        }
+                    }
                     self.revision(unsigned(header.revision), at);
                 }
                 if let Some(seen) = self.seen.get_mut(probe) {
@@ -87,11 +100,23 @@ impl ClusterState {
                     seen.measures = measures;
                 }
             }
-            ProbeEvent::Members(Members { members, .. }) => self.members = members,
+            ProbeEvent::Members(Members { header, members }) => {
+                if self.is_shown(header.unwrap_or_default().cluster_id) {
+                    self.members = members;
+                }
+            }
             ProbeEvent::Alarms(alarms) => self.alarms = alarms,
             ProbeEvent::Leases(leases) => self.leases = leases,
             ProbeEvent::Count(count) => self.count = Some(count),
         }
+    }
+
+    /// Returns whether a response is from the cluster that responded first. Edits are meant for that one.
+    fn is_shown(&mut self, cluster: u64) -> bool {
+        if self.cluster == 0 {
+            self.cluster = cluster;
+        }
+        self.cluster == cluster
     }
 
     /// Records one member's revision. Other members may lag.
@@ -131,6 +156,11 @@ impl ClusterState {
         if self.members.is_empty() {
             // The member list is not known yet, so show the endpoints.
             nodes.extend((1..).zip(&self.seen).map(|(id, s)| placeholder_node(id, s)));
+        } else {
+            let foreign = (1..)
+                .zip(&self.seen)
+                .filter(|(_, s)| s.is_foreign && s.member.is_none());
+            nodes.extend(foreign.map(|(id, s)| placeholder_node(id, s)));
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
         let place = |id: NodeId| nodes.iter().position(|n| n.id == id);
@@ -316,4 +346,34 @@ pub(crate) fn is_same(a: &ClusterStatus, b: &ClusterStatus) -> bool {
         p
     };
     steady(a) == steady(b)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::Header;
+
+    #[test]
+    fn another_cluster_at_an_endpoint_is_not_adopted() {
+        let mut state = ClusterState::default();
+        state.seen.push(EndpointState::new("a:2379".to_owned()));
+        for (cluster_id, is_foreign) in [(7, false), (8, true), (7, false)] {
+            let header = Some(Header {
+                cluster_id,
+                ..Header::default()
+            });
+            state.take(ProbeEvent::Status {
+                probe: 0,
+                result: Ok(Box::new(Status {
+                    header,
+                    ..Status::default()
+                })),
+                took: Duration::ZERO,
+                at: Timestamp::default(),
+            });
+            let status = state.cluster_status("a", Timestamp::default());
+            assert_eq!((status.cluster, state.seen[0].is_foreign), (7, is_foreign));
+            assert_eq!(status.nodes[0].state == NodeState::Up, !is_foreign);
+        }
+    }
 }

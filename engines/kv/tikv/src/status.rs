@@ -27,6 +27,8 @@ pub(crate) struct Probe {
     endpoints: Vec<String>,
     dialer: Dialer,
     client: Option<Client>,
+    /// The cluster that was shown first. Edits and the permission to write are meant for that one.
+    cluster: Option<u64>,
     samples: BTreeMap<NodeId, Sample>,
 }
 
@@ -36,6 +38,7 @@ impl Probe {
             endpoints,
             dialer,
             client: None,
+            cluster: None,
             samples: BTreeMap::new(),
         }
     }
@@ -46,6 +49,12 @@ impl Probe {
                 Some(client) => client,
                 None => Client::connect(&self.endpoints, self.dialer.clone()).await?,
             };
+            let (shown, found) = (*self.cluster.get_or_insert(client.cluster()), client.cluster());
+            if shown != found {
+                return Err(ClientError::Refused(format!(
+                    "cluster ID mismatch: this pane shows cluster {shown}, and found {found}; open a new pane for it"
+                )));
+            }
             Ok::<_, ClientError>((client.stores().await?, client.regions().await?, client))
         };
         let asked = timeout(PD_TIMEOUT, ask).await.map_err(|_| "PD is not responding")?;

@@ -25,7 +25,22 @@ pub(super) async fn try_endpoints<T>(
     send: impl AsyncFn(&Channel) -> Result<T, RestError>,
 ) -> Result<T, Failure> {
     let (dialer, mut last) = (at.tls.dialer().map_err(Failure::usage)?, String::new());
+    // The first endpoint may belong to another cluster than the rest.
+    let cluster = if at.pd.len() > 1 {
+        Some(at.connect().await?.cluster())
+    } else {
+        None
+    };
     for endpoint in &at.pd {
+        if let Some(cluster) = cluster {
+            match Client::connect(std::slice::from_ref(endpoint), dialer.clone()).await {
+                Ok(client) if client.cluster() == cluster => {}
+                other => {
+                    last = other.map_or_else(|e| e.to_string(), |_| format!("{endpoint} is not in cluster {cluster}"));
+                    continue;
+                }
+            }
+        }
         match send(&dialer.channel_to(endpoint).map_err(Failure::usage)?).await {
             Err(RestError::Unavailable(why)) => last = why,
             done => return done.map_err(Failure::failed),
