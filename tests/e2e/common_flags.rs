@@ -32,7 +32,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
         "kill, kill-all-sessions, delete-session, delete-all-sessions, upgrade, pipe, container start, container stop, \
          container restart, container kill, container pause, container unpause, container rm, logs validate, \
          logs replay, logs test, kv unsafe-recover, proxy check, vm pause, vm resume, vm stop, vm kill, vm restart, \
-         vm snapshot",
+         vm snapshot, kv unsafe-trust",
     ),
     // They print a document in a format of its own.
     (ALL, "setup, host report, logs graph, vm api"),

@@ -43,7 +43,7 @@ pub(crate) fn serve(house: &House, words: &str) -> (Running, String) {
 }
 
 /// Commands for one cluster, which the flags name.
-struct Kv<'h>(&'h House, String);
+pub(crate) struct Kv<'h>(pub(crate) &'h House, pub(crate) String);
 
 impl Kv<'_> {
     fn args<'a>(&'a self, words: &'a str) -> Vec<&'a str> {
@@ -54,16 +54,16 @@ impl Kv<'_> {
             .collect()
     }
 
-    fn ok(&self, words: &str) -> String {
+    pub(crate) fn ok(&self, words: &str) -> String {
         self.0.ok(&self.args(words)).trim_end().to_owned()
     }
 
-    fn fails(&self, words: &str) -> String {
+    pub(crate) fn fails(&self, words: &str) -> String {
         self.0.fails(&self.args(words), 1)
     }
 
     /// Retries a command that may fail on a slow machine: a merge, or the first request to a new cluster.
-    fn retry(&self, words: &str) {
+    pub(crate) fn retry(&self, words: &str) {
         until(words, || self.0.run(&self.args(words)).status.success().then_some(()));
     }
 
@@ -77,7 +77,7 @@ impl Kv<'_> {
     }
 
     /// Waits until every region has voters on these nodes, and nothing else.
-    fn wait_voters(&self, nodes: &[u64]) {
+    pub(crate) fn wait_voters(&self, nodes: &[u64]) {
         let right = |region: &Value| {
             let peers = region["peers"].as_array().unwrap();
             peers.len() == nodes.len()

@@ -46,6 +46,7 @@ mod input;
 mod kernel;
 mod kube;
 mod kv_cli;
+mod kv_identity;
 mod kv_pane;
 mod kv_protocol;
 mod lifecycle;

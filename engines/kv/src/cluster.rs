@@ -13,13 +13,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use qd_kv_model::{NodeId, Peer, PeerId, Region, RegionId, Ts};
-use qd_kv_node::{Config, Envelope, Node, NodeError, Refusal, ReplicaList, first_region};
-use qd_kv_store::Identity;
+use qd_kv_node::{Config, Envelope, Node, NodeError, Refusal, ReplicaList};
 use qd_kv_txn::WaitGraph;
 
+use crate::identity::has_store;
 use crate::placement::MemberRegistry;
-use crate::service::READERS;
-use crate::{Disk, DiskError, Member, MemberHandle, Placement, ROOT, Service, Transport};
+use crate::{DiskError, Member, MemberHandle, Placement, Service, StoreIdentity, Transport};
 
 /// A remote node counts as down after this long without a report. Nodes report every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -143,6 +142,10 @@ impl Settings {
             abroad: None,
         }
     }
+
+    pub(crate) fn node_dir(&self, node: NodeId) -> PathBuf {
+        self.root.join(node.to_string())
+    }
 }
 
 /// A handle to this process's part of a cluster. The members stop when the last clone is dropped.
@@ -153,6 +156,7 @@ pub struct Cluster(Arc<Inner>);
 struct Inner {
     settings: Settings,
     registry: MemberRegistry,
+    identities: Identities,
     slots: RwLock<BTreeMap<NodeId, MemberSlot>>,
     placement: Placement,
     graph: Arc<Mutex<WaitGraph>>,
@@ -163,6 +167,7 @@ struct Inner {
     changing: Mutex<()>,
 }
 
+type Identities = Arc<RwLock<BTreeMap<NodeId, Arc<StoreIdentity>>>>;
 type CutLinks = Arc<RwLock<BTreeSet<(NodeId, NodeId)>>>;
 
 #[derive(Debug, Default)]
@@ -188,6 +193,8 @@ pub enum MemberState {
 }
 
 struct LocalTransport {
+    own: Arc<StoreIdentity>,
+    identities: Identities,
     registry: MemberRegistry,
     cuts: CutLinks,
     abroad: Option<Arc<dyn RemoteTransport>>,
@@ -199,14 +206,24 @@ impl Transport for LocalTransport {
     }
 
     fn send_all(&self, mut messages: Vec<Envelope>) {
+        self.own.write_marks();
+        if messages.is_empty() || self.own.mark().is_none() {
+            return;
+        }
         while let Some((from, to)) = messages.first().map(|env| (env.from, env.to)) {
-            let batch = messages.extract_if(.., |env| env.to == to).collect();
+            let mut batch = messages.extract_if(.., |env| env.to == to).collect();
             if self.cuts.read().contains(&(from, to)) {
                 continue;
             }
             let member = self.registry.read().get(&to).cloned();
             match (member, &self.abroad) {
-                (Some(member), _) => member.receive_all(batch),
+                (Some(member), _) => {
+                    let recipient = self.identities.read().get(&to).cloned();
+                    if let Some(recipient) = recipient.filter(|recipient| recipient.admits_local(&self.own)) {
+                        recipient.retain_own(&mut batch);
+                        member.receive_all(batch);
+                    }
+                }
                 (None, Some(abroad)) => abroad.send_to(to, batch),
                 (None, None) => {}
             }
@@ -233,6 +250,7 @@ impl Cluster {
         let this = Self(Arc::new(Inner {
             placement: Placement::new(Arc::clone(&registry), settings.abroad.clone()),
             registry,
+            identities: Identities::default(),
             slots: RwLock::default(),
             graph: Service::graph(),
             cuts: CutLinks::default(),
@@ -240,7 +258,10 @@ impl Cluster {
             changing: Mutex::default(),
             settings,
         }));
-        let all = &this.0.settings.members;
+        this.prepare_founders()?;
+        // Empty directories go last, because the others show whether their nodes have replicas.
+        let mut all = this.0.settings.members.clone();
+        all.sort_by_cached_key(|node| !has_store(&this.0.settings.node_dir(*node)));
         let mut errors: Vec<StartError> = all.iter().filter_map(|n| this.start_member(*n).err()).collect();
         if !errors.is_empty() && errors.len() * 2 >= all.len() {
             return Err(errors.swap_remove(0));
@@ -304,23 +325,23 @@ impl Cluster {
             },
         );
         self.0.registry.write().remove(&node);
+        self.0.identities.write().remove(&node);
         slot?.member
     }
 
     fn open_member(&self, node: NodeId) -> Result<Member, StartError> {
         let s = &self.0.settings;
-        let peers: Vec<(PeerId, NodeId)> = s.founders.iter().map(|n| (100 + n, *n)).collect();
-        let first = first_region(ROOT, &peers, node);
-        let identity = Identity {
-            cluster: s.cluster,
-            node,
-        };
-        let (disk, found) = Disk::open(&s.root.join(node.to_string()), identity, first.as_ref(), READERS)
+        let (disk, found, own) = self
+            .open_store(node)
             .map_err(|source| StartError::Disk { node, source })?;
         let seed = RandomState::new().hash_one(node);
         let core = Node::new(Config::new(node, seed), found.regions, found.logs)
             .map_err(|source| StartError::Node { node, source })?;
+        let own = Arc::new(own);
+        self.0.identities.write().insert(node, Arc::clone(&own));
         let wires = LocalTransport {
+            own,
+            identities: Arc::clone(&self.0.identities),
             registry: Arc::clone(&self.0.registry),
             cuts: Arc::clone(&self.0.cuts),
             abroad: s.abroad.clone(),
@@ -395,6 +416,15 @@ impl Cluster {
         self.0.registry.read().values().cloned().collect()
     }
 
+    /// Returns the identity of a running local member's store.
+    pub fn identity(&self, node: NodeId) -> Option<Arc<StoreIdentity>> {
+        self.0.identities.read().get(&node).cloned()
+    }
+
+    pub(crate) fn identities(&self) -> Vec<Arc<StoreIdentity>> {
+        self.0.identities.read().values().cloned().collect()
+    }
+
     /// Returns the service of a running local member.
     pub fn service(&self, node: NodeId) -> Option<Service> {
         self.0.slots.read().get(&node)?.service.clone()
@@ -407,7 +437,10 @@ impl Cluster {
                 let refusal = self.0.slots.read().get(&node).and_then(|s| s.refusal.clone());
                 refusal.map_or(MemberState::Down, MemberState::Failed)
             }
-            Some(m) => match m.failure() {
+            Some(m) => match m.failure().or_else(|| {
+                let error = self.identity(node)?.check().err()?;
+                (!error.is_transient()).then(|| error.to_string())
+            }) {
                 Some(why) => MemberState::Failed(why),
                 None if m.is_paused() => MemberState::Paused,
                 None => MemberState::Up,
@@ -428,7 +461,8 @@ impl Cluster {
         let up = self
             .members()
             .into_iter()
-            .filter(|m| m.failure().is_none() && !m.is_paused());
+            .filter(|m| m.failure().is_none() && !m.is_paused())
+            .filter(|m| self.identity(m.node()).is_some_and(|own| own.check().is_ok()));
         let mut all: Vec<NodeId> = up
             .map(|m| m.node())
             .chain(

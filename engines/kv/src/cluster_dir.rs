@@ -64,6 +64,21 @@ pub fn load_cluster_id(root: &Path, wanted: Option<u64>) -> Result<u64, ClusterD
     Ok(number)
 }
 
+impl crate::Cluster {
+    /// Fails if the data directory was removed or replaced: the nodes would acknowledge writes to unreachable files.
+    pub fn check_directory(&self) -> Result<(), ClusterDirError> {
+        let path = self.settings().root.join("cluster");
+        match std::fs::read_to_string(&path) {
+            Ok(id) if id.trim().parse() != Ok(self.settings().cluster) => {
+                let source = std::io::Error::other("the cluster ID has changed");
+                Err(ClusterDirError::File { path, source })
+            }
+            Err(source) if source.kind() == std::io::ErrorKind::NotFound => Err(ClusterDirError::File { path, source }),
+            _ => Ok(()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

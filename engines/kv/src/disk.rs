@@ -11,6 +11,7 @@ use qd_kv_store::{
     CommitStats, DurableIndexes, Export, Identity, KvDb, LogDb, Readers, StoreDir, StoreError, TransferError, install,
 };
 
+use crate::identity::{self, LogPosition};
 use crate::memtable::{Batch, Memtable};
 use crate::{View, Views};
 
@@ -53,6 +54,7 @@ pub struct Disk {
 #[derive(Debug)]
 pub struct LogDisk {
     log: LogDb,
+    position: Arc<LogPosition>,
     // Keeps the directory locked while the log is open.
     _dir: Arc<StoreDir>,
 }
@@ -147,8 +149,11 @@ impl Disk {
         // Two extra connections, for applying and for building snapshots.
         let readers = Readers::new(&dir, readers + 2);
         let (dir, memtable) = (Arc::new(dir), Memtable::default());
+        let position = Arc::<LogPosition>::default();
+        position.set_durable(log.sequence());
         let log = LogDisk {
             log,
+            position,
             _dir: Arc::clone(&dir),
         };
         Ok((
@@ -205,7 +210,19 @@ impl Disk {
         }
         batch.commit();
         disk.checkpoint()?;
+        identity::trust(path)?;
         Ok(recovered)
+    }
+
+    /// Declares a stopped node's copied directory current, so that it starts without its witnesses. The node also
+    /// forgets how far the other stores had written. Fails like [`Disk::open`].
+    pub fn unsafe_trust(path: &std::path::Path, identity: Identity) -> Result<(), DiskError> {
+        let _locked = Self::open(path, identity, None, 1)?;
+        Ok(identity::trust(path)?)
+    }
+
+    pub(crate) fn position(&self) -> Arc<LogPosition> {
+        Arc::clone(&self.log.position)
     }
 
     /// Splits it into the log and the data, one for each thread.
@@ -251,7 +268,14 @@ impl Disk {
 impl LogDisk {
     /// Writes a batch in one commit, which is durable when this returns. Fails on a write error. The node must stop.
     pub fn commit(&mut self, writes: &[LogWrite]) -> Result<CommitStats, DiskError> {
-        Ok(self.log.commit(writes)?)
+        let written = self.log.commit(writes)?;
+        self.position.set_durable(self.log.sequence());
+        Ok(written)
+    }
+
+    /// Announces the next commit in the marks of outgoing messages.
+    pub(crate) fn begin_commit(&self) {
+        self.position.begin_commit();
     }
 
     /// Compacts the log files incrementally. Fails on a write error. The node must stop.

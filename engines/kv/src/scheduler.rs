@@ -44,6 +44,10 @@ impl Cluster {
             loop {
                 sleep(ROUND_INTERVAL).await;
                 self.restart_failed(&mut failed).await;
+                self.enroll_new_members().await;
+                for identity in self.identities() {
+                    identity.sync_marks().await;
+                }
             }
         };
         // Failures are ignored, because the next round retries.

@@ -270,6 +270,9 @@ impl<T: Transport> RaftWorker<T> {
     fn step(&mut self) -> Result<bool, String> {
         let mut work = self.node.work().map_err(|e| e.to_string())?;
         let has_work = !work.is_empty();
+        if !work.writes.is_empty() {
+            self.log.begin_commit();
+        }
         self.group.add(&mut work);
         if !work.apply.is_empty() {
             let done = self.tasks.apply(std::mem::take(&mut work.apply))?;

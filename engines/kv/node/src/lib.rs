@@ -11,6 +11,7 @@
 //! 2. [`Work::installs`] must be durable in the data before the same work's [`Work::writes`] reach the log.
 //! 3. Work is persisted in order, and each region's entries are applied in order.
 
+mod admission;
 mod apply;
 mod boot;
 mod codec;
@@ -26,6 +27,7 @@ mod peer;
 mod view;
 mod work;
 
+pub use admission::{Admission, AdmissionRequest, Lineage, StoreMark, StorePhase, Verdict};
 pub use apply::{ApplyResult, Outcome, Target, apply, destroy};
 pub use boot::{INIT_INDEX, INIT_TERM, first_region};
 #[allow(deprecated)]

@@ -176,7 +176,11 @@ impl Frontend {
             AdminCommand::Pause { node } => self.on_node(node, "is paused", |c, n| c.pause_member(n, true)).await,
             AdminCommand::Resume { node } => self.on_node(node, "is resumed", |c, n| c.pause_member(n, false)).await,
             AdminCommand::Kill { node } => self.on_node(node, "is down", Cluster::stop_member).await,
-            AdminCommand::Start { node } => self.on_node(node, "is up", Cluster::start_member).await,
+            AdminCommand::Start { node } => {
+                let message = self.on_node(node, "is up", Cluster::start_member).await?;
+                cluster.enroll_new_members().await;
+                Ok(message)
+            }
             AdminCommand::Isolate { node } | AdminCommand::Heal { node }
                 if !cluster.settings().members.contains(&node) =>
             {

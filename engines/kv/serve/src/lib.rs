@@ -29,7 +29,7 @@ pub use compat::*;
 pub use engine::{EngineConfig, EngineError, KvEngine, SessionOptions};
 pub use listen::{ListenConfig, ListenError, Server};
 pub use peer_auth::Secret;
-pub use peers::RemoteNodes;
+pub use peers::{AddressBook, RemoteNodes};
 pub use status::{NodeStatus, PeerReport, PeerStatus, RegionStatus, SlowRequest, Status};
 
 /// The request handler.

@@ -11,7 +11,7 @@ use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 use qd_http::HttpServer;
 use qd_kv::Cluster;
-use qd_kv_wire::{MethodStats, Routes, rest::RestError, tls::Acceptor};
+use qd_kv_wire::{Call, MethodStats, Routes, peers::Frame, rest::RestError, tls::Acceptor};
 use qd_os::{access::Access, handover::DRAIN_TIMEOUT};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -72,7 +72,7 @@ impl Server {
         Ok(Self::start_on(socket, cluster, listen))
     }
 
-    pub(crate) fn start_on(socket: Socket, cluster: Cluster, listen: ListenConfig) -> Self {
+    pub(crate) fn start_on(socket: Socket, cluster: Cluster, mut listen: ListenConfig) -> Self {
         let address = socket.address;
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder
@@ -90,13 +90,13 @@ impl Server {
             browsers: BrowserFilter::new(&socket, &listen),
             http: HttpServer::new(builder, None, socket.registration.connections()),
             handover: socket.registration.connections(),
-            tls: listen.tls,
+            tls: listen.tls.take(),
             replica_reads: 0.into(),
         }));
         let mut routes = front.pd(front.tikv(Routes::default()));
         if let Some(others) = &listen.others {
             routes = others.routes(routes);
-            others.begin(&cluster, &front.0.address, &listen.join);
+            others.begin(&cluster, &front.0.address, &listen);
         }
         let (serving, guard) = tokio::sync::watch::channel(());
         let tasks = vec![
@@ -206,6 +206,11 @@ fn json<T: serde::Serialize>(value: &T) -> Response<Body> {
     }
 }
 
+/// Returns false for the requests that a node serves while its store is not admitted.
+fn needs_admission(uri: &http::Uri) -> bool {
+    ![Frame::PATH, "/metrics"].contains(&uri.path()) && (uri.path(), uri.query()) != ("/status", Some("local"))
+}
+
 async fn answer(request: Request<Incoming>, front: Frontend, routes: Routes) -> Response<Body> {
     let is_grpc = request
         .headers()
@@ -213,6 +218,17 @@ async fn answer(request: Request<Incoming>, front: Frontend, routes: Routes) -> 
         .is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"));
     if let Some(reason) = front.0.browsers.refusal(&request, is_grpc) {
         return respond(StatusCode::FORBIDDEN, "text/plain", reason.to_owned());
+    }
+    if let Some(others) = front.0.others.as_ref().filter(|others| !others.is_serving())
+        && needs_admission(request.uri())
+        && let Err(error) = Box::pin(others.wait_for_admission()).await
+    {
+        // Clients try their other addresses after these.
+        return if is_grpc {
+            tonic::Status::unavailable(error.to_string()).into_http()
+        } else {
+            respond(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{error}\n"))
+        };
     }
     if is_grpc {
         return routes.answer(request.map(Body::new)).await;

@@ -25,6 +25,8 @@ const RANDOM_BYTES: usize = 32;
 /// Follows the random bytes in the nonce of a node that supports GMAC. Older nodes treat it as part of the nonce. The
 /// handshake authenticates both nonces, so it cannot be removed in transit.
 const GMAC_OFFER: &[u8] = b"gmac";
+/// The length of [`nonce`].
+pub(crate) const NONCE_BYTES: usize = RANDOM_BYTES + GMAC_OFFER.len();
 
 fn parts<'p>(all: impl IntoIterator<Item = &'p [u8]>) -> Vec<u8> {
     let mut out = Vec::new();

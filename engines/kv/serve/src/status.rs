@@ -57,9 +57,9 @@ impl From<&SlowCall> for SlowRequest {
 pub struct NodeStatus {
     /// Its ID.
     pub node: NodeId,
-    /// `up`, `paused`, `down` or `failed`.
+    /// `up`, `paused`, `down`, `failed`, or `waiting` for its admission.
     pub state: String,
-    /// The cause of the failure.
+    /// The cause of the failure or of the wait.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub why: Option<String>,
     /// The number of replicas on the node.
@@ -143,7 +143,10 @@ async fn local(cluster: &Cluster, address: &str) -> Status {
     };
     let nodes = cluster.settings().members.iter().map(|node| {
         let (state, why) = match cluster.state(*node) {
-            MemberState::Up => ("up", None),
+            MemberState::Up => match cluster.identity(*node).and_then(|own| own.check().err()) {
+                Some(pending) => ("waiting", Some(pending.to_string())),
+                None => ("up", None),
+            },
             MemberState::Paused => ("paused", None),
             MemberState::Down => ("down", None),
             MemberState::Failed(why) => ("failed", Some(why)),
@@ -209,6 +212,9 @@ async fn local(cluster: &Cluster, address: &str) -> Status {
 impl Status {
     /// Merges in another process's report on its nodes.
     fn absorb(&mut self, other: Self) {
+        if other.cluster != self.cluster {
+            return;
+        }
         self.timestamps_by = self.timestamps_by.or(other.timestamps_by);
         self.nodes.extend(other.nodes);
         let theirs: std::collections::HashMap<_, _> = other

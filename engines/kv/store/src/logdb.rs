@@ -316,6 +316,11 @@ impl LogDb {
         Ok(written)
     }
 
+    /// Returns the sequence number on disk. It grows with every commit, also across restarts.
+    pub const fn sequence(&self) -> u64 {
+        self.sequence as u64
+    }
+
     fn append(&mut self, writes: &[LogWrite], steps: i64) -> Result<(), StoreError> {
         let open = self.segments.pop_back_if(|newest| newest.len() < SEGMENT_BYTES);
         let mut newest = open.map_or_else(|| Segment::create(&self.dir, self.sequence, self.spares.pop()), Ok)?;

@@ -64,6 +64,10 @@ pub(crate) enum KvCommand {
     ///
     /// Writes that only the other nodes had are lost, and those nodes must never be started with their old directories.
     UnsafeRecover(RecoverArgs),
+    /// Declare a stopped node's copied directory current, when the nodes that could confirm it are lost.
+    ///
+    /// If the node ran after the copy was taken, writes that it acknowledged since then can be lost.
+    UnsafeTrust(RecoverArgs),
     /// Promote a learner replica to a voter
     Promote(RegionArgs),
     /// Remove a region's replica from a node
@@ -133,7 +137,7 @@ pub(crate) struct TlsArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StoreArgs {
     /// Connect to etcd instead, at these endpoints, separated by commas
-    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', conflicts_with = "pd")]
     pub(crate) etcd: Vec<String>,
     /// etcd user; the password defaults to $ETCDCTL_PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", requires = "etcd")]
@@ -172,7 +176,7 @@ pub(crate) struct ServeArgs {
     /// Run only the node with this ID, as part of a multi-process cluster
     #[arg(long, value_name = "ID", requires = "secret", conflicts_with = "nodes", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) node: Option<u64>,
-    /// Addresses of existing nodes to join, separated by commas; omit for the first node
+    /// Addresses of existing nodes to join, separated by commas; omit only to create a cluster
     #[arg(long, value_name = "ADDRESS", requires = "node", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// File with the shared secret that authenticates nodes to each other, at least 16 bytes
@@ -498,7 +502,7 @@ pub(crate) struct RecoverArgs {
     /// Data directory that `qd kv serve` used
     #[arg(long, value_name = "DIR")]
     pub(crate) data: PathBuf,
-    /// ID of the surviving node
+    /// ID of the stopped node
     #[arg(long, value_name = "ID")]
     pub(crate) node: u64,
 }

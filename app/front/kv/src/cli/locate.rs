@@ -33,7 +33,7 @@ pub(super) fn fill_address(cli: &Cli, command: &mut KvCommand) -> Result<(), Fai
 fn target(command: &mut KvCommand) -> Option<&mut ClusterArgs> {
     use KvCommand as C;
     let store = match command {
-        C::Serve(_) | C::UnsafeRecover(_) => return None,
+        C::Serve(_) | C::UnsafeRecover(_) | C::UnsafeTrust(_) => return None,
         C::Status(at) => return Some(at),
         C::Members(a) | C::Regions(a) => return Some(&mut a.at),
         C::TransferLeader(a) | C::AddLearner(a) | C::AddPeer(a) | C::Promote(a) | C::RemovePeer(a) => {

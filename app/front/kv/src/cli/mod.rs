@@ -4,10 +4,12 @@ mod admin;
 mod args;
 mod bench;
 mod data;
+mod join;
 mod locate;
 mod serve;
 mod snapshot;
 mod store;
+mod volume;
 mod watch;
 
 use admin::run_command;
@@ -55,6 +57,7 @@ impl qd_command::Command for KvCommands {
             KvCommand::Export(a) => snapshot::export(&a),
             KvCommand::Import(a) => snapshot::import(&a),
             KvCommand::UnsafeRecover(a) => serve::unsafe_recover(&a),
+            KvCommand::UnsafeTrust(a) => serve::unsafe_trust(&a),
             KvCommand::Split(a) => admin::split(&a),
             KvCommand::Check(a) => admin::check(&a),
             KvCommand::Node(a) => admin::node(&a),

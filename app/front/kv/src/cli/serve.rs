@@ -2,10 +2,8 @@
 
 use std::{
     io::Read,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    path::PathBuf,
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -15,11 +13,14 @@ use qd_command::{
     session,
 };
 use qd_core::{Bytes, parse_duration};
-use qd_kv::{Cluster, Disk, Identity, MemberState, Settings, load_cluster_id};
-use qd_kv_serve::{ListenConfig, RemoteNodes, Secret, Server};
+use qd_kv::{AdmissionError, Cluster, Disk, Identity, MemberState, Settings, has_store, load_cluster_id};
+use qd_kv_serve::{AddressBook, ListenConfig, RemoteNodes, Secret, Server};
 use qd_kv_wire::tls::{Acceptor, Tls};
 
-use super::args::{RecoverArgs, ServeArgs};
+use super::{
+    args::{RecoverArgs, ServeArgs},
+    volume::VolumeRecord,
+};
 
 /// How often to check for signals and node failures.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -70,28 +71,16 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     let tls = (files != Tls::default()).then(|| Acceptor::new(&files));
     let tls = tls.transpose().map_err(Failure::usage)?;
     let others = remote_nodes(a)?;
+    let volume = VolumeRecord::new(&session::paths().state_dir, &root)?;
+    volume.check()?;
+    // A refused founder removes these again, because they are on the mount point of the missing volume.
+    let own_paths = a
+        .node
+        .iter()
+        .flat_map(|node| [root.join(node.to_string()), root.join("cluster")]);
+    let created = Vec::from_iter(own_paths.filter(|path| matches!(path.try_exists(), Ok(false))));
     let settings = match (a.node, &others) {
-        (Some(node), Some(others)) => {
-            // The cluster ID is fetched on the first join, then stored in the directory.
-            let known = root.join("cluster").exists();
-            let found = match runtime.block_on(others.find(&a.join)) {
-                Err(why) if !known && !a.join.is_empty() => return Err(Failure::failed(why)),
-                found => found.ok(),
-            };
-            let cluster = load_cluster_id(&root, found)?;
-            if let Some(other) = found.filter(|n| *n != cluster) {
-                return Err(Failure::failed(format!(
-                    "{} belongs to cluster {cluster}, and --join leads to cluster {other}; join with an empty directory",
-                    root.display()
-                )));
-            }
-            Settings {
-                members: vec![node],
-                founders: if a.join.is_empty() { vec![node] } else { Vec::new() },
-                abroad: Some(Arc::new(others.clone())),
-                ..Settings::local(root.clone(), cluster, 1)
-            }
-        }
+        (Some(node), Some(others)) => runtime.block_on(super::join::settings(&root, node, &a.join, others))?,
         _ => Settings::local(root.clone(), load_cluster_id(&root, None)?, a.nodes),
     };
     let settings = Settings {
@@ -105,11 +94,26 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     let listen = ListenConfig {
         address: a.listen.clone(),
         public: a.public.clone(),
-        others,
+        others: others.clone(),
         join: a.join.clone(),
         tls,
     };
     let server = runtime.block_on(Server::start(cluster.clone(), listen))?;
+    let admission = others
+        .as_ref()
+        .map_or(Ok(()), |others| runtime.block_on(others.wait_for_admission()));
+    if let Some(error) = admission.err().filter(|error| !error.is_transient()) {
+        drop(server);
+        cluster.shut_down()?;
+        if matches!(error, AdmissionError::SecondCluster { .. }) {
+            for path in created {
+                let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
+            }
+        }
+        return Err(cannot_serve(&cluster, error));
+    }
+    // A service's user may have no writable state directory.
+    let _ = volume.save();
     if a.quiet {
         print(&format!("{}\n", server.address()));
     } else {
@@ -123,21 +127,37 @@ pub(super) fn run(a: &ServeArgs) -> Result<(), Failure> {
     }
     // A single-threaded runtime serves only while this thread is in `block_on`.
     let watched = cluster.clone();
-    let monitor = runtime.spawn_blocking(move || report_failures(&watched, &ended));
-    runtime.block_on(monitor).context("cannot monitor the nodes")?;
-    if a.node.is_some() {
+    let monitor = runtime.spawn_blocking(move || monitor(&watched, others.as_ref(), &ended));
+    let served = runtime.block_on(monitor).context("cannot monitor the nodes")?;
+    if a.node.is_some() && served.is_ok() {
         runtime.block_on(transfer_leaderships(&cluster));
     }
     drop(server);
     // Let in-flight responses finish.
     runtime.shutdown_timeout(Duration::from_secs(2));
-    cluster.shut_down().map_err(Failure::from)
+    served.and(cluster.shut_down().map_err(Failure::from))
+}
+
+fn cannot_serve(cluster: &Cluster, cause: impl std::fmt::Display) -> Failure {
+    Failure::failed(format!("cannot serve {}: {cause}", cluster.settings().root.display()))
 }
 
 /// Prints the failures and recoveries of the local nodes until `ended` is set.
-fn report_failures(cluster: &Cluster, ended: &AtomicBool) {
-    let mut failures = std::collections::BTreeMap::new();
+/// Fails if the cluster refuses the node, or its directory disappears.
+fn monitor(cluster: &Cluster, others: Option<&RemoteNodes>, ended: &AtomicBool) -> Result<(), Failure> {
+    let (mut failures, mut is_waiting) = (std::collections::BTreeMap::new(), false);
     while !ended.load(Ordering::Relaxed) {
+        cluster
+            .check_directory()
+            .map_err(|error| cannot_serve(cluster, format!("it was removed or replaced: {error}")))?;
+        let pending = others.and_then(|others| others.check_admission().err());
+        match &pending {
+            Some(error) if !error.is_transient() => return Err(cannot_serve(cluster, error)),
+            Some(error) if !is_waiting => print_stderr(&error.to_string()),
+            None if is_waiting => print_stderr("the cluster has admitted this node"),
+            _ => {}
+        }
+        is_waiting = pending.is_some();
         for node in &cluster.settings().members {
             match cluster.state(*node) {
                 MemberState::Failed(why) if failures.get(node) != Some(&why) => {
@@ -150,6 +170,7 @@ fn report_failures(cluster: &Cluster, ended: &AtomicBool) {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+    Ok(())
 }
 
 /// Transfers this process's leaderships, so that the other nodes need not wait for an election.
@@ -162,16 +183,35 @@ async fn transfer_leaderships(cluster: &Cluster) {
     let _ = tokio::time::timeout(Duration::from_millis(500), all.join_all()).await;
 }
 
-pub(super) fn unsafe_recover(a: &RecoverArgs) -> Result<(), Failure> {
+/// Returns the directory and identity of an existing node.
+fn stopped_node(a: &RecoverArgs) -> Result<(PathBuf, Identity), Failure> {
     let (node, dir) = (a.node, a.data.join(a.node.to_string()));
-    if !dir.is_dir() {
+    if !has_store(&dir) {
         return Err(Failure::failed(format!(
             "data directory {} has no node {node}",
             a.data.display()
         )));
     }
     let cluster = load_cluster_id(&a.data, None)?;
-    let regions = Disk::unsafe_recover(&dir, Identity { cluster, node })?;
+    Ok((dir, Identity { cluster, node }))
+}
+
+pub(super) fn unsafe_trust(a: &RecoverArgs) -> Result<(), Failure> {
+    let (dir, identity) = stopped_node(a)?;
+    Disk::unsafe_trust(&dir, identity)?;
+    print(&format!(
+        "node {} will start without waiting for a confirmation\n",
+        a.node
+    ));
+    Ok(())
+}
+
+pub(super) fn unsafe_recover(a: &RecoverArgs) -> Result<(), Failure> {
+    let (node, (dir, identity)) = (a.node, stopped_node(a)?);
+    let regions = Disk::unsafe_recover(&dir, identity)?;
+    AddressBook::load(&a.data, node)
+        .clear()
+        .context("cannot remove the addresses of the other nodes")?;
     print(&format!(
         "node {node} is the only voter of {} regions; delete the directories of all other nodes before any is started\n",
         regions.len()

@@ -25,6 +25,15 @@ const ANY_PORT: &str = "127.0.0.1:0";
 /// The longest pause between attempts to start the session's store.
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(4);
 const MAX_PASSWORD_BYTES: usize = 1 << 20;
+const CREDENTIAL_OPTIONS: [&str; 7] = [
+    "ca",
+    "cert",
+    "key",
+    "server-name",
+    "user",
+    "password-file",
+    "password-env",
+];
 
 const CA: Field = Field::new("ca", FieldKind::Path, "CA certificate for TLS, for example ca.pem");
 const CERT: Field = Field::new(
@@ -166,6 +175,14 @@ fn attach_config(spec: &PaneSpec, endpoints: &str) -> Result<Config, Refused> {
 
 /// Returns the configuration of a store in the session. Its default directory is `name` below `state`.
 fn embedded_config(spec: &PaneSpec, state: Option<&Path>, name: &str) -> Result<EngineConfig, Refused> {
+    if let Some(key) = ["etcd", "pd"].iter().find(|key| spec.args.contains_key(**key)) {
+        return Err(Refused(format!("`{key}` is empty: expected the cluster's endpoints")));
+    }
+    if let Some(key) = CREDENTIAL_OPTIONS.iter().find(|key| option(spec, key).is_some()) {
+        return Err(Refused(format!(
+            "`{key}` needs `etcd` or `pd`; without them the pane runs a store of its own"
+        )));
+    }
     let text = option(spec, "nodes").unwrap_or("3");
     let Ok(nodes @ 1..=9) = text.parse() else {
         return Err(Refused(format!("invalid `nodes` value `{text}`: expected 1 to 9")));
@@ -224,7 +241,10 @@ pub(super) fn start_engine(context: &OpenContext<'_>, spec: &PaneSpec) -> Result
         }
         (None, None) => {
             let (access, fallback_access) = access(spec)?;
-            let session = SessionOptions::new(access, fallback_access);
+            let mut session = SessionOptions::new(access, fallback_access);
+            if option(spec, "listen").is_some() {
+                session = session.without_fallback();
+            }
             let config = embedded_config(spec, context.session.state.as_deref(), name)?;
             // A full or read-only disk may become writable at any time.
             let backoff = Backoff {
@@ -291,7 +311,9 @@ mod tests {
             (&*config.data, &*config.listen),
             (Path::new("/etc/kv"), "127.0.0.1:2379")
         );
-        assert!(embedded_config(&spec(&[("nodes", "0")]), None, "kv").is_err());
+        for invalid in [("nodes", "0"), ("etcd", ""), ("pd", " "), ("ca", "ca.pem")] {
+            assert!(embedded_config(&spec(&[invalid]), None, "kv").is_err(), "{invalid:?}");
+        }
         for invalid in [("cert", "c"), ("user", "root"), ("write", "maybe")] {
             assert!(attach_config(&spec(&[invalid]), "a").is_err(), "{invalid:?}");
         }

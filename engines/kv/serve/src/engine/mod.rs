@@ -61,6 +61,7 @@ pub struct SessionOptions {
     scope: Option<String>,
     access: Access,
     fallback_access: Access,
+    is_address_required: bool,
 }
 
 impl SessionOptions {
@@ -72,13 +73,26 @@ impl SessionOptions {
             scope: handover::scope(),
             access,
             fallback_access,
+            is_address_required: false,
+        }
+    }
+
+    /// Makes the engine fail if its address is in use. Clients of that address would write to another store.
+    #[must_use]
+    pub fn without_fallback(self) -> Self {
+        Self {
+            is_address_required: true,
+            ..self
         }
     }
 
     /// Opens the store's socket, and returns a warning with it if that is not at `address`.
     fn listen(&self, address: &str) -> Result<(Socket, Option<String>), ListenError> {
         let open = |address| Socket::open(self.scope.as_deref(), address, self.access);
-        let mut socket = open(address).or_else(|_| open("127.0.0.1:0"))?;
+        let mut socket = match open(address) {
+            Err(_) if !self.is_address_required => open("127.0.0.1:0")?,
+            opened => opened?,
+        };
         // Compared by address, because an inherited socket may be the previous server's fallback.
         let bound = socket.address;
         let mut configured = address.to_socket_addrs().into_iter().flatten();
@@ -101,19 +115,6 @@ async fn wait_for_leaders(cluster: &Cluster) {
         }
     };
     let _ = tokio::time::timeout(ELECTION_TIMEOUT, elected).await;
-}
-
-/// Fails if the data directory was removed or replaced: the nodes would acknowledge writes to unreachable files.
-fn check_directory(cluster: &Cluster) -> Result<(), ClusterDirError> {
-    let path = cluster.settings().root.join("cluster");
-    match std::fs::read_to_string(&path) {
-        Ok(id) if id.trim().parse() != Ok(cluster.settings().cluster) => {
-            let source = std::io::Error::other("the cluster ID has changed");
-            Err(ClusterDirError::File { path, source })
-        }
-        Err(source) if source.kind() == std::io::ErrorKind::NotFound => Err(ClusterDirError::File { path, source }),
-        _ => Ok(()),
-    }
 }
 
 fn health(cluster_status: &ClusterStatus) -> Health {
@@ -212,7 +213,7 @@ impl KvEngine {
                     }
                 },
                 _ = ticker.tick() => {
-                    if let Err(error) = check_directory(&cluster) {
+                    if let Err(error) = cluster.check_directory() {
                         let text = format!("the store's directory was removed or replaced, restarting: {error}");
                         cx.records().offer(event(&cx, Severity::Error, text).record(cx.source(), cx.now()));
                         break Err(error.into());
@@ -260,5 +261,18 @@ fn event(cx: &Context<KvEngine>, severity: Severity, text: String) -> Event {
         node: None,
         region: None,
         text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_required_address_is_not_replaced() {
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, options) = (taken.local_addr().unwrap().to_string(), SessionOptions::default());
+        assert!(options.listen(&address).unwrap().1.is_some());
+        assert!(options.without_fallback().listen(&address).is_err());
     }
 }

@@ -4,6 +4,11 @@
 //! on it. A stream is authenticated before its content is decoded ([`crate::peer_auth`]). Messages are dropped when a
 //! queue is full, which Raft tolerates.
 
+mod address_book;
+mod admission;
+mod hello;
+mod inbound;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,12 +18,14 @@ use futures::{SinkExt, StreamExt, stream::FusedStream};
 use parking_lot::RwLock;
 use qd_kv::{BoxFuture, Cluster, MemberState, ROOT, RemoteTransport, Route};
 use qd_kv_client::Client;
-use qd_kv_model::{CodecError, NodeId, Reader, Ts, Writer};
-use qd_kv_node::{Envelope, Refusal, ReplicaList};
-use qd_kv_wire::{Call, Messages, Regional, Routes, call, dial::Dialer, kv, pd, peers::Frame, stream};
-use tonic::{Status, Streaming, transport::Channel};
+use qd_kv_model::{NodeId, Ts, Writer};
+use qd_kv_node::{Envelope, Refusal};
+use qd_kv_wire::{Call, Regional, call, dial::Dialer, kv, pd, peers::Frame, stream};
+use tonic::{Streaming, transport::Channel};
 
-use crate::peer_auth::{Secret, nonce};
+pub use self::address_book::AddressBook;
+use self::hello::{Hello, StoreInfo};
+use crate::peer_auth::{Secret, StreamAuth, nonce};
 
 /// Maximum batches queued per process.
 const QUEUE_LEN: usize = 4096;
@@ -33,39 +40,17 @@ const CHUNK_BYTES: usize = 1 << 20;
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 /// Timeout of handshakes and calls to other processes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first byte of each message in a batch. A mark ends every batch between nodes with store identities.
+const RAFT: u8 = 0;
+const REPORT: u8 = 1;
+const MARK: u8 = 2;
 
-/// The first handshake message of each side.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Hello {
-    cluster: u64,
-    node: NodeId,
-    address: String,
-    nonce: Vec<u8>,
-}
-
-impl Hello {
-    fn encode(&self) -> Vec<u8> {
-        let mut w = Writer::default();
-        w.byte(2).num(self.cluster).num(self.node);
-        w.bytes(self.address.as_bytes()).bytes(&self.nonce);
-        w.finish()
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let mut r = Reader::new("handshake", bytes);
-        match r.byte()? {
-            2 => {}
-            n => return Err(r.kind(u64::from(n))),
-        }
-        let this = Self {
-            cluster: r.num()?,
-            node: r.num()?,
-            address: String::from_utf8_lossy(r.bytes()?).into_owned(),
-            nonce: r.bytes()?.to_vec(),
-        };
-        r.end()?;
-        Ok(this)
-    }
+/// An authenticated stream to another process.
+struct Link {
+    peer: Hello,
+    frames: mpsc::Sender<Frame>,
+    auth: StreamAuth,
+    responses: Streaming<Frame>,
 }
 
 struct RemoteNode {
@@ -86,6 +71,7 @@ struct Inner {
     cluster: OnceLock<Cluster>,
     address: OnceLock<String>,
     known: RwLock<BTreeMap<NodeId, RemoteNode>>,
+    admission: admission::AdmissionState,
 }
 
 impl std::fmt::Debug for RemoteNodes {
@@ -95,19 +81,7 @@ impl std::fmt::Debug for RemoteNodes {
 }
 
 /// Opens a stream and runs the client side of the handshake.
-async fn handshake(
-    address: &str,
-    Inner { secret, dialer, .. }: &Inner,
-    hello: &Hello,
-) -> Result<
-    (
-        Hello,
-        mpsc::Sender<Frame>,
-        crate::peer_auth::StreamAuth,
-        Streaming<Frame>,
-    ),
-    String,
-> {
+async fn handshake(address: &str, Inner { secret, dialer, .. }: &Inner, hello: &Hello) -> Result<Link, String> {
     let channel = dialer.channel_to(address).map_err(|e| e.to_string())?;
     let (mut tx, rx) = mpsc::channel(16);
     let mine = hello.encode();
@@ -137,7 +111,12 @@ async fn handshake(
     };
     tx.send(proof).await.map_err(|e| e.to_string())?;
     let auth = secret.auth(&hello.nonce, &other.nonce);
-    Ok((other, tx, auth, inbound))
+    Ok(Link {
+        peer: other,
+        frames: tx,
+        auth,
+        responses: inbound,
+    })
 }
 
 /// Appends a message to a batch, unless `encode` fails. Batches can be concatenated.
@@ -175,6 +154,7 @@ impl RemoteNodes {
             cluster: OnceLock::new(),
             address: OnceLock::new(),
             known: RwLock::default(),
+            admission: Default::default(),
         }))
     }
 
@@ -190,7 +170,7 @@ impl RemoteNodes {
                 nonce: nonce()?,
             };
             match tokio::time::timeout(CALL_TIMEOUT, handshake(a, &self.0, &hello)).await {
-                Ok(Ok((other, ..))) => return Ok(other.cluster),
+                Ok(Ok(link)) => return Ok(link.peer.cluster),
                 Ok(Err(e)) => why = format!("{a}: {e}"),
                 Err(_) => why = format!("{a}: timed out"),
             }
@@ -247,40 +227,26 @@ impl RemoteNodes {
     }
 
     /// Connects to the `join` addresses and starts sending status reports.
-    pub(crate) fn begin(&self, cluster: &Cluster, address: &str, join: &[String]) {
+    pub(crate) fn begin(&self, cluster: &Cluster, address: &str, listen: &crate::ListenConfig) {
         let _ = self.0.cluster.set(cluster.clone());
         let _ = self.0.address.set(address.to_owned());
-        for a in join {
-            let (this, a) = (self.clone(), a.clone());
-            tokio::spawn(async move { this.discover(&a).await });
-        }
+        self.start_admission(cluster, &listen.join, !listen.address.ends_with(":0"));
         let this = self.clone();
         tokio::spawn(async move { this.report().await });
     }
 
-    fn hello(&self) -> Result<Hello, String> {
+    fn hello(&self, info: StoreInfo) -> Result<Hello, String> {
+        let address = self.0.address.get().cloned().unwrap_or_default();
         Ok(Hello {
             cluster: self.0.cluster.get().map_or(0, |c| c.settings().cluster),
             node: self.0.node,
-            address: self.0.address.get().cloned().unwrap_or_default(),
-            nonce: nonce()?,
+            address: if self.is_active() {
+                address.clone()
+            } else {
+                String::new()
+            },
+            nonce: [nonce()?, StoreInfo { address, ..info }.encode()].concat(),
         })
-    }
-
-    /// Connects to an address until its node is identified, then registers that node.
-    async fn discover(&self, address: &str) {
-        loop {
-            if let Ok(hello) = self.hello()
-                && let Ok(Ok((other, ..))) =
-                    tokio::time::timeout(CALL_TIMEOUT, handshake(address, &self.0, &hello)).await
-            {
-                if other.node != self.0.node {
-                    self.register(other.node, &other.address);
-                }
-                return;
-            }
-            tokio::time::sleep(RECONNECT_DELAY).await;
-        }
     }
 
     /// Registers a node's address and keeps a stream open to it.
@@ -305,15 +271,15 @@ impl RemoteNodes {
                 channel,
             },
         );
+        drop(known);
+        self.remember(node, address);
         let (this, address) = (self.clone(), address.to_owned());
-        tokio::spawn(async move { this.send_loop(&address, rx).await });
+        tokio::spawn(async move { this.send_loop(node, &address, rx).await });
     }
 
-    async fn send_loop(&self, address: &str, mut rx: mpsc::Receiver<Vec<u8>>) {
+    async fn send_loop(&self, node: NodeId, address: &str, mut rx: mpsc::Receiver<Vec<u8>>) {
         loop {
-            let Ok(hello) = self.hello() else { return };
-            let opened = tokio::time::timeout(CALL_TIMEOUT, handshake(address, &self.0, &hello)).await;
-            let Ok(Ok((_, mut tx, mut auth, mut inbound))) = opened else {
+            let Some((mut link, Some(own))) = self.connect(node, address).await else {
                 // Drop queued messages, which will be stale by the time the peer is back.
                 while rx.try_recv().is_ok() {}
                 if rx.is_terminated() {
@@ -322,21 +288,38 @@ impl RemoteNodes {
                 tokio::time::sleep(RECONNECT_DELAY).await;
                 continue;
             };
+            let expects_marks = matches!(link.peer.store_info(), Ok(Some(_)));
             let mut open = true;
             while open {
                 let first = tokio::select! {
                     first = rx.next() => first,
                     // After the handshake, the peer only ever ends the stream.
-                    _ = inbound.message() => break,
+                    _ = link.responses.message() => break,
                 };
                 let Some(first) = first else { return };
-                let message = extend_batch(first, &mut rx);
+                let mut message = extend_batch(first, &mut rx);
+                // A stream belongs to one run of the store.
+                let Some(mark) = self
+                    .identity()
+                    .filter(|now| Arc::ptr_eq(now, &own))
+                    .and_then(|own| own.mark())
+                else {
+                    break;
+                };
+                if expects_marks {
+                    let mut w = Writer::default();
+                    mark.write(w.byte(MARK));
+                    push_message(&mut message, |out| {
+                        out.extend(w.finish());
+                        true
+                    });
+                }
                 let count = message.len().div_ceil(CHUNK_BYTES);
                 for (i, chunk) in message.chunks(CHUNK_BYTES).enumerate() {
                     // The first byte marks whether more chunks follow.
                     let body = [&[u8::from(i + 1 < count)], chunk].concat();
-                    let seal = auth.seal(&body);
-                    open &= tx.send(Frame { body, seal }).await.is_ok();
+                    let seal = link.auth.seal(&body);
+                    open &= link.frames.send(Frame { body, seal }).await.is_ok();
                 }
             }
         }
@@ -359,7 +342,7 @@ impl RemoteNodes {
                 continue;
             };
             let mut w = Writer::default();
-            w.byte(1).bytes(&member.replicas().encode());
+            w.byte(REPORT).bytes(&member.replicas().encode());
             let addresses = self.addresses();
             w.num(addresses.len() as u64);
             for (n, a) in &addresses {
@@ -379,134 +362,6 @@ impl RemoteNodes {
                 (before, silent) = (now, 0);
             }
         }
-    }
-
-    /// Handles a batch. Its Raft messages reach the member together, so that they share a log sync.
-    fn handle_batch(&self, from: NodeId, batch: &[u8]) -> Result<(), String> {
-        let (mut r, mut raft) = (Reader::new("batch", batch), Vec::new());
-        while r.left() > 0 {
-            self.handle_message(from, r.bytes().map_err(|e| e.to_string())?, &mut raft)?;
-        }
-        let member = self.0.cluster.get().and_then(|cluster| cluster.member(self.0.node));
-        if let Some(member) = member.filter(|_| !raft.is_empty()) {
-            member.receive_all(raft);
-        }
-        Ok(())
-    }
-
-    fn handle_message(&self, from: NodeId, body: &[u8], raft: &mut Vec<Envelope>) -> Result<(), String> {
-        let Some(cluster) = self.0.cluster.get() else {
-            return Ok(());
-        };
-        match body.split_first() {
-            Some((0, encoded)) => {
-                let env = Envelope::decode(encoded).map_err(|e| e.to_string())?;
-                if env.from == from && env.to == self.0.node {
-                    raft.push(env);
-                }
-                Ok(())
-            }
-            Some((1, report)) => {
-                let mut r = Reader::new("report", report);
-                let mut read = || -> Result<_, CodecError> {
-                    let replicas = ReplicaList::decode(r.bytes()?)?;
-                    let mut addresses = Vec::new();
-                    for _ in 0..r.count()? {
-                        addresses.push((r.num()?, String::from_utf8_lossy(r.bytes()?).into_owned()));
-                    }
-                    let mut waits = Vec::new();
-                    while r.left() > 0 {
-                        waits.push((Ts(r.num()?), Ts(r.num()?), r.bytes()?.to_vec()));
-                    }
-                    Ok((replicas, addresses, waits))
-                };
-                let (replicas, addresses, waits) = read().map_err(|e| e.to_string())?;
-                cluster.learn(from, replicas, waits);
-                for (n, a) in addresses {
-                    let unknown = !self.0.known.read().contains_key(&n);
-                    if unknown {
-                        self.register(n, &a);
-                    }
-                }
-                Ok(())
-            }
-            _ => Err("unknown message type".to_owned()),
-        }
-    }
-
-    async fn listen(
-        &self,
-        mut inbound: Streaming<Frame>,
-        mut tx: mpsc::Sender<Result<Frame, Status>>,
-    ) -> Result<(), Status> {
-        let refused = |why: &str| Status::unauthenticated(why.to_owned());
-        let first = inbound
-            .message()
-            .await?
-            .ok_or_else(|| refused("the stream ended before the handshake"))?;
-        if !self.0.secret.verifies("hello", &[&first.body], &first.seal) {
-            return Err(refused("authentication failed: wrong cluster secret"));
-        }
-        let other = Hello::decode(&first.body).map_err(|e| refused(&e.to_string()))?;
-        let hello = self.hello().map_err(Status::internal)?;
-        if other.cluster != 0 && other.cluster != hello.cluster {
-            return Err(refused(&format!(
-                "cluster ID mismatch: this is cluster {}, the connecting node belongs to {}",
-                hello.cluster, other.cluster
-            )));
-        }
-        let mine = hello.encode();
-        let answer = Frame {
-            seal: self.0.secret.seal("welcome", &[&first.body, &mine]),
-            body: mine.clone(),
-        };
-        let _ = tx.send(Ok(answer)).await;
-        let Some(proof) = inbound.message().await? else {
-            return Ok(());
-        };
-        // The hello alone could be a replay.
-        if !self.0.secret.verifies("proof", &[&first.body, &mine], &proof.seal) {
-            return Err(refused("authentication failed: wrong cluster secret"));
-        }
-        self.register(other.node, &other.address);
-        let mut auth = self.0.secret.auth(&other.nonce, &hello.nonce);
-        let mut message = Vec::new();
-        while let Some(f) = inbound.message().await? {
-            if !auth.is_next(&f.body, &f.seal) {
-                return Err(refused("message authentication failed: modified or out of sequence"));
-            }
-            let (more, chunk) = f.body.split_first().ok_or_else(|| refused("empty message"))?;
-            if message.len() + chunk.len() > MAX_MESSAGE_BYTES {
-                return Err(Status::resource_exhausted("message too large"));
-            }
-            if *more != 0 {
-                message.extend_from_slice(chunk);
-                continue;
-            }
-            let mut earlier = std::mem::take(&mut message);
-            let batch = if earlier.is_empty() {
-                chunk
-            } else {
-                earlier.extend_from_slice(chunk);
-                &earlier
-            };
-            self.handle_batch(other.node, batch).map_err(Status::invalid_argument)?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn routes(&self, routes: Routes) -> Routes {
-        let this = self.clone();
-        routes.on_stream(move |inbound: Streaming<Frame>| -> Messages<Frame> {
-            let (mut tx, rx) = mpsc::channel(4);
-            let this = this.clone();
-            tokio::spawn(async move {
-                if let Err(s) = this.listen(inbound, tx.clone()).await {
-                    let _ = tx.send(Err(s)).await;
-                }
-            });
-            Box::pin(rx)
-        })
     }
 
     /// Calls the process that leads the root region.
@@ -546,7 +401,7 @@ impl RemoteTransport for RemoteNodes {
         let mut batch = Vec::with_capacity(messages.iter().map(Envelope::size_hint).sum());
         for env in messages {
             push_message(&mut batch, |out| {
-                out.push(0);
+                out.push(RAFT);
                 env.encode_into(out).is_ok()
             });
         }
@@ -595,6 +450,8 @@ impl RemoteTransport for RemoteNodes {
 
 #[cfg(test)]
 mod tests {
+    use qd_kv_model::Reader;
+
     use super::*;
 
     #[test]
