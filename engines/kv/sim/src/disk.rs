@@ -6,7 +6,7 @@ use qd_kv_model::{
     Cf, CodecError, Direction, LogWrite, MemData, Modify, Pair, Range, ReadError, RegionId, RegionLog, RegionState,
     Snapshot,
 };
-use qd_kv_node::{SnapshotInstall, Target};
+use qd_kv_node::{Admission, SnapshotInstall, StoreMark, Target};
 
 use crate::rng::SimRng;
 use crate::run::Violation;
@@ -52,8 +52,14 @@ pub(crate) struct Job {
     pub(crate) writes: Vec<LogWrite>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct Disk {
+    /// Survives a crash whole. A real node's marks can lag after a power loss.
+    pub(crate) admission: Admission,
+    /// Whether the files were copied since the last start.
+    pub(crate) is_copy: bool,
+    /// The number of log commits.
+    pub(crate) sequence: u64,
     logs: BTreeMap<RegionId, RegionLog>,
     pub(crate) jobs: VecDeque<Job>,
     pub(crate) data: Data,
@@ -81,6 +87,26 @@ pub(crate) fn export(data: &Data, state: &RegionState) -> Result<Vec<u8>, ReadEr
 }
 
 impl Disk {
+    pub(crate) fn new(admission: Admission) -> Self {
+        Self {
+            admission,
+            is_copy: false,
+            sequence: 0,
+            logs: BTreeMap::new(),
+            jobs: VecDeque::new(),
+            data: Data::default(),
+            durable: Data::default(),
+            since: Vec::new(),
+            current: Vec::new(),
+            honest: None,
+        }
+    }
+
+    pub(crate) fn mark(&self) -> Option<StoreMark> {
+        let pending = self.jobs.iter().filter(|job| !job.writes.is_empty()).count();
+        self.admission.mark(self.sequence, self.sequence + pending as u64)
+    }
+
     pub(crate) fn put_first(&mut self, state: &RegionState) {
         let region = state.region.id;
         self.data.regions.insert(region, state.clone());
@@ -129,6 +155,7 @@ impl Disk {
             true => {}
             false => self.honest = None,
         }
+        self.sequence += u64::from(!job.writes.is_empty());
         for w in &job.writes {
             self.log_write(w)?;
         }

@@ -9,7 +9,7 @@
 //! replica hashes, and no purge beyond durable data. Checked on the clients' histories: raw keys are linearizable
 //! ([`is_linearizable`]), every audit sees the same total balance, and timestamps follow real time.
 //!
-//! A [`Mutation`] injects a bug that the checkers must detect.
+//! A [`Mutation`] injects a bug that the checkers must detect. A [`DiskFault`] replaces a node's disk.
 
 mod bank;
 mod compat;
@@ -25,4 +25,4 @@ mod serve;
 pub use compat::*;
 pub use history::{Op, OpKind, is_linearizable};
 pub use rng::SimRng;
-pub use run::{Mutation, Plan, Report, Violation, run};
+pub use run::{DiskFault, IdentityChecks, Mutation, Plan, Report, Violation, run, run_with_disk_fault};

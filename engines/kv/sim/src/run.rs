@@ -1,14 +1,18 @@
 //! One simulation run: hosts, network and faults.
 
+mod admission;
+mod clients;
+mod disk_fault;
 mod invariants;
 mod nemesis;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use qd_kv_model::{NodeId, RegionId, RegionState, Ts, encode_bytes};
-use qd_kv_node::{ApplyTask, Config, Envelope, Event, Node, Target, apply, first_region};
+use qd_kv_model::{NodeId, RegionId, RegionState, Ts};
+use qd_kv_node::{Admission, ApplyTask, Config, Event, Lineage, Node, Target, apply, first_region};
 use qd_kv_txn::Oracle;
 
+pub use self::disk_fault::{DiskFault, IdentityChecks, run_with_disk_fault};
 use crate::bank::{BankStats, Banker, opening};
 use crate::disk::{Disk, Job, export};
 
@@ -116,6 +120,9 @@ enum ApplyJob {
 }
 
 struct Host {
+    id: NodeId,
+    /// Whether the operator has stopped it.
+    is_retired: bool,
     node: Option<Node>,
     disk: Disk,
     server: Server,
@@ -126,9 +133,26 @@ struct Host {
     disk_free: u64,
 }
 
+impl Host {
+    fn new(id: NodeId, disk: Disk) -> Self {
+        Self {
+            id,
+            is_retired: false,
+            node: None,
+            disk,
+            server: Server::new(0, false),
+            life: 0,
+            paused_until: 0,
+            todo: VecDeque::new(),
+            applying: false,
+            disk_free: 0,
+        }
+    }
+}
+
 enum SimEvent {
     Tick(usize),
-    Message(Box<Envelope>),
+    Message(usize, Box<admission::Packet>),
     Disk(usize, u64),
     Apply(usize, u64),
     Checkpoint(usize),
@@ -146,6 +170,8 @@ const TICK: u64 = 10;
 
 struct Sim {
     plan: Plan,
+    /// Whether the hosts check store identities.
+    has_checks: bool,
     rng: SimRng,
     now: u64,
     events: BTreeMap<(u64, u64), SimEvent>,
@@ -171,7 +197,8 @@ struct Sim {
 /// Simulates a cluster until its clients finish, then checks their histories. Fails with the first violated invariant.
 pub fn run(seed: u64, plan: Plan) -> Result<Report, Violation> {
     let mut sim = Sim::new(seed, plan)?;
-    sim.go()?;
+    sim.finish_storm()?;
+    sim.finish()?;
     Ok(sim.report)
 }
 
@@ -185,6 +212,7 @@ impl Sim {
     fn new(seed: u64, plan: Plan) -> Result<Self, Violation> {
         let mut sim = Self {
             plan,
+            has_checks: true,
             rng: SimRng::new(seed),
             now: 0,
             events: BTreeMap::new(),
@@ -210,27 +238,14 @@ impl Sim {
         };
         let money = opening().map_err(|e| Violation::new(e.to_string()))?;
         for n in 1..=plan.hosts {
-            let mut disk = Disk::default();
+            let mut disk = Disk::new(Admission::active(Lineage::default(), BTreeMap::new()));
             if let Some(first) = first_region(1, &[(101, 1), (102, 2), (103, 3)], n) {
                 for m in &money {
                     Target::modify(&mut disk, m)?;
                 }
                 disk.put_first(&first);
             }
-            sim.hosts.push(Host {
-                node: None,
-                disk,
-                server: Server::new(0, false),
-                life: 0,
-                paused_until: 0,
-                todo: VecDeque::new(),
-                applying: false,
-                disk_free: 0,
-            });
-            let h = n as usize - 1;
-            sim.start(h)?;
-            sim.at(h as u64, SimEvent::Tick(h));
-            sim.at(300 + 70 * n, SimEvent::Checkpoint(h));
+            sim.add_host(Host::new(n, disk))?;
         }
         for c in 0..RAW_CLIENTS + BANK_CLIENTS {
             sim.at(250 + 13 * c as u64, SimEvent::Client(c));
@@ -238,6 +253,15 @@ impl Sim {
         sim.at(400, SimEvent::Fault);
         sim.at(250, SimEvent::Command);
         Ok(sim)
+    }
+
+    fn add_host(&mut self, host: Host) -> Result<usize, Violation> {
+        let h = self.hosts.len();
+        self.hosts.push(host);
+        self.start(h)?;
+        self.at(h as u64, SimEvent::Tick(h));
+        self.at(370 + 70 * h as u64, SimEvent::Checkpoint(h));
+        Ok(h)
     }
 
     fn at(&mut self, after: u64, ev: SimEvent) {
@@ -256,9 +280,10 @@ impl Sim {
     }
 
     fn start(&mut self, h: usize) -> Result<(), Violation> {
-        let mut config = Config::new(h as NodeId + 1, self.rng.any());
+        let mut config = Config::new(self.hosts[h].id, self.rng.any());
         (config.keep_entries, config.log_entries) = (4, 24);
         let host = &mut self.hosts[h];
+        host.open_store(config.seed, self.has_checks);
         let (regions, logs) = host.disk.found();
         host.node = Some(Node::new(config, regions, logs)?);
         host.life += 1;
@@ -329,7 +354,7 @@ impl Sim {
                 self.hosts[h].disk.checkpoint();
             }
             for env in work.send {
-                self.send(env);
+                self.send(h, env);
             }
             for e in work.events {
                 self.on_event(h, &e)?;
@@ -349,20 +374,6 @@ impl Sim {
             }
         }
         Ok(())
-    }
-
-    fn send(&mut self, env: Envelope) {
-        let (a, b) = (env.from as usize - 1, env.to as usize - 1);
-        if b >= self.hosts.len() || self.cut[a] != self.cut[b] || (self.loss > 0 && self.rng.below(100) < self.loss) {
-            return;
-        }
-        let late = if self.rng.one_in(25) { 150 } else { 8 };
-        let after = 1 + self.rng.below(late);
-        if !self.calm && self.rng.one_in(40) {
-            let again = after + 1 + self.rng.below(60);
-            self.at(again, SimEvent::Message(Box::new(env.clone())));
-        }
-        self.at(after, SimEvent::Message(Box::new(env)));
     }
 
     fn on_event(&mut self, h: usize, e: &Event) -> Result<(), Violation> {
@@ -438,20 +449,25 @@ impl Sim {
             SimEvent::Tick(h) => {
                 self.at(TICK, SimEvent::Tick(h));
                 if self.is_up(h) {
+                    if !self.hosts[h].is_admitted() {
+                        self.request_admission(h);
+                    }
                     if let Some(node) = &mut self.hosts[h].node {
                         node.tick();
                     }
                     self.pump(h)?;
                 }
             }
-            SimEvent::Message(env) => {
-                let h = env.to as usize - 1;
+            SimEvent::Message(h, packet) => {
                 if self.hosts[h].node.is_some() && !self.is_up(h) {
                     // A paused host receives it after resuming.
                     let after = self.hosts[h].paused_until - self.now + 1;
-                    self.at(after, SimEvent::Message(env));
-                } else if let Some(node) = &mut self.hosts[h].node {
-                    node.receive(*env);
+                    self.at(after, SimEvent::Message(h, packet));
+                } else if self.is_up(h)
+                    && self.admits(h, &packet)
+                    && let Some(node) = &mut self.hosts[h].node
+                {
+                    node.receive(packet.message);
                     self.pump(h)?;
                 }
             }
@@ -487,7 +503,7 @@ impl Sim {
             }
             SimEvent::Client(c) => self.client(c)?,
             SimEvent::Request(h, c, op, ask) => {
-                if self.is_up(h) {
+                if self.is_up(h) && self.hosts[h].is_admitted() {
                     let host = &mut self.hosts[h];
                     if let Some(node) = &mut host.node {
                         host.server.ask(node, &host.disk, c, op, *ask)?;
@@ -523,59 +539,12 @@ impl Sim {
                 }
             }
             SimEvent::Start(h) => {
-                if self.hosts[h].node.is_none() {
+                if self.hosts[h].node.is_none() && !self.hosts[h].is_retired {
                     self.start(h)?;
                 }
             }
         }
         Ok(())
-    }
-
-    fn client(&mut self, c: usize) -> Result<(), Violation> {
-        let after = 5 + self.rng.below(if self.calm { 20 } else { 60 });
-        self.at(after, SimEvent::Client(c));
-        let asked = if c < RAW_CLIENTS {
-            let now = self.now;
-            self.raw[c].give_up(now, &mut self.histories);
-            self.raw[c].begin(now, &mut self.rng)
-        } else {
-            let mut banker = std::mem::replace(&mut self.bank[c - RAW_CLIENTS], Banker::new(0));
-            let (now, calm, newest) = (self.now, self.calm, self.stats.newest);
-            let mut rng = self.rng.clone();
-            let asked = banker.next(now, calm, &mut rng, newest, || self.tso())?;
-            self.rng = rng;
-            self.bank[c - RAW_CLIENTS] = banker;
-            asked
-        };
-        if let Some((op, ask)) = asked {
-            self.ask(c, op, ask);
-        }
-        Ok(())
-    }
-
-    fn ask(&mut self, c: usize, op: u64, ask: Request) {
-        // Usually pick the leader, and sometimes a random host.
-        let key = match &ask {
-            Request::Put(k, _) | Request::Get(k) | Request::Cas(k, ..) => k.clone(),
-            Request::TxnGet(k, _) => encode_bytes(k),
-            Request::Step(s) => s.keys().first().map(|k| encode_bytes(k)).unwrap_or_default(),
-        };
-        let leads = |host: &Host| {
-            host.node
-                .as_ref()
-                .is_some_and(|n| n.region_of(&key).is_some_and(|r| n.leads(r.id).is_ok()))
-        };
-        let leaders: Vec<usize> = (0..self.hosts.len()).filter(|h| leads(&self.hosts[*h])).collect();
-        let any = self.rng.below(self.hosts.len() as u64) as usize;
-        let h = if self.rng.one_in(5) {
-            any
-        } else {
-            self.rng.pick(&leaders).copied().unwrap_or(any)
-        };
-        if self.calm || !self.rng.one_in(30) {
-            let after = 1 + self.rng.below(8);
-            self.at(after, SimEvent::Request(h, c, op, Box::new(ask)));
-        }
     }
 
     fn until(&mut self, end: u64, what: &str, mut over: impl FnMut(&Self) -> bool) -> Result<(), Violation> {
@@ -602,7 +571,8 @@ impl Sim {
         )))
     }
 
-    fn go(&mut self) -> Result<(), Violation> {
+    /// Runs until the faults end, then heals the network and starts all hosts.
+    fn finish_storm(&mut self) -> Result<(), Violation> {
         let storm = self.plan.storm;
         self.until(storm + 500, "the end of fault injection", |s| s.now >= storm)?;
         self.calm = true;
@@ -614,6 +584,11 @@ impl Sim {
                 self.start(h)?;
             }
         }
+        Ok(())
+    }
+
+    /// Lets the clients finish, and checks their histories.
+    fn finish(&mut self) -> Result<(), Violation> {
         let end = self.now + 40_000;
         self.until(end, "clients to finish", |s| {
             s.raw.iter().all(RawClient::is_over) && s.bank.iter().all(Banker::is_over)

@@ -11,11 +11,11 @@
     reason = "tests may panic and print"
 )]
 
-use qd_kv_sim::{Mutation, Plan, Report, run};
+use qd_kv_sim::{DiskFault, IdentityChecks, Mutation, Plan, Report, Violation, run, run_with_disk_fault};
 
 /// Catches panics from Raft's internal assertions.
-fn caught(seed: u64, plan: Plan) -> Result<Report, String> {
-    match std::panic::catch_unwind(|| run(seed, plan)) {
+fn caught(run: impl FnOnce() -> Result<Report, Violation> + std::panic::UnwindSafe) -> Result<Report, String> {
+    match std::panic::catch_unwind(run) {
         Ok(r) => r.map_err(|e| e.to_string()),
         Err(p) => Err(match p.downcast_ref::<String>() {
             Some(s) => format!("panic: {s}"),
@@ -37,7 +37,7 @@ fn invariants_hold() {
     let mut all = Report::default();
     let mut wrong = Vec::new();
     for seed in from..from + seeds {
-        match caught(seed, Plan::default()) {
+        match caught(|| run(seed, Plan::default())) {
             Ok(r) => {
                 all.operations += r.operations;
                 all.transfers += r.transfers;
@@ -98,7 +98,7 @@ fn is_caught(mutation: Mutation) {
     };
     // A stall does not prove that a checker detected the bug.
     let first = (1..=300)
-        .filter_map(|seed| Some((seed, caught(seed, plan).err()?)))
+        .filter_map(|seed| Some((seed, caught(|| run(seed, plan)).err()?)))
         .find(|(_, e)| !e.contains("stalled"));
     let (seed, e) = first.expect("no checker detected the bug");
     let mut what = e;
@@ -124,4 +124,48 @@ fn a_read_without_read_index_is_noticed() {
 #[test]
 fn a_timestamp_that_comes_twice_is_noticed() {
     is_caught(Mutation::ReuseTimestamps);
+}
+
+/// Checks that a fault is harmless, and that it corrupts the history of nodes that do not check store identities.
+fn check_disk_fault(fault: DiskFault) {
+    let error = |seed, checks| {
+        let error = caught(|| run_with_disk_fault(seed, Plan::default(), fault, checks)).err()?;
+        Some(format!("seed {seed}: {error}"))
+    };
+    let (from, seeds) = (number("QD_KV_SEED", 1), number("QD_KV_SEEDS", 300).div_ceil(10));
+    let errors = Vec::from_iter((from..from + seeds).filter_map(|seed| error(seed, IdentityChecks::On)));
+    assert!(
+        errors.is_empty(),
+        "{} of {seeds} seeds:\n{}",
+        errors.len(),
+        errors.join("\n")
+    );
+    // Neither a stall nor a node that stops itself proves a loss.
+    let is_loss = |error: &String| {
+        ["two entries", "not linearizable"]
+            .iter()
+            .any(|text| error.contains(text))
+    };
+    let loss = (1..=300)
+        .filter_map(|seed| error(seed, IdentityChecks::Off))
+        .find(is_loss);
+    println!(
+        "{fault:?} without identities: {:.200}",
+        loss.expect("no checker detected a loss")
+    );
+}
+
+#[test]
+fn an_emptied_disk_loses_writes_only_without_identities() {
+    check_disk_fault(DiskFault::Emptied);
+}
+
+#[test]
+fn an_old_copy_loses_writes_only_without_identities() {
+    check_disk_fault(DiskFault::OldCopy);
+}
+
+#[test]
+fn a_clone_loses_writes_only_without_identities() {
+    check_disk_fault(DiskFault::Cloned);
 }

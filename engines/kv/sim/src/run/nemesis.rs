@@ -43,7 +43,7 @@ impl Sim {
 
     /// Sends a random command to a region that this host leads.
     pub(super) fn order(&mut self, h: usize) -> Result<(), Violation> {
-        let (up, all) = (self.is_up(h), self.hosts.len() as u64);
+        let (up, all) = (self.is_up(h), self.plan.hosts);
         let Some(node) = self.hosts[h].node.as_mut().filter(|_| up) else {
             return Ok(());
         };
