@@ -309,3 +309,10 @@ proptest! {
         g.packets();
     }
 }
+
+#[test]
+fn a_file_at_the_socket_path_is_kept() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    assert!(Vsock::new(3, file.path()).is_err());
+    assert!(file.path().is_file());
+}
