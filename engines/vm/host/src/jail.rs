@@ -233,7 +233,7 @@ impl Jail {
             let full = fs::canonicalize(from).map_err(host(what()))?;
             let to = within(&std::path::absolute(from).map_err(host(what()))?);
             parents(&to).map_err(host(what()))?;
-            fs::File::create(&to).map_err(host(what()))?;
+            create_mount_point(&to).map_err(host(what()))?;
             mount(Some(&full), &to, libc::MS_BIND).map_err(host(what()))?;
             if read_only {
                 mount(None, &to, libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY).map_err(host(what()))?;
@@ -283,6 +283,14 @@ impl Jail {
     }
 }
 
+/// Creates an empty file, unless one exists. For a path that the configuration repeats, that is the user's own file.
+fn create_mount_point(path: &Path) -> io::Result<()> {
+    match fs::File::create_new(path) {
+        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
+        _ => Ok(()),
+    }
+}
+
 /// Creates a bind mount or changes a mount's flags.
 fn mount(from: Option<&Path>, to: &Path, flags: libc::c_ulong) -> io::Result<()> {
     let from = from.map(text).transpose()?;
@@ -323,5 +331,15 @@ mod tests {
             cases.map(|(name, ..)| base.path().join(name).exists()),
             [false, true, true]
         );
+    }
+
+    #[test]
+    fn a_repeated_mount_point_is_not_truncated() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("disk");
+        create_mount_point(&path).unwrap();
+        fs::write(&path, "data").unwrap();
+        create_mount_point(&path).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"data");
     }
 }
