@@ -49,8 +49,8 @@ pub enum VmError {
         /// The length that its headers require, in bytes.
         needed: u64,
     },
-    /// Another VM has the drive at this path open, and one of the two would write to it.
-    #[error("the drive {0} is in use: stop the VM that has it, use a copy, or attach it read-only to both")]
+    /// Another VM or program has the drive at this path open, and one of the two would write to it.
+    #[error("the drive {0} is in use: stop the VM or program that has it, use a copy, or attach it read-only to both")]
     DriveLocked(String),
     /// A tap cannot be used.
     #[error(transparent)]

@@ -14,6 +14,7 @@ mod assemble;
 mod compat;
 mod console;
 mod cpu;
+mod drive;
 mod error;
 mod gate;
 mod machine;

@@ -1,10 +1,10 @@
 //! Creates devices from a configuration. Files, taps and sockets are opened here, before the KVM VM is created.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, OpenOptions};
 use std::path::Path;
 use std::sync::Arc;
 
-use qd_vm_boot::layout;
+use qd_vm_boot::{has_parameter, layout};
 use qd_vm_devices::limiter::{Bucket, Limiter};
 use qd_vm_devices::mmds::{Format, Mmds, Session, stack::Stack};
 use qd_vm_devices::virtio::Device;
@@ -71,27 +71,16 @@ pub(crate) fn open(what: &'static str, path: &str, write: bool) -> Result<File, 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Startup {
     Boot,
-    /// Drives are not checked: Firecracker's API gives clones of a snapshot no way to name other files.
+    /// Our other machines may have the drives: Firecracker's API gives clones of a snapshot no way to name other files.
     Restore,
-}
-
-/// Takes the advisory lock on a drive's file: shared to read, exclusive to write.
-pub(crate) fn lock(drive: &Drive, file: &File) -> Result<(), TryLockError> {
-    if drive.read_only() {
-        file.try_lock_shared()
-    } else {
-        file.try_lock()
-    }
+    /// The guest already uses the drives, so nothing is refused.
+    Upgrade,
 }
 
 fn drive(d: &Drive, startup: Startup) -> Result<Block, VmError> {
     let path = d.path_on_host.as_deref().unwrap_or_default();
-    let file = open("drive", path, !d.read_only())?;
-    let in_use = matches!(lock(d, &file), Err(TryLockError::WouldBlock));
+    let file = crate::drive::open(d, path, startup)?;
     if startup == Startup::Boot {
-        if in_use {
-            return Err(VmError::DriveLocked(path.to_owned()));
-        }
         crate::truncation::check("drive", path, &file)?;
     }
     let options = block::Options {
@@ -191,15 +180,41 @@ pub(crate) fn devices(config: &VmConfig, mmds: &Arc<Mmds>, startup: Startup) -> 
 }
 
 /// Returns the kernel command line with the root device's parameters added.
+///
+/// A given `root=` stays, together with its `ro`, unless the drive names a partition. A lone `ro` is overridden as in
+/// Firecracker, whose clients pass it with writable drives.
 pub(crate) fn command_line(config: &VmConfig, given: &str) -> String {
     let mut line = given.to_owned();
-    if let Some(root) = config.drives.iter().find(|d| d.is_root_device) {
-        let device = root
-            .partuuid
-            .as_ref()
-            .map_or("/dev/vda".to_owned(), |id| format!("PARTUUID={id}"));
-        let mode = if root.read_only() { "ro" } else { "rw" };
-        qd_vm_boot::add_parameter(&mut line, &format!("root={device} {mode}"));
-    }
+    let Some(root) = config.drives.iter().find(|d| d.is_root_device) else {
+        return line;
+    };
+    let mode = if root.read_only() { "ro" } else { "rw" };
+    let added = match &root.partuuid {
+        Some(id) => format!("root=PARTUUID={id} {mode}"),
+        None if !has_parameter(given, "root") => format!("root=/dev/vda {mode}"),
+        None if has_parameter(given, "ro") => return line,
+        None => mode.to_owned(),
+    };
+    qd_vm_boot::add_parameter(&mut line, &added);
     line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_given_root_is_not_overridden() {
+        let text = r#"{"drives": [{"drive_id": "d", "is_root_device": true, "path_on_host": "d"}]}"#;
+        let config = VmConfig::read(text).unwrap();
+        for (given, expected) in [
+            ("root=/dev/vda2", "root=/dev/vda2 rw"),
+            ("ro \"root=LABEL=a b\"", "ro \"root=LABEL=a b\""),
+            ("ro nfsroot=a rootwait", "ro nfsroot=a rootwait root=/dev/vda rw"),
+            ("a=\"b root=c\"", "a=\"b root=c\" root=/dev/vda rw"),
+            ("quiet -- root=a", "quiet root=/dev/vda rw -- root=a"),
+        ] {
+            assert_eq!(command_line(&config, given), expected);
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! Updates and queries the devices of a running machine, for the API's `PATCH` requests.
 
+use std::fs::File;
+
 use qd_vm_devices::limiter::Limiter;
 use qd_vm_devices::virtio::Device;
 use qd_vm_devices::virtio::balloon::{Balloon, Hinting, Statistics};
@@ -99,25 +101,31 @@ impl Machine {
         self.current.lock().clone()
     }
 
+    /// Returns a duplicate of the descriptor that a drive uses, whatever its path names now. Duplicates share their
+    /// offset and keep the drive locked. Fails if the drive is not found.
+    pub fn drive_file(&self, id: &str) -> Result<File, VmError> {
+        self.with(Kind::Drive, id, Notify::Skip, |b: &mut Block| b.file().try_clone())?
+            .map_err(crate::error::system("a file descriptor"))
+    }
+
     /// Replaces a drive's backing file or rate limits.
-    /// Fails if the drive is not found or the file cannot be opened. The drive is unchanged.
+    /// Fails if the drive is not found or the file is unreadable, in use or not raw. The drive is unchanged.
     pub fn update_drive(&self, update: &DriveUpdate) -> Result<(), VmError> {
         let id = &update.drive_id;
         if let Some(path) = &update.path_on_host {
             let known = self.current();
             let drive = known.drives.iter().find(|d| d.drive_id == *id);
-            let file = setup::open("drive", path, !drive.is_some_and(|d| d.read_only()))?;
-            let to_lock = file.try_clone();
+            let mut file = self.drive_file(id)?;
+            // A rescan names the same file, whose descriptor holds the locks.
+            if let Some(drive) = drive.filter(|_| !qd_os::socket::is_same_file(&file, path.as_ref())) {
+                file = crate::drive::open(drive, path, setup::Startup::Boot)?;
+            }
             let swapped = self.with(Kind::Drive, id, Notify::Driver, |b: &mut Block| b.swap(file))?;
             swapped.map_err(|why| VmError::Open {
                 what: "drive",
                 path: path.clone(),
                 why,
             })?;
-            // Only now: a rescan names the same file, whose old descriptor held the lock.
-            if let (Some(drive), Ok(file)) = (drive, to_lock) {
-                let _best_effort = setup::lock(drive, &file);
-            }
         }
         if let Some(new) = update.rate_limiter {
             self.with(Kind::Drive, id, Notify::Skip, |b: &mut Block| {

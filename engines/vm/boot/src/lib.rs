@@ -119,6 +119,18 @@ pub fn add_parameter(cmdline: &mut String, parameter: &str) {
     }
 }
 
+/// Returns whether a command line has a kernel parameter, with or without a value. The words after `--` are init's.
+pub fn has_parameter(cmdline: &str, name: &str) -> bool {
+    let mut is_quoted = false;
+    let words = cmdline.split(move |c: char| {
+        is_quoted ^= c == '"';
+        c.is_ascii_whitespace() && !is_quoted
+    });
+    words
+        .take_while(|word| *word != "--")
+        .any(|word| word.trim_matches('"').split('=').next() == Some(name))
+}
+
 /// Loads the images and boot tables into guest memory.
 /// Fails if a file is unreadable or invalid, or memory is too small.
 pub fn load(memory: &Memory, request: &Request<'_>) -> Result<Entry, BootError> {

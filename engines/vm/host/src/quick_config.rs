@@ -1,6 +1,7 @@
 //! A simplified machine description (kernel, drives and sizes) that expands to a full configuration.
 
 use qd_core::Bytes;
+use qd_vm::boot::has_parameter;
 use qd_vm::model::VmConfig;
 use serde_json::{Value, json};
 
@@ -52,6 +53,10 @@ impl QuickConfig {
         };
         let memory = self.memory.as_deref().map_or(Ok(128), mebibytes)?;
         let append = self.append.as_deref().unwrap_or_default().trim();
+        let has_root_drive = self.initrd.is_none() && !self.drives.is_empty();
+        // The machine overrides an `ro` that comes without `root=`.
+        let needs_root = has_root_drive && has_parameter(append, "ro") && !has_parameter(append, "root");
+        let root = if needs_root { " root=/dev/vda" } else { "" };
         let drives: Vec<Value> = self
             .drives
             .iter()
@@ -63,7 +68,7 @@ impl QuickConfig {
                 };
                 json!({
                     "drive_id": format!("drive{i}"), "path_on_host": path, "is_read_only": read_only,
-                    "is_root_device": i == 0 && self.initrd.is_none(),
+                    "is_root_device": i == 0 && has_root_drive,
                 })
             })
             .collect();
@@ -74,7 +79,7 @@ impl QuickConfig {
         let text = json!({
             "boot-source": {
                 "kernel_image_path": self.kernel.trim(), "initrd_path": self.initrd,
-                "boot_args": format!("{ARGS} {append}").trim_end(),
+                "boot_args": format!("{ARGS}{root} {append}").trim_end(),
             },
             "machine-config": { "vcpu_count": cpus, "mem_size_mib": memory },
             "drives": drives, "network-interfaces": nets, "entropy": {},
@@ -110,6 +115,11 @@ mod tests {
             s.config()
         };
         assert!(!with(|s| s.initrd = Some("i".to_owned())).unwrap().drives[0].is_root_device);
+        let read_only = with(|s| s.append = Some("ro".to_owned())).unwrap();
+        assert_eq!(
+            read_only.boot_source.unwrap().args(),
+            format!("{ARGS} root=/dev/vda ro")
+        );
         assert!(with(|s| s.kernel.clear()).is_err());
         assert!(with(|s| s.cpus = Some("many".to_owned())).is_err());
         assert!(with(|s| s.memory = Some("1k".to_owned())).is_err());

@@ -54,7 +54,7 @@ impl Machine {
         let start = Instant::now();
         let state = read_whole(&image.state).map_err(failed("state file", IN_MEMORY))?;
         let (saved, dirty_pages): (SavedState, _) = file::parse(&state).map_err(|e| file::damaged(IN_MEMORY, &e))?;
-        let devices = setup::devices(&config, &options.mmds, setup::Startup::Restore)?;
+        let devices = setup::devices(&config, &options.mmds, setup::Startup::Upgrade)?;
         let memory = assemble::memory(&config.machine_config.clone().unwrap_or_default())?;
         memory::read_from(&image.memory, &memory).map_err(failed("memory file", IN_MEMORY))?;
         let parts = assemble::Parts::new(&crate::probe::host()?, &config, devices, memory, &options)?;

@@ -1,0 +1,81 @@
+//! The advisory locks on a drive's file.
+//!
+//! Our machines exclude each other with `flock`. QEMU does not see that, so they also follow its protocol
+//! (`block/file-posix.c`): a shared lock on byte 100 + N for each permission in use, and on byte 200 + N for each that
+//! others must not have. Both sides lock before they test, so two that start together cannot both succeed.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::fd::AsRawFd;
+
+use qd_vm_model::config::Drive;
+
+const READS: i64 = 100;
+const WRITES: i64 = 101;
+const DENIES_WRITES: i64 = 201;
+/// A byte that QEMU does not use, which distinguishes our machines' locks from its own.
+const OWN_MARKER: i64 = 300;
+
+/// The holder of a conflicting lock.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Holder {
+    Machine,
+    OtherProgram,
+}
+
+/// Runs a lock command for one byte, and returns the structure as the kernel left it.
+pub(super) fn fcntl(file: &File, command: libc::c_int, kind: libc::c_int, byte: i64) -> io::Result<libc::flock> {
+    let mut lock = libc::flock {
+        l_type: kind as libc::c_short,
+        l_whence: libc::SEEK_SET as libc::c_short,
+        l_start: byte,
+        l_len: 1,
+        l_pid: 0,
+    };
+    #[allow(unsafe_code)]
+    // SAFETY: the descriptor is open, and the lock commands access only the structure, which outlives the call.
+    let result = unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) };
+    if result == 0 {
+        Ok(lock)
+    } else {
+        Err(io::Error::last_os_error())
+    }
+}
+
+/// Returns a lock that another open file description has on a byte.
+pub(super) fn other_lock(file: &File, byte: i64) -> Option<libc::flock> {
+    let lock = fcntl(file, libc::F_OFD_GETLK, libc::F_WRLCK, byte).ok()?;
+    (i32::from(lock.l_type) != libc::F_UNLCK).then_some(lock)
+}
+
+/// Takes the locks that are available, and fails if any conflicts. A file system without locks has no conflicts.
+pub(super) fn acquire(drive: &Drive, file: &File) -> Result<(), Holder> {
+    let (whole, held, tested): (_, &[i64], &[i64]) = if drive.read_only() {
+        (file.try_lock_shared(), &[OWN_MARKER, READS, DENIES_WRITES], &[WRITES])
+    } else {
+        (
+            file.try_lock(),
+            &[OWN_MARKER, READS, WRITES, DENIES_WRITES],
+            &[WRITES, DENIES_WRITES],
+        )
+    };
+    for &byte in held {
+        // The tests below find an exclusive lock of the file, which makes this fail.
+        let _ = fcntl(file, libc::F_OFD_SETLK, libc::F_RDLCK, byte);
+    }
+    // A shared lock from the start of the file is a reader's. NFS turns a shared `flock` into one.
+    let is_reader = |lock: &libc::flock| lock.l_start == 0 && i32::from(lock.l_type) == libc::F_RDLCK;
+    let is_conflict = |&byte: &i64| other_lock(file, byte).is_some_and(|it| !(drive.read_only() && is_reader(&it)));
+    // The marker is tested on both sides, because a machine may start or stop in between.
+    let is_marked = || other_lock(file, OWN_MARKER).is_some_and(|lock| lock.l_start == OWN_MARKER);
+    let was_marked = is_marked();
+    if matches!(whole, Err(TryLockError::WouldBlock)) {
+        Err(Holder::Machine)
+    } else if !tested.iter().any(is_conflict) {
+        Ok(())
+    } else if was_marked || is_marked() {
+        Err(Holder::Machine)
+    } else {
+        Err(Holder::OtherProgram)
+    }
+}
