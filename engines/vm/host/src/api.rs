@@ -32,6 +32,9 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a guest has to shut down before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const CHUNK_SIZE: usize = 64 << 10;
+/// Bytes of queued console input above which a client has to wait.
+const MAX_PENDING_INPUT: usize = 512 << 10;
+const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The routes that a socket serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -225,6 +228,10 @@ pub async fn join(stream: impl AsyncRead + AsyncWrite + Send, instance: Arc<Inst
         let mut bytes = [0; 4096];
         while let Ok(n @ 1..) = read.read(&mut bytes).await {
             typist.input(bytes.get(..n).unwrap_or_default());
+            // A file or pipe is faster than the serial line, and the instance drops what its queue cannot hold.
+            while typist.stage.queue.lock().len() > MAX_PENDING_INPUT {
+                tokio::time::sleep(INPUT_POLL_INTERVAL).await;
+            }
         }
     };
     let showing = async move {

@@ -37,6 +37,14 @@ pub enum Source {
 }
 
 impl Source {
+    /// Checks that the source can still be read, before a running guest is killed for it.
+    fn check(&self, cwd: &Path) -> Result<(), String> {
+        match self {
+            Source::Snapshot(dir, _) => snapshots::check(dir).map(drop),
+            _ => self.read(cwd).map(drop).map_err(|e| e.to_string()),
+        }
+    }
+
     fn read(&self, cwd: &Path) -> Result<qd_vm::model::extras::ConfigFile, Fault> {
         match self {
             Source::Demo(demo) => Ok(demo.config().into()),
@@ -284,12 +292,15 @@ impl VmRegistry {
                 Ok("killed")
             }
             VmAction::Restart => {
-                instance.kill();
                 let source = instance
                     .birth
                     .lock()
                     .as_ref()
                     .map_or(Source::Api, |birth| birth.source.clone());
+                if instance.life().is_alive() {
+                    source.check(&self.settings.cwd)?;
+                }
+                instance.kill();
                 // A machine that its clients have not configured yet keeps waiting for them.
                 let waits = matches!(source, Source::Api) && instance.config().boot_source.is_none();
                 self.begin(&instance, &source, !waits);
@@ -309,20 +320,22 @@ impl VmRegistry {
         done.map(|words| format!("{id}: {words} {snapshot}").trim_end().to_owned())
     }
 
-    /// The name of the machine that a snapshot was taken of.
-    fn origin_of(&self, snapshot: &str) -> Reply {
-        let vm = self
-            .kept
-            .lock()
-            .iter()
-            .find(|k| k.name == snapshot)
-            .map(|k| k.vm.clone());
-        vm.ok_or_else(|| format!("snapshot {snapshot} not found"))
+    /// Returns a snapshot as it was listed. Fails if another pane has deleted it since, or reused its name.
+    fn listed_snapshot(&self, name: &str) -> Result<SnapshotInfo, String> {
+        let listed = self.kept.lock().iter().find(|it| it.name == name).cloned();
+        let listed = listed.ok_or_else(|| format!("snapshot {name} not found"))?;
+        let stored = self.shelf.all();
+        if stored.iter().any(|it| it.name == name && it.at == listed.at) {
+            return Ok(listed);
+        }
+        *self.kept.lock() = stored;
+        self.publish();
+        Err(format!("snapshot {name} was deleted or replaced after it was listed"))
     }
 
     fn clone_snapshot(self: &Arc<VmRegistry>, name: &str) -> Reply {
         self.create(VmSpec {
-            id: self.origin_of(name)?,
+            id: self.listed_snapshot(name)?.vm,
             source: Source::Snapshot(self.shelf.dir(name), Vec::new()),
             start: true,
             api_sock: None,
@@ -331,7 +344,7 @@ impl VmRegistry {
     }
 
     fn restore(self: &Arc<VmRegistry>, name: &str) -> Reply {
-        let id = self.origin_of(name)?;
+        let id = self.listed_snapshot(name)?.vm;
         let found = self
             .all
             .lock()
@@ -342,6 +355,7 @@ impl VmRegistry {
         let Some(instance) = found else {
             return self.clone_snapshot(name);
         };
+        snapshots::check(&self.shelf.dir(name))?;
         instance.kill();
         self.begin(&instance, &Source::Snapshot(self.shelf.dir(name), Vec::new()), true);
         self.publish();
@@ -396,6 +410,7 @@ impl VmRegistry {
     }
 
     fn forget(&self, name: &str) -> Reply {
+        self.listed_snapshot(name)?;
         self.shelf.remove(name)?;
         *self.kept.lock() = self.shelf.all();
         self.publish();

@@ -394,8 +394,12 @@ impl Instance {
     pub fn stop(&self, timeout: Duration) {
         self.stopping.store(true, Ordering::SeqCst);
         if let Some(live) = self.stage.live.load_full() {
-            // A paused guest cannot react to Ctrl-Alt-Del.
-            let _ended = live.machine.resume();
+            // A paused guest cannot react to Ctrl-Alt-Del, but it must not run while a snapshot is written.
+            if live.machine.state() == State::Paused
+                && let Some(_requests) = self.requests.try_lock_for(timeout)
+            {
+                let _ended = live.machine.resume();
+            }
             if !timeout.is_zero() && live.machine.ctrl_alt_del() {
                 live.machine.wait(timeout);
             }
@@ -635,6 +639,11 @@ impl Instance {
     /// Returns the snapshot that was last restored or taken.
     pub fn snapshot(&self) -> Option<String> {
         self.snapshot.lock().clone()
+    }
+
+    /// Returns whether the guest has temporary drives, whose contents only a snapshot preserves.
+    pub fn has_temporary_drives(&self) -> bool {
+        !self.scratch_drives.lock().is_empty()
     }
 
     /// Sets the parent of the next snapshot.

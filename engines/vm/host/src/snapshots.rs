@@ -4,6 +4,9 @@
 //! Memory is only consistent with the drives as they were, so a snapshot also holds a copy of each writable drive file.
 //! A restored machine writes to a temporary copy of that: clones never share a writable file.
 
+mod drives;
+
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -13,9 +16,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use qd_vm::model::snapshot::{Create, Load, NetworkOverride, SnapshotType, VsockOverride};
 use qd_vm::model::{Action, VmConfig};
+use qd_vm::{Machine, State};
 use serde_json::{Value, json};
 
-use crate::view::LifecycleState;
+use self::drives::{DriveReference, SavedDrives};
 use crate::{Instance, names};
 
 #[allow(deprecated)]
@@ -69,10 +73,29 @@ pub(crate) fn path_of(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
 
+/// Checks that a snapshot has its files, and returns the paths of the read-only drives that it refers to, by ID.
+pub(crate) fn check(dir: &Path) -> Result<BTreeMap<String, String>, String> {
+    let about = about(dir);
+    let copies = strings(&about["drives"]).map(drive_file);
+    for name in [STATE, MEMORY, ABOUT].map(str::to_owned).into_iter().chain(copies) {
+        let path = dir.join(name);
+        path.metadata()
+            .map_err(|e| format!("cannot open snapshot file {}: {e}", path.display()))?;
+    }
+    let invalid = || format!("invalid snapshot file {}: copy it again", dir.join(ABOUT).display());
+    // Without the list of copies, the machine would write to the original drives.
+    about.as_object().ok_or_else(invalid)?;
+    let references: Option<Vec<DriveReference>> =
+        serde_json::from_value(about["read_only_drives"].clone()).map_err(|_| invalid())?;
+    let locate = |drive: DriveReference| drive.locate().map(|path| (drive.id, path));
+    references.into_iter().flatten().map(locate).collect()
+}
+
 /// Restores the snapshot in `dir` into a stopped instance and resumes it. `taps` replace those of the network
 /// interfaces, in order. Under another name the machine gets its own vsock socket, `PATH-NAME`.
-/// Fails if the files are missing or corrupt, a drive cannot be copied, or a tap is in use.
+/// Fails if the files are missing or corrupt, a drive has changed or cannot be copied, or a tap is in use.
 pub fn restore(dir: &Path, taps: &[String], instance: &Instance) -> Result<(), String> {
+    let references = check(dir)?;
     instance.forget();
     let (about, id) = (about(dir), instance.id());
     let interfaces = strings(&about["interfaces"]).count();
@@ -101,6 +124,7 @@ pub fn restore(dir: &Path, taps: &[String], instance: &Instance) -> Result<(), S
         }),
         ..Load::default()
     };
+    load.drive_overrides.extend(references);
     for drive in strings(&about["drives"]) {
         let path = dir.join(drive_file(drive));
         let failed = |e| format!("cannot copy {}: {e}", path.display());
@@ -119,22 +143,27 @@ pub fn restore(dir: &Path, taps: &[String], instance: &Instance) -> Result<(), S
     Ok(())
 }
 
-/// Copies the writable drives that are regular files into `dir`, and returns their ids.
-fn save_drives<'c>(dir: &Path, config: &'c VmConfig) -> Result<Vec<&'c str>, String> {
-    let mut saved = Vec::new();
-    for drive in config.drives.iter().filter(|d| !d.read_only()) {
-        let path = drive.path_on_host.as_deref().unwrap_or_default();
-        let failed = |e| format!("cannot copy drive {path} into {}: {e}", dir.display());
-        let from = File::open(path).map_err(failed)?;
-        if from.metadata().map_err(failed)?.is_file() {
-            let to = qd_os::private::create(dir.join(drive_file(&drive.drive_id))).map_err(failed)?;
-            qd_vm::copy_sparse(&from, &to)
-                .and_then(|()| to.sync_all())
-                .map_err(failed)?;
-            saved.push(drive.drive_id.as_str());
-        }
+/// Writes the state, the memory and the drives of a paused machine. Returns its configuration too.
+fn save_paused(dir: &Path, machine: &Machine) -> Result<(VmConfig, SavedDrives), String> {
+    machine.snapshot(&create(dir)).map_err(|e| e.to_string())?;
+    Ok((machine.current(), drives::save(dir, machine)?))
+}
+
+/// Pauses an instance for [`save_paused`].
+fn save(dir: &Path, instance: &Instance) -> Result<(VmConfig, SavedDrives), String> {
+    // The lock keeps other requests from resuming the guest or changing a drive between the memory and the drives.
+    let _requests = instance.requests.lock();
+    let live = instance.stage.live.load_full();
+    let live = live.ok_or_else(|| format!("cannot take a snapshot: VM {} is not running", instance.id()))?;
+    if live.machine.state() == State::Paused {
+        return save_paused(dir, &live.machine);
     }
-    Ok(saved)
+    live.machine.pause().map_err(|e| e.to_string())?;
+    instance.stage.notify_and_wake();
+    let saved = save_paused(dir, &live.machine);
+    let resumed = live.machine.resume();
+    instance.stage.notify_and_wake();
+    resumed.map_err(|e| e.to_string()).and(saved)
 }
 
 /// Bytes in the 4 KiB pages that differ between two files, and the length of the longer one.
@@ -169,27 +198,17 @@ pub fn write(dir: &Path, instance: &Instance) -> Result<(), String> {
             .map_err(at)?;
     }
     fs::DirBuilder::new().mode(0o700).create(dir).map_err(at)?;
-    let act = |action| instance.act(action).map(drop).map_err(|e| e.to_string());
-    let config = instance.config();
-    let runs = instance.life() == LifecycleState::Running;
-    let taken = match runs {
-        true => act(Action::Pause),
-        false => Ok(()),
-    }
-    .and_then(|()| act(Action::SnapshotCreate(create(dir))))
-    .and_then(|()| save_drives(dir, &config));
-    // Resume even if the snapshot failed.
-    let goes = if runs { act(Action::Resume) } else { Ok(()) };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let text = json!({
-        "vm": instance.id(), "parent": instance.snapshot(), "at": now.as_secs(),
-        "vsock": config.vsock.as_ref().map(|v| &v.uds_path), "drives": taken.as_ref().ok(),
-        "interfaces": Vec::from_iter(config.network_interfaces.iter().map(|n| &n.iface_id)),
-        "track_dirty_pages": config.machine_config.as_ref().is_some_and(|m| m.track_dirty_pages),
+    let done = save(dir, instance).and_then(|(config, drives)| {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let text = json!({
+            "vm": instance.id(), "parent": instance.snapshot(), "at": now.as_secs(),
+            "vsock": config.vsock.as_ref().map(|v| &v.uds_path),
+            "drives": drives.copies, "read_only_drives": drives.references,
+            "interfaces": Vec::from_iter(config.network_interfaces.iter().map(|n| &n.iface_id)),
+            "track_dirty_pages": config.machine_config.as_ref().is_some_and(|m| m.track_dirty_pages),
+        });
+        qd_os::private::write(dir.join(ABOUT), text.to_string()).map_err(at)
     });
-    let done = taken
-        .and(goes)
-        .and_then(|()| qd_os::private::write(dir.join(ABOUT), text.to_string()).map_err(at));
     if done.is_err() {
         let _left = fs::remove_dir_all(dir);
     }

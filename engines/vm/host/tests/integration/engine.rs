@@ -131,7 +131,18 @@ fn machines_are_created_controlled_and_removed() {
         let out = copy.instance.output().unwrap().console.read(0, 1 << 16).bytes;
         String::from_utf8_lossy(&out).contains("\nhello")
     });
+    // No guest is killed for a snapshot that cannot be restored.
+    std::fs::remove_file(shelf.path().join("demo-s1/state")).unwrap();
+    assert!(tell("demo-3", VmAction::Restart).is_err() && life(&h, "demo-3").is_alive());
+    assert!(ask(&h, Command::Restore("demo-s1".to_owned())).is_err() && life(&h, "demo").is_alive());
     assert!(tell("demo-3", VmAction::Remove).is_ok());
+    // Another pane has reused the name, so the snapshot is deleted only after it was listed.
+    std::fs::write(shelf.path().join("demo-s1/about.json"), r#"{"vm": "demo", "at": 1}"#).unwrap();
+    assert!(
+        ask(&h, Command::Forget("demo-s1".to_owned()))
+            .unwrap_err()
+            .contains("replaced")
+    );
     assert!(ask(&h, Command::Forget("demo-s1".to_owned())).is_ok() && h.snapshot().snapshots.is_empty());
     machine.instance.input(b"echo \x1b[31mhi\rcrash\r");
     until("it crashes", || life(&h, "demo").as_str() == "crashed");
