@@ -120,6 +120,37 @@ fn stuck_vms_are_listed_and_can_be_filtered() {
 }
 
 #[test]
+fn a_name_in_use_is_refused() {
+    let house = House::new();
+    house.ok(&["vm", "ls"]);
+    let dir = house.path().join("run/quarterdeck/vm");
+    qd_os::private::create_dir_all(&dir).unwrap();
+    let _other = std::os::unix::net::UnixListener::bind(dir.join("web.sock")).unwrap();
+    for [command, argument] in [["run", "--kernel=k"], ["restore", "saved"]] {
+        let error = house.fails(&["vm", command, argument, "--id", "web"], 1);
+        assert!(error.contains("web is already in use"), "{error}");
+    }
+}
+
+#[test]
+fn a_kill_succeeds_if_the_vm_exits_before_it_responds() {
+    let house = House::new();
+    house.ok(&["vm", "ls"]);
+    let dir = house.path().join("run/quarterdeck/vm");
+    qd_os::private::create_dir_all(&dir).unwrap();
+    let listener = std::os::unix::net::UnixListener::bind(dir.join("web.sock")).unwrap();
+    let vm = std::thread::spawn(move || {
+        // Connections that only probe the socket send nothing.
+        let has_request =
+            |mut stream: &std::os::unix::net::UnixStream| std::io::Read::read_exact(&mut stream, &mut [0]).is_ok();
+        let _request = listener.incoming().flatten().find(has_request);
+        std::fs::remove_file(dir.join("web.sock")).unwrap();
+    });
+    house.ok(&["vm", "kill", "web"]);
+    vm.join().unwrap();
+}
+
+#[test]
 fn a_start_failure_is_shown_in_the_pane() {
     let house = House::new();
     let no_kernel = house.file("k", "no kernel");
@@ -165,6 +196,12 @@ fn a_snapshot_becomes_another_machine() {
     t.wait_text("\u{2502}from the copy");
     let list = house.ok(&["vm", "ls"]);
     assert!(list.contains("demo ") && list.contains("demo-2 "), "{list}");
+    t.leader("a");
+    t.wait_text("take a snapshot");
+    t.send("r");
+    t.wait_text("kill and restart demo-2? Its drives are temporary");
+    t.send("n");
+    t.wait_mode("TERMINAL");
     // The clone's snapshot is a child of the first one, and can be restored into the clone.
     t.leader("a");
     t.wait_text("take a snapshot");

@@ -7,6 +7,9 @@ use qd_command::filter;
 use qd_pane::Refused;
 use qd_vm_host::{OnReboot, QuickConfig};
 
+/// The name of a VM without `--id`.
+pub(super) const DEFAULT_NAME: &str = "vm";
+
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum VmCommand {
     /// Run a microVM from a Firecracker JSON configuration, a kernel and drives, or an OCI image.
@@ -96,7 +99,7 @@ pub(crate) struct RunArgs {
     /// Initial RAM disk
     #[arg(long, value_name = "FILE", requires = "kernel")]
     pub(crate) initrd: Option<PathBuf>,
-    /// Drive image, read-only with :ro; repeatable. Without an initrd, the first is the root device
+    /// Raw drive image, read-only with :ro; repeatable. Without an initrd, the first is the root device
     #[arg(long, value_name = "FILE[:ro]", requires = "guest")]
     pub(crate) drive: Vec<String>,
     /// Host tap device for a network interface; repeatable
@@ -148,7 +151,7 @@ pub(crate) struct JailArgs {
     #[arg(short, long, value_name = "FILE")]
     pub(crate) config_file: PathBuf,
     /// VM name
-    #[arg(long, default_value = "vm")]
+    #[arg(long, default_value = DEFAULT_NAME)]
     pub(crate) id: String,
     /// Numeric user ID to run as
     #[arg(long)]
@@ -197,9 +200,9 @@ pub(crate) struct RestoreArgs {
     /// Replacement tap device; repeat for each network interface, in order (default: those in the snapshot)
     #[arg(long, value_name = "TAP")]
     pub(crate) net: Vec<String>,
-    /// VM name
-    #[arg(long, default_value = "vm")]
-    pub(crate) id: String,
+    /// VM name (default: vm)
+    #[arg(long)]
+    pub(crate) id: Option<String>,
     #[command(flatten)]
     pub(crate) place: PlacementArgs,
 }

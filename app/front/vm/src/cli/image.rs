@@ -4,7 +4,7 @@ use std::{io::IsTerminal, os::fd::AsRawFd, sync::Arc};
 
 use qd_command::{Cli, Failure, output::print_stderr, pane, session};
 use qd_image::{Image, PullOptions, PullPolicy, Store};
-use qd_vm_host::{Instance, LifecycleState, Settings, linux, names, vm::StopReason};
+use qd_vm_host::{Instance, LifecycleState, Settings, linux, vm::StopReason};
 use qd_vm_image::{Launch, RootArchive, Streams};
 
 use super::{args::RunArgs, pipes, run};
@@ -120,8 +120,8 @@ fn memory_mib(args: &RunArgs) -> Result<u64, Failure> {
 pub(super) fn boot(cli: &Cli, mut args: RunArgs) -> Result<(), Failure> {
     let reference = args.image.reference.clone().unwrap_or_default();
     let id = args.id.clone().unwrap_or_else(|| "vm".to_owned());
-    names::check(&id).map_err(Failure::usage)?;
-    let opens_pane = pane::should_open(args.place.headless);
+    // A pane cannot receive redirected input.
+    let opens_pane = pane::should_open(args.place.headless) && std::io::stdin().is_terminal();
     let launch = args.image.launch(&id, streams(opens_pane))?;
     let host = qd_vm_host::vm::host().map_err(Failure::failed)?;
     let is_emulated = host.emulates_guest_kernel().is_ok_and(|is_emulated| is_emulated);

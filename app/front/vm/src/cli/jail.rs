@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use qd_command::{Failure, ResultExt};
+use qd_command::{Failure, ResultExt, output::print_stderr};
 use qd_vm_host::{
     Instance, Settings,
     api::{self, Api, Paths},
@@ -15,7 +15,10 @@ use qd_vm_host::{
 };
 use rustix::process::{Signal, kill_process};
 
-use super::{args::JailArgs, run, runtime, sockets};
+use super::{
+    args::{DEFAULT_NAME, JailArgs},
+    run, runtime, sockets,
+};
 
 const SOCKET: &str = "/run/api.sock";
 /// How often to check for a signal or the child's exit.
@@ -33,7 +36,7 @@ fn jail(a: &JailArgs) -> Jail {
 }
 
 pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
-    names::check(&a.id).map_err(Failure::usage)?;
+    run::check_name(Some(a.id.as_str()).filter(|id| *id != DEFAULT_NAME))?;
     // Validate before creating the jail.
     run::read_config(&a.config_file)?;
     let jail = jail(a);
@@ -56,6 +59,12 @@ pub(super) fn run(a: &JailArgs) -> Result<(), Failure> {
     let linked = qd_os::private::create_dir_all(&dir).is_ok()
         && names::clean(&link)
         && std::os::unix::fs::symlink(&socket, &link).is_ok();
+    if !linked {
+        print_stderr(&format!(
+            "warning: `qd vm` commands will not reach this jail as {}: choose another name with --id",
+            a.id
+        ));
+    }
     let done = jail.run(command, |child| {
         loop {
             match child.try_wait() {

@@ -31,6 +31,14 @@ const VMS: ControlSockets = ControlSockets {
 fn request(name: Option<&str>, method: &str, target: &str, body: Option<&Value>) -> Result<Value, Failure> {
     let (name, path) = VMS.find(name)?;
     let response = runtime()?.block_on(client::ask(&path, method, target, body));
+    // A headless VM's process exits with its guest, which can be before it has responded.
+    if matches!(
+        (&response, target),
+        (Err(client::ClientError::Broken(_)), "/qd/stop" | "/qd/kill")
+    ) && !path.exists()
+    {
+        return Ok(Value::Null);
+    }
     response.map_err(|e| match e {
         client::ClientError::Gone { .. } => {
             Failure::failed(format!("VM {name} not found; qd vm ls lists the running ones"))

@@ -36,8 +36,14 @@ impl qd_command::Command for VmCommands {
     fn run(self, cli: &Cli) -> Result<(), Failure> {
         let Self::Vm(c) = self;
         match c {
-            VmCommand::Run(a) if a.image.reference.is_some() => image::boot(cli, *a),
-            VmCommand::Run(a) => run::run(cli, &a),
+            VmCommand::Run(a) => {
+                run::check_name(a.id.as_deref())?;
+                if a.image.reference.is_some() {
+                    image::boot(cli, *a)
+                } else {
+                    run::run(cli, &a)
+                }
+            }
             VmCommand::Demo(p) => run::demo(cli, &p),
             VmCommand::Linux(a) => run::linux(cli, a),
             VmCommand::Jail(a) => jail::run(&a),

@@ -17,7 +17,7 @@ use qd_vm_host::{
 };
 
 use super::{
-    args::{LinuxArgs, PlacementArgs, RestoreArgs, RunArgs},
+    args::{DEFAULT_NAME, LinuxArgs, PlacementArgs, RestoreArgs, RunArgs},
     runtime, sockets,
     terminal::{self, EscapeAction},
 };
@@ -34,6 +34,18 @@ pub(super) fn absolute_path(path: &Path) -> Result<String, Failure> {
     Ok(std::path::absolute(path).context(path.display())?.display().to_string())
 }
 
+/// Fails if the value of `--id` is invalid or in use. Later commands with that name would reach the other VM.
+pub(super) fn check_name(id: Option<&str>) -> Result<(), Failure> {
+    let Some(id) = id else { return Ok(()) };
+    names::check(id).map_err(Failure::usage)?;
+    if names::clean(&names::socket(&sockets()?, id)) {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "VM name {id} is already in use: choose another with --id, or end that VM and close its pane"
+    )))
+}
+
 pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
     // Validate before opening a pane, so that errors are printed here.
     let config = match (&a.config_file, a.quick_config()) {
@@ -46,11 +58,8 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
             ));
         }
     };
-    if let Some(id) = &a.id {
-        names::check(id).map_err(Failure::usage)?;
-    }
     if !pane::should_open(a.place.headless) {
-        let id = a.id.as_deref().unwrap_or("vm");
+        let id = a.id.as_deref().unwrap_or(DEFAULT_NAME);
         return headless(id, a.on_reboot, a.api_sock.as_deref(), |vm| {
             config.map_or(Ok(()), |c| boot(vm, c))
         });
@@ -62,7 +71,13 @@ pub(super) fn run(cli: &Cli, a: &RunArgs) -> Result<(), Failure> {
 pub(super) fn open_machine_pane(cli: &Cli, a: &RunArgs, image: Option<&str>) -> Result<(), Failure> {
     let paths = |all: &[String]| -> Result<Option<String>, Failure> {
         let all: Result<Vec<String>, Failure> = all.iter().map(|p| absolute_path(Path::new(p))).collect();
-        Ok(pane::list_setting(&all?, ","))
+        let all = all?;
+        if let Some(path) = all.iter().find(|path| path.contains([',', '\n'])) {
+            return Err(Failure::usage(format!(
+                "unsupported drive path {path:?}: a pane would split it in two; use --config-file or --headless"
+            )));
+        }
+        Ok(pane::list_setting(&all, ","))
     };
     let path = |p: Option<&std::path::PathBuf>| p.map(|p| absolute_path(p)).transpose();
     let restarts = a.on_reboot == OnReboot::Restart;
@@ -128,14 +143,15 @@ pub(super) fn demo(cli: &Cli, place: &PlacementArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn restore(cli: &Cli, a: &RestoreArgs) -> Result<(), Failure> {
-    names::check(&a.id).map_err(Failure::usage)?;
+    check_name(a.id.as_deref())?;
+    let id = a.id.as_deref().unwrap_or(DEFAULT_NAME);
     let dir = absolute_path(&a.dir)?;
     if pane::should_open(a.place.headless) {
         let net = pane::list_setting(&a.net, ",");
-        let settings = [("snapshot", Some(dir)), ("id", Some(a.id.clone())), ("net", net)];
+        let settings = [("snapshot", Some(dir)), ("id", Some(id.to_owned())), ("net", net)];
         return open_pane(cli, &a.place, &settings);
     }
-    headless(&a.id, OnReboot::Stop, None, |vm| {
+    headless(id, OnReboot::Stop, None, |vm| {
         shelf::restore(Path::new(&dir), &a.net, vm).map_err(Failure::failed)
     })
 }

@@ -102,11 +102,13 @@ impl VmView {
         let id = self.target(cx).to_owned();
         match action {
             Action::Machine(action) => {
+                let loss = self.loss(&id);
                 let confirm = match action {
-                    VmAction::Kill => Some(Confirm::new(format!("kill {id}?")).by_name(&id)),
+                    VmAction::Kill => Some(Confirm::new(format!("kill {id}?{loss}")).by_name(&id)),
                     VmAction::Restart if self.state(&id).is_alive() => {
-                        Some(Confirm::new(format!("kill and restart {id}?")))
+                        Some(Confirm::new(format!("kill and restart {id}?{loss}")))
                     }
+                    VmAction::Stop if !loss.is_empty() => Some(Confirm::new(format!("shut down {id}?{loss}"))),
                     _ => None,
                 };
                 return self.run_confirmed(confirm, Action::ConfirmedMachine(id, action), cx);
@@ -119,9 +121,10 @@ impl VmView {
                 let SnapshotInfo { name, vm, .. } = self.selected_snapshot(cx).ok_or("no snapshot is selected")?;
                 let question = match action {
                     SnapshotAction::Delete => Some(format!("delete the snapshot {name}?")),
-                    SnapshotAction::Restore if self.state(vm).is_alive() => {
-                        Some(format!("kill {vm} and restore {name} on temporary drives?"))
-                    }
+                    SnapshotAction::Restore if self.state(vm).is_alive() => Some(format!(
+                        "kill {vm} and restore {name} on temporary drives?{}",
+                        self.loss(vm)
+                    )),
                     _ => None,
                 };
                 let action = Action::ConfirmedSnapshot(name.clone(), action);
@@ -167,6 +170,19 @@ impl VmView {
             Action::Save(_) => {}
         }
         Ok(())
+    }
+
+    /// Returns the sentence that a question adds if ending this machine loses stored data.
+    fn loss(&self, id: &str) -> &'static str {
+        if self
+            .consoles
+            .get(id)
+            .is_some_and(|it| it.instance.has_temporary_drives())
+        {
+            " Its drives are temporary: writes since its last snapshot will be lost."
+        } else {
+            ""
+        }
     }
 
     /// Runs an action at once, or after the user has confirmed the question.

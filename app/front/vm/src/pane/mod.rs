@@ -102,6 +102,9 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
     let current = initial.spec.id.clone();
     let scope = qd_os::handover::scope().unwrap_or_default();
     let suspended = upgrade::SuspendedPane::take(&scope);
+    if suspended.is_none() {
+        options::check_combination(spec)?;
+    }
     let (base_dir, state_dir) = (base_dir(spec), state_dir(spec, "vm"));
     let on_reboot = spec
         .args

@@ -93,6 +93,22 @@ pub(super) fn quick_config<'a>(value: impl Fn(&str) -> Option<&'a str>, base_dir
     }
 }
 
+/// Fails for an option that [`parse`] would ignore, because the machine would not be the one that was described.
+pub(super) fn check_combination(spec: &PaneSpec) -> Result<(), Refused> {
+    let has = |key: &str| option(spec, key).is_some();
+    if has("snapshot") && (has("config") || has("kernel")) {
+        return Err("the `snapshot` option cannot be used with `config` or `kernel`".into());
+    }
+    let is_used = |key: &str| has("kernel") || key == ID.name || key == NET.name && has("snapshot");
+    match KERNEL_FIELDS
+        .iter()
+        .find(|field| has(field.name) && !is_used(field.name))
+    {
+        Some(field) => Err(Refused(format!("the `{}` option needs `kernel`", field.name))),
+        None => Ok(()),
+    }
+}
+
 pub(super) fn parse(spec: &PaneSpec) -> Result<InitialVm, Refused> {
     let (value, base) = (|key: &str| option(spec, key), base_dir(spec));
     let config = value("kernel").map(|_| quick_config(value, &base));
@@ -174,6 +190,25 @@ mod tests {
         if Demo::new().is_ok() {
             let o = parse(&spec(&[])).unwrap();
             assert!(o.starts_when_shown && !o.spec.start && o.spec.id == "demo");
+        }
+    }
+
+    #[test]
+    fn an_option_without_effect_is_refused() {
+        for (keys, is_valid) in [
+            (["id", "drive"], false),
+            (["config", "memory"], false),
+            (["snapshot", "kernel"], false),
+            (["snapshot", "drive"], false),
+            (["snapshot", "net"], true),
+            (["kernel", "drive"], true),
+            (["config", "id"], true),
+        ] {
+            assert_eq!(
+                check_combination(&spec(&keys.map(|key| (key, "a")))).is_ok(),
+                is_valid,
+                "{keys:?}"
+            );
         }
     }
 }
