@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that a cached `qd build` equals a clean one after random edits, damage and kills. `--full` takes 500 steps."""
+"""Checks that a cached `qd build --clean-outputs` equals a clean one after random edits, damage and kills. `--full` takes 500 steps."""
 from __future__ import annotations
 
 import argparse
@@ -20,7 +20,7 @@ from pathlib import Path
 from buildlib import Repository, environment, generate, use_fast_managers
 from containerlib import QD, wait_for
 
-BUILD = ("build", "types", "--headless")
+BUILD = ("build", "types", "--headless", "--clean-outputs")
 # Both tasks write to dist, and the names of their outputs follow the sources.
 COPY = " && cp -a src dist/ && ln -sf out.txt dist/link"
 # A file that no build wrote. Every build must keep it.

@@ -26,6 +26,7 @@ from buildlib import (
     environment,
     generate,
     lock_file,
+    node_modules,
     turbo_binary,
     use_fast_managers,
 )
@@ -184,6 +185,48 @@ def scripted(root: Path, scripts: dict[str, str], tasks: dict[str, Any]) -> Repo
     return repository
 
 
+def check_inputs(root: Path) -> None:
+    """Compares the files that patterns select among directories with misleading names."""
+    exclusions = ["!**/*.md", "!**/fixtures", "!test/*", "!test", "!test/", "!{app,test}", "!test/**", "!**/fixtures/**", "!app/*.md"]
+    inputs = [[*start, exclusion] for start in (["$TURBO_DEFAULT$"], ["app/**", "test/**"]) for exclusion in exclusions]
+    tasks = {f"t{index}": {"inputs": patterns} for index, patterns in enumerate([*inputs, ["**/*.js"]])}
+    repository = scripted(root, dict.fromkeys(tasks, "true"), tasks)
+    for path in ("app/help.md/route.ts", "app/a.md", "test/a.ts", "test/fixtures/package.json", "test/fixtures/node_modules/b/index.js"):
+        repository.write(f"a/{path}", "{}")
+    repository.commit()
+    repository.write(".gitignore", "node_modules\n")
+    repository.write("a/test/new/package.json", "{}")
+    repository.write("a/test/new/node_modules/c/index.ts", "")
+    compare(repository, *tasks)
+
+
+def check_old_outputs(root: Path) -> None:
+    """Compares the files that remain after runs, hits and failures."""
+    script = "test $TARGET != fail && mkdir -p dist && echo $TARGET > dist/$TARGET"
+    for is_cached in (True, False):
+        task = {"outputs": ["dist/**"], "env": ["TARGET"], "cache": is_cached}
+        ours, theirs = (scripted(root / f"{name}-{is_cached}", {"pack": script}, {"pack": task}) for name in ("qd", "turbo"))
+        ours.packages = theirs.packages = {"a": "a"}
+        for target in ("linux", "mac", "linux", "fail"):
+            ours.variables = theirs.variables = {"TARGET": target}
+            for run in (ours.qd, theirs.turbo):
+                run("pack", check=target != "fail")
+            checks.equal(f"cache {is_cached}, {target}: the same files remain", ours.outputs(), theirs.outputs())
+
+
+def check_tsc_state(root: Path) -> None:
+    """Checks that tsc does not trust a state file that describes other outputs than the restored ones."""
+    repository = scripted(root, {"build": str(node_modules() / ".bin/tsc")}, {"build": {"outputs": ["dist/**"], "inputs": ["*.ts"]}})
+    options = {"incremental": True, "lib": ["es5"], "types": [], "skipLibCheck": True, "outDir": "dist", "tsBuildInfoFile": "state.json"}
+    repository.write("a/tsconfig.json", {"compilerOptions": options})
+    for one, two in ((11, 11), (22, 11), (11, 11), (22, 22)):
+        repository.write("a/one.ts", f"export const one = {one}\n")
+        repository.write("a/two.ts", f"export const two = {two}\n")
+        repository.qd("build")
+    output = (root / "a/dist/one.js").read_text()
+    checks.check("tsc rewrites a restored output", "22" in output, output)
+
+
 def check_flags(root: Path, runs: Path) -> None:
     scripts = {"build": "mkdir -p dist; echo 1 > dist/out", "fail": "false", "after": "true",
                "one": "echo 1; touch 1.log; until test -e 2.log; do sleep 0.01; done; echo 3",
@@ -299,6 +342,9 @@ def main() -> None:
         check_cache_variables(home / "variables", home / "bin/runs")
         for kind in ("npm", "pnpm9", "pnpm6", "yarn", "berry", "bun"):
             check_lock_file(home / f"lock-{kind}", kind)
+        check_inputs(home / "inputs")
+        check_old_outputs(home / "old")
+        check_tsc_state(home / "tsc")
         check_flags(home / "flags", home / "bin/runs")
         check_long_tasks(home / "long")
         check_nested_builds(home / "nested")

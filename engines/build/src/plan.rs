@@ -175,6 +175,7 @@ impl Plan {
         let mut turbo = qd_build_turbo::Request::default();
         (turbo.is_dry, turbo.is_parallel, turbo.has_terminal) = (is_dry, flags.parallel, request.has_terminal);
         turbo.global_dependencies.clone_from(&flags.global_deps);
+        turbo.cleans_outputs = flags.clean_outputs;
         turbo.ignores_frameworks = flags.framework_inference == Some(false);
         turbo.tasks = if flags.targets.is_empty() {
             vec!["build".to_owned()]

@@ -70,6 +70,10 @@ pub struct BuildOptions {
     #[arg(long, help_heading = TURBO)]
     #[serde(default)]
     pub parallel: bool,
+    /// Remove the files that earlier builds of a cacheable task created, before it runs or is restored
+    #[arg(long, help_heading = TURBO)]
+    #[serde(default)]
+    pub clean_outputs: bool,
     /// Write a JSON summary of the run to .turbo/runs (default: $TURBO_RUN_SUMMARY)
     #[arg(long, value_name = "BOOL", hide_possible_values = true, help_heading = TURBO)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -173,6 +177,12 @@ impl BuildRequest {
 
     pub(crate) fn project(&self) -> Result<Project, PlanError> {
         let (directory, targets) = (&self.directory, &self.options.targets);
+        // As a BUCK pattern, an unset variable would select the whole package.
+        if targets.iter().any(String::is_empty) {
+            return Err(PlanError::new(
+                "invalid empty name: expected a task or a target".to_owned(),
+            ));
+        }
         // Script names such as `test:unit` have colons too.
         let is_label = |name: &&String| {
             (name.contains("//") || name.starts_with(':') || name.ends_with("...")) && !name.contains('#')

@@ -203,3 +203,10 @@ fn a_task_that_changes_its_own_input_does_not_loop() {
             .any(|warning| warning.contains("stamp changed during each"))
     );
 }
+
+#[test]
+fn an_empty_target_is_refused() {
+    let mut request = BuildRequest::default();
+    request.options.targets = vec!["//app:main".to_owned(), String::new()];
+    assert!(request.root().unwrap_err().to_string().contains("empty name"));
+}

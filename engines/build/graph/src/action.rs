@@ -33,6 +33,9 @@ pub struct Action {
     pub settings: BTreeMap<String, String>,
     /// The files that the action produces.
     pub outputs: Outputs,
+    /// Whether the files of earlier runs that match [`Outputs::Globs`] stay, as under turbo. Neither a run nor a restore
+    /// then deletes a file.
+    pub keeps_old_outputs: bool,
     /// Whether a successful result is stored and reused.
     pub is_cacheable: bool,
     /// Whether the action runs until it is stopped. Nothing may depend on it, and it does not count against the job limit.
@@ -115,7 +118,8 @@ pub enum FileSet {
         /// Patterns from the root.
         exclude: Vec<String>,
     },
-    /// The files in a directory that git tracks or would add, except those that match a pattern in `exclude`.
+    /// The files in a directory that git tracks or would add, except those that match a pattern in `exclude`. A pattern
+    /// that matches only a directory's name does not exclude its files.
     Sources {
         /// The directory. Empty means the root.
         directory: String,

@@ -349,7 +349,13 @@ impl Workspace {
         let covers = |directory| pattern.is_match(&disk::any_child(directory));
         pattern.names_node_modules
             || match directory {
-                None => !self.resolve(parent).join("package.json").exists(),
+                None => {
+                    let is_package = |directory: &str| self.resolve(directory).join("package.json").exists();
+                    // A pattern such as `test/**` starts inside a package, so the packages that it finds are fixtures.
+                    !is_package(parent)
+                        || git.has_tracked_below(path)
+                        || !is_package(&pattern.base) && disk::parents(&pattern.base).any(is_package)
+                }
                 // An output directory, such as `.next`, can have a `node_modules` of its own.
                 Some(directory) => {
                     !is_within(directory, &pattern.base)
@@ -423,6 +429,10 @@ impl Workspace {
                 // A package that git ignores as a whole still has sources.
                 let takes_all = current.1.is_ignored && !git.has_tracked_below(directory);
                 let is_tracked_file = git.tracked_within(directory);
+                let is_excluded = |path: &str, is_directory: bool| {
+                    matcher.is_excluded(path)
+                        && (!is_directory || matcher.is_tree_excluded(path) || self.resolve(path).is_symlink())
+                };
                 let mut accepts = |path: &str, is_directory| {
                     let (parent, name) = split(path);
                     if parent != current.0 {
@@ -434,14 +444,14 @@ impl Workspace {
                         is_tracked_file(path)
                     };
                     !disk::is_reserved(name)
-                        && !matcher.is_excluded(path)
+                        && !is_excluded(path, is_directory)
                         && (is_tracked
                             || takes_all && name != "node_modules"
                             || !git.matches(&current.1, path, is_directory))
                 };
-                let mut accepts_linked = |path: &str, _| {
+                let mut accepts_linked = |path: &str, is_directory| {
                     let name = split(path).1;
-                    !disk::is_reserved(name) && name != "node_modules" && !matcher.is_excluded(path)
+                    !disk::is_reserved(name) && name != "node_modules" && !is_excluded(path, is_directory)
                 };
                 for link in self.walk(directory, WalkMode::Sources, &mut accepts, &mut files)? {
                     self.follow(&link, WalkMode::Sources, true, &mut accepts_linked, &mut files)?;

@@ -37,6 +37,14 @@ pub(crate) struct Pattern {
     pub(crate) names_node_modules: bool,
 }
 
+/// The condition under which a pattern that matches a directory also covers everything below it.
+#[derive(Clone, Copy, PartialEq)]
+enum Descent {
+    Always,
+    IfLiteral,
+    Never,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 enum Token {
     Literal(char),
@@ -50,7 +58,16 @@ enum Token {
 impl GlobMatcher {
     /// Parses the patterns. None may leave the root.
     pub fn new(include: &[String], exclude: &[String]) -> Result<Self, GlobError> {
-        let parse = |patterns: &[String], is_exclude| {
+        Self::parse(include, exclude, Descent::Always)
+    }
+
+    /// Parses exclusions that apply to the paths of files, but not to the contents of a directory that they match.
+    pub(crate) fn excluding_files(exclude: &[String]) -> Result<Self, GlobError> {
+        Self::parse(&[], exclude, Descent::Never)
+    }
+
+    fn parse(include: &[String], exclude: &[String], exclusions: Descent) -> Result<Self, GlobError> {
+        let parse = |patterns: &[String], descent| {
             let mut parsed = Vec::new();
             for pattern in patterns {
                 let error = |cause| GlobError {
@@ -58,14 +75,14 @@ impl GlobMatcher {
                     cause,
                 };
                 for alternative in expand(pattern).map_err(error)? {
-                    parsed.push(Pattern::parse(&alternative, is_exclude).map_err(error)?);
+                    parsed.push(Pattern::parse(&alternative, descent).map_err(error)?);
                 }
             }
             Ok(parsed)
         };
         Ok(Self {
-            include: parse(include, false)?,
-            exclude: parse(exclude, true)?,
+            include: parse(include, Descent::IfLiteral)?,
+            exclude: parse(exclude, exclusions)?,
         })
     }
 
@@ -95,13 +112,26 @@ impl GlobMatcher {
         self.include.iter().any(is_reached)
     }
 
+    /// Returns whether everything below a directory is excluded too, so that a walk can skip it.
+    pub(crate) fn is_tree_excluded(&self, directory: &str) -> bool {
+        let is_recursive = |pattern: &&Pattern| match pattern.rest.as_slice() {
+            [.., None] => true,
+            [.., None, Some(last)] => *last == [Token::Star],
+            _ => false,
+        };
+        self.exclude
+            .iter()
+            .filter(is_recursive)
+            .any(|pattern| pattern.is_match(directory))
+    }
+
     pub(crate) fn is_excluded(&self, path: &str) -> bool {
         self.exclude.iter().any(|pattern| pattern.is_match(path))
     }
 }
 
 impl Pattern {
-    fn parse(text: &str, is_exclude: bool) -> Result<Self, &'static str> {
+    fn parse(text: &str, descent: Descent) -> Result<Self, &'static str> {
         if text.starts_with('/') {
             return Err("expected a relative path");
         }
@@ -136,7 +166,7 @@ impl Pattern {
         if matches!(rest.as_slice(), [None]) {
             rest.push(Some(vec![Token::Star]));
         }
-        if is_exclude || rest.is_empty() {
+        if descent == Descent::Always || descent == Descent::IfLiteral && rest.is_empty() {
             rest.push(None);
         }
         Ok(Self {

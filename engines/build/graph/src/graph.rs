@@ -111,7 +111,8 @@ impl Graph {
                         FileSet::Paths(paths) => check(paths, true).map(|()| GlobMatcher::default()),
                         FileSet::Globs { include, exclude } => glob(include, exclude),
                         FileSet::Sources { directory, exclude } => {
-                            check(std::slice::from_ref(directory), true).and_then(|()| glob(&[], exclude))
+                            check(std::slice::from_ref(directory), true)?;
+                            GlobMatcher::excluding_files(exclude).map_err(|cause| error(action, cause.to_string()))
                         }
                     };
                     sets.push((set.clone(), matcher?));
@@ -216,7 +217,7 @@ impl Graph {
                 && (pattern.is_match(path) || pattern.can_match_below(path) && !self.root.join(path).is_file())
         };
         let contains = |(set, matcher): &(Arc<FileSet>, GlobMatcher)| match &**set {
-            _ if matcher.is_excluded(path) => false,
+            _ if matcher.is_tree_excluded(path) || matcher.is_excluded(path) && self.root.join(path).is_file() => false,
             FileSet::Paths(paths) => paths.iter().any(is_related),
             FileSet::Globs { .. } => matcher.include.iter().any(is_selected),
             FileSet::Sources { directory, .. } => is_source && !is_installed && is_related(directory),

@@ -1,8 +1,8 @@
 //! The state that commands keep beside their outputs.
 //!
 //! If a tool's record of finished work outlives the outputs that it describes, the tool succeeds without writing them.
-//! The state of `tsc` is known to be disposable, so it is removed with the outputs. Any other file that a command wrote
-//! and that is not removed with them may be such a record. While one exists, the command's outputs stay in place.
+//! The state of `tsc` is known to be disposable, so it is removed or invalidated. Any other file that a command wrote
+//! and that is not removed with its outputs may be such a record. While one exists, the outputs stay in place.
 
 pub(crate) mod tsc;
 

@@ -1,7 +1,7 @@
 //! The outputs of one action on disk: removing stale ones and collecting new ones.
 //!
 //! An output glob can also match sources, local data and other actions' files. A file is therefore deleted only if this
-//! action is known to have created it, and nothing has changed it since.
+//! action is known to have created it, and nothing has changed it since. With [`Action::keeps_old_outputs`], none is.
 
 mod restore;
 
@@ -42,6 +42,7 @@ struct Marker {
 pub(crate) struct RunGuard {
     before: Listing,
     marker: Option<(Marker, TempPath)>,
+    tsc_state: Vec<tsc::InvalidationGuard>,
 }
 
 impl RunGuard {
@@ -192,14 +193,20 @@ impl OutputArea<'_> {
         self.is_exclusive(&file.path) || self.owner(file).is_some_and(|id| id == self.action().id)
     }
 
-    /// Returns whether the command left state behind, because of which it may not write removed outputs again.
-    fn has_state(&self) -> bool {
-        let paths = incremental::recorded(self.workspace, &self.action().id);
-        paths.iter().any(|path| !tsc::is_state(self.workspace, path))
+    /// Returns whether the action must never delete a file.
+    fn keeps_all(&self) -> bool {
+        self.action().keeps_old_outputs && self.action().output_paths().is_empty()
     }
 
-    /// Removes the state files of `tsc`. `outputs` are the files that match the globs.
-    fn remove_tsc_state(&self, outputs: &Listing) -> io::Result<()> {
+    /// Returns whether stale outputs stay: by request, or because the command left state behind and may not write
+    /// removed outputs again.
+    fn keeps_stale(&self) -> bool {
+        let state = || incremental::recorded(self.workspace, &self.action().id);
+        self.keeps_all() || state().iter().any(|path| !tsc::is_state(self.workspace, path))
+    }
+
+    /// Lists the state files of `tsc`. `outputs` are the files that match the globs.
+    fn tsc_state(&self, outputs: &Listing) -> Vec<String> {
         let mut paths = incremental::recorded(self.workspace, &self.action().id);
         paths.extend(tsc::candidates(self.workspace, self.directory()));
         paths.extend(
@@ -208,8 +215,17 @@ impl OutputArea<'_> {
                 .filter(|file| tsc::has_state_name(&file.path))
                 .map(|file| file.path.clone()),
         );
-        for path in paths.iter().filter(|path| tsc::is_state(self.workspace, path)) {
-            optional(fs::remove_file(self.workspace.resolve(path))).map_err(context("remove", path))?;
+        paths.retain(|path| tsc::is_state(self.workspace, path));
+        paths
+    }
+
+    /// Removes the outputs of earlier runs, and the state of `tsc` that describes them.
+    fn remove_stale(&self, current: &Listing, removed_stems: &HashSet<&str>) -> io::Result<()> {
+        let keeps_stale = self.keeps_stale();
+        let is_stale = |file: &&File| self.is_own(file) && (!keeps_stale || removed_stems.contains(stem(&file.path)));
+        current.iter().filter(is_stale).try_for_each(|file| self.remove(file))?;
+        for path in self.tsc_state(current) {
+            optional(fs::remove_file(self.workspace.resolve(&path))).map_err(context("remove", &path))?;
         }
         Ok(())
     }
@@ -244,7 +260,7 @@ impl OutputArea<'_> {
             .map_err(context("write", path))
     }
 
-    /// Removes the outputs of earlier runs. `reasons` are the differences from the last one.
+    /// Prepares the outputs for a run. `reasons` are the differences from the last one.
     pub(crate) fn prepare(&self, inputs: &Listing, reasons: &[Reason]) -> io::Result<RunGuard> {
         for path in self.action().output_paths() {
             self.create_parents(path)?;
@@ -256,11 +272,17 @@ impl OutputArea<'_> {
         if include.is_empty() {
             return Ok(RunGuard::default());
         }
-        let (has_state, removed_stems) = (self.has_state(), removed_stems(inputs, reasons));
-        let is_stale = |file: &&File| self.is_own(file) && (!has_state || removed_stems.contains(stem(&file.path)));
-        let current = self.list()?;
-        current.iter().filter(is_stale).try_for_each(|file| self.remove(file))?;
-        self.remove_tsc_state(&current)?;
+        let (current, mut tsc_state) = (self.list()?, Vec::new());
+        if !self.keeps_all() {
+            self.remove_stale(&current, &removed_stems(inputs, reasons))?;
+        } else if self.action().is_cacheable {
+            let paths = self.tsc_state(&current);
+            tsc_state.extend(
+                paths
+                    .iter()
+                    .filter_map(|path| tsc::invalidate(&self.workspace.resolve(path))),
+            );
+        }
         let mut kept = current.0;
         kept.retain(|file| self.workspace.resolve(&file.path).symlink_metadata().is_ok());
         let sources = kept.iter().filter(|file| self.owner(file).is_none());
@@ -287,11 +309,13 @@ impl OutputArea<'_> {
         Ok(RunGuard {
             before: Listing(kept),
             marker: Some((marker, path)),
+            tsc_state,
         })
     }
 
     /// Lists what the command wrote, and records the action as the owner. Call it after a failure too.
     pub(crate) fn collect(&self, guard: RunGuard, inputs: &Listing) -> io::Result<Entry> {
+        drop(guard.tsc_state);
         // The command may have run a build of its own.
         self.owners.refresh();
         let (after, mut entry) = (self.list()?, Entry::default());

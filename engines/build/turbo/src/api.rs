@@ -36,6 +36,8 @@ pub struct Request {
     pub global_dependencies: Vec<String>,
     /// Whether to leave out the variables of frameworks, as with `--framework-inference=false`.
     pub ignores_frameworks: bool,
+    /// Whether `--clean-outputs` is given. A cacheable task's old outputs are then removed before a run or a restore.
+    pub cleans_outputs: bool,
 }
 
 /// The variables that a script receives.

@@ -126,15 +126,9 @@ impl Repository {
         {
             let (include, exclude) = resolve(&package.directory, patterns, &task.location)?;
             if patterns.iter().any(|pattern| pattern == DEFAULT_INPUTS) {
-                // Here turbo matches only files, so the bare name of a directory excludes nothing.
-                let exclude = exclude
-                    .iter()
-                    .filter(|path| !self.root.join(path).is_dir())
-                    .cloned()
-                    .collect();
                 sets.push(Arc::new(FileSet::Sources {
                     directory: package.directory.clone(),
-                    exclude,
+                    exclude: exclude.clone(),
                 }));
             }
             sets.extend(self.declared((include, exclude))?);

@@ -77,6 +77,9 @@ impl Selector {
             Some(tag) => selector.tag = Some(tag.to_owned()),
             None => text.clone_into(&mut selector.name),
         }
+        if selector.tag.as_deref() == Some("") || selector.directory.as_deref() == Some("") {
+            return Err(invalid("empty tag or directory"));
+        }
         Ok(selector)
     }
 

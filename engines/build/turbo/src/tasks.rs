@@ -72,13 +72,16 @@ impl Repository {
             .iter()
             .map(|s| self.select(s, &history))
             .collect::<Result<Vec<_>, _>>()?;
-        let mut candidates = self.all_packages();
+        // Exclusions alone start from the selection without a filter, which depends on the user's directory.
+        let mut candidates = self.select(&Selector::default(), &history)?;
         candidates.retain(|index| *index != 0 || !self.config.is_legacy);
         let has_tags = selectors.iter().any(|selector| selector.tag.is_some());
-        let mut packages = if has_tags {
-            self.all_packages()
-        } else {
+        let mut packages = if !has_tags {
             combine(&selectors, &results, candidates)
+        } else if selectors.iter().all(|selector| selector.is_negated) {
+            candidates
+        } else {
+            self.all_packages()
         };
         if request.affected {
             match self.affected(&history)? {
@@ -90,12 +93,17 @@ impl Repository {
         }
         let named = request.tasks.iter().filter(|text| text.contains('#'));
         packages.extend(named.filter_map(|text| Some(self.task_id(0, text)?.0)));
+        // Naming one task of an excluded package does not select its others.
+        let is_excluded = |index: &usize| {
+            let mut pairs = selectors.iter().zip(&results);
+            !has_tags && pairs.any(|(selector, result)| selector.is_negated && result.contains(index))
+        };
         let mut entries = BTreeSet::new();
         for text in &request.tasks {
             entries.extend(
                 self.entries(text)?
                     .into_iter()
-                    .filter(|(index, _)| packages.contains(index)),
+                    .filter(|(index, _)| packages.contains(index) && (text.contains('#') || !is_excluded(index))),
             );
         }
         let mut tasks = self.expand(&entries, request)?;

@@ -57,7 +57,7 @@ fn env(text: &str) -> Environment {
     pairs.map(|(name, value)| (name.into(), value.into())).collect()
 }
 
-/// Plans words that are tasks, `-Ffilter`, `--only`, `+argument` or `NAME=value`.
+/// Plans words that are tasks, `-Ffilter`, flags, `+argument` or `NAME=value`.
 fn plan(directory: &Path, words: &str) -> Result<Vec<Action>, Error> {
     let mut request = Request::default();
     request.env = env(words);
@@ -65,6 +65,7 @@ fn plan(directory: &Path, words: &str) -> Result<Vec<Action>, Error> {
         match (word.strip_prefix("-F"), word.strip_prefix('+')) {
             (Some(filter), _) => request.filters.push(filter.to_owned()),
             (_, Some(argument)) => request.arguments.push(argument.to_owned()),
+            _ if word == "--clean-outputs" => request.cleans_outputs = true,
             _ if word == "--only" => request.only = true,
             _ => request.tasks.push(word.to_owned()),
         }
@@ -102,6 +103,8 @@ fn selects_tasks() {
         ("", "build --only -F{libs/u*}...", "core#build ui#build"),
         ("", "build --only -F./libs/* -F!core", "ui#build"),
         ("", "build test --only -Ftag:\"slow\"{./libs/*}", "core#test"),
+        ("", "build web#test --only -F!web", "core#build ui#build web#test"),
+        ("libs", "build --only -F!core", "ui#build"),
         ("libs", "build --only", "core#build ui#build"),
         ("libs/ui", "build lint --only", "ui#build"),
         ("libs/ui", "build -Fcore", "core#build"),
@@ -111,6 +114,68 @@ fn selects_tasks() {
             expected,
             "{words} in {directory}"
         );
+    }
+}
+
+#[test]
+fn an_exclusion_or_a_condition_never_adds_a_task() {
+    const SELECTORS: [&str; 8] = [
+        "web",
+        "*",
+        "ui...",
+        "...^core",
+        "//",
+        "*{libs/*}",
+        "tag:slow",
+        "tag:slow...",
+    ];
+    let legacy = r#"{"pipeline": {"build": {"dependsOn": ["^build"]}, "test": {}, "//#lint": {}}}"#;
+    for config in [TASKS, legacy] {
+        let root = checkout(&[("turbo.json", config)]);
+        let filters = SELECTORS
+            .iter()
+            .flat_map(|it| [format!(" -F{it}"), format!(" -F!{it}")]);
+        for filter in filters.chain([String::new()]) {
+            for directory in ["", "libs", "libs/ui"] {
+                let (start, words) = (root.path().join(directory), format!("build test lint{filter}"));
+                let before = ids(&start, &words);
+                let mut additions = Vec::from(SELECTORS.map(|it| format!(" -F!{it}")));
+                additions.push(" --only".to_owned());
+                additions.extend(
+                    [" -Fweb", " -F*"]
+                        .contains(&filter.as_str())
+                        .then(|| "{libs/*}".to_owned()),
+                );
+                for addition in additions {
+                    for id in ids(&start, &format!("{words}{addition}")).split_whitespace() {
+                        assert!(
+                            before.split(' ').any(|it| it == id),
+                            "`{words}{addition}` in `{directory}` adds {id}"
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn an_empty_selector_is_refused() {
+    let root = checkout(&[]);
+    for filter in [
+        "", "!", "...", "...^", "^...", "{}", "!{}", "tag:", "!tag:", "[]", "...[]",
+    ] {
+        assert!(plan(root.path(), &format!("build -F{filter}")).is_err(), "{filter}");
+    }
+}
+
+#[test]
+fn only_cacheable_tasks_are_cleaned_and_only_on_request() {
+    let tasks = r#"{"tasks": {"build": {"outputs": ["a"]}, "test": {"outputs": ["b"], "cache": false}}}"#;
+    let root = checkout(&[("turbo.json", tasks)]);
+    for (flag, expected) in [("", [true, true]), (" --clean-outputs", [false, true])] {
+        let actions = plan(root.path(), &format!("build test -Fui{flag}")).unwrap();
+        assert_eq!(Vec::from_iter(actions.iter().map(|it| it.keeps_old_outputs)), expected);
     }
 }
 

@@ -4,7 +4,9 @@ use std::{
     collections::HashSet,
     fs,
     io::Read,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use crate::{
@@ -34,6 +36,60 @@ pub(crate) fn is_state(workspace: &Workspace, path: &str) -> bool {
     }
     start.retain(|byte| !byte.is_ascii_whitespace());
     STATE_PREFIXES.iter().any(|prefix| start.starts_with(prefix)) && !workspace.git().is_tracked(path)
+}
+
+/// A state file that `tsc` ignores. Dropping it undoes the change, unless the file was rewritten meanwhile.
+pub(crate) struct InvalidationGuard {
+    file: fs::File,
+    /// The offset and the original value of the version's first digit.
+    offset: u64,
+    digit: u8,
+    modified: SystemTime,
+}
+
+/// Makes `tsc` write all its outputs, without deleting its state. After a restore from the cache, that state describes
+/// other outputs than those on disk. `tsc` ignores the state of another version, so this sets the major version to 0.
+pub(crate) fn invalidate(location: &Path) -> Option<InvalidationGuard> {
+    let mut file = fs::File::options().read(true).write(true).open(location).ok()?;
+    let (modified, mut text) = (file.metadata().ok()?.modified().ok()?, String::new());
+    file.read_to_string(&mut text).ok()?;
+    // A file of the user's can start like a state file, and have a version too.
+    if !has_state_name(&location.to_string_lossy()) && !text.contains("\"fileInfos\":") {
+        return None;
+    }
+    let version = text.rsplit_once("\"version\":")?.1.trim_start().strip_prefix('"')?;
+    let digit = version.bytes().next().filter(|it| matches!(it, b'1'..=b'9'))?;
+    let offset = (text.len() - version.len()) as u64;
+    let guard = InvalidationGuard {
+        file,
+        offset,
+        digit,
+        modified,
+    };
+    guard.write(b'0');
+    Some(guard)
+}
+
+impl InvalidationGuard {
+    fn write(&self, digit: u8) {
+        // After a failure, `tsc` either trusts its state, as under turbo, or compiles everything once more.
+        let _ = self
+            .file
+            .write_all_at(&[digit], self.offset)
+            .and_then(|()| self.file.set_modified(self.modified));
+    }
+}
+
+impl Drop for InvalidationGuard {
+    fn drop(&mut self) {
+        let mut found = [0; 2];
+        if self.file.metadata().and_then(|it| it.modified()).ok() == Some(self.modified)
+            && self.file.read_exact_at(&mut found, self.offset - 1).is_ok()
+            && found == *b"\"0"
+        {
+            self.write(self.digit);
+        }
+    }
 }
 
 /// Returns the strings that follow a key, alone or in a list. Comments match too, so each is only a candidate.

@@ -25,22 +25,23 @@ fn has_content(listing: &Listing, file: &File) -> Option<bool> {
 impl OutputArea<'_> {
     /// Returns the reason why the command must run although it has an entry.
     pub(crate) fn conflict(&self, entry: &Entry, inputs: &Listing) -> io::Result<Option<Reason>> {
-        Ok(self.find_conflict(entry, inputs, &self.list()?, self.has_state()))
+        Ok(self.find_conflict(entry, inputs, &self.list()?, self.keeps_stale()))
     }
 
     /// Returns whether [`Self::restore`] would succeed without creating or removing a file.
     pub(crate) fn is_restored(&self, entry: &Entry, inputs: &Listing) -> io::Result<bool> {
-        let (current, has_state) = (self.list()?, self.has_state());
+        let (current, keeps_stale) = (self.list()?, self.keeps_stale());
         let paths: HashSet<_> = entry.files.iter().chain(&entry.required).map(|it| &it.path).collect();
         let is_stale = |file: &File| {
-            entry.removed.contains(&file.path) || !has_state && !paths.contains(&file.path) && self.is_own(file)
+            !self.keeps_all() && entry.removed.contains(&file.path)
+                || !keeps_stale && !paths.contains(&file.path) && self.is_own(file)
         };
-        Ok(self.find_conflict(entry, inputs, &current, has_state).is_none()
+        Ok(self.find_conflict(entry, inputs, &current, keeps_stale).is_none()
             && entry.files.iter().all(|file| has_content(&current, file) == Some(true))
             && !current.iter().any(is_stale))
     }
 
-    fn find_conflict(&self, entry: &Entry, inputs: &Listing, current: &Listing, has_state: bool) -> Option<Reason> {
+    fn find_conflict(&self, entry: &Entry, inputs: &Listing, current: &Listing, keeps_stale: bool) -> Option<Reason> {
         let is_usable = match &entry.attributes {
             Some(attributes) => {
                 let root = disk::name_to_string(self.workspace.root.as_os_str());
@@ -58,13 +59,15 @@ impl OutputArea<'_> {
         }
         // Only the command knows whether it would replace, extend or keep what something else wrote.
         let obstacle = |file: &File| {
+            let is_replaceable =
+                |old: &File| self.is_intact(old) && !(self.keeps_all() && file.kind == FileKind::Directory);
             let replaced = current
                 .get(&file.path)
-                .filter(|old| old.kind != FileKind::Directory && !self.is_exclusive(&old.path) && !self.is_intact(old));
+                .filter(|old| old.kind != FileKind::Directory && !self.is_exclusive(&old.path) && !is_replaceable(old));
             let above = disk::parents(&file.path).filter_map(|parent| current.get(parent));
             let above = above.filter(|old| old.kind != FileKind::Directory);
             let below = current.below(&file.path).filter(|_| file.kind != FileKind::Directory);
-            let found = replaced.or_else(|| above.chain(below).find(|old| has_state || !self.is_own(old)));
+            let found = replaced.or_else(|| above.chain(below).find(|old| keeps_stale || !self.is_own(old)));
             found.map(|old| old.path.clone())
         };
         let missing = entry
@@ -97,8 +100,8 @@ impl OutputArea<'_> {
                 return Err(corrupt(format!("{path} is not among the action's outputs")));
             }
         }
-        let (current, has_state) = (self.list()?, self.has_state());
-        if let Some(reason) = self.find_conflict(entry, inputs, &current, has_state) {
+        let (current, keeps_stale) = (self.list()?, self.keeps_stale());
+        if let Some(reason) = self.find_conflict(entry, inputs, &current, keeps_stale) {
             return Ok(Some(reason));
         }
         let mut staged = Vec::new();
@@ -110,17 +113,19 @@ impl OutputArea<'_> {
             staged.push((file, self.stage(entry, file, blobs)?));
         }
         let mut has_changed = !staged.is_empty();
-        for file in current.iter() {
+        for file in current.iter().filter(|_| !self.keeps_all()) {
             let is_removed = entry.removed.contains(&file.path) && self.owner(file).is_some();
-            if is_removed || !has_state && !paths.contains(file.path.as_str()) && self.is_own(file) {
+            if is_removed || !keeps_stale && !paths.contains(file.path.as_str()) && self.is_own(file) {
                 has_changed = true;
                 self.remove(file)?;
             }
         }
-        // Old contents go first. After a kill, they would otherwise look like edits of the new ones.
+        // Old contents go first. After a kill, they would otherwise look like edits of the new ones. Where
+        // nothing may be lost, a file stays until its replacement is renamed over it.
         staged
             .iter()
             .filter_map(|(file, _)| current.get(&file.path))
+            .filter(|old| !self.keeps_all() || old.kind == FileKind::Directory)
             .try_for_each(|file| self.remove(file))?;
         self.assign_restored(entry, &current);
         if let Some(attributes) = &entry.attributes {

@@ -323,3 +323,26 @@ fn a_linked_source_counts_with_its_content() {
     assert_eq!(project.build(&actions), ["succeeded p/settings changed"]);
     assert_eq!(project.read("p/dist/a"), "2");
 }
+
+#[test]
+fn an_exclusion_of_sources_matches_only_files() {
+    let project = Project::new(&[("p/a", "")]);
+    let mut actions = [task("p", "true", &[], &[])];
+    actions[0].inputs = vec![Arc::new(FileSet::Sources {
+        directory: "p".to_owned(),
+        exclude: strings(&["p/**/*.md", "p/docs/*", "p/{lib,bin}", "p/test/**"]),
+    })];
+    project.build(&actions);
+    for (path, is_input) in [
+        ("p/help.md/route.ts", true),
+        ("p/help.md/a.md", false),
+        ("p/docs/a", false),
+        ("p/docs/deep/a", true),
+        ("p/lib/a", true),
+        ("p/test/deep/a", false),
+    ] {
+        project.write(path, "");
+        assert_eq!(project.build(&actions) != ["cached"], is_input, "{path}");
+        assert_eq!(project.graph(&actions).is_affected_by(path), is_input, "{path}");
+    }
+}

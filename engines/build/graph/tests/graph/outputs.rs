@@ -216,3 +216,40 @@ fn outputs_behind_a_link_are_not_cached() {
         assert_eq!(project.warnings(), "result not cached: p/dist is a symbolic link");
     }
 }
+
+#[test]
+fn kept_outputs_survive_runs_hits_failures_and_kills() {
+    let project = package();
+    let script = "test $MODE != fail; test $MODE != kill || kill -9 $$; mkdir -p dist; touch dist/$MODE";
+    let mut actions = [task("p", script, &[], &["p/dist/**"])];
+    actions[0].keeps_old_outputs = true;
+    for (mode, state, count) in [
+        ("a", "succeeded", 1),
+        ("b", "succeeded", 2),
+        ("a", "cached", 2),
+        ("fail", "failed", 2),
+        ("kill", "failed", 2),
+    ] {
+        set_variable(&mut actions[0], mode);
+        assert!(project.build(&actions)[0].starts_with(state), "{mode}");
+        assert_eq!(project.tree("p/dist").len(), count, "{mode}");
+    }
+    project.shell("rm p/src/b");
+    project.build(&actions);
+    assert_eq!(project.tree("p/dist").len(), 2);
+}
+
+#[test]
+fn the_kept_state_of_tsc_is_invalid_only_during_a_run() {
+    const STATE: &str = r#"{"fileNames":[],"version":"5.9.3"}"#;
+    for (script, expected) in [("false", STATE), ("printf new > $f", "new"), ("rm $f", "missing")] {
+        let project = package();
+        project.write("p/.cache/a.tsbuildinfo", STATE);
+        let script = format!("f=.cache/a.tsbuildinfo; cp $f dist; {script}");
+        let mut actions = [task("p", &script, &[], &["p/dist"])];
+        actions[0].keeps_old_outputs = true;
+        project.build(&actions);
+        assert_eq!(project.read("p/dist"), STATE.replace('5', "0"));
+        assert_eq!(project.read("p/.cache/a.tsbuildinfo"), expected);
+    }
+}
