@@ -161,6 +161,8 @@ def check_pane(checks: Checks, image: str) -> None:
 
     tmux("new-session", "-d", "-x", "160", "-y", "45", QD, "--layout", "single")
     expect("host> ")
+    tmux("send-keys", f"echo piped | qd vm run --kernel {KERNEL} --image {image} -- tr a-z A-Z", "Enter")
+    expect("PIPED")
     tmux("send-keys", f"qd vm run --kernel {KERNEL} --image {image}", "Enter")
     expect("/ # ")
     tmux("send-keys", "exit 3", "Enter")
