@@ -4,7 +4,7 @@ use memchr::memmem;
 
 use crate::{
     Span, entries,
-    scan::{Text, is_base64, is_blank, is_newline, is_quote, is_word, looks_generated},
+    scan::{Text, is_base64, is_blank, is_hex_key, is_newline, is_quote, is_word, looks_generated},
     values,
 };
 
@@ -18,12 +18,27 @@ const MAX_LABEL: usize = 48;
 const MAX_KIND_DISTANCE: usize = 48;
 
 pub(crate) fn find(text: Text<'_>, found: &mut Vec<Span>) {
-    let mut keys = KeyLines::default();
+    let (mut keys, mut previous) = (KeyLines::default(), 0..0);
     for line in text.lines(0) {
         keys.scan(text.until(line.end), line.start, found);
-        found.extend(entries::find(text, &text.trim(&line)));
+        let line = text.trim(&line);
+        found.extend(entries::find(text, &line));
+        entries::find_after_prefix(text, &line, found);
+        if is_hex_key(text.get(&line)) && announces_certificate_key(text.get(&previous)) {
+            found.push(line.clone());
+        }
+        if !line.is_empty() {
+            previous = line;
+        }
     }
     kubernetes_secrets(text, found);
+}
+
+/// Returns whether kubeadm prints its certificate key after this message or command.
+fn announces_certificate_key(line: &[u8]) -> bool {
+    ["certificate key:", "certificate-key", "upload-certs"]
+        .iter()
+        .any(|cue| memmem::find(line, cue.as_bytes()).is_some())
 }
 
 /// The position within PEM blocks, for text that arrives line by line.

@@ -2,8 +2,11 @@
 
 use crate::{
     Span,
-    names::is_secret_word,
-    scan::{Text, Word, is_blank, is_newline, is_one_of, is_quote, is_word, looks_like_password},
+    names::{NameKind, classify, is_secret_word},
+    scan::{
+        Text, Word, is_base64, is_blank, is_hex_key, is_newline, is_one_of, is_quote, is_word, looks_generated,
+        looks_like_password,
+    },
     values,
 };
 
@@ -98,13 +101,19 @@ pub(crate) struct Commands {
 fn next_argument(text: Text<'_>, word: &Word<'_>) -> Option<usize> {
     let is_listed = is_quote(text.at(word.end)) && text.before(word.start) == text.at(word.end);
     let end = word.end + usize::from(is_listed);
-    let at = text.skip(end, |b| is_blank(b) || is_listed && b",\r\n".contains(&b));
+    let mut at = text.skip(end, |b| is_blank(b) || is_listed && b",\r\n".contains(&b));
+    let is_continued = text.at(at) == b'\\' && is_newline(text.at(at + 1));
+    if is_continued {
+        // An interactive shell puts `> ` before the next line.
+        at = text.skip(at + 1, is_newline);
+        at = text.skip(at + usize::from(text.has(at, "> ")), is_blank);
+    }
     let first = text.at(at + usize::from(is_quote(text.at(at))));
     // Help texts put several blanks between a flag and its description.
     let is_adjacent = if is_listed {
         is_quote(text.at(at))
     } else {
-        at == end + 1
+        at == end + 1 || is_continued
     };
     (is_adjacent && !b"-<>|[\r\n".contains(&first)).then_some(at)
 }
@@ -246,6 +255,9 @@ impl Commands {
             let is_help = is_one_of(value, "string password token secret key file option flag is to and or");
             return if is_help { None } else { secret_at(text, at) };
         }
+        if let Some(key) = key_argument(text, word) {
+            return Some(key);
+        }
         if self.creates_secret && word.bytes == b"--from-literal" {
             let is_quoted = is_quote(text.at(word.end + 1));
             let key_end = text.skip(word.end + 1 + usize::from(is_quoted), is_word);
@@ -306,6 +318,23 @@ impl Commands {
             _ => None,
         }
     }
+}
+
+/// Returns the value of a flag such as `--cluster-key` if it is a key, unlike the name or path of one.
+fn key_argument(text: Text<'_>, word: &Word<'_>) -> Option<Span> {
+    if !word.bytes.ends_with(b"-key") || classify(word.bytes) != Some(NameKind::Ambiguous) {
+        return None;
+    }
+    let at = if text.at(word.end) == b'=' {
+        word.end + 1
+    } else {
+        next_argument(text, word)?
+    };
+    let start = at + usize::from(is_quote(text.at(at)));
+    let span = start..text.skip(start, is_base64);
+    let value = text.get(&span);
+    let is_path = is_word(text.at(span.end)) || value.contains(&b'/') && !value.ends_with(b"=");
+    (!is_path && (is_hex_key(value) || looks_generated(value))).then_some(span)
 }
 
 /// Returns whether a word shows that its command reads a password from standard input.

@@ -2,12 +2,15 @@
 
 use crate::{
     Span,
-    scan::{Text, is_blank, is_one_of, is_word, looks_like_password, looks_random},
+    prefixes::{MAX_PREFIX, after_number},
+    scan::{Text, is_blank, is_one_of, is_quote, is_word, looks_like_password, looks_random},
     values,
 };
 
 /// Maximum length of a line whose fields are separated by blanks, in bytes.
 const MAX_ENTRY: usize = 200;
+/// Maximum number of offsets in a line at which an entry is looked for.
+const MAX_STARTS: usize = 8;
 
 /// Returns the secret of a trimmed line.
 pub(crate) fn find(text: Text<'_>, line: &Span) -> Option<Span> {
@@ -19,8 +22,34 @@ pub(crate) fn find(text: Text<'_>, line: &Span) -> Option<Span> {
         line.start
     };
     let line = &(start..line.end);
-    shadow_or_pgpass(text, line)
-        .or_else(|| (line.len() <= MAX_ENTRY).then(|| user_and_password(text, line).or_else(|| columns(text, line)))?)
+    shadow_or_pgpass(text, line).or_else(|| {
+        (line.len() <= MAX_ENTRY).then(|| user_and_password(text, line).or_else(|| columns(text, line, b"")))?
+    })
+}
+
+/// Adds the secret of an entry that follows a prefix. Both may contain colons, so each possible start is tried.
+pub(crate) fn find_after_prefix(text: Text<'_>, line: &Span, found: &mut Vec<Span>) {
+    let text = text.until(line.end);
+    let near = text.until(line.start + MAX_PREFIX);
+    let first_word = near.skip(line.start, |b| !is_blank(b));
+    let prefix_end = |at: usize| match text.at(at) {
+        b':' | b'|' | b')' => Some(at + 1),
+        b'#' | b';' | b'<' | b'>' if at == line.start => Some(at + 1),
+        b'-' if at < first_word && text.at(at + 1) == b'"' => Some(at + 1),
+        b'-' if at < first_word => after_number(near, at + 1, b'-'),
+        // A label in brackets, a timestamp or a host's name.
+        b']' | b'Z' | b'0'..=b'9' if at + 1 == first_word => Some(at + 1),
+        0xe2 if values::is_border(text, at) => Some(at + "│".len()),
+        _ => None,
+    };
+    let unquoted = (line.start..near.0.len()).take_while(|at| !is_quote(text.at(*at)));
+    for end in unquoted.filter_map(prefix_end).take(MAX_STARTS) {
+        let (prefix, entry) = (text.get(&(line.start..end)), &(text.skip(end, is_blank)..line.end));
+        found.extend(shadow_or_pgpass(text, entry));
+        if entry.len() <= MAX_ENTRY {
+            found.extend(columns(text, entry, prefix));
+        }
+    }
 }
 
 fn is_name(field: &[u8]) -> bool {
@@ -73,12 +102,16 @@ fn user_and_password(text: Text<'_>, line: &Span) -> Option<Span> {
 }
 
 /// Returns the password of a line of PgBouncer's userlist.txt, Postfix's sasl_passwd, PPP's chap-secrets or JMX's
-/// password file.
-fn columns(text: Text<'_>, line: &Span) -> Option<Span> {
+/// password file. If `prefix` names the file, the password may look like anything.
+fn columns(text: Text<'_>, line: &Span, prefix: &[u8]) -> Option<Span> {
+    let is_from = |file: &str| memchr::memmem::find(prefix, file.as_bytes()).is_some();
     let bytes = text.get(line);
     let is_quoted = |field: &Span| text.at(field.start) == b'"' && text.before(field.end) == b'"';
     let mut fields = text.runs(line.clone(), |b| !is_blank(b));
     let (first, second, third) = (fields.next()?, fields.next()?, fields.next());
+    if is_quoted(&first) && text.at(second.start) == b'"' && is_from("userlist") {
+        return Some(values::quoted(text, second.start));
+    }
     let Some(third) = third else {
         if is_one_of(text.get(&first), "monitorRole controlRole") {
             return Some(second).filter(|role| !is_one_of(text.get(role), "readonly readwrite"));
@@ -89,6 +122,9 @@ fn columns(text: Text<'_>, line: &Span) -> Option<Span> {
         }
         let colon = text.skip(second.start, |b| is_word(b) || b == b'@');
         let (user, password) = (text.get(&(second.start..colon)), colon + 1..line.end);
+        if text.at(colon) == b':' && is_from("sasl_passwd") {
+            return Some(password);
+        }
         let host = text.get(&first);
         let is_mail_host = bytes.starts_with(b"[")
             || user.contains(&b'@')

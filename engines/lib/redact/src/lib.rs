@@ -16,6 +16,7 @@ mod line_editor;
 mod names;
 mod nearby;
 mod patterns;
+mod prefixes;
 mod prose;
 mod scan;
 mod screen;
@@ -100,6 +101,7 @@ impl Redactor {
 
     fn find_nested(&self, text: &[u8], depth: usize) -> Vec<Span> {
         let mut found = scan::find(text);
+        prefixes::find(scan::Text(text), &mut found);
         if depth < encodings::MAX_DEPTH {
             encodings::find(text, &mut found, &|decoded| self.find_nested(decoded, depth + 1));
         }

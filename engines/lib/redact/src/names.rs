@@ -32,7 +32,8 @@ const MAX_NAME: usize = 48;
 /// Words that make `key` a secret.
 const SECRET_KEYS: &str = "api private priv access secret client account shared master encryption encrypt signing \
     license licence auth app application tls ssl ssh unseal recovery subscription functions hmac jwt deploy admin \
-    consumer crypto aes session service preshared wep des validation decryption";
+    consumer crypto aes session service preshared wep des validation decryption gossip unlock activation registration \
+    enrollment bootstrap cipher seal";
 /// Words before `_KEY` in an environment variable that is not secret.
 const PUBLIC_KEYS: &str = "public pub primary foreign gpg sort cache partition routing idempotency host object s3";
 /// Words before `token` in the name of a cursor or a parser's state.
@@ -93,6 +94,8 @@ pub(crate) fn classify(name: &[u8]) -> Option<NameKind> {
         b"token" if follows(PUBLIC_TOKENS) => return None,
         b"key" if follows(PUBLIC_KEYS) => return None,
         b"key" | b"keys" if follows(SECRET_KEYS) => Token,
+        // kubeadm's is a key, but nginx's `ssl_certificate_key` is a path.
+        b"key" if follows("certificate") && !is_one_of(split_last(split_last(head).0).1, "ssl tls") => Token,
         b"key" | b"pat" | b"salt" | b"pin" if is_variable() => Token,
         b"id" if follows("secret") => Token,
         b"id" if follows("session") => Ambiguous,

@@ -124,6 +124,11 @@ pub(crate) fn looks_generated(value: &[u8]) -> bool {
     value.len() >= 16 && upper * share >= value.len() && lower > 0 && !value.starts_with(b"0x")
 }
 
+/// Returns whether a value is a hexadecimal key of 128 bits or more. Commit IDs and PGP fingerprints have other lengths.
+pub(crate) fn is_hex_key(value: &[u8]) -> bool {
+    value.len() >= 32 && value.len().is_multiple_of(16) && value.iter().all(u8::is_ascii_hexdigit)
+}
+
 /// Returns whether a value has letters with digits or symbols, unlike a word, a path, a version or an address.
 pub(crate) fn looks_like_password(value: &[u8]) -> bool {
     let has = |class: fn(&u8) -> bool| value.iter().any(class);

@@ -65,6 +65,43 @@ fn secrets_are_found_among_other_lines() {
 }
 
 #[test]
+fn no_prefix_hides_a_secret() {
+    let prefixes = [
+        "web1:/srv/app/a.conf:12:",
+        "10.0.0.1:a.conf:1234:",
+        "ssh://kim@web1:2222/srv/php-8-fpm/a:12:",
+        "ssh://web1/srv/a:",
+        "/srv/a.conf-12-",
+        "a.conf:12:3:",
+        "./a.conf:",
+        "12:",
+        "    12\t",
+        "web1: ",
+        "web1: /srv/a:12:",
+        "db-1  | ",
+        "[pod/db-0/db] ",
+        "+",
+    ];
+    let mut leaks = Vec::new();
+    for (text, spans) in samples() {
+        for prefix in prefixes {
+            let prefixed = String::from_iter(text.lines().map(|line| format!("{prefix}{line}\n")));
+            let found = Redactor::default().find(prefixed.as_bytes());
+            let is_redacted = |span: &Span| {
+                let shift = prefix.len() * text[..span.start].split('\n').count();
+                found
+                    .iter()
+                    .any(|own| own.start <= span.start + shift && span.end + shift <= own.end)
+            };
+            if !spans.iter().all(is_redacted) {
+                leaks.push(replace_text(&prefixed, &found).into_owned());
+            }
+        }
+    }
+    assert!(leaks.is_empty(), "{leaks:#?}");
+}
+
+#[test]
 fn secrets_are_found_in_nested_encodings() {
     let redactor = Redactor::default();
     for (text, _) in samples().into_iter().filter(|(_, spans)| !spans.is_empty()) {

@@ -10,6 +10,8 @@ use crate::{
 const MAX_USERINFO: usize = 4096;
 /// Minimum length of a token after its vendor's prefix.
 const MIN_TOKEN: usize = 8;
+/// The length of `K10` and the hash of the CA, with which a token of k3s or RKE2 starts.
+const K3S_HASH_LEN: usize = 67;
 
 /// Returns the vendors' prefixes that start like `word`.
 fn prefixes(word: &[u8]) -> Option<&'static str> {
@@ -61,12 +63,31 @@ fn is_vendor_token(word: &[u8]) -> bool {
     }
 }
 
+/// Recognises Kubernetes' bootstrap tokens. Unlike a name or a hash, their secret has inner digits and letters after `f`.
+fn is_bootstrap_token(word: &[u8]) -> bool {
+    let Some((id, [b'.', secret @ ..])) = word.split_at_checked(6) else {
+        return false;
+    };
+    secret.len() == 16
+        && id
+            .iter()
+            .chain(secret)
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
+        && secret[..15].iter().any(u8::is_ascii_digit)
+        && !secret.iter().all(u8::is_ascii_hexdigit)
+}
+
 /// Returns the secret that starts with or directly follows `word`. Other secrets that it implies are added to `found`.
 pub(crate) fn find(text: Text<'_>, word: &Word<'_>, found: &mut Vec<Span>) -> Option<Span> {
     // The dash of a removed line in a diff.
     let start = word.start + usize::from(word.bytes.starts_with(b"-"));
     let bytes = text.get(&(start..word.end));
-    if bytes.len() > MIN_TOKEN && is_vendor_token(bytes) {
+    if bytes.starts_with(b"SWMKEY-")
+        || bytes.len() == K3S_HASH_LEN && bytes.starts_with(b"K10") && text.has(word.end, "::")
+    {
+        return Some(values::bare(text, start));
+    }
+    if bytes.len() > MIN_TOKEN && (is_vendor_token(bytes) || is_bootstrap_token(bytes)) {
         return Some(start..text.skip_back(word.end, |b| b == b'.'));
     }
     if bytes.len() == 20 && (bytes.starts_with(b"AKIA") || bytes.starts_with(b"ASIA")) {
