@@ -15,6 +15,6 @@ mod protocol;
 pub use advice::{Capability, is_offered, is_root, offer, remedy, sudo_prefix};
 pub use channel::Channel;
 pub use client::{Connection, RootChild, current, end, is_active, needs_helper};
-pub use helper::logs::has_log_name;
+pub use helper::recognize::has_log_name;
 pub use launch::{Launch, LaunchState, executable};
 pub use protocol::{Daemon, HostRequest, JournalRequest, ProbeRequest};

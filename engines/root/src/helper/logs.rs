@@ -19,59 +19,14 @@ use rustix::{
     process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open},
 };
 
+use super::recognize::{has_log_lines, is_archive, is_log_location, is_log_path};
 use crate::files::FileInfo;
 
 const MAX_ENTRIES: usize = 100_000;
 /// The magic numbers of procfs, sysfs, debugfs and tracefs, whose files only look regular.
 const KERNEL_FILE_SYSTEMS: [u32; 4] = [0x9fa0, 0x6265_6572, 0x6462_6720, 0x7472_6163];
-const CONFIG_EXTENSIONS: [&str; 10] = [
-    "cfg",
-    "conf",
-    "env",
-    "ini",
-    "key",
-    "pem",
-    "properties",
-    "toml",
-    "yaml",
-    "yml",
-];
-const ARCHIVE_EXTENSIONS: [&str; 4] = ["bz2", "gz", "xz", "zst"];
-
-fn is_log_word(word: &str) -> bool {
-    matches!(
-        word,
-        "log" | "logs" | "syslog" | "stdout" | "stderr" | "jsonl" | "ndjson"
-    )
-}
-
-/// Returns whether the name or a directory of an absolute path suggests a log.
-#[must_use]
-pub fn has_log_name(path: &str) -> bool {
-    let path = path.to_ascii_lowercase();
-    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
-    name.split(|c: char| !c.is_ascii_alphabetic()).any(is_log_word)
-        || name.ends_with(".out")
-        || name.ends_with(".err")
-        || directory.split('/').any(is_log_word)
-}
-
-fn has_extension(path: &str, extensions: &[&str]) -> bool {
-    path.rsplit_once('.')
-        .is_some_and(|(_, last)| extensions.contains(&last))
-}
-
-/// Returns whether a resolved path is that of a log. A directory's path ends with a slash.
-fn is_log_path(path: &str) -> bool {
-    let name = path.rfind('/').map_or(path, |slash| &path[slash..]);
-    let mut below_log_directory = path.rsplit('/').take_while(|part| !is_log_word(part));
-    let is_in_log_directory = has_log_name(path) && !below_log_directory.any(|part| part.starts_with('.'));
-    (has_log_name(name) || is_in_log_directory)
-        && !path.starts_with("/etc/")
-        && !has_extension(path, &CONFIG_EXTENSIONS)
-        // sudo's recordings of terminals contain typed passwords.
-        && !path.contains("/sudo-io/")
-}
+/// The number of bytes by which a file with an unknown name is judged.
+const SAMPLE_BYTES: usize = 4096;
 
 fn refusal() -> io::Error {
     io::Error::new(
@@ -97,7 +52,7 @@ impl Log {
         let handle = match rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
             Ok(fd) => File::from(fd),
             // The error would reveal whether any path exists.
-            Err(_) if !is_log_path(&path.to_string_lossy()) || path.iter().any(|part| part == "..") => {
+            Err(_) if !is_log_location(&path.to_string_lossy()) || path.iter().any(|part| part == "..") => {
                 return Err(refusal());
             }
             Err(error) => return Err(error.into()),
@@ -112,29 +67,46 @@ impl Log {
         let is_log = if KERNEL_FILE_SYSTEMS.contains(&(rustix::fs::fstatfs(&log.handle)?.f_type as u32)) {
             false
         } else if log.metadata.is_dir() {
-            is_log_path(&format!("{}/", log.real_path)) && is_at_real_path()
+            is_log_location(&format!("{}/", log.real_path)) && is_at_real_path()
         } else {
             // A hard link or a mount in another namespace could give any file the name of a log.
-            let is_named = is_log_path(&log.real_path) && log.metadata.nlink() == 1 && is_at_real_path();
-            log.metadata.is_file() && (is_named || log.is_written(path))
+            let has_one_name = log.metadata.nlink() == 1 && is_at_real_path();
+            log.metadata.is_file() && (has_one_name && log.is_recognized() || log.is_written(path))
         };
         if is_log { Ok(log) } else { Err(refusal()) }
     }
 
+    /// Returns whether the name or the first lines of a regular file show that it is a log.
+    fn is_recognized(&self) -> bool {
+        let mut head = [0; SAMPLE_BYTES];
+        is_log_path(&self.real_path)
+            || is_log_location(&self.real_path)
+                && File::open(link_to(&self.handle))
+                    .and_then(|file| file.read_at(&mut head, 0))
+                    .is_ok_and(|length| has_log_lines(&head[..length]))
+    }
+
     /// Returns whether a process writes its output to the file. For a path below `/proc/PID`, that process's other
-    /// descriptors count too if the file is named like a log.
+    /// descriptors count too if the file is recognised, or is among logs and is appended to.
     fn is_written(&self, path: &Path) -> bool {
+        let is_output = |pid| (1..=2).any(|fd| self.is_written_by(pid, fd, OFlags::empty()));
         let below_proc = path.strip_prefix("/proc").ok();
         match below_proc.and_then(|rest| rest.iter().next()?.to_str()?.parse().ok()) {
-            Some(pid) if is_log_path(&self.real_path) => {
-                numbered_entries(&format!("/proc/{pid}/fd")).any(|fd| self.is_written_by(pid, fd))
+            Some(pid) if is_log_location(&self.real_path) => {
+                let required = if self.is_recognized() {
+                    OFlags::empty()
+                } else {
+                    OFlags::APPEND
+                };
+                is_output(pid)
+                    || numbered_entries(&format!("/proc/{pid}/fd")).any(|fd| self.is_written_by(pid, fd, required))
             }
-            Some(pid) => self.is_written_by(pid, 1) || self.is_written_by(pid, 2),
-            None => numbered_entries("/proc").any(|pid| self.is_written_by(pid, 1) || self.is_written_by(pid, 2)),
+            Some(pid) => is_output(pid),
+            None => numbered_entries("/proc").any(is_output),
         }
     }
 
-    fn is_written_by(&self, pid: i32, fd: i32) -> bool {
+    fn is_written_by(&self, pid: i32, fd: i32, required: OFlags) -> bool {
         let link = format!("/proc/{pid}/fd/{fd}");
         // Unlike `stat`, this does not block on another file's hung mount.
         if !fs::read_link(link).is_ok_and(|target| target.to_string_lossy() == self.real_path) {
@@ -144,8 +116,11 @@ impl Log {
         let check = || -> io::Result<bool> {
             let pidfd = pidfd_open(Pid::from_raw(pid).ok_or_else(refusal)?, PidfdFlags::empty())?;
             let copy = File::from(pidfd_getfd(pidfd, fd, PidfdGetfdFlags::empty())?);
-            let mode = rustix::fs::fcntl_getfl(&copy)? & OFlags::ACCMODE;
-            Ok((mode == OFlags::WRONLY || mode == OFlags::RDWR) && is_same_file(&copy.metadata()?, &self.metadata))
+            let flags = rustix::fs::fcntl_getfl(&copy)?;
+            let mode = flags & OFlags::ACCMODE;
+            Ok((mode == OFlags::WRONLY || mode == OFlags::RDWR)
+                && flags.contains(required)
+                && is_same_file(&copy.metadata()?, &self.metadata))
         };
         check().unwrap_or(false)
     }
@@ -185,7 +160,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
         .iter()
         .skip_while(|byte| **byte == 0)
         .any(|byte| *byte == 0);
-    if is_binary && !has_extension(&log.real_path, &ARCHIVE_EXTENSIONS) {
+    if is_binary && !is_archive(&log.real_path) {
         return Err(io::Error::other("binary file"));
     }
     Ok(file)
@@ -208,16 +183,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logs_are_recognised_by_their_path() {
-        let logs = "/var/log/messages /var/log/nginx/ /srv/app.log.2.gz /root/.pm2/logs/web.txt /srv/nohup.out \
-                    /var/lib/docker/containers/ab/ab-json.log /srv/logs/ /root/.local/state/app.log";
-        for path in logs.split(' ') {
-            assert!(is_log_path(path), "{path}");
-        }
-        let others = "/etc/shadow /etc/log/a /srv/log.yaml /srv/catalog /home/logs/.ssh/id_rsa /root/ /srv/logs/.env \
-                      /var/log/sudo-io/00/00/01/ttyin /var/log/sudo-io/";
-        for path in others.split(' ') {
-            assert!(!is_log_path(path), "{path}");
+    fn a_directory_of_logs_does_not_make_a_file_a_log() {
+        let directory = tempfile::Builder::new().prefix("qd").tempdir().unwrap();
+        fs::create_dir(directory.path().join("logs")).unwrap();
+        for (name, text, is_log) in [
+            ("logs/my.cnf", "[client]\npassword=x\n", false),
+            ("syslog.key.old", "x\n", false),
+            ("logs/token", "x\n", false),
+            ("logs/web.txt", "10:00:00 started\n", true),
+            ("web.txt", "10:00:00 started\n", false),
+        ] {
+            let path = directory.path().join(name);
+            fs::write(&path, text).unwrap();
+            assert_eq!((open(&path).is_ok(), stat(&path).is_ok()), (is_log, is_log), "{name}");
         }
     }
 

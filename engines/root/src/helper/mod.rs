@@ -5,7 +5,8 @@
 
 mod child;
 mod daemon;
-pub(crate) mod logs;
+mod logs;
+pub(crate) mod recognize;
 
 use std::{
     env,
