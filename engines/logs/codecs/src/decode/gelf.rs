@@ -40,7 +40,7 @@ pub(super) fn parse(
     out: &mut ParsedEvents,
 ) -> Result<(), String> {
     let text = super::text(frame, lossy)?;
-    let m: Message = serde_json::from_str(&text).map_err(|e| e.to_string())?;
+    let m: Message = serde_json::from_str(super::trim_padding(&text)).map_err(|e| e.to_string())?;
     let strict = validation == GelfValidation::Strict;
     if strict && m.version != VERSION {
         return Err(format!("`version` is not {VERSION}"));

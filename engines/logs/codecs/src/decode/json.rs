@@ -6,11 +6,12 @@ use qd_logs_model::{LogSchema, Value};
 use super::ParsedEvents;
 
 pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut ParsedEvents) -> Result<(), String> {
-    if frame.is_empty() {
+    let text = super::text(frame, lossy)?;
+    let text = super::trim_padding(&text);
+    if text.is_empty() {
         return Ok(());
     }
-    let text = super::text(frame, lossy)?;
-    let value: Value = serde_json::from_str(&text).map_err(|e| e.to_string())?;
+    let value: Value = serde_json::from_str(text).map_err(|e| e.to_string())?;
     let mut values = match value {
         Value::Array(values) => values,
         one => vec![one],

@@ -186,7 +186,10 @@ impl Decoder {
     /// Creates a decoder for one stream. To decode several streams, clone the [`Deserializer`].
     pub fn new(framing: &FramingConfig, deserializer: Deserializer) -> Decoder {
         Decoder {
-            framer: Framer::new(framing),
+            framer: match deserializer.codec {
+                Codec::Syslog { .. } => Framer::for_syslog(framing),
+                _ => Framer::new(framing),
+            },
             deserializer,
         }
     }
@@ -207,7 +210,7 @@ impl Decoder {
         read_at: DateTime<Utc>,
     ) -> DecodeOutput {
         let mut out = DecodeOutput::default();
-        let (skipped, cut) = (self.framer.skipped(), self.framer.cut());
+        let (skipped, cut, expired) = (self.framer.skipped(), self.framer.cut(), self.framer.expired());
         let mut batches = Batches::new(origin, read_at);
         if matches!(self.deserializer.codec, Codec::Bytes) {
             self.lines(input, end, &mut batches, &mut out);
@@ -217,6 +220,9 @@ impl Decoder {
         out.batches = batches.finish();
         out.skipped = self.framer.skipped() - skipped;
         out.cut = self.framer.cut() - cut;
+        for _ in expired..self.framer.expired() {
+            out.fail(FramingError::Frame("timed out waiting for the chunks of a GELF message".to_owned()).into());
+        }
         out
     }
 
@@ -401,6 +407,11 @@ fn text(frame: &[u8], lossy: bool) -> Result<std::borrow::Cow<'_, str>, String> 
             .map(std::borrow::Cow::Borrowed)
             .map_err(|e| e.to_string()),
     }
+}
+
+/// Removes the byte order mark, white space and NUL terminator that some senders put around a message.
+fn trim_padding(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\0' | '\u{feff}'))
 }
 
 impl DecodingConfig {

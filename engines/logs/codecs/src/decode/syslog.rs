@@ -8,9 +8,19 @@ use vrl::{compiler::TimeZone, value::ObjectMap};
 use super::ParsedEvents;
 use crate::yearless;
 
+/// The priority of `local7.debug`.
+const MAX_PRIORITY: u8 = 191;
+
 pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut ParsedEvents) -> Result<(), String> {
     let text = super::text(frame, lossy)?;
-    let message = parse_message(text.trim(), TimeZone::Local, Utc::now)?;
+    let line = super::trim_padding(&text);
+    if line.is_empty() {
+        return Ok(());
+    }
+    let message = match parse_message(line, TimeZone::Local, Utc::now) {
+        Ok(message) => with_whole_text(line, message),
+        Err(_) => without_header(line),
+    };
     let mut value = Value::Object(ObjectMap::new());
     value.insert(&schema.message_key, Value::from(message.msg));
     if let (Some(path), Some(time)) = (&schema.timestamp_key, message.timestamp) {
@@ -18,6 +28,42 @@ pub(super) fn parse(frame: &[u8], lossy: bool, schema: &LogSchema, out: &mut Par
     }
     out.log(with_fields(value.into_object().unwrap_or_default(), &message));
     Ok(())
+}
+
+/// Takes everything after the priority as the text, as RFC 3164 prescribes in sections 4.3.2 and 4.3.3.
+fn without_header(line: &str) -> Message<&str> {
+    let priority = || {
+        let (digits, text) = line.strip_prefix('<')?.split_once('>')?;
+        let priority = digits.parse().ok().filter(|priority| *priority <= MAX_PRIORITY)?;
+        Some((syslog_loose::decompose_pri(priority), text.trim_start()))
+    };
+    let ((facility, severity), msg) = priority().unwrap_or(((None, None), line));
+    Message {
+        protocol: Protocol::RFC3164,
+        facility,
+        severity,
+        timestamp: None,
+        hostname: None,
+        appname: None,
+        procid: None,
+        msgid: None,
+        structured_data: Vec::new(),
+        msg,
+    }
+}
+
+/// Restores the start of the text where the parser has skipped it as empty or invalid structured data.
+fn with_whole_text<'a>(line: &'a str, mut message: Message<&'a str>) -> Message<&'a str> {
+    let header = line.strip_suffix(message.msg).unwrap_or_default().trim_end();
+    let start = match message.protocol {
+        Protocol::RFC3164 if header.ends_with(": -") => Some(header.len() - 1),
+        Protocol::RFC5424(_) if header.ends_with(']') && message.structured_data.is_empty() => {
+            header.find(" [").map(|blank| blank + 1)
+        }
+        _ => None,
+    };
+    message.msg = start.and_then(|start| line.get(start..)).unwrap_or(message.msg);
+    message
 }
 
 /// Returns the result of VRL's `parse_syslog`, which requires a timestamp.

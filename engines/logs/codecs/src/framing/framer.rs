@@ -1,7 +1,7 @@
 //! Splitting a stream into frames.
 
 use bytes::{Buf, Bytes, BytesMut};
-use memchr::memchr;
+use memchr::{memchr, memchr2};
 
 use super::{ChunkedGelf, FramingConfig, FramingError, LengthDelimited, OversizedAction};
 
@@ -22,7 +22,7 @@ enum Kind {
     Delimited(Delimited),
     Length(LengthDelimited),
     Varint { max: usize },
-    Octets { max: usize, state: Octets },
+    Octets { max: usize, state: Octets, is_syslog: bool },
     Gelf(ChunkedGelf),
 }
 
@@ -68,6 +68,7 @@ impl Framer {
             FramingConfig::OctetCounting { max_length } => Kind::Octets {
                 max: max_length.unwrap_or(HARD_LIMIT),
                 state: Octets::Start,
+                is_syslog: false,
             },
             FramingConfig::ChunkedGelf(c) => Kind::Gelf(ChunkedGelf::new(*c)),
         };
@@ -75,6 +76,23 @@ impl Framer {
             kind,
             skipped: 0,
             cut: 0,
+        }
+    }
+
+    /// Creates a framer whose octet counting also accepts lines that start with a digit or end with NUL.
+    pub(crate) fn for_syslog(config: &FramingConfig) -> Framer {
+        let mut framer = Framer::new(config);
+        if let Kind::Octets { is_syslog, .. } = &mut framer.kind {
+            *is_syslog = true;
+        }
+        framer
+    }
+
+    /// Returns the number of chunked messages that stayed incomplete.
+    pub(crate) fn expired(&self) -> u64 {
+        match &self.kind {
+            Kind::Gelf(gelf) => gelf.expired(),
+            _ => 0,
         }
     }
 
@@ -136,7 +154,7 @@ impl Framer {
             Kind::Delimited(d) => Ok(d.next(input, ended, &mut self.skipped, &mut self.cut)),
             Kind::Length(o) => length(o, input, ended),
             Kind::Varint { max } => varint(*max, input, ended),
-            Kind::Octets { max, state } => octets(*max, state, input, ended, &mut self.skipped),
+            Kind::Octets { max, state, is_syslog } => octets(*max, *is_syslog, state, input, ended, &mut self.skipped),
             Kind::Gelf(g) => {
                 if !ended || input.is_empty() {
                     return Ok(None);
@@ -267,11 +285,19 @@ fn varint(max: usize, input: &mut BytesMut, ended: bool) -> Result<Option<Bytes>
 /// RFC 6587: a frame that begins with a digit other than zero has its length before it, any other is a line.
 fn octets(
     max: usize,
+    is_syslog: bool,
     state: &mut Octets,
     input: &mut BytesMut,
     ended: bool,
     skipped: &mut u64,
 ) -> Result<Option<Bytes>, FramingError> {
+    let line_end = |input: &[u8]| {
+        if is_syslog {
+            memchr2(b'\n', 0, input)
+        } else {
+            memchr(b'\n', input)
+        }
+    };
     loop {
         match *state {
             Octets::Skip(left) => {
@@ -283,7 +309,7 @@ fn octets(
                 }
                 *state = Octets::Start;
             }
-            Octets::SkipLine => match memchr(b'\n', input) {
+            Octets::SkipLine => match line_end(input) {
                 Some(at) => {
                     input.advance(at + 1);
                     *state = Octets::Start;
@@ -297,8 +323,8 @@ fn octets(
                 let Some(first) = input.first() else {
                     return Ok(None);
                 };
-                if !(b'1'..=b'9').contains(first) {
-                    match memchr(b'\n', input) {
+                if !(b'1'..=b'9').contains(first) || is_syslog && !has_octet_count(input) {
+                    match line_end(input) {
                         Some(at) if at > max => {
                             *skipped += 1;
                             input.advance(at + 1);
@@ -345,6 +371,18 @@ fn octets(
                 return Ok(Some(input.split_to(len).freeze()));
             }
         }
+    }
+}
+
+/// Returns whether a number is followed by a priority or a date, unlike that of the line `404 not found`.
+fn has_octet_count(input: &[u8]) -> bool {
+    let digits = input.iter().take_while(|b| b.is_ascii_digit()).count();
+    match input.get(digits..) {
+        Some([b' ', b'<', ..] | [b' ', b'1' | b'2', b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'-', ..]) => true,
+        Some(&[b' ', a, b, c, b' ', ..]) => b"JanFebMarAprMayJunJulAugSepOctNovDec"
+            .chunks(3)
+            .any(|month| month == [a, b, c]),
+        _ => false,
     }
 }
 

@@ -216,6 +216,47 @@ fn syslog_has_its_fields() {
 }
 
 #[test]
+fn syslog_without_a_standard_header_is_kept() {
+    let cases = [
+        ("<11>payment failed\0", "payment failed"),
+        ("<189>date=2026-03-04 level=notice\n", "date=2026-03-04 level=notice"),
+        ("<189>12: *Mar  1 18:46:11: up\0\n", "12: *Mar  1 18:46:11: up"),
+        ("404 not found\n", "404 not found"),
+        ("12: up\n", "12: up"),
+        ("<999>high\n", "<999>high"),
+        ("7 <11>a\nb", "a\nb"),
+        ("22 Mar  4 10:00:00 h a: b", "b"),
+        ("<14>Feb 31 10:00:00 h a: b\n", "Feb 31 10:00:00 h a: b"),
+        ("<14>Mar  4 10:00:00 h a: -5 degrees\n", "-5 degrees"),
+        ("<14>1 2026-03-04T10:00:00Z h a - - [x y=z] b\n", "[x y=z] b"),
+    ];
+    let input = cases.map(|(frame, _)| frame).concat();
+    for step in [1, 7, 1000] {
+        let mut d = decoder(json!({"codec": "syslog"}), Some(json!({"method": "octet_counting"})));
+        let all = decode(&mut d, input.as_bytes(), step);
+        assert_eq!(messages(&all), cases.map(|(_, message)| message), "{step}");
+        let events = values(&all);
+        assert_eq!(events[0].get(&p("severity")), Some(&Value::from("err")));
+        assert_eq!(events[0].get(&p("timestamp")), Some(&Value::Timestamp(time())));
+        assert_eq!(events[3].get(&p("severity")), None);
+    }
+}
+
+#[test]
+fn a_byte_order_mark_and_a_terminator_are_ignored() {
+    for (codec, text) in [
+        ("json", r#"{"message":"a"}"#),
+        ("gelf", r#"{"version":"1.1","host":"h","short_message":"a"}"#),
+    ] {
+        let mut d = decoder(json!({"codec": codec}), Some(json!({"method": "bytes"})));
+        assert_eq!(
+            messages(&decode(&mut d, format!("\u{feff}{text}\0").as_bytes(), 1000)),
+            ["a"]
+        );
+    }
+}
+
+#[test]
 fn gelf_is_checked() {
     let parse = |validation: &str, json: serde_json::Value| {
         let mut d = decoder(json!({"codec": "gelf", "gelf": {"validation": validation}}), None);

@@ -36,7 +36,7 @@ use vrl::path::OwnedValuePath;
 use super::{
     connection::{FrameReader, PROTOCOL},
     listen::{Keepalive, Network, SocketFile, acceptor, clear_path, permitted},
-    stream::{Codec, SourceReporter, StopReason, message, origin},
+    stream::{Codec, SourceReporter, StopReason, origin},
 };
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -172,7 +172,7 @@ impl Streams {
     }
 
     pub(crate) fn unix(path: &Path, mode: Option<u32>) -> Result<Streams, BuildError> {
-        let is_in_use = || unix::UnixStream::connect(path).is_ok();
+        let is_in_use = || !unix::UnixStream::connect(path).is_err_and(is_stale);
         let (listener, registration) = bind_unix(path, is_in_use, || unix::UnixListener::bind(path))?;
         let listener = UnixListener::from_std(listener).map_err(|e| cannot_bind(&path.display(), "path", &e))?;
         Ok(Streams::Unix {
@@ -231,7 +231,11 @@ impl Datagrams {
     }
 
     pub(crate) fn unix(path: &Path, mode: Option<u32>, max_length: usize) -> Result<Datagrams, BuildError> {
-        let is_in_use = || unix::UnixDatagram::unbound().and_then(|p| p.connect(path)).is_ok();
+        let is_in_use = || {
+            !unix::UnixDatagram::unbound()
+                .and_then(|p| p.connect(path))
+                .is_err_and(is_stale)
+        };
         let (socket, registration) = bind_unix(path, is_in_use, || unix::UnixDatagram::bind(path))?;
         let socket = UnixDatagram::from_std(socket).map_err(|e| cannot_bind(&path.display(), "path", &e))?;
         Ok(Datagrams {
@@ -516,6 +520,12 @@ async fn connection(
     }
 }
 
+/// Returns whether a failure to connect shows that a socket has no owner. A live one may be of another type, or closed
+/// to this user.
+fn is_stale(error: std::io::Error) -> bool {
+    error.kind() == std::io::ErrorKind::ConnectionRefused
+}
+
 fn set_options(stream: &TcpStream, options: &TcpOptions, received: &SourceReporter) {
     use rustix::net::sockopt;
     let mut wrong = Vec::new();
@@ -532,7 +542,7 @@ fn set_options(stream: &TcpStream, options: &TcpOptions, received: &SourceReport
 }
 
 async fn receive(d: Datagrams, shared: &Shared, out: SourceOut, mut shutdown: Shutdown) -> Result<(), PipelineClosed> {
-    let mut buf = BytesMut::new();
+    let (mut buf, mut decoder) = (BytesMut::new(), shared.codec.decoder());
     loop {
         // One byte more than allowed shows that a datagram is too long.
         buf.resize(d.max_length + 1, 0);
@@ -563,8 +573,11 @@ async fn receive(d: Datagrams, shared: &Shared, out: SourceOut, mut shutdown: Sh
                 continue;
             }
         }
-        let origin = shared.origin(&peer);
-        let finish = |decoded: &mut DecodeOutput| shared.fields.finish(&peer, decoded);
-        message(&shared.codec, text, &origin, &shared.received, &out, finish).await?;
+        let mut decoded = decoder.decode_message(text, &shared.origin(&peer), chrono::Utc::now());
+        if !shared.codec.is_chunked() {
+            decoder = shared.codec.decoder();
+        }
+        shared.fields.finish(&peer, &mut decoded);
+        shared.received.send(decoded, &out).await?;
     }
 }

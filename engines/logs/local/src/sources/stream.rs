@@ -151,6 +151,11 @@ impl Codec {
         Codec { framing, deserializer }
     }
 
+    /// Returns whether a message may span datagrams, which must then share a decoder.
+    pub(crate) fn is_chunked(&self) -> bool {
+        matches!(self.framing, FramingConfig::ChunkedGelf(_))
+    }
+
     pub(crate) fn decoder(&self) -> Decoder {
         Decoder::new(&self.framing, self.deserializer.clone())
     }

@@ -136,6 +136,15 @@ fn unix_sockets_of_both_kinds() {
     assert_eq!(run.stop().iter().map(message).collect::<Vec<_>>(), ["x", "y"]);
 }
 
+#[test]
+fn a_live_socket_of_another_type_is_not_replaced() {
+    let d = dir();
+    let path = d.path().join("log");
+    let _owner = UnixDatagram::bind(&path).expect("a socket");
+    let taken = Running::try_start("syslog", json!({"mode": "unix", "path": path}), d.path());
+    assert!(taken.map(|_| ()).expect_err("taken").contains("already in use"));
+}
+
 fn openssl(dir: &Path, args: &[&str]) {
     let done = Command::new("openssl")
         .args(args)
@@ -261,6 +270,22 @@ fn syslog_of_both_kinds_over_everything() {
     s.send_to(new.as_bytes(), address).expect("a send");
     run.wait_count(1);
     assert_eq!(field(&run.stop()[0], "where").as_deref(), Some("mymachine"));
+}
+
+#[test]
+fn gelf_chunks_are_joined_across_datagrams() {
+    let address = free();
+    let (run, _d) = start(
+        "socket",
+        json!({"mode": "udp", "address": address, "decoding": {"codec": "gelf"}}),
+    );
+    let text = br#"{"version":"1.1","host":"h","short_message":"in chunks"}"#;
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
+    for chunk in qd_logs_codecs::framing::gelf_chunks(text, 30, 1).expect("chunks") {
+        socket.send_to(&chunk, address).expect("a send");
+    }
+    run.wait_count(1);
+    assert_eq!(message(&run.stop()[0]), "in chunks");
 }
 
 #[test]

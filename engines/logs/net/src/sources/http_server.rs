@@ -322,6 +322,7 @@ impl RequestHandler {
         }
         if decoded.skipped > 0 {
             telemetry.error("frame_too_long", "processing");
+            telemetry.discarded(decoded.skipped, qd_logs_model::telemetry::Intent::Unintended);
             let text = format!("skipped {} frames of a request that were too long", decoded.skipped);
             self.cx.log.emit(Severity::Warn, text, Vec::new());
         }
