@@ -161,6 +161,18 @@ impl DeadLetters {
         }))
     }
 
+    /// Returns whether the first file can take about this many more bytes. Letters that may be discarded are stored only
+    /// then, which leaves the second file to those that block the sink.
+    pub fn has_spare_capacity(&self, bytes: u64) -> bool {
+        let len = |suffix| fs::metadata(self.path(suffix)).map_or(0, |meta| meta.len());
+        bytes.saturating_add(len("jsonl") + len("1.jsonl")) <= self.0.max
+    }
+
+    /// Returns whether the store has a limit, unlike that of a replay.
+    pub fn is_bounded(&self) -> bool {
+        self.0.max < u64::MAX
+    }
+
     /// Returns the directory of the files.
     pub fn directory(&self) -> &Path {
         &self.0.dir

@@ -10,6 +10,7 @@ use super::{
     batcher::Partition,
     concurrency::{Outcome, Permit},
     driver::{RequestSettings, Service, Verdict},
+    rejection::{EventStatus, is_too_old},
     report::Report,
 };
 
@@ -19,6 +20,8 @@ const INLINE_BYTES: usize = 32 * 1024;
 const MAX_FRUITLESS_SPLITS: usize = 64;
 /// The retry interval while dead letter storage is full.
 const FULL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The age up to which Prometheus accepts samples, provided that they arrive in order.
+const RECENT_AGE: chrono::TimeDelta = chrono::TimeDelta::hours(1);
 
 /// Events that are reported as not delivered if this is dropped before they are finished.
 pub(super) struct DeliveryGuard {
@@ -56,12 +59,32 @@ pub(super) struct Sender<S> {
     pub settings: RequestSettings,
     pub report: Report,
     pub dead: DeadLetters,
+    /// Held from checking the spare capacity of `dead` until it is used.
+    pub spare_capacity: parking_lot::Mutex<()>,
 }
 
 /// Events that are sent together, and their size before compression.
 struct Group<E> {
     entries: Vec<E>,
     bytes: usize,
+}
+
+impl<E> Group<E> {
+    /// Removes and returns the selected events, with their share of the size.
+    fn extract(&mut self, mut is_selected: impl FnMut(usize, &E) -> bool) -> Self {
+        let (count, mut indices) = (self.entries.len(), 0..);
+        let is_next_selected = |entry: &mut E| indices.next().is_some_and(|i| is_selected(i, entry));
+        let entries = Vec::from_iter(self.entries.extract_if(.., is_next_selected));
+        let bytes = self.bytes * entries.len() / count.max(1);
+        self.bytes -= bytes;
+        Group { entries, bytes }
+    }
+
+    /// Removes and returns the second half.
+    fn halve(&mut self) -> Self {
+        let middle = self.entries.len() / 2;
+        self.extract(|i, _| i >= middle)
+    }
 }
 
 /// How the attempts to send a group ended.
@@ -78,6 +101,8 @@ enum SendOutcome {
 struct Progress {
     permit: Option<Permit>,
     rejected: Vec<DeadLetter>,
+    /// The letters of events with [`EventStatus::OutOfLimits`].
+    discardable: Vec<DeadLetter>,
     has_succeeded: bool,
 }
 
@@ -123,15 +148,45 @@ impl<S: Service> Sender<S> {
         outstanding.delivery = delivery;
     }
 
+    /// Stores letters if there is spare capacity, and otherwise reports their loss. Blocks while the file is written.
+    fn store_or_discard(&self, letters: &[DeadLetter]) {
+        let bytes: usize = letters
+            .iter()
+            .map(|letter| letter.event.len() + letter.reason.len())
+            .sum();
+        let (count, directory) = (letters.len(), self.dead.directory().display());
+        let _guard = self.spare_capacity.lock();
+        let stored = if self.dead.has_spare_capacity(bytes as u64) {
+            self.dead.store(letters)
+        } else {
+            Err(io::Error::other("the space for such events is full"))
+        };
+        match stored {
+            Ok(()) => self.report.log_limited("dead_letters", Severity::Info, || {
+                format!("{count} rejected events are stored in {directory}")
+            }),
+            Err(error) => self.report.log_limited("discarded", Severity::Error, || {
+                format!("discarded {count} events that were rejected for their time or length: cannot store them in {directory}: {error}")
+            }),
+        }
+    }
+
     fn reject<'a>(
         &self,
         key: &S::Key,
         entries: impl Iterator<Item = &'a S::Entry>,
         reason: &str,
+        status: EventStatus,
         progress: &mut Progress,
     ) {
-        let before = progress.rejected.len();
-        progress.rejected.extend(entries.map(|entry| {
+        // A replay must put back all that it took.
+        let letters = if status == EventStatus::OutOfLimits && self.dead.is_bounded() {
+            &mut progress.discardable
+        } else {
+            &mut progress.rejected
+        };
+        let before = letters.len();
+        letters.extend(entries.map(|entry| {
             let (event, destination) = self.service.save(key, entry);
             DeadLetter {
                 reason: reason.to_owned(),
@@ -140,7 +195,7 @@ impl<S: Service> Sender<S> {
                 destination,
             }
         }));
-        let count = progress.rejected.len() - before;
+        let count = letters.len() - before;
         self.report.dropped(count, "request_failed", || {
             format!("{count} events were rejected: {reason}")
         });
@@ -158,38 +213,58 @@ impl<S: Service> Sender<S> {
         let mut progress = Progress {
             permit: Some(permit),
             rejected: Vec::new(),
+            discardable: Vec::new(),
             has_succeeded: false,
         };
         let mut groups = vec![Group { entries, bytes }];
         // Invalid groups that are split only if some other group succeeds.
         let mut postponed: Vec<(Group<S::Entry>, String)> = Vec::new();
-        let mut splits = 0;
+        let (mut splits, mut has_tried_last) = (0, false);
         while let Some(mut group) = groups.pop() {
             match self.send(&key, &mut group, &mut progress).await {
                 SendOutcome::Done => groups.extend(postponed.drain(..).rev().map(|(group, _)| group)),
                 SendOutcome::RetriesExhausted => outstanding.finalizers.report(Delivery::Errored),
+                SendOutcome::Invalid(reason)
+                    if is_too_old(&reason) && group.entries.iter().any(|entry| self.is_old(entry)) =>
+                {
+                    splits += 1;
+                    let expired = self.split_by_age(group, &mut groups);
+                    self.reject(&key, expired.iter(), &reason, EventStatus::OutOfLimits, &mut progress);
+                }
                 SendOutcome::Invalid(reason) if splits >= MAX_FRUITLESS_SPLITS && !progress.has_succeeded => {
-                    postponed.push((group, reason))
+                    // After a backlog of late events, the last one is the most likely to be accepted.
+                    let (count, is_late) = (
+                        group.entries.len(),
+                        EventStatus::from_reason(&reason) == EventStatus::OutOfLimits,
+                    );
+                    if is_late && groups.is_empty() && count > 1 && !std::mem::replace(&mut has_tried_last, true) {
+                        groups.push(group.extract(|i, _| i + 1 == count));
+                    }
+                    postponed.push((group, reason));
                 }
                 end @ (SendOutcome::TooLarge(_) | SendOutcome::Invalid(_)) if group.entries.len() > 1 => {
                     splits += usize::from(matches!(end, SendOutcome::Invalid(_)));
-                    let entries = group.entries.split_off(group.entries.len() / 2);
-                    group.bytes /= 2;
-                    groups.extend([
-                        Group {
-                            entries,
-                            bytes: group.bytes,
-                        },
-                        group,
-                    ]);
+                    groups.extend([group.halve(), group]);
                 }
                 SendOutcome::TooLarge(reason) | SendOutcome::Invalid(reason) | SendOutcome::Refused(reason) => {
-                    self.reject(&key, group.entries.iter(), &reason, &mut progress);
+                    self.reject(
+                        &key,
+                        group.entries.iter(),
+                        &reason,
+                        EventStatus::from_reason(&reason),
+                        &mut progress,
+                    );
                 }
             }
         }
         for (group, reason) in postponed {
-            self.reject(&key, group.entries.iter(), &reason, &mut progress);
+            self.reject(
+                &key,
+                group.entries.iter(),
+                &reason,
+                EventStatus::from_reason(&reason),
+                &mut progress,
+            );
         }
         // The permit is held meanwhile, so that full dead letters block the sink.
         let permit = progress.permit.take();
@@ -198,10 +273,44 @@ impl<S: Service> Sender<S> {
         } else {
             Outcome::Other
         };
+        if !progress.discardable.is_empty() {
+            let (sender, letters) = (self.clone(), progress.discardable);
+            let stored = tokio::task::spawn_blocking(move || sender.store_or_discard(&letters)).await;
+            outstanding
+                .finalizers
+                .report(stored.map_or(Delivery::Errored, |()| Delivery::Rejected));
+        }
         self.store(progress.rejected, outstanding).await;
         if let Some(permit) = permit {
             permit.end(outcome);
         }
+    }
+
+    fn is_old(&self, entry: &S::Entry) -> bool {
+        let time = self
+            .service
+            .timestamp(entry)
+            .map(chrono::DateTime::from_timestamp_nanos);
+        time.is_some_and(|time| time < chrono::Utc::now() - RECENT_AGE)
+    }
+
+    /// Takes one step of a binary search for the receiver's age limit, after it has rejected `group` as too old.
+    ///
+    /// Pushes the parts to send onto the stack `pending`, and returns the events that are now known to be too old.
+    fn split_by_age(&self, mut group: Group<S::Entry>, pending: &mut Vec<Group<S::Entry>>) -> Vec<S::Entry> {
+        let mut old = group.extract(|_, entry| self.is_old(entry));
+        if !group.entries.is_empty() {
+            pending.extend([group, old]);
+            return Vec::new();
+        }
+        let time = |entry: &S::Entry| self.service.timestamp(entry);
+        old.entries.sort_by_cached_key(time);
+        let (oldest, newer) = (old.entries.first().and_then(time), old.halve());
+        pending.extend([old, newer]);
+        let is_expired = |_, entry: &S::Entry| time(entry).is_some_and(|time| Some(time) <= oldest);
+        let expired = Vec::from_iter(pending.iter_mut().flat_map(|group| group.extract(is_expired).entries));
+        pending.retain(|group| !group.entries.is_empty());
+        expired
     }
 
     /// Builds the request of a group, where that does not hold up other tasks.
@@ -247,6 +356,27 @@ impl<S: Service> Sender<S> {
                 }
                 Verdict::TooLarge(reason) => return SendOutcome::TooLarge(reason),
                 Verdict::Invalid(reason) => return SendOutcome::Invalid(reason),
+                Verdict::Itemized { why, body } => {
+                    let Some(statuses) = self.service.itemize(&group.entries, &body) else {
+                        return SendOutcome::Invalid(why);
+                    };
+                    for status in [EventStatus::Invalid, EventStatus::OutOfLimits] {
+                        let rejected = group.entries.iter().zip(&statuses).filter(|(_, own)| **own == status);
+                        self.reject(key, rejected.map(|(entry, _)| entry), &why, status, progress);
+                    }
+                    let accepted = statuses
+                        .iter()
+                        .filter(|status| **status == EventStatus::Accepted)
+                        .count();
+                    report.sent(accepted, group.bytes * accepted / statuses.len().max(1), sent);
+                    progress.has_succeeded |= accepted > 0;
+                    *group = group.extract(|i, _| statuses.get(i) == Some(&EventStatus::Unknown));
+                    if group.entries.is_empty() {
+                        return SendOutcome::Done;
+                    }
+                    request = self.prepare(key, group).await;
+                    continue;
+                }
                 Verdict::Refused(reason) => return SendOutcome::Refused(reason),
                 Verdict::BadDestination(reason) if self.service.has_many_destinations() => {
                     return SendOutcome::Refused(reason);
@@ -262,6 +392,7 @@ impl<S: Service> Sender<S> {
                         key,
                         refused.iter().filter_map(|i| group.entries.get(*i)),
                         &why,
+                        EventStatus::Invalid,
                         progress,
                     );
                     if again.is_empty() {

@@ -19,6 +19,7 @@ use super::{
     concurrency::Limiter,
     delivery::{DeliveryGuard, Sender},
     rate::RateLimit,
+    rejection::EventStatus,
     report::Report,
 };
 
@@ -48,6 +49,8 @@ pub(crate) enum Verdict {
     TooLarge(String),
     /// The content was rejected, perhaps because of a single event.
     Invalid(String),
+    /// Like [`Verdict::Invalid`], with a response for [`Service::itemize`].
+    Itemized { why: String, body: Bytes },
     /// The destination does not exist or does not take such requests, whatever events they have.
     BadDestination(String),
     /// A permanent rejection.
@@ -86,6 +89,16 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// Whether events choose their destination. If so, a bad one must not hold up the others.
     fn has_many_destinations(&self) -> bool {
         false
+    }
+
+    /// Returns the status of each event of a rejected request, or `None` if the response identifies no rejected one.
+    fn itemize(&self, _entries: &[Self::Entry], _body: &[u8]) -> Option<Vec<EventStatus>> {
+        None
+    }
+
+    /// Returns an event's time in nanoseconds since the epoch, if the receiver may reject it for its age.
+    fn timestamp(&self, _entry: &Self::Entry) -> Option<i64> {
+        None
     }
 
     /// The bytes of the request's body as it goes over the wire.
@@ -146,6 +159,7 @@ impl<S: Service> Driver<S> {
                 settings,
                 report: Report::new(cx),
                 dead: DeadLetters::new(cx),
+                spare_capacity: Default::default(),
             },
             batcher: Batcher::new(batch),
             timestamp_key: cx.globals.log_schema.timestamp_key.clone(),

@@ -8,8 +8,10 @@ mod delivery;
 pub(crate) mod driver;
 pub(crate) mod encoded;
 pub(crate) mod rate;
+mod rejection;
 mod report;
 
 pub(crate) use batcher::Batcher;
 pub(crate) use driver::{Driver, Intake, RequestSettings, Service, Verdict};
+pub(crate) use rejection::EventStatus;
 pub(crate) use report::Report;

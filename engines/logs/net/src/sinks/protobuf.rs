@@ -25,6 +25,8 @@ pub(super) struct ProtobufService {
     pub(super) compression: Compression,
     pub(super) retry: RetryStrategy,
     pub(super) on_success: Option<OnSuccess>,
+    /// Implements [`Service::timestamp`].
+    pub(super) timestamp: fn(&[u8]) -> Option<i64>,
 }
 
 impl ProtobufService {
@@ -72,6 +74,10 @@ impl Service for ProtobufService {
 
     fn restore(&self, event: Bytes, destination: Option<Json>) -> Option<(Option<String>, Bytes)> {
         Some((serde_json::from_value(destination.unwrap_or_default()).ok()?, event))
+    }
+
+    fn timestamp(&self, entry: &Bytes) -> Option<i64> {
+        (self.timestamp)(entry)
     }
 
     fn body_len(&self, request: &PreparedRequest) -> usize {

@@ -115,7 +115,10 @@ impl VectorConfig {
                     Verdict::Delivered if status.is_none_or(|s| s.status == 0) => {}
                     Verdict::Delivered => return Err("the receiver is not serving".to_owned()),
                     Verdict::Refused(why) | Verdict::TooLarge(why) | Verdict::Retry { why, .. } => return Err(why),
-                    Verdict::Partial { why, .. } | Verdict::Invalid(why) | Verdict::BadDestination(why) => {
+                    Verdict::Partial { why, .. }
+                    | Verdict::Itemized { why, .. }
+                    | Verdict::Invalid(why)
+                    | Verdict::BadDestination(why) => {
                         return Err(why);
                     }
                 }

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use parking_lot::Mutex;
-use qd_logs_model::{Context, DeadLetters, Delivery, Finalizers, SinkInput};
+use qd_logs_model::{Batch, Context, DeadLetters, Delivery, Finalizers, LogBatch, LogEvent, SinkInput};
 use serde_json::{Value, json};
 
 use crate::common::*;
@@ -205,6 +205,85 @@ async fn full_dead_letters_block_until_there_is_room() {
         ),
         (0, 1)
     );
+}
+
+const TOO_OLD: &str = "entry for stream '{}' has timestamp too old: 1970-01-01T00:00:01Z, \
+    oldest acceptable timestamp is: 1970-01-01T00:15:00Z";
+
+/// Returns events whose number is their time in seconds. [`TOO_OLD`] rejects those below 900.
+fn dated(numbers: std::ops::Range<i64>) -> Batch {
+    let event = |n| {
+        let mut value = qd_logs_model::Value::from(json!({"message": format!("event {n}."), "app": "a"}));
+        let time = chrono::DateTime::from_timestamp(n, 0).unwrap();
+        value.as_object_mut().unwrap().insert("timestamp".into(), time.into());
+        LogEvent::new(value)
+    };
+    Batch::Logs(LogBatch::events(numbers.map(event).collect()))
+}
+
+#[tokio::test]
+async fn old_events_are_identified_in_few_requests() {
+    for (kind, reason, max_requests) in [
+        ("loki", TOO_OLD, 1),
+        ("loki", "timestamp too old", 21),
+        ("opentelemetry", TOO_OLD, 21),
+    ] {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counted = requests.clone();
+        let reject = move |request: &ReceivedRequest| {
+            counted.fetch_add(1, Ordering::SeqCst);
+            numbers(request).iter().any(|n| *n < 900).then_some((400, reason))
+        };
+        let (at, _) = receiver(reject).await;
+        let otlp =
+            json!({"protocol": {"type": "http", "uri": format!("http://{at}/v1/logs"), "encoding": {"codec": "otlp"}}});
+        let ended = run_sink(
+            kind,
+            if kind == "loki" { config(kind, at) } else { otlp },
+            vec![dated(1..1000)],
+        )
+        .await;
+        let counts = ["sent", "dead_letter"].map(|name| ended.count(&format!("component_{name}_events_total")));
+        assert_eq!(
+            (counts, ended.deliveries),
+            ([100, 899], vec![Delivery::Rejected]),
+            "{kind}"
+        );
+        assert!(requests.load(Ordering::SeqCst) <= max_requests, "{kind}: {requests:?}");
+    }
+}
+
+#[tokio::test]
+async fn old_events_do_not_block_when_dead_letters_are_full() {
+    for kind in ["loki", "http"] {
+        let directory = tempfile::tempdir().unwrap();
+        let cx = context_in(directory.path());
+        let (telemetry, dead) = (cx.telemetry.clone(), DeadLetters::new(&cx));
+        std::fs::create_dir(dead.directory()).unwrap();
+        for name in ["it.jsonl", "it.1.jsonl"] {
+            std::fs::File::create(dead.directory().join(name))
+                .unwrap()
+                .set_len(32 << 20)
+                .unwrap();
+        }
+        let (at, _) = receiver(|request| numbers(request).iter().any(|n| *n < 900).then_some((400, TOO_OLD))).await;
+        let built = sink_config(kind, config(kind, at)).build(cx).await.unwrap();
+        let (input, batches) = tokio::sync::mpsc::channel(1);
+        input.send(dated(750..901)).await.unwrap();
+        drop(input);
+        let running = built.sink.run(SinkInput::new(Box::new(Channel(batches))));
+        tokio::time::timeout(std::time::Duration::from_secs(120), running)
+            .await
+            .unwrap()
+            .unwrap();
+        let ended = SinkResult {
+            deliveries: Vec::new(),
+            telemetry,
+            dir: directory,
+        };
+        let counts = ["sent", "discarded"].map(|name| ended.count(&format!("component_{name}_events_total")));
+        assert_eq!(counts, [1, 150], "{kind}");
+    }
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 
 mod labels;
 mod push;
+mod response;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -26,7 +27,7 @@ use super::{
 };
 use crate::{
     http::{Auth, Client, Protocol, endpoint, joined, standard},
-    request::{Batcher, Driver, Intake, Report, RequestSettings, Service, Verdict},
+    request::{Batcher, Driver, EventStatus, Intake, Report, RequestSettings, Service, Verdict},
 };
 
 use labels::Pairs;
@@ -368,11 +369,27 @@ impl Service for LokiService {
         ))
     }
 
+    fn itemize(&self, entries: &[Entry], body: &[u8]) -> Option<Vec<EventStatus>> {
+        response::itemize(entries, &String::from_utf8_lossy(body))
+    }
+
+    fn timestamp(&self, entry: &Entry) -> Option<i64> {
+        Some(entry.time)
+    }
+
     fn body_len(&self, request: &PreparedRequest) -> usize {
         request.body.len()
     }
 
     fn send<'a>(&'a self, request: &'a PreparedRequest) -> BoxFuture<'a, Verdict> {
-        Box::pin(async move { standard(self.client.send(request.request()).await) })
+        Box::pin(async move {
+            match self.client.send(request.request()).await {
+                Ok(response) if response.status == ::http::StatusCode::BAD_REQUEST => Verdict::Itemized {
+                    why: response.summary(),
+                    body: response.body,
+                },
+                other => standard(other),
+            }
+        })
     }
 }

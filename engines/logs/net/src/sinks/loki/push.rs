@@ -120,7 +120,7 @@ pub(super) fn protobuf(entries: &[Entry]) -> Vec<u8> {
 }
 
 /// Labels as LogQL writes them: `{a="1", b="2"}`.
-fn selector(labels: &[(String, String)]) -> String {
+pub(super) fn selector(labels: &[(String, String)]) -> String {
     let mut out = "{".to_owned();
     for (i, (name, value)) in labels.iter().enumerate() {
         if i > 0 {

@@ -150,6 +150,7 @@ impl SinkConfig for OtlpConfig {
                 compression: self.compression,
                 retry: self.retry_strategy.clone(),
                 on_success: Some(Box::new(move |answer| count_rejected(answer, &report))),
+                timestamp: log_time,
             };
             Ok(BuiltSink {
                 healthcheck: service.healthcheck(None),
@@ -207,4 +208,13 @@ impl Intake<ProtobufService> for OtlpEncoder {
             }
         }
     }
+}
+
+/// Returns the time of an encoded event that is a single log record, in nanoseconds.
+fn log_time(entry: &[u8]) -> Option<i64> {
+    let logs = opentelemetry_proto::tonic::logs::v1::LogsData::decode(entry).ok()?;
+    let scopes = logs.resource_logs.iter().flat_map(|resource| &resource.scope_logs);
+    let mut records = scopes.flat_map(|scope| &scope.log_records);
+    let record = records.next().filter(|_| records.next().is_none())?;
+    i64::try_from(record.time_unix_nano).ok().filter(|time| *time > 0)
 }

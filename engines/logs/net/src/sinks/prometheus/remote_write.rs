@@ -111,6 +111,7 @@ impl RemoteWriteConfig {
             compression: self.compression.unwrap_or(Compression::Snappy),
             retry: self.retry_strategy.clone(),
             on_success: None,
+            timestamp: sample_time,
         };
         let healthcheck: BoxFuture<'static, Result<(), String>> = match &converter.tenant {
             Some(tenant) if !tenant.is_static() => Box::pin(async { Ok(()) }),
@@ -145,6 +146,18 @@ struct Converter {
     stores: IndexMap<(Option<String>, bool), Store>,
     last_sweep: Instant,
     last_time: i64,
+}
+
+/// Returns the time that the samples of an encoded metric share, in nanoseconds.
+fn sample_time(entry: &[u8]) -> Option<i64> {
+    let request = WriteRequest::decode(entry).ok()?;
+    request
+        .timeseries
+        .first()?
+        .samples
+        .first()?
+        .timestamp
+        .checked_mul(1_000_000)
 }
 
 impl Converter {
