@@ -3,8 +3,7 @@
 use std::{path::Path, time::Instant};
 
 use rusqlite::{
-    Batch, Connection, Statement,
-    fallible_iterator::FallibleIterator,
+    Connection, Statement,
     types::{ToSqlOutput, ValueRef},
 };
 use serde::Serialize;
@@ -14,6 +13,7 @@ use crate::{
     file::{self, BUSY_TIMEOUT, Format},
     math,
     sandbox::{self, Sandbox, Source},
+    script::{Script, skip_comments},
 };
 
 const FORMAT: Format = Format {
@@ -277,14 +277,13 @@ impl Run<'_> {
             return Err(refused("invalid SQL: it contains a NUL byte"));
         }
         let connection = &*self.sandbox.connection;
-        // Without the terminator, SQLite copies the remaining text for each statement and applies its size limit to it.
-        let terminated = format!("{sql}\0");
-        let mut batch = Batch::new(connection, &terminated);
+        let script = Script::parse(sql);
+        let mut batch = script.statements(connection);
         let (mut results, mut start, mut bound) = (Vec::new(), 0, 0);
         loop {
             self.offset = sql.len() - skip_comments(sql.get(start..).unwrap_or_default()).len();
             let started = Instant::now();
-            let next = batch.next().inspect_err(|error| {
+            let next = batch.prepare_next().inspect_err(|error| {
                 if let rusqlite::Error::SqlInputError { offset, .. } = error {
                     self.offset = start + usize::try_from(*offset).unwrap_or(0);
                 }
@@ -295,7 +294,8 @@ impl Run<'_> {
             }
             bound = statement.parameter_count();
             if bound == 0 {
-                start += statement.expanded_sql().map_or(0, |text| text.len());
+                let end = || start + statement.expanded_sql().map_or(0, |text| text.len());
+                start = batch.rewritten_end.unwrap_or_else(end);
             } else if bound != params.len() {
                 return Err(refused(WRONG_COUNT));
             }
@@ -317,19 +317,6 @@ impl Run<'_> {
             return Err(refused(WRONG_COUNT));
         }
         Ok(results)
-    }
-}
-
-/// Returns `sql` from its first token.
-fn skip_comments(mut sql: &str) -> &str {
-    loop {
-        sql = sql.trim_start();
-        let terminator = match sql.get(..2) {
-            Some("--") => "\n",
-            Some("/*") => "*/",
-            _ => return sql,
-        };
-        sql = sql[2..].split_once(terminator).map_or("", |(_, rest)| rest);
     }
 }
 

@@ -12,8 +12,7 @@ use std::{
 };
 
 use rusqlite::{
-    Batch, Connection, ErrorCode,
-    fallible_iterator::FallibleIterator,
+    Connection, ErrorCode,
     hooks::{AuthAction, AuthContext, Authorization},
 };
 
@@ -22,6 +21,7 @@ use crate::{
     d1::{self, Failure, ResultMeter},
     file::{self, Format},
     math, sandbox,
+    script::Script,
 };
 
 /// Databases beyond this number are closed, unless they are in a transaction. Each has three file descriptors.
@@ -261,12 +261,13 @@ impl ObjectDatabase {
         if sql.contains('\0') {
             return Err(d1::refused("invalid SQL: it contains a NUL byte"));
         }
-        let (mut batch, mut meter) = (Batch::new(&self.connection, sql), ResultMeter { budget, bytes: 0 });
+        let script = Script::parse(sql);
+        let (mut batch, mut meter) = (script.statements(&self.connection), ResultMeter { budget, bytes: 0 });
         let (mut last, mut bound) = (None, 0);
-        while let Some(mut statement) = batch.next()? {
+        while let Some(mut statement) = batch.prepare_next()? {
             bound = statement.parameter_count();
             // A statement with parameters must be the last, which is checked before it runs.
-            if bound > 0 && !matches!(batch.next(), Ok(None)) {
+            if bound > 0 && !matches!(batch.prepare_next(), Ok(None)) {
                 return Err(d1::refused(d1::EARLY_PARAMETERS));
             } else if bound > 0 && bound != params.len() {
                 return Err(d1::refused(d1::WRONG_COUNT));

@@ -23,6 +23,7 @@ mod kv;
 mod math;
 mod migrations;
 mod sandbox;
+mod script;
 
 use std::{io, path::PathBuf};
 

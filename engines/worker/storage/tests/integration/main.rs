@@ -5,3 +5,4 @@
 mod d1;
 mod export;
 mod kv;
+mod limit;
