@@ -373,3 +373,20 @@ fn a_d1_export_restores_into_an_empty_database() {
         json!([{"v": "it's"}, {"v": 0.1}, {"v": null}])
     );
 }
+
+#[test]
+fn data_commands_use_no_other_database_than_the_named_one() {
+    let house = House::new();
+    let second = "[[d1_databases]]\nbinding = 'shop'\ndatabase_id = 'y'\n";
+    house.file("wrangler.toml", &format!("{D1_CONFIG}{second}"));
+    house.file("backup.sql", "kept");
+    for (command, expected) in [
+        ("execute shop --command SELECT(1)", "ambiguous"),
+        ("execute DB --command SELECT(1) --env staging", "`staging` not found"),
+        ("export DB --output backup.sql --persist-to typo", "not found in typo"),
+    ] {
+        let error = house.fails(&Vec::from_iter(format!("worker d1 {command}").split(' ')), 1);
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(fs::read_to_string(house.path().join("backup.sql")).unwrap(), "kept");
+}

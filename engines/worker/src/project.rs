@@ -127,6 +127,13 @@ impl Project {
                 None => config.warnings.push(message),
             }
         }
+        // A data command would change the top level's data instead.
+        if let Some(env) = env.filter(|_| !uses_generated && !is_generated && !config.has_environment)
+            && !dotenv_names(env).iter().any(|name| root.join(name).exists())
+        {
+            let message = format!("environment `{env}` not found: the wrangler file has none, so omit --env");
+            return Err(LoadError::new(message, None));
+        }
         if is_generated {
             config.tsconfig = config
                 .tsconfig
@@ -272,6 +279,15 @@ impl Project {
             let _ = std::fs::create_dir_all(&dir).and_then(|()| std::fs::write(dir.join(".gitignore"), "*\n"));
         }
     }
+}
+
+/// Returns the files of secrets that alone can define an environment.
+fn dotenv_names(env: &str) -> [String; 3] {
+    [
+        format!(".dev.vars.{env}"),
+        format!(".env.{env}"),
+        format!(".env.{env}.local"),
+    ]
 }
 
 /// Returns the nearest wrangler file in or above `dir`. One in /tmp is not part of the projects below it.

@@ -38,6 +38,9 @@ const UNSUPPORTED: &str = "r2_buckets queues workflows vectorize hyperdrive ai a
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Config {
+    /// Whether the file defines the selected environment.
+    #[serde(skip)]
+    pub(crate) has_environment: bool,
     pub(crate) main: Option<Spanned<String>>,
     pub(crate) vars: BTreeMap<String, serde_json::Value>,
     pub(crate) secrets: Option<SecretsConfig>,
@@ -189,6 +192,7 @@ pub(crate) fn read(path: &Path, env: Option<&str>) -> Result<Config, LoadError> 
     }
     let selected = Node::new(NodeValue::Table(entries));
     let mut config: Config = qd_tree::decode(&selected).map_err(convert)?;
+    config.has_environment = env.and_then(|name| root.get("env")?.get(name)).is_some();
     config.objects = Objects::parse(&root, &selected, env).map_err(convert)?;
     refusals.extend(config.objects.refusals.drain(..).map(|(span, text)| at(span, text)));
     let mut names = Vec::from_iter(config.vars.keys());

@@ -66,6 +66,13 @@ fn migrate(args: &DatabaseArgs, applies: bool) -> Result<(), Failure> {
 }
 
 fn export(args: &ExportArgs) -> Result<(), Failure> {
+    // Opening would create an empty database, whose export would replace the previous one.
+    if let Some(dir) = args.data.persist_to.as_ref().filter(|dir| !dir.join("d1").is_dir()) {
+        return Err(Failure::failed(format!(
+            "D1 data not found in {}: check --persist-to",
+            dir.display()
+        )));
+    }
     let (mut database, binding) = open(&args.database, &args.data)?;
     let mut options = ExportOptions::default();
     (options.has_schema, options.has_data) = (!args.no_schema, !args.no_data);
@@ -77,7 +84,17 @@ fn export(args: &ExportArgs) -> Result<(), Failure> {
 
 fn find(project: &Project, name: &str) -> Result<D1Binding, Failure> {
     let is_named = |d1: &&D1Binding| d1.binding == name || d1.name.as_deref() == Some(name);
-    project.databases.iter().find(is_named).cloned().ok_or_else(|| {
+    let mut named = project.databases.iter().filter(is_named);
+    let first = named.next();
+    if let Some(first) = first
+        && let Some(other) = named.find(|other| other.id != first.id)
+    {
+        return Err(Failure::failed(format!(
+            "D1 database `{name}` is ambiguous: it names both `{}` and `{}`; use a unique binding or database_name",
+            first.binding, other.binding
+        )));
+    }
+    first.cloned().ok_or_else(|| {
         let known = Vec::from_iter(project.databases.iter().map(|d1| d1.binding.clone()));
         super::not_found("D1 database", name, &known, "d1_databases")
     })
