@@ -178,7 +178,10 @@ impl SearchView {
             SearchAction::ToShell(part) => self.send_to_shell(part, cx)?,
             SearchAction::NewShell => self.open_shell(cx)?,
             SearchAction::Replace => {
-                let groups = self.query.regex.then_some("$1 and $name insert groups; ");
+                let groups = self
+                    .query
+                    .regex
+                    .then_some("$1 and ${name} insert groups, $$ a dollar; ");
                 let help = format!("{}Enter shows a preview", groups.unwrap_or_default());
                 cx.prompt(Prompt::new("replace with: ", "", help), action);
             }

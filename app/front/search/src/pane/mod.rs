@@ -364,7 +364,13 @@ impl View for SearchView {
                     .map_err(|error| format!("cannot save the search: {error}"))?;
                 cx.info(format!("saved as {name}; ' lists the saved searches"));
             }
-            _ => self.send(Command::Plan(text.to_owned())).map_err(String::from)?,
+            _ => {
+                // The engine checks this too, but an error here leaves the prompt open.
+                if let Ok(compiled) = self.query.compile() {
+                    qd_search_live::replace::check_template(&compiled, text).map_err(|error| error.to_string())?;
+                }
+                self.send(Command::Plan(text.to_owned())).map_err(String::from)?;
+            }
         }
         Ok(())
     }

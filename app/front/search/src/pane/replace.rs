@@ -193,7 +193,10 @@ impl SearchView {
                     cx.show_tab(super::RESULTS_TAB);
                     return Ok(());
                 }
-                cx.info("nothing would change");
+                match plan.skipped.first() {
+                    Some((path, reason)) => cx.error(format!("nothing would change: {reason}: {}", path.display())),
+                    None => cx.info("nothing would change"),
+                }
             }
             Replace::Refused(reason) => cx.error(reason),
             Replace::Applied(report) => show_report("replaced", report, " \u{b7} u undoes it", cx),

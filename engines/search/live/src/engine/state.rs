@@ -229,6 +229,10 @@ impl EngineState {
             return;
         }
         self.looked = Some(is);
+        if matches!(run.ended, Some((_, false))) {
+            self.view.replace = Replace::Refused("cannot replace: the search was stopped; search again".to_owned());
+            return;
+        }
         let (results, sources) = (Arc::clone(&run.results), Arc::clone(&self.sources));
         let compiled = run.compiled.clone();
         let task = tokio::task::spawn_blocking(move || page(&results, &sources, &compiled, look));
@@ -286,6 +290,11 @@ impl EngineState {
     }
 
     pub(super) fn plan(&mut self, template: String) {
+        // The list still shows the matches of the last valid query.
+        if let Some(error) = &self.view.error {
+            self.view.replace = Replace::Refused(format!("cannot replace: the query is invalid: {error}"));
+            return;
+        }
         let Some(run) = &self.shown else {
             self.view.replace = Replace::Refused("no matches to replace".to_owned());
             return;

@@ -6,6 +6,7 @@ mod attributes;
 mod journal;
 mod plan;
 mod stamp;
+mod template;
 
 use std::path::PathBuf;
 
@@ -13,6 +14,7 @@ pub use apply::Replacer;
 pub use attributes::copy_metadata;
 pub use plan::{FilePlan, Hunk, Plan};
 pub use stamp::Stamp;
+pub use template::{TemplateError, check_template};
 
 #[allow(deprecated)]
 pub use crate::compat::Work;
@@ -51,7 +53,7 @@ pub enum ReplaceError {
         /// The cause.
         why: String,
     },
-    /// Matching failed.
+    /// Matching failed, or the template names an unknown group.
     #[error("{0}")]
     Matcher(String),
 }

@@ -56,13 +56,14 @@ pub struct Plan {
 impl Plan {
     /// Plans the replacement of all matches in files. For a regular expression, `$1`, `$name` and `${name}` in the
     /// template expand to capture groups, and `$$` to a dollar sign. For a literal query the template is literal too.
-    /// Fails if the plan is too large, or the expression matches the empty string.
+    /// Fails if the plan is too large, a group does not exist, or the expression matches the empty string.
     pub fn make(
         results: &Results,
         sources: &[Arc<dyn Source>],
         compiled: &CompiledQuery,
         template: &str,
     ) -> Result<Self, ReplaceError> {
+        super::check_template(compiled, template).map_err(|error| ReplaceError::Matcher(error.to_string()))?;
         let mut plan = Self {
             template: template.to_owned(),
             files: Vec::new(),

@@ -417,6 +417,25 @@ fn what_cannot_be_searched_is_listed_and_holds_nothing_up() {
 }
 
 #[test]
+fn an_invalid_query_does_not_replace_the_previous_matches() {
+    let (dir, state) = (tree(), tempfile::tempdir().unwrap());
+    let house = House::new(files(&dir), state.path());
+    house.search("foo");
+    house.done("foo");
+    let query = Query {
+        text: "foo".into(),
+        types: "!rustt".into(),
+        ..Query::default()
+    };
+    assert!(house.ask(Command::Search(query)).is_err());
+    house.ask(Command::Plan("quux".into())).unwrap();
+    house.until(
+        "a refusal",
+        |v| matches!(&v.replace, Replace::Refused(reason) if reason.contains("rustt")),
+    );
+}
+
+#[test]
 fn replacing_is_planned_done_and_taken_back() {
     let (dir, state) = (tree(), tempfile::tempdir().unwrap());
     let house = House::new(files(&dir), state.path());
