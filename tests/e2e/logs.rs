@@ -603,6 +603,10 @@ fn marks_persist_and_lines_are_queried_and_exported() {
     t.send("n");
     t.wait_text("nothing was written");
     assert_eq!(std::fs::read_to_string(&out).expect("it is still there"), written);
+    let link = house.path().join("link");
+    std::os::unix::fs::symlink(&out, &link).expect("a link");
+    t.send(format!("ajjj\r{}\r", link.display()));
+    t.wait_text("cannot replace");
 }
 
 #[test]

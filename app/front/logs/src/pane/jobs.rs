@@ -345,6 +345,9 @@ impl LogView {
                 Err(format!("cannot create {}: {error}", path.display()).into())
             }
             Err(_) if path.is_dir() => Err(format!("{} is a directory", path.display()).into()),
+            Err(_) if !path.is_file() || path.is_symlink() => {
+                Err(format!("cannot replace {}: not a regular file", path.display()).into())
+            }
             Err(_) => {
                 let question = format!("Replace the existing file {}?", path.display());
                 cx.confirm(Confirm::new(question), Action::Overwrite(path));

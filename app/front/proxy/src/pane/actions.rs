@@ -211,7 +211,7 @@ impl ProxyView {
 
     fn run_on_selection(&mut self, action: Action, cx: &mut Context) -> Result<(), Refused> {
         match (action, cx.selected().cloned().ok_or("no row is selected")?) {
-            (Action::Replay, Item::Listed(FlowItem::Flow(flow))) if replay::is_idempotent(&flow.record().method) => {
+            (Action::Replay, Item::Listed(FlowItem::Flow(flow))) if replay::is_safe(&flow.record().method) => {
                 self.replay(&flow, None, cx)?
             }
             (Action::Replay, Item::Listed(FlowItem::Flow(flow))) => {
@@ -235,7 +235,17 @@ impl ProxyView {
                 self.call(Command::Drain(view.id, Drain::End), success)?;
             }
             (Action::Disconnect, Item::Endpoint(view)) => {
-                let question = format!("drain {}? It will get no new requests.", view.address);
+                let has_other = self.handle.snapshot().endpoints.iter().any(|other| {
+                    other.cluster == view.cluster && other.id != view.id && !other.draining && other.weight > 0
+                });
+                let question = if has_other {
+                    format!("drain {}? It will get no new requests.", view.address)
+                } else {
+                    format!(
+                        "drain {}? It will get no new requests, and {} has no other endpoint.",
+                        view.address, view.cluster
+                    )
+                };
                 cx.confirm(Confirm::new(question), Action::Drain(view.id, view.address));
             }
             (Action::Disconnect, Item::Connection { id, peer }) => {

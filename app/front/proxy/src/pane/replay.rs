@@ -131,8 +131,9 @@ fn editor_text<'a>(start_line: &str, headers: impl Iterator<Item = (&'a [u8], &'
     [&text[..], b"\n", body, end].concat()
 }
 
-pub(super) fn is_idempotent(method: &str) -> bool {
-    matches!(method, "GET" | "HEAD" | "OPTIONS" | "TRACE" | "PUT" | "DELETE")
+/// Returns whether a method changes nothing on the server (RFC 9110, section 9.2.1).
+pub(super) fn is_safe(method: &str) -> bool {
+    matches!(method, "GET" | "HEAD" | "OPTIONS" | "TRACE")
 }
 
 pub(super) fn edit_flow(flow: Arc<StoredFlow>, cx: &mut Context) -> Result<(), Refused> {
@@ -258,6 +259,14 @@ impl ProxyView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_reads_are_replayed_without_a_question() {
+        assert_eq!(
+            ["GET", "PUT", "DELETE", "POST"].map(is_safe),
+            [true, false, false, false]
+        );
+    }
 
     #[test]
     fn an_unchanged_body_survives_the_editor() {
