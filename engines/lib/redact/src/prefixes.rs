@@ -75,8 +75,11 @@ pub(crate) fn after_number(text: Text<'_>, at: usize, separator: u8) -> Option<u
 fn line_number(line: Text<'_>) -> Option<usize> {
     after_number(line, line.skip(0, is_blank), b'\t').or_else(|| {
         let end = after_number(line, 0, b':').or_else(|| after_number(line, 0, b'-'))?;
-        // A time or a date continues with a digit.
-        Some(after_number(line, end, b':').unwrap_or(end)).filter(|end| !line.at(*end).is_ascii_digit())
+        match after_number(line, end, line.before(end)) {
+            // A time or a date has a third number.
+            Some(column) => (!line.at(column).is_ascii_digit()).then_some(column),
+            None => Some(end),
+        }
     })
 }
 
@@ -117,8 +120,13 @@ fn location(line: Text<'_>) -> Option<usize> {
     } else {
         let position = |byte| memchr::memchr(byte, word.get(&path));
         let name = path.start + position(b'/').or_else(|| position(b'.'))?;
-        let mut dashes = (name..path.end).rev().filter(|at| word.at(*at) == b'-');
-        let context = dashes.find_map(|at| after_number(word, at + 1, b'-'));
+        let number_from = |start| {
+            (start..path.end)
+                .filter(|at| word.at(*at) == b'-')
+                .find_map(|at| after_number(word, at + 1, b'-'))
+        };
+        // A directory may have such a number too, so one after the extension is preferred.
+        let context = number_from(word.skip(name, |b| b != b'.')).or_else(|| number_from(name));
         context.or_else(|| (word.at(path.end) == b':').then_some(path.end + 1))?
     };
     // Compilers and loggers put one blank before their message.
