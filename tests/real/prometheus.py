@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import urllib.parse
 import urllib.request
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from session import QD, until
@@ -89,6 +90,19 @@ with tempfile.TemporaryDirectory() as directory:
         qd.send_signal(signal.SIGTERM)
         assert qd.wait(60) == 0
         assert not (work / "dead_letters").exists(), "Prometheus rejected samples"
+
+        # Prometheus rejects a whole request if one of its samples is too old.
+        start = datetime.now(UTC)
+        gauge = {"name": "backlog", "kind": "absolute", "gauge": {"value": 1}}
+        times = [start - timedelta(seconds=age) for age in [*range(90_500, 90_000, -1), 3, 2, 1]]
+        lines = "".join(json.dumps({"metric": {**gauge, "timestamp": time.isoformat()}}) + "\n" for time in times)
+        pipeline["sources"], pipeline["transforms"] = {"in": {"type": "stdin", "decoding": {"codec": "native_json"}}}, {}
+        pipeline["sinks"]["out"]["inputs"] = ["in"]
+        (work / "pipeline.json").write_text(json.dumps(pipeline))
+        subprocess.run([QD, "logs", "run", "-c", work / "pipeline.json"], input=lines, text=True, check=True, timeout=60)
+        expect("count_over_time(qd_backlog[2d])", 3)
+        expect('prometheus_http_requests_total{handler="/api/v1/write",code="400"} < bool 50', 1)
+        assert len((work / "dead_letters/out.jsonl").read_text().splitlines()) == 500
     finally:
         for process in (qd, server):
             process.kill()
