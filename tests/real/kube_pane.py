@@ -227,6 +227,18 @@ def check_table(session: Session, cluster: Cluster) -> None:
     checks.equal("each new event is recorded once", reasons(), ["BeforeRestart", "AfterRestart"])
 
 
+def press_until(session: Session, key: str, text: str) -> None:
+    """Repeats a key, since a tab ignores it until its program has exited."""
+
+    def is_shown() -> bool:
+        if text in session.screen():
+            return True
+        session.keys(key)
+        return False
+
+    wait_for(text, is_shown)
+
+
 def check_navigation(session: Session, cluster: Cluster) -> None:
     session.keys("d")
     shows("d shows the last exit", session, r"last exit +OOMKilled, exit code 137")
@@ -262,6 +274,16 @@ def check_navigation(session: Session, cluster: Cluster) -> None:
     session.keys("e")
     wait_for("the edit", lambda: "edited" in cluster.kubectl("get", "pod", "web-a", "--show-labels"))
     shows("e edits with kubectl", session, "pod/web-a edited")
+    original = cluster.admin.read_text()
+    other = json.loads(original)
+    other["clusters"][0]["cluster"]["server"] += "/other"
+    cluster.admin.write_text(json.dumps(other))
+    press_until(session, "Enter", "now names another cluster")
+    cluster.admin.write_text(original)
+    cluster.call("DELETE", "/api/v1/namespaces/default/pods/web-a", {"gracePeriodSeconds": 0})
+    cluster.create([kubelib.pod("web-a")])
+    press_until(session, "Enter", "web-a was replaced by another object")
+    checks.check("a rerun of kubectl stays with its cluster and object", True)
     close_tab(session, "deployment/web ▸ pods")
 
 

@@ -1,6 +1,6 @@
 //! Operations on single objects.
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
 use qd_kube_client::{Client, Error as ClientError, LogLocation, LogSelector, current_containers, percent_encode};
 use serde_json::{Value, json};
@@ -37,7 +37,8 @@ impl ObjectRef {
         format!("{}/{}", self.resource.kind.to_lowercase(), self.name)
     }
 
-    pub(crate) fn path(&self) -> String {
+    /// Returns its path in the API.
+    pub fn path(&self) -> String {
         format!("{}/{}", self.resource.path(&self.namespace), percent_encode(&self.name))
     }
 
@@ -156,7 +157,7 @@ pub enum Reply {
     Secret(Vec<SecretEntry>),
     /// A change to confirm.
     ChangePlan(ChangePlan),
-    /// A message about a change that the server has accepted.
+    /// A message about a change that the server has accepted, or about a change of the cluster.
     Changed(String),
     /// The pods of a node, and how a drain would treat them.
     DrainPlan(Vec<DrainedPod>),
@@ -172,6 +173,15 @@ pub(crate) async fn run(
 ) -> Result<Reply, Error> {
     if target.resource.is_helm_release() {
         return run_on_release(client, target, &operation).await;
+    }
+    // The replies to these name the kubeconfig, which their user reads again.
+    if matches!(
+        operation,
+        Operation::Kubectl(_) | Operation::FindLogs(..) | Operation::FollowLogs(..)
+    ) && !client.kubeconfig_files().is_empty()
+    {
+        let cluster = client.cluster();
+        Client::connect_to(&cluster.config, Some(cluster.id)).await?;
     }
     match operation {
         Operation::FindOwner => find_owner(client, catalog, target).await.map(Reply::Object),
@@ -301,15 +311,6 @@ pub(crate) fn selector_text(selector: &Value) -> String {
     terms.join(",")
 }
 
-/// Returns the client's files in the form of `KUBECONFIG`, or `None` for a pod's service account.
-fn kubeconfig(client: &Client) -> Option<PathBuf> {
-    match client.kubeconfig_files() {
-        [] => None,
-        [file] => Some(file.clone()),
-        files => std::env::join_paths(files).ok().map(PathBuf::from),
-    }
-}
-
 async fn log_paths(
     client: &Client,
     first: &ObjectRef,
@@ -327,7 +328,8 @@ async fn log_paths(
         selector.namespace = Some(pods.scope.name().to_owned()).filter(|name| !name.is_empty());
         (selector.labels, selector.node) = (pods.selector, pods.node);
         selector.all_containers = mode == LogMode::AllContainers;
-        (selector.context, selector.kubeconfig) = (Some(client.context().to_owned()), kubeconfig(client));
+        (selector.context, selector.kubeconfig) =
+            (Some(client.context().to_owned()), client.cluster().config.kubeconfig);
         paths.push(selector.to_string());
     }
     Ok(paths)
@@ -357,7 +359,7 @@ async fn find_logs(
                     pod: text(&pod["metadata"]["name"]).to_owned(),
                     container: container.map(str::to_owned),
                     context: Some(client.context().to_owned()),
-                    kubeconfig: kubeconfig(client),
+                    kubeconfig: client.cluster().config.kubeconfig,
                     previous: mode == LogMode::Previous,
                 };
                 if !locations.contains(&location) {
@@ -410,7 +412,7 @@ pub(crate) fn kubectl(client: &Client, namespace: &str, arguments: &[&str]) -> R
         ));
     }
     let mut words = vec!["kubectl".to_owned()];
-    if let Some(files) = kubeconfig(client) {
+    if let Some(files) = client.cluster().config.kubeconfig {
         // kubectl's flag takes only one file.
         if client.kubeconfig_files().len() == 1 {
             words.push(format!("--kubeconfig={}", files.display()));

@@ -3,7 +3,9 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use qd_core::{Context, Engine, Health, Instant, Schema, Timestamp, supervise::Request};
-use qd_kube_client::{Client, ClientConfig, Error as ClientError, ListQuery, Watch, WatchEvent, percent_encode};
+use qd_kube_client::{
+    Client, ClientConfig, ClusterId, Error as ClientError, ListQuery, Watch, WatchEvent, percent_encode,
+};
 use tokio::{task::JoinSet, time};
 
 use crate::{
@@ -116,7 +118,7 @@ impl Target {
 
     fn table(&self, client: &Client, resource: Arc<Resource>, list: qd_kube_client::List<RawRow>) -> Table {
         let has_namespace = resource.is_namespaced && self.scope == Scope::All;
-        Table::new(client.context(), resource, list, has_namespace)
+        Table::new(client, resource, list, has_namespace)
     }
 }
 
@@ -184,7 +186,8 @@ pub enum Command {
     Show(Target),
     /// Switches to a context, and shows the same kind in that context's namespace.
     UseContext(String),
-    /// Reads the kubeconfig again and reconnects to the pinned context.
+    /// Reads the kubeconfig again and reconnects to the pinned context. If that now names another cluster, the rows
+    /// are dropped and the reply is [`Reply::Changed`].
     Reconnect,
     /// Refreshes the catalog.
     Discover,
@@ -263,6 +266,8 @@ struct Viewer {
     config: KubeConfig,
     snapshot: Snapshot,
     client: Option<Client>,
+    /// The cluster of the last client, which a failed reconnect leaves set.
+    cluster: Option<ClusterId>,
     /// The kind that `rows` watches.
     resource: Option<Arc<Resource>>,
     rows: Option<Watch<RawRow>>,
@@ -295,13 +300,23 @@ impl Viewer {
                     ..Target::default()
                 };
                 (self.config.client.context, self.event_scope) = (Some(context), None);
+                self.cluster = None;
                 self.snapshot = Snapshot {
                     target,
                     ..Snapshot::default()
                 };
                 self.connect(now).await;
             }
-            Command::Reconnect => self.connect(now).await,
+            Command::Reconnect => {
+                let old = self.cluster;
+                self.connect(now).await;
+                if let Some(client) = self.client.as_ref().filter(|_| old.is_some() && old != self.cluster) {
+                    self.publish(cx);
+                    let (context, server) = (client.context(), client.server());
+                    let notice = format!("context {context} now names another cluster: {server}");
+                    return reply.send(Ok(Reply::Changed(notice)));
+                }
+            }
             Command::Discover => self.discover(Duration::ZERO),
             Command::Login => {
                 return reply.send(
@@ -364,6 +379,10 @@ impl Viewer {
         self.snapshot.contexts = contexts.ok().and_then(Result::ok).unwrap_or_default();
         match Client::connect(&self.config.client).await {
             Ok(client) => {
+                let cluster = client.cluster().id;
+                if self.cluster.replace(cluster) != Some(cluster) {
+                    (self.snapshot.table, self.snapshot.catalog, self.event_scope) = (None, Arc::default(), None);
+                }
                 self.config.client.context = Some(client.context().to_owned());
                 self.client = Some(client);
                 // A kind that is not known yet is watched after discovery.

@@ -148,7 +148,7 @@ pub fn fetch_selection<'a>(client: &'a Client, selection: &'a Selection) -> BoxF
                 }
             }
             if let Some(all) = all {
-                let mut table = Table::new(client.context(), resource, all, has_namespace);
+                let mut table = Table::new(client, resource, all, has_namespace);
                 if !names.is_empty() {
                     let rows = names
                         .iter()

@@ -7,7 +7,7 @@ use qd_core::{
     crash_loop::{self, Instability},
     filter::{FieldType, TextSearch},
 };
-use qd_kube_client::{Error as ClientError, List, TableColumn};
+use qd_kube_client::{Client, ClusterRef, Error as ClientError, List, TableColumn};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
@@ -223,6 +223,7 @@ pub struct Table {
     pub columns: Vec<Column>,
     /// The rows, ordered by key. Successive tables share the unchanged ones.
     pub rows: Vec<Arc<Row>>,
+    cluster: ClusterRef,
     counts: RowCounts,
     usage_state: UsageState,
     /// The last sample that succeeded; `None` while there are no usage columns.
@@ -230,7 +231,12 @@ pub struct Table {
 }
 
 impl Table {
-    pub(crate) fn new(context: &str, resource: Arc<Resource>, list: List<RawRow>, has_namespace: bool) -> Table {
+    /// Returns the cluster that the rows came from.
+    pub fn cluster(&self) -> &ClusterRef {
+        &self.cluster
+    }
+
+    pub(crate) fn new(client: &Client, resource: Arc<Resource>, list: List<RawRow>, has_namespace: bool) -> Table {
         let namespace = TableColumn {
             name: "Namespace".to_owned(),
             ..TableColumn::default()
@@ -244,7 +250,8 @@ impl Table {
         let (wide, default): (Vec<_>, Vec<_>) = all.partition(|column| column.is_wide);
         columns.extend(default.into_iter().chain(wide));
         let mut table = Table {
-            context: context.to_owned(),
+            context: client.context().to_owned(),
+            cluster: client.cluster(),
             resource,
             counts: RowCounts {
                 by_health: BTreeMap::new(),

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, io, path::PathBuf, sync::Arc};
 
 use qd_command::{Failure, LocationResolver};
 use qd_core::follow::{FollowState, FollowStatus};
-use qd_kube_client::{LogLocation, LogSelector};
+use qd_kube_client::{ClusterId, LogLocation, LogSelector};
 use qd_pane::log_scheme::{LogScheme, LogSet, LogStream};
 use tokio::{net::UnixStream, task::JoinSet};
 
@@ -14,14 +14,17 @@ const MAX_STREAMS: usize = 100;
 const MAX_ENDED_LOGS: usize = 100;
 
 pub(crate) const SCHEME: LogScheme = LogScheme::new("kube", |location, shown| {
-    if !LogSelector::is_selector(location) {
+    let (location, cluster) = ClusterId::split_location(location)?;
+    if !LogSelector::is_selector(&location) {
         let log: LogLocation = location.parse()?;
-        return Ok(LogStream::new(log.label(), |out, status| log.follow(out, status)));
+        return Ok(LogStream::new(log.label(), move |out, status| {
+            log.follow_in(cluster, out, status)
+        }));
     }
     let selector: LogSelector = location.parse()?;
     // The selector's own source has no lines. It shows the state of the watch, and removing it ends that.
-    Ok(LogStream::new(selector.label(), |out, status| {
-        follow_pods(selector, shown, out, status)
+    Ok(LogStream::new(selector.label(), move |out, status| {
+        follow_pods(selector, cluster, shown, out, status)
     }))
 });
 pub(crate) const RESOLVER: LocationResolver = LocationResolver::new("kube", resolve);
@@ -29,12 +32,16 @@ pub(crate) const RESOLVER: LocationResolver = LocationResolver::new("kube", reso
 /// Follows the pods' logs. `_own_source` keeps the selector's own source open.
 async fn follow_pods(
     selector: LogSelector,
+    cluster: Option<ClusterId>,
     shown: Arc<dyn LogSet>,
     _own_source: UnixStream,
     status: FollowStatus,
 ) -> io::Result<()> {
     let watch_status = FollowStatus::default();
-    let mut logs = selector.watch(watch_status.clone()).await.map_err(io::Error::other)?;
+    let mut logs = selector
+        .watch_in(cluster, watch_status.clone())
+        .await
+        .map_err(io::Error::other)?;
     let (mut streams, mut ended) = (JoinSet::<(u32, String)>::new(), VecDeque::new());
     loop {
         tokio::select! {
@@ -69,14 +76,16 @@ async fn follow_pods(
 }
 
 fn resolve(location: &str) -> Result<String, Failure> {
-    if LogSelector::is_selector(location) {
+    let (location, cluster) = ClusterId::split_location(location).map_err(Failure::usage)?;
+    let bind = |text: String| cluster.map(|id| id.bind_location(&text)).unwrap_or(text);
+    if LogSelector::is_selector(&location) {
         let mut logs: LogSelector = location.parse().map_err(Failure::usage)?;
         pin_cluster(&mut logs.kubeconfig, &mut logs.context)?;
-        return Ok(logs.to_string());
+        return Ok(bind(logs.to_string()));
     }
     let mut log: LogLocation = location.parse().map_err(Failure::usage)?;
     pin_cluster(&mut log.kubeconfig, &mut log.context)?;
-    Ok(log.to_string())
+    Ok(bind(log.to_string()))
 }
 
 /// Replaces a location's kubeconfig and context by those that they select in this shell.

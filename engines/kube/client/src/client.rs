@@ -14,7 +14,7 @@ use qd_core::retry::{Retry, RetryPolicy, is_connection_lost};
 use serde_json::Value;
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::{ClientConfig, Error, config::LoadedConfig, connection::Connection, credentials};
+use crate::{ClientConfig, ClusterRef, Error, config::LoadedConfig, connection::Connection, credentials};
 
 /// The longest wait for a response's headers, and for each part of its body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -122,6 +122,24 @@ impl Client {
     /// Returns the absolute paths of the kubeconfig files that were read; none for a pod's service account.
     pub fn kubeconfig_files(&self) -> &[PathBuf] {
         &self.0.loaded.files
+    }
+
+    /// Returns the cluster's identity, and settings that select the same files and context in any environment.
+    pub fn cluster(&self) -> ClusterRef {
+        let kubeconfig = match self.kubeconfig_files() {
+            [] => None,
+            [file] => Some(file.clone()),
+            files => std::env::join_paths(files).ok().map(PathBuf::from),
+        };
+        let config = ClientConfig {
+            kubeconfig,
+            context: Some(self.context().to_owned()),
+            in_cluster: false,
+        };
+        ClusterRef {
+            config,
+            id: self.0.loaded.cluster,
+        }
     }
 
     /// Reads the object at `path`.
@@ -285,7 +303,7 @@ impl Client {
 }
 
 /// Returns a URL's authority without its user name and password.
-fn host_and_port(url: &http::Uri) -> &str {
+pub(crate) fn host_and_port(url: &http::Uri) -> &str {
     url.authority()
         .and_then(|authority| authority.as_str().rsplit('@').next())
         .unwrap_or_default()

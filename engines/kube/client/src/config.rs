@@ -10,7 +10,7 @@ use kube::config::{AuthInfo, Cluster};
 
 use self::file::MergedConfig;
 pub(crate) use self::file::parse as parse_yaml;
-use crate::Error;
+use crate::{ClusterId, Error};
 
 /// The context name of a client that uses its pod's service account.
 const IN_CLUSTER: &str = "in-cluster";
@@ -42,6 +42,7 @@ pub struct ClientConfig {
 /// A context's settings, with the files that they were read from.
 pub(crate) struct LoadedConfig {
     pub(crate) config: kube::Config,
+    pub(crate) cluster: ClusterId,
     pub(crate) context: String,
     pub(crate) files: Vec<PathBuf>,
 }
@@ -145,6 +146,7 @@ impl ClientConfig {
                 ..AuthInfo::default()
             };
         }
+        let cluster = ClusterId::new(&config, proxy.as_ref());
         // As in kubectl, `NO_PROXY` does not override `proxy-url`.
         let from_env = config.proxy_url.filter(|_| uses_https_proxy(&config.cluster_url));
         config.proxy_url = proxy.or(from_env.map(with_http_scheme));
@@ -154,7 +156,12 @@ impl ClientConfig {
                 "unsupported proxy URL: expected http://, https:// or socks5://".to_owned(),
             ));
         }
-        Ok(LoadedConfig { config, context, files })
+        Ok(LoadedConfig {
+            config,
+            cluster,
+            context,
+            files,
+        })
     }
 }
 
@@ -242,6 +249,7 @@ fn in_cluster() -> Result<LoadedConfig, Error> {
     let config = kube::Config::incluster()
         .map_err(|error| Error::Config(format!("cannot use the in-cluster service account: {error}")))?;
     Ok(LoadedConfig {
+        cluster: ClusterId::new(&config, None),
         config,
         context: IN_CLUSTER.to_owned(),
         files: Vec::new(),

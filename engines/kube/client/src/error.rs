@@ -57,6 +57,17 @@ pub enum Error {
     /// A path, log location or container name is invalid.
     #[error("{0}")]
     InvalidInput(String),
+    /// The kubeconfig was changed, and the context's name now stands for another server or CA.
+    #[error(
+        "refused: context `{context}` now names another cluster ({server}); restore the kubeconfig, or press r in the \
+         table of objects to show that cluster"
+    )]
+    ClusterChanged {
+        /// The context's name.
+        context: String,
+        /// The new server's URL.
+        server: String,
+    },
 }
 
 /// The parts of a `Status` object that errors use.

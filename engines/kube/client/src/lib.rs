@@ -5,6 +5,7 @@
 //! outages, and [`LogLocation`] follows a container's log.
 
 mod client;
+mod cluster;
 mod config;
 mod connection;
 mod credentials;
@@ -16,6 +17,7 @@ mod transport;
 mod watch;
 
 pub use client::{Client, PatchType};
+pub use cluster::{ClusterId, ClusterRef};
 pub use config::{ClientConfig, DISTRIBUTION_KUBECONFIGS};
 pub use error::Error;
 pub use logs::{LogLocation, LogSelector, PodLog, PodLogs, current_containers};

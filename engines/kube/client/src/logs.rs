@@ -14,7 +14,7 @@ use std::{
 use qd_core::follow::{FollowStatus, follow};
 use tokio::io::AsyncWrite;
 
-use crate::{ClientConfig, Error, percent};
+use crate::{ClientConfig, ClusterId, Error, percent};
 pub use selector::{LogSelector, PodLog, PodLogs, current_containers};
 use source::{ContainerLog, Lifetime};
 
@@ -136,7 +136,19 @@ impl LogLocation {
     /// Like [`LogLocation::copy_to`], but publishes its state, waits for an unreachable server, and continues with each
     /// later pod of the same name.
     pub async fn follow(self, out: impl AsyncWrite + Unpin + Send, status: FollowStatus) -> Result<(), Error> {
-        follow(&mut ContainerLog::new(self, Lifetime::Name, out), &status).await
+        self.follow_in(None, out, status).await
+    }
+
+    /// Like [`LogLocation::follow`], but fails if the context names another cluster than `cluster` at the start.
+    pub async fn follow_in(
+        self,
+        cluster: Option<ClusterId>,
+        out: impl AsyncWrite + Unpin + Send,
+        status: FollowStatus,
+    ) -> Result<(), Error> {
+        let mut source = ContainerLog::new(self, Lifetime::Name, out);
+        source.cluster = cluster;
+        follow(&mut source, &status).await
     }
 
     fn client_config(&self) -> ClientConfig {

@@ -17,7 +17,7 @@ fn pod(state: &str, restarts: u32) -> Response {
     }))
 }
 
-fn lines(entries: &[(&str, &str)]) -> String {
+pub(crate) fn lines(entries: &[(&str, &str)]) -> String {
     entries
         .iter()
         .map(|(second, text)| format!("2026-01-31T12:00:{second}Z {text}\n"))
@@ -123,7 +123,7 @@ async fn a_log_that_cannot_be_read_is_an_error() {
     assert_eq!(error, "container `db` not found in pod web (known: proxy, app)");
 }
 
-fn named_pod(name: &str, uid: &str) -> Value {
+pub(crate) fn named_pod(name: &str, uid: &str) -> Value {
     json!({
         "metadata": {"name": name, "namespace": "shop", "uid": uid},
         "spec": {"containers": [{"name": "app"}]},

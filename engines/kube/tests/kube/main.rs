@@ -6,6 +6,7 @@ mod client;
 mod engine;
 mod findings;
 mod health;
+mod identity;
 mod logs;
 mod operations;
 mod server;

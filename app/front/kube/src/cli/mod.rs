@@ -1,6 +1,7 @@
 //! `qd kube`: opens the Kubernetes pane, or prints tables or findings.
 
 mod findings;
+pub(crate) mod guard;
 mod tables;
 
 use std::path::PathBuf;
@@ -68,6 +69,8 @@ pub(crate) struct KubeArgs {
     filter: FilterArgs,
     #[command(flatten)]
     time: TimeArgs,
+    #[command(flatten)]
+    guard: guard::GuardArgs,
 }
 
 #[derive(clap::Subcommand)]
@@ -87,6 +90,14 @@ impl qd_command::Command for KubeCommands {
 }
 
 fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
+    let config = ClientConfig {
+        kubeconfig: args.kubeconfig.clone(),
+        context: args.context.clone(),
+        in_cluster: false,
+    };
+    if args.guard.is_set() {
+        return args.guard.exec(&config, &args.words);
+    }
     let namespace = args.all_namespaces.then_some("all").or(args.namespace.as_deref());
     let scope = Scope::parse(namespace.unwrap_or_default()).map_err(Failure::usage)?;
     let words = match &*args.words {
@@ -105,11 +116,6 @@ fn run(cli: &Cli, args: &KubeArgs) -> Result<(), Failure> {
         _ => Some(
             Selection::parse(words, &scope, args.selector.as_deref().unwrap_or_default()).map_err(Failure::usage)?,
         ),
-    };
-    let config = ClientConfig {
-        kubeconfig: args.kubeconfig.clone(),
-        context: args.context.clone(),
-        in_cluster: false,
     };
     let runtime = qd_command::runtime("qd-kube", 1)?;
     let client = runtime.block_on(Client::connect(&config)).map_err(Failure::failed)?;

@@ -5,6 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use qd_core::supervise::PendingReply;
 use qd_kit::{ActionSpec, Choice, Marks, PaneEvent, Prompt};
 use qd_kube::{Change, Command, Error, HELM_RELEASES, LogMode, ObjectRef, Operation, Reply, Scope, Target, Tool};
+use qd_kube_client::ClusterRef;
 use qd_mux::{OnExit, PaneSpec};
 use qd_os::text::escape_line;
 use qd_pane::{
@@ -13,6 +14,7 @@ use qd_pane::{
 };
 
 use super::{Context, KubeView, OBJECTS, Position, delete, drain::DrainProgress, rows::Item};
+use crate::cli::guard::guarded_command;
 
 const MAX_PENDING: usize = 16;
 const MAX_HISTORY: usize = 32;
@@ -58,6 +60,8 @@ pub(crate) enum Question {
 pub(super) struct PendingCommand {
     reply: PendingReply<Result<Reply, Error>>,
     object: Option<ObjectRef>,
+    /// The cluster that was shown when the command was sent.
+    cluster: Option<ClusterRef>,
     /// Names the pane that the reply opens, or is the message for its success.
     label: String,
 }
@@ -365,7 +369,12 @@ impl KubeView {
             _ => None,
         };
         let reply = self.handle.request(command)?;
-        self.pending.push(PendingCommand { reply, object, label });
+        self.pending.push(PendingCommand {
+            reply,
+            object,
+            cluster: self.cluster.clone(),
+            label,
+        });
         Ok(())
     }
 
@@ -385,12 +394,40 @@ impl KubeView {
     }
 
     fn use_reply(&mut self, reply: Reply, command: PendingCommand, cx: &mut Context) -> Result<(), Refused> {
-        let PendingCommand { object, label, .. } = command;
+        let PendingCommand {
+            object, cluster, label, ..
+        } = command;
         let spec = match reply {
             Reply::Target(target) => return self.show(target, cx),
-            Reply::LogPaths(paths) => pane_spec("logs", &[("path", &paths.join("\n"))]),
+            Reply::Changed(notice) if object.is_none() => {
+                self.close_sheet(cx);
+                self.cluster = self
+                    .handle
+                    .snapshot()
+                    .table
+                    .as_ref()
+                    .map(|table| table.cluster().clone());
+                self.list.marked.clear();
+                cx.info(notice);
+                return Ok(());
+            }
+            Reply::LogPaths(paths) => {
+                let id = cluster.ok_or(NO_ROW)?.id;
+                let paths = Vec::from_iter(paths.iter().map(|path| id.bind_location(path)));
+                pane_spec("logs", &[("path", &paths.join("\n"))])
+            }
             Reply::CommandLine(words) => PaneSpec {
-                command: Some(words),
+                name: object.as_ref().map(|object| {
+                    escape_line(&format!(
+                        "kubectl \u{25b8} {} \u{25b8} {}",
+                        object.context,
+                        object.label()
+                    ))
+                }),
+                command: Some(match &object {
+                    Some(object) => guarded_command(&cluster.ok_or(NO_ROW)?, object, words),
+                    None => words,
+                }),
                 on_exit: OnExit::Hold,
                 ..PaneSpec::default()
             },

@@ -1,17 +1,30 @@
 //! The methods for a pane that wraps this one.
 
 use qd_kube::{Scope, Target};
-use qd_kube_client::ClientConfig;
+use qd_kube_client::{ClientConfig, ClusterId};
 use qd_pane::Refused;
 
 use super::{Context, KubePane, KubeView};
 
+/// The source of a pane's objects.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Connection {
+    pub(crate) config: ClientConfig,
+    /// The cluster that `config` must name; `None` until a table has been shown.
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) scope: Scope,
+}
+
 impl KubeView {
     /// Returns the settings of the current context, and the namespaces that the user chose.
-    pub(crate) fn connection(&self) -> (ClientConfig, Scope) {
+    pub(crate) fn connection(&self) -> Connection {
         let mut client = self.client.clone();
         client.context = self.snapshot.context.clone().or(client.context);
-        (client, self.chosen_scope())
+        Connection {
+            config: client,
+            cluster: self.cluster.as_ref().map(|cluster| cluster.id),
+            scope: self.chosen_scope(),
+        }
     }
 
     /// Returns whether a prompt, question, menu or page has the keys, or details or a sheet are open.

@@ -19,7 +19,7 @@ use qd_kit::{
 use qd_kube::{
     Command, Error, KubeConfig, KubeEngine, ObjectRef, Outage, Reply, RowHealth, Scope, Snapshot, Target, UsageState,
 };
-use qd_kube_client::{ClientConfig, Error as ClientError};
+use qd_kube_client::{ClientConfig, ClusterRef, Error as ClientError};
 use qd_mux::PaneSpec;
 use qd_pane::{
     Fronts, OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, base_dir, option,
@@ -31,6 +31,7 @@ use qd_ui::Role;
 use actions::{Action, PendingCommand};
 use detail::DetailLoader;
 use drain::DrainProgress;
+pub(crate) use embed::Connection;
 use rows::{Item, ObjectList};
 use sheet::{Sheet, SheetKind};
 
@@ -97,6 +98,8 @@ pub(crate) struct KubeView {
     fronts: Fronts,
     /// The settings that the pane was opened with. The snapshot has the current context.
     client: ClientConfig,
+    /// The cluster of the last table of this context.
+    cluster: Option<ClusterRef>,
     handle: EngineGuard<KubeEngine>,
     is_read_only: bool,
     snapshot: Arc<Snapshot>,
@@ -155,6 +158,7 @@ pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Resu
     let view = KubeView {
         fronts: context.fronts,
         client,
+        cluster: None,
         handle: EngineGuard::start(context, config, Policy::default(), SHUTDOWN_TIMEOUT)?,
         is_read_only: read_only,
         snapshot: Arc::default(),
@@ -223,6 +227,13 @@ impl KubeView {
         let old = std::mem::replace(&mut self.snapshot, snapshot);
         let (new, list) = (&self.snapshot, &mut self.list);
         let is_first = list.table.is_none();
+        self.cluster.take_if(|_| old.context != new.context);
+        if let Some(table) = &new.table
+            && self.cluster.as_ref() != Some(table.cluster())
+        {
+            self.cluster = Some(table.cluster().clone());
+            list.marked.clear();
+        }
         (list.table, list.is_stale) = (new.table.clone(), new.outage.is_some());
         // The filter can be checked only now that its fields are known.
         if is_first && let Err(error) = list.set_filter(&list.filter_text.clone()) {

@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 use qd_core::{Severity, Wake};
 use qd_kit::{ActionSpec, Detail, Line, PaneEvent, Row, Tab, View, format, line};
 use qd_kube::{Error, Finding, Findings, ObjectName, Scope, format_age};
-use qd_kube_client::{Client, ClientConfig};
+use qd_kube_client::Client;
 use qd_os::text::escape_line;
 use qd_pane::{OpenContext, SessionHooks, view::no_match_text};
 use qd_ui::Role;
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::rows::{self, COLUMNS, severity_role};
+use crate::pane::Connection;
 
 const MIN_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
@@ -50,7 +51,7 @@ pub(super) struct ProblemsView {
     wake: Wake,
     /// The resource pane's tabs, which are only drawn in the tab bar, and then this one.
     tabs: Vec<Tab>,
-    connection: (ClientConfig, Scope),
+    connection: Connection,
     client: Option<Client>,
     check: Option<Check>,
     next_check: Instant,
@@ -86,21 +87,32 @@ impl ProblemsView {
     }
 
     /// Sets the cluster and namespace. The findings of others are dropped.
-    pub(super) fn connect(&mut self, connection: (ClientConfig, Scope)) {
+    pub(super) fn connect(&mut self, connection: Connection) {
+        // The first findings may arrive before the first table.
+        if self
+            .client
+            .as_ref()
+            .is_some_and(|client| Some(client.cluster().id) == connection.cluster)
+        {
+            self.connection.cluster = connection.cluster;
+        }
         if connection != self.connection {
-            self.client.take_if(|_| connection.0 != self.connection.0);
+            let old = &self.connection;
+            self.client
+                .take_if(|_| connection.config != old.config || connection.cluster != old.cluster);
             (self.connection, self.check, self.findings, self.error) = (connection, None, None, None);
             (self.next_check, self.version) = (Instant::now(), self.version + 1);
         }
     }
 
     fn start_check(&mut self) {
-        let ((config, scope), known, wake) = (self.connection.clone(), self.client.clone(), self.wake.clone());
+        let (Connection { config, cluster, scope }, known, wake) =
+            (self.connection.clone(), self.client.clone(), self.wake.clone());
         let (sender, result) = oneshot::channel();
         let task = self.runtime.spawn(async move {
             let client = match known {
                 Some(client) => Ok(client),
-                None => Client::connect(&config).await,
+                None => Client::connect_to(&config, cluster).await,
             };
             let findings = match &client {
                 Ok(client) => qd_kube::fetch_findings(client, &scope).await,
@@ -173,7 +185,7 @@ impl View for ProblemsView {
     const KIND: &'static str = "kube";
 
     fn title(&self, _: &Context) -> String {
-        let (config, scope) = &self.connection;
+        let Connection { config, scope, .. } = &self.connection;
         let scope = if *scope == Scope::All { "all" } else { scope.name() };
         let parts = ["kube", config.context.as_deref().unwrap_or_default(), scope, "problems"];
         Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" \u{25b8} ")

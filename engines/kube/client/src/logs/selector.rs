@@ -17,7 +17,7 @@ use super::{
     LogLocation,
     source::{ContainerLog, Lifetime, elements},
 };
-use crate::{Client, ClientConfig, Error, ListQuery, Watch, WatchEvent, percent, percent_encode};
+use crate::{Client, ClientConfig, ClusterId, Error, ListQuery, Watch, WatchEvent, percent, percent_encode};
 
 /// The logs of a changing set of pods: `kube://NAMESPACE/*[?selector=…&node=…&all-containers&context=…&kubeconfig=…]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -110,12 +110,17 @@ impl LogSelector {
 
     /// Starts to watch the pods. Fails only if the kubeconfig is unusable; `status` shows all other errors.
     pub async fn watch(self, status: FollowStatus) -> Result<PodLogs, Error> {
+        self.watch_in(None, status).await
+    }
+
+    /// Like [`LogSelector::watch`], but fails if the context names another cluster than `cluster`.
+    pub async fn watch_in(self, cluster: Option<ClusterId>, status: FollowStatus) -> Result<PodLogs, Error> {
         let config = ClientConfig {
             kubeconfig: self.kubeconfig,
             context: self.context,
             in_cluster: false,
         };
-        let client = Client::connect(&config).await?;
+        let client = Client::connect_to(&config, cluster).await?;
         let scope = self
             .namespace
             .map(|name| format!("/namespaces/{}", percent_encode(&name)));

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::LogLocation;
-use crate::{Client, Error, client::ResponseBody, percent_encode};
+use crate::{Client, ClusterId, Error, client::ResponseBody, percent_encode};
 
 const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
 /// A silent stream is reopened after this time, in case its connection is dead.
@@ -36,6 +36,8 @@ pub(super) struct ContainerLog<W> {
     lifetime: Lifetime,
     out: W,
     pub(super) client: Option<Client>,
+    /// The cluster that the first client must reach.
+    pub(super) cluster: Option<ClusterId>,
     /// The modification times of the client's kubeconfig files.
     config_times: Vec<Option<SystemTime>>,
     /// The UID of the pod that was last found.
@@ -119,6 +121,7 @@ impl<W: AsyncWrite + Unpin + Send> ContainerLog<W> {
             lifetime,
             out,
             client: None,
+            cluster: None,
             config_times: Vec::new(),
             uid: None,
             has_opened: false,
@@ -131,13 +134,31 @@ impl<W: AsyncWrite + Unpin + Send> ContainerLog<W> {
     }
 
     /// Returns the client, or a new one if the kubeconfig has changed. A login or a cluster's restart rewrites it.
+    ///
+    /// Another server or CA is accepted only if it has the same pod, as after minikube has moved to another port.
     async fn connect(&mut self) -> Result<Client, Error> {
         if let Some(client) = self.client.clone()
             && (self.config_times.is_empty() || config_times(&client).await == self.config_times)
         {
             return Ok(client);
         }
-        let client = Client::connect(&self.location.client_config()).await?;
+        let expected = self.cluster.filter(|_| self.client.is_none());
+        let client = Client::connect_to(&self.location.client_config(), expected).await?;
+        if let Some(old) = self
+            .client
+            .clone()
+            .filter(|old| old.cluster().id != client.cluster().id)
+        {
+            let (path, uid) = (self.pod_path(), self.uid.clone());
+            match client.get(&path).await {
+                Ok(pod) if uid.is_some_and(|uid| uid == pod["metadata"]["uid"]) => {}
+                Ok(_) | Err(Error::NotFound(_)) => {
+                    self.config_times = config_times(&old).await;
+                    return Ok(old);
+                }
+                Err(_) => return Ok(old),
+            }
+        }
         self.config_times = config_times(&client).await;
         if !self.config_times.is_empty() {
             self.location.context = Some(client.context().to_owned());
