@@ -205,6 +205,21 @@ class Operator:
         self.press("#0\r", "type api to confirm")
         self.press("api\r", "scaled deployment/api to 0")
 
+    def check_lost_claims(self) -> None:
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.cluster.create([item("apps/v1", "StatefulSet", "orders", spec={
+            "replicas": 9, "selector": {"matchLabels": {"app": "orders"}}, "template": template("orders"),
+            "volumeClaimTemplates": [{"metadata": {"name": "write-ahead-log"}, "spec": spec}],
+            "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete", "whenDeleted": "Delete"},
+        })])
+        self.session.tmux("resize-window", "-x", "80", "-y", "24")
+        self.select("statefulsets", "orders")
+        self.shows("a small screen lists all lost claims", "#1\r", r"(?s)log-orders-1,.*orders-8\..*from 9 to 1.*type orders to confirm")
+        self.press("orders\r", "scaled statefulset/orders to 1")
+        self.shows("D lists a StatefulSet's claims", "D", r"(?s)log-orders-0.*type orders to confirm")
+        self.press("orders\r", "requested the deletion")
+        self.session.tmux("resize-window", "-x", "200", "-y", "70")
+
     def check_rollout(self, kind: str, name: str) -> None:
         path, label = f"{APPS}/{kind}s/{name}", f"{kind}/{name}"
 
@@ -231,7 +246,7 @@ class Operator:
         self.checks.equal(f"u restores the previous template of a {kind}", pod_template(), second)
         wait_for_revision(4)
         self.press("u4\r", "already has the template of revision 4")
-        self.press("u1\r", r"to revision 1 \(example.test/app:1\)")
+        self.press("u1\r", r"to revision 1 \(example.test/app:1\).* it removes env ADDED; changes image")
         self.press("y", "requested the rollback")
         self.checks.equal(f"u restores a chosen template of a {kind}", pod_template(), first)
         if kind == "deployment":
@@ -295,6 +310,7 @@ class Operator:
         plan = (r"(?s)ops/bare +to evict: has no controller.*ops/idle +to evict: loses emptyDir data.*stays: DaemonSet.*stays: mirror pod.*"
                 r"Drain node/spare of context admin\? This cordons it and evicts 5 pods.*type force spare to confirm")
         self.shows("E shows what a drain would lose", "E", plan)
+        self.shows("E shows what would block it", "", r"(?s)guarded +to evict: disruption budget quorum allows 0 of 1.*may be blocked")
         add_running_pod(self.cluster, "late", {})
         self.shows("a loss that was not confirmed stops it", "force spare\r", "cordoned but not drained: .* ops/late")
         self.checks.equal("nothing is evicted then", remaining(), ["agent", "bare", "busy", "guarded", "idle", "late", "slow", "static"])
@@ -335,6 +351,7 @@ def check_operations(cluster: Cluster, checks: Checks) -> None:
         operator.check_names_and_owners()
         operator.check_events()
         operator.check_scale()
+        operator.check_lost_claims()
         operator.check_cron_job()
         operator.check_secret()
         operator.check_releases()

@@ -6,8 +6,8 @@ use qd_kube_client::{Client, Error as ClientError, LogLocation, LogSelector, cur
 use serde_json::{Value, json};
 
 use crate::{
-    Catalog, Change, ChangePlan, Description, Drain, DrainedPod, Error, Resource, Revision, Scope, SecretEntry, Target,
-    change, describe,
+    Catalog, Change, ChangePlan, DeletionPlan, Description, Drain, DrainedPod, Error, Resource, Revision, Scope,
+    SecretEntry, Target, change, deletion, describe,
     discovery::{self, array, text},
     drain, helm, rollout, secret,
 };
@@ -114,6 +114,8 @@ pub enum Operation {
     /// Cordons a node and returns its [`Reply::Drain`]. A pod or its local data is only lost if it is in this plan.
     /// Refused by a read-only engine.
     Drain(Vec<DrainedPod>),
+    /// Returns the [`Reply::DeletionPlan`] of the object and the listed ones.
+    PlanDelete(Vec<ObjectRef>),
 }
 
 impl Operation {
@@ -129,6 +131,7 @@ impl Operation {
                 | Operation::RevealSecret
                 | Operation::Plan(_)
                 | Operation::PlanDrain
+                | Operation::PlanDelete(_)
         )
     }
 }
@@ -163,6 +166,8 @@ pub enum Reply {
     DrainPlan(Vec<DrainedPod>),
     /// A drain that has started.
     Drain(Drain),
+    /// A deletion to confirm.
+    DeletionPlan(DeletionPlan),
 }
 
 pub(crate) async fn run(
@@ -201,6 +206,10 @@ pub(crate) async fn run(
         Operation::FindLogs(mode, others) => find_logs(client, target, &others, mode).await.map(Reply::Logs),
         Operation::FollowLogs(mode, others) => log_paths(client, target, &others, mode).await.map(Reply::LogPaths),
         Operation::Kubectl(tool) => tool_command(client, target, &target.read(client).await?, tool),
+        Operation::PlanDelete(mut objects) => {
+            objects.insert(0, target.clone());
+            Ok(Reply::DeletionPlan(deletion::plan(client, objects).await))
+        }
         Operation::Delete => {
             let options = json!({"preconditions": {"uid": target.uid}, "propagationPolicy": "Background"});
             match client.delete(&target.path(), &options).await {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::{
     Error, ObjectRef, Resource,
     discovery::{array, text},
-    rollout,
+    loss, rollout,
 };
 
 /// A change of one object.
@@ -37,6 +37,10 @@ pub struct ChangePlan {
     pub summary: String,
     /// Sentences about consequences that the user may not expect.
     pub notes: Vec<String>,
+    /// Whether persistent volume claims are deleted.
+    pub deletes_volumes: bool,
+    /// The notes that must still be the same when the change is made.
+    losses: Vec<String>,
 }
 
 impl Resource {
@@ -165,10 +169,41 @@ async fn autoscaler(client: &Client, target: &ObjectRef) -> Option<String> {
     Some(format!("horizontalpodautoscaler/{}", text(&found["metadata"]["name"])))
 }
 
+/// Lists the claims that a StatefulSet deletes because of a change.
+fn deleted_claims(object: &Value, change: Change) -> Option<String> {
+    let spec = &object["spec"];
+    match change {
+        Change::Scale(replicas) if spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" => {
+            loss::claims_of_replicas(object, u64::from(replicas)..spec["replicas"].as_u64()?)
+        }
+        _ => None,
+    }
+}
+
+/// Returns the notes about the data and the settings that a change loses.
+fn losses(object: &Value, change: Change, request: &Request) -> Vec<String> {
+    let (template, current) = (&object["spec"]["template"], object["spec"]["replicas"].as_u64());
+    let mut notes = Vec::from_iter(deleted_claims(object, change).as_deref().map(loss::deleted_claims_note));
+    if let (Change::Undo(_), Request::Patch(_, _, patch)) = (change, request) {
+        notes.extend(loss::template_changes(
+            &rollout::plain_template(template),
+            &patch["spec"]["template"],
+        ));
+    }
+    let removes_pods = match change {
+        Change::Scale(replicas) => Some(u64::from(replicas)) < current,
+        Change::Restart | Change::Undo(_) => current != Some(0),
+        _ => false,
+    };
+    notes.extend(loss::local_data_note(&template["spec"]).filter(|_| removes_pods));
+    notes
+}
+
 pub(crate) async fn plan(client: &Client, target: &ObjectRef, change: Change) -> Result<ChangePlan, Error> {
     let object = target.read(client).await?;
-    let (summary, _) = prepare(client, target, &object, change).await?;
-    let (spec, mut notes) = (&object["spec"], Vec::new());
+    let (summary, request) = prepare(client, target, &object, change).await?;
+    let losses = losses(&object, change, &request);
+    let (spec, mut notes) = (&object["spec"], losses.clone());
     match change {
         Change::Scale(replicas) => {
             let owners = array(&object["metadata"]["ownerReferences"]).iter();
@@ -195,14 +230,20 @@ pub(crate) async fn plan(client: &Client, target: &ObjectRef, change: Change) ->
         }
         _ => {}
     }
-    Ok(ChangePlan { change, summary, notes })
+    Ok(ChangePlan {
+        change,
+        summary,
+        notes,
+        deletes_volumes: deleted_claims(&object, change).is_some(),
+        losses,
+    })
 }
 
 /// Makes a change, unless it would now differ from its plan. Returns a message about the result.
 pub(crate) async fn apply(client: &Client, target: &ObjectRef, plan: &ChangePlan) -> Result<String, Error> {
     let (label, object) = (target.label(), target.read(client).await?);
     let (summary, request) = prepare(client, target, &object, plan.change).await?;
-    if summary != plan.summary {
+    if summary != plan.summary || losses(&object, plan.change, &request) != plan.losses {
         return Err(Error::Unavailable(format!(
             "refused: {label} has changed since the question; try again"
         )));

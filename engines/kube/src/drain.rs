@@ -10,8 +10,9 @@ use tokio::{
 };
 
 use crate::{
-    Error, ObjectRef,
+    BudgetCheck, Error, ObjectRef,
     actions::selector_text,
+    budget,
     discovery::{array, text},
 };
 
@@ -51,6 +52,8 @@ pub struct DrainedPod {
     pub has_local_data: bool,
     /// Its state.
     pub state: EvictionState,
+    /// The expected effect of disruption budgets.
+    pub budget: BudgetCheck,
     uid: String,
 }
 
@@ -58,6 +61,10 @@ impl DrainedPod {
     /// Returns whether evicting it loses the pod or its data.
     pub fn is_lossy(&self) -> bool {
         self.is_unmanaged || self.has_local_data
+    }
+
+    fn has_same_loss(&self, other: &DrainedPod) -> bool {
+        self.uid == other.uid && self.is_unmanaged == other.is_unmanaged && self.has_local_data == other.has_local_data
     }
 
     fn path(&self) -> String {
@@ -92,10 +99,15 @@ pub(crate) async fn plan(client: &Client, node: &ObjectRef) -> Result<Vec<Draine
         field_selector: format!("spec.nodeName={}", node.name),
         ..ListQuery::new("/api/v1/pods")
     };
-    let mut pods = Vec::new();
-    for pod in client.list::<Value>(&query).await?.items {
-        pods.push(classify(client, &pod).await?);
+    let (objects, mut pods, mut evicted) = (client.list::<Value>(&query).await?.items, Vec::new(), Vec::new());
+    for object in &objects {
+        let pod = classify(client, object).await?;
+        evicted.extend((pod.state == EvictionState::Pending).then_some(object));
+        pods.push(pod);
     }
+    let checks = budget::check(client, &evicted).await;
+    let pending = pods.iter_mut().filter(|pod| pod.state == EvictionState::Pending);
+    pending.zip(checks).for_each(|(pod, check)| pod.budget = check);
     Ok(pods)
 }
 
@@ -126,6 +138,7 @@ async fn classify(client: &Client, pod: &Value) -> Result<DrainedPod, ClientErro
         is_unmanaged: can_lose && controller.is_none(),
         has_local_data: can_lose && volumes.any(|volume| volume["emptyDir"].is_object()),
         state,
+        budget: BudgetCheck::Allowed,
         uid: text(&metadata["uid"]).to_owned(),
     })
 }
@@ -141,7 +154,10 @@ pub(crate) async fn start(client: &Client, node: &ObjectRef, confirmed: &[Draine
     let stopped = |cause: String| Error::Unavailable(format!("{} is cordoned but not drained: {cause}", node.label()));
     // Pods may have been scheduled since the question.
     let pods = plan(client, node).await.map_err(|error| stopped(error.to_string()))?;
-    if let Some(pod) = pods.iter().find(|pod| pod.is_lossy() && !confirmed.contains(pod)) {
+    if let Some(pod) = pods
+        .iter()
+        .find(|pod| pod.is_lossy() && !confirmed.iter().any(|other| other.has_same_loss(pod)))
+    {
         return Err(stopped(format!(
             "the question did not cover the loss of pod {}/{} or its data; try again",
             pod.namespace, pod.name
@@ -216,8 +232,7 @@ impl Evictor {
     /// Describes the disruption budget that covers a pod, if the user may list budgets.
     async fn budget_of(&self, pod: &DrainedPod) -> Option<String> {
         let namespace = percent_encode(&pod.namespace);
-        let budgets = ListQuery::new(format!("/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets"));
-        for budget in self.client.list::<Value>(&budgets).await.ok()?.items {
+        for budget in budget::list(&self.client, &pod.namespace).await.ok()? {
             let (selector, status) = (&budget["spec"]["selector"], &budget["status"]);
             if selector.is_null() || status["disruptionsAllowed"].as_u64() > Some(0) {
                 continue;

@@ -5,7 +5,9 @@
 
 mod actions;
 mod age;
+mod budget;
 mod change;
+mod deletion;
 mod describe;
 mod discovery;
 mod drain;
@@ -15,6 +17,7 @@ mod findings;
 mod get;
 mod health;
 mod helm;
+mod loss;
 mod quantity;
 mod rollout;
 mod row;
@@ -24,7 +27,9 @@ mod usage;
 
 pub use actions::{LogMode, ObjectRef, Operation, Reply, Tool};
 pub use age::format_age;
+pub use budget::BudgetCheck;
 pub use change::{Change, ChangePlan};
+pub use deletion::DeletionPlan;
 pub use describe::{Description, Fact};
 pub use discovery::{Catalog, Resource};
 pub use drain::{Drain, DrainedPod, EvictionState};

@@ -57,7 +57,7 @@ fn remove(value: &mut Value, pointer: &str, key: &str) {
 }
 
 /// Returns a pod template without the fields that controllers and serializers add.
-fn plain_template(template: &Value) -> Value {
+pub(crate) fn plain_template(template: &Value) -> Value {
     let mut template = template.clone();
     remove(&mut template, "", "$patch");
     remove(&mut template, "/metadata", "creationTimestamp");

@@ -9,7 +9,7 @@ use crate::{
     server::{Response, Server, ok, status},
 };
 
-fn list(items: &[Value]) -> Response {
+pub(crate) fn list(items: &[Value]) -> Response {
     ok(&json!({"metadata": {}, "items": items}))
 }
 

@@ -13,7 +13,7 @@ use qd_pane::{
     view::{new_tab, pane_spec, refused},
 };
 
-use super::{Context, KubeView, OBJECTS, Position, delete, drain::DrainProgress, rows::Item};
+use super::{Context, KubeView, OBJECTS, Position, drain::DrainProgress, rows::Item};
 use crate::cli::guard::guarded_command;
 
 const MAX_PENDING: usize = 16;
@@ -162,7 +162,7 @@ impl KubeView {
     }
 
     /// Returns the marked objects, or else the selected one.
-    fn targets(&self, cx: &Context) -> Vec<ObjectRef> {
+    pub(super) fn targets(&self, cx: &Context) -> Vec<ObjectRef> {
         let marked = (self.list.table.iter()).flat_map(|table| self.list.marked.values().map(|row| table.object(row)));
         let selected = self.selected_object(cx).filter(|_| self.list.marked.is_empty());
         marked.chain(selected.map(|(object, _)| object)).collect()
@@ -186,7 +186,11 @@ impl KubeView {
             }
             Action::AskDelete => {
                 let targets = self.targets(cx);
-                cx.confirm(delete::question(&targets).ok_or(NO_ROW)?, Action::Delete(targets));
+                let (first, others) = targets.split_first().ok_or(NO_ROW)?;
+                self.send(
+                    Command::Run(first.clone(), Operation::PlanDelete(others.to_vec())),
+                    String::new(),
+                )?;
             }
             Action::Delete(targets) => {
                 self.list.marked.clear();

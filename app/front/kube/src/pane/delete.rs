@@ -3,17 +3,16 @@
 use std::collections::VecDeque;
 
 use qd_core::{EngineHandle, supervise::PendingReply};
-use qd_kit::{Confirm, Marks, format};
-use qd_kube::{Command, Error, KubeEngine, ObjectRef, Operation, Reply};
-use qd_os::text::escape_line;
+use qd_kit::{Marks, format};
+use qd_kube::{Command, DeletionPlan, Error, KubeEngine, ObjectRef, Operation, Reply};
 
-use super::Context;
+use super::{Context, confirm::Confirmation};
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;
 
-/// Returns the question before deleting these objects, which are of one kind and one context.
-pub(super) fn question(objects: &[ObjectRef]) -> Option<Confirm> {
-    let first = objects.first()?;
+/// Returns the question before deleting a plan's objects, which have the kind and the context of `first`.
+pub(super) fn question(first: &ObjectRef, plan: &DeletionPlan) -> Confirmation {
+    let objects = &plan.objects[..];
     let is_one_namespace = objects.iter().all(|object| object.namespace == first.namespace);
     let name = |object: &ObjectRef| {
         if is_one_namespace {
@@ -35,13 +34,11 @@ pub(super) fn question(objects: &[ObjectRef]) -> Option<Confirm> {
     } else {
         String::new()
     };
-    let question = format!("Delete {subject}{place} of context {}?", first.context);
-    let confirm = Confirm::new(escape_line(&question));
-    Some(if first.resource.is_namespaced {
-        confirm
-    } else {
-        confirm.by_name(&typed)
-    })
+    Confirmation {
+        question: format!("Delete {subject}{place} of context {}?", first.context),
+        notes: plan.notes.clone(),
+        typed: (!first.resource.is_namespaced || plan.deletes_volumes).then_some(typed),
+    }
 }
 
 /// The confirmed deletions whose result has not been shown yet.

@@ -1,7 +1,7 @@
 //! The drain of a node: its question, its progress and its result.
 
 use qd_kit::{Confirm, Line, format::plural, line};
-use qd_kube::{Drain, DrainedPod, EvictionState, ObjectRef};
+use qd_kube::{BudgetCheck, Drain, DrainedPod, EvictionState, ObjectRef};
 use qd_os::text::escape_line;
 use qd_ui::Role;
 
@@ -25,6 +25,18 @@ pub(super) fn question(node: &ObjectRef, pods: &[DrainedPod]) -> Confirm {
     for (count, loss) in [
         (count(pods, |pod| pod.is_unmanaged), "will not come back"),
         (count(pods, |pod| pod.has_local_data), "will lose emptyDir data"),
+        (
+            count(pods, |pod| matches!(pod.budget, BudgetCheck::Limited { .. })),
+            "may be blocked by a disruption budget",
+        ),
+        (
+            count(pods, |pod| matches!(pod.budget, BudgetCheck::Overlapping(_))),
+            "cannot be evicted",
+        ),
+        (
+            count(pods, |pod| matches!(pod.budget, BudgetCheck::Unknown(_))),
+            "could not be checked for budgets",
+        ),
     ] {
         text.extend((count > 0).then(|| format!(" {} {loss}.", plural(count, "pod"))));
     }
@@ -34,6 +46,19 @@ pub(super) fn question(node: &ObjectRef, pods: &[DrainedPod]) -> Confirm {
         ""
     };
     Confirm::new(escape_line(&text)).by_name(&format!("{prefix}{}", node.name))
+}
+
+fn budget_text(check: &BudgetCheck) -> Option<String> {
+    Some(match check {
+        BudgetCheck::Limited {
+            budget,
+            allowed,
+            needed,
+        } => format!("disruption budget {budget} allows {allowed} of {needed}"),
+        BudgetCheck::Overlapping(names) => format!("will fail, since budgets {} overlap", names.join(" and ")),
+        BudgetCheck::Unknown(cause) => format!("budgets unknown: {cause}"),
+        _ => return None,
+    })
 }
 
 /// Lists the pods, those that need attention first.
@@ -46,10 +71,12 @@ pub(super) fn pod_lines(pods: &[DrainedPod]) -> Vec<Line> {
             EvictionState::Terminating => (1, "terminating".to_owned(), Role::Text),
             EvictionState::Gone => (2, "gone".to_owned(), Role::TextOk),
             EvictionState::Skipped(reason) => (3, format!("stays: {reason}"), Role::TextDim),
-            _ if pod.is_lossy() => {
+            _ if pod.is_lossy() || pod.budget != BudgetCheck::Allowed => {
+                let budget = budget_text(&pod.budget);
                 let losses = [
                     pod.is_unmanaged.then_some("has no controller"),
                     pod.has_local_data.then_some("loses emptyDir data"),
+                    budget.as_deref(),
                 ];
                 let losses = Vec::from_iter(losses.into_iter().flatten()).join(", ");
                 (0, format!("to evict: {losses}"), Role::TextWarn)

@@ -1,6 +1,7 @@
 //! The pane of the pods and other resources of a Kubernetes cluster.
 
 mod actions;
+mod confirm;
 mod delete;
 mod detail;
 mod drain;
@@ -326,6 +327,7 @@ impl View for KubeView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
+        self.close_notes(cx);
         Ok(self.run_action(action, cx)?)
     }
 
@@ -545,6 +547,7 @@ impl View for KubeView {
     }
 
     fn cancel(&mut self, _: &Action, cx: &mut Context) {
+        self.close_notes(cx);
         if self
             .sheet
             .as_ref()

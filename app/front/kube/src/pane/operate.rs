@@ -1,31 +1,29 @@
 //! The actions on workloads, nodes, cron jobs and Secrets. A change is planned, confirmed and then made.
 
-use qd_kit::{ActionSpec, Confirm, Line};
+use qd_kit::{ActionSpec, Line};
 use qd_kube::{Change, ChangePlan, ObjectRef, Operation, Reply, Row};
-use qd_os::text::escape_line;
 use qd_pane::Refused;
 
 use super::{
     Context, KubeView, OBJECTS,
     actions::{Action, Question, READ_ONLY},
+    confirm::Confirmation,
+    delete,
     drain::{self, DrainProgress},
     sheet::{self, Sheet, SheetKind},
 };
 
 const DRAIN_RUNNING: &str = "this pane is already draining a node";
 
-fn question(object: &ObjectRef, plan: &ChangePlan) -> Confirm {
+fn question(object: &ObjectRef, plan: &ChangePlan) -> Confirmation {
     let place = match &*object.namespace {
         "" => String::new(),
         name => format!(" in namespace {name}"),
     };
-    let mut text = format!("{}{place} of context {}?", plan.summary, object.context);
-    plan.notes.iter().for_each(|note| text.extend([" ", note]));
-    let confirm = Confirm::new(escape_line(&text));
-    if plan.change == Change::Scale(0) {
-        confirm.by_name(&object.name)
-    } else {
-        confirm
+    Confirmation {
+        question: format!("{}{place} of context {}?", plan.summary, object.context),
+        notes: plan.notes.clone(),
+        typed: (plan.change == Change::Scale(0) || plan.deletes_volumes).then(|| object.name.clone()),
     }
 }
 
@@ -109,7 +107,7 @@ impl KubeView {
         actions.into_iter().flatten().collect()
     }
 
-    fn open_sheet(&mut self, kind: SheetKind, object: ObjectRef, lines: Vec<Line>, cx: &mut Context) {
+    pub(super) fn open_sheet(&mut self, kind: SheetKind, object: ObjectRef, lines: Vec<Line>, cx: &mut Context) {
         cx.show_tab(OBJECTS);
         cx.close_detail();
         self.sheet = Some(Sheet::new(kind, object, lines));
@@ -148,7 +146,13 @@ impl KubeView {
             Some(sheet) => Some(sheet.object.clone()),
             None => self.selected_object(cx).map(|(object, _)| object),
         };
-        let is_awaited = shown.as_ref() == Some(&object) && !cx.has_dialog();
+        let is_selected = match &reply {
+            Reply::DeletionPlan(plan) => {
+                cx.tab() == OBJECTS && self.sheet.is_none() && self.targets(cx) == plan.objects
+            }
+            _ => shown.as_ref() == Some(&object),
+        };
+        let is_awaited = is_selected && !cx.has_dialog();
         match reply {
             Reply::Changed(message) => {
                 // The revisions are renumbered by a rollback.
@@ -181,7 +185,16 @@ impl KubeView {
             )),
             Reply::Object(found) => self.show_object(&found.resource.full_name(), &found.namespace, &found.name, cx)?,
             Reply::ChangePlan(plan) => {
-                cx.confirm(question(&object, &plan), Action::Run(object, Operation::Apply(plan)))
+                self.confirm(
+                    object.clone(),
+                    question(&object, &plan),
+                    Action::Run(object, Operation::Apply(plan)),
+                    cx,
+                );
+            }
+            Reply::DeletionPlan(plan) => {
+                let question = delete::question(&object, &plan);
+                self.confirm(object, question, Action::Delete(plan.objects), cx);
             }
             Reply::Revisions(all) => self.open_sheet(SheetKind::Revisions, object, sheet::revision_lines(&all), cx),
             Reply::Secret(entries) => self.open_sheet(SheetKind::Secret, object, sheet::secret_lines(&entries), cx),

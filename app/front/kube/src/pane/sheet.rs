@@ -1,4 +1,4 @@
-//! Text that takes the place of the table: a workload's revisions, a drain, or a decoded Secret.
+//! Text that takes the place of the table: a workload's revisions, a drain, the notes of a question, or a decoded Secret.
 //!
 //! Unlike a page of the kit, a sheet stays visible under a prompt or a question, and knows whether it has the focus.
 
@@ -15,6 +15,7 @@ pub(super) enum SheetKind {
     DrainPlan,
     Drain,
     Secret,
+    Notes,
 }
 
 pub(super) struct Sheet {
@@ -40,6 +41,7 @@ impl Sheet {
             SheetKind::Revisions => "revisions",
             SheetKind::DrainPlan | SheetKind::Drain => "drain",
             SheetKind::Secret => "unrecorded values",
+            SheetKind::Notes => return self.view.set(Detail::new("consequences", lines)),
         };
         self.view
             .set(Detail::new(format!("{subject} of {}", self.object.label()), lines));
