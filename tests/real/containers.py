@@ -360,6 +360,8 @@ def check_resources(target: Target) -> None:
     for filters, expected in [(["label!=keep"], {name for _, name in stopped} - {"leaver"}), (["label=keep", "until=1h"], set())]:
         rows = listed("prune", "containers", "--dry-run", *(f"--filter={text}" for text in filters))
         target.equal(f"a prune takes Docker's {filters}", {row["name"] for row in rows}, expected)
+    rows = listed("prune", "containers", "--dry-run", "--filter=label!=keep name:/^(holder|leaver)$/")
+    target.equal("a prune obeys each condition of a filter", [row["name"] for row in rows], ["holder"])
     target.qd("prune", "containers", "--filter", "label=keep=no", "--yes")
     target.equal("a filter limits a prune", {name for _, name in stopped} - set(target.rows()), {"leaver"})
     removed = listed("prune", "volumes", "networks", "images", "--yes")
@@ -406,6 +408,9 @@ def check_preview_and_tabs(target: Target) -> None:
         session.wait(r"wanted +in use +bridge ")
         session.keys("5")
         session.wait(rf"volumes +{target.name} +3 +1 ")
+        session.type("/kind:volumes")
+        session.keys("A")
+        session.wait("nothing to prune")
         session.keys("3")
         session.wait(r"data +in use +4\.88KiB")
         session.keys("P")

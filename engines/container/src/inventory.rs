@@ -1,6 +1,9 @@
 //! Lists and measures what daemons store.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
 
 use futures::{FutureExt, future::join_all};
 use serde_json::{Value, json};
@@ -108,6 +111,17 @@ async fn confirm_anonymous(daemon: &Daemon, volumes: &mut [Resource]) -> Result<
     Ok(())
 }
 
+/// Protects the members of pods, as `podman container prune` does. Only Podman's own API reports them.
+async fn protect_pod_members(daemon: &Daemon, containers: &mut [Resource]) -> Result<(), Error> {
+    let own = get_list(daemon, "/libpod/containers/json?all=true", None).await?;
+    let loose = own.iter().filter(|one| text(&one["Pod"]).is_none());
+    let loose = HashSet::<_>::from_iter(loose.filter_map(|one| text(&one["Id"])));
+    for container in containers {
+        container.is_protected = !loose.contains(container.id.as_str());
+    }
+    Ok(())
+}
+
 impl Client {
     /// Returns the daemon, for a request that other runtimes lack.
     pub(crate) fn docker_api(&self) -> Result<&Daemon, Error> {
@@ -133,6 +147,9 @@ impl Client {
         let (parser, mut all) = (ListParser::new(&self.endpoint, self.source, &containers), Vec::new());
         if kinds.contains(&ResourceKind::Container) {
             all = parser.parse_all(ResourceKind::Container, &containers);
+            if daemon.is_podman {
+                protect_pod_members(daemon, &mut all).await?;
+            }
         }
         for (kind, list) in lists {
             let mut parsed = parser.parse_all(kind, &list);

@@ -38,6 +38,7 @@ pub use endpoint::{Endpoint, TlsConfig};
 pub use engine::{Command, ContainerEngine, Reply, Snapshot};
 pub use error::Error;
 pub use exec::{ExecIo, ExecOptions, Toolbox};
+pub use filter::ResourceFilter;
 pub use health_check::{FailedCheck, HealthCheck};
 pub use inventory::{DiskUsage, Inventory};
 pub use log_tail::LogTail;

@@ -75,6 +75,7 @@ fn check(planned: &Resource, current: &Resource, removed: &HashSet<&str>) -> Res
             "it was kept, since another image is built on it".to_owned(),
         )),
         None if current.tags != planned.tags => Err(changed("its tags changed")),
+        None if current.labels != planned.labels => Err(changed("its labels changed")),
         None if current.created != planned.created || current.name != planned.name => Err(changed("it changed")),
         None => Ok(()),
     }

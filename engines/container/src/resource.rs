@@ -16,6 +16,11 @@ pub(crate) const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// The networks that a daemon creates itself. Podman's compatible API lists its `podman` as `bridge`.
 const BUILT_IN_NETWORKS: [&str; 5] = ["bridge", "host", "none", "podman", "docker_gwbridge"];
 
+/// The values of [`Resource::status`].
+pub(crate) const STATUSES: [&str; 8] = [
+    "in use", "parent", "built-in", "in pod", "external", "stopped", "dangling", "unused",
+];
+
 /// The kind of a [`Resource`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -75,8 +80,11 @@ pub struct Resource {
     pub labels: BTreeMap<String, String>,
     /// Whether it is a volume whose name the daemon chose.
     pub is_anonymous: bool,
-    /// Whether no prune removes it: a built-in or Swarm network, or a volume whose data is outside the daemon's storage.
+    /// Whether no prune removes it: a member of a Podman pod, a built-in or Swarm network, or a volume whose data is
+    /// outside the daemon's storage.
     pub is_protected: bool,
+    /// The image, state and project of a container, in which the list of containers searches for words.
+    pub(crate) search_texts: Vec<String>,
     /// The IDs of the images that were built on this one.
     pub(crate) children: Vec<String>,
     /// Whether it is a step of a build: an image that has children and no reference.
@@ -131,13 +139,15 @@ impl Resource {
         }
     }
 
-    /// Returns `in use`, `parent` (of another image), `built-in`, `external`, `stopped`, `dangling` or `unused`.
+    /// Returns `in use`, `parent` (of another image), `built-in`, `in pod`, `external`, `stopped`, `dangling` or
+    /// `unused`.
     #[must_use]
     pub fn status(&self) -> &'static str {
         match self.kind {
             _ if !self.used_by.is_empty() => "in use",
             _ if !self.children.is_empty() => "parent",
             ResourceKind::Network if self.is_protected => "built-in",
+            ResourceKind::Container if self.is_protected => "in pod",
             _ if self.is_protected => "external",
             ResourceKind::Container => "stopped",
             ResourceKind::Image if self.tags.is_empty() => "dangling",
@@ -240,6 +250,7 @@ impl<'a> ListParser<'a> {
             labels: entries(&json["Labels"]).map(label).collect(),
             is_anonymous: false,
             is_protected: false,
+            search_texts: Vec::new(),
             children: Vec::new(),
             is_intermediate: false,
         };
@@ -247,6 +258,12 @@ impl<'a> ListParser<'a> {
         match kind {
             ResourceKind::Container => {
                 resource.name = container_name(json).to_owned();
+                let texts = [
+                    &json["Image"],
+                    &json["State"],
+                    &json["Labels"]["com.docker.compose.project"],
+                ];
+                resource.search_texts = texts.into_iter().flat_map(strings).collect();
                 let has_stopped = matches!(normalize_state(&json["State"]), "created" | "exited" | "dead");
                 resource.used_by = Vec::from_iter((!has_stopped).then(|| resource.name.clone()));
             }

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use qd_container::{ClientSet, Endpoint, Operation};
+use qd_container::{ClientSet, Endpoint, Inventory, Operation, PruneScope, ResourceKind};
 use serde_json::json;
 
 use crate::daemon;
@@ -184,4 +184,19 @@ async fn tls_verifies_the_daemon_and_presents_the_client_certificate() {
             .contains("invalid peer certificate")
     );
     assert!(connect(&format!("{endpoint}&insecure")).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_prune_keeps_the_members_of_podman_pods() {
+    let (_dir, daemon) = daemon(&["loose", "member"]);
+    daemon.state().is_podman = true;
+    for (name, pod) in [("loose", ""), ("member", "1")] {
+        daemon.state().change(name, "die", json!({"Status": "exited"}));
+        daemon.state().find(name).unwrap()["Pod"] = json!(pod);
+    }
+    let mut scope = PruneScope::default();
+    scope.kinds.push(ResourceKind::Container);
+    let inventory = Inventory::load(&[daemon.endpoint.parse().unwrap()], &scope.kinds).await;
+    let plan = inventory.plan_removal(&|one| scope.contains(one));
+    assert_eq!(Vec::from_iter(plan.iter().map(|one| &one.name)), ["loose"]);
 }

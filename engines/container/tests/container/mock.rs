@@ -22,6 +22,7 @@ pub(crate) struct State {
     /// The oldest and the newest API version.
     pub(crate) versions: [&'static str; 2],
     pub(crate) rejects_events: bool,
+    pub(crate) is_podman: bool,
     is_down: bool,
     subscribers: Vec<UnixStream>,
     /// The requests about containers with the field `Stuck`, which get no response.
@@ -118,6 +119,11 @@ impl State {
         let summary = |one: &Value| json!({"Id": one["Id"], "Names": [one["Name"]], "State": one["State"]["Status"]});
         let found = parts.get(1).and_then(|key| self.find(key)).cloned();
         let (status, body) = match (method, parts, found) {
+            (_, ["version"], _) if self.is_podman => (
+                200,
+                json!({"ApiVersion": self.versions[1], "Components": [{"Name": "Podman Engine"}]}),
+            ),
+            (_, ["libpod", "containers", "json"], _) => (200, json!(self.containers)),
             (_, ["version"], _) => (
                 200,
                 json!({"MinAPIVersion": self.versions[0], "ApiVersion": self.versions[1]}),

@@ -9,8 +9,8 @@ use qd_command::{
     output,
     time::{TimeArg, TimeArgs},
 };
-use qd_container::{DiskUsage, Inventory, PruneScope, Resource, ResourceKind};
-use qd_core::{Bytes, UnitError};
+use qd_container::{DiskUsage, Inventory, PruneScope, Resource, ResourceFilter, ResourceKind};
+use qd_core::{Bytes, TimeContext, filter::Diagnostic};
 use qd_pane::view::age_text;
 use serde_json::Value;
 
@@ -41,7 +41,7 @@ pub(super) struct ResourceArgs {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum PruneKind {
-    /// Stopped containers
+    /// Stopped containers, except for the members of Podman pods
     Containers,
     /// Images without a tag
     Images,
@@ -116,33 +116,21 @@ fn check(is_complete: bool) -> Result<(), Failure> {
     if is_complete { Ok(()) } else { Err(Failure::failed("")) }
 }
 
-fn select<'a>(inventory: &'a Inventory, args: &RowArgs, time: &TimeArgs) -> Result<Vec<&'a Resource>, Failure> {
-    let mut rows = Vec::from_iter(inventory.resources.iter().filter(|one| !one.is_hidden()));
-    let mut own = args.filter.within(time)?;
-    // Docker's filters are applied here, and the others below.
-    for text in std::mem::take(&mut own.filter) {
-        match text.split_once('=') {
-            Some(("label", label)) => rows.retain(|one| one.has_label(label) == Some(true)),
-            Some(("label!", label)) => rows.retain(|one| one.has_label(label) == Some(false)),
-            Some(("dangling", value @ ("true" | "false"))) => {
-                let wanted = |kind| {
-                    if kind == ResourceKind::Image {
-                        "dangling"
-                    } else {
-                        "unused"
-                    }
-                };
-                rows.retain(|one| (one.status() == wanted(one.kind)) == (value == "true"));
-            }
-            Some(("until", time)) => {
-                let invalid = |error: UnitError| Failure::usage(format!("invalid filter `{text}`: {}", error.message));
-                let until = TimeArg::parse(time).map_err(invalid)?.resolve(filter::now().at);
-                rows.retain(|one| one.created.is_some_and(|created| created < until));
-            }
-            _ => own.filter.push(text),
+/// Compiles the filters, the view and the time bounds.
+fn compile(
+    args: &RowArgs,
+    time: &TimeArgs,
+    parse: impl Fn(&[String], &TimeContext) -> Result<ResourceFilter, Vec<Diagnostic>>,
+) -> Result<ResourceFilter, Failure> {
+    let (mut texts, now) = (args.filter.texts()?, filter::now());
+    for text in &mut texts {
+        // Alone, it takes every spelling of `--until`, such as `2 hours ago`.
+        if let Some(Ok(until)) = text.strip_prefix("until=").map(TimeArg::parse) {
+            *text = format!("until={}", until.resolve(now.at));
         }
     }
-    own.select_timed(rows, |one| one.to_json(), |one| one.created)
+    texts.extend(time.to_filter()?);
+    parse(&texts, &now).map_err(|errors| filter::invalid(&texts.join(" "), &errors))
 }
 
 fn print_table(header: &[&str], resources: &[&Resource]) {
@@ -171,7 +159,7 @@ fn print_table(header: &[&str], resources: &[&Resource]) {
 async fn list(args: &ResourceArgs, kind: ResourceKind) -> Result<(), Failure> {
     let measures = kind == ResourceKind::Volume && !(args.quiet && args.rows.filter.text()?.is_empty());
     let inventory = load(&args.rows, &[kind], measures).await?;
-    let rows = select(&inventory, &args.rows, &args.time)?;
+    let rows = compile(&args.rows, &args.time, ResourceFilter::for_list)?.select(&inventory.resources);
     if args.rows.json {
         output::print_json(&Value::from_iter(rows.iter().map(|one| one.to_json())));
     } else if args.quiet {
@@ -264,7 +252,10 @@ async fn prune(args: &PruneArgs) -> Result<(), Failure> {
     let scope = args.scope()?;
     let measures = (scope.kinds.iter()).any(|kind| matches!(kind, ResourceKind::Container | ResourceKind::Volume));
     let inventory = load(&args.rows, &scope.kinds, measures).await?;
-    let selected = select(&inventory, &args.rows, &args.time)?;
+    let filter = compile(&args.rows, &args.time, |texts, now| {
+        ResourceFilter::for_removal(texts, &inventory.resources, now)
+    })?;
+    let selected = filter.select(&inventory.resources);
     let is_selected = |one: &Resource| scope.contains(one) && selected.iter().any(|other| std::ptr::eq(*other, one));
     let plan = inventory.plan_removal(&is_selected);
     let is_json = args.rows.json;

@@ -50,6 +50,12 @@ fn selected(cx: &Context) -> Option<&Resource> {
     }
 }
 
+/// Returns whether an item is the disk use that includes a resource.
+fn is_usage_of(item: &Item, resource: &Resource) -> bool {
+    let Item::Disk(usage) = item else { return false };
+    usage.endpoint == resource.endpoint && usage.kind.strip_suffix('s') == Some(resource.kind.as_str())
+}
+
 fn confirm(plan: Vec<Resource>, cx: &mut Context) {
     let mut question = Confirm::new(removal::question(&plan));
     if let Some(text) = removal::confirmation_text(&plan) {
@@ -135,7 +141,13 @@ impl ContainerView {
                     Item::Resource(one) => Some((&one.endpoint, &one.id)),
                     _ => None,
                 }));
-                let is_listed = |one: &Resource| cx.tab() == DISK || listed.contains(&(&one.endpoint, &one.id));
+                // Networks have no row of disk use, so a filter that hides a row leaves them out.
+                let is_whole_disk =
+                    (self.lists[DISK].inventory.as_ref()).is_some_and(|all| all.disk.len() == cx.rows().len());
+                let is_listed = |one: &Resource| match cx.tab() {
+                    DISK => is_whole_disk || cx.rows().iter().any(|row| is_usage_of(&row.item, one)),
+                    _ => listed.contains(&(&one.endpoint, &one.id)),
+                };
                 let plan = self.plan_removal(cx, &|one| scope.contains(one) && is_listed(one));
                 if plan.is_empty() {
                     cx.info("nothing to prune");
