@@ -266,3 +266,34 @@ fn a_log_pane_reads_from_the_daemon_of_the_shell() {
     ));
     t.wait_text("12:00:07 accepting connections");
 }
+
+#[test]
+fn a_missing_name_does_not_remove_the_container_whose_id_starts_with_it() {
+    let (house, daemon) = setup(&["web"]);
+    daemon.state().find("web").unwrap()["Id"] = json!("db01".repeat(16));
+    assert!(
+        house
+            .fails(&["container", "rm", "-f", "db"], 1)
+            .contains("`db` not found by name")
+    );
+    assert_eq!(house.ok(&["container", "rm", "-f", "db0"]), "web\n");
+}
+
+#[test]
+fn unused_input_and_a_stop_that_removes_are_announced() {
+    let (house, daemon) = setup(&["web"]);
+    daemon.state().find("web").unwrap()["HostConfig"]["AutoRemove"] = json!(true);
+    let input = house.file("new.conf", "text");
+    let t = house.term(&["--layout", "single"], 120, 24);
+    t.wait_prompt();
+    t.line(&format!(
+        "{} container exec web cat <{}",
+        crate::harness::qd(),
+        input.display()
+    ));
+    t.wait_text("standard input is not passed");
+    house.act("new-tab --kind container");
+    t.wait_text("1 container");
+    t.send("X");
+    t.wait_text("stop web? This removes web (--rm).");
+}

@@ -1,4 +1,4 @@
-//! `qd pod run` without a terminal. tests/real/pod_run.py covers compiled programs, registries and signals.
+//! `qd pod run` and its pane. tests/real/pod_run.py covers compiled programs, registries and signals.
 
 use crate::harness::House;
 
@@ -94,4 +94,19 @@ fn nothing_starts_after_an_error_or_without_permission() {
             .fails(&["pod", "run", "app/hello.wat"], 2)
             .contains("expected a Pod manifest")
     );
+}
+
+#[test]
+fn a_reload_asks_before_it_can_lose_an_empty_dir() {
+    let house = house();
+    let volumes = "restartPolicy: Never\n  volumes: [{name: work, emptyDir: {}}]";
+    let file = variant(&house, "keeper", "restartPolicy: Never", volumes);
+    let term = house.term(&["--layout", "single"], 120, 24);
+    term.wait_prompt();
+    house.act(&format!("new-tab --kind pod --arg file={file}"));
+    term.wait_text("Completed");
+    term.send("R");
+    term.wait_text("1 pod (keeper) will lose emptyDir data");
+    term.send("y");
+    term.wait_text("1 unchanged");
 }

@@ -91,6 +91,8 @@ pub struct Container {
     pub instability: Option<Instability>,
     /// False if the inspection failed, so that only the facts in the daemon's list are known.
     pub is_inspected: bool,
+    /// Whether it is removed when it exits, as after `run --rm`.
+    pub is_auto_removed: bool,
 }
 
 pub(crate) fn text(value: &Value) -> Option<&str> {
@@ -276,6 +278,7 @@ impl Container {
             labels: entries(&config["Labels"]).map(label).collect(),
             instability,
             is_inspected: true,
+            is_auto_removed: json["HostConfig"]["AutoRemove"] == true,
         })
     }
 

@@ -157,6 +157,9 @@ pub(crate) fn run(cli: &Cli, args: &RunArgs) -> Result<(), Failure> {
             "the input device is not a TTY: leave out -t to read from a pipe or file",
         ));
     }
+    if !config.interactive && !args.detach {
+        super::shell::warn_of_unused_input();
+    }
     let dir = args.state_dir.clone().or_else(Store::default_dir);
     let store = Store::new(dir.ok_or_else(|| failure("no home directory: set XDG_STATE_HOME"))?);
     store.validate(args.name.as_deref(), &config).map_err(local_failure)?;

@@ -245,6 +245,19 @@ pub(super) async fn find(clients: &ClientSet, key: &str) -> Result<(Client, Arc<
     }
 }
 
+/// Fails if a word such as `db` has found a container only because its ID happens to start with those letters.
+pub(super) fn check_named(key: &str, container: &Container) -> Result<(), Error> {
+    const MAX_WORD_LEN: usize = 4;
+    let is_word = key.len() <= MAX_WORD_LEN && key.bytes().all(|byte| byte.is_ascii_alphabetic());
+    if is_word && container.id.starts_with(key) && container.name.split('/').all(|part| part != key) {
+        let (name, id) = (escape_line(&container.name), container.short_id());
+        return Err(Error::Invalid(format!(
+            "container `{key}` not found by name; if you mean {name}, use its ID {id}"
+        )));
+    }
+    Ok(())
+}
+
 fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = qd_command::runtime("qd-container", 1)?;
     let result = runtime.block_on(command);
@@ -462,6 +475,7 @@ async fn perform(targets: &Targets, operation: &Operation) -> Result<(), Failure
     for key in &targets.containers {
         let result = async {
             let (client, container) = clients.find(key).await?;
+            check_named(key, &container)?;
             client.perform(&container, operation).await.map(|()| container)
         };
         match result.await {

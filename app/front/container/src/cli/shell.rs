@@ -15,7 +15,7 @@ use rustix::termios::tcgetwinsize;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGWINCH};
 use tokio::sync::{oneshot, watch};
 
-use super::manage::{EndpointArgs, find};
+use super::manage::{EndpointArgs, check_named, find};
 
 pub(super) const TOOLBOX_VARIABLE: &str = "QD_TOOLBOX_IMAGE";
 const DEFAULT_TOOLBOX: &str = "docker.io/library/busybox:latest";
@@ -150,6 +150,7 @@ async fn find_running(
     user: Option<&str>,
 ) -> Result<(Client, Arc<Container>), Failure> {
     let (client, container) = find(&endpoint.connect().await?, key).await?;
+    check_named(key, &container).map_err(Failure::failed)?;
     if container.state != "running" {
         let (name, state) = (&container.name, &container.state);
         return Err(Failure::failed(format!(
@@ -187,6 +188,13 @@ fn variables(flags: &[String]) -> Result<Vec<String>, Failure> {
     Ok(pairs)
 }
 
+/// Warns if standard input is a file or a pipe with data, which the program does not get without `-i`. Reads nothing.
+pub(super) fn warn_of_unused_input() {
+    if !io::stdin().is_terminal() && rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|bytes| bytes > 0) {
+        output::print_stderr("warning: standard input is not passed to the container; add -i, or </dev/null");
+    }
+}
+
 pub(super) async fn exec(args: &ExecArgs) -> Result<(), Failure> {
     let (key, command) = match &args.words[..] {
         [key, separator, command @ ..] if separator == "--" && !command.is_empty() => (key, command),
@@ -200,6 +208,9 @@ pub(super) async fn exec(args: &ExecArgs) -> Result<(), Failure> {
         )));
     }
     let (client, container) = find_running(&args.endpoint, key, args.user.as_deref()).await?;
+    if !args.interactive {
+        warn_of_unused_input();
+    }
     if let Endpoint::Local(dir) = &container.endpoint {
         if !args.interactive && !args.tty {
             let null = std::fs::File::open("/dev/null").and_then(|null| Ok(rustix::stdio::dup2_stdin(null)?));

@@ -69,11 +69,20 @@ fn question(operation: &Operation, containers: &[Arc<Container>]) -> Confirm {
         all => Marks::subject("container", all.iter().map(|one| &one.name)),
     };
     let text = format!("{} {listed}", operation.verb());
+    let auto_removed = Vec::from_iter(containers.iter().filter(|one| one.is_auto_removed).cloned());
+    let is_local = |one: &Arc<Container>| matches!(one.endpoint, qd_container::Endpoint::Local(_));
+    let loss = if auto_removed.is_empty() && !containers.iter().any(is_local) {
+        "Logs and files outside volumes are lost."
+    } else {
+        "Logs, files and anonymous volumes are lost."
+    };
     match operation {
-        Operation::Remove { force: true } => {
-            Confirm::new(format!("kill and {text}? Files outside volumes are lost.")).by_name(&subject)
-        }
-        Operation::Remove { .. } => Confirm::new(format!("{text}? Logs and files outside volumes are lost.")),
+        Operation::Remove { force: true } => Confirm::new(format!("kill and {text}? {loss}")).by_name(&subject),
+        Operation::Remove { .. } => Confirm::new(format!("{text}? {loss}")),
+        Operation::Stop(_) | Operation::Kill(_) if !auto_removed.is_empty() => Confirm::new(format!(
+            "{text}? This removes {} (--rm). {loss}",
+            self::subject(&auto_removed)
+        )),
         _ => Confirm::new(format!("{text}?")),
     }
 }
@@ -230,7 +239,7 @@ impl ContainerView {
         let helper = qd_root::current().filter(|_| needs_root);
         let mut command = Vec::from_iter(helper.map(|helper| helper.program().to_owned()));
         let (program, endpoint) = (qd_pane::executable(), format!("--endpoint={}", container.endpoint));
-        command.extend([&program, "container", "shell", container.short_id(), &endpoint].map(str::to_owned));
+        command.extend([&program, "container", "shell", &container.id, &endpoint].map(str::to_owned));
         command.extend(self.toolbox.as_ref().map(|image| format!("--toolbox-image={image}")));
         command.extend(flag.map(str::to_owned));
         let name = escape_line(&format!("shell {}", container.name));

@@ -5,7 +5,7 @@ mod rows;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use qd_core::{Handle, Record, supervise::PendingReply};
-use qd_kit::{ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Row, Tab, View, format, line};
+use qd_kit::{ActionSpec, Confirm, Context, Detail, Field, FieldKind, Line, Marks, Row, Tab, View, format, line};
 use qd_mux::PaneSpec;
 use qd_pane::{
     OpenContext, Pane, PaneKind, PaneTemplate, Refused, SessionHooks, TimeMode, base_dir, state_dir,
@@ -86,6 +86,7 @@ enum Action {
     ShowLogs { previous: bool },
     Restart,
     Delete,
+    Reload,
     Send(Command),
 }
 
@@ -114,6 +115,11 @@ fn log_locations(pod: &PodSnapshot, previous: bool) -> Vec<String> {
         Some(format!("pod://{}?{key}={}", container.name, path.as_ref()?.display()))
     });
     locations.collect()
+}
+
+fn has_empty_dir(pod: &PodSnapshot) -> bool {
+    let mut volumes = pod.pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.any(|volume| volume.empty_dir.is_some())
 }
 
 impl View for PodView {
@@ -149,7 +155,7 @@ impl View for PodView {
         ];
         if self.manifest.is_some() {
             actions.push(on_pod("r", "restart the pod", Action::Restart).hint("restart"));
-            actions.push(ActionSpec::new("R", "reload the manifest", Action::Send(Command::Reload)).hint("reload"));
+            actions.push(ActionSpec::new("R", "reload the manifest", Action::Reload).hint("reload"));
         }
         actions
     }
@@ -157,6 +163,23 @@ impl View for PodView {
     fn perform(&mut self, action: Action, cx: &mut Context<Self>) -> Result<(), String> {
         match (action, cx.selected().cloned()) {
             (Action::Send(command), _) => self.replies.push(self.handle.request(command)?),
+            (Action::Reload, _) => {
+                let (snapshot, reload) = (self.handle.snapshot(), Action::Send(Command::Reload));
+                let names = Vec::from_iter(
+                    snapshot
+                        .pods
+                        .iter()
+                        .filter(|pod| has_empty_dir(pod))
+                        .map(|pod| &pod.name),
+                );
+                if names.is_empty() {
+                    return self.perform(reload, cx);
+                }
+                let pods = Marks::subject("pod", names);
+                let question =
+                    format!("Reload the manifest? If changed or removed there, {pods} will lose emptyDir data.");
+                cx.confirm(Confirm::new(question), reload);
+            }
             (_, None) => return Err("no pod is selected".to_owned()),
             (Action::ShowLogs { previous }, Some(pod)) => {
                 let spec = pane_spec("logs", &[("path", &log_locations(&pod, previous).join("\n"))]);
@@ -172,6 +195,7 @@ impl View for PodView {
                     Some(node) => format!("Delete pod {name} from the cluster at {}?", node.server),
                     None => format!("Delete pod {name}?"),
                 };
+                let question = question + " Its logs and emptyDir volumes are lost.";
                 cx.confirm(Confirm::new(question), Action::Send(Command::Delete(pod.uid.clone())));
             }
         }
