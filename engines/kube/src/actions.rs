@@ -116,6 +116,8 @@ pub enum Operation {
     Drain(Vec<DrainedPod>),
     /// Returns the [`Reply::DeletionPlan`] of the object and the listed ones.
     PlanDelete(Vec<ObjectRef>),
+    /// Like [`Operation::Delete`], for a user who has not seen the plan. Refused if volumes may be deleted.
+    DeleteUnplanned,
 }
 
 impl Operation {
@@ -210,7 +212,16 @@ pub(crate) async fn run(
             objects.insert(0, target.clone());
             Ok(Reply::DeletionPlan(deletion::plan(client, objects).await))
         }
-        Operation::Delete => {
+        Operation::Delete | Operation::DeleteUnplanned => {
+            if operation == Operation::DeleteUnplanned {
+                let plan = deletion::plan(client, vec![target.clone()]).await;
+                if plan.deletes_volumes || !plan.is_complete {
+                    let notes = plan.notes.join(" ");
+                    return Err(Error::Unavailable(format!(
+                        "refused: it was confirmed before its check had ended; try again. {notes}"
+                    )));
+                }
+            }
             let options = json!({"preconditions": {"uid": target.uid}, "propagationPolicy": "Background"});
             match client.delete(&target.path(), &options).await {
                 Ok(_) => Ok(Reply::Done),

@@ -13,7 +13,7 @@ use crate::{
     loss::{claims_of_replicas, deleted_claims_note, local_data_note, name_list},
 };
 
-/// The longest delay of the question.
+/// The time for the checks of all objects.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_CHECKS: usize = 8;
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -34,6 +34,8 @@ pub struct DeletionPlan {
     pub notes: Vec<String>,
     /// Whether persistent volumes or their claims are deleted.
     pub deletes_volumes: bool,
+    /// Whether every check succeeded.
+    pub is_complete: bool,
 }
 
 /// Checks the objects. A failed check becomes a note, since a user may have the right to delete but not to read.
@@ -47,6 +49,7 @@ pub(crate) async fn plan(client: &Client, objects: Vec<ObjectRef>) -> DeletionPl
                 target,
                 notes: Vec::new(),
                 deletes_volumes,
+                is_complete: false,
             };
             let run = async {
                 let _permit = permits.acquire().await;
@@ -56,6 +59,7 @@ pub(crate) async fn plan(client: &Client, objects: Vec<ObjectRef>) -> DeletionPl
                 Ok(result) => result.err().map(|error| error.to_string()),
                 Err(_) => Some("timed out".to_owned()),
             };
+            check.is_complete = cause.is_none();
             check
                 .notes
                 .extend(cause.map(|cause| format!("Cannot check what else is lost: {cause}.")));
@@ -80,6 +84,7 @@ pub(crate) async fn plan(client: &Client, objects: Vec<ObjectRef>) -> DeletionPl
     DeletionPlan {
         notes: groups.into_iter().map(sentence).collect(),
         deletes_volumes: checks.iter().any(|check| check.deletes_volumes),
+        is_complete: checks.iter().all(|check| check.is_complete),
         objects,
     }
 }
@@ -94,6 +99,7 @@ struct Check<'a> {
     target: &'a ObjectRef,
     notes: Vec<String>,
     deletes_volumes: bool,
+    is_complete: bool,
 }
 
 impl Check<'_> {

@@ -24,10 +24,10 @@ async fn operate(
     server.route("/apis ", [ok(&json!({"items": groups}))]);
     server.route("watch=true", [Response::Open(String::new())]);
     server.route(&format!("/{plural}?"), [table(&["Name"], &[&["db"]])]);
-    server.route(&format!("/{plural}/db"), [ok(&object)]);
     for (pattern, response) in routes {
         server.route(pattern, [response.clone()]);
     }
+    server.route(&format!("/{plural}/db"), [ok(&object)]);
     let (_supervisor, engine) = start(&server, plural, false);
     let table = until(&engine, |snapshot| snapshot.table.clone()).await;
     run(&engine, &table, operation).await
@@ -160,6 +160,8 @@ async fn a_deletion_names_what_goes_with_it_and_what_delays_it() {
             plan.notes.join(" ").contains(expected) && plan.deletes_volumes == deletes_volumes,
             "{plan:?}"
         );
+        let unplanned = operate(kind, &object, routes, Operation::DeleteUnplanned).await;
+        assert_eq!(unplanned.is_err(), deletes_volumes, "{kind}");
     });
     futures::future::join_all(checks).await;
 }

@@ -13,7 +13,7 @@ use qd_pane::{
     view::{new_tab, pane_spec, refused},
 };
 
-use super::{Context, KubeView, OBJECTS, Position, drain::DrainProgress, rows::Item};
+use super::{Context, KubeView, OBJECTS, Position, delete, drain::DrainProgress, rows::Item};
 use crate::cli::guard::guarded_command;
 
 const MAX_PENDING: usize = 16;
@@ -28,7 +28,7 @@ pub(crate) enum Action {
     Pick,
     Run(ObjectRef, Operation),
     AskDelete,
-    Delete(Vec<ObjectRef>),
+    Delete(Vec<ObjectRef>, Operation),
     Ask(Question),
     Logs(LogMode),
     Mark,
@@ -162,7 +162,7 @@ impl KubeView {
     }
 
     /// Returns the marked objects, or else the selected one.
-    pub(super) fn targets(&self, cx: &Context) -> Vec<ObjectRef> {
+    fn targets(&self, cx: &Context) -> Vec<ObjectRef> {
         let marked = (self.list.table.iter()).flat_map(|table| self.list.marked.values().map(|row| table.object(row)));
         let selected = self.selected_object(cx).filter(|_| self.list.marked.is_empty());
         marked.chain(selected.map(|(object, _)| object)).collect()
@@ -191,10 +191,13 @@ impl KubeView {
                     Command::Run(first.clone(), Operation::PlanDelete(others.to_vec())),
                     String::new(),
                 )?;
+                let delete = Action::Delete(targets.clone(), Operation::DeleteUnplanned);
+                self.confirm(first.clone(), delete::question(first, &targets, None), delete, cx);
+                self.unplanned = targets;
             }
-            Action::Delete(targets) => {
+            Action::Delete(targets, operation) => {
                 self.list.marked.clear();
-                self.deletions.add(targets);
+                self.deletions.add(targets, &operation);
                 self.deletions.advance(&self.handle, cx);
             }
             Action::Ask(question) => cx.prompt(self.prompt(&question), Action::Ask(question)),

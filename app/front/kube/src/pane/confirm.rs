@@ -34,8 +34,9 @@ impl KubeView {
         cx.confirm(confirm, action);
     }
 
-    /// Closes the notes of a question that has ended.
-    pub(super) fn close_notes(&mut self, cx: &Context) {
+    /// Closes the notes of a question that has ended, and stops waiting for its plan.
+    pub(super) fn end_question(&mut self, cx: &Context) {
+        self.unplanned.clear();
         if self.sheet.as_ref().is_some_and(|sheet| sheet.kind == SheetKind::Notes) {
             self.close_sheet(cx);
         }

@@ -10,9 +10,9 @@ use super::{Context, confirm::Confirmation};
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;
 
-/// Returns the question before deleting a plan's objects, which have the kind and the context of `first`.
-pub(super) fn question(first: &ObjectRef, plan: &DeletionPlan) -> Confirmation {
-    let objects = &plan.objects[..];
+/// Returns the question before deleting objects of the kind and context of `first`. It is open before the plan arrives,
+/// so that keys which are typed ahead reach it and not the table.
+pub(super) fn question(first: &ObjectRef, objects: &[ObjectRef], plan: Option<&DeletionPlan>) -> Confirmation {
     let is_one_namespace = objects.iter().all(|object| object.namespace == first.namespace);
     let name = |object: &ObjectRef| {
         if is_one_namespace {
@@ -36,15 +36,18 @@ pub(super) fn question(first: &ObjectRef, plan: &DeletionPlan) -> Confirmation {
     };
     Confirmation {
         question: format!("Delete {subject}{place} of context {}?", first.context),
-        notes: plan.notes.clone(),
-        typed: (!first.resource.is_namespaced || plan.deletes_volumes).then_some(typed),
+        notes: plan.map_or_else(
+            || vec!["Checking the consequences\u{2026}".to_owned()],
+            |plan| plan.notes.clone(),
+        ),
+        typed: (!first.resource.is_namespaced || plan.is_some_and(|plan| plan.deletes_volumes)).then_some(typed),
     }
 }
 
 /// The confirmed deletions whose result has not been shown yet.
 #[derive(Default)]
 pub(super) struct Deletions {
-    waiting: VecDeque<ObjectRef>,
+    waiting: VecDeque<(ObjectRef, Operation)>,
     running: Vec<(PendingReply<Result<Reply, Error>>, String)>,
     /// The labels of the objects whose deletion the server has accepted.
     accepted: Vec<String>,
@@ -52,8 +55,9 @@ pub(super) struct Deletions {
 }
 
 impl Deletions {
-    pub(super) fn add(&mut self, objects: Vec<ObjectRef>) {
-        self.waiting.extend(objects);
+    pub(super) fn add(&mut self, objects: Vec<ObjectRef>, operation: &Operation) {
+        self.waiting
+            .extend(objects.into_iter().map(|object| (object, operation.clone())));
     }
 
     /// Collects replies and sends further requests. After the last reply, shows one message for all of them.
@@ -68,10 +72,10 @@ impl Deletions {
             false
         });
         while self.running.len() < MAX_CONCURRENT_REQUESTS
-            && let Some(object) = self.waiting.pop_front()
+            && let Some((object, operation)) = self.waiting.pop_front()
         {
             let label = object.label();
-            match engine.call(Command::Run(object, Operation::Delete)) {
+            match engine.call(Command::Run(object, operation)) {
                 Ok(reply) => self.running.push((reply, label)),
                 Err(error) => self.errors.push(format!("cannot delete {label}: {error}")),
             }

@@ -118,6 +118,8 @@ pub(crate) struct KubeView {
     drain: Option<DrainProgress>,
     width: u16,
     deletions: delete::Deletions,
+    /// The objects of the open question, while it waits for the plan of their deletion.
+    unplanned: Vec<ObjectRef>,
     /// The tab at the last change of the selection.
     last_tab: usize,
     version: u64,
@@ -179,6 +181,7 @@ pub(crate) fn open_resources(context: &OpenContext<'_>, spec: &PaneSpec) -> Resu
         drain: None,
         width: 0,
         deletions: delete::Deletions::default(),
+        unplanned: Vec::new(),
         last_tab: OBJECTS,
         version: 0,
     };
@@ -327,7 +330,7 @@ impl View for KubeView {
     }
 
     fn perform(&mut self, action: Action, cx: &mut Context) -> Result<(), String> {
-        self.close_notes(cx);
+        self.end_question(cx);
         Ok(self.run_action(action, cx)?)
     }
 
@@ -547,7 +550,7 @@ impl View for KubeView {
     }
 
     fn cancel(&mut self, _: &Action, cx: &mut Context) {
-        self.close_notes(cx);
+        self.end_question(cx);
         if self
             .sheet
             .as_ref()

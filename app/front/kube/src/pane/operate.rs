@@ -146,14 +146,15 @@ impl KubeView {
             Some(sheet) => Some(sheet.object.clone()),
             None => self.selected_object(cx).map(|(object, _)| object),
         };
-        let is_selected = match &reply {
-            Reply::DeletionPlan(plan) => {
-                cx.tab() == OBJECTS && self.sheet.is_none() && self.targets(cx) == plan.objects
-            }
-            _ => shown.as_ref() == Some(&object),
-        };
-        let is_awaited = is_selected && !cx.has_dialog();
+        let is_awaited = shown.as_ref() == Some(&object) && !cx.has_dialog();
         match reply {
+            Reply::DeletionPlan(plan) if self.unplanned == plan.objects && cx.has_dialog() => {
+                self.end_question(cx);
+                let question = delete::question(&object, &plan.objects, Some(&plan));
+                self.confirm(object, question, Action::Delete(plan.objects, Operation::Delete), cx);
+            }
+            // Its question has been confirmed or cancelled.
+            Reply::DeletionPlan(_) => {}
             Reply::Changed(message) => {
                 // The revisions are renumbered by a rollback.
                 if is_awaited
@@ -191,10 +192,6 @@ impl KubeView {
                     Action::Run(object, Operation::Apply(plan)),
                     cx,
                 );
-            }
-            Reply::DeletionPlan(plan) => {
-                let question = delete::question(&object, &plan);
-                self.confirm(object, question, Action::Delete(plan.objects), cx);
             }
             Reply::Revisions(all) => self.open_sheet(SheetKind::Revisions, object, sheet::revision_lines(&all), cx),
             Reply::Secret(entries) => self.open_sheet(SheetKind::Secret, object, sheet::secret_lines(&entries), cx),
