@@ -179,3 +179,16 @@ fn a_guest_s_console_is_read() {
     t.wait_text("VM demo");
     t.wait_text("-            demo> help");
 }
+
+#[test]
+fn a_task_is_found_by_its_whole_name() {
+    let house = House::new();
+    house.file(
+        "kern.log",
+        "[  242.000000] INFO: task order-export-se:812 blocked for more than 120 seconds.\n",
+    );
+    for filter in ["task:order-export-service", "order-export-service"] {
+        let output = house.ok(&["kernel", "kern.log", "--filter", filter]);
+        assert!(output.contains("order-export-se"), "{output}");
+    }
+}

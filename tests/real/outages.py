@@ -57,7 +57,7 @@ def is_accusation(finding: Finding, stage: Stage) -> bool:
         return True
     # The pid of a short-lived child is unknown here, so its program name decides.
     programs = {read(f"/proc/{pid}/comm").strip() for pid in stage.identity.pids}
-    return finding.get("culprit_name") in programs and not os.path.exists(f"/proc/{finding.get('culprit_pid')}")
+    return (finding.get("culprit_name") or "?")[:15] in programs and not os.path.exists(f"/proc/{finding.get('culprit_pid')}")
 
 
 def observe(stage: Stage, seconds: int) -> list[Finding]:

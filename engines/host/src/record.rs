@@ -35,15 +35,15 @@ pub fn finding_record(source: &SourceId, at: Instant, event: &FindingEvent) -> R
     };
     let culprit = finding.culprit.as_ref();
     let cause = culprit.map_or_else(String::new, |culprit| match culprit.pid {
-        Some(pid) => format!(": {} (pid {pid})", culprit.name),
-        None => format!(": {}", culprit.name),
+        Some(pid) => format!(": {} (pid {pid})", culprit.display_name()),
+        None => format!(": {}", culprit.display_name()),
     });
     Record::build(source, at, severity)
         .field("event", name)
         .field("rule", finding.rule.as_str())
         .field("subject", finding.subject.as_str())
         .field("pid", culprit.and_then(|culprit| culprit.pid))
-        .field("process", culprit.map(|culprit| culprit.name.as_str()))
+        .field("process", culprit.map(qd_host_model::Culprit::display_name))
         .field("cgroup", finding.cgroup.clone())
         .field("unit", finding.unit.as_deref())
         .field("began", finding.since)

@@ -138,7 +138,7 @@ impl Page<'_> {
         facts.extend(finding.ended.map(|ended| format!("until {}", self.time(ended))));
         if let Some(culprit) = &finding.culprit {
             let pid = culprit.pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
-            facts.push(format!("process {}{pid}", self.code(&culprit.name)));
+            facts.push(format!("process {}{pid}", self.code(culprit.display_name())));
         }
         facts.extend(finding.unit.iter().map(|unit| format!("unit {}", self.code(unit))));
         facts.push(format!("rule {}", self.code(&finding.rule)));

@@ -120,6 +120,7 @@ impl Entry {
             .with("level", FieldType::Severity, "the severity")
             .with("message", FieldType::Text, "the line, or a report's summary");
         add_report_fields(schema)
+            .with_process_name("task")
             .with_values("kind", REPORT_KINDS.split(' '))
             .with_text_search(qd_core::filter::TextSearch::Always)
     }

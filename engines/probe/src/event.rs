@@ -90,8 +90,13 @@ impl EventKind {
     /// Returns the fields for filters.
     pub fn schema(self) -> Schema {
         let add = |schema: Schema, field: &EventField| schema.with(field.name, field.kind, field.doc);
-        let schema = self.fields.iter().fold(Schema::records(), add);
+        let schema = self
+            .fields
+            .iter()
+            .fold(Schema::records(), add)
+            .with_process_name("process");
         match self.name {
+            "signal" => schema.with_process_name("target"),
             "exec" => schema.with_values("event", ["exec", "exit"]),
             "tcp" => schema.with_values("event", ["connect", "accept", "close"]),
             "block" => schema.with_values("operation", ["read", "write", "flush", "discard", "other"]),
@@ -182,4 +187,26 @@ pub fn to_json(record: &Record) -> serde_json::Value {
         };
     }
     json
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_whole_name_matches_the_truncated_one() {
+        let (kind, now) = (probes::signal::KIND, TimeContext::utc(Timestamp(0)));
+        let names = [
+            ("process", "order-export-se".into()),
+            ("target", "systemd-journal".into()),
+        ];
+        let record = kind.record(Timestamp(0), Severity::Info, names);
+        let matches = |text| {
+            qd_core::Filter::checked(text, &kind.schema(), &now)
+                .unwrap()
+                .matches(&record)
+        };
+        assert!(matches("process:order-export-service target:systemd-journald"));
+        assert!(!matches("process:systemd-journald") && !matches("-order-export-service"));
+    }
 }

@@ -16,6 +16,8 @@ use crate::time::{TimeContext, TimeSpec};
 
 /// The Jaro-Winkler similarity above which a choice is listed first.
 const MIN_SIMILARITY: f64 = 0.8;
+/// The length to which the kernel truncates the name of a process.
+const PROCESS_NAME_BYTES: usize = 15;
 
 /// A compiled condition.
 #[derive(Debug)]
@@ -25,7 +27,12 @@ pub(super) enum Node {
     Or(Box<[Node]>),
     Not(Box<Node>),
     Anywhere(Needle),
-    Field { name: Box<str>, check: Check },
+    Field {
+        name: Box<str>,
+        check: Check,
+    },
+    /// The item's process name may be truncated.
+    MayBeTruncated,
 }
 
 /// A compiled condition on a field's value.
@@ -61,6 +68,7 @@ impl Node {
             Node::Not(node) => !node.matches(item),
             Node::Anywhere(needle) => item.search(&mut |text| needle.matches(text)),
             Node::Field { name, check } => item.field(name).is_some_and(|value| check.holds(value)),
+            Node::MayBeTruncated => !item.has_whole_process_name(),
         }
     }
 }
@@ -184,9 +192,31 @@ impl Compiler<'_> {
                     })
                 }
             }
+            .map(|node| self.allow_truncated_names(node, &term.kind))
             // A term that fails to compile records an error, so this node is never evaluated.
             .unwrap_or(Node::All),
         }
+    }
+
+    /// Extends a term so that the whole and the truncated name of a process match each other.
+    fn allow_truncated_names(&self, node: Node, term: &TermKind) -> Node {
+        let (field, glob, op) = match term {
+            TermKind::Text(glob) => (None, glob.clone(), Op::Eq),
+            TermKind::Field { name, test, .. } => match test {
+                Test::Is(glob) => (Some(name), glob.clone(), Op::Eq),
+                Test::Compare(op @ (Op::Eq | Op::Ne), text) => (Some(name), Glob::literal(text.as_str()), *op),
+                _ => return node,
+            },
+            _ => return node,
+        };
+        let names = self.schema.process_names().iter();
+        let names = names.filter(|name| field.is_none_or(|field| field == **name));
+        names
+            .filter_map(|name| other_spelling(name, &glob))
+            .fold(node, |node, other| match op {
+                Op::Ne => Node::And([node, Node::Not(other.into())].into()),
+                _ => Node::Or([node, other].into()),
+            })
     }
 
     fn needle(&mut self, needle: Result<Needle, String>, span: Span) -> Option<Needle> {
@@ -323,6 +353,23 @@ impl Compiler<'_> {
             operand,
             by: if textual { CompareBy::Text } else { CompareBy::Size },
         })
+    }
+}
+
+/// Returns the condition that a field has the truncated form of a process's name, or a longer form of a truncated one.
+fn other_spelling(field: &str, glob: &Glob) -> Option<Node> {
+    let kept = String::from_utf8_lossy(glob.parts().first()?.as_bytes().get(..PROCESS_NAME_BYTES)?).into_owned();
+    let node = |glob: Glob| {
+        let check = Check::Text(Needle::glob(&glob, Extent::Whole).ok()?);
+        Some(Node::Field {
+            name: field.into(),
+            check,
+        })
+    };
+    if glob.as_literal() == Some(&kept) {
+        node(Glob::pieces([kept, String::new()]))
+    } else {
+        Some(Node::And([node(Glob::literal(kept))?, Node::MayBeTruncated].into()))
     }
 }
 

@@ -11,6 +11,11 @@ pub trait Fields {
     /// Calls `found` with each searchable text until it returns `true`. Returns whether it did.
     fn search(&self, found: &mut dyn FnMut(&str) -> bool) -> bool;
 
+    /// Returns whether the item's [process name](super::Schema::with_process_name) is known not to be truncated.
+    fn has_whole_process_name(&self) -> bool {
+        false
+    }
+
     /// Returns the item's time, for `since:` and `until:`. An item without a time passes both.
     fn time(&self) -> Option<Timestamp> {
         match self.field("time") {

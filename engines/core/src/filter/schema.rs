@@ -90,6 +90,8 @@ pub struct Schema {
     values: Vec<(Cow<'static, str>, Vec<String>)>,
     /// The prefixes of fields whose names come from the data, such as `label.`.
     prefixes: Vec<&'static str>,
+    /// The fields that have the name of a process.
+    process_names: Vec<&'static str>,
 }
 
 impl Schema {
@@ -151,6 +153,18 @@ impl Schema {
     pub fn with_prefix(mut self, prefix: &'static str) -> Schema {
         self.prefixes.push(prefix);
         self
+    }
+
+    /// Declares that a field has the name of a process, of which the kernel keeps 15 bytes. A filter may then use either
+    /// the whole or the truncated name.
+    #[must_use]
+    pub fn with_process_name(mut self, name: &'static str) -> Schema {
+        self.process_names.push(name);
+        self
+    }
+
+    pub(super) fn process_names(&self) -> &[&'static str] {
+        &self.process_names
     }
 
     /// Sets when `name=value` is searched for as text.

@@ -113,7 +113,10 @@ fn convert(finding: &qd_host_model::Finding) -> Finding {
         summary: finding.summary.clone(),
         evidence: finding.evidence.clone(),
         advice: finding.advice.clone(),
-        culprit_name: finding.culprit.as_ref().map(|culprit| culprit.name.clone()),
+        culprit_name: finding
+            .culprit
+            .as_ref()
+            .map(|culprit| culprit.display_name().to_owned()),
         culprit_pid: finding.culprit.as_ref().and_then(|culprit| culprit.pid),
         unit: finding.unit.clone(),
         since: Some(finding.since),

@@ -235,7 +235,7 @@ fn service(process: &Process, mut listeners: Vec<Socket>) -> Option<Service> {
     Some(Service {
         kind,
         process: Some(process.id),
-        name: Some(name.to_owned()),
+        name: Some(process.info.display_name().to_owned()),
         listeners,
         endpoint,
     })

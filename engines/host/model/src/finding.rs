@@ -18,6 +18,15 @@ pub struct Culprit {
     pub process: Option<Arc<Process>>,
 }
 
+impl Culprit {
+    /// Returns its name, without the kernel's truncation if the rest is known.
+    #[must_use]
+    pub fn display_name(&self) -> &str {
+        let process = self.process.as_ref().filter(|process| process.info.name == self.name);
+        process.map_or(&self.name, |process| process.info.display_name())
+    }
+}
+
 /// A problem of the machine.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Finding {

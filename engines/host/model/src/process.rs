@@ -5,6 +5,9 @@ use std::{sync::Arc, time::Duration};
 use qd_core::Timestamp;
 use serde::{Deserialize, Serialize};
 
+/// The length to which the kernel truncates the name of a process.
+const NAME_BYTES: usize = 15;
+
 /// The identity of a process. A pid alone can be reused.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProcessId {
@@ -43,6 +46,30 @@ pub struct ProcessInfo {
     pub fd_limit: Option<u64>,
     /// Whether it is a kernel thread.
     pub is_kernel_thread: bool,
+}
+
+impl ProcessInfo {
+    /// Returns the untruncated name, or `None` if the name may be truncated and the command line does not have it.
+    #[must_use]
+    pub fn whole_name(&self) -> Option<&str> {
+        if self.name.len() < NAME_BYTES {
+            return Some(&self.name);
+        }
+        // The truncation may have split a character.
+        let kept = self.name.strip_suffix('\u{fffd}').unwrap_or(&self.name);
+        // A script comes after its interpreter and at most one option.
+        let arguments = self.command.iter().flatten().take(3);
+        // A server may replace its arguments by a title, such as `NAME: worker`.
+        let paths = arguments.flat_map(|argument| argument.split(' ').take(1).chain([argument.as_str()]));
+        let mut names = paths.filter_map(|path| path.rsplit('/').next()?.split([' ', ':']).next());
+        names.find(|name| name.starts_with(kept))
+    }
+
+    /// Returns the whole name if it is known, and otherwise the kernel's.
+    #[must_use]
+    pub fn display_name(&self) -> &str {
+        self.whole_name().unwrap_or(&self.name)
+    }
 }
 
 /// The storage I/O of a process.

@@ -376,7 +376,7 @@ fn cite_changes(finding: &Finding, effects: &[&Entry], changes: &[Change]) -> Ve
     let culprit = finding.culprit.as_ref().or(affected);
     // A container has packages and files of its own.
     let is_on_host = |it: &&Culprit| it.process.as_ref().is_none_or(|it| it.info.container_id().is_none());
-    let process = culprit.filter(is_on_host).map(|culprit| culprit.name.as_str());
+    let process = culprit.filter(is_on_host).map(Culprit::display_name);
     let texts: Vec<_> = finding
         .evidence
         .iter()

@@ -100,8 +100,8 @@ pub fn command_line(process: &Process) -> Option<String> {
 #[must_use]
 pub fn culprit_label(culprit: &Culprit) -> String {
     match culprit.pid {
-        Some(pid) => format!("{} ({pid})", culprit.name),
-        None => culprit.name.clone(),
+        Some(pid) => format!("{} ({pid})", culprit.display_name()),
+        None => culprit.display_name().to_owned(),
     }
 }
 

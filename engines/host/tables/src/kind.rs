@@ -98,7 +98,14 @@ impl TableKind {
         let fields = self.columns().iter().map(|column| (column.field(), column));
         let keys = self.columns().iter().map(|column| (column.key, column));
         let names = fields.chain(keys).filter(|(name, _)| !name.is_empty());
-        names.fold(Schema::empty(), |schema, (name, column)| {
+        let process_names: &[&str] = match self {
+            Self::Processes | Self::Services => &["name"],
+            Self::Findings => &["name", "culprit_name"],
+            Self::Sockets => &["process"],
+            _ => &[],
+        };
+        let schema = (process_names.iter().copied()).fold(Schema::empty(), Schema::with_process_name);
+        names.fold(schema, |schema, (name, column)| {
             let schema = schema.with(name, column.format.field_type(), column.doc);
             schema.with_values(name, self.values(column.key))
         })

@@ -128,6 +128,12 @@ impl Fields for RowFields<'_> {
         columns.any(|column| found(&self.row.value(column).as_ref().text()))
     }
 
+    fn has_whole_process_name(&self) -> bool {
+        let Row { item, interval, .. } = self.row;
+        let process = item.process_id().and_then(|id| interval.current.process(id));
+        process.is_some_and(|process| process.info.whole_name().is_some())
+    }
+
     fn time(&self) -> Option<Timestamp> {
         match self.row.item {
             Item::Finding(finding) => Some(finding.since),

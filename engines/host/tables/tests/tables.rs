@@ -290,3 +290,51 @@ proptest! {
         prop_assert_eq!((table.len(), keys.len()), (parents.len(), parents.len()));
     }
 }
+
+#[test]
+fn names_longer_than_the_kernels_limit_are_found() {
+    let programs: [(&str, &[&str]); 7] = [
+        (
+            "payment-service",
+            &["/opt/payment-service-2/payment-service", "payment-service.conf"],
+        ),
+        ("payment-service", &["/my apps/payment-service-worker"]),
+        ("payment-service", &["/bin/sh", "-e", "./payment-service-backup"]),
+        ("payment-service", &["payment-service-worker: idle /srv/queue"]),
+        ("order-export-se", &["another title"]),
+        ("vi", &["vi", "payment-service-worker"]),
+        ("rechnungen-pro\u{fffd}", &["rechnungen-pro\u{df}e"]),
+    ];
+    let processes = programs.into_iter().zip(1..).map(|((name, command), pid)| {
+        let mut process = process(pid, 0, name, "/");
+        Arc::make_mut(&mut process.info).command = Some(command.iter().map(|word| (*word).to_owned()).collect());
+        Arc::new(process)
+    });
+    let mut state = state();
+    Arc::make_mut(&mut Arc::make_mut(&mut state).sample).processes = processes.collect();
+    let (kind, now) = (TableKind::Processes, TimeContext::utc(Timestamp(0)));
+    for (text, expected) in [
+        ("name:payment-service-worker", &[2, 4][..]),
+        ("name:*-backup", &[3]),
+        ("name:payment-service", &[1, 2, 3, 4]),
+        ("name:/^payment-service$/", &[1]),
+        ("name:order-export-service", &[5]),
+        ("name:order-export-serv*", &[5]),
+        ("order-export-service", &[5]),
+        ("name:order-export", &[]),
+        ("name:!=order-export-service -name:payment-service", &[6, 7]),
+        ("name:*\u{df}e", &[7]),
+    ] {
+        let filter = Filter::checked(&format!("{text} sort:pid"), &kind.schema(), &now).unwrap();
+        let table = Table::new(
+            kind,
+            &state,
+            &Query {
+                filter,
+                ..Query::default()
+            },
+        );
+        let pids = Vec::from_iter(table.rows().map(|row| row.item.process_id().unwrap().pid));
+        assert_eq!(pids, expected, "{text}");
+    }
+}

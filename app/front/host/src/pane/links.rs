@@ -44,7 +44,7 @@ pub(super) fn process_of<'a>(item: &'a Item, state: &'a HostState) -> Option<&'a
 
 /// Formats `name (pid)` on one line, so that a name cannot add lines to a confirmation.
 pub(super) fn process_label(process: &Process) -> String {
-    format!("{} ({})", escape_line(&process.info.name), process.id.pid)
+    format!("{} ({})", escape_line(process.info.display_name()), process.id.pid)
 }
 
 /// Returns the address at which a service's first TCP port can be reached from here.
@@ -170,7 +170,9 @@ impl HostView {
             ServiceKind::Containers if ["dockerd", "podman"].contains(&name) => {
                 let socket = endpoint.map(|path| format!("unix://{path}")).unwrap_or_default();
                 let action = self.link("containers", "container", &[("endpoint", &socket)]);
-                vec![Some(("open its containers".to_owned(), action)), logs]
+                // Without an endpoint, the pane finds the daemons itself, and this one may not be among them.
+                let label = endpoint.map_or("open this machine's containers", |_| "open its containers");
+                vec![Some((label.to_owned(), action)), logs]
             }
             ServiceKind::Firecracker | ServiceKind::Containers => vec![logs],
             ServiceKind::Http => vec![traffic, proxy_to("reverse")],

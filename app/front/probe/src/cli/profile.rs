@@ -73,6 +73,7 @@ impl Fields for StackFields<'_> {
 fn schema() -> Schema {
     Schema::empty()
         .with("process", FieldType::Keyword, "the name of the process")
+        .with_process_name("process")
         .with("function", FieldType::Text, "the innermost function")
         .with(
             "kind",

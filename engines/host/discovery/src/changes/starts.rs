@@ -138,7 +138,11 @@ fn running_services(sample: &Sample) -> HashMap<ServiceKey, &Process> {
 }
 
 fn describe(key: &ServiceKey, kind: ChangeKind, process: &Process, sample: &Sample) -> Change {
-    let (time, name, pid) = (sample.start_time(process.id), &process.info.name, process.id.pid);
+    let (time, name, pid) = (
+        sample.start_time(process.id),
+        process.info.display_name(),
+        process.id.pid,
+    );
     let verb = if kind == ChangeKind::Restart {
         "restarted"
     } else {

@@ -29,7 +29,7 @@ fn distance(context: &Context<'_>, exit: &Observation, log: &Log) -> Option<u8> 
         .or_else(|| culprit?.process.as_ref()?.info.container_id());
     let container = container.filter(|id| own.and_then(|own| own.info.container_id()) != Some(id));
     let is_related = log.pids.iter().any(|pid| *pid != 1 && exit.involves(*pid));
-    let has_name = culprit.is_some_and(|it| it.name == log.program);
+    let has_name = culprit.is_some_and(|it| it.name == log.program || it.display_name() == log.program);
     let is_own = log.pids.first().is_some_and(|pid| exit.involves(*pid)) || has_name && is_related;
     match log.origin {
         LogOrigin::Attached if log.unit.is_some() => (log.unit == exit.unit).then_some(0),

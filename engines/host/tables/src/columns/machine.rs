@@ -23,7 +23,7 @@ pub(crate) const FINDINGS: &[Column] = &[
     column!("pid", "culprit_pid", Id, "the culprit's pid", |Finding(f), _| f.culprit.as_ref().and_then(|c| c.pid))
         .detail(),
     column!("name", "culprit_name", Name, "the culprit's name",
-        |Finding(f), _| f.culprit.as_ref().map(|c| c.name.as_str())).detail(),
+        |Finding(f), _| f.culprit.as_ref().map(qd_host_model::Culprit::display_name)).detail(),
     column!("cgroup", "cgroup", Text, "the affected cgroup", |Finding(f), _| f.cgroup.clone()).detail(),
     column!("unit", "unit", Name, "the affected unit", |Finding(f), _| f.unit.as_deref()).detail(),
     column!("advice", "advice", Text, "what to check next", |Finding(f), _| f.advice.as_deref()).detail(),

@@ -56,5 +56,5 @@ fn local(socket: &Socket) -> Option<String> {
 }
 
 fn owner_name<'a>(socket: &Socket, interval: &Interval<'a>) -> Option<&'a str> {
-    Some(&interval.current.process(socket.owner?)?.info.name)
+    Some(interval.current.process(socket.owner?)?.info.display_name())
 }

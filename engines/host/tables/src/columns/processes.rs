@@ -8,7 +8,7 @@ use crate::{Column, column::byte_rate, command_line};
 
 #[rustfmt::skip]
 pub(crate) const PROCESSES: &[Column] = &[
-    column!("name", "name", Name, "the program's name", |Process(p), _| p.info.name.as_str()).width(15),
+    column!("name", "name", Name, "the program's name", |Process(p), _| p.info.display_name()).width(15),
     column!("pid", "pid", Id, "the process ID", |Process(p), _| p.id.pid),
     column!("cpu", "cpu_percent", Percent, "CPU use; 100 is one CPU",
         |Process(p), i| running(p, i).and_then(|p| i.process_cpu(p))),

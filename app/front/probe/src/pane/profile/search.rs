@@ -27,6 +27,8 @@ impl Fields for FrameFields<'_> {
 pub(super) fn schema() -> Schema {
     Schema::empty()
         .with("function", FieldType::Text, "the function's name")
+        // The outermost frame is the process.
+        .with_process_name("function")
         .with("kind", FieldType::Keyword, "user, kernel, jit or unnamed")
         .with_values("kind", ["user", "kernel", "jit", "unnamed"])
         // C++ names have `<` and `=`.
