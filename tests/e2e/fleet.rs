@@ -16,7 +16,7 @@ cd "$home"; export HOME=$home PATH=$home/bin:/usr/bin:/bin; echo "Welcome to $2"
 exec sh -c "${3:-sh -i}""#;
 
 /// Returns a house whose hosts `web*` have qd, and whose others have none.
-fn fleet(hosts: &[&str]) -> House {
+pub(crate) fn fleet(hosts: &[&str]) -> House {
     let house = House::new().env("TZ", "UTC");
     let ssh = house.script("bin/ssh", SSH);
     for host in hosts {

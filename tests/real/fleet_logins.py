@@ -64,6 +64,10 @@ assert "exit status 3" in screen and "unknown " not in Path("local/.ssh/known_ho
 steps = (r"Password for sudo.*:", "mistyped"), (r"refused\. Password for sudo.*:", PASSWORD)
 screen = converse("qd fleet run noexec readonly inner1 --sudo -- id -un", *steps)
 assert re.search(r"inner1,noexec,readonly \(3\)\n-+\nroot\n", screen), screen
+(WORK / "input").write_text("line\n" * 100_000)
+for flags, answers in ("", []), ("--sudo", [(r"Password for sudo.*:", PASSWORD)]):
+    screen = converse(f"qd fleet run noexec readonly {flags} -- wc -c <{WORK}/input", *answers)
+    assert re.search(r"noexec,readonly \(2\)\n-+\n500000\n", screen), screen
 screen = converse("qd fleet logs readonly /var/log/root.log --no-install --sudo", (r"Password for sudo.*:", PASSWORD))
 assert "readonly: ERROR for root" in screen, screen
 assert "permission denied" in fleet("logs", "readonly", "/var/log/root.log", status=3).stderr

@@ -22,12 +22,12 @@ pub use compare::{Comparison, Difference, compare};
 pub use facts::{FactKind, FactPool, Facts};
 pub use fleet::{Fleet, Settings};
 pub use groups::{Group, GroupCounter};
-pub use hosts::{Selection, SelectionError, Target};
+pub use hosts::{AnsibleContext, Selection, SelectionError, Target};
 pub use link::{ASKPASS_PROGRAM, Host, HostError, askpass_main};
 pub use monitor::{Command, FleetConfig, FleetEngine, LogRequest, Snapshot, Timeline, TimelineEntry};
 pub use overview::{HostRow, Overview, Problem, fold_notes};
 pub use questions::{Question, QuestionKind, Questions};
-pub use run::{MAX_OUTPUT_BYTES, RunOutput};
+pub use run::{MAX_OUTPUT_BYTES, RunInput, RunOutput};
 pub use search::{SearchRequest, SearchSummary};
 pub use state::{HostState, Phase, offset_text};
 

@@ -10,7 +10,7 @@ use std::{
 use qd_ssh::{Destination, ranges};
 use qd_tree::{Files, Format, Node, NodeValue};
 
-use super::{ALL, Result, SelectionError, invalid, matches, read_text, variables};
+use super::{ALL, AnsibleContext, Result, SelectionError, config::Defaults, invalid, matches, read_text, variables};
 
 pub(super) type Variables = BTreeMap<String, String>;
 
@@ -35,6 +35,7 @@ pub(super) struct Inventory {
     /// The directories that may have `group_vars` and `host_vars`, and what was read there.
     directories: Vec<PathBuf>,
     stored: HashMap<PathBuf, std::result::Result<Variables, String>>,
+    defaults: Defaults,
     pub(super) warnings: BTreeSet<String>,
 }
 
@@ -79,9 +80,24 @@ fn scalars(node: Option<&Node>) -> Variables {
         .collect()
 }
 
+/// Refuses text in place of a table, such as `ansible_host=x`. Ignoring it could lead to another machine.
+fn check_variables(owner: &str, node: Option<&Node>) -> std::result::Result<(), String> {
+    match node.map(|node| &node.value) {
+        None | Some(NodeValue::Table(_) | NodeValue::Null) => Ok(()),
+        Some(NodeValue::String(text)) if text.is_empty() => Ok(()),
+        Some(NodeValue::Array(items)) if items.is_empty() => Ok(()),
+        Some(_) => Err(format!(
+            "invalid variables of `{owner}`: expected lines of `NAME: VALUE`, with a plain space"
+        )),
+    }
+}
+
 impl Inventory {
-    pub(super) fn load(paths: &[PathBuf]) -> Result<Self> {
+    pub(super) fn load(paths: &[PathBuf], context: Option<&AnsibleContext>) -> Result<Self> {
         let mut inventory = Self::default();
+        if let Some(context) = context {
+            inventory.defaults = context.read_defaults(&mut inventory.warnings)?;
+        }
         for path in paths {
             let info = path
                 .metadata()
@@ -101,7 +117,7 @@ impl Inventory {
                         .and_then(|path| Some(path.parent()?.to_owned())),
                 );
             } else {
-                inventory.add_tree(path, &parse_tree(path, &list(path)?)?)?;
+                inventory.add_tree(path, &parse_tree(path, &list(path, context)?)?)?;
             }
             if inventory.names.is_empty() {
                 return Err(invalid(path, None, "it names no host"));
@@ -190,11 +206,13 @@ impl Inventory {
                 "unknown key `{key}` in group `{name}`: expected hosts, children or vars"
             ));
         }
+        check_variables(name, node.get("vars"))?;
         let group = self.groups.entry(name.to_owned()).or_default();
         group.variables.extend(scalars(node.get("vars")));
         // A script may print a group as the list of its hosts.
         let hosts = node.get("hosts").or(Some(node).filter(|node| node.entries().is_none()));
         for (pattern, variables) in members(hosts) {
+            check_variables(pattern, variables)?;
             self.add_hosts(pattern, name, scalars(variables))?;
         }
         for (child, node) in members(node.get("children")) {
@@ -263,7 +281,7 @@ impl Inventory {
     /// Returns the hosts that a name or pattern of hosts or groups stands for. If a host and a group have the same name,
     /// Ansible takes the host, except after `!` or `&`.
     pub(super) fn find(&self, term: &str) -> Result<Vec<String>> {
-        let (bare, mut found) = (term.trim_start_matches(['@', '!', '&']), Vec::new());
+        let (bare, mut found) = (term.trim_start_matches(['!', '&']).trim_start_matches('@'), Vec::new());
         let is_host = |name: &str| self.has_host(name) && (bare == term || !self.groups.contains_key(name));
         if is_host(bare) {
             return Ok(vec![bare.to_owned()]);
@@ -282,19 +300,27 @@ impl Inventory {
                 "use * and ? instead of a regular expression",
             ));
         }
+        let mut brackets = bare.split('[').skip(1).filter_map(|rest| rest.split_once(']'));
+        if brackets.any(|(inner, _)| inner.len() > 1 && inner.bytes().all(|byte| byte.is_ascii_digit())) {
+            let reason = "Ansible reads [12] as 1 or 2; write [1,2], or the number without brackets";
+            return Err(SelectionError::Ambiguous(bare.to_owned(), reason));
+        }
         for pattern in ranges::expand(bare)? {
             if is_host(&pattern) {
                 found.push(pattern);
                 continue;
             }
-            let in_group = |name: &str| self.groups_of(name).iter().any(|group| matches(&pattern, group));
+            // A host that only shares a group's name is excluded with it, but never selected with it.
+            let names_hosts = term.starts_with('!') || !self.groups.contains_key(&pattern);
+            let is_group = |group: &&str| *group == pattern || *group != ALL && matches(&pattern, group);
+            let is_match =
+                |name: &&String| names_hosts && matches(&pattern, name) || self.groups_of(name).iter().any(is_group);
             let before = found.len();
-            found.extend(
-                self.names
-                    .iter()
-                    .filter(|name| matches(&pattern, name) || in_group(name))
-                    .cloned(),
-            );
+            found.extend(self.names.iter().filter(is_match).cloned());
+            if matches(&pattern, ALL) && found.len() - before < self.names.len() {
+                let reason = "it also matches the group `all`; write more of the name";
+                return Err(SelectionError::Ambiguous(pattern, reason));
+            }
             if found.len() == before && !self.groups.contains_key(&pattern) {
                 return Err(SelectionError::Unknown(pattern));
             }
@@ -369,7 +395,7 @@ impl Inventory {
                 .unwrap_or_default(),
         );
         all.extend(self.stored("host_vars", name)?);
-        variables::destination(name, &all, &mut self.warnings)
+        variables::destination(name, &all, &self.defaults, &mut self.warnings)
     }
 }
 
@@ -404,8 +430,11 @@ fn read_variables(base: &Path, warnings: &mut BTreeSet<String>) -> std::result::
 }
 
 /// Runs `ansible-inventory --list`.
-fn list(path: &Path) -> Result<String> {
+fn list(path: &Path, context: Option<&AnsibleContext>) -> Result<String> {
     let mut command = Command::new("ansible-inventory");
+    if let Some(context) = context {
+        context.apply_to(&mut command);
+    }
     command
         .arg("--list")
         .arg("--inventory")

@@ -1,19 +1,23 @@
 //! Chooses the hosts of a fleet from arguments, files and inventories.
 
+mod config;
 mod ini;
 mod inventory;
+mod list;
+mod patterns;
 #[cfg(test)]
 mod tests;
 mod variables;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     io::Read,
     path::{Path, PathBuf},
 };
 
+pub use config::AnsibleContext;
 use inventory::Inventory;
-use qd_ssh::{Destination, Url, ranges};
+use qd_ssh::{Destination, ranges};
 
 /// The largest file of hosts or variables.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -39,6 +43,15 @@ pub enum SelectionError {
     /// A pattern has a form of Ansible's that is not supported.
     #[error("the pattern `{0}` is unsupported: {1}")]
     Unsupported(String, &'static str),
+    /// A pattern has more than one plausible meaning.
+    #[error("the pattern `{0}` is ambiguous: {1}")]
+    Ambiguous(String, &'static str),
+    /// The pattern that should name the hosts is empty.
+    #[error("the host pattern is empty, as from an unset variable: name hosts, or `all` for a whole inventory")]
+    EmptyPattern,
+    /// An exclusion is empty.
+    #[error("the exclusion is empty, as from an unset variable: name hosts, or leave it out")]
+    EmptyExclusion,
     /// An exclusion removes nothing, so it is probably mistyped.
     #[error("cannot exclude `{0}`: it matches none of the hosts")]
     UnusedExclusion(String),
@@ -95,41 +108,30 @@ pub struct Target {
 pub struct Selection {
     /// Names with ranges, patterns or groups. `!` before one excludes its hosts, and `&` keeps only those.
     pub patterns: Vec<String>,
-    /// Files with more patterns, separated by blanks or lines. `#` starts a comment.
+    /// Files with more patterns, separated by lines, commas or unambiguous blanks. `#` starts a comment.
     pub files: Vec<PathBuf>,
     /// Ansible inventories. With one, the patterns choose among its hosts.
     pub inventories: Vec<PathBuf>,
+    /// The context in which Ansible's defaults for the inventories' hosts are found. Without it, none apply.
+    pub ansible: Option<AnsibleContext>,
 }
 
 impl Selection {
     /// Returns the patterns in a file of hosts.
     pub fn read_file(path: &Path) -> Result<Vec<String>> {
-        let (text, mut patterns) = (read_text(path)?, Vec::new());
-        for (index, line) in text.lines().enumerate() {
-            for word in line.split('#').next().unwrap_or_default().split_whitespace() {
-                let bare = word
-                    .trim_start_matches(['!', '&', '@'])
-                    .trim_start_matches(qd_ssh::SCHEME);
-                let check = |name: &String| Destination::parse(&name.replace(['*', '?'], "x")).map(drop);
-                let checked = ranges::expand(bare).and_then(|names| names.iter().try_for_each(check));
-                checked.map_err(|error| invalid(path, Some(index + 1), error))?;
-                // ssh would take a port in a second column for an address.
-                if word.bytes().all(|byte| byte.is_ascii_digit()) {
-                    return Err(invalid(
-                        path,
-                        Some(index + 1),
-                        format!("invalid host `{word}`: write a port as HOST:PORT"),
-                    ));
-                } else if word.contains('\u{fffd}') {
-                    return Err(invalid(path, Some(index + 1), "invalid text: expected UTF-8"));
-                }
-                patterns.push(word.to_owned());
-            }
-        }
-        if patterns.is_empty() {
-            return Err(invalid(path, None, "it names no host"));
-        }
-        Ok(patterns)
+        list::read(path)
+    }
+
+    /// Leaves out all hosts that a pattern names. Set the inventories first: only with one is `:` a separator.
+    pub fn exclude(&mut self, pattern: &str) -> Result<()> {
+        self.patterns
+            .extend(patterns::negate(pattern, !self.inventories.is_empty())?);
+        Ok(())
+    }
+
+    /// Returns whether no hosts are named, so that those of the inventories are the default.
+    pub fn is_implicit(&self) -> bool {
+        self.files.is_empty() && !self.patterns.iter().any(|pattern| patterns::adds_hosts(pattern))
     }
 
     /// Returns the hosts in the order in which they were named, and warnings. It reads files and may run
@@ -139,9 +141,10 @@ impl Selection {
         for path in &self.files {
             patterns.extend(Self::read_file(path)?);
         }
-        let inventory = (!self.inventories.is_empty()).then(|| Inventory::load(&self.inventories));
+        let inventory =
+            (!self.inventories.is_empty()).then(|| Inventory::load(&self.inventories, self.ansible.as_ref()));
         let mut inventory = inventory.transpose()?;
-        let names = select(&patterns, inventory.as_ref())?;
+        let names = patterns::select(&patterns, inventory.as_ref())?;
         let groups = group_names(&names, inventory.as_ref());
         let target = |(name, group): (String, String)| {
             let destination = match &mut inventory {
@@ -164,80 +167,24 @@ impl Selection {
     }
 }
 
-fn select(patterns: &[String], inventory: Option<&Inventory>) -> Result<Vec<String>> {
-    let mut terms = Vec::new();
-    for pattern in patterns {
-        let pattern = Url::parse(pattern)
-            .filter(|url| url.path.len() <= 1)
-            .map_or(pattern.as_str(), |url| url.hosts);
-        for term in ranges::split(pattern, ',')
-            .flat_map(|term| ranges::split(term, ' '))
-            .filter(|term| !term.is_empty())
-        {
-            match inventory {
-                // Ansible also separates with colons, which are part of an IPv6 address.
-                Some(inventory) if !inventory.has_host(term.trim_start_matches(['!', '&'])) => {
-                    terms.extend(ranges::split(term, ':'))
-                }
-                _ => terms.push(term),
-            }
-        }
-    }
-    let (narrowing, mut adding): (Vec<_>, Vec<_>) = terms.into_iter().partition(|term| term.starts_with(['!', '&']));
-    adding.extend((adding.is_empty() && inventory.is_some()).then_some("all"));
-    let (mut names, mut seen) = (Vec::new(), HashSet::new());
-    for term in adding {
-        let found = inventory.map_or_else(|| Ok(qd_ssh::expand_hosts(term)?), |inventory| inventory.find(term))?;
-        names.extend(found.into_iter().filter(|name| seen.insert(name.clone())));
-        if names.len() > ranges::MAX_HOSTS {
-            return Err(SelectionError::TooMany);
-        }
-    }
-    let all = names.clone();
-    for term in narrowing {
-        let (is_exclusion, pattern) = (term.starts_with('!'), &term[1..]);
-        let found: HashSet<String> = match inventory {
-            Some(inventory) => inventory.find(term)?.into_iter().collect(),
-            None => {
-                let patterns = ranges::expand(pattern)?;
-                let is_match = |name: &&String| {
-                    // `!web1` also excludes `ops@web1:22`.
-                    let host = Destination::parse(name)
-                        .map(|it| it.host().to_owned())
-                        .unwrap_or_default();
-                    patterns
-                        .iter()
-                        .any(|pattern| [name, &host].iter().any(|text| matches(pattern, text)))
-                };
-                all.iter().filter(is_match).cloned().collect()
-            }
-        };
-        if is_exclusion && found.is_empty() && inventory.is_none() {
-            return Err(SelectionError::UnusedExclusion(pattern.to_owned()));
-        }
-        names.retain(|name| found.contains(name) != is_exclusion);
-    }
-    Some(names)
-        .filter(|names| !names.is_empty())
-        .ok_or(SelectionError::Empty)
-}
-
 fn matches(pattern: &str, name: &str) -> bool {
     pattern == name || qd_ssh::is_pattern(pattern) && qd_ssh::matches_pattern(pattern, name)
+}
+
+/// Returns a name with `*` for each of its numbers.
+fn shape(name: &str) -> String {
+    let mut shape = Vec::from_iter(name.chars().map(|c| if c.is_ascii_digit() { '*' } else { c }));
+    shape.dedup_by(|a, b| (*a, *b) == ('*', '*'));
+    String::from_iter(shape)
 }
 
 /// Returns each host's group: its smallest one in the inventory that has other chosen hosts, or else the hosts whose
 /// names differ only in numbers, or else all.
 fn group_names(names: &[String], inventory: Option<&Inventory>) -> Vec<String> {
     let candidates = |name: &String| {
-        let mut shape = Vec::from_iter(name.chars().map(|c| if c.is_ascii_digit() { '*' } else { c }));
-        shape.dedup_by(|a, b| (*a, *b) == ('*', '*'));
         let own = inventory.map(|inventory| inventory.groups_of(name)).unwrap_or_default();
         let own = own.into_iter().filter(|group| !["all", "ungrouped"].contains(group));
-        Vec::from_iter(
-            own.map(|group| (false, group.to_owned()))
-                .chain([(true, String::from_iter(shape))]),
-        )
+        Vec::from_iter(own.map(|group| (false, group.to_owned())).chain([(true, shape(name))]))
     };
     let (all, mut sizes) = (Vec::from_iter(names.iter().map(candidates)), HashMap::new());
     all.iter()

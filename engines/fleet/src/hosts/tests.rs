@@ -1,3 +1,7 @@
+use std::{collections::BTreeSet, os::unix::fs::PermissionsExt};
+
+use proptest::prelude::*;
+
 use super::*;
 
 const INI: &str = "\u{feff}# Stations\r\nlone.test:2200\n[web]  # fronts\nweb[01:03] ansible_user=ops\n\
@@ -18,10 +22,18 @@ fn resolve(files: &[(&str, &str)], patterns: &str) -> Result<(Vec<Target>, Vec<S
     let first = Vec::from_iter(files.first().map(|(name, _)| dir.path().join(name)));
     let (files, inventories) = first.into_iter().partition(|path| path.ends_with("list"));
     let patterns = patterns.split_whitespace().map(str::to_owned).collect();
+    let variables = [("HOME".to_owned(), dir.path().display().to_string())].into();
+    // It hides the configuration of this machine.
+    std::fs::write(dir.path().join(".ansible.cfg"), "").unwrap();
+    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o700)).unwrap();
     Selection {
         patterns,
         files,
         inventories,
+        ansible: Some(AnsibleContext {
+            directory: dir.path().to_owned(),
+            variables,
+        }),
     }
     .resolve()
 }
@@ -74,6 +86,11 @@ fn a_mistake_selects_nothing() {
         ("[web]\nweb1 port 22", "hosts:2: expected KEY=VALUE"),
         ("[web:var]", "hosts:1: invalid section"),
         ("a\n[prod:children]\nwbe", "hosts:3: the group `wbe` is not defined"),
+        ("web: {hosts: {a: ansible_host=b}}", "invalid variables of `a`"),
+        (
+            "web: {hosts: {a: }, vars: ansible_user=b}",
+            "invalid variables of `web`",
+        ),
         ("a,b", "must not contain a comma"),
         ("web: {hosts: {a: }}\nansible_user: ops", "invalid group `ansible_user`"),
         ("web: {hosts: [a, {b: {}}]}", "invalid list in group `web`"),
@@ -158,11 +175,12 @@ fn a_host_that_ssh_cannot_reach_has_its_reason() {
     let text =
         "a ansible_connection=winrm\nb ansible_host='{{ ip }}'\nc ansible_host=-oProxyCommand=x\nd ansible_port=x";
     let reasons = destinations(&[("hosts", text)], "");
-    for (reason, expected) in
-        reasons
-            .iter()
-            .zip(["`winrm`", "template", "must not start with -", "invalid ansible_port"])
-    {
+    for (reason, expected) in reasons.iter().zip([
+        "`winrm`",
+        "template",
+        "must not start with -",
+        "invalid port `x` in the inventory's ansible_port",
+    ]) {
         assert!(reason.contains(expected), "{reason}");
     }
 }
@@ -177,4 +195,179 @@ fn hosts_without_an_inventory_are_grouped_by_name() {
             .map(|target| target.group),
     );
     assert_eq!(groups, ["web*", "web*", "all"]);
+}
+
+fn inventory() -> Inventory {
+    let mut inventory = Inventory::default();
+    let text =
+        "lb\nfd00::1\n[web]\nweb[1:3]\n[app]\napp1\nweb3\n[db]\ndb1\n[22]\ndb2\n[lb]\nlb1\n[prod:children]\nweb\ndb";
+    ini::read(&mut inventory, Path::new("hosts"), text).unwrap();
+    inventory
+}
+
+fn select(inventory: Option<&Inventory>, patterns: &[&str], exclusion: Option<&str>) -> Result<Vec<String>> {
+    let mut patterns = Vec::from_iter(patterns.iter().map(|pattern| (*pattern).to_owned()));
+    if let Some(exclusion) = exclusion {
+        patterns.extend(patterns::negate(exclusion, inventory.is_some())?);
+    }
+    patterns::select(&patterns, inventory)
+}
+
+#[test]
+fn an_exclusion_covers_all_its_terms() {
+    for text in [
+        "app:db",
+        "app db",
+        "app, db,",
+        "app\ndb\n",
+        "fd00::1,app:db:22",
+        "ssh://web3,db1",
+    ] {
+        assert_eq!(
+            select(Some(&inventory()), &["prod"], Some(text)).unwrap(),
+            ["web1", "web2"],
+            "{text}"
+        );
+    }
+    assert_eq!(select(None, &["a a:22 b B c"], Some("a:22 b")).unwrap(), ["a", "c"]);
+    assert_eq!(select(Some(&inventory()), &["&prod, !web"], None).unwrap(), ["db1"]);
+    assert_eq!(select(Some(&inventory()), &["all:&lb"], None).unwrap(), ["lb1"]);
+}
+
+#[test]
+fn empty_and_ambiguous_patterns_are_refused() {
+    let error = |pattern, exclusion| {
+        select(Some(&inventory()), &[pattern], exclusion)
+            .unwrap_err()
+            .to_string()
+    };
+    for pattern in ["", " ", ",", ":", ":!db", ",&prod", " !db", "ssh://"] {
+        assert!(error(pattern, None).contains("pattern is empty"), "{pattern}");
+        assert!(error(pattern, Some("db")).contains("pattern is empty"), "{pattern}");
+    }
+    for pattern in ["all:!", "all:&", "all ! db", "all:&!db", "!!db", "a*", "all:!web[12]*"] {
+        assert!(error(pattern, None).contains("ambiguous"), "{pattern}");
+    }
+    for exclusion in ["!db", "web:!web1", "web:&app"] {
+        assert!(error("all", Some(exclusion)).contains("ambiguous"), "{exclusion}");
+    }
+    assert!(error("all", Some("")).contains("exclusion is empty"));
+}
+
+const TERM: &str = r"(web|app|db|prod|22|lb|web[1-3]|web\{1,2\}|db[12]|w\*|fd00::1|)";
+
+fn pattern() -> impl Strategy<Value = String> {
+    proptest::string::string_regex(&format!("{TERM}([,: \n](|||||!|&){TERM}){{0,3}}")).unwrap()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(1000))]
+
+    #[test]
+    fn a_condition_or_exclusion_never_adds_a_host(
+        base in pattern(), exclusion in pattern(), term in TERM, operator in "[!&]", has_inventory: bool,
+    ) {
+        // Without an inventory, a wildcard would read this machine's ssh configuration.
+        let inventory = (has_inventory || base.contains('*') || exclusion.contains('*')).then(inventory);
+        let hosts = |patterns: &[&str], exclusion| {
+            BTreeSet::from_iter(select(inventory.as_ref(), patterns, exclusion).unwrap_or_default())
+        };
+        let (before, after) = (hosts(&[&base], None), hosts(&[&base], Some(&exclusion)));
+        prop_assert!(after.is_subset(&before) && after.is_disjoint(&hosts(&[&exclusion], None)));
+        let condition = operator + &term;
+        prop_assert!(hosts(&[&condition, &base], None).is_subset(&before));
+        prop_assert!(hosts(&[&[base, condition].join(",")], None).is_subset(&before));
+    }
+}
+
+#[test]
+fn a_second_column_is_never_another_host() {
+    for line in [
+        "192.0.2.1 web1",
+        "192.0.2.1\tweb1.test web1",
+        "fd00::1 web1",
+        "web1,192.0.2.1",
+        "web1.test web1",
+        "web1 deploy",
+        "web1:2222 ec2-user",
+        "web1.test kim.lee",
+        "web[1-3] user1",
+        "192.0.2.1 root",
+        "web1 deploy prod",
+        "!web1 web2",
+    ] {
+        let error = names(&[("list", &format!("db1\n{line}"))], "");
+        assert!(error.contains("list:2: ambiguous line"), "{line}: {error}");
+    }
+    for line in [
+        "web1 web2",
+        "web1, db",
+        "web1 db1 lb1",
+        "a.test b.test",
+        "192.0.2.1 192.0.2.2",
+        "web1 ops@db",
+    ] {
+        assert_eq!(names(&[("list", line)], ""), line.replace(',', ""));
+    }
+    assert!(names(&[("list", "web1 ansible_user=ops")], "").contains("--inventory"));
+}
+
+#[test]
+fn ansible_cfg_has_the_defaults_of_an_inventory() {
+    let hosts = (
+        "hosts",
+        "a ansible_user=None\nb ansible_ssh_user=own ansible_port=1 ansible_ssh_common_args=''",
+    );
+    let config = "# x\r\n[defaults]\n Remote_User: \"deploy\" ; x\n remote_port = 2200\n[other]\nremote_user = no\n\
+                  [ssh_connection]\nssh_common_args = -o User=late\n  -J gate\n";
+    assert_eq!(
+        destinations(&[hosts, ("ansible.cfg", config)], ""),
+        ["deploy@a:2200 ProxyJump=gate", "own@b:1"]
+    );
+    assert_eq!(destinations(&[("list", "a"), ("ansible.cfg", config)], ""), ["a"]);
+    let reason = destinations(&[hosts, ("ansible.cfg", "[defaults]\nremote_user = a # b")], "a").remove(0);
+    assert!(reason.starts_with("invalid user `a # b` in remote_user of"), "{reason}");
+    for (config, expected) in [
+        ("remote_user = a", "ansible.cfg:1: expected a section"),
+        ("[defaults]\nremote_user a", "ansible.cfg:2: expected KEY = VALUE"),
+        (
+            "[defaults]\nremote_user=a\nremote_user=b",
+            "ansible.cfg:3: `remote_user` is set twice",
+        ),
+    ] {
+        assert!(
+            names(&[hosts, ("ansible.cfg", config)], "").contains(expected),
+            "{config}"
+        );
+    }
+}
+
+#[test]
+fn ansible_cfg_is_found_in_ansibles_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().display().to_string();
+    std::fs::create_dir(dir.path().join("sub")).unwrap();
+    for (file, key) in [
+        (".ansible.cfg", "home"),
+        ("ansible.cfg", "local"),
+        ("sub/ansible.cfg", "named"),
+    ] {
+        std::fs::write(dir.path().join(file), format!("[defaults]\nprivate_key_file={key}")).unwrap();
+    }
+    let key = |mode, name: &str, value: &str| {
+        std::fs::set_permissions(&dir, PermissionsExt::from_mode(mode)).unwrap();
+        let (variables, mut warnings) = ([(name.to_owned(), value.to_owned())].into(), BTreeSet::new());
+        let context = AnsibleContext {
+            directory: dir.path().to_owned(),
+            variables,
+        };
+        let defaults = context.read_defaults(&mut warnings).ok()?;
+        assert_eq!(warnings.is_empty(), mode == 0o700);
+        Some(defaults["ansible_private_key_file"].text.replace(&root, ""))
+    };
+    assert_eq!(key(0o700, "HOME", &root).unwrap(), "/local");
+    assert_eq!(key(0o777, "HOME", &root).unwrap(), "/home");
+    assert_eq!(key(0o700, "ANSIBLE_CONFIG", "sub").unwrap(), "/sub/named");
+    assert_eq!(key(0o700, "ANSIBLE_PRIVATE_KEY_FILE", "own").unwrap(), "/own");
+    assert_eq!(key(0o700, "ANSIBLE_CONFIG", "missing.cfg"), None);
 }

@@ -4,12 +4,17 @@ use std::collections::BTreeSet;
 
 use qd_ssh::Destination;
 
-use super::{ini::words, inventory::Variables};
+use super::{
+    config::{Defaults, Setting},
+    ini::words,
+    inventory::Variables,
+};
 
 /// The options of ssh that an inventory may set. Those that weaken the check of host keys are not among them.
-const ALLOWED_OPTIONS: [&str; 8] = [
+const ALLOWED_OPTIONS: [&str; 9] = [
     "certificatefile",
     "hostkeyalias",
+    "hostname",
     "identitiesonly",
     "identityfile",
     "port",
@@ -18,43 +23,50 @@ const ALLOWED_OPTIONS: [&str; 8] = [
     "user",
 ];
 
-/// Returns the value of the last of these names that is set, as Ansible does.
-fn value(host: &str, variables: &Variables, names: &[&str]) -> Result<Option<String>, String> {
-    let Some((name, text)) = names.iter().rev().find_map(|name| variables.get_key_value(*name)) else {
+/// Returns the last of these variables that is set, or else the default for the first, as Ansible does.
+fn setting(host: &str, variables: &Variables, defaults: &Defaults, names: &[&str]) -> Result<Option<Setting>, String> {
+    let own = names.iter().rev().find_map(|name| variables.get_key_value(*name));
+    // Empty arguments are the way to turn off those of the configuration.
+    let own = own.filter(|(name, text)| !text.is_empty() || name.ends_with("_args"));
+    let own = own.map(|(name, text)| Setting {
+        text: text.clone(),
+        origin: format!("the inventory's {name}"),
+    });
+    let Some(Setting { text, origin }) = own.or_else(|| defaults.get(*names.first()?).cloned()) else {
         return Ok(None);
     };
     let text = text
         .replace("{{ inventory_hostname }}", host)
         .replace("{{inventory_hostname}}", host);
     if text.contains("{{") || text.contains("{%") || text.starts_with("$ANSIBLE_VAULT") {
-        return Err(format!(
-            "{name} in the inventory is a template or encrypted, which is unsupported"
-        ));
+        return Err(format!("{origin} is a template or encrypted, which is unsupported"));
     }
-    Ok(Some(text).filter(|text| !text.is_empty()))
+    Ok((!text.is_empty()).then_some(Setting { text, origin }))
 }
 
 pub(super) fn destination(
     host: &str,
     variables: &Variables,
+    defaults: &Defaults,
     warnings: &mut BTreeSet<String>,
 ) -> Result<Destination, String> {
-    let get = |names: &[&str]| value(host, variables, names);
-    let is_ssh = |kind: &String| kind.ends_with("ssh") || kind.ends_with("paramiko") || kind == "smart";
-    if let Some(kind) = get(&["ansible_connection"])?.filter(|kind| !is_ssh(kind)) {
+    let find = |names: &[&str]| setting(host, variables, defaults, names);
+    let get = |names: &[&str]| find(names).map(|found| found.map(|setting| setting.text));
+    let is_ssh = |kind: &str| kind.ends_with("ssh") || kind.ends_with("paramiko") || kind == "smart";
+    if let Some(Setting { text, origin }) = find(&["ansible_connection"])?.filter(|kind| !is_ssh(&kind.text)) {
+        return Err(format!("{origin} is `{text}`, and only ssh is supported"));
+    }
+    let port = find(&["ansible_port", "ansible_ssh_port"])?.map(|Setting { text, origin }| {
+        text.parse()
+            .map_err(|_| format!("invalid port `{text}` in {origin}: expected 1-65535"))
+    });
+    let user = find(&["ansible_user", "ansible_ssh_user"])?;
+    if let Some(Setting { text, origin }) = user.as_ref().filter(|user| user.text.contains(['#', ';'])) {
         return Err(format!(
-            "its connection in the inventory is `{kind}`, and only ssh is supported"
+            "invalid user `{text}` in {origin}: put the comment on its own line"
         ));
     }
-    let port = get(&["ansible_port", "ansible_ssh_port"])?;
-    let port = port.map(|text| {
-        text.parse()
-            .map_err(|_| format!("invalid ansible_port `{text}`: expected 1-65535"))
-    });
-    let (user, address) = (
-        get(&["ansible_user", "ansible_ssh_user"])?,
-        get(&["ansible_host", "ansible_ssh_host"])?,
-    );
+    let (user, address) = (user.map(|user| user.text), get(&["ansible_host", "ansible_ssh_host"])?);
     let address = address.as_deref().unwrap_or(host);
     let (user, address) = address
         .rsplit_once('@')
@@ -66,9 +78,11 @@ pub(super) fn destination(
     let key = get(&["ansible_private_key_file", "ansible_ssh_private_key_file"])?;
     destination.options.extend(key.as_deref().map(identity));
     for name in ["ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args"] {
-        let words = words(&get(&[name])?.unwrap_or_default());
-        let mut words = words
-            .ok_or_else(|| format!("invalid {name}: a quote is not closed"))?
+        let Some(Setting { text, origin }) = find(&[name])? else {
+            continue;
+        };
+        let mut words = words(&text)
+            .ok_or_else(|| format!("a quote is not closed in {origin}"))?
             .into_iter();
         while let Some(word) = words.next() {
             let (flag, joined) = word.split_at_checked(2).unwrap_or((&word, ""));
@@ -87,17 +101,23 @@ pub(super) fn destination(
                 // Without its file, a name could lead to another machine.
                 "-F" => {
                     return Err(format!(
-                        "-F in {name} is unsupported: include that file in ~/.ssh/config"
+                        "-F in {origin} is unsupported: include that file in ~/.ssh/config"
                     ));
                 }
                 _ => None,
             };
             let option = option.unwrap_or_else(|| word.clone());
             let key = option.split(['=', ' ', '\t']).next().unwrap_or_default();
+            // ssh uses the first value, and Ansible passes only `ssh_args` before the user and the port.
+            let is_set = key.eq_ignore_ascii_case("user") && user.is_some()
+                || key.eq_ignore_ascii_case("port") && destination.port().is_some();
+            if is_set && name != "ansible_ssh_args" {
+                continue;
+            }
             if ALLOWED_OPTIONS.contains(&&*key.to_lowercase()) && !option.contains('\n') {
                 destination.options.push(option);
             } else if !key.starts_with("Control") {
-                warnings.insert(format!("{key} in the inventory's {name} is ignored"));
+                warnings.insert(format!("{key} in {origin} is ignored"));
             }
         }
     }

@@ -4,7 +4,10 @@ use std::{
     collections::HashMap,
     path::{Path, PathBuf},
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -26,7 +29,13 @@ pub(crate) enum Session<'a> {
     /// The same, for a user's command whose messages are kept.
     CommandShell,
     /// A user's command, in the login shell.
-    Command(&'a str),
+    Command {
+        text: &'a str,
+        /// Whether its input stays open.
+        has_input: bool,
+        /// Set once ssh has the command.
+        is_sent: &'a AtomicBool,
+    },
     /// Nothing. The connection only stays open for others.
     Master,
 }
@@ -87,7 +96,8 @@ impl Shared {
         let (remote, max_messages) = match session {
             Session::Shell => (Some("exec sh".to_owned()), MAX_MESSAGE_BYTES),
             Session::CommandShell => (Some("exec sh".to_owned()), crate::MAX_OUTPUT_BYTES),
-            Session::Command(text) => {
+            Session::Command { text, is_sent, .. } => {
+                is_sent.store(true, Ordering::Relaxed);
                 // The command must not start after the login has been given up, which closes the output.
                 let start = format!("sh -c 'echo {marker} >&2; echo; echo {marker}' || exit 1\n");
                 (Some(start + text), crate::MAX_OUTPUT_BYTES)
@@ -111,7 +121,8 @@ impl Shared {
                 match session {
                     Session::Master if channel.wait().await == Some(0) => return Ok(()),
                     Session::Master => return Err(channel.describe_failure()),
-                    Session::Command(_) => channel.stdin = None,
+                    Session::Command { has_input: true, .. } => {}
+                    Session::Command { .. } => channel.stdin = None,
                     _ => channel.send(format!("echo; echo {marker}\n").as_bytes()).await?,
                 }
                 channel.skip_to_marker().await

@@ -1,11 +1,12 @@
 //! The arguments of `qd fleet`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{os::unix::fs::MetadataExt, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use qd_command::{Failure, filter::FilterArgs, parse_seconds, time::TimeArgs};
-use qd_fleet::{Selection, Settings};
+use qd_fleet::{AnsibleContext, Selection, Settings};
 
+use super::{exclusions::AdjacentOperands, input::stdin_file};
 use crate::text::is_path;
 
 #[derive(Debug, Clone, Args)]
@@ -75,7 +76,7 @@ pub(super) struct ConnectArgs {
     /// Ansible inventory, among whose hosts and groups HOSTS then chooses; repeatable
     #[arg(short, long, value_name = "FILE")]
     pub(super) inventory: Vec<PathBuf>,
-    /// Hosts to leave out; repeatable
+    /// Hosts or groups to leave out, separated by commas; repeatable
     #[arg(short = 'x', long, value_name = "HOSTS")]
     exclude: Vec<String>,
     /// Maximum number of hosts that connect, or run a command, at once (default: 64)
@@ -110,6 +111,9 @@ pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct HostArgs {
+    // It must come first, because clap removes the values that it has assigned to a field.
+    #[command(flatten)]
+    adjacent: AdjacentOperands,
     /// Hosts as [user@]host[:port], with ranges (web{1..40}, web[1-3,7]), patterns over ssh's configuration (web*), or
     /// groups of an inventory
     pub(super) hosts: Vec<String>,
@@ -197,6 +201,9 @@ pub(super) struct SearchArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct RunArgs {
+    /// Send standard input to the command on every host (default: only a redirected file that is at its start)
+    #[arg(long)]
+    pub(super) stdin: bool,
     #[command(flatten)]
     pub(super) hosts: HostArgs,
     /// A program and its arguments, or one argument with a line for the host's shell
@@ -205,6 +212,16 @@ pub(super) struct RunArgs {
 }
 
 impl ConnectArgs {
+    /// Returns whether the hosts come from standard input, as with `-` or `/dev/stdin`.
+    pub(super) fn reads_stdin(&self) -> bool {
+        let identity = |info: std::fs::Metadata| (info.dev(), info.ino());
+        let stdin = stdin_file().and_then(|file| file.metadata()).map(identity).ok();
+        self.file.iter().chain(&self.inventory).any(|path| {
+            let is_descriptor = path.starts_with("/dev") || path.starts_with("/proc");
+            path.as_os_str() == "-" || is_descriptor && path.metadata().map(identity).ok() == stdin
+        })
+    }
+
     pub(super) fn may_install(&self) -> Option<bool> {
         (self.install || self.no_install).then_some(self.install)
     }
@@ -225,11 +242,6 @@ impl HostArgs {
     pub(super) fn selection(&self) -> Result<Selection, Failure> {
         let mut selection = Selection::default();
         selection.patterns.clone_from(&self.hosts);
-        for hosts in &self.connect.exclude {
-            selection
-                .patterns
-                .extend(qd_ssh::ranges::split(hosts, ',').map(|part| format!("!{part}")));
-        }
         for path in &self.connect.file {
             let path = if path.as_os_str() == "-" {
                 "/dev/stdin".into()
@@ -249,6 +261,13 @@ impl HostArgs {
             .iter()
             .map(std::path::absolute)
             .collect::<Result<_, _>>()?;
+        if !selection.inventories.is_empty() {
+            selection.ansible = Some(AnsibleContext::from_env(std::env::current_dir().unwrap_or_default()));
+        }
+        self.adjacent.check(&selection)?;
+        for hosts in &self.connect.exclude {
+            selection.exclude(hosts).map_err(Failure::usage)?;
+        }
         Ok(selection)
     }
 

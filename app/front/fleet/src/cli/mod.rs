@@ -1,7 +1,9 @@
 //! `qd fleet`: opens the fleet pane, or asks all hosts once and prints the result.
 
 pub(crate) mod args;
+mod exclusions;
 mod findings;
+mod input;
 mod logs;
 mod prompts;
 mod request;
@@ -90,6 +92,10 @@ fn show(cli: &Cli, args: &FleetArgs) -> Result<(), Failure> {
         ("hosts", pane::list_setting(&selection.patterns, " ")),
         ("file", paths(&selection.files)),
         ("inventory", paths(&selection.inventories)),
+        (
+            "ansible_env",
+            selection.ansible.as_ref().map(crate::pane::ansible_option),
+        ),
         ("logs", pane::list_setting(&args.path, "\n")),
         ("collector", paths(&collectors)),
         (

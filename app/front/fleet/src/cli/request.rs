@@ -9,9 +9,9 @@ use std::{
 };
 
 use qd_command::{Failure, output::print_stderr};
-use qd_fleet::{Fleet, Host, HostError, Settings, Target, fold_notes};
+use qd_fleet::{Fleet, Host, HostError, Selection, Settings, Target, fold_notes};
 use serde_json::{Value, json};
-use tokio::{runtime::Runtime, task::JoinSet};
+use tokio::{runtime::Runtime, sync::watch, task::JoinSet};
 
 use super::{args::HostArgs, prompts::Prompter};
 
@@ -22,7 +22,11 @@ pub(super) const INTERRUPTED: &str = "interrupted";
 
 /// Returns the selected hosts, and prints the warnings about them.
 pub(super) fn resolve(args: &HostArgs) -> Result<Vec<Target>, Failure> {
-    let (targets, warnings) = args.selection()?.resolve().map_err(Failure::usage)?;
+    resolve_selection(&args.selection()?)
+}
+
+pub(super) fn resolve_selection(selection: &Selection) -> Result<Vec<Target>, Failure> {
+    let (targets, warnings) = selection.resolve().map_err(Failure::usage)?;
     warnings.iter().for_each(|warning| print_stderr(warning));
     Ok(targets)
 }
@@ -33,6 +37,7 @@ pub(super) struct Request {
     pub(super) fleet: Fleet,
     runtime: Option<Runtime>,
     is_stopped: Arc<AtomicBool>,
+    interruption: watch::Sender<()>,
 }
 
 impl Request {
@@ -51,6 +56,7 @@ impl Request {
             fleet,
             runtime: Some(runtime),
             is_stopped: qd_command::stop_flag()?,
+            interruption: watch::Sender::new(()),
         })
     }
 
@@ -58,10 +64,14 @@ impl Request {
         &self.fleet.hosts()[index].target().name
     }
 
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed)
+    }
+
     /// Runs `work` to its end, or returns `None` after Ctrl-C.
     pub(super) fn wait<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let stopped = async {
-            while !self.is_stopped.load(Ordering::Relaxed) {
+            while !self.is_interrupted() {
                 tokio::time::sleep(STOP_POLL_INTERVAL).await;
             }
         };
@@ -72,6 +82,12 @@ impl Request {
                 result = work => Some(result),
             }
         })
+    }
+
+    /// Returns a future that completes after Ctrl-C. [`Request::collect`] then still waits for the tasks' results.
+    pub(super) fn interrupted(&self) -> impl Future<Output = ()> + use<> {
+        let mut interruption = self.interruption.subscribe();
+        async move { _ = interruption.changed().await }
     }
 
     /// Starts a task for each host. Their results come with the host's index.
@@ -102,11 +118,17 @@ impl Request {
                     .map(|error| error.to_string());
             }
         };
-        self.wait(async {
+        let mut join_all = async || {
             while let Some(joined) = tasks.join_next().await {
                 take(joined);
             }
-        });
+        };
+        if self.wait(join_all()).is_none()
+            && self.interruption.send(()).is_ok()
+            && let Some(runtime) = &self.runtime
+        {
+            runtime.block_on(join_all());
+        }
         std::iter::from_fn(|| tasks.try_join_next()).for_each(take);
         let missing = reasons
             .into_iter()

@@ -3,14 +3,16 @@
 use std::collections::HashMap;
 
 use qd_command::{Failure, output};
-use qd_fleet::RunOutput;
+use qd_fleet::{RunOutput, Target};
 use qd_os::text::shell_quote;
 use qd_ssh::ranges;
 use serde_json::json;
 
 use super::{
     args::RunArgs,
-    request::{self, INTERRUPTED, Request},
+    input::Input,
+    prompts::{Prompter, ask_yes_or_no},
+    request::{self, Request},
 };
 
 /// The most bytes of distinct output that are kept.
@@ -40,16 +42,45 @@ fn group<'a, K: Eq + std::hash::Hash>(
     groups
 }
 
+/// Asks on a terminal, and warns elsewhere. An unset variable without quotes leaves no pattern at all.
+fn confirm_whole_inventory(targets: &[Target]) -> Result<(), Failure> {
+    let hosts = ranges::fold(targets.iter().map(|target| target.name.as_str()));
+    let text = format!("no hosts are named, so the pattern is `all`: {hosts}");
+    let Some(terminal) = Prompter::terminal() else {
+        output::print_stderr(&text);
+        return Ok(());
+    };
+    match ask_yes_or_no(&terminal, &format!("qd: {text}\nRun the command there? [y/N]")) {
+        Some(true) => Ok(()),
+        _ => Err(Failure::failed("cancelled: the command was not started")),
+    }
+}
+
 pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
     let mut settings = args.hosts.connect.settings();
     settings.timeout = args.hosts.connect.timeout;
-    let (request, command) = (
-        Request::new(request::resolve(&args.hosts)?, settings)?,
-        command_line(&args.command),
-    );
+    let hosts_use_stdin = args.hosts.connect.reads_stdin();
+    if args.stdin && hosts_use_stdin {
+        return Err(Failure::usage(
+            "--stdin cannot be used while standard input lists the hosts",
+        ));
+    }
+    let selection = args.hosts.selection()?;
+    let targets = request::resolve_selection(&selection)?;
+    if selection.is_implicit() {
+        confirm_whole_inventory(&targets)?;
+    }
+    let input = if args.stdin {
+        Input::read()?
+    } else if hosts_use_stdin {
+        Input::Unused
+    } else {
+        Input::detect()?
+    };
+    let (request, command) = (Request::new(targets, settings)?, command_line(&args.command));
     let tasks = request.spawn(|_, host| {
-        let command = command.clone();
-        async move { host.run(&command).await }
+        let (command, input, stop) = (command.clone(), input.forwarded(), request.interrupted());
+        async move { host.run_until(&command, input.as_ref(), stop).await }
     });
     let (mut results, mut bytes) = (HashMap::<RunOutput, Vec<usize>>::new(), 0);
     let mut notes = request.collect(tasks, |index, mut result| {
@@ -66,9 +97,7 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
         }
         results.entry(result).or_default().push(index);
     });
-    for (_, reason) in notes.missing.iter_mut().filter(|(_, reason)| reason == INTERRUPTED) {
-        reason.push_str("; the command may still be running");
-    }
+    input.warn_if_late();
     for (result, hosts) in &results {
         notes
             .missing
@@ -117,6 +146,13 @@ pub(super) fn run(args: &RunArgs) -> Result<(), Failure> {
         }
     }
     let has_failed = !notes.warnings.is_empty();
+    if request.is_interrupted() {
+        let finished = results.iter().filter(|(result, _)| result.status == Some(0));
+        let hosts = finished.flat_map(|(_, hosts)| hosts);
+        notes
+            .warnings
+            .extend(hosts.map(|index| (*index, "the command has finished".to_owned())));
+    }
     request.finish(&notes)?;
     Failure::check_status(has_failed.into())
 }

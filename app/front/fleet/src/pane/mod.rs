@@ -8,7 +8,7 @@ mod view;
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use qd_core::Policy;
-use qd_fleet::{FleetConfig, FleetEngine, LogRequest, Question, Selection, Settings, Snapshot};
+use qd_fleet::{AnsibleContext, FleetConfig, FleetEngine, LogRequest, Question, Selection, Settings, Snapshot};
 use qd_kit::{Field, FieldKind, Tab};
 use qd_mux::PaneSpec;
 use qd_pane::{OpenContext, Pane, PaneKind, PaneTemplate, Refused, TimeMode, base_dir, option, view::EngineGuard};
@@ -89,6 +89,25 @@ fn parse<T, E: ToString>(spec: &PaneSpec, key: &str, parse: fn(&str) -> Result<T
     option(spec, key).map(parse).transpose().map_err(invalid)
 }
 
+/// Returns the option `ansible_env`, by which a command passes its own directory and variables to the session.
+pub(crate) fn ansible_option(context: &AnsibleContext) -> String {
+    let lines = context
+        .variables
+        .iter()
+        .map(|(name, value)| format!("{name}={}\n", value.replace('\n', " ")));
+    format!("{}PWD={}", String::from_iter(lines), context.directory.display())
+}
+
+fn ansible_context(spec: &PaneSpec) -> AnsibleContext {
+    let mut context = AnsibleContext::from_env(base_dir(spec));
+    if option(spec, "ansible_env").is_some() {
+        let pairs = lines(spec, "ansible_env").filter_map(|line| line.split_once('='));
+        context.variables = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        context.directory.extend(context.variables.remove("PWD"));
+    }
+    context
+}
+
 fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
     let paths = |key| Vec::from_iter(lines(spec, key).map(|path| base_dir(spec).join(qd_os::path::expand(path))));
     let mut selection = Selection::default();
@@ -97,6 +116,10 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         .map(str::to_owned)
         .collect();
     (selection.files, selection.inventories) = (paths("file"), paths("inventory"));
+    selection.ansible = Some(ansible_context(spec));
+    if selection.patterns.is_empty() && selection.files.is_empty() && spec.args.contains_key("hosts") {
+        return Err(Refused(qd_fleet::SelectionError::EmptyPattern.to_string()));
+    }
     let files = selection.files.iter().chain(&selection.inventories);
     let files = files.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
     // A shell has expanded the ranges that the user typed.

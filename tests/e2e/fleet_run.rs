@@ -1,0 +1,199 @@
+//! The hosts that `qd fleet run` reaches, its input, and its interruption.
+
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::{
+    fleet::fleet,
+    harness::{House, qd, until},
+};
+
+/// Returns a shell without a terminal, in which `$0` is qd.
+fn shell(house: &House, script: &str) -> Command {
+    let mut bash = Command::new("bash");
+    bash.args(["-ec", script, qd()])
+        .env_clear()
+        .envs(house.vars())
+        .current_dir(house.path());
+    bash.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    bash
+}
+
+/// Runs a script that must succeed, and returns its messages.
+fn messages(house: &House, script: &str) -> String {
+    let output = shell(house, script).output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+fn read(house: &House, path: &str) -> Option<String> {
+    std::fs::read_to_string(house.path().join(path)).ok()
+}
+
+#[test]
+fn listing_and_running_select_the_same_hosts() {
+    let all = ["a1", "a2", "a3", "db1"];
+    let house = fleet(&all);
+    house.file("home/.ansible.cfg", "");
+    house.file("ini", "[front]\na1\na2\n[back]\na3\n[db]\ndb1\n");
+    house.file("list", "a1\na2\n");
+    for (arguments, expected) in [
+        ("-i ini front -x back:db", Ok("a1 a2")),
+        ("-i ini -x back:db all", Ok("a1 a2")),
+        ("-i ini -x front", Ok("a3 db1")),
+        ("a{1..3} -x 'a1 a2'", Ok("a3")),
+        ("-x a2 a{1..3}", Ok("a1 a3")),
+        ("a{1..3} -x a{1..2}", Err("`-x a1 a2` is ambiguous")),
+        ("-x a{1..2} a{1..3}", Err("ambiguous")),
+        ("-i ini -x back db", Err("ambiguous")),
+        ("--file list -x a1 db1", Err("ambiguous")),
+        ("-i ini \"$UNSET\" -x db", Err("pattern is empty")),
+    ] {
+        let [listed, ran] = [
+            format!("hosts {arguments} --json"),
+            format!("run {arguments} -- touch ran"),
+        ]
+        .map(|line| shell(&house, &format!("\"$0\" fleet {line}")).output().unwrap());
+        let has_run = |host: &&str| std::fs::remove_file(house.path().join(format!("hosts/{host}/ran"))).is_ok();
+        let reached = Vec::from_iter(all.into_iter().filter(has_run));
+        assert_eq!(reached.join(" "), expected.unwrap_or_default(), "{arguments}: {ran:?}");
+        if let Err(text) = expected {
+            assert_eq!((ran.status.code(), &ran.stderr), (Some(2), &listed.stderr));
+            assert!(String::from_utf8_lossy(&ran.stderr).contains(text), "{ran:?}");
+        } else {
+            let rows: Vec<Value> = serde_json::from_slice(&listed.stdout).unwrap();
+            assert_eq!(Vec::from_iter(rows.iter().map(|row| row["host"].clone())), reached);
+        }
+    }
+    assert!(messages(&house, "\"$0\" fleet run -i ini -- true").contains("no hosts are named"));
+    let mut term = house.term(&["fleet", "run", "-i", "ini", "--", "touch ran"], 80, 24);
+    term.wait_text("Run the command there? [y/N]");
+    term.line("");
+    assert_eq!((term.wait_end(), read(&house, "hosts/a1/ran")), (1, None));
+}
+
+#[test]
+fn commands_and_panes_log_in_as_ansibles_user() {
+    let house = fleet(&["deploy@a"]);
+    house.ok(&["--layout", "single", "attach", "-b", "main"]);
+    // The session does not have this variable.
+    let house = house.env("ANSIBLE_CONFIG", "project");
+    house.file("project/ansible.cfg", "[defaults]\nremote_user = deploy\n");
+    house.file("ini", "a\n");
+    assert!(
+        house
+            .ok(&["fleet", "run", "-i", "ini", "a", "--", "cat bin/name"])
+            .contains("deploy@a")
+    );
+    house.file("hosts/deploy@a/login", "touch connected");
+    let _term = house.term(&["fleet", "-i", "ini", "--no-install"], 80, 24);
+    until("the pane's login", || read(&house, "hosts/deploy@a/connected"));
+}
+
+#[test]
+fn every_host_receives_the_whole_input() {
+    let house = fleet(&["a1", "a2"]);
+    for host in ["a1", "a2"] {
+        house.script(&format!("hosts/{host}/bin/sudo"), "shift 3; exec \"$@\"");
+    }
+    for (bytes, line) in [
+        (300_000, "run -- tee copy <data"),
+        (300_000, "cat data | run --stdin --parallel 1 -- tee copy"),
+        (300_000, "run --sudo -- tee copy <data"),
+        (17_000_000, "{ run -- true; run -- 'cat >copy'; } <data"),
+        (10, "{ run -- true; run -- tee copy; } <data"),
+    ] {
+        let script = format!(
+            r#"run() {{ "$0" fleet run a1 a2 "$@" >/dev/null; }}; head -c {bytes} /dev/urandom >data
+            {line}; cmp data hosts/a1/copy; cmp data hosts/a2/copy"#
+        );
+        assert_eq!(messages(&house, &script), "");
+    }
+}
+
+#[test]
+fn a_loop_or_a_list_of_hosts_keeps_its_input() {
+    let house = fleet(&["a1", "a2"]);
+    house.file("list", "a1\na2\n");
+    let command = "-- 'cat - bin/name >>../log'";
+    let each = format!("while read -r host; do \"$0\" fleet run $host {command}; done");
+    assert_eq!(messages(&house, &format!("{each} <list")), "");
+    assert_eq!(
+        messages(&house, &format!("cat list | {each}"))
+            .matches("pass --stdin")
+            .count(),
+        1
+    );
+    for file in ["-", "/dev/stdin"] {
+        assert_eq!(
+            messages(&house, &format!("\"$0\" fleet run --file {file} -x a2 {command} <list")),
+            ""
+        );
+    }
+    assert_eq!(read(&house, "hosts/log").unwrap(), "a1a2a1a2a1a1");
+    let error = house.fails(&["fleet", "run", "--stdin", "--file", "-", "--", "cat"], 2);
+    assert!(error.contains("standard input lists the hosts"), "{error}");
+    let late = r#"mkfifo began sent
+        { cat began; echo data; : >sent; } | "$0" fleet run a1 -- ': >../../began; cat ../../sent'"#;
+    assert!(messages(&house, late).contains("pass --stdin"));
+}
+
+#[test]
+fn waiting_data_in_a_pipe_needs_an_answer_on_a_terminal() {
+    let house = fleet(&["a"]);
+    house.file("hosts/a/conf", "old");
+    // `read` returns once the data is in the pipe.
+    let script = format!(
+        "printf '\\nnew' | {{ read -r _; '{}' fleet run a -- 'cat >conf'; }}; echo ended $1",
+        qd()
+    );
+    let script = house.script("send", &script);
+    let term = house.term(&["--layout", "single"], 100, 30);
+    term.wait_text("$ ");
+    for (index, (answer, expected)) in [("", "old"), ("y", "new"), ("n", "")].into_iter().enumerate() {
+        term.line(&format!("{} {index}", script.display()));
+        term.wait("the question", |screen| {
+            screen.contents().matches("Enter = cancel]").count() > index
+        });
+        term.line(answer);
+        term.wait_text(&format!("ended {index}"));
+        assert_eq!(read(&house, "hosts/a/conf").unwrap(), expected);
+    }
+}
+
+#[test]
+fn an_interrupted_run_reports_each_hosts_progress() {
+    let house = fleet(&["a1", "a2", "a3"]);
+    // The second host prints more than a pipe holds, so qd has read its first line by the time that `hangs` exists.
+    let script = r#"exec "$0" fleet run a{1..3} --json --parallel 1 -- 'mkdir ../first 2>/dev/null && exit
+        echo step; printf %2000000s ""; cp bin/name ../hangs; exec sleep 600'"#;
+    let child = shell(&house, script).spawn().unwrap();
+    let hung = until("the second host", || {
+        read(&house, "hosts/hangs").filter(|name| !name.is_empty())
+    });
+    rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::INT).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let (result, errors): (Value, _) = (
+        serde_json::from_slice(&output.stdout).unwrap(),
+        String::from_utf8(output.stderr).unwrap(),
+    );
+    let partial = result["results"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["hosts"] == json!([hung]))
+        .unwrap();
+    assert!(partial["status"].is_null() && partial["stdout"].as_str().unwrap().starts_with("step\n"));
+    for text in [
+        "has finished",
+        &format!("{hung}: interrupted; the command has started"),
+        "was not started",
+    ] {
+        assert!(errors.contains(text), "{errors}");
+    }
+    assert_eq!(
+        (output.status.code(), result["missing"].as_array().unwrap().len()),
+        (Some(3), 2)
+    );
+}
