@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
@@ -66,6 +67,7 @@ pub struct Context<V: View> {
     /// The version of the time cursor that the view has seen.
     pub(crate) time_version: u64,
     pub(crate) wake: Wake,
+    pub(crate) base_dir: PathBuf,
 }
 
 impl<V: View> Context<V> {
@@ -99,6 +101,7 @@ impl<V: View> Context<V> {
             time_version: time.versioned().0,
             time,
             wake,
+            base_dir: ".".into(),
         }
     }
 
@@ -271,6 +274,11 @@ impl<V: View> Context<V> {
         page.is_wrapped = true;
         page.set(Detail::new(format!("{title} \u{b7} Esc closes"), lines));
         self.modal = Some(Modal::Page(page));
+    }
+
+    /// Sets the directory at which the relative paths of [`Prompt::for_path`] start.
+    pub fn set_base_dir(&mut self, dir: PathBuf) {
+        self.base_dir = dir;
     }
 
     /// Opens a prompt. Its text goes to [`View::submit`].

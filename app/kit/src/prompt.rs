@@ -110,6 +110,7 @@ pub struct Prompt {
     uncompleted: LineEdit,
     is_question: bool,
     pub(crate) is_secret: bool,
+    pub(crate) is_path: bool,
 }
 
 impl Prompt {
@@ -135,6 +136,14 @@ impl Prompt {
     #[must_use]
     pub fn secret(mut self) -> Self {
         self.is_secret = true;
+        self
+    }
+
+    /// Declares that the input is a path. Tab completes it, and the view receives it resolved against the pane's
+    /// directory.
+    #[must_use]
+    pub fn for_path(mut self) -> Self {
+        self.is_path = true;
         self
     }
 

@@ -287,3 +287,20 @@ fn every_state_draws_at_every_size_without_control_characters() {
         }
     }
 }
+
+#[test]
+fn a_path_prompt_completes_and_resolves_in_the_directory_of_the_pane() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("flows.har");
+    std::fs::write(&file, "").unwrap();
+    for (keys, expected) in [("flo Tab Enter", file.to_str().unwrap()), ("/srv/a Enter", "/srv/a")] {
+        let mut pane = pane();
+        pane.cx.set_base_dir(dir.path().to_owned());
+        pane.cx.prompt(
+            Prompt::new("to: ", "", "").for_path(),
+            Action::Rename("a.log".to_owned()),
+        );
+        press(&mut pane, keys);
+        assert_eq!(pane.view.files[0].0, expected);
+    }
+}

@@ -210,6 +210,9 @@ impl OpenContext<'_> {
     /// Wraps a view in a pane and applies the `view` and `filter` options.
     pub fn pane<V: View>(&self, view: V, spec: &PaneSpec) -> Result<ResourcePane<V>, Refused> {
         let mut pane = ResourcePane::new(view, self.time.clone(), Arc::clone(&self.wake));
+        if let Some(dir) = &spec.cwd {
+            pane.cx.set_base_dir(dir.into());
+        }
         if let Some(name) = option(spec, "view") {
             pane.show_tab_named(name).map_err(Refused)?;
         }
@@ -241,7 +244,9 @@ pub fn state_dir(spec: &PaneSpec, kind: &str) -> PathBuf {
             .state_dir
             .join(kind)
     };
-    spec.args.get("state").map_or_else(default, PathBuf::from)
+    spec.args
+        .get("state")
+        .map_or_else(default, |dir| base_dir(spec).join(dir))
 }
 
 /// Returns a path that runs qd, even after an upgrade has replaced its file.

@@ -170,6 +170,7 @@ impl<V: View> ResourcePane<V> {
             (Modal::Prompt(prompt, action), _) => {
                 let outcome = match typed {
                     Typed::Key(key) if self.view.prompt_key(key, action, prompt) => Outcome::Changed,
+                    _ if prompt.is_path => edit(prompt, typed, |text| Choice::paths(text, &self.cx.base_dir)),
                     _ => edit(prompt, typed, |text| self.view.complete(action, text)),
                 };
                 if outcome == Outcome::Changed {
@@ -192,6 +193,10 @@ impl<V: View> ResourcePane<V> {
         let (result, prompt): (Result<(), InputError>, _) = match modal {
             Modal::Filter(filter) => (self.set_filter(filter.prompt.text()), &mut filter.prompt),
             Modal::TimePrompt(prompt) => (self.set_time_from(prompt.text()), prompt),
+            Modal::Prompt(prompt, action) if prompt.is_path && !prompt.text().trim().is_empty() => {
+                let path = self.cx.base_dir.join(qd_os::path::expand(prompt.text().trim()));
+                (self.view.submit(action, &path.to_string_lossy(), &mut self.cx), prompt)
+            }
             Modal::Prompt(prompt, action) => (self.view.submit(action, prompt.text(), &mut self.cx), prompt),
             Modal::Form(form, action) => {
                 form.error = self.view.submit_form(action, form, &mut self.cx).err();

@@ -375,7 +375,7 @@ impl KvView {
             }
             Input::SnapshotFile(_) => {
                 let name = self.cluster.picture().name.replace([':', '/'], "-");
-                ("save to: ", format!("{name}.db"), "the path of a new file")
+                return Prompt::new("save to: ", &format!("{name}.db"), "the path of a new file").for_path();
             }
             Input::NodeAddress => {
                 let help = "for example http://10.0.0.4:2380; the node joins as a learner";

@@ -158,7 +158,7 @@ impl ProxyView {
                 self.flows.run(action, listener.as_deref(), cx)?;
             }
             Action::Load => cx.prompt(
-                Prompt::new("load flows from: ", "", "a HAR file; Tab completes"),
+                Prompt::new("load flows from: ", "", "a HAR file; Tab completes").for_path(),
                 action,
             ),
             Action::InjectFault => {

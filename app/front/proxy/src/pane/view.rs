@@ -1,6 +1,6 @@
 //! The pane's [`View`]: the data for the kit's tables and details, and the handling of the engine's replies.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use qd_core::{Handle, Timestamp};
 use qd_flows::{FlowBrowser, FlowItem, FlowView, LIVE, StoredFlow};
@@ -129,7 +129,6 @@ impl View for ProxyView {
     fn complete(&self, action: &Action, text: &str) -> Vec<Choice> {
         match action {
             Action::Flow(action) => action.complete(text),
-            Action::Load => Choice::paths(text, Path::new(".")),
             _ => Vec::new(),
         }
     }

@@ -114,7 +114,7 @@ impl FlowBrowser {
                 }
             }
             Command::Save => cx.prompt(
-                Prompt::new("save flows to: ", "flows.har", "a new HAR file; secrets are redacted"),
+                Prompt::new("save flows to: ", "flows.har", "a new HAR file; secrets are redacted").for_path(),
                 Command::Save.wrap(),
             ),
             Command::InvertTildeFilter => cx.set_filter(format!("!({})", self.filter())),
