@@ -6,7 +6,7 @@ use qd_ui::Role;
 use crate::{
     Canvas, Cursor, Outcome, Prompt,
     canvas::{indent, row_at, to_u16, wrap_text},
-    status::MAX_MESSAGE_ROWS,
+    prompt::MAX_QUESTION_ROWS,
 };
 
 /// A question that is confirmed with `y`, or by typing the name of what will be lost.
@@ -72,7 +72,11 @@ impl Confirm {
     /// Returns the number of rows that it needs at this width.
     #[must_use]
     pub fn height(&self, width: u16) -> u16 {
-        to_u16(wrap_text(&self.question, width.saturating_sub(1)).len()).min(MAX_MESSAGE_ROWS) + self.answer_height()
+        to_u16(
+            wrap_text(&self.question, width.saturating_sub(1))
+                .len()
+                .min(MAX_QUESTION_ROWS),
+        ) + self.answer_height()
     }
 
     /// Draws the question above the answer.

@@ -5,7 +5,7 @@ use qd_ui::width;
 
 use crate::{ActionSpec, Context, View, format};
 
-/// Columns of names in a question, which then fits into its four rows on a screen of 80 columns.
+/// Columns of names in a question, which then fits into four rows on a screen of 80 columns.
 const MAX_NAMES_WIDTH: usize = 180;
 
 /// The marks of a table, which decide whether its actions are available.

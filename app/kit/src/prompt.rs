@@ -18,7 +18,7 @@ use crate::{
 const MAX_CHOICE_ROWS: usize = 6;
 const MAX_NOTE_ROWS: usize = 3;
 /// The rows for a question that must be read whole, such as one with a fingerprint.
-const MAX_QUESTION_ROWS: usize = 12;
+pub(crate) const MAX_QUESTION_ROWS: usize = 12;
 
 /// The reason why an input is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

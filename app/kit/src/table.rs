@@ -79,6 +79,14 @@ impl Table {
         }
     }
 
+    /// Like [`Table::sync`], but stays on the row with this key, even in follow mode.
+    pub(crate) fn sync_on<T: Clone>(&mut self, key: &str, rows: &dyn RowSource<T>) {
+        let was_following = std::mem::take(&mut self.is_following);
+        self.key = Some(key.to_owned());
+        self.sync(rows);
+        self.is_following = was_following;
+    }
+
     /// Moves the selection and leaves follow mode.
     pub fn scroll<T: Clone>(&mut self, scroll: Scroll, rows: &dyn RowSource<T>) {
         self.index = scroll.apply(self.index, rows.row_count().saturating_sub(1), self.body.h);

@@ -304,3 +304,38 @@ fn a_path_prompt_completes_and_resolves_in_the_directory_of_the_pane() {
         assert_eq!(pane.view.files[0].0, expected);
     }
 }
+
+#[test]
+fn the_menu_and_the_palette_never_act_on_a_row_that_replaced_the_selected_one() {
+    for uses_menu in [true, false] {
+        let run_after = |keys, change: fn(&mut Vec<File>)| {
+            let mut pane = pane();
+            press(&mut pane, keys);
+            if uses_menu {
+                press(&mut pane, "a");
+            } else {
+                assert!(!pane.actions().is_empty());
+            }
+            change(&mut pane.view.files);
+            draw(&mut pane);
+            if uses_menu {
+                press(&mut pane, "Enter");
+            } else {
+                assert!(pane.run_action("delete the file"));
+            }
+            draw(&mut pane)
+        };
+        let screen = run_after("j", |files| drop(files.remove(1)));
+        assert!(screen.contains("no longer listed"), "{screen}");
+        let screen = run_after("2", |files| files.push(("newest".to_owned(), "alice", 0)));
+        assert!(screen.contains("delete c"), "{screen}");
+    }
+}
+
+#[test]
+fn a_long_question_is_shown_to_its_end() {
+    let mut pane = pane();
+    pane.cx
+        .confirm(Confirm::new("a volume, ".repeat(35) + "finally"), Action::New);
+    assert!(draw(&mut pane).contains("finally"));
+}

@@ -187,16 +187,25 @@ impl<V: View> ResourcePane<V> {
         }
     }
 
-    /// Returns all actions, for the palette and for tests.
+    /// Returns all actions, for the palette and for tests. [`ResourcePane::run_action`] applies them to the row that is
+    /// selected now.
     #[must_use]
     pub fn actions(&self) -> Vec<ActionSpec<()>> {
+        if let Ok(mut row) = self.palette_row.lock() {
+            *row = self.current_row();
+        }
         self.listed_commands().into_iter().map(|spec| spec.map(drop)).collect()
     }
 
     /// Runs the action with this label. Returns false if there is none.
     pub fn run_action(&mut self, label: &str) -> bool {
+        if let Some(row) = self.take_palette_row() {
+            self.menu_row = Some(row);
+            self.refresh_rows(self.cx.tab());
+        }
         let matching = self.listed_commands().into_iter().filter(|spec| spec.label == label);
         let Some(spec) = matching.min_by_key(|spec| spec.disabled.is_some()) else {
+            self.refresh();
             return false;
         };
         self.cancel_dialog();
@@ -213,6 +222,9 @@ impl<V: View> ResourcePane<V> {
     pub(super) fn run(&mut self, spec: ActionSpec<Command<V::Action>>) -> bool {
         let result = match (spec.disabled, spec.action) {
             (Some(reason), _) => Err(format!("unavailable: {reason}")),
+            (None, Command::View(_)) if self.menu_row.is_some() && self.menu_row != self.current_row() => {
+                Err("cancelled: the selected row is no longer listed".to_owned())
+            }
             (None, Command::Back) => return self.back(),
             (None, command) => self.execute(command),
         };

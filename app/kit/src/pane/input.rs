@@ -36,6 +36,7 @@ impl<V: View> ResourcePane<V> {
     pub fn input(&mut self, event: &InputEvent) -> bool {
         if matches!(event, InputEvent::Key(key) if key.kind != KeyKind::Release) {
             self.cx.status.clear();
+            self.take_palette_row();
         }
         let is_for_body = self.is_body_focused() && self.prefix.is_none() && !self.is_engine_down();
         let is_used = is_for_body && self.view.body_input(event, &mut self.cx)

@@ -4,7 +4,10 @@ mod commands;
 mod draw;
 mod input;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Mutex,
+    time::{Duration, Instant},
+};
 
 use qd_core::{EngineState, Filter, Wake};
 use qd_frame::Frame;
@@ -32,6 +35,10 @@ pub struct ResourcePane<V: View> {
     /// The first key of a two-key binding.
     prefix: Option<String>,
     selection: Selection,
+    /// The tab and key of the row for which the open menu lists actions.
+    menu_row: Option<(usize, String)>,
+    /// The same for the palette. The next key clears it.
+    palette_row: Mutex<Option<(usize, String)>>,
     /// The width and [`View::detail_version`] of the detail view's contents.
     detail_key: Option<(u16, u64)>,
     /// The title, mode and hints that the session has been notified of.
@@ -55,6 +62,8 @@ impl<V: View> ResourcePane<V> {
             view,
             prefix: None,
             selection: Selection::default(),
+            menu_row: None,
+            palette_row: Mutex::default(),
             detail_key: None,
             announced: (String::new(), Mode::Nav, Vec::new()),
             area: Rect::default(),
@@ -112,6 +121,10 @@ impl<V: View> ResourcePane<V> {
         {
             self.cx.error(error.message);
         }
+        self.menu_row = match self.cx.modal {
+            Some(Modal::Menu(_)) => self.menu_row.take().or_else(|| self.current_row()),
+            _ => None,
+        };
         for tab in [Some(self.cx.main_tab), self.cx.panel].into_iter().flatten() {
             self.refresh_rows(tab);
         }
@@ -135,6 +148,14 @@ impl<V: View> ResourcePane<V> {
             self.cx.emit(PaneEvent::Title(current.0.clone()));
             self.announced = current;
         }
+    }
+
+    fn current_row(&self) -> Option<(usize, String)> {
+        Some((self.cx.tab(), self.cx.selected_row()?.key.clone()))
+    }
+
+    fn take_palette_row(&mut self) -> Option<(usize, String)> {
+        self.palette_row.get_mut().ok()?.take()
     }
 
     fn refresh_rows(&mut self, tab: usize) {
@@ -168,7 +189,10 @@ impl<V: View> ResourcePane<V> {
             }
         }
         let rows = rows_of(view, tab, &*rows);
-        table.sync(rows);
+        match self.menu_row.as_ref().filter(|(shown, _)| *shown == tab) {
+            Some((_, key)) => table.sync_on(key, rows),
+            None => table.sync(rows),
+        }
         *selected = rows.row(table.index()).map(std::borrow::Cow::into_owned);
     }
 
