@@ -88,6 +88,7 @@ mod secret_panes;
 mod secrets;
 mod sessions;
 mod ssh;
+mod substitutes;
 mod survive;
 mod tabs;
 mod term;

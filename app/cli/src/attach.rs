@@ -12,7 +12,7 @@ use qd_command::{Cli, Failure, output::print, session::paths};
 use qd_core::retry::RetryPolicy;
 use qd_proto::{Attach, AttachMode, CreateMode, ProtoError};
 use qd_session::Archive;
-use qd_sockets::{SocketDir, SocketError};
+use qd_sockets::{SocketDir, SocketError, SocketId};
 
 use crate::{
     connect,
@@ -41,6 +41,8 @@ pub(crate) struct Attachment {
     pub(crate) exclusive: bool,
     /// The upgraded server's executable, which replaces this process if their protocols differ.
     pub(crate) successor: Option<String>,
+    /// The socket of the last connection. A reconnect returns to it, whatever its name is by then.
+    socket: Option<SocketId>,
 }
 
 impl Attachment {
@@ -53,6 +55,7 @@ impl Attachment {
             mode: AttachMode::Interactive,
             exclusive: false,
             successor: None,
+            socket: None,
         }
     }
 
@@ -64,6 +67,9 @@ impl Attachment {
         loop {
             let since = Instant::now();
             let stream = self.connect(cli, lost)?;
+            if let SessionLocation::Local(dir) = &self.location {
+                self.socket = dir.socket_id(&self.name);
+            }
             // A process with a second thread could not have forked the session.
             if is_first {
                 qd_session::release_startup_memory_later();
@@ -105,6 +111,12 @@ impl Attachment {
             SessionLocation::Local(dir) => dir,
             SessionLocation::Remote(host) => return connect_remote(host, &self.name, self.create_mode, lost),
         };
+        if lost > 0 {
+            let current = self.socket.and_then(|id| dir.name_of_socket(id));
+            if let Some(name) = current.or_else(|| dir.renamed_to(&self.name)) {
+                self.name = name;
+            }
+        }
         let mut connected = dir.connect(&self.name);
         let deadline = Instant::now() + MIN_UPTIME;
         while lost > 0 && connected.is_err() && Instant::now() < deadline && dir.may_be_restarting() {

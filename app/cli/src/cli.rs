@@ -249,7 +249,7 @@ pub(crate) struct BridgeArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct UpgradeArgs {
-    /// Sessions to upgrade (default: all); ssh://user@host/session upgrades to that host's qd
+    /// Sessions to upgrade (default: that of --session, or all); ssh://user@host/session upgrades to that host's qd
     pub(crate) names: Vec<String>,
     /// qd executable to upgrade to (default: this one)
     #[arg(long, value_name = "PROGRAM")]

@@ -109,6 +109,12 @@ pub(crate) fn attach(cli: &Cli, a: &AttachArgs) -> Result<(), Failure> {
         None => only_session(&dir)?,
     };
     qd_sockets::check_name(&name).map_err(Failure::usage)?;
+    let is_saved = || qd_session::Archive::new(&paths().state_dir).newest(&name).is_some();
+    if a.restore && !a.create && !is_saved() && dir.connect(&name).is_err() {
+        return Err(Failure::failed(format!(
+            "saved session {name} not found; qd welcome lists them, and --create starts a new one"
+        )));
+    }
     if a.create_background {
         return match dir.connect(&name) {
             Ok(_) => Err(Failure::failed(SocketError::Taken(name))),
@@ -373,8 +379,10 @@ pub(crate) fn list(l: &LsArgs) -> Result<(), Failure> {
 }
 
 /// Stops sessions, and waits for each to release its name.
-pub(crate) fn kill(names: Vec<String>) -> Result<(), Failure> {
-    let dir = sockets();
+pub(crate) fn kill(mut names: Vec<String>) -> Result<(), Failure> {
+    let (dir, own) = (sockets(), current_session());
+    // This process ends with its own session.
+    names.sort_by_key(|name| Some(name) == own.as_ref());
     for name in names {
         dir.ask(&name, Purpose::Kill)?;
         // The server responds before it shuts down, and a script's next command may reuse the name.

@@ -46,6 +46,9 @@ fn upgrade_everywhere(cli: &Cli, mut args: UpgradeArgs) -> Result<(), Failure> {
     let exe = args.exe.iter().map(|path| format!("--exe={}", path.display()));
     let flags = Vec::from_iter(exe.chain(args.force.then(|| "--force".to_owned())));
     let command = Vec::from_iter(["upgrade"].into_iter().chain(flags.iter().map(String::as_str)));
+    if args.names.is_empty() && cli.session.is_some() {
+        args.names.extend(cli.session_name());
+    }
     let means_all = args.names.is_empty();
     args.names = forward::for_sessions(&command, args.names)?;
     if args.names.is_empty() && !means_all {

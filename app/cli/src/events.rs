@@ -112,7 +112,7 @@ pub(crate) fn pipe(cli: &Cli, a: PipeArgs) -> Result<(), Failure> {
     let dir = session::sockets();
     let name = session::session_of(cli, &dir)?;
     let mut stream = dir.connect(&name)?;
-    let from_pane = std::env::var("QD_PANE_ID").ok().and_then(|s| s.parse().ok());
+    let from_pane = session::current_pane(&name);
     let open = Purpose::Pipe {
         name: a.name,
         from_pane,

@@ -154,7 +154,7 @@ pub fn send(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failur
     let request = ActionRequest {
         words,
         cwd: std::env::current_dir().ok().map(|p| p.to_string_lossy().into_owned()),
-        from_pane: std::env::var("QD_PANE_ID").ok().and_then(|s| s.parse().ok()),
+        from_pane: session::current_pane(&name),
     };
     let response = if starts_program {
         dir.request_with_environment(&name, request, &CallerEnvironment::current())

@@ -50,7 +50,10 @@ impl Cli {
 
     /// Returns the session that `--session` names, or else the one that this command runs in.
     pub fn session_name(&self) -> Option<String> {
-        self.session.clone().or_else(session::current_session)
+        self.session
+            .as_deref()
+            .map(session::resolve_name)
+            .or_else(session::current_session)
     }
 }
 

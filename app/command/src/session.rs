@@ -21,8 +21,42 @@ pub fn sockets() -> SocketDir {
     SocketDir::for_user(&paths())
 }
 
-/// Returns the session in whose pane this command runs.
+/// Returns the current name of the session in whose pane this command runs.
 pub fn current_session() -> Option<String> {
+    let (inherited, dir) = (inherited_name()?, sockets());
+    let name = holder_of(&inherited).and_then(|holder| dir.name_of_holder(holder));
+    Some(name.or_else(|| dir.renamed_to(&inherited)).unwrap_or(inherited))
+}
+
+/// Returns the pane that this command runs in, if it belongs to the session with this name.
+pub fn current_pane(session: &str) -> Option<u32> {
+    let pane = std::env::var("QD_PANE_ID").ok()?.parse().ok()?;
+    current_session().is_none_or(|own| own == session).then_some(pane)
+}
+
+/// Returns the holder that gave this process its `QD_SESSION`. There is none if a user has set the variable.
+fn holder_of(inherited: &str) -> Option<u32> {
+    match std::env::var("QD_SESSION_HOLDER") {
+        Ok(value) => value.strip_prefix(inherited)?.strip_prefix(':')?.parse().ok(),
+        // The shells of older servers have the name with which the holder was started.
+        Err(_) => holder().filter(|pid| {
+            let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            words.split(|byte| *byte == 0).nth(3) == Some(inherited.as_bytes())
+        }),
+    }
+}
+
+/// Resolves the value of `--session`, so that `-s "$QD_SESSION"` works after a rename while that name is free.
+pub(crate) fn resolve_name(name: &str) -> String {
+    let is_former = inherited_name().is_some_and(|own| own == name) && sockets().renamed_to(name).is_some();
+    is_former
+        .then(current_session)
+        .flatten()
+        .unwrap_or_else(|| name.to_owned())
+}
+
+/// Returns the name that the session had when this command's pane was opened.
+fn inherited_name() -> Option<String> {
     // `sudo -E` keeps the variable, but the session is not root's.
     std::env::var("QD_SESSION")
         .ok()

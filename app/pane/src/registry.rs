@@ -103,6 +103,11 @@ impl PaneRegistry {
         self.context.sockets = Some(dir.to_owned());
     }
 
+    /// Sets the directory for the data of engines that are started from now on.
+    pub fn set_state_dir(&mut self, dir: PathBuf) {
+        self.context.state = Some(dir);
+    }
+
     /// Sets how logs are read by panes that are opened from now on.
     pub fn set_log_config(&mut self, config: &qd_config::LogConfig) {
         self.context.logs.clone_from(config);

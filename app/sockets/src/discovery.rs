@@ -12,7 +12,10 @@ use std::{
 };
 
 use qd_config::Paths;
-use qd_os::socket::{PinnedSocket, pinned_by};
+use qd_os::{
+    process::{Field, Stat},
+    socket::{PinnedSocket, pinned_by},
+};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 /// Returns the directories for sockets, the preferred one first. All but the first are the same in every login.
@@ -79,8 +82,10 @@ pub(crate) fn is_session(socket: &PinnedSocket) -> bool {
 pub(crate) struct Discovered {
     /// Sessions under their current names.
     pub(crate) sessions: Vec<(String, PathBuf)>,
-    /// Holders' sockets. They accept connections while a server restarts, but may have a session's former name.
+    /// Holders' sockets. They accept connections while a server restarts, and may then have a session's former name.
     pub(crate) holders: Vec<(String, PathBuf)>,
+    /// The names of sessions by the process ID of their holder.
+    pub(crate) names_by_holder: BTreeMap<u32, String>,
     /// Engines' control sockets, by directory and name.
     pub(crate) engines: BTreeMap<(String, String), PathBuf>,
     /// Whether a session's process pins no socket, as in the first release.
@@ -95,6 +100,7 @@ impl Discovered {
         let mut found = Self::default();
         let dirs = candidate_dirs(paths);
         let state = resolved(&paths.state_dir);
+        let mut holders = Vec::new();
         for pid in qd_processes() {
             let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             let words: Vec<&[u8]> = command.split(|b| *b == 0).take(3).collect();
@@ -119,8 +125,14 @@ impl Discovered {
                 pinned_by(pid).unwrap_or_default().into_iter().partition(is_session);
             // A server that had to bind again still pins its first socket.
             match sessions.into_iter().max_by_key(|s| s.bound_at) {
-                Some(socket) if is_holder => found.holders.push((socket.name, socket.proc_path)),
-                Some(socket) => found.sessions.push((socket.name, socket.proc_path)),
+                Some(socket) if is_holder => holders.push((pid, socket)),
+                Some(socket) => {
+                    let holder = is_server.then(|| Stat::read(pid)?.get::<u32>(Field::Parent)).flatten();
+                    found
+                        .names_by_holder
+                        .extend(holder.map(|holder| (holder, socket.name.clone())));
+                    found.sessions.push((socket.name, socket.proc_path));
+                }
                 // The first release pins nothing.
                 None if is_server || is_holder => {
                     found.has_unpinned = true;
@@ -130,6 +142,11 @@ impl Discovered {
             }
             let engines = engines.into_iter().map(|s| ((s.directory, s.name), s.proc_path));
             found.engines.extend(engines);
+        }
+        for (pid, socket) in holders {
+            if *found.names_by_holder.entry(pid).or_insert_with(|| socket.name.clone()) == socket.name {
+                found.holders.push((socket.name, socket.proc_path));
+            }
         }
         for dir in dirs.iter().filter(|dir| is_private(dir)) {
             found.sessions.extend(sockets_in(dir));

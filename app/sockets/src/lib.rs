@@ -3,6 +3,7 @@
 //! The module `discovery` finds sessions whose files are elsewhere or were removed.
 
 mod discovery;
+mod renamed;
 
 use std::{
     collections::BTreeSet,
@@ -23,6 +24,8 @@ use rustix::fs::{Access, FlockOperation, flock};
 
 pub use discovery::durable_dir;
 use discovery::{Discovered, candidate_dirs, is_session, sockets_in, subdirectories};
+pub use renamed::SocketId;
+use renamed::links_to;
 
 /// How long a server is given to restore its socket file after a signal.
 const RESTORE_WAIT: Duration = Duration::from_millis(150);
@@ -113,8 +116,6 @@ pub struct Claim {
     pub pin: Option<SocketPin>,
     socket: PathBuf,
     lock_path: PathBuf,
-    /// Symbolic links under its former names.
-    links: Vec<PathBuf>,
 }
 
 impl Drop for Claim {
@@ -133,11 +134,7 @@ impl Claim {
     pub fn remove_files(&self) {
         let Some(lock) = &self.lock else { return };
         if self.is_linked() {
-            for link in self
-                .links
-                .iter()
-                .filter(|l| fs::read_link(l).is_ok_and(|to| to == self.socket))
-            {
+            for link in links_to(&self.socket) {
                 let _ = fs::remove_file(link);
             }
             let _ = fs::remove_file(&self.socket);
@@ -159,7 +156,7 @@ impl Claim {
         }
     }
 
-    /// Renames the session. The old name leads to it until another session claims that name. Fails with
+    /// Renames the session. The old name is free, and a link until another session claims it. Fails with
     /// [`SocketError::Taken`] if a server with the new name is running.
     pub fn rename(&mut self, dir: &SocketDir, new: &str) -> Result<(), SocketError> {
         let mut place = dir.claim(new)?;
@@ -169,9 +166,10 @@ impl Claim {
         place.lock = None;
         let old = std::mem::replace(&mut self.socket, place.socket.clone());
         self.lock_path.clone_from(&place.lock_path);
-        if std::os::unix::fs::symlink(&self.socket, &old).is_ok() {
-            self.links.push(old);
+        for link in links_to(&old) {
+            let _ = fs::remove_file(&link).and_then(|()| std::os::unix::fs::symlink(&self.socket, link));
         }
+        let _ = std::os::unix::fs::symlink(&self.socket, old);
         Ok(())
     }
 
@@ -386,7 +384,6 @@ impl SocketDir {
                 pin: Some(SocketPin::open(&socket).map_err(io_at("cannot open", &socket))?),
                 socket,
                 lock_path,
-                links: Vec::new(),
             });
         }
     }
@@ -404,18 +401,22 @@ impl SocketDir {
                 .and_then(|s| SocketPin::open(&s.proc_path).ok()),
             socket: self.socket(name),
             lock_path: self.lock_path(name),
-            links: Vec::new(),
         };
         claim.pin_file();
         claim
     }
 
     /// Connects to a session without a handshake. A stale socket is removed. Fails with [`SocketError::Missing`] when
-    /// no server listens.
+    /// no server listens. Only a directory from [`SocketDir::open`] accepts the former name of a session.
     pub fn connect(&self, name: &str) -> Result<UnixStream, SocketError> {
         check_name(name)?;
         let path = self.socket(name);
-        match UnixStream::connect(&path) {
+        let connected = if self.paths.is_some() && self.renamed_to(name).is_some() {
+            Err(io::ErrorKind::NotFound.into())
+        } else {
+            UnixStream::connect(&path)
+        };
+        match connected {
             Ok(stream) => return Ok(stream),
             Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => self.sweep(name),
             // The server may have restored a removed file since the attempt.

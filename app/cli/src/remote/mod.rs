@@ -232,14 +232,17 @@ fn skip_preamble(mut stream: &UnixStream, shown: &mut impl Write) -> std::io::Re
 /// Runs `qd bridge`, which connects standard input and output to a session's socket.
 pub(crate) fn bridge(cli: &Cli, a: &BridgeArgs) -> Result<(), Failure> {
     let dir = session::sockets();
-    let stream = match dir.connect(&a.name) {
+    // A client that reconnects does not know that its session was renamed.
+    let renamed = dir.renamed_to(&a.name).filter(|_| !a.create && !a.restore);
+    let name = renamed.as_ref().unwrap_or(&a.name);
+    let stream = match dir.connect(name) {
         Ok(s) => s,
         Err(SocketError::Missing(_)) if a.create || a.restore => {
-            connect::launch_and_connect(cli, &dir, &a.name, a.restore)?
+            connect::launch_and_connect(cli, &dir, name, a.restore)?
         }
         Err(e) => return Err(Failure::new(EXIT_NO_SESSION, Failure::from_error(&e).text)),
     };
-    send_environment(cli, &dir, &a.name);
+    send_environment(cli, &dir, name);
     let failed = |e: std::io::Error| Failure::failed(format!("session socket error: {e}"));
     let mut to_session = stream.try_clone().map_err(failed)?;
     // The process exits without joining this thread once the session closes the socket.

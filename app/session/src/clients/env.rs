@@ -10,11 +10,7 @@ use std::{
 use qd_sockets::{SocketDir, durable_dir};
 
 use super::Clients;
-use crate::{
-    panes::AGENT_VARIABLE,
-    process::shell_command,
-    settings::{Options, Settings},
-};
+use crate::{panes::AGENT_VARIABLE, process::shell_command, settings::Settings};
 
 const MAX_SOCKET_PATH: usize = 107;
 
@@ -31,8 +27,9 @@ pub(super) struct AgentLink {
 }
 
 impl AgentLink {
-    pub(super) fn new(options: &Options) -> Self {
-        let file = format!("{}.agent", options.name);
+    pub(super) fn new(settings: &Settings) -> Self {
+        let options = settings.options();
+        let file = format!("{}.agent", settings.storage_name());
         Self {
             candidates: [
                 durable_dir(&options.state_dir).join(&file),

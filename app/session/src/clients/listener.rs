@@ -175,6 +175,7 @@ impl Clients {
     /// Notes the name that the previous server gave the socket.
     pub(crate) fn adopt_name(&mut self, name: &str, settings: &Settings) {
         self.listeners.inherited.is_called(settings.sockets(), name);
+        self.agent = super::env::AgentLink::new(settings);
     }
 
     /// Frees the descriptors that are held back for clients.

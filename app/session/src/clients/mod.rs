@@ -67,7 +67,7 @@ impl Clients {
             tab_sizes: HashMap::new(),
             waiting: Vec::new(),
             variables: BTreeMap::new(),
-            agent: env::AgentLink::new(settings.options()),
+            agent: env::AgentLink::new(settings),
             listeners: listener::Listeners::new(claim),
         })
     }

@@ -13,6 +13,8 @@ use super::Panes;
 /// The exit status for a program that cannot be started, as in a shell.
 pub(crate) const EXIT_NOT_STARTED: u8 = 127;
 pub(crate) const AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
+/// The variable by which a pane's commands find their session after a rename.
+pub(super) const HOLDER_VARIABLE: &str = "QD_SESSION_HOLDER";
 
 /// Variables that describe the caller's terminal or shell, besides [`REMOVED`]. A new pane has its own.
 const NOT_INHERITED: &[&str] = &[
@@ -24,6 +26,7 @@ const NOT_INHERITED: &[&str] = &[
     "PWD",
     "QD_PANE_ID",
     "QD_SESSION",
+    HOLDER_VARIABLE,
     "SHLVL",
     "TERM",
     "TERMCAP",
@@ -32,6 +35,11 @@ const NOT_INHERITED: &[&str] = &[
     "WINDOWID",
     "WT_SESSION",
 ];
+
+/// Returns the value of [`HOLDER_VARIABLE`]. It repeats `QD_SESSION`, so that a user can still override that.
+pub(super) fn holder_value(session: &str) -> String {
+    format!("{session}:{}", std::os::unix::process::parent_id())
+}
 
 /// The difference between a caller's environment and the one that the session was started in.
 pub(super) struct EnvironmentChanges {
@@ -45,7 +53,12 @@ impl EnvironmentChanges {
     fn new(caller: &CallerEnvironment, own: &CallerEnvironment, session: &str) -> Self {
         // Only a caller in a pane has inherited the session's variables, so only it can have unset one. The agent of
         // another caller ends with its login, whereas the session's follows the clients.
-        let is_in_pane = caller.get("QD_SESSION") == Some(session);
+        let is_in_pane = caller
+            .get("QD_SESSION")
+            .is_some_and(|name| match caller.get(HOLDER_VARIABLE) {
+                Some(value) => value == holder_value(name),
+                None => name == session,
+            });
         let is_inherited = |name: &&String| {
             let name = name.as_str();
             !REMOVED.contains(&name) && !NOT_INHERITED.contains(&name) && (is_in_pane || name != AGENT_VARIABLE)

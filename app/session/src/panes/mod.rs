@@ -46,7 +46,7 @@ pub(crate) struct Panes {
     slots: BTreeMap<PaneId, Slot>,
     registry: PaneRegistry,
     reactor: Reactor,
-    /// The value of `QD_SESSION` in panes: the name that this server started with.
+    /// The name that this server started with, which the shells of older servers have as `QD_SESSION`.
     session: String,
     /// The process that keeps terminals across servers.
     holder: Option<Link>,
@@ -91,7 +91,7 @@ impl Panes {
             sockets: Some(options.sockets.path().to_owned()),
             console,
             log: Some(SessionLog::path(&options.state_dir, &options.name)),
-            state: Some(options.state_dir.join("engines").join(&options.name)),
+            state: Some(settings.engine_dir()),
             logs: settings.config().logs.clone(),
         };
         let time = TimeCursor::default();

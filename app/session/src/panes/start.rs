@@ -10,7 +10,7 @@ use qd_tty::Size;
 
 use super::{
     Panes, Slot,
-    caller::REMOVED,
+    caller::{HOLDER_VARIABLE, REMOVED, holder_value},
     deferred::{Deferred, LAZY, PathProblem, is_set},
     restored::SavedTerminal,
 };
@@ -104,6 +104,7 @@ impl Panes {
         variables: Vec<(String, Option<String>)>,
     ) -> Result<Box<dyn Pane>> {
         self.registry.set_socket_dir(settings.sockets().path());
+        self.registry.set_state_dir(settings.engine_dir());
         match settings.replay() {
             Some(replay) if settings.fronts().has_history(&spec.kind) => {
                 return Ok(self.registry.make_replayed(spec, size, outlet, replay.recording())?);
@@ -168,7 +169,8 @@ impl Panes {
             env.extend_from_slice(&caller.set);
             env_remove.extend_from_slice(&caller.unset);
         }
-        env.push(("QD_SESSION".to_owned(), self.session.clone()));
+        env.push(("QD_SESSION".to_owned(), settings.name().to_owned()));
+        env.push((HOLDER_VARIABLE.to_owned(), holder_value(settings.name())));
         env.push(("QD_PANE_ID".to_owned(), id.0.to_string()));
         SpawnSpec {
             command,

@@ -249,7 +249,7 @@ impl Persistence {
     }
 
     /// Waits up to a second for a background write to finish.
-    fn await_writer(&self) {
+    pub(crate) fn await_writer(&self) {
         let until = Instant::now() + Duration::from_secs(1);
         while self.is_busy() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(1));

@@ -380,23 +380,26 @@ impl Session {
         }
     }
 
-    /// Renames this session. The old name leads here until another session claims it.
+    /// Renames this session. Its old name becomes free.
     pub(super) fn rename_session(&mut self, new: &str) -> Result<()> {
         let old = self.settings.name().to_owned();
         if new != old {
+            let is_lost = self.persist.archive().newest(new).is_some_and(|saved| !saved.ended);
+            if is_lost && self.settings.sockets().connect(new).is_err() {
+                return Err(
+                    format!("a saved session is named {new}; restore it, or run qd delete-session {new}").into(),
+                );
+            }
+            self.persist.await_writer();
             self.clients.rename_claim(new, &mut self.settings)?;
             self.persist.archive().rename(&old, new);
-            self.take_name(new);
+            self.settings.rename(new);
+            self.model.set_name(new);
+            self.records.configure(&self.settings, &mut self.chrome);
+            self.chrome.touch();
             self.emit("session-renamed", |_, _| json!({ "before": old }));
         }
         Ok(())
-    }
-
-    pub(super) fn take_name(&mut self, name: &str) {
-        self.settings.set_name(name);
-        self.model.set_name(name);
-        self.records.configure(&self.settings, &mut self.chrome);
-        self.chrome.touch();
     }
 
     /// Reloads the configuration and applies it to every part.

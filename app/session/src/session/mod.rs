@@ -145,13 +145,14 @@ impl Session {
         if self.settings.take_first_run() {
             self.chrome.tour_next(self.settings.keymap(), self.settings.fronts());
         }
-        self.records.configure(&self.settings, &mut self.chrome);
         if let Some((link, was, held)) = previous {
             let reactor = self.event_loop.reactor();
             reactor.add(link.fd(), Token::Holder, Interest::Read)?;
             self.upgrade.receive_descriptors(&mut self.clients);
             self.resume(&link, &was, held);
             self.upgrade.finish(&mut self.panes, &mut self.chrome);
+        } else {
+            self.records.configure(&self.settings, &mut self.chrome);
         }
         self.clients.restore_socket(&mut self.settings);
         if !self.persist.is_open() {
@@ -169,7 +170,17 @@ impl Session {
     /// Continues the previous server's session.
     fn resume(&mut self, link: &Link, was: &InheritedState, held: Vec<InheritedTerminal>) {
         let mut held = BTreeMap::from_iter(held.into_iter().map(|terminal| (terminal.key(), terminal)));
-        let slots = match self.persist.predecessor(was, !held.is_empty()) {
+        let predecessor = self.persist.predecessor(was, !held.is_empty());
+        // The name comes before the recorder, since the one that this server started with may be another session's now.
+        if let Predecessor::Saved(saved) = &predecessor {
+            let name = saved.model.name();
+            if name != self.settings.name() && qd_sockets::check_name(name).is_ok() {
+                self.settings.adopt_name(name);
+                self.clients.adopt_name(name, &self.settings);
+            }
+        }
+        self.records.configure(&self.settings, &mut self.chrome);
+        let slots = match predecessor {
             Predecessor::None => return held.into_values().for_each(|terminal| link.refuse(terminal)),
             Predecessor::TerminalsOnly => persist::one_tab_each(&held, &mut self.model),
             Predecessor::Saved(saved) => self.restore_state(*saved),
@@ -215,11 +226,6 @@ impl Session {
     fn restore_state(&mut self, saved: SavedState) -> BTreeMap<u32, SavedSlot> {
         self.settings.set_created(saved.created);
         self.model = saved.model;
-        let name = self.model.name().to_owned();
-        if name != self.settings.name() && qd_sockets::check_name(&name).is_ok() {
-            self.clients.adopt_name(&name, &self.settings);
-            self.take_name(&name);
-        }
         self.panes.set_last_shell(saved.last_shell);
         self.panes.set_pending_tabs(saved.pending_tabs);
         for line in &saved.command_history {

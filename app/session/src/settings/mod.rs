@@ -3,6 +3,7 @@
 mod layouts;
 mod options;
 mod paths;
+mod storage;
 mod themes;
 
 use std::{
@@ -18,6 +19,7 @@ use qd_pane::{CopyOnSelect, Fronts, TerminalOptions};
 use qd_sockets::{SocketDir, SocketError};
 use qd_ui::Theme;
 
+use self::storage::StorageNames;
 use crate::{
     chrome::{Chrome, Level},
     error::Result,
@@ -71,6 +73,7 @@ fn theme_of(config: &Config, light: Option<bool>, chrome: &mut Chrome) -> Option
 }
 
 pub(crate) struct Settings {
+    storage_name: String,
     options: Options,
     fronts: Fronts,
     /// When the session was created, and when this server started.
@@ -95,6 +98,7 @@ impl Settings {
         report_diagnostics(&loaded, chrome);
         Some(Self {
             fronts,
+            storage_name: StorageNames::new(&options.state_dir).claim(&options.name),
             created: SystemTime::now(),
             started: now,
             theme,
@@ -169,7 +173,27 @@ impl Settings {
         &self.options.name
     }
 
-    pub(crate) fn set_name(&mut self, name: &str) {
+    /// Returns the name for files that stay in place when the session is renamed ([`storage`]).
+    pub(crate) fn storage_name(&self) -> &str {
+        &self.storage_name
+    }
+
+    pub(crate) fn engine_dir(&self) -> PathBuf {
+        self.options.state_dir.join("engines").join(&self.storage_name)
+    }
+
+    /// Takes the name that a previous server gave the session.
+    pub(crate) fn adopt_name(&mut self, name: &str) {
+        match StorageNames::new(&self.options.state_dir).get(name) {
+            Some(storage) => (self.options.name, self.storage_name) = (name.to_owned(), storage),
+            None => self.rename(name),
+        }
+    }
+
+    pub(crate) fn rename(&mut self, name: &str) {
+        let names = StorageNames::new(&self.options.state_dir);
+        names.set(name, &self.storage_name);
+        names.remove(self.name());
         name.clone_into(&mut self.options.name);
     }
 
