@@ -60,3 +60,60 @@ fn a_saved_session_is_neither_invented_nor_replaced() {
             .contains("delete-session")
     );
 }
+
+/// Waits until a file holds whole lines, and returns them.
+fn read(house: &House, name: &str) -> String {
+    until(name, || {
+        std::fs::read_to_string(house.path().join(name))
+            .ok()
+            .filter(|text| text.ends_with('\n'))
+    })
+}
+
+#[test]
+fn only_a_shell_starts_without_its_directory() {
+    let house = session().env("EDITOR", "touch");
+    house.file(
+        "job.kdl",
+        r#"layout { tab { pane command="touch" cwd="gone" { args "ran"; }; }; }"#,
+    );
+    for line in [
+        "run --wait --cwd gone -- touch ran",
+        "run --floating --cwd job.kdl -- touch ran",
+        "edit --floating --cwd gone ran",
+        "action new-tab --cwd gone -- touch ran",
+        "action new-tab --layout ./job.kdl",
+    ] {
+        let error = house.fails(&words(line), 127);
+        assert!(error.contains("cannot run the command in"), "{line}: {error}");
+    }
+    house.fails(&words("run --cwd= -- touch ran"), 1);
+
+    house.file("build/file", "");
+    let pane = house.ok(&words("run --wait --cwd build -- touch ran"));
+    std::fs::remove_dir_all(house.path().join("build")).unwrap();
+    house.fails(&["action", "rerun-pane", "--pane-id", pane.trim()], 1);
+    assert!(!house.path().join("home/ran").exists() && !house.path().join("ran").exists());
+
+    assert!(
+        house
+            .fails(&words("action new-tab --cwd gone"), 0)
+            .contains("home directory")
+    );
+    assert!(house.act("dump-screen").contains("cannot enter"));
+}
+
+#[test]
+fn relative_paths_start_where_the_user_is() {
+    let (house, term) = attached();
+    term.shell("(mkdir ~/gone; cd ~/gone; rmdir ~/gone; $QD run --floating -c -- true; echo $? >~/status)");
+    assert_eq!(read(&house, "home/status"), "127\n");
+    term.shell("mkdir ~/work; cd ~/work; $QD action pipe-pane 'pwd >~/piped'");
+    assert!(read(&house, "home/piped").ends_with("/work\n"));
+    term.leader(":");
+    term.wait_mode("INPUT");
+    term.line("dump-screen --path screen.txt");
+    until("the dump", || {
+        house.path().join("home/work/screen.txt").exists().then_some(())
+    });
+}

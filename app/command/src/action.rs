@@ -151,9 +151,11 @@ pub fn send(cli: &Cli, words: Vec<String>, print: fn(&str)) -> Result<(), Failur
     let dir = session::sockets();
     let name = session::session_of(cli, &dir)?;
     let starts_program = Invocation::parse(&words).is_ok_and(|parsed| STARTING_ACTIONS.contains(&parsed.action.name()));
+    // A deleted directory is sent too. Without any, a command would run in that of the focused pane.
+    let cwd = std::env::current_dir().or_else(|_| std::fs::read_link("/proc/self/cwd"));
     let request = ActionRequest {
         words,
-        cwd: std::env::current_dir().ok().map(|p| p.to_string_lossy().into_owned()),
+        cwd: cwd.ok().map(|path| path.to_string_lossy().into_owned()),
         from_pane: session::current_pane(&name),
     };
     let response = if starts_program {

@@ -74,13 +74,22 @@ pub(crate) fn cwd_of(action: &mut Action) -> Option<&mut Option<String>> {
     }
 }
 
-/// Resolves an action's relative paths against the directory of its caller.
+/// Resolves an action's relative paths against the directory of its caller, in which its panes start by default.
 pub(crate) fn resolve_paths(action: &mut Action, dir: &Path) {
+    if let Some(cwd @ None) = cwd_of(action) {
+        *cwd = Some(dir.to_string_lossy().into_owned());
+    }
+    resolve_named_paths(action, dir);
+}
+
+/// Resolves the relative paths that an action names.
+pub(crate) fn resolve_named_paths(action: &mut Action, dir: &Path) {
     let join = |path: &str| dir.join(path).to_string_lossy().into_owned();
-    match cwd_of(action) {
-        Some(Some(cwd)) if !cwd.starts_with(['/', '~', '$']) => *cwd = join(cwd),
-        Some(cwd @ None) => *cwd = Some(dir.to_string_lossy().into_owned()),
-        _ => {}
+    if let Some(Some(cwd)) = cwd_of(action)
+        && !cwd.is_empty()
+        && !cwd.starts_with(['/', '~', '$'])
+    {
+        *cwd = join(cwd);
     }
     match action {
         Action::Arrange(Arrange::OverrideLayout { from, .. } | Arrange::NewTab { from, .. }) => {
@@ -93,7 +102,10 @@ pub(crate) fn resolve_paths(action: &mut Action, dir: &Path) {
         }
         Action::Plugin(op) => resolve_plugin_paths(op, dir),
         Action::DumpScreen { path: Some(path), .. } | Action::Console(ConsoleOp::Export { path, .. }) => {
-            *path = join(path)
+            if path.starts_with("~/") {
+                *path = qd_os::path::expand(path).to_string_lossy().into_owned();
+            }
+            *path = join(path);
         }
         _ => {}
     }

@@ -300,6 +300,19 @@ impl TerminalPane {
             .show(format!("{text}\r\n\x1b[2m[end of restored output]\x1b[0m\r\n").as_bytes());
     }
 
+    /// Shows a line of the session's own among the program's output.
+    pub fn show_notice(&mut self, text: &str) {
+        self.is_view_stale = true;
+        let text = qd_os::text::escape_line(text);
+        self.term.show(format!("\x1b[1m[{text}]\x1b[0m\r\n").as_bytes());
+    }
+
+    /// Returns the directory that was requested for the program.
+    #[must_use]
+    pub fn start_dir(&self) -> Option<&std::path::Path> {
+        self.spec.cwd.as_deref()
+    }
+
     /// Returns the visible rows, or all rows, with SGR sequences for their colours and attributes.
     #[must_use]
     pub fn styled_text(&self, extent: qd_mux::Extent) -> String {

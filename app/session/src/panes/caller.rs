@@ -90,6 +90,10 @@ pub(super) struct CallerState {
     current: Option<Arc<EnvironmentChanges>>,
     /// The panes that this request could not open. `None` outside a request.
     failures: Option<Vec<FailedStart>>,
+    /// The warnings for the caller of this request.
+    notices: Vec<String>,
+    /// Its working directory.
+    pub(super) dir: Option<String>,
     /// Kept until a pane closes, since its program may start later or again.
     programs: HashMap<PaneId, Arc<EnvironmentChanges>>,
     /// The same for the commands of `pipe-pane`.
@@ -97,7 +101,7 @@ pub(super) struct CallerState {
 }
 
 /// Returns whether a pane runs a given program, as opposed to a shell or an engine.
-fn runs_program(spec: &PaneSpec) -> bool {
+pub(crate) fn runs_program(spec: &PaneSpec) -> bool {
     spec.kind == PaneSpec::TERMINAL && (spec.command.is_some() || spec.args.contains_key(PaneSpec::EDIT))
 }
 
@@ -129,6 +133,11 @@ impl CallerState {
         }
     }
 
+    /// Adds a warning to the reply, if a request is being run.
+    pub(super) fn warn(&mut self, text: String) {
+        self.notices.extend(self.failures.is_some().then_some(text));
+    }
+
     pub(super) fn for_program(&self, id: PaneId) -> Option<&EnvironmentChanges> {
         self.programs.get(&id).map(Arc::as_ref)
     }
@@ -151,7 +160,8 @@ impl CallerState {
 
 impl Panes {
     /// Makes the variables that came with a request apply to the programs that it starts.
-    pub(crate) fn begin_request(&mut self, caller: Option<CallerEnvironment>) {
+    pub(crate) fn begin_request(&mut self, caller: Option<CallerEnvironment>, dir: Option<String>) {
+        self.callers.dir = dir;
         let changes =
             caller.map(|caller| EnvironmentChanges::new(&caller, &CallerEnvironment::current(), &self.session));
         self.callers.current = changes.map(Arc::new);
@@ -161,7 +171,11 @@ impl Panes {
     /// Ends a request, and adds the errors of the panes that it could not open to the reply. Only a program's error
     /// changes the status. Returns the panes to close: the caller has the error, so they need not stay to show it.
     pub(crate) fn end_request(&mut self, reply: &mut ActionReply) -> Vec<PaneId> {
-        self.callers.current = None;
+        (self.callers.current, self.callers.dir) = (None, None);
+        let notices = std::mem::take(&mut self.callers.notices);
+        if reply.error.is_empty() {
+            reply.error = notices.join("\n");
+        }
         let mut programs = Vec::new();
         for failure in self.callers.failures.take().into_iter().flatten() {
             if !reply.error.is_empty() {

@@ -6,6 +6,7 @@
 mod caller;
 mod deferred;
 mod detected;
+mod directory;
 mod io;
 mod marks;
 mod ops;
@@ -33,8 +34,9 @@ use crate::{
 };
 pub(crate) use caller::{AGENT_VARIABLE, EXIT_NOT_STARTED};
 pub(crate) use deferred::{Startup, keep_choice};
+pub(crate) use directory::check_enterable;
 pub(crate) use io::{PANE_TURN, exit_code};
-pub(crate) use ops::write_dump;
+pub(crate) use ops::{OutputPipe, write_dump};
 pub(crate) use restored::{PAST, TYPED};
 pub(crate) use slot::Slot;
 pub(crate) use start::{Preparation, size_of};

@@ -21,6 +21,13 @@ use crate::{
 const PIPE_QUEUE_CHUNKS: usize = 1024;
 const CRASHED_WHILE_READ: &str = "the pane crashed while its text was read";
 
+/// The command of `pipe-pane`, and the directory in which it runs.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct OutputPipe {
+    pub(crate) command: String,
+    pub(crate) dir: Option<String>,
+}
+
 pub(super) fn scrollback_dir(settings: &Settings) -> PathBuf {
     settings.options().state_dir.join("scrollback")
 }
@@ -128,6 +135,12 @@ impl Panes {
             .or_else(|| settings.options().cwd.clone())
             .or_else(|| std::env::current_dir().ok())
             .unwrap_or_else(|| PathBuf::from("/"))
+    }
+
+    /// Returns the working directory of the request that is being run, or else that of the focused pane.
+    pub(crate) fn caller_dir(&self, model: &Model, settings: &Settings) -> String {
+        let focused = || self.focused_dir(model, settings).to_string_lossy().into_owned();
+        self.callers.dir.clone().unwrap_or_else(focused)
     }
 
     pub(crate) fn last_shell(&self) -> Option<PaneId> {
@@ -269,13 +282,17 @@ impl Panes {
     }
 
     /// Pipes a pane's output to a command, or stops with `None`. A thread feeds it, so a slow command blocks nothing.
-    pub(crate) fn pipe(&mut self, id: PaneId, command: Option<String>) -> Result<()> {
+    pub(crate) fn pipe(&mut self, id: PaneId, command: Option<OutputPipe>) -> Result<()> {
+        if let Some(dir) = command.as_ref().and_then(|pipe| pipe.dir.as_ref()) {
+            let checked = qd_os::blocking::check_responds(dir).and_then(|()| super::check_enterable(dir.as_ref()));
+            checked.map_err(|error| format!("cannot run the pipe's command in {dir}: {error}"))?;
+        }
         let s = list_changed(&mut self.slots, &mut self.changed, id).ok_or(Error::PaneNotFound(id))?;
         let none = "only a terminal pane's output can be piped";
         let terminal = s.pane.terminal().ok_or(none)?;
         let caller = self.callers.for_pipe(id, s.pipe != command);
         s.pipe.clone_from(&command);
-        let Some(line) = command else {
+        let Some(OutputPipe { command: line, dir }) = command else {
             terminal.set_tap(None);
             return Ok(());
         };
@@ -289,6 +306,7 @@ impl Panes {
         }
         let mut child = shell
             .args(["-c", &line])
+            .current_dir(dir.as_deref().unwrap_or("/"))
             .env("QD_PANE_ID", id.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

@@ -8,7 +8,7 @@ use std::{
 use qd_mux::{Mode, PaneSpec};
 use qd_pane::{Pane, Screen, TerminalPane};
 
-use super::{deferred::Deferred, settle::IdleTimer};
+use super::{OutputPipe, deferred::Deferred, settle::IdleTimer};
 
 /// How long a synchronized update may delay drawing.
 const SYNC_LIMIT: Duration = Duration::from_millis(150);
@@ -35,7 +35,7 @@ pub(crate) struct Slot {
     /// Whether it is in the list of changed panes.
     pub(super) is_listed: bool,
     /// The command that receives its program's output.
-    pub(super) pipe: Option<String>,
+    pub(super) pipe: Option<OutputPipe>,
     /// Why it has not been opened yet.
     pub(super) deferred: Option<Deferred>,
     pub(super) idle: IdleTimer,
@@ -108,7 +108,11 @@ impl Slot {
     }
 
     pub(crate) fn pipe(&self) -> Option<&String> {
-        self.pipe.as_ref()
+        self.pipe.as_ref().map(|pipe| &pipe.command)
+    }
+
+    pub(crate) fn pipe_dir(&self) -> Option<&String> {
+        self.pipe.as_ref()?.dir.as_ref()
     }
 
     /// Returns whether it has neither exited nor crashed.

@@ -12,6 +12,7 @@ use super::{
     Panes, Slot,
     caller::{HOLDER_VARIABLE, REMOVED, holder_value},
     deferred::{Deferred, LAZY, PathProblem, is_set},
+    directory::check_start_dir,
     restored::SavedTerminal,
 };
 use crate::{
@@ -118,7 +119,12 @@ impl Panes {
                 _ => ProcessOwner::Own,
             };
             let spawn = self.spawn_spec(id, spec, size, settings, variables);
-            let terminal = TerminalPane::spawn(spawn, settings.terminal_options(), owner)?;
+            let notice = check_start_dir(spawn.cwd.as_deref(), spec)?;
+            let mut terminal = TerminalPane::spawn(spawn, settings.terminal_options(), owner)?;
+            if let Some(notice) = notice {
+                terminal.show_notice(&notice);
+                self.callers.warn(notice);
+            }
             return Ok(Box::new(terminal));
         }
         let spec = settings.expand_paths(spec);
@@ -232,9 +238,19 @@ impl Panes {
         if slot.pane.is_dead() && !is_terminal {
             return Ok(false);
         }
+        let dir = slot
+            .terminal()
+            .and_then(|terminal| terminal.start_dir().map(PathBuf::from));
+        if let Some(dir) = &dir {
+            qd_os::blocking::check_responds(dir).map_err(|error| format!("cannot enter {}: {error}", dir.display()))?;
+        }
+        let notice = check_start_dir(dir.as_deref(), &slot.spec)?;
         self.unwatch(id);
         let slot = self.require(id)?;
         let (result, pipe) = (slot.guarded(|pane| pane.restart()), slot.pipe.clone());
+        if let Some((terminal, notice)) = slot.terminal().zip(notice) {
+            terminal.show_notice(&notice);
+        }
         self.watch(id);
         if pipe.is_some() {
             self.pipe(id, pipe)?;

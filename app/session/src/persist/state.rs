@@ -63,6 +63,8 @@ pub(crate) struct SavedSlot {
     /// The command that receives its program's output.
     #[serde(default)]
     pub(crate) pipe: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pipe_dir: Option<String>,
 }
 
 /// The offset of the second region.
@@ -145,11 +147,17 @@ impl StateFile {
             self.slots.write(
                 out,
                 slots,
-                |old, (key, slot)| old.key == *key && old.spec == *slot.spec() && old.pipe.as_ref() == slot.pipe(),
+                |old, (key, slot)| {
+                    old.key == *key
+                        && old.spec == *slot.spec()
+                        && old.pipe.as_ref() == slot.pipe()
+                        && old.pipe_dir.as_ref() == slot.pipe_dir()
+                },
                 |(key, slot)| SavedSlot {
                     spec: slot.spec().clone(),
                     key,
                     pipe: slot.pipe().cloned(),
+                    pipe_dir: slot.pipe_dir().cloned(),
                 },
             )?;
             write_member(out, "last_shell", &panes.last_shell())?;
@@ -197,7 +205,15 @@ pub(crate) fn one_tab_each(held: &BTreeMap<u64, InheritedTerminal>, model: &mut 
     for effect in model.open(&spec) {
         if let Effect::Spawn { pane, spec } = effect {
             let key = keys.next().copied();
-            slots.insert(pane.0, SavedSlot { spec, key, pipe: None });
+            slots.insert(
+                pane.0,
+                SavedSlot {
+                    spec,
+                    key,
+                    pipe: None,
+                    pipe_dir: None,
+                },
+            );
         }
     }
     slots

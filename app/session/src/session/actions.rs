@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
     invocation::{self, ActionOutput, on_pane},
     overlays::{confirm, pickers, prompts, sessions, viewers},
-    panes::EXIT_NOT_STARTED,
+    panes::{EXIT_NOT_STARTED, OutputPipe, check_enterable},
     persist, record, replay, status,
 };
 
@@ -100,7 +100,7 @@ impl Session {
         }
         let (first_tab, mut lazy) = (self.model.active_tab().map(|tab| tab.id), self.panes.deferred());
         lazy.retain(|id| self.panes.is_lazy(*id));
-        self.panes.begin_request(caller);
+        self.panes.begin_request(caller, request.cwd.clone());
         let result = self.perform(None, i.clone());
         let created = result.as_ref().ok().and_then(|done| done.created_pane);
         let mut reply = invocation::reply_to(request, &i.action, result);
@@ -124,7 +124,7 @@ impl Session {
             return Some(reply);
         };
         // The pane was refused, so it will never have an exit status.
-        if !reply.error.is_empty() {
+        if !reply.error.is_empty() && self.panes.get(pane).is_none_or(|slot| !slot.is_alive()) {
             reply.status = EXIT_NOT_STARTED;
             return Some(reply);
         }
@@ -151,6 +151,10 @@ impl Session {
         if self.settings.is_replay() && !replay::allows(&i.action) {
             return Err(Error::ReadOnly);
         }
+        if invocation::cwd_of(&mut i.action).is_some_and(|cwd| cwd.as_deref() == Some("")) {
+            return Err("invalid --cwd: the path is empty".into());
+        }
+        invocation::resolve_named_paths(&mut i.action, &self.panes.focused_dir(&self.model, &self.settings));
         if let Some(cwd @ None) = invocation::cwd_of(&mut i.action) {
             let inherited = self.model.focused().and_then(|id| self.panes.cwd(id));
             *cwd = inherited.map(|dir| dir.to_string_lossy().into_owned());
@@ -284,7 +288,8 @@ impl Session {
             PaneOp::EditScrollback => {
                 let id = self.panes.resolve(target.pane, &self.model)?;
                 let editor = self.panes.scrollback_editor(id, &self.model, &self.settings)?;
-                let open = invocation::open(editor, PanePosition::InPlace { close_replaced: false });
+                let mut open = invocation::open(editor, PanePosition::InPlace { close_replaced: false });
+                self.avoid_missing_dir(&mut open);
                 self.perform(None, on_pane(id, open))?;
             }
             PaneOp::SaveSession => self.save_session()?,
@@ -302,6 +307,17 @@ impl Session {
             _ => {}
         }
         Ok(String::new())
+    }
+
+    /// Starts one of qd's own commands, which needs no directory, in `/` if the one that it would inherit is gone.
+    pub(super) fn avoid_missing_dir(&self, action: &mut Action) {
+        if let Some(cwd @ None) = invocation::cwd_of(action) {
+            let focused = self.model.focused().and_then(|id| self.panes.cwd(id));
+            let dir = focused.or_else(|| self.settings.expand_paths(&PaneSpec::default()).cwd.map(Into::into));
+            if dir.is_some_and(|dir| qd_os::blocking::check_responds(&dir).is_ok() && check_enterable(&dir).is_err()) {
+                *cwd = Some("/".to_owned());
+            }
+        }
     }
 
     pub(super) fn save_session(&mut self) -> Result<()> {
@@ -329,7 +345,11 @@ impl Session {
                 }));
                 self.run_effects(effects);
             }
-            Arrange::Pipe(command) => self.panes.pipe(pane?, command.clone())?,
+            Arrange::Pipe(command) => {
+                let dir = Some(self.panes.caller_dir(&self.model, &self.settings));
+                self.panes
+                    .pipe(pane?, command.clone().map(|command| OutputPipe { command, dir }))?;
+            }
             Arrange::CurrentTab(format) => output = status::current_tab(*format, &self.model)?,
             // The model handles the others.
             _ => {}

@@ -30,7 +30,7 @@ use crate::{
     clients::{Boost, Client, Clients},
     error::Result,
     event_loop::{EventLoop, Interest, Ready, RunState, Signal, Timeout, Token},
-    panes::{PANE_TURN, Panes, Slot},
+    panes::{OutputPipe, PANE_TURN, Panes, Slot},
     persist::{self, HolderResources, Persistence, Predecessor, SavedSlot, SavedState},
     plugins::Plugins,
     record::Records,
@@ -192,7 +192,9 @@ impl Session {
         } else {
             RestoreMode::Everything
         };
-        for (id, SavedSlot { spec, key, pipe }) in slots.into_iter().map(|(id, slot)| (PaneId(id), slot)) {
+        for (id, slot) in slots {
+            let (id, spec, key, dir) = (PaneId(id), slot.spec, slot.key, slot.pipe_dir);
+            let pipe = slot.pipe.map(|command| OutputPipe { command, dir });
             if self.model.pane(id).is_none() {
                 continue;
             }

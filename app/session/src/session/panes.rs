@@ -467,11 +467,14 @@ impl Session {
     }
 
     /// Runs an action that a pane requested. If it opens a view, Esc there returns to that pane.
-    pub(super) fn perform_for_pane(&mut self, opener: PaneId, action: Action) {
+    pub(super) fn perform_for_pane(&mut self, opener: PaneId, mut action: Action) {
         let opens_view = matches!(
             &action,
             Action::NewPane { spec, .. } | Action::NewTab { spec: Some(spec), .. } if spec.kind != PaneSpec::TERMINAL
         );
+        if !opens_view {
+            self.avoid_missing_dir(&mut action);
+        }
         let result = self.perform(None, action.into());
         let Some(done) = self.chrome.log_failure(result) else {
             return;

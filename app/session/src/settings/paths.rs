@@ -48,7 +48,9 @@ impl Settings {
             Some(cwd) => Some(base.unwrap_or_default().join(expand(cwd))),
             None => base,
         };
-        spec.cwd = cwd.and_then(|cwd| cwd.into_os_string().into_string().ok());
+        // A named directory that is not UTF-8 must fail to open, rather than become the session's.
+        let cwd = cwd.filter(|cwd| spec.cwd.is_some() || cwd.to_str().is_some());
+        spec.cwd = cwd.map(|cwd| cwd.to_string_lossy().into_owned());
         if let Some(program) = spec.command.as_mut().and_then(|command| command.first_mut()) {
             *program = expand(program);
         }

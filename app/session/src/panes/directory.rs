@@ -1,0 +1,26 @@
+//! The working directory of a terminal. A command runs in the requested one or not at all. Only a shell falls back.
+
+use std::{io, path::Path};
+
+use qd_mux::PaneSpec;
+
+use super::caller::runs_program;
+use crate::error::Result;
+
+/// Fails unless a process can change to this directory.
+pub(crate) fn check_enterable(dir: &Path) -> io::Result<()> {
+    dir.join(".").metadata().map(drop)
+}
+
+/// Checks the directory in which a terminal is about to start. Returns the notice for a shell that cannot use it.
+pub(super) fn check_start_dir(dir: Option<&Path>, spec: &PaneSpec) -> Result<Option<String>> {
+    let Some((dir, error)) = dir.and_then(|dir| Some((dir.display(), check_enterable(dir).err()?))) else {
+        return Ok(None);
+    };
+    if runs_program(spec) {
+        return Err(format!("cannot run the command in {dir}: {error}").into());
+    }
+    Ok(Some(format!(
+        "cannot enter {dir}: {error}; the shell starts in the home directory"
+    )))
+}
