@@ -117,3 +117,107 @@ fn relative_paths_start_where_the_user_is() {
         house.path().join("home/work/screen.txt").exists().then_some(())
     });
 }
+
+fn restore(house: &House, mut term: Term) -> Term {
+    house.ok(&words("kill main"));
+    term.wait_end();
+    house.term(&words("attach --restore main"), 140, 40)
+}
+
+#[test]
+fn a_restored_command_that_would_differ_is_a_comment() {
+    for (line, missing) in [
+        ("STAGE=otter ~/job", "$STAGE"),
+        ("~/job | cat", "a pipe or redirection"),
+        ("nice ~/job", "another program"),
+        ("~/job --password=otter4711", "a secret"),
+    ] {
+        let (house, term) = attached();
+        house.script("home/job", "echo >~/started; read line");
+        term.line(line);
+        read(&house, "home/started");
+        let term = restore(&house, term);
+        term.wait_text(&format!("restored without {missing}"));
+        term.wait_text("# /bin/sh");
+        for file in std::fs::read_dir(house.path().join("state/quarterdeck/sessions/main")).unwrap() {
+            assert!(
+                !std::fs::read_to_string(file.unwrap().path())
+                    .unwrap_or_default()
+                    .contains("otter")
+            );
+        }
+    }
+}
+
+#[test]
+fn a_restored_command_pane_asks_about_its_variables_and_keeps_its_directory() {
+    let (house, term) = attached();
+    house.script("home/job", "cd home; echo $OLDPWD >~/run$STAGE; read line");
+    let house = house.env("STAGE", "1");
+    house.ok(&words("run -- home/job"));
+    let dir = read(&house, "home/run1");
+    let house = house.env("STAGE", "2");
+    let term = restore(&house, term);
+    term.wait_text("home/job");
+    assert!(house.fails(&words("action rerun-pane"), 1).contains("$STAGE"));
+    term.send("\r");
+    term.wait_text("Run the command without $STAGE?");
+    term.send("y");
+    assert_eq!(read(&house, "home/run2"), dir);
+}
+
+#[test]
+fn pasted_lines_stay_apart_whatever_ends_them() {
+    let (_house, term) = attached();
+    for end in ["\r", "\r\n", "\n"] {
+        term.send(format!("\x1b[200~cd /srv{end}ls{end}uptime{end}\x1b[201~"));
+        term.wait_text("Paste 3 lines?");
+        term.wait_text("First line: cd /srv ");
+        term.send("n");
+        term.wait_gone("Paste 3");
+    }
+    term.leader(":");
+    term.wait_mode("INPUT");
+    term.send("\x1b[200~one\rtwo\r\nthree\x1b[201~");
+    term.wait_text("one two three");
+}
+
+#[test]
+fn a_script_needs_consent_only_where_a_user_moved_the_focus() {
+    let (house, term) = attached();
+    term.leader("tn");
+    house.wait_panes("the second tab", |panes| panes.len() == 2);
+    let house = house.env("QD_SESSION", "main").env("QD_PANE_ID", "1");
+    let answer = |action: &str, keys: &str, status| {
+        std::thread::scope(|scope| {
+            scope.spawn(|| house.fails(&words(&format!("action {action}")), status));
+            term.wait_text("A command in pane 1");
+            term.send(keys);
+            term.wait_gone("A command in pane 1");
+        });
+    };
+    for action in ["close-pane", "close-tab", "rerun-pane", "write-chars exit"] {
+        answer(action, "y\r\x03", 1);
+    }
+    house.act("new-pane");
+    house.act("close-pane");
+    assert_eq!(house.list("list-panes").len(), 2);
+
+    term.leader("tn");
+    house.wait_panes("the third tab", |panes| panes.len() == 3);
+    answer("close-pane", "yes\r", 0);
+    assert_eq!(house.list("list-panes").len(), 2);
+}
+
+#[test]
+fn closing_asks_about_a_program_that_replaced_the_shell_and_closes_that_pane() {
+    let (house, term) = attached();
+    house.script("home/editor", "echo >~/started; read line");
+    term.line("exec ~/editor");
+    read(&house, "home/started");
+    term.leader("D");
+    term.wait_text("Still running: editor.");
+    house.act("new-tab");
+    term.send("y");
+    assert_eq!(house.wait_panes("one pane", |panes| panes.len() == 1)[0]["id"], 2);
+}

@@ -64,6 +64,11 @@ pub(crate) fn target_tab(target: Target, model: &Model) -> Option<&qd_mux::Tab> 
     target.tab.map_or_else(|| model.active_tab(), |tab| model.tab(tab))
 }
 
+/// Returns the pane that a target means: the named one, or else the one that has the focus in its tab.
+pub(crate) fn pane_of(target: Target, model: &Model) -> Option<PaneId> {
+    target.pane.or_else(|| Some(target_tab(target, model)?.focused))
+}
+
 /// Returns the working directory of the panes that an action opens, if it opens any.
 pub(crate) fn cwd_of(action: &mut Action) -> Option<&mut Option<String>> {
     match action {

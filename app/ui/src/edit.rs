@@ -81,8 +81,9 @@ impl LineEdit {
     pub fn insert(&mut self, text: &str) -> Edit {
         let clean: String = text
             .trim_end_matches(['\r', '\n'])
+            .replace("\r\n", "\n")
             .chars()
-            .map(|c| if matches!(c, '\n' | '\t') { ' ' } else { c })
+            .map(|c| if matches!(c, '\n' | '\r' | '\t') { ' ' } else { c })
             .filter(|c| !c.is_control())
             .scan(self.text.len(), |bytes, c| {
                 *bytes += c.len_utf8();

@@ -32,6 +32,10 @@ pub(crate) enum Purpose {
     Search(PaneId, SearchDirection),
     /// Runs these actions on confirmation.
     Confirm(Vec<Invocation>),
+    /// Runs this action on confirmation, provided that it still ends no other panes than these.
+    EndPanes(Box<Invocation>, Vec<PaneId>),
+    /// Runs a script's request on confirmation. The request fails when this token is dropped.
+    Request(std::sync::Arc<()>),
     /// Pastes this on confirmation.
     Paste(PaneId, Vec<u8>),
     /// Takes the password for the root view. It has no result.

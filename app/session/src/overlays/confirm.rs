@@ -1,80 +1,111 @@
 //! Confirmations before an action or a paste that could lose something.
 
-use qd_mux::{Action, Danger, Invocation, Model, PaneId};
+use qd_kit::format::plural;
+use qd_mux::{Action, Arrange, Effect, Invocation, Model, PaneId, PanePosition, Target};
+use qd_os::text::escape_line;
 use qd_ui::{Confirm, ConfirmKind};
 
 use crate::{
     chrome::{OpenOverlay, Purpose},
-    panes::Panes,
+    invocation::pane_of,
+    panes::{Panes, runs_program},
+    process::job,
+    settings::Settings,
 };
+
+const MAX_PREVIEW_CHARS: usize = 60;
 
 /// Returns the question before several lines go to a program that would run them.
 pub(crate) fn paste(id: PaneId, data: Vec<u8>) -> OpenOverlay {
-    let text = String::from_utf8_lossy(&data);
-    let first = String::from_iter(text.lines().next().unwrap_or_default().chars().take(60));
-    let count = text.lines().count();
-    let question = format!("Paste {count} lines? The program did not ask for bracketed paste and may run them.");
+    // Terminals send each line end as a carriage return.
+    let text = String::from_utf8_lossy(&data).replace("\r\n", "\n").replace('\r', "\n");
+    let mut line = text
+        .lines()
+        .find(|line| !line.trim().is_empty())
+        .unwrap_or_default()
+        .chars();
+    let mut first = escape_line(&String::from_iter(line.by_ref().take(MAX_PREVIEW_CHARS)));
+    first.extend(line.next().map(|_| '\u{2026}'));
+    let question = match text.lines().count() {
+        1 => "Paste 1 line? The program did not ask for bracketed paste and may run it.".to_owned(),
+        count => format!("Paste {count} lines? The program did not ask for bracketed paste and may run them."),
+    };
     let c = Confirm::new(question, format!("First line: {first}"), ConfirmKind::YesNo);
     Purpose::Paste(id, data).with(c)
 }
 
 /// Returns the question to ask first, if an action would lose something.
-pub(crate) fn danger(invocation: &Invocation, session: &str, model: &Model, panes: &Panes) -> Option<OpenOverlay> {
-    let command = qd_mux::command(invocation.action.name())?;
-    let kind = match command.danger {
-        Danger::None => return None,
-        Danger::TypeName => ConfirmKind::TypeName(session.to_owned()),
-        _ => ConfirmKind::YesNo,
-    };
-    let question = would_lose(&invocation.action, invocation.target.pane, session, model, panes)?;
-    Some(Purpose::Confirm(vec![invocation.clone()]).with(Confirm::new(question, command.doc, kind)))
-}
-
-/// Returns the question to ask if an action would stop running programs.
-fn would_lose(action: &Action, pane: Option<PaneId>, session: &str, model: &Model, panes: &Panes) -> Option<String> {
-    let running = |id: &PaneId| -> Option<String> {
-        let s = panes.get(*id)?;
-        let pid = s.pane().pid().filter(|_| !s.pane().is_dead())?;
-        foreground_child(pid, s.spec().command.is_some())
-    };
-    let ids: Vec<PaneId> = match action {
-        Action::ClosePane => {
-            let focused = model.focused();
-            let group = model.group();
-            if pane.is_none() && focused.is_some_and(|p| group.contains(&p)) {
-                group.to_vec()
+pub(crate) fn danger(
+    invocation: &Invocation,
+    settings: &Settings,
+    model: &Model,
+    panes: &mut Panes,
+) -> Option<OpenOverlay> {
+    let (ended, mut detail) = (
+        ended_panes(invocation, settings, model),
+        qd_mux::command(invocation.action.name())?.doc,
+    );
+    let is_rerun = invocation.action == Action::RerunPane;
+    let question = if invocation.action == Action::Quit {
+        format!(
+            "End the session {} with {}?",
+            settings.name(),
+            plural(panes.count(model) as u64, "pane")
+        )
+    } else if is_rerun && let Some(lost) = panes.lost_variables(*ended.first()?) {
+        detail = "It was started with its caller's variables, which are not saved.";
+        format!("Run the command without {}?", escape_line(&lost))
+    } else {
+        let running = |id: &PaneId| {
+            // Rerunning a crashed terminal only draws it again.
+            let slot = panes.get(*id).filter(|slot| !is_rerun || slot.crash().is_none())?;
+            let pid = slot.pane().pid().filter(|_| !slot.pane().is_dead())?;
+            if runs_program(slot.spec()) {
+                job::name(pid)
             } else {
-                pane.or(focused).into_iter().collect()
+                job::running_in_shell(pid, &settings.shell())
             }
-        }
-        Action::CloseTab
-        | Action::Arrange(qd_mux::Arrange::OverrideLayout {
-            surplus: qd_mux::SurplusPolicy::Close,
-            ..
-        }) => {
-            let tab = model.active_tab()?.id;
-            model.placements_of(tab).iter().map(|p| p.pane).collect()
-        }
-        Action::Quit => {
-            let n = panes.count(model);
-            let plural = if n == 1 { "" } else { "s" };
-            return Some(format!("End the session {session} with {n} pane{plural}?"));
-        }
-        _ => return None,
+        };
+        let busy = Vec::from_iter(ended.iter().filter_map(running));
+        (!busy.is_empty()).then(|| format!("Still running: {}. End it?", busy.join(", ")))?
     };
-    let busy: Vec<String> = ids.iter().filter_map(running).collect();
-    (!busy.is_empty()).then(|| format!("Still running: {}. End it?", busy.join(", ")))
+    let purpose = Purpose::EndPanes(Box::new(bind(invocation.clone(), model)), ended);
+    Some(purpose.with(Confirm::new(question, detail, ConfirmKind::YesNo)))
 }
 
-/// Returns the name of a shell's first child, or of the process itself if the pane runs a command.
-fn foreground_child(pid: u32, is_command: bool) -> Option<String> {
-    let name = |pid: &str| {
-        let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
-        Some(name.trim().to_owned())
-    };
-    if is_command {
-        return name(&pid.to_string());
+/// Names the focused pane or tab as the target, since the focus can move while a question is open.
+pub(crate) fn bind(mut invocation: Invocation, model: &Model) -> Invocation {
+    let is_marked = model.focused().is_some_and(|pane| model.group().contains(&pane));
+    match invocation.action {
+        _ if invocation.target != Target::default() => {}
+        // Only an action without a target applies to the marked panes.
+        Action::ClosePane if is_marked => {}
+        Action::Quit => {}
+        Action::CloseTab => invocation.target.tab = model.active_tab().map(|tab| tab.id),
+        _ => invocation.target.pane = model.focused(),
     }
-    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).ok()?;
-    children.split_whitespace().next().and_then(name)
+    invocation
+}
+
+/// Returns the panes whose programs an action would end, including covered and hidden ones.
+pub(crate) fn ended_panes(invocation: &Invocation, settings: &Settings, model: &Model) -> Vec<PaneId> {
+    let effects = match &invocation.action {
+        Action::RerunPane => return Vec::from_iter(pane_of(invocation.target, model)),
+        Action::Arrange(Arrange::OverrideLayout { from, surplus, scope }) => settings
+            .layout(from)
+            .ok()
+            .map(|(layout, _)| model.clone().override_layout(&layout, *surplus, *scope)),
+        Action::ClosePane | Action::CloseTab => model.clone().apply(invocation).ok(),
+        Action::Arrange(Arrange::Open(request) | Arrange::Edit(request))
+            if matches!(request.spot, PanePosition::InPlace { close_replaced: true }) =>
+        {
+            model.clone().apply(invocation).ok()
+        }
+        _ => None,
+    };
+    let closed = |effect| match effect {
+        Effect::Close { pane } => Some(pane),
+        _ => None,
+    };
+    effects.into_iter().flatten().filter_map(closed).collect()
 }

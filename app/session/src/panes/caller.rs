@@ -1,14 +1,15 @@
 //! Programs that a command such as `qd run` starts: they get the caller's variables, and the caller learns of a failed
 //! start.
 //!
-//! The variables stay in memory. They are never part of a [`PaneSpec`], which is saved, dumped and recorded.
+//! The variables stay in memory. Only their names are part of a [`PaneSpec`], which is saved, dumped and recorded.
 
 use std::{collections::HashMap, sync::Arc};
 
 use qd_mux::{OnExit, PaneId, PaneSpec};
 use qd_proto::{ActionReply, CallerEnvironment};
 
-use super::Panes;
+use super::{Panes, UNSAVED};
+use crate::process::job::is_ambient;
 
 /// The exit status for a program that cannot be started, as in a shell.
 pub(crate) const EXIT_NOT_STARTED: u8 = 127;
@@ -126,10 +127,18 @@ pub(super) const REMOVED: &[&str] = &[
 ];
 
 impl CallerState {
-    /// Gives the current request's variables to a pane that it opens.
-    pub(super) fn assign(&mut self, id: PaneId, spec: &PaneSpec) {
+    /// Gives the current request's variables to a pane that it opens, and names those that a restart would lose.
+    pub(super) fn assign(&mut self, id: PaneId, spec: &mut PaneSpec, config: &qd_config::Config) {
         if let Some(changes) = self.current.as_ref().filter(|_| runs_program(spec)) {
             self.programs.insert(id, Arc::clone(changes));
+            let is_configured = |name, value| config.env.iter().any(|(key, own)| key == name && own == value);
+            let set = changes.set.iter().filter(|(name, value)| !is_configured(name, value));
+            let names = set.map(|(name, _)| name).chain(&changes.unset);
+            let lost = names.filter(|name| !is_ambient(name) && !config.update_environment.contains(name));
+            let lost = Vec::from_iter(lost.map(|name| format!("${name}")));
+            if spec.command.is_some() && !lost.is_empty() {
+                spec.args.insert(UNSAVED.to_owned(), lost.join(", "));
+            }
         }
     }
 

@@ -32,12 +32,12 @@ use crate::{
     process::SessionLog,
     settings::{Settings, TestPanes},
 };
-pub(crate) use caller::{AGENT_VARIABLE, EXIT_NOT_STARTED};
+pub(crate) use caller::{AGENT_VARIABLE, EXIT_NOT_STARTED, runs_program};
 pub(crate) use deferred::{Startup, keep_choice};
 pub(crate) use directory::check_enterable;
 pub(crate) use io::{PANE_TURN, exit_code};
 pub(crate) use ops::{OutputPipe, write_dump};
-pub(crate) use restored::{PAST, TYPED};
+pub(crate) use restored::{PAST, TYPED, UNSAVED};
 pub(crate) use slot::Slot;
 pub(crate) use start::{Preparation, size_of};
 

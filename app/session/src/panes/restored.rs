@@ -7,7 +7,7 @@ use std::{
 
 use qd_mux::{PaneId, PaneSpec};
 
-use super::Panes;
+use super::{Panes, check_enterable};
 
 /// How long to wait before typing at a restored shell's prompt: from its start, and from its last output.
 const SHELL_START_DELAY: Duration = Duration::from_secs(3);
@@ -16,6 +16,8 @@ const SHELL_IDLE_DELAY: Duration = Duration::from_millis(250);
 pub(crate) const PAST: &str = "past";
 /// The argument that holds the command that ran in a shell.
 pub(crate) const TYPED: &str = "typed";
+/// The argument that lists what a pane's command ran with and is not saved, such as `$DRY_RUN`.
+pub(crate) const UNSAVED: &str = "unsaved";
 
 #[derive(Default)]
 pub(super) struct RestoredTerminals {
@@ -28,6 +30,8 @@ pub(super) struct RestoredTerminals {
 pub(crate) struct SavedTerminal {
     text: String,
     command: Option<String>,
+    /// The value of [`UNSAVED`], which older servers did not save.
+    unsaved: Option<String>,
 }
 
 impl RestoredTerminals {
@@ -35,6 +39,7 @@ impl RestoredTerminals {
     pub(super) fn take(&mut self, spec: &mut PaneSpec) -> SavedTerminal {
         let key = spec.args.remove(PAST);
         SavedTerminal {
+            unsaved: spec.command.is_none().then(|| spec.args.remove(UNSAVED)).flatten(),
             text: key.and_then(|key| self.texts.remove(&key)).unwrap_or_default(),
             command: spec.args.remove(TYPED).filter(|line| !line.contains(char::is_control)),
         }
@@ -54,14 +59,40 @@ impl Panes {
         self.restored.texts = texts;
     }
 
-    /// Shows a terminal's saved scrollback, and schedules typing its last command.
+    /// Shows a terminal's saved scrollback, and schedules typing its last command. One that would not do the same
+    /// as before is typed as a comment.
     pub(crate) fn restore_terminal(&mut self, id: PaneId, saved: SavedTerminal) {
-        let Some(slot) = self.get_mut(id) else { return };
-        if let Some(terminal) = slot.terminal().filter(|_| !saved.text.is_empty()) {
+        let Some(terminal) = self.get_mut(id).and_then(|slot| slot.terminal()) else {
+            return;
+        };
+        if !saved.text.is_empty() {
             terminal.show_past(&saved.text);
         }
-        let due = Instant::now() + SHELL_START_DELAY;
-        self.restored.typing.extend(saved.command.map(|line| (id, (line, due))));
+        let Some(mut line) = saved.command else { return };
+        let has_moved = terminal.start_dir().is_some_and(|dir| check_enterable(dir).is_err());
+        let lost = match saved.unsaved.as_deref() {
+            Some("") if has_moved => "its directory",
+            unsaved => unsaved.unwrap_or("any variables and redirections"),
+        };
+        if !lost.is_empty() {
+            terminal.show_notice(&format!(
+                "the last command is commented out, as it is restored without {lost}"
+            ));
+            line.insert_str(0, "# ");
+        }
+        self.restored
+            .typing
+            .insert(id, (line, Instant::now() + SHELL_START_DELAY));
+    }
+
+    /// Returns the variables of its caller that a pane's command would lack if it started now.
+    pub(crate) fn lost_variables(&mut self, id: PaneId) -> Option<String> {
+        // A terminal keeps the environment of its program, also across servers.
+        if self.callers.for_program(id).is_some() || self.get_mut(id)?.terminal().is_some() {
+            return None;
+        }
+        let spec = &self.get(id)?.spec;
+        spec.command.as_ref().and(spec.args.get(UNSAVED)).cloned()
     }
 
     pub(super) fn typing_due(&self) -> Option<Instant> {

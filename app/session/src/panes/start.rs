@@ -56,7 +56,7 @@ fn deferred(spec: PaneSpec, text: &str, reason: Deferred) -> Preparation {
 impl Panes {
     /// Decides how a pane that the model has added starts.
     pub(crate) fn prepare(&mut self, id: PaneId, mut spec: PaneSpec, settings: &Settings) -> Preparation {
-        self.callers.assign(id, &spec);
+        self.callers.assign(id, &mut spec, settings.config());
         if settings.is_replay() {
             crate::replay::disarm(&mut spec);
         }

@@ -6,7 +6,8 @@ use qd_recorder::Redaction;
 
 use super::archive::{SavedSession, now};
 use crate::{
-    panes::{PAST, Panes, TYPED},
+    panes::{PAST, Panes, TYPED, UNSAVED, runs_program},
+    process::job,
     record::{Records, redaction},
     settings::Settings,
 };
@@ -37,14 +38,15 @@ impl ArchiveRedactor {
     }
 }
 
-/// Returns the arguments of a process, unless typing them would send control characters.
-fn arguments(pid: u32) -> Option<Vec<String>> {
-    let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
-    // A program that sets its own title pads it with NULs.
-    let text = text.trim_end_matches('\0');
-    let is_typable = !text.is_empty() && !text.contains(|c: char| c.is_control() && c != '\0');
-    is_typable.then(|| text.split('\0').map(str::to_owned).collect())
+/// Returns the arguments of a shell's pane that describe its foreground job.
+fn saved_job(terminal: &qd_terminal::Terminal, redactor: &ArchiveRedactor) -> Option<[(String, String); 2]> {
+    let shell = terminal.pid()?;
+    let leader = terminal.foreground_group().filter(|group| *group != shell)?;
+    let words = job::arguments(leader)?;
+    let line = redactor.command_line(&words)?;
+    let mut unsaved = job::unsaved_context(leader, &words, shell);
+    unsaved.extend(line.contains(qd_redact::MARKER).then(|| "a secret".to_owned()));
+    Some([(TYPED.to_owned(), line), (UNSAVED.to_owned(), unsaved.join(", "))])
 }
 
 /// Returns the session's current state for the archive.
@@ -65,15 +67,15 @@ pub(crate) fn snapshot(live: &Model, panes: &mut Panes, records: &Records, setti
             continue;
         }
         let Some(t) = s.terminal() else { continue };
-        if let Some(cwd) = t.engine().cwd() {
+        // A command's relative paths start where it was started, wherever it has gone since.
+        let current = if runs_program(&spec) { None } else { t.engine().cwd() };
+        if let Some(cwd) = current.as_deref().or(t.start_dir()) {
             spec.cwd = Some(cwd.to_string_lossy().into_owned());
         }
         if spec.command.is_some() {
             spec.args.insert(PaneSpec::SUSPENDED.to_owned(), "true".to_owned());
-        } else {
-            let front = t.engine().foreground_group().filter(|g| Some(*g) != t.engine().pid());
-            let line = front.and_then(|pid| redactor.command_line(&arguments(pid)?));
-            spec.args.extend(line.map(|line| (TYPED.to_owned(), line)));
+        } else if !runs_program(&spec) {
+            spec.args.extend(saved_job(t.engine(), &redactor).into_iter().flatten());
         }
         if lines > 0 && t.exit().is_none() && !records.is_left_out(id) {
             let text = redactor.scrollback(t.past_text(lines));

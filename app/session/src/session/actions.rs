@@ -9,7 +9,7 @@ use qd_proto::{ActionReply, ActionRequest, CallerEnvironment, CreateMode};
 use qd_tty::{InputEvent, Key, KeyEvent, Mods};
 use serde_json::json;
 
-use super::Session;
+use super::{Session, scripts::ScriptRequest};
 use crate::{
     chrome::Level,
     clients::Client,
@@ -32,8 +32,13 @@ impl Session {
 
     /// Runs an action, or asks for confirmation if it would lose something. Returns false if it failed.
     pub(super) fn run_invocation(&mut self, client: u32, invocation: &Invocation) -> bool {
-        let Some(question) = confirm::danger(invocation, self.settings.name(), &self.model, &self.panes) else {
-            return self.run_confirmed(client, invocation);
+        let mut invocation = invocation.clone();
+        invocation::resolve_named_paths(
+            &mut invocation.action,
+            &self.panes.focused_dir(&self.model, &self.settings),
+        );
+        let Some(question) = confirm::danger(&invocation, &self.settings, &self.model, &mut self.panes) else {
+            return self.run_confirmed(client, &invocation);
         };
         self.chrome.open(question);
         true
@@ -78,7 +83,7 @@ impl Session {
     pub(super) fn run_request(
         &mut self,
         client: u32,
-        request: &ActionRequest,
+        request: ActionRequest,
         caller: Option<CallerEnvironment>,
     ) -> Option<ActionReply> {
         let mut i = match Invocation::parse(&request.words) {
@@ -92,6 +97,33 @@ impl Session {
         if let Some(dir) = &request.cwd {
             invocation::resolve_paths(&mut i.action, dir.as_ref());
         }
+        if i.action == Action::RerunPane
+            && let Some(lost) = invocation::pane_of(i.target, &self.model).and_then(|id| self.panes.lost_variables(id))
+        {
+            let error = format!("cannot rerun the command without {lost}: variables are not saved; use qd run again");
+            return Some(invocation::failure(1, error));
+        }
+        let request = ScriptRequest {
+            client,
+            message: request,
+            invocation: i,
+            caller,
+        };
+        if self.reaches_user_pane(&request) {
+            return self.hold_request(request);
+        }
+        self.execute_request(request)
+    }
+
+    /// Runs a request that needs no confirmation or has it. Returns `None` if the reply comes later.
+    pub(super) fn execute_request(&mut self, request: ScriptRequest) -> Option<ActionReply> {
+        let ScriptRequest {
+            client,
+            message: request,
+            invocation: i,
+            caller,
+        } = request;
+        let before = self.model.focused();
         self.clients.set_requester(Some(client));
         if invocation::needs_engine(&i, self.clients.has_user())
             && let Some(id) = self.model.focused()
@@ -102,8 +134,13 @@ impl Session {
         lazy.retain(|id| self.panes.is_lazy(*id));
         self.panes.begin_request(caller, request.cwd.clone());
         let result = self.perform(None, i.clone());
+        if let (Ok(_), Some(origin), Some(before), Some(after)) =
+            (&result, request.from_pane, before, self.model.focused())
+        {
+            self.scripts.note_action(PaneId(origin), &i.action, before, after);
+        }
         let created = result.as_ref().ok().and_then(|done| done.created_pane);
-        let mut reply = invocation::reply_to(request, &i.action, result);
+        let mut reply = invocation::reply_to(&request, &i.action, result);
         for id in self.panes.end_request(&mut reply) {
             self.remove_pane(id);
         }
@@ -194,6 +231,15 @@ impl Session {
         match action {
             Action::Plugin(op) => return self.plugin_op(client, op, target),
             Action::Op(op) => return self.pane_op(*op, target),
+            Action::Arrange(Arrange::OverrideLayout {
+                scope: qd_mux::Scope::ActiveTab,
+                ..
+            }) if target
+                .pane
+                .is_some_and(|id| self.model.pane_tab(id) != self.model.active_tab().map(|tab| tab.id)) =>
+            {
+                return Err("cannot override the layout of a tab that is not active; go to it first".into());
+            }
             Action::Arrange(op) => return self.arrange(op, pane),
             Action::Console(op) => {
                 if let ConsoleOp::Add(rule) = op {

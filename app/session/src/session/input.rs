@@ -125,7 +125,18 @@ impl Session {
             (Stage::Attached(AttachMode::Interactive), ClientMsg::Input(events)) => {
                 self.clients.note_typing(id);
                 for event in events {
+                    let before = self.model.focused();
+                    let is_typed = matches!(
+                        event,
+                        InputEvent::Key(KeyEvent {
+                            kind: KeyKind::Press,
+                            ..
+                        })
+                    );
                     self.on_event(id, event);
+                    if is_typed || before != self.model.focused() {
+                        self.scripts.note_user_input(before, self.model.focused());
+                    }
                     self.notice_time();
                 }
             }
@@ -157,7 +168,7 @@ impl Session {
             }
             Purpose::Action(request) => {
                 self.open_layout();
-                let Some(reply) = self.run_request(id, &request, caller) else {
+                let Some(reply) = self.run_request(id, request, caller) else {
                     return;
                 };
                 ServerMsg::Action(reply)
@@ -428,10 +439,11 @@ impl Session {
         let Some(id) = self.model.focused() else { return };
         let is_guarded = self.settings.config().paste_guard.is_on();
         let is_risky = |screen: &mut dyn qd_pane::Screen| screen.paste_needs_confirmation(&data);
+        let targets = self.panes.input_targets(id, &self.model);
         if self.is_rewound(id) {
             self.chrome
                 .toast(Level::Warn, "cannot paste into a recorded screen: Esc returns to live");
-        } else if is_guarded && self.panes.screen(id).is_some_and(is_risky) {
+        } else if is_guarded && targets.iter().any(|id| self.panes.screen(*id).is_some_and(is_risky)) {
             self.chrome.open(confirm::paste(id, data));
         } else {
             self.input_to_synced(id, &InputEvent::Paste(data));

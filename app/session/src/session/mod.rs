@@ -8,6 +8,7 @@ mod input;
 mod overlays;
 mod panes;
 mod plugins;
+mod scripts;
 
 use std::{
     collections::BTreeMap,
@@ -70,6 +71,7 @@ struct Session {
     records: Records,
     plugins: Plugins,
     root: RootView,
+    scripts: scripts::ScriptGuard,
     persist: Persistence,
     upgrade: Upgrade,
     event_loop: EventLoop<Self>,
@@ -131,6 +133,7 @@ impl Session {
             renderer: Renderer::default(),
             plugins: Plugins::default(),
             root: RootView::default(),
+            scripts: scripts::ScriptGuard::default(),
             model,
             settings,
             panes,
@@ -234,6 +237,9 @@ impl Session {
             self.chrome.remember_command(line);
         }
         self.clients.restore_variables(saved.env);
+        if !saved.views.is_empty() {
+            self.scripts.note_user_input(None, self.model.focused());
+        }
         self.clients.restore_views(saved.views);
         self.records.restore_names(saved.names);
         self.sync_rules();
@@ -334,6 +340,7 @@ impl Session {
         let mut timeout = Timeout::default();
         self.tick(&mut timeout);
         self.start_deferred();
+        self.refuse_held_requests();
         while let Some(finish) = self.event_loop.next_completion() {
             finish(self);
         }

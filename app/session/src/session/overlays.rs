@@ -151,6 +151,13 @@ impl Session {
                     self.run_confirmed(client, &invocation);
                 }
             }
+            (Purpose::EndPanes(invocation, shown), Submit::Confirmed) => {
+                let checked = self.check_ends_only(&invocation, &shown);
+                if self.chrome.check(checked).is_some() {
+                    self.run_confirmed(client, &invocation);
+                }
+            }
+            (Purpose::Request(token), Submit::Confirmed) => self.run_held_request(&token),
             (Purpose::Permissions(request), answer) => self.answer_permissions(&request, answer == Submit::Confirmed),
             (Purpose::Paste(id, data), Submit::Confirmed) => self.input_to_synced(id, &InputEvent::Paste(data)),
             _ => {}

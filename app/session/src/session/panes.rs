@@ -505,9 +505,13 @@ impl Session {
         let Some(shell) = self.panes.find_shell(&self.model) else {
             return self.chrome.toast(Level::Warn, "there is no shell to send it to");
         };
+        if text.contains(['\n', '\r']) {
+            // Typing the lines would run them, and joining them would make another command.
+            return self.copy_out(text);
+        }
         if self.jump_to(shell) {
             self.records.move_cursor(None);
-            let line = text.replace(char::is_control, "");
+            let line = text.replace('\t', " ").replace(char::is_control, "");
             self.input_to_synced(shell, &InputEvent::Paste(line.into_bytes()));
         }
     }
