@@ -221,3 +221,18 @@ fn closing_asks_about_a_program_that_replaced_the_shell_and_closes_that_pane() {
     term.send("y");
     assert_eq!(house.wait_panes("one pane", |panes| panes.len() == 1)[0]["id"], 2);
 }
+
+#[test]
+fn no_kind_of_pane_ignores_an_unknown_option() {
+    let house = session();
+    let open = |options: &str| house.fails(&words(&format!("action new-tab --kind {options}")), 0);
+    let listing = open("nonesuch");
+    let kinds = listing.trim().split_once("expected ").unwrap().1.split(", ");
+    // A plugin's options are its own, and the store's pane has its own check.
+    for kind in kinds.filter(|kind| !["plugin", "kv"].contains(kind)) {
+        let error = open(&format!("{kind} --arg pathh=a --arg lazy=true"));
+        assert!(error.contains("unknown option `pathh`"), "{kind}: {error}");
+    }
+    assert!(open("vm --arg config=").contains("the value is empty"));
+    assert_eq!(open("logs --arg path=bashrc --arg path2=shell"), "");
+}

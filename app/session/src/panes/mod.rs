@@ -10,6 +10,7 @@ mod directory;
 mod io;
 mod marks;
 mod ops;
+mod options;
 mod restored;
 mod settle;
 mod slot;

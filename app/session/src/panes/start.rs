@@ -64,7 +64,10 @@ impl Panes {
             let placeholder = IdlePane::waiting(&spec.kind, &default_title(&spec, settings));
             return Preparation::Later(Slot::new(Box::new(placeholder), spec), PaneState::Exited);
         }
-        if (is_set(&spec, LAZY) || is_set(&spec, CHOOSE)) && self.registry.kind(&spec.kind).is_some() {
+        if (is_set(&spec, LAZY) || is_set(&spec, CHOOSE))
+            && self.registry.kind(&spec.kind).is_some()
+            && self.check_options(&spec).is_ok()
+        {
             return deferred(spec, "Starts when it is first shown or addressed.", Deferred::Lazy);
         }
         spec.args.remove(LAZY);
@@ -111,7 +114,7 @@ impl Panes {
                 return Ok(self.registry.make_replayed(spec, size, outlet, replay.recording())?);
             }
             Some(_) => return Ok(Box::new(RecordedScreen::from_message(""))),
-            None => {}
+            None => self.check_options(spec)?,
         }
         if spec.kind == PaneSpec::TERMINAL {
             let owner = match &self.holder {

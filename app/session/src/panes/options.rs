@@ -1,0 +1,94 @@
+//! Refuses the options that a pane would ignore. With a mistyped one, it would open its default subject instead.
+
+use qd_mux::PaneSpec;
+
+use super::Panes;
+use crate::error::Result;
+
+/// The options that the session reads.
+const SESSION_OPTIONS: &str = "choose detect lazy past record sample start_suspended typed unsaved";
+/// The options of every engine's pane.
+const ENGINE_OPTIONS: &str = "filter state view";
+/// Options for which an empty value, as from an unset variable, must not select the default.
+const SUBJECT_OPTIONS: &str = "config etcd file kernel kubeconfig pd pid snapshot to worker";
+
+/// The options of each kind, besides the fields of its forms. A final `*` stands for any text, and `#` for any digits.
+/// A kind that is not listed checks its own.
+const KIND_OPTIONS: &[(&str, &str)] = &[
+    ("build", "path socket targets"),
+    ("container", "endpoint read-only toolbox"),
+    ("diagnostics", "path ruff"),
+    (
+        "fleet",
+        "collector connect_timeout file hosts install inventory logs parallel sudo timeout",
+    ),
+    ("host", ""),
+    ("kernel", "file vm"),
+    ("kube", "context kubeconfig namespace read-only resource selector"),
+    ("logs", "date_order encoding follow format path# paths timezone"),
+    ("pipeline", "config"),
+    (
+        "pod",
+        "allow-client allow-host-path allow-network client-ca context file kubeconfig listen no-taint node-ip \
+         node-name plain-http tls-cert tls-key",
+    ),
+    (
+        "probe",
+        "budget cgroup file frequency interface pid port probe started tls uid",
+    ),
+    (
+        "proxy",
+        "admin allow allow-fetch balance cache cache-ttl compress config cpu env listen memory mode origin probe \
+         stale-if-error state-dir to var.* worker",
+    ),
+    ("search", "globs hidden path query regex types"),
+    (PaneSpec::TERMINAL, "edit line"),
+    (
+        "vm",
+        "api-sock append autostart config cpus drive id image initrd kernel memory net on-reboot snapshot",
+    ),
+];
+
+fn is_match(pattern: &str, name: &str) -> bool {
+    name.strip_prefix(pattern.trim_end_matches(['*', '#']))
+        .is_some_and(|rest| {
+            rest.is_empty() || pattern.ends_with('*') || pattern.ends_with('#') && rest.parse::<u32>().is_ok()
+        })
+}
+
+impl Panes {
+    /// Fails if a pane has an unknown option, or an empty one that names its subject.
+    pub(super) fn check_options(&self, spec: &PaneSpec) -> Result<()> {
+        let kind = spec.kind.as_str();
+        let is_empty = |name: &&str| spec.args.get(*name).is_some_and(|value| value.trim().is_empty());
+        if kind != PaneSpec::PLUGIN
+            && let Some(name) = SUBJECT_OPTIONS.split(' ').find(is_empty)
+        {
+            return Err(format!("invalid `{name}` option of a {kind} pane: the value is empty").into());
+        }
+        let Some((_, own)) = KIND_OPTIONS.iter().find(|(name, _)| *name == kind) else {
+            return Ok(());
+        };
+        let mut known = Vec::from_iter(own.split_whitespace());
+        if kind != PaneSpec::TERMINAL {
+            let templates = self.registry.kind(kind).into_iter().flat_map(|kind| kind.templates);
+            known.extend(templates.flat_map(|template| template.fields).map(|field| field.name));
+            known.extend(ENGINE_OPTIONS.split(' '));
+        }
+        // Layouts may spell out the default guest.
+        if kind == "vm" && spec.args.get("guest").is_some_and(|guest| guest == "demo") {
+            known.push("guest");
+        }
+        let all = || known.iter().copied().chain(SESSION_OPTIONS.split(' '));
+        let Some(name) = spec
+            .args
+            .keys()
+            .find(|name| !all().any(|pattern| is_match(pattern, name)))
+        else {
+            return Ok(());
+        };
+        let names = std::collections::BTreeSet::from_iter(known.iter().map(|name| name.trim_end_matches('#')));
+        let expected = Vec::from_iter(names).join(", ");
+        Err(format!("unknown option `{name}` of a {kind} pane: expected {expected}").into())
+    }
+}
