@@ -90,6 +90,8 @@ fn only_a_shell_starts_without_its_directory() {
     house.fails(&words("run --cwd= -- touch ran"), 1);
 
     house.file("build/file", "");
+    house.ok(&["action", "new-tab", "--cwd", "build", "--", "sh", "-c", "pwd >~/tab"]);
+    assert!(read(&house, "home/tab").ends_with("/build\n"));
     let pane = house.ok(&words("run --wait --cwd build -- touch ran"));
     std::fs::remove_dir_all(house.path().join("build")).unwrap();
     house.fails(&["action", "rerun-pane", "--pane-id", pane.trim()], 1);

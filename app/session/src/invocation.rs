@@ -72,7 +72,8 @@ pub(crate) fn pane_of(target: Target, model: &Model) -> Option<PaneId> {
 /// Returns the working directory of the panes that an action opens, if it opens any.
 pub(crate) fn cwd_of(action: &mut Action) -> Option<&mut Option<String>> {
     match action {
-        Action::NewPane { spec, .. } | Action::NewTab { spec: Some(spec), .. } => Some(&mut spec.cwd),
+        Action::NewPane { spec, .. } => Some(&mut spec.cwd),
+        Action::NewTab { spec: Some(spec), .. } if spec.cwd.is_some() => Some(&mut spec.cwd),
         Action::NewTab { cwd, .. } | Action::Arrange(Arrange::NewTab { cwd, .. }) => Some(cwd),
         Action::Arrange(Arrange::Open(request) | Arrange::Edit(request)) => Some(&mut request.spec.cwd),
         _ => None,
