@@ -230,8 +230,8 @@ fn no_kind_of_pane_ignores_an_unknown_option() {
     let open = |options: &str| house.fails(&words(&format!("action new-tab --kind {options}")), 0);
     let listing = open("nonesuch");
     let kinds = listing.trim().split_once("expected ").unwrap().1.split(", ");
-    // A plugin's options are its own, and the store's pane has its own check.
-    for kind in kinds.filter(|kind| !["plugin", "kv"].contains(kind)) {
+    // A plugin's options are its own.
+    for kind in kinds.filter(|kind| *kind != "plugin") {
         let error = open(&format!("{kind} --arg pathh=a --arg lazy=true"));
         assert!(error.contains("unknown option `pathh`"), "{kind}: {error}");
     }

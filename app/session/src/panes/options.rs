@@ -20,11 +20,15 @@ const KIND_OPTIONS: &[(&str, &str)] = &[
     ("diagnostics", "path ruff"),
     (
         "fleet",
-        "collector connect_timeout file hosts install inventory logs parallel sudo timeout",
+        "ansible_env collector connect_timeout file hosts install inventory logs parallel sudo timeout",
     ),
     ("host", ""),
     ("kernel", "file vm"),
     ("kube", "context kubeconfig namespace read-only resource selector"),
+    (
+        "kv",
+        "allow ca cert data delimiter etcd key listen nodes password-env password-file pd prefix server-name user write",
+    ),
     ("logs", "date_order encoding follow format path# paths timezone"),
     ("pipeline", "config"),
     (

@@ -86,6 +86,7 @@ pub(crate) fn unsaved_context(job: u32, words: &[String], shell: u32) -> Vec<Str
     ];
     let parts = parts
         .into_iter()
-        .filter_map(|(applies, text)| applies.then(|| text.to_owned()));
+        .filter(|(applies, _)| *applies)
+        .map(|(_, text)| text.to_owned());
     parts.chain(changed.iter().map(|name| format!("${name}"))).collect()
 }
