@@ -87,6 +87,8 @@ fn only_a_shell_starts_without_its_directory() {
         let error = house.fails(&words(line), 127);
         assert!(error.contains("cannot run the command in"), "{line}: {error}");
     }
+    let error = house.fails(&words("action new-tab --cwd home --layout ./job.kdl"), 127);
+    assert!(error.contains("/home/gone"), "{error}");
     house.fails(&words("run --cwd= -- touch ran"), 1);
 
     house.file("build/file", "");

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use qd_mux::{
-    Action, ApplyError, Arrange, ConsoleOp, Coordinates, FocusPolicy, Invocation, LayoutSource, Model, OpenRequest,
-    PaneId, PaneOp, PanePosition, PaneSpec, PluginOp, TabId, Target, WaitCondition,
+    Action, ApplyError, Arrange, ConsoleOp, Coordinates, FocusPolicy, Invocation, LayoutSource, LayoutSpec, Model,
+    Node, OpenRequest, PaneId, PaneOp, PanePosition, PaneSpec, PluginOp, TabId, Target, WaitCondition,
 };
 use qd_proto::{ActionReply, ActionRequest};
 
@@ -114,6 +114,26 @@ pub(crate) fn resolve_named_paths(action: &mut Action, dir: &Path) {
             *path = join(path);
         }
         _ => {}
+    }
+}
+
+/// Resolves the relative directories of a layout's panes against `dir`.
+pub(crate) fn resolve_layout_dirs(layout: &mut LayoutSpec, dir: &Path) {
+    let (mut nodes, mut specs) = (Vec::new(), Vec::new());
+    for tab in &mut layout.tabs {
+        nodes.push(&mut tab.root);
+        specs.extend(tab.floats.iter_mut().map(|float| &mut float.spec));
+    }
+    while let Some(node) = nodes.pop() {
+        match node {
+            Node::Pane { spec, .. } => specs.push(spec),
+            Node::Split { children, .. } | Node::Stack { children, .. } => nodes.extend(children),
+            Node::Rest => {}
+        }
+    }
+    let named = specs.into_iter().filter_map(|spec| spec.cwd.as_mut());
+    for cwd in named.filter(|cwd| !cwd.starts_with(['/', '~', '$'])) {
+        *cwd = dir.join(&*cwd).to_string_lossy().into_owned();
     }
 }
 

@@ -380,6 +380,9 @@ impl Session {
             }
             Arrange::NewTab { name, cwd, from } => {
                 let mut layout = self.read_layout(from)?;
+                if let Some(dir) = cwd {
+                    invocation::resolve_layout_dirs(&mut layout, dir.as_ref());
+                }
                 layout.set_cwd(cwd.as_ref());
                 if let Some(first) = layout.tabs.first_mut().filter(|_| name.is_some()) {
                     first.name.clone_from(name);
