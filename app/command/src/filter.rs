@@ -44,7 +44,7 @@ impl FilterArgs {
         let all = self.texts()?;
         let part = |text: &String| {
             // `|` is the OR of mitmproxy's filters.
-            if all.len() > 1 && (text.contains(" OR ") || text.contains(" | ")) {
+            if all.len() > 1 && (qd_core::filter::has_alternatives(text) || text.contains(" | ")) {
                 format!("({text})")
             } else {
                 text.clone()
@@ -98,5 +98,22 @@ impl Fields for JsonFields<'_> {
         self.0
             .as_object()
             .is_some_and(|all| all.values().filter_map(|value| value.as_str()).any(found))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_filter_restricts_every_alternative_of_the_first() {
+        for first in ["a OR b", "(a)OR(b)", "a\tOR\nb", "a OR"] {
+            let args = FilterArgs {
+                filter: vec![first.to_owned(), "c".to_owned()],
+                view: None,
+                bounds: None,
+            };
+            assert_eq!(args.text().unwrap(), format!("({first}) c"));
+        }
     }
 }

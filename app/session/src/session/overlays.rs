@@ -301,7 +301,7 @@ impl Session {
             return self.call_pane(id, |pane| pane.apply_filter(text));
         }
         let own = Query::source_term(self.records.source_of(id));
-        let filter = if text.contains(" OR ") {
+        let filter = if qd_core::filter::has_alternatives(text) {
             format!("{own} ({text})")
         } else {
             format!("{own} {text}")

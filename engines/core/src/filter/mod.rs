@@ -53,6 +53,7 @@ pub use complete::{Completion, CompletionKind, MAX_COMPLETIONS, complete};
 pub use diagnostic::{Diagnostic, Level};
 pub use fields::Fields;
 pub use parse::{MAX_DEPTH, MAX_LENGTH, MAX_TERMS, parse};
+pub use scan::has_alternatives;
 pub use schema::{Field, FieldType, Openness, Schema, TextSearch};
 
 use compile::Strictness;

@@ -12,6 +12,12 @@ pub(super) fn space(text: &str, at: usize) -> usize {
         .map_or(text.len(), |rest| text.len() - rest.trim_start().len())
 }
 
+/// Returns whether a filter's text may have an `OR`, and so needs parentheses before another condition is appended.
+pub fn has_alternatives(text: &str) -> bool {
+    text.split(|c: char| c.is_whitespace() || c == '(' || c == ')')
+        .any(|word| word == "OR")
+}
+
 /// Whether a term can end at `at`: at the end, before white space or a parenthesis.
 pub(super) fn boundary(text: &str, at: usize) -> bool {
     peek(text, at).is_none_or(|c| c.is_whitespace() || c == '(' || c == ')')

@@ -223,7 +223,7 @@ impl View for DiagnosticsView {
             Action::ShowGroup(term) => {
                 cx.show_tab(0);
                 cx.set_filter(match self.filter.0.as_str() {
-                    text if text.contains(" OR ") => format!("({text}) {term}"),
+                    text if qd_core::filter::has_alternatives(text) => format!("({text}) {term}"),
                     text => format!("{text} {term}"),
                 });
             }

@@ -234,7 +234,8 @@ impl LogView {
     pub(super) fn filter_text(&self) -> String {
         let snapshot = self.snapshot();
         let enabled = || snapshot.filters.iter().filter(|filter| filter.enabled);
-        let needs_group = |text: &str| text.contains(" OR ") || qd_logs_condition::program(text).is_some();
+        let needs_group =
+            |text: &str| qd_core::filter::has_alternatives(text) || qd_logs_condition::program(text).is_some();
         let mut terms = Vec::new();
         for kind in [FilterKind::In, FilterKind::Out] {
             terms.extend(enabled().filter(|filter| filter.kind == kind).map(|filter| match kind {
