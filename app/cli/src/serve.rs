@@ -126,7 +126,10 @@ fn daemonize() -> Result<Option<PathBuf>, Failure> {
     }
     // Fails if the process already leads a session, as under a service manager.
     let _ = rustix::process::setsid();
-    let cwd = std::env::current_dir().ok();
+    // The name of a deleted directory makes commands fail, instead of running in `/`.
+    let cwd = std::env::current_dir()
+        .or_else(|_| std::fs::read_link("/proc/self/cwd"))
+        .ok();
     // Do not keep a file system busy that the user may want to unmount.
     let _ = std::env::set_current_dir("/");
     Ok(cwd)
