@@ -50,6 +50,9 @@ pub struct PaneKind {
     pub description: &'static str,
     /// The ways to create one interactively.
     pub templates: &'static [PaneTemplate],
+    /// Its options, besides the fields of its forms. The session refuses any other. A final `*` stands for any text, and
+    /// `#` for any digits. With `None`, the pane checks its own.
+    pub options: Option<&'static [&'static str]>,
     /// Its usual behaviour in the past. See [`PaneKind::time_mode_for`].
     pub time_mode: TimeMode,
     /// Whether its engine has listeners or guests that an upgrade must hand over.
@@ -91,6 +94,7 @@ impl PaneKind {
             name,
             description,
             templates: &[],
+            options: None,
             time_mode: TimeMode::LiveOnly,
             has_handover_state: false,
             has_control_socket: false,

@@ -12,46 +12,7 @@ const ENGINE_OPTIONS: &str = "filter state view";
 /// Options for which an empty value, as from an unset variable, must not select the default.
 const SUBJECT_OPTIONS: &str = "config etcd file kernel kubeconfig pd pid snapshot to worker";
 
-/// The options of each kind, besides the fields of its forms. A final `*` stands for any text, and `#` for any digits.
-/// A kind that is not listed checks its own.
-const KIND_OPTIONS: &[(&str, &str)] = &[
-    ("build", "path socket targets"),
-    ("container", "endpoint read-only toolbox"),
-    ("diagnostics", "path ruff"),
-    (
-        "fleet",
-        "ansible_env collector connect_timeout file hosts install inventory logs parallel sudo timeout",
-    ),
-    ("host", ""),
-    ("kernel", "file vm"),
-    ("kube", "context kubeconfig namespace read-only resource selector"),
-    (
-        "kv",
-        "allow ca cert data delimiter etcd key listen nodes password-env password-file pd prefix server-name user write",
-    ),
-    ("logs", "date_order encoding follow format path# paths timezone"),
-    ("pipeline", "config"),
-    (
-        "pod",
-        "allow-client allow-host-path allow-network client-ca context file kubeconfig listen no-taint node-ip \
-         node-name plain-http tls-cert tls-key",
-    ),
-    (
-        "probe",
-        "budget cgroup file frequency interface pid port probe started tls uid",
-    ),
-    (
-        "proxy",
-        "admin allow allow-fetch balance cache cache-ttl compress config cpu env listen memory mode origin probe \
-         stale-if-error state-dir to var.* worker",
-    ),
-    ("search", "globs hidden path query regex types"),
-    (PaneSpec::TERMINAL, "edit line"),
-    (
-        "vm",
-        "api-sock append autostart config cpus drive id image initrd kernel memory net on-reboot snapshot",
-    ),
-];
+const TERMINAL_OPTIONS: &[&str] = &["edit", "line"];
 
 fn is_match(pattern: &str, name: &str) -> bool {
     name.strip_prefix(pattern.trim_end_matches(['*', '#']))
@@ -70,18 +31,15 @@ impl Panes {
         {
             return Err(format!("invalid `{name}` option of a {kind} pane: the value is empty").into());
         }
-        let Some((_, own)) = KIND_OPTIONS.iter().find(|(name, _)| *name == kind) else {
+        let declared = self.registry.kind(kind).and_then(|kind| kind.options);
+        let Some(own) = declared.or((kind == PaneSpec::TERMINAL).then_some(TERMINAL_OPTIONS)) else {
             return Ok(());
         };
-        let mut known = Vec::from_iter(own.split_whitespace());
+        let mut known = own.to_vec();
         if kind != PaneSpec::TERMINAL {
             let templates = self.registry.kind(kind).into_iter().flat_map(|kind| kind.templates);
             known.extend(templates.flat_map(|template| template.fields).map(|field| field.name));
             known.extend(ENGINE_OPTIONS.split(' '));
-        }
-        // Layouts may spell out the default guest.
-        if kind == "vm" && spec.args.get("guest").is_some_and(|guest| guest == "demo") {
-            known.push("guest");
         }
         let all = || known.iter().copied().chain(SESSION_OPTIONS.split(' '));
         let Some(name) = spec

@@ -31,6 +31,7 @@ const FIELDS: &[Field] = &[
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("build", "builds of turbo.json and BUCK projects", open);
+    kind.options = Some(&["path", "socket", "targets"]);
     kind.templates = &[PaneTemplate {
         name: "build",
         description: "run turbo.json tasks or BUCK targets, and see why each ran",

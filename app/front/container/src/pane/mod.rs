@@ -35,6 +35,7 @@ use resources::ResourceList;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("container", "Docker, Podman and local containers", open);
+    kind.options = Some(&["endpoint", "read-only", "toolbox"]);
     kind.templates = &[PaneTemplate {
         name: "containers",
         description: "list Docker, Podman and local containers",

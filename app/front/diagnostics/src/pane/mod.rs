@@ -54,6 +54,7 @@ const TABS: &[Tab] = &[
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("diagnostics", "lint findings and compiler errors, with fixes", open);
+    kind.options = Some(&["path", "ruff"]);
     kind.templates = &[PaneTemplate {
         name: "diagnostics",
         description: "list ruff's findings and the compiler errors of builds",

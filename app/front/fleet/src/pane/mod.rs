@@ -17,6 +17,19 @@ use crate::cli::args::parse_timeout;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("fleet", "many hosts at once, through ssh", open);
+    kind.options = Some(&[
+        "ansible_env",
+        "collector",
+        "connect_timeout",
+        "file",
+        "hosts",
+        "install",
+        "inventory",
+        "logs",
+        "parallel",
+        "sudo",
+        "timeout",
+    ]);
     kind.templates = &[PaneTemplate {
         name: "fleet",
         description: "show which of many hosts have which problem",

@@ -31,6 +31,7 @@ use source::HostSource;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("host", "this machine: its problems, processes, disks and sockets", open);
+    kind.options = Some(&[]);
     kind.templates = &[PaneTemplate {
         name: "host",
         description: "this machine's problems, processes, disks, sockets and services",

@@ -22,6 +22,7 @@ use rows::{EntryList, Item};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("kernel", "the kernel's log, reports, taint flags and modules", open);
+    kind.options = Some(&["file", "vm"]);
     kind.templates = &[PaneTemplate {
         name: "kernel",
         description: "show the kernel's log with oops, OOM and panic reports",

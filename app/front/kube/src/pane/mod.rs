@@ -38,6 +38,14 @@ use sheet::{Sheet, SheetKind};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("kube", "the pods and other resources of a Kubernetes cluster", open);
+    kind.options = Some(&[
+        "context",
+        "kubeconfig",
+        "namespace",
+        "read-only",
+        "resource",
+        "selector",
+    ]);
     kind.templates = &[PaneTemplate {
         name: "kubernetes",
         description: "show the pods, logs and events of a Kubernetes cluster",

@@ -21,6 +21,7 @@ use view::ProblemsView;
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new(pane::KIND.name, pane::KIND.description, open);
     kind.templates = pane::KIND.templates;
+    kind.options = pane::KIND.options;
     kind
 };
 

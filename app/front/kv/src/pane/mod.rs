@@ -34,6 +34,24 @@ use rows::Item;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("kv", "a replicated key-value store: nodes, regions and keys", open);
+    kind.options = Some(&[
+        "allow",
+        "ca",
+        "cert",
+        "data",
+        "delimiter",
+        "etcd",
+        "key",
+        "listen",
+        "nodes",
+        "password-env",
+        "password-file",
+        "pd",
+        "prefix",
+        "server-name",
+        "user",
+        "write",
+    ]);
     kind.templates = options::TEMPLATES;
     kind.needs_unique_name = true;
     kind.time_mode = TimeMode::Follows;

@@ -63,6 +63,15 @@ const TEMPLATE: PaneTemplate = PaneTemplate {
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("logs", "log files and streams, followed, filtered and searched", open);
+    kind.options = Some(&[
+        "date_order",
+        "encoding",
+        "follow",
+        "format",
+        "path#",
+        "paths",
+        "timezone",
+    ]);
     kind.templates = &[TEMPLATE];
     kind.time_mode = TimeMode::Follows;
     kind.uses_root_view = true;

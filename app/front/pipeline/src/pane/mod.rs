@@ -32,6 +32,7 @@ use tap::{Entry, EventTap};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("pipeline", "a log pipeline: components, wiring and events", open);
+    kind.options = Some(&["config"]);
     kind.templates = &[PaneTemplate {
         name: "pipeline",
         description: "run a log pipeline from a Vector configuration",

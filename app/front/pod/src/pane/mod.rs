@@ -30,6 +30,22 @@ const PLAIN_HTTP: Field = Field::new("plain-http", BOOLEAN, "Pull images without
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("pod", "WASI pods, from a manifest or as a node of a cluster", open);
+    kind.options = Some(&[
+        "allow-client",
+        "allow-host-path",
+        "allow-network",
+        "client-ca",
+        "context",
+        "file",
+        "kubeconfig",
+        "listen",
+        "no-taint",
+        "node-ip",
+        "node-name",
+        "plain-http",
+        "tls-cert",
+        "tls-key",
+    ]);
     kind.templates = &[
         PaneTemplate {
             name: "wasi pods",

@@ -29,6 +29,19 @@ const fn probe_field(names: &'static [&'static str], help: &'static str) -> Fiel
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("probe", "an eBPF probe: events, HTTP requests or a CPU profile", open);
+    kind.options = Some(&[
+        "budget",
+        "cgroup",
+        "file",
+        "frequency",
+        "interface",
+        "pid",
+        "port",
+        "probe",
+        "started",
+        "tls",
+        "uid",
+    ]);
     kind.templates = &[
         PaneTemplate {
             name: "trace events",

@@ -45,6 +45,28 @@ use metrics::Metrics;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("proxy", "a proxy: its flows, routes, endpoints, connections", open);
+    kind.options = Some(&[
+        "admin",
+        "allow",
+        "allow-fetch",
+        "balance",
+        "cache",
+        "cache-ttl",
+        "compress",
+        "config",
+        "cpu",
+        "env",
+        "listen",
+        "memory",
+        "mode",
+        "origin",
+        "probe",
+        "stale-if-error",
+        "state-dir",
+        "to",
+        "var.*",
+        "worker",
+    ]);
     kind.templates = options::TEMPLATES;
     kind.time_mode = TimeMode::Follows;
     kind.has_handover_state = true;

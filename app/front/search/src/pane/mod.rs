@@ -70,6 +70,7 @@ const TABS: &[Tab] = &[
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("search", "search and replace in files, as you type", open);
+    kind.options = Some(&["globs", "hidden", "path", "query", "regex", "types"]);
     kind.templates = &[PaneTemplate {
         name: "search files",
         description: "search the files of a directory as you type",

@@ -41,6 +41,23 @@ use console::VmConsole;
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("vm", "a microVM with its console, metrics and snapshots", open);
+    kind.options = Some(&[
+        "api-sock",
+        "append",
+        "autostart",
+        "config",
+        "cpus",
+        "drive",
+        "id",
+        "image",
+        "initrd",
+        "kernel",
+        "memory",
+        "net",
+        "on-reboot",
+        "snapshot",
+        "guest",
+    ]);
     kind.templates = options::TEMPLATES;
     kind.time_mode = TimeMode::Recorded;
     kind.has_handover_state = true;

@@ -96,6 +96,11 @@ pub(super) fn quick_config<'a>(value: impl Fn(&str) -> Option<&'a str>, base_dir
 /// Fails for an option that [`parse`] would ignore, because the machine would not be the one that was described.
 pub(super) fn check_combination(spec: &PaneSpec) -> Result<(), Refused> {
     let has = |key: &str| option(spec, key).is_some();
+    if let Some(guest) = option(spec, "guest").filter(|guest| *guest != "demo") {
+        return Err(Refused(format!(
+            "invalid `guest` value `{guest}`: expected demo; use `kernel` or `config` for your own"
+        )));
+    }
     if has("snapshot") && (has("config") || has("kernel")) {
         return Err("the `snapshot` option cannot be used with `config` or `kernel`".into());
     }
