@@ -260,9 +260,4 @@ fn a_client_refuses_addresses_of_two_clusters() {
                 .then_some(())
         });
     }
-    assert!(
-        house
-            .fails(&["kv", "delete", "k", "--pd", &a, "--etcd", &b], 2)
-            .contains("--pd")
-    );
 }

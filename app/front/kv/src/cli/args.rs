@@ -137,7 +137,7 @@ pub(crate) struct TlsArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StoreArgs {
     /// Connect to etcd instead, at these endpoints, separated by commas
-    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', conflicts_with = "pd")]
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub(crate) etcd: Vec<String>,
     /// etcd user; the password defaults to $ETCDCTL_PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", requires = "etcd")]
