@@ -240,3 +240,19 @@ fn no_kind_of_pane_ignores_an_unknown_option() {
     assert!(open("vm --arg config=").contains("the value is empty"));
     assert_eq!(open("logs --arg path=bashrc --arg path2=shell"), "");
 }
+
+#[test]
+fn a_deleted_start_directory_is_not_replaced_by_the_root() {
+    let house = House::new();
+    let layout = house.file("job.kdl", r#"layout { pane command="pwd"; }"#);
+    let script = r#"mkdir gone; cd gone; rmdir ../gone; "$0" --layout "$1" attach -b main"#;
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", script, qd()]).arg(layout).current_dir(house.path());
+    shell.env_clear().envs(house.vars()).output().unwrap();
+    until("the refusal", || {
+        house
+            .act("dump-screen")
+            .contains("cannot run the command in")
+            .then_some(())
+    });
+}

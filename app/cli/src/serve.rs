@@ -28,6 +28,9 @@ fn internal_command(name: &str) -> Failure {
     Failure::usage(format!("qd {name} is an internal command started by qd itself"))
 }
 
+/// Names the session's directory to a server that cannot be started in it.
+const MISSING_DIR: &str = "QD_MISSING_DIR";
+
 /// Runs `qd hold`, which starts the server and holds what must outlive it. Standard input is the listening socket,
 /// standard output the lock and standard error the log.
 pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
@@ -47,8 +50,11 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
     let mut start = |exe: Option<&Path>, link: OwnedFd| {
         let mut command = Command::new(exe.unwrap_or(&own));
         command.arg0("qd").args(server_args(cli, a, "server"));
-        if let Some(cwd) = cwd.as_ref().filter(|dir| dir.join(".").is_dir()) {
-            command.current_dir(cwd);
+        command.env_remove(MISSING_DIR);
+        match &cwd {
+            Some(dir) if dir.join(".").is_dir() => _ = command.current_dir(dir),
+            Some(dir) => _ = command.env(MISSING_DIR, dir),
+            None => {}
         }
         let mut forked = None;
         if std::mem::take(&mut is_first) {
@@ -145,7 +151,7 @@ pub(crate) fn run(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         LinkError::Io(_) => internal_command("server"),
         other => Failure::from_error(&other),
     })?;
-    let cwd = daemonize()?;
+    let cwd = std::env::var_os(MISSING_DIR).map(PathBuf::from).or(daemonize()?);
     SessionLog::install(&paths.state_dir, &name);
     tracing_subscriber::fmt()
         .with_writer(|| SessionLog)
