@@ -33,6 +33,15 @@ pub(crate) fn demo(house: &House) -> Option<Term> {
 }
 
 #[test]
+fn closing_the_pane_of_a_running_guest_asks_first() {
+    let house = House::new();
+    let Some(t) = demo(&house) else { return };
+    t.wait_mode("TERMINAL");
+    t.leader("D");
+    t.wait_text("Still running: VM demo");
+}
+
+#[test]
 fn a_guest_runs_commands_crashes_and_restarts() {
     let house = House::new();
     let Some(t) = demo(&house) else { return };

@@ -113,6 +113,11 @@ pub trait Pane {
         Ok(())
     }
 
+    /// Names what runs in this pane, besides its process, and is killed when it closes. The user is asked first.
+    fn running_work(&self) -> Option<String> {
+        None
+    }
+
     /// Returns what an upgrade of the server would lose in this pane. The upgrade is then refused unless it is forced.
     fn upgrade_blocker(&self) -> Option<String> {
         None

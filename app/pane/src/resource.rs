@@ -71,6 +71,10 @@ pub trait SessionHooks: View {
         Ok(())
     }
 
+    fn running_work(&self) -> Option<String> {
+        None
+    }
+
     fn upgrade_blocker(&self) -> Option<String> {
         None
     }
@@ -212,6 +216,10 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn root_view_changed(&mut self) -> Result<(), Refused> {
         with_update(self, |pane| pane.view.root_view_changed(&mut pane.cx))
+    }
+
+    fn running_work(&self) -> Option<String> {
+        self.view.running_work()
     }
 
     fn upgrade_blocker(&self) -> Option<String> {

@@ -59,6 +59,12 @@ pub(crate) fn danger(
         let running = |id: &PaneId| {
             // Rerunning a crashed terminal only draws it again.
             let slot = panes.get(*id).filter(|slot| !is_rerun || slot.crash().is_none())?;
+            if !is_rerun
+                && slot.crash().is_none()
+                && let Some(work) = slot.pane().running_work()
+            {
+                return Some(work);
+            }
             let pid = slot.pane().pid().filter(|_| !slot.pane().is_dead())?;
             if runs_program(slot.spec()) {
                 job::name(pid)

@@ -54,6 +54,12 @@ impl SessionHooks for VmView {
         Some(screen::search_source(&mut self.console_mut()?.vt, id, title))
     }
 
+    fn running_work(&self) -> Option<String> {
+        let alive = self.consoles.keys().filter(|id| self.state(id).is_alive());
+        let names = Vec::from_iter(alive.map(|id| format!("VM {id}")));
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
     fn upgrade_blocker(&self) -> Option<String> {
         self.consoles
             .iter()
