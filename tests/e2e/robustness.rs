@@ -333,7 +333,7 @@ fn a_command_that_is_not_there_is_told() {
     t.send("\r");
     t.send("\x03");
     house.wait_panes("closed", |l| l.len() == 1);
-    house.ok(&["run", "--cwd", "/no/such/directory", "--", "pwd"]);
+    house.fails(&["run", "--cwd", "/no/such/directory", "--", "pwd"], 127);
     house.wait_panes("two panes", |l| l.len() == 2);
     t.line("");
     house.act("close-pane");
