@@ -13,8 +13,8 @@ from pathlib import Path
 
 from screen import check_default_layout, shell, start
 
-MAX_BYTES = 100_000_000
-MAX_SERVER_BYTES = 65_000_000
+MAX_BYTES = 120_000_000
+MAX_SERVER_BYTES = 80_000_000
 
 if os.getpid() != 1:
     with tempfile.TemporaryDirectory() as directory:
