@@ -137,20 +137,20 @@ def idle_cost(stack: ExitStack, options: argparse.Namespace) -> bool:
         role: [
             (after[role][0] - before[role][0]) / elapsed * 100,
             counter(pid, "smaps_rollup", "Rss") * 1024 / 1e6,
-            counter(pid, "smaps_rollup", "Pss") * 1024 / 1e6,
+            counter(pid, "smaps_rollup", "Pss_Anon") * 1024 / 1e6,
             (after[role][1] - before[role][1]) / elapsed * 3600 / 1e6,
         ]
         for role, pid in pids.items()
     }
     rows["total"] = [sum(column) for column in zip(*rows.values(), strict=True)]
-    print(f"{f'idle for {options.seconds} s':16}{'% of a core':>12}{'RSS MB':>12}{'PSS MB':>12}{'MB/h written':>14}")
-    for role, (cpu, rss, pss, written) in rows.items():
-        print(f"{role:16}{cpu:12.2f}{rss:12.1f}{pss:12.1f}{written:14.1f}")
+    print(f"{f'idle for {options.seconds} s':16}{'% of a core':>12}{'RSS MB':>12}{'private MB':>12}{'MB/h written':>14}")
+    for role, (cpu, rss, private, written) in rows.items():
+        print(f"{role:16}{cpu:12.2f}{rss:12.1f}{private:12.1f}{written:14.1f}")
     findings = qd("--session", "bench", "records", "--filter", "event:finding-began").splitlines()
     print("findings:", *findings or ["none"], sep="\n  ")
-    # RSS counts the program's code once for each of the three processes.
-    cpu, _, pss, written = rows["total"]
-    return cpu < MAX_CPU_PERCENT and pss < MAX_MEMORY_MB and written < MAX_WRITTEN_MB_PER_HOUR and not findings
+    # RSS also counts the program's code, which is in the page cache, once for each of the three processes.
+    cpu, _, private, written = rows["total"]
+    return cpu < MAX_CPU_PERCENT and private < MAX_MEMORY_MB and written < MAX_WRITTEN_MB_PER_HOUR and not findings
 
 
 def log_cost(stack: ExitStack, options: argparse.Namespace) -> bool:
@@ -163,9 +163,9 @@ def log_cost(stack: ExitStack, options: argparse.Namespace) -> bool:
     before, began = sum(map(cpu_seconds, pids.values())), time.monotonic()
     drain([client], options.seconds)
     cpu = (sum(map(cpu_seconds, pids.values())) - before) / (time.monotonic() - began) * 100
-    pss = sum(counter(pid, "smaps_rollup", "Pss") for pid in pids.values()) * 1024 / 1e6
+    private = sum(counter(pid, "smaps_rollup", "Pss_Anon") for pid in pids.values()) * 1024 / 1e6
     assert qd("--session", "bench", "records", "--filter", f"rule:log-errors pid:{writer.pid}"), "the errors were not found"
-    print(f"beside 100,000 lines a second: {cpu:.2f} % of a core, {pss:.0f} MB PSS")
+    print(f"beside 100,000 lines a second: {cpu:.2f} % of a core, {private:.0f} MB of private memory")
     return cpu < MAX_CPU_PERCENT_BESIDE_LOG
 
 

@@ -70,10 +70,6 @@ impl Attachment {
             if let SessionLocation::Local(dir) = &self.location {
                 self.socket = dir.socket_id(&self.name);
             }
-            // A process with a second thread could not have forked the session.
-            if is_first {
-                qd_session::release_startup_memory_later();
-            }
             let (hello, options) = self.attach_request(cli, std::mem::take(&mut is_first))?;
             let exit = match qd_client::run(stream, hello, options) {
                 // The replacement server also exited, before its greeting.

@@ -59,7 +59,6 @@ pub(crate) fn hold(cli: &Cli, a: &ServerArgs) -> Result<(), Failure> {
         let mut forked = None;
         if std::mem::take(&mut is_first) {
             forked = fork::start(cli.fronts, &mut command, &[link.as_fd()]);
-            qd_session::release_startup_memory_later();
         }
         forked.map_or_else(|| Ok(Pid::from_child(&command.stdin(link).spawn()?)), Ok)
     };

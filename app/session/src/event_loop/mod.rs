@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     error::Result,
-    process::resident::{STARTUP_TIME, release_startup_memory},
+    process::heap::{self, STARTUP_TIME},
 };
 pub(crate) use reactor::{Interest, Reactor, Ready, Registration, Token};
 pub(crate) use signals::Signal;
@@ -173,7 +173,7 @@ impl<S: 'static> EventLoop<S> {
     /// Releases the memory that start-up used, or returns when that is due.
     pub(crate) fn release_memory(&mut self, now: Instant) -> Option<Instant> {
         if self.release_due.take_if(|at| now >= *at).is_some() {
-            release_startup_memory();
+            heap::trim();
         }
         self.release_due
     }

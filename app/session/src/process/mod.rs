@@ -5,8 +5,7 @@ pub(crate) mod job;
 mod log;
 pub mod logind;
 pub(crate) mod probe;
-pub(crate) mod resident;
 pub(crate) mod shell_command;
 
+pub use heap::release_startup_memory_later;
 pub use log::SessionLog;
-pub use resident::release_startup_memory_later;
