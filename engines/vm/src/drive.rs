@@ -55,7 +55,7 @@ mod tests {
             for startup in [Startup::Boot, Startup::Restore] {
                 let image = NamedTempFile::new().unwrap();
                 for &byte in bytes {
-                    lock::fcntl(image.as_file(), libc::F_OFD_SETLK, libc::F_RDLCK, byte).unwrap();
+                    lock::share(image.as_file(), byte).unwrap();
                 }
                 assert_eq!(attach(&image, mode, startup).is_err(), is_refused, "{bytes:?} {mode}");
             }

@@ -5,9 +5,9 @@
 //! others must not have. Both sides lock before they test, so two that start together cannot both succeed.
 
 use std::fs::{File, TryLockError};
-use std::io;
 use std::os::fd::AsRawFd;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use qd_vm_model::config::Drive;
 
 const READS: i64 = 100;
@@ -23,28 +23,25 @@ pub(super) enum Holder {
     OtherProgram,
 }
 
-/// Runs a lock command for one byte, and returns the structure as the kernel left it.
-pub(super) fn fcntl(file: &File, command: libc::c_int, kind: libc::c_int, byte: i64) -> io::Result<libc::flock> {
-    let mut lock = libc::flock {
+fn byte_lock(kind: libc::c_int, byte: i64) -> libc::flock {
+    libc::flock {
         l_type: kind as libc::c_short,
         l_whence: libc::SEEK_SET as libc::c_short,
         l_start: byte,
         l_len: 1,
         l_pid: 0,
-    };
-    #[allow(unsafe_code)]
-    // SAFETY: the descriptor is open, and the lock commands access only the structure, which outlives the call.
-    let result = unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) };
-    if result == 0 {
-        Ok(lock)
-    } else {
-        Err(io::Error::last_os_error())
     }
+}
+
+/// Takes a shared lock on one byte, until the open file description is closed.
+pub(super) fn share(file: &File, byte: i64) -> nix::Result<()> {
+    fcntl(file.as_raw_fd(), FcntlArg::F_OFD_SETLK(&byte_lock(libc::F_RDLCK, byte))).map(drop)
 }
 
 /// Returns a lock that another open file description has on a byte.
 pub(super) fn other_lock(file: &File, byte: i64) -> Option<libc::flock> {
-    let lock = fcntl(file, libc::F_OFD_GETLK, libc::F_WRLCK, byte).ok()?;
+    let mut lock = byte_lock(libc::F_WRLCK, byte);
+    fcntl(file.as_raw_fd(), FcntlArg::F_OFD_GETLK(&mut lock)).ok()?;
     (i32::from(lock.l_type) != libc::F_UNLCK).then_some(lock)
 }
 
@@ -61,7 +58,7 @@ pub(super) fn acquire(drive: &Drive, file: &File) -> Result<(), Holder> {
     };
     for &byte in held {
         // The tests below find an exclusive lock of the file, which makes this fail.
-        let _ = fcntl(file, libc::F_OFD_SETLK, libc::F_RDLCK, byte);
+        let _ = share(file, byte);
     }
     // A shared lock from the start of the file is a reader's. NFS turns a shared `flock` into one.
     let is_reader = |lock: &libc::flock| lock.l_start == 0 && i32::from(lock.l_type) == libc::F_RDLCK;
