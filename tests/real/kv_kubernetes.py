@@ -152,6 +152,9 @@ def compare(checks: Checks, cluster: kubelib.Cluster) -> set[str]:
             for claim in item["spec"].get("volumeClaimTemplates", []) if kind == "StatefulSet" else []:
                 # The API server adds these when it converts the object.
                 del claim["apiVersion"], claim["kind"]
+            if kind == "PersistentVolumeClaim":
+                # Until a controller first writes the claim, no phase is stored, and the API server serves this default.
+                decoded.setdefault("status", {}).setdefault("phase", "Pending")
             if kind == "Secret":
                 for fields in (item, decoded):
                     fields["data"] = sorted(fields["data"])
