@@ -286,7 +286,12 @@ fn only_the_lists_of_fronts_have_features() {
             .filter(|(_, dir)| has_features(dir))
             .map(|(name, _)| name),
     );
-    assert_eq!(found, ["qd-panes", "qd-server", "quarterdeck"]);
+    // The log front only passes its default on to `qd-logs-condition`, so that its other users keep VRL.
+    assert_eq!(found, ["qd-front-logs", "qd-panes", "qd-server", "quarterdeck"]);
+    assert!(linked_alone("qd-front-logs").contains("vrl"));
+    for (path, code) in sources_below(&root().join("app/front/logs")) {
+        assert!(!code.contains("feature = "), "{}", path.display());
+    }
     let used = linked_alone("quarterdeck");
     assert!(!used.contains("qd-panes") && !used.contains("qd-server"));
 }

@@ -26,6 +26,57 @@ fn the_server_features_leave_out_the_compilers() {
     assert!(!["ruff", "starlark", "wasmtime", "rquickjs"].into_iter().any(has));
 }
 
+#[test]
+fn the_console_has_the_viewer_without_pipelines_and_vrl() {
+    let built = packages(&["--edges=normal", "--no-default-features", "--features=console"]);
+    let has = |name: &str| built.iter().any(|line| line.split(' ').next() == Some(name));
+    assert!(
+        ["qd-host", "qd-front-logs", "qd-fleet", "qd-kube", "qd-probe"]
+            .into_iter()
+            .all(has)
+    );
+    assert!(
+        !["qd-logs", "vrl", "ruff", "starlark", "wasmtime", "rquickjs"]
+            .into_iter()
+            .any(has)
+    );
+}
+
+#[test]
+fn the_released_features_keep_filters_in_vrl() {
+    for (package, feature) in [
+        ("quarterdeck", "logs"),
+        ("quarterdeck", "server"),
+        ("qd-server", "logs"),
+    ] {
+        let built = packages(&[
+            "--edges=normal",
+            "-p",
+            package,
+            "--no-default-features",
+            "--features",
+            feature,
+        ]);
+        let has_vrl = |line: &String| line.starts_with("qd-logs-condition ") && line.ends_with("vrl]");
+        assert!(built.iter().any(has_vrl), "{package}/{feature}");
+    }
+}
+
+#[test]
+fn the_full_build_reuses_the_libraries_of_the_console() {
+    let full = packages(&["--edges=normal,build"]);
+    let console = packages(&["--edges=normal,build", "--no-default-features", "--features=console"]);
+    let names = console
+        .difference(&full)
+        .filter_map(|line| line.split_inclusive('[').next());
+    let libraries = names.filter(|name| !name.starts_with("qd-") && !name.starts_with("quarterdeck "));
+    let wanted = Vec::from_iter(libraries.flat_map(|name| full.iter().filter(move |line| line.starts_with(name))));
+    assert!(
+        wanted.is_empty(),
+        "app/shared-features must turn on the features of {wanted:#?}"
+    );
+}
+
 fn source_below(directory: &Path) -> String {
     let read = |entry: fs::DirEntry| match entry.path() {
         path if path.is_dir() => source_below(&path),

@@ -22,7 +22,7 @@ mod upgrade;
 
 use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 
-use clap::{FromArgMatches, error::ContextKind};
+use clap::FromArgMatches;
 use qd_command::{
     Cli, DropIn, EarlyCommand, Failure,
     output::{self, print_stderr},
@@ -88,9 +88,8 @@ fn run(fronts: Fronts, args: Vec<OsString>) -> Result<(), Failure> {
     if let Some(error) = program.and_then(|name| fronts.missing_engine_error(name)) {
         return Err(Failure::usage(error));
     }
-    let matches = parse(fronts, args).map_err(|error| {
-        let command = error.get(ContextKind::InvalidSubcommand);
-        let missing = command.and_then(|name| fronts.missing_engine_error(&name.to_string()));
+    let matches = parse(fronts, args.clone()).map_err(|error| {
+        let missing = parser::missing_command_error(fronts, &args, &error);
         Failure::usage(missing.unwrap_or_else(|| error.exit()))
     })?;
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

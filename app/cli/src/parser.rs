@@ -51,7 +51,25 @@ fn append(parent: Command, subcommands: impl IntoIterator<Item = Command>) -> Co
 
 /// Returns the parser of all commands.
 pub fn command(fronts: Fronts) -> Command {
-    build(all_commands(fronts))
+    let (all, missing) = (build(all_commands(fronts)), fronts.missing_engines());
+    if missing.is_empty() {
+        return all;
+    }
+    all.after_help(format!(
+        "This build lacks the cargo features {}. In a checkout, `cargo run` builds every engine.",
+        missing.join(", ")
+    ))
+}
+
+/// Returns how to get the command that a parse error reports as unknown, if the build leaves it out.
+pub(crate) fn missing_command_error(fronts: Fronts, args: &[OsString], error: &clap::Error) -> Option<String> {
+    let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    let all = command(fronts);
+    let mut before = args.iter().skip(1).take_while(|arg| **arg != *word);
+    match before.find_map(|arg| all.find_subcommand(arg)) {
+        Some(parent) => fronts.missing_engine_error(&format!("{} {word}", parent.get_name())),
+        None => fronts.missing_engine_error(&word),
+    }
 }
 
 /// Parses a command line, with the program's name first. An alias, an error and the help need all commands.
@@ -90,4 +108,35 @@ fn suggest_view(root: &Command, args: &[OsString], mut error: clap::Error) -> cl
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_command_is_recognised_by_its_whole_name() {
+        const FRONTS: Fronts = Fronts::new(&[qd_pane::Engine::new("lint", &["action fix"], &[])]);
+        let is_missing = |line: &str| {
+            let args = Vec::from_iter(line.split(' ').map(OsString::from));
+            let error = parse(FRONTS, args.clone()).unwrap_err();
+            missing_command_error(FRONTS, &args, &error).is_some()
+        };
+        for line in [
+            "qd lint check",
+            "qd -s one lint",
+            "qd help lint",
+            "qd action fix",
+            "qd help action fix",
+        ] {
+            assert!(is_missing(line), "{line}");
+        }
+        assert!(!is_missing("qd action lint") && !is_missing("qd fix"));
+        assert!(
+            command(FRONTS)
+                .render_help()
+                .to_string()
+                .contains("lacks the cargo features lint.")
+        );
+    }
 }

@@ -1,6 +1,6 @@
 //! Fronts, and the list of them that a program is built with.
 
-use std::any::Any;
+use std::{any::Any, env::consts::ARCH};
 
 use qd_recorder::StreamFormat;
 
@@ -66,7 +66,7 @@ impl Engine {
 /// Lists a program's fronts, one engine on each line: `"feature" ["other name", …] => FRONT, …;`.
 ///
 /// The fronts are included if the calling crate has that feature. Otherwise a pane kind, command or program with one of
-/// the names is refused with a message that names the feature.
+/// the names is refused with a message that names the feature. A subcommand's name includes its parents.
 #[macro_export]
 macro_rules! fronts {
     ($($feature:literal $([$($name:literal),*])? => $($(#[$condition:meta])* $front:path),+;)*) => {
@@ -145,14 +145,17 @@ impl Fronts {
 
     /// Returns why a pane kind, command or program cannot be used, if the build leaves its engine out.
     pub fn missing_engine_error(self, name: &str) -> Option<String> {
-        let name = self.engine_of(name);
+        let feature = self.engine_of(name);
         let mut missing = self.0.iter().filter(|engine| engine.fronts.is_empty());
-        Some(
-            match (missing.find(|engine| engine.name == name)?.name, std::env::consts::ARCH) {
-                ("vm", arch) if arch != "x86_64" => format!("microVMs are unsupported on {arch}: they need x86-64"),
-                _ => format!("this build of qd has no {name} engine: build it with `--features {name}`"),
-            },
-        )
+        let engine = missing.find(|engine| engine.name == feature)?;
+        if feature == "vm" && ARCH != "x86_64" {
+            return Some(format!("microVMs are unsupported on {ARCH}: they need x86-64"));
+        }
+        // A smaller feature may provide the pane that has this one's name.
+        let part = self.kind(feature).and(engine.other_names.first()).unwrap_or(&feature);
+        Some(format!(
+            "this build of qd has no {part} engine: build it with `--features {feature}`"
+        ))
     }
 }
 
@@ -189,6 +192,17 @@ mod tests {
         assert_eq!(kinds, ["alpha", "shared", "zeta"]);
         let labels = Vec::from_iter(FRONTS.extensions::<Label>().map(|label| label.text));
         assert_eq!(labels, ["first", "second", "third"]);
+    }
+
+    #[test]
+    fn the_missing_part_of_an_engine_is_named() {
+        const PARTIAL: Fronts = Fronts::new(&[
+            Engine::new("alpha", &["rest", "alpha run"], &[]),
+            Engine::new("alpha-viewer", &[], &[ALPHA]),
+        ]);
+        let expected = "this build of qd has no rest engine: build it with `--features alpha`";
+        assert_eq!(PARTIAL.missing_engine_error("alpha run").as_deref(), Some(expected));
+        assert_eq!(PARTIAL.missing_engine_error("alpha"), None);
     }
 
     #[test]

@@ -28,7 +28,11 @@ const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
     "pod" => qd_front_pod::FRONT;
     "build" => qd_front_build::FRONT, qd_front_diagnostics::FRONT;
     "worker" => qd_front_worker::FRONT;
-    "logs" ["pipeline"] => qd_front_pipeline::FRONT, qd_front_logs::FRONT;
+    "logs" [
+        "pipeline", "logs run", "logs validate", "logs replay", "logs test", "logs vrl", "logs tap", "logs top",
+        "logs graph"
+    ] => qd_front_pipeline::FRONT;
+    "log-viewer" => qd_front_logs::FRONT;
     "proxy" => qd_front_proxy::FRONT;
     "kv" => qd_front_kv::FRONT;
     "search" ["rg"] => qd_front_search::FRONT;

@@ -18,3 +18,12 @@
 
 mod contract;
 mod short_flags;
+
+#[test]
+fn each_pipeline_command_is_listed_for_builds_without_it() {
+    const PIPELINES: qd_pane::Fronts = qd_pane::fronts! { "logs" => qd_front_pipeline::FRONT; };
+    let all = qd_cli::command(PIPELINES);
+    for command in all.find_subcommand("logs").unwrap().get_subcommands() {
+        assert_eq!(crate::FRONTS.engine_of(&format!("logs {}", command.get_name())), "logs");
+    }
+}

@@ -13,7 +13,7 @@ use qd_command::{Cli, Failure};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum ViewerCommands {
-    /// Run Vector-compatible log pipelines, and view or query log files
+    /// View or query log files
     #[command(subcommand)]
     Logs(LogsCommand),
 }
