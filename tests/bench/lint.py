@@ -46,7 +46,7 @@ def main() -> None:
     ruff = shutil.which("ruff") or skip("ruff is not installed")
     programs = {"qd": [QD, "lint"], "ruff": [ruff]}
     if len({run(*program, "--version").stdout for program in programs.values()}) != 1:
-        sys.exit("qd lint and ruff have different versions")
+        skip("qd lint and ruff have different versions")
     library = Path(sysconfig.get_path("stdlib"))
     sources = sorted(path.relative_to(library) for path in library.rglob("*.py") if "site-packages" not in path.parts)[::STEP]
     results: dict[tuple[str, str], list[tuple[float, float]]] = {}

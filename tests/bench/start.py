@@ -14,6 +14,9 @@ import tempfile
 import time
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "real"))
+import peers  # noqa: E402
+
 QD = os.path.abspath(os.environ.get("QD", "target/release/qd"))
 GOAL_MS = 1
 ARGUMENTS = ["needle", "."]
@@ -41,7 +44,8 @@ def relocated_pages(program: str) -> int:
 
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 300
-    rg = shutil.which("rg") or sys.exit("rg is not installed")
+    peers.require("rg")
+    rg = str(shutil.which("rg"))
     commands = {"qd search": [QD, "search", *ARGUMENTS], "rg": [rg, *ARGUMENTS]}
     with tempfile.TemporaryDirectory() as tree:
         os.chdir(tree)

@@ -15,7 +15,7 @@ pub(crate) struct Etcd {
 
 /// Whether there is an etcd to test against.
 pub(crate) fn is_there() -> bool {
-    qd_test_support::installed("etcd")
+    qd_test_support::has_version("etcd", "--version", "3.4")
 }
 
 /// Ports that were free a moment ago; held together, so that they differ.

@@ -1,6 +1,7 @@
 """Generates Turborepo repositories from a seed, edits them at random, and runs `qd build` and turbo in them."""
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
 import os
@@ -12,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import peers
 from containerlib import QD, Result, skip
 
 MANAGERS = {"npm": "npm@10.8.2", "pnpm": "pnpm@9.15.0", "yarn": "yarn@1.22.22"}
@@ -37,10 +39,13 @@ def node_modules() -> Path:
     return Path(os.environ.get("QD_NODE_MODULES") or skip("QD_NODE_MODULES is not set"))
 
 
+@functools.cache
 def turbo_binary(major: int) -> Path:
     """Returns the native executable of turbo 1 or 2."""
     pattern = "turbo-linux-*/bin/turbo" if major == 1 else "@turbo/linux-*/bin/turbo"
-    return next(node_modules().glob(pattern), None) or skip(f"turbo {major} is not installed")
+    program = next(node_modules().glob(pattern), None) or skip(f"turbo {major} is not installed")
+    peers.require(f"turbo{major}", program)
+    return program
 
 
 def use_fast_managers(directory: Path) -> None:

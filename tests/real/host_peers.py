@@ -15,6 +15,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
+import peers
 from session import QD, enter_home, until
 
 Row = dict[str, Any]
@@ -222,6 +223,7 @@ def main() -> None:
         if missing or subprocess.run([*unshare, "true"], capture_output=True).returncode:
             print(f"skipped: needs {' and '.join(missing) or 'root, for namespaces'}")
             return
+        peers.require("atop")
         os.execvp("unshare", [*unshare, sys.executable, os.path.abspath(__file__), "inside"])
     enter_home()
     output("ip", "link", "set", "lo", "up")

@@ -12,6 +12,7 @@ import resource
 import sys
 from pathlib import Path
 
+import peers
 from containerlib import QD, Checks, Server, isolate, run, skip
 
 ORIGIN, PROXY, SLOW_ORIGIN, SLOW_PROXY = 8000, 8001, 8002, 8003
@@ -96,6 +97,7 @@ def main() -> None:
     if not os.environ.get("QD_NODE_MODULES"):
         skip("QD_NODE_MODULES is not set")
     os.environ["QD_NODE_MODULES"] = os.path.abspath(os.environ["QD_NODE_MODULES"])
+    peers.require_npm("http-cache-tests", Path(os.environ["QD_NODE_MODULES"]))
     isolate("node")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     checks = Checks()

@@ -27,9 +27,11 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qs
 
+import peers
 from containerlib import QD, Checks, Podman, Registry, Result, build_image, isolate, run, wait_for
 
 HOME = isolate("docker-registry", "skopeo", "umoci", "podman", "runc", "openssl", "tar", "setpriv")
+peers.require("umoci")
 FULL = "--full" in sys.argv
 STORE = HOME / "store"
 os.environ["QD_IMAGE_DIR"] = str(STORE)

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import containerlib
+import peers
 import ports
 from containerlib import wait_for
 
@@ -37,7 +38,10 @@ PROGRAMS = ("etcd", "kube-apiserver", "kube-scheduler", "kube-controller-manager
 
 def isolate(*programs: str) -> Path:
     """Runs the script again in private namespaces and returns its HOME. It is skipped without Kubernetes or one of `programs`."""
-    return containerlib.isolate(*PROGRAMS, *programs)
+    home = containerlib.isolate(*PROGRAMS, *programs)
+    peers.require("kubectl")
+    peers.require("kube-apiserver")
+    return home
 
 
 def free_port() -> int:

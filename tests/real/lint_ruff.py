@@ -17,6 +17,7 @@ import sysconfig
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+import peers
 from containerlib import QD, Checks, isolate, run, skip, wait_for
 
 FULL = "--full" in sys.argv
@@ -201,7 +202,7 @@ def main() -> None:
     for name, program in (("ours", QD), ("peer", str(shutil.which("ruff")))):
         files({"ruff": ""})(Path(name))
         run("mount", "--bind", program, f"{name}/ruff")
-    checks.equal("the peer's version", run("peer/ruff", "--version").stdout, "ruff 0.16.4\n")
+    peers.require("ruff", "peer/ruff")
     compare_small_cases()
     check_failed_writes()
     check_signals()

@@ -22,11 +22,13 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import peers
 from containerlib import (CGROUP_PARENT, CGROUPS, QD, QD_OCI, Checks, Client, Docker, Podman, Registry, Result, build_image, isolate,
                           run, wait_for)
 from oci_bundle import Config, Runtime, bundle
 
 HOME = isolate("podman", "dockerd", "docker", "runc", "docker-registry", "skopeo", "umoci", "busybox", "ps", needs_runtime=True)
+peers.require("runc")
 checks = Checks()
 ours, runc = Runtime(QD_OCI), Runtime("runc")
 

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 import containerlib
+import peers
 import ports
 from containerlib import QD, Checks, run, skip, wait_for
 
@@ -42,6 +43,8 @@ def isolate(*programs: str) -> Path:
     if not os.environ.get("QD_NODE_MODULES"):
         skip("QD_NODE_MODULES is not set")
     os.environ["QD_NODE_MODULES"] = str(NODE_MODULES)
+    for name in ("workerd", "miniflare"):
+        peers.require_npm(name, NODE_MODULES)
     return containerlib.isolate("node", *programs)
 
 

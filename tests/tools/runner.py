@@ -129,6 +129,12 @@ def missing_requirement(suite: Suite, is_emulated: bool) -> str | None:
     return None
 
 
+def other_peer_version(suite: Suite) -> str:
+    """Returns the reason to skip a benchmark whose peer has another version, or an empty string."""
+    command = [sys.executable, str(Path(__file__).resolve().parents[1] / "real/peers.py"), *suite.programs]
+    return subprocess.check_output(command, text=True).removeprefix("skipped:").strip()
+
+
 def run_script(command: str, timeout: int) -> tuple[int | None, str]:
     """Runs a shell command and ends what it leaves behind. Returns its exit status, or None after a timeout, and its output."""
     qd = TARGET / ("debug" if profile() == "dev" else profile()) / "qd"
@@ -153,7 +159,7 @@ def run_suite(suite: Suite, command: str, timeout: int, group: str = "real") -> 
     name, results = f"{group}::{suite.name}", Results()
     # The benchmarks and the long forms measure time, so they need KVM itself.
     prefix = emulator(TOOLS) if suite.needs_guest and group == "real" and command == suite.short else []
-    if reason := missing_requirement(suite, bool(prefix)):
+    if reason := missing_requirement(suite, bool(prefix)) or (other_peer_version(suite) if group == "bench" else ""):
         results.skip(name, reason)
         return results
     print(f"-- {name} starts{' on emulated KVM' if prefix else ''}\n", end="", flush=True)

@@ -42,6 +42,15 @@ class Accounting(unittest.TestCase):
         self.assertEqual(outcome(skip, ["real::sample: no network"])[0], 1)
         self.assertEqual(outcome("true", programs=("no-such-program",)), (1, "0 passed, 1 failed, 1 skipped"))
 
+    def test_another_version_of_a_peer_is_a_skip(self):
+        with tempfile.TemporaryDirectory() as directory, mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}"):
+            rg = Path(directory, "rg")
+            for version, passed in {"15.2.0 (rev 1)": 1, "15.2": 1, "13.0.0 PCRE2 15.2": 0, "15.20.0": 0, "115.2.0": 0, "": 0}.items():
+                rg.write_text(f"#!/bin/sh\necho 'ripgrep {version}'")
+                rg.chmod(0o755)
+                totals = outcome("true", group="bench", programs=("sh", "rg"))[1]
+                self.assertEqual(totals, f"{passed} passed, {1 - passed} failed, {1 - passed} skipped", version)
+
     def test_a_suite_does_not_inherit_nohup(self):
         self.addCleanup(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_IGN))
         self.assertEqual(outcome("sh -c 'kill -HUP $$'; [ $? = 129 ]"), (0, "1 passed, 0 failed, 0 skipped"))

@@ -14,7 +14,11 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../real"))
+import peers
+
 tree, rg, count, ours = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4:]
+peers.require("rg", rg)
 dice = random.Random(6)
 paths = [os.path.join(d, f) for d, _, fs in os.walk(tree) for f in fs]
 

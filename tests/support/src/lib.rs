@@ -57,6 +57,23 @@ pub fn installed(program: &str) -> bool {
     is_found
 }
 
+/// Returns true if `program argument` prints `version`, and reports a skip otherwise. `15.2` matches any `15.2.N`.
+#[must_use]
+pub fn has_version(program: impl AsRef<Path>, argument: &str, version: &str) -> bool {
+    let program = program.as_ref();
+    let output = Command::new(program).arg(argument).output();
+    let text = String::from_utf8_lossy(output.as_ref().map_or(&[], |output| &output.stdout));
+    let found = text
+        .split(|c: char| !c.is_ascii_digit() && c != '.')
+        .find(|word| word.trim_matches('.').contains('.'))
+        .unwrap_or("none");
+    let is_match = format!("{found}.").starts_with(&format!("{version}."));
+    if !is_match {
+        skip(format_args!("needs {} {version}, found {found}", program.display()));
+    }
+    is_match
+}
+
 /// Returns the directory that `variable` names, or reports a skip. `contents` describes the external files in it.
 #[must_use]
 pub fn external_files(variable: &str, contents: &str) -> Option<PathBuf> {

@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use qd_core::{Filter, TimeContext, Timestamp};
 use qd_diagnostics::{Diagnostic, Entry, Severity, Store, TaskOutput};
-use qd_test_support::{external_files, installed};
+use qd_test_support::{external_files, has_version, installed};
 
 use crate::{describe, parse};
 
@@ -161,10 +161,13 @@ fn typescript_counts_utf16() {
     let Some(modules) = external_files("QD_NODE_MODULES", "npm's packages") else {
         return;
     };
+    let tsc = modules.join("typescript/bin/tsc");
+    if !has_version(&tsc, "--version", "5") {
+        return;
+    }
     let text = "const s = \"😀😀\";\tconst wrong: number = s;\nconst z = {a: {b: ''}}; const deep: {a: {b: 1}} = z;\n";
     let root = project(&[("web/(page)/a.ts", text.as_bytes())]);
     for flags in ["", "--pretty"] {
-        let tsc = modules.join("typescript/bin/tsc");
         let command = format!(
             "node '{}' --noEmit --lib es5 --skipLibCheck {flags} '(page)/a.ts'",
             tsc.display()
@@ -182,7 +185,7 @@ fn typescript_counts_utf16() {
 
 #[test]
 fn ruff_in_a_task_has_lint_findings_and_syntax_errors() {
-    if !installed("ruff") {
+    if !has_version("ruff", "--version", "0.16") {
         return;
     }
     let root = project(&[("a.py", "x = '😀'; y = absent\n".as_bytes()), ("b.py", b"x = = 1\n")]);

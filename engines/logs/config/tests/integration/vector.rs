@@ -5,7 +5,13 @@ use std::path::{Path, PathBuf};
 use qd_logs_config::{ConfigPath, Format, Interpolation, LoadOptions, LoadedConfig, load, resolve};
 
 fn repository() -> Option<PathBuf> {
-    qd_test_support::external_files("QD_VECTOR_REPO", "a checkout of Vector 0.58")
+    let root = qd_test_support::external_files("QD_VECTOR_REPO", "a checkout of Vector 0.58")?;
+    let manifest = std::fs::read_to_string(root.join("Cargo.toml")).unwrap_or_default();
+    if !manifest.contains("\nversion = \"0.58.") {
+        qd_test_support::skip("QD_VECTOR_REPO is not a checkout of Vector 0.58");
+        return None;
+    }
+    Some(root)
 }
 
 fn read(paths: &[ConfigPath]) -> LoadedConfig {

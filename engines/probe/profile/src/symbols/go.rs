@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_stripped_program_has_the_names_that_its_runtime_prints() {
-        if !qd_test_support::installed("etcdctl") {
+        if !qd_test_support::has_version("etcdctl", "version", "3.4") {
             return;
         }
         let mut command = Command::new("etcdctl");

@@ -1,7 +1,7 @@
 //! Compares random command lines on random trees with a real `rg`: standard output, the presence of standard error
 //! output, and the exit code.
 //!
-//! The reference is `QD_RG`, or `rg` on the path. Without either, nothing is compared. `QD_RG_CASES` sets the number of
+//! The reference is `QD_RG`, or `rg` on the path, and must be ripgrep 15.2 with PCRE2. `QD_RG_CASES` sets the number of
 //! trees (default: 60), each with ten command lines, and `QD_RG_SEED` sets the first seed. The program under test is
 //! `QD_RG_OURS` or the `rg` example. As root, both run as `nobody` if possible, so that some files are unreadable.
 
@@ -208,6 +208,7 @@ fn ours() -> Option<PathBuf> {
 
 fn reference() -> Option<PathBuf> {
     let path = std::env::var_os("QD_RG").map_or_else(|| PathBuf::from("rg"), PathBuf::from);
+    qd_test_support::has_version(&path, "--version", "15.2").then_some(())?;
     let answers = Command::new(&path).arg("--pcre2-version").output();
     let is_usable = answers.is_ok_and(|o| o.status.success());
     if !is_usable {
