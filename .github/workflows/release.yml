@@ -1,4 +1,4 @@
-# Builds and tests the release files for both architectures. A version tag also attaches them to a draft release.
+# Runs all suites, and builds and tests the release files for both architectures. A version tag also attaches them to a draft release.
 name: release
 
 on:
@@ -10,6 +10,9 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/ci.yml
+
   build:
     strategy:
       fail-fast: false
@@ -34,7 +37,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag'
-    needs: build
+    needs: [build, test]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -59,6 +59,7 @@ pip_install() {
 wheel_files() (
   [ ! -d "$4" ] || return 0
   ! planned "from PyPI: files of $1 $2" || return 0
+  pip_install pip || return
   staging=$(mktemp -d "$4.XXXXXX")
   trap 'rm -rf "$staging"' EXIT
   "$tools/venv/bin/pip" download --quiet --disable-pip-version-check --no-deps --only-binary :all: --dest "$staging" "$1==$2" &&
@@ -91,13 +92,19 @@ conda_install() {
   ln -sf "$prefix/bin/$program" "$tools/bin/"
 }
 
-# Installs npm packages into $tools/npm/node_modules, unless the same list is installed. Their install scripts do not run.
+# Installs npm packages into $tools/npm/node_modules, beside those that are there. Their install scripts do not run.
 npm_install() {
-  local prefix="$tools/npm"
-  [ "$(cat "$prefix/installed" 2>/dev/null)" != "$*" ] || return 0
+  local prefix="$tools/npm" installed entry is_missing=
+  installed=$(grep -sEo '\S+' "$prefix/installed") || true
+  for entry; do
+    grep -qxF "$entry" <<<"$installed" || is_missing=yes
+    installed=$(grep -v "^${entry%@*}@" <<<"$installed") || true
+  done
+  [ -n "$is_missing" ] || return 0
   ! planned "from npm: $*" || return 0
   mkdir -p "$prefix"
-  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$prefix" "$@" && echo "$*" >"$prefix/installed"
+  npm install --silent --no-audit --no-fund --ignore-scripts --save-exact --prefix "$prefix" "$@" &&
+    echo "$installed $*" >"$prefix/installed"
 }
 
 # Downloads the crate NAME at VERSION without building it, and makes LINK point to its directory, or to SUBDIRECTORY in it.

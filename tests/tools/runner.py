@@ -21,7 +21,7 @@ from background import BackgroundJob
 from benchmarks import BENCHMARKS
 from emulator import Harness, emulator, has_kvm, needing_kvm
 from results import EXCERPT_LINES, Results, count_tests, report
-from suites import SUITES, Suite
+from suites import RUST_TESTS_NEED, SUITES, Suite
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 TOOLS = TARGET / "tools"
@@ -189,6 +189,21 @@ def selected(suites: list[Suite], names: list[str] | None, is_full: bool) -> lis
     return [(suite, command) for suite in chosen if (command := suite.command(is_full) or (names and suite.full))]
 
 
+def planned_suites(options: argparse.Namespace) -> list[tuple[Suite, str]]:
+    if options.bench is not None:
+        return selected(BENCHMARKS, options.bench, options.full)
+    return selected([suite for suite in SUITES if suite.name not in options.without], options.real, options.full)
+
+
+def requirements(options: argparse.Namespace, has_suites: bool) -> set[str]:
+    """Returns the names of what tests/run installs for a run with real programs."""
+    names = set() if options.real or options.bench is not None else set(RUST_TESTS_NEED)
+    for suite, _ in planned_suites(options) if has_suites else []:
+        names.update(suite.programs, suite.installs)
+        names.update(("guest", "emulator", "busybox") if suite.needs_guest else (), ("qd-oci",) if suite.needs_oci_runtime else ())
+    return names
+
+
 def run_suites(suites: list[tuple[Suite, str]], beside: BackgroundJob, results: Results) -> None:
     """Runs the short forms side by side, and then one at a time those that measure time or the whole machine."""
     together = [(suite, command) for suite, command in suites if command == suite.short and not suite.needs_idle_machine]
@@ -219,7 +234,7 @@ def build_programs(suites: list[tuple[Suite, str]], results: Results) -> bool:
 def run_with_suites(options: argparse.Namespace, beside: BackgroundJob, results: Results) -> None:
     """Runs the suites, and the Rust tests unless suites are named. `beside` starts after the last build, because it may
     hold cargo's lock."""
-    suites = selected(SUITES, options.real, options.full)
+    suites = planned_suites(options)
     can_boot = os.geteuid() == 0 and (has_kvm() or emulator(TOOLS))
     needs_guest = can_boot and "GUEST" not in os.environ and any(suite.needs_guest for suite, _ in suites)
     # A failure to build the guest's kernel is reported when a suite needs it.
@@ -238,7 +253,7 @@ def run_with_suites(options: argparse.Namespace, beside: BackgroundJob, results:
 
 def run_benchmarks(options: argparse.Namespace, results: Results) -> None:
     """Runs the named benchmarks, or all of them, one at a time."""
-    benchmarks = selected(BENCHMARKS, options.bench, options.full)
+    benchmarks = planned_suites(options)
     if build_programs(benchmarks, results):
         for benchmark, command in benchmarks:
             results.add(run_suite(benchmark, command, FULL_TIMEOUT, "bench"))
@@ -250,11 +265,14 @@ def main() -> int:
     parser.add_argument("--release", action="store_true", help="test the release build")
     parser.add_argument("--full", action="store_true", help="run the long forms of the tests against real programs")
     parser.add_argument("--real", nargs="+", metavar="NAME", choices=[suite.name for suite in SUITES], help="run only these")
+    parser.add_argument("--without", nargs="*", default=[], metavar="NAME", choices=[suite.name for suite in SUITES],
+                        help="leave out these tests against real programs")
+    parser.add_argument("--requirements", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--bench", nargs="*", metavar="NAME", choices=[benchmark.name for benchmark in BENCHMARKS],
                         help="run these benchmarks, or all of them, instead of the tests")
     parser.add_argument("--no-install", action="store_true", help="install nothing")
     parser.add_argument("--install", action="store_true", help="install what is missing, also without root")
-    parser.add_argument("--beside", metavar="PROGRAM", help="also run this program, in the time that the tests leave idle")
+    parser.add_argument("--beside", metavar="COMMAND", help="also run this command, in the time that the tests leave idle")
     separator = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
     options, cargo_arguments = parser.parse_known_args(sys.argv[1:separator])
     cargo_arguments += sys.argv[separator:]
@@ -262,12 +280,16 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     os.environ["QD_TEST_PROFILE"] = "release" if options.release or options.full or options.bench is not None else "dev"
     has_all_programs = options.all or options.full or options.real or options.bench is not None
+    has_suites = options.real or options.bench is not None or (has_all_programs and not cargo_arguments)
+    if options.requirements:
+        print(*sorted(requirements(options, has_suites)))
+        return 0
 
     results = Results()
-    with BackgroundJob([options.beside] if options.beside else []) as beside:
+    with BackgroundJob(shlex.split(options.beside or "")) as beside:
         if options.bench is not None:
             run_benchmarks(options, results)
-        elif options.real or (has_all_programs and not cargo_arguments):
+        elif has_suites:
             run_with_suites(options, beside, results)
         else:
             run_cargo(cargo_arguments, results, beside.start, emulator(TOOLS) if has_all_programs else [])
@@ -275,6 +297,8 @@ def main() -> int:
                 results.skip(f"real::{suite.name}", "needs tests/run --all")
         status, output = beside.finish()
     print(output, end="")
+    if options.without:
+        print("left out:", *options.without)
     if status != 0:
         results.failed.append(options.beside)
         results.excerpts[options.beside] = output.splitlines()[-2 * EXCERPT_LINES:]

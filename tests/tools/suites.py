@@ -20,6 +20,12 @@ class Suite:
     runs_cargo: bool = False
     # Its short form takes more than a minute.
     is_slow: bool = False
+    # Shell patterns for the crates that it tests and the files that it reads. selection.py adds their dependencies, the shell, and the
+    # suite's scripts with their imports.
+    crates: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    # Names that tests/run installs for it besides `programs`. The script itself checks for them.
+    installs: tuple[str, ...] = ()
 
     def command(self, is_full: bool) -> str | None:
         return (self.full or self.short) if is_full else self.short
@@ -29,6 +35,9 @@ REAL = "python3 tests/real"
 REGISTRY = ("docker-registry", "skopeo", "umoci", "busybox")
 DAEMONS = (*REGISTRY, "podman", "dockerd", "docker", "runc", "tmux")
 CLUSTER = ("etcd", "kube-apiserver", "kube-scheduler", "kube-controller-manager", "kubectl", "openssl", "tmux")
+# Names that tests/run installs so that no Rust test is skipped, whichever suites run.
+RUST_TESTS_NEED = ("c++", "c++filt", "clang", "emacs", "emulator", "etcd", "etcdctl", "iptables", "mc", "node", "npm", "perf", "ping", "rg",
+                   "ruff", "ssh", "typescript", "zellij")
 
 
 def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, needs_oci_runtime: bool = False) -> Suite:
@@ -37,91 +46,156 @@ def isolated(name: str, programs: tuple[str, ...], needs_guest: bool = False, ne
     return Suite(name, script, f"{script} --full", programs, True, needs_guest, needs_oci_runtime)
 
 
+def fronts(*names: str) -> tuple[str, ...]:
+    return tuple(f"qd-front-{name}" for name in names)
+
+
+def covering(crates: tuple[str, ...], suites: list[Suite], files: tuple[str, ...] = (), installs: tuple[str, ...] = ()) -> list[Suite]:
+    """Returns the suites with the crates, files and installs that they share."""
+    return [replace(suite, crates=crates, files=suite.files + files, installs=suite.installs + installs) for suite in suites]
+
+
+DEFAULT_LAYOUT = fronts("container", "host", "kube", "kv", "logs", "pipeline", "proxy", "search", "vm")
 SUITES = [
-    Suite("oci-unit", "cargo test --profile $QD_TEST_PROFILE --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*}",
-          needs_oci_runtime=True, runs_cargo=True),
-    isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
-    isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
-    isolated("container-run", (*REGISTRY, "runc", "tmux", "newuidmap", "nginx", "redis-server"), needs_oci_runtime=True),
-    replace(isolated("containers", DAEMONS, needs_oci_runtime=True), is_slow=True),
-    isolated("container-cri", (*DAEMONS, "containerd", "ctr", "curl", "sshd", "ssh")),
-    replace(isolated("host-containers", DAEMONS, needs_oci_runtime=True), needs_idle_machine=True),
-    isolated("kube-pane", CLUSTER),
-    isolated("kube-logs", CLUSTER),
-    isolated("kube-findings", CLUSTER),
-    Suite("json-fields", f"{REAL}/json_fields.py", programs=(*CLUSTER, *DAEMONS, "git"), needs_root=True),
-    isolated("pod-run", (*REGISTRY, "clang")),
-    isolated("pod-node", (*CLUSTER, *REGISTRY, "clang")),
-    Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True, needs_idle_machine=True),
-    Suite("host-systemd", f"{REAL}/host_systemd.py", programs=("systemctl",), needs_root=True),
-    isolated("outages", ("nginx", "pg_ctlcluster", "redis-server", "node", "sshd", "ssh", "nft", "ip", "openssl", "curl")),
-    Suite("readme-incident", f"{REAL}/readme_incident.py", programs=("nginx", "tmux", "curl", "ip"), needs_root=True),
-    Suite("root-view", f"{REAL}/root_view.py", programs=("sudo", "doas", "tmux", "zstd", "openssl", "ip", "ss", "ps", "curl"),
-          needs_root=True, is_slow=True),
-    Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True, needs_idle_machine=True),
-    Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True, needs_idle_machine=True),
-    Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True),
-    Suite("kernel-rust", None, f"{REAL}/kernel_rust.py", ("qemu-system-x86_64", "busybox", "cpio", "gcc", "c++filt")),
-    Suite("probe-peers", f"{REAL}/probe_peers.py", programs=("execsnoop", "bpftool", "ip"), needs_root=True, needs_idle_machine=True),
-    Suite("probe-http", f"{REAL}/probe_http.py", programs=("nginx", "openssl"), needs_root=True),
-    Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD", is_slow=True),
-    Suite("tikv-python", f"{REAL}/tikv_python.py"),
-    Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),
-    Suite("kv-processes", None, f"{REAL}/kv_processes.py"),
-    Suite("kv-bad-input", None, f"{REAL}/kv_bad_input.py", ("curl", "faketime"), needs_root=True),
-    Suite("kv-namespaces", None, f"{REAL}/kv_namespaces.py", ("ip",), needs_root=True, needs_idle_machine=True),
-    Suite("kv-pane", None, f"{REAL}/kv_pane.py", ("tmux", "openssl", "etcd", "etcdctl")),
-    Suite("server-kill", f"{REAL}/survive.py --qd $QD --cycles 10", f"{REAL}/survive.py --qd $QD"),
-    Suite("server-upgrade", f"{REAL}/survive.py --qd $QD --upgrade --cycles 5", f"{REAL}/survive.py --qd $QD --upgrade"),
-    Suite("incident", None, f"{REAL}/incident.py 100"),
-    Suite("ssh", f"{REAL}/ssh_install.py", programs=("sshd", "ssh", "tmux", "fish", "zsh", "tcsh", "readelf"), needs_root=True,
-          is_slow=True),
-    replace(isolated("fleet", ("sshd", "ssh", "tmux", "ip", "faketime")), needs_idle_machine=True),
-    Suite("fleet-logins", f"{REAL}/fleet_logins.py", programs=("sshd", "ssh", "tmux", "ip", "sudo", "tcsh", "openssl"), needs_root=True),
-    Suite("fleet-journal", f"{REAL}/fleet_journal.py", programs=("sshd", "ssh", "tmux", "ip", "journalctl"), needs_root=True),
-    Suite("ssh-slow-link", None, f"{REAL}/ssh.py --qd $QD"),
-    Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
-    Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),
-    isolated("http3", ("gtlsclient", "openssl", "curl", "tmux")),
-    Suite("http-cache", f"{REAL}/http_cache.py", programs=("node",), needs_root=True),
-    Suite("worker-peers", f"{REAL}/worker_peers.py", programs=("node",), needs_root=True),
-    Suite("worker-apis", f"{REAL}/worker_apis.py", programs=("node",), needs_root=True),
-    Suite("worker-bindings", f"{REAL}/worker_bindings.py", programs=("node",), needs_root=True),
-    Suite("worker-sockets", f"{REAL}/worker_sockets.py", programs=("node",), needs_root=True),
-    Suite("worker-ordinary", f"{REAL}/worker_ordinary.py", programs=("node",), needs_root=True),
-    Suite("worker-node", f"{REAL}/worker_node.py", programs=("node",), needs_root=True),
-    Suite("worker-durable", f"{REAL}/worker_durable.py", programs=("node",), needs_root=True),
-    isolated("worker-wasi", ("node",)),
-    Suite("zellij-plugins", f"{REAL}/zellij_plugins.py", f"{REAL}/zellij_plugins.py --full", ("tmux",)),
-    isolated("build-turbo", ("node", "npm", "git")),
-    Suite("build-random", f"{REAL}/build_random.py", f"{REAL}/build_random.py --full", ("git",)),
-    Suite("build-buck", f"{REAL}/build_buck.py", programs=("c++", "ar", "rustc", "pkg-config", "curl", "git")),
-    isolated("build-remote", ("node", "npm", "git", "g++", "bwrap", "openssl")),
-    isolated("lint-ruff", ("ruff",)),
-    Suite("proxy-curl", f"{REAL}/proxy_curl.py"),
-    Suite("proxy-load", f"{REAL}/proxy_load.py 2000", f"{REAL}/proxy_load.py"),
-    Suite("proxy-process", None, f"{REAL}/proxy_process.py memory reloads transparent bad_input"),
-    Suite("proxy-slow", None, f"{REAL}/proxy_slow.py"),
-    Suite("proxy-grpc", None, f"{REAL}/grpc_proxy.py"),
-    Suite("proxy-websocket", None, f"{REAL}/proxy_websocket.py"),
-    Suite("proxy-autobahn", None, f"{REAL}/proxy_autobahn.py"),
-    Suite("proxy-chromium", None, f"{REAL}/proxy_chromium.py"),
-    Suite("log-senders", "tests/real/senders.sh logger nginx", "tests/real/senders.sh"),
-    Suite("prometheus", f"{REAL}/prometheus.py", programs=("prometheus",)),
-    Suite("kafka", f"{REAL}/logs_kafka.py", programs=("kcat",)),
-    Suite("journald", f"{REAL}/logs_services.py journald", programs=("journalctl", "/lib/systemd/systemd-journal-remote")),
-    Suite("postgres", f"{REAL}/logs_services.py postgres", programs=("pg_ctlcluster", "openssl")),
-    Suite("docker", None, f"{REAL}/logs_services.py docker", ("dockerd", "docker", "busybox"), needs_root=True),
-    Suite("clickhouse", None, f"{REAL}/logs_services.py clickhouse", ("clickhouse-server",)),
-    Suite("opensearch", None, f"{REAL}/logs_services.py opensearch", ("opensearch",)),
-    Suite("s3", None, f"{REAL}/logs_services.py s3", ("weed", "curl")),
-    Suite("vm-linux", f"{REAL}/vm_boot.py", f"{REAL}/vm_linux.py", needs_root=True, needs_guest=True),
-    Suite("vm-firecracker", f"{REAL}/vm_firecracker.py", needs_root=True, needs_guest=True),
-    isolated("vm-image", (*REGISTRY, "tmux"), needs_guest=True),
-    Suite("vm-faults", None, f"{REAL}/vm_faults.py", needs_root=True, needs_guest=True),
-    Suite("vm-upgrade", None, f"{REAL}/upgrade.py", needs_root=True, needs_guest=True),
-    Suite("vm-guides", f"{REAL}/guides.py --vm", programs=("tmux", "busybox"), needs_root=True, needs_guest=True),
-    Suite("guides", f"{REAL}/guides.py --no-vm", programs=("tmux", "make", "busybox", "htop", "pgrep"), needs_root=True, is_slow=True),
-    Suite("release-archive", None, f'.ci/release "$SCRATCH" && {REAL}/archive.py "$SCRATCH"', ("tmux",), needs_root=True),
-    Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
+    *covering(fronts("container"), [
+        Suite("oci-unit", "cargo test --profile $QD_TEST_PROFILE --locked --manifest-path app/oci/Cargo.toml --target-dir ${QD%/*/*}",
+              needs_oci_runtime=True, runs_cargo=True),
+        isolated("oci-runtime", DAEMONS, needs_oci_runtime=True),
+        isolated("images", (*REGISTRY, "podman", "runc", "openssl")),
+    ]),
+    *covering(fronts("container", "host", "logs"), [
+        isolated("container-run", (*REGISTRY, "runc", "tmux", "newuidmap", "nginx", "redis-server"), needs_oci_runtime=True),
+        replace(isolated("containers", DAEMONS, needs_oci_runtime=True), is_slow=True),
+        isolated("container-cri", (*DAEMONS, "containerd", "ctr", "curl", "sshd", "ssh")),
+        replace(isolated("host-containers", DAEMONS, needs_oci_runtime=True), needs_idle_machine=True),
+    ]),
+    *covering(fronts("kube", "logs"), [
+        isolated("kube-pane", CLUSTER),
+        isolated("kube-findings", CLUSTER),
+    ]),
+    *covering(fronts("kube", "logs", "pipeline"), [
+        isolated("kube-logs", CLUSTER),
+    ]),
+    *covering(fronts("pod", "container"), [
+        isolated("pod-run", (*REGISTRY, "clang")),
+    ], installs=("wasi",)),
+    *covering(fronts("pod", "container", "kube", "kv", "logs"), [
+        isolated("pod-node", (*CLUSTER, *REGISTRY, "clang")),
+    ], installs=("wasi",)),
+    *covering(fronts("host", "kernel", "logs"), [
+        Suite("host-faults", f"{REAL}/host_faults.py", programs=("tmux",), needs_root=True, needs_idle_machine=True),
+        Suite("host-systemd", f"{REAL}/host_systemd.py", programs=("systemctl",), needs_root=True),
+        isolated("outages", ("nginx", "pg_ctlcluster", "redis-server", "node", "sshd", "ssh", "nft", "ip", "openssl", "curl")),
+        Suite("host-idle", None, f"{REAL}/host_faults.py idle 600", ("tmux",), needs_root=True, needs_idle_machine=True),
+        Suite("host-peers", f"{REAL}/host_peers.py", programs=("atop", "ss", "ip", "ps"), needs_root=True, needs_idle_machine=True),
+        Suite("kernel-rust", None, f"{REAL}/kernel_rust.py", ("qemu-system-x86_64", "busybox", "cpio", "gcc", "c++filt")),
+    ]),
+    *covering(fronts("probe"), [
+        Suite("probe-peers", f"{REAL}/probe_peers.py", programs=("execsnoop", "bpftool", "ip"), needs_root=True, needs_idle_machine=True),
+        Suite("probe-http", f"{REAL}/probe_http.py", programs=("nginx", "openssl"), needs_root=True, installs=("node",)),
+    ], files=("engines/probe/tests/objects/*",)),
+    *covering(fronts("kv"), [
+        Suite("tikv-client", "tests/real/tikv.sh $QD --short", "tests/real/tikv.sh $QD", is_slow=True),
+    ], files=("tests/real/tikv/*",)),
+    *covering(fronts("kv"), [
+        Suite("tikv-python", f"{REAL}/tikv_python.py", installs=("tikv-client",)),
+        Suite("kv-kill", f"{REAL}/kv_kill.py 15", f"{REAL}/kv_kill.py 1000"),
+        Suite("kv-processes", None, f"{REAL}/kv_processes.py"),
+        Suite("kv-bad-input", None, f"{REAL}/kv_bad_input.py", ("curl", "faketime"), needs_root=True),
+        Suite("kv-namespaces", None, f"{REAL}/kv_namespaces.py", ("ip",), needs_root=True, needs_idle_machine=True),
+        Suite("kv-pane", None, f"{REAL}/kv_pane.py", ("tmux", "openssl", "etcd", "etcdctl")),
+    ]),
+    *covering(("qd-cli",), [
+        Suite("server-kill", f"{REAL}/survive.py --qd $QD --cycles 10", f"{REAL}/survive.py --qd $QD"),
+        Suite("server-upgrade", f"{REAL}/survive.py --qd $QD --upgrade --cycles 5", f"{REAL}/survive.py --qd $QD --upgrade"),
+        Suite("ssh", f"{REAL}/ssh_install.py", programs=("sshd", "ssh", "tmux", "fish", "zsh", "tcsh", "readelf"), needs_root=True,
+              is_slow=True),
+        Suite("ssh-slow-link", None, f"{REAL}/ssh.py --qd $QD", installs=("sshd", "ssh")),
+    ]),
+    *covering(fronts("fleet", "host", "logs", "search"), [
+        replace(isolated("fleet", ("sshd", "ssh", "tmux", "ip", "faketime")), needs_idle_machine=True),
+        Suite("fleet-logins", f"{REAL}/fleet_logins.py", programs=("sshd", "ssh", "tmux", "ip", "sudo", "tcsh", "openssl"),
+              needs_root=True),
+        Suite("fleet-journal", f"{REAL}/fleet_journal.py", programs=("sshd", "ssh", "tmux", "ip", "journalctl"), needs_root=True),
+    ], installs=("faketime",)),
+    *covering(fronts("proxy"), [
+        Suite("h2spec", f"{REAL}/proxy_process.py h2spec", programs=("h2spec",)),
+        replace(isolated("http3", ("gtlsclient", "openssl", "curl", "tmux")), installs=("aioquic",)),
+        Suite("http-cache", f"{REAL}/http_cache.py", programs=("node",), needs_root=True, installs=("http-cache-tests",)),
+        Suite("proxy-curl", f"{REAL}/proxy_curl.py"),
+        Suite("proxy-load", f"{REAL}/proxy_load.py 2000", f"{REAL}/proxy_load.py", installs=("h2load",)),
+        Suite("proxy-process", None, f"{REAL}/proxy_process.py memory reloads transparent bad_input", installs=("nft", "h2load")),
+        Suite("proxy-slow", None, f"{REAL}/proxy_slow.py", installs=("slowhttptest",)),
+        Suite("proxy-grpc", None, f"{REAL}/grpc_proxy.py", installs=("grpcio",)),
+        Suite("proxy-websocket", None, f"{REAL}/proxy_websocket.py", installs=("autobahn",)),
+        Suite("proxy-autobahn", None, f"{REAL}/proxy_autobahn.py", installs=("autobahn",)),
+        Suite("proxy-chromium", None, f"{REAL}/proxy_chromium.py", installs=("chromium",)),
+    ], installs=("nginx",)),
+    *covering(fronts("worker", "proxy"), [
+        Suite("worker-peers", f"{REAL}/worker_peers.py", programs=("node",), needs_root=True),
+        Suite("worker-apis", f"{REAL}/worker_apis.py", programs=("node",), needs_root=True),
+        Suite("worker-bindings", f"{REAL}/worker_bindings.py", programs=("node",), needs_root=True),
+        Suite("worker-sockets", f"{REAL}/worker_sockets.py", programs=("node",), needs_root=True),
+        Suite("worker-ordinary", f"{REAL}/worker_ordinary.py", programs=("node",), needs_root=True),
+        Suite("worker-node", f"{REAL}/worker_node.py", programs=("node",), needs_root=True),
+        Suite("worker-durable", f"{REAL}/worker_durable.py", programs=("node",), needs_root=True),
+        isolated("worker-wasi", ("node",)),
+    ], files=("tests/real/workers/*",), installs=("workerd",)),
+    *covering(fronts("plugin"), [
+        Suite("zellij-plugins", f"{REAL}/zellij_plugins.py", f"{REAL}/zellij_plugins.py --full", ("tmux",), installs=("zellij",)),
+    ]),
+    *covering(fronts("build"), [
+        replace(isolated("build-turbo", ("node", "npm", "git")), installs=("turbo",)),
+        Suite("build-random", f"{REAL}/build_random.py", f"{REAL}/build_random.py --full", ("git",)),
+        Suite("build-buck", f"{REAL}/build_buck.py", programs=("c++", "ar", "rustc", "pkg-config", "curl", "git"), installs=("clang",)),
+        replace(isolated("build-remote", ("node", "npm", "git", "g++", "bwrap", "openssl")), installs=("turbo", "buildbox")),
+    ]),
+    *covering(fronts("lint"), [
+        replace(isolated("lint-ruff", ("ruff",)), installs=("ruff-fixtures",)),
+    ]),
+    *covering(fronts("logs", "pipeline"), [
+        Suite("log-senders", "tests/real/senders.sh logger nginx", "tests/real/senders.sh",
+              installs=("nginx", "rsyslogd", "opentelemetry")),
+        Suite("prometheus", f"{REAL}/prometheus.py", programs=("prometheus",)),
+        Suite("kafka", f"{REAL}/logs_kafka.py", programs=("kcat",)),
+        Suite("journald", f"{REAL}/logs_services.py journald", programs=("journalctl", "/lib/systemd/systemd-journal-remote")),
+        Suite("postgres", f"{REAL}/logs_services.py postgres", programs=("pg_ctlcluster", "openssl")),
+        Suite("docker", None, f"{REAL}/logs_services.py docker", ("dockerd", "docker", "busybox"), needs_root=True),
+        Suite("clickhouse", None, f"{REAL}/logs_services.py clickhouse", ("clickhouse-server",)),
+        Suite("opensearch", None, f"{REAL}/logs_services.py opensearch", ("opensearch",)),
+        Suite("s3", None, f"{REAL}/logs_services.py s3", ("weed", "curl")),
+    ]),
+    *covering(fronts("vm"), [
+        Suite("vm-linux", f"{REAL}/vm_boot.py", f"{REAL}/vm_linux.py", needs_root=True, needs_guest=True),
+        Suite("vm-firecracker", f"{REAL}/vm_firecracker.py", needs_root=True, needs_guest=True),
+        isolated("vm-image", (*REGISTRY, "tmux"), needs_guest=True),
+        Suite("vm-faults", None, f"{REAL}/vm_faults.py", needs_root=True, needs_guest=True),
+    ], files=("tests/real/*.c",)),
+    *covering(fronts("vm", "host", "logs", "pipeline"), [
+        Suite("vm-guides", f"{REAL}/guides.py --vm", programs=("tmux", "busybox"), needs_root=True, needs_guest=True),
+    ], files=("assets/guide/*",)),
+    *covering(DEFAULT_LAYOUT, [
+        Suite("readme-incident", f"{REAL}/readme_incident.py", programs=("nginx", "tmux", "curl", "ip"), needs_root=True),
+        Suite("incident", None, f"{REAL}/incident.py 100"),
+        Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
+        Suite("vm-upgrade", None, f"{REAL}/upgrade.py", needs_root=True, needs_guest=True, installs=("nginx",)),
+    ]),
+    *covering(fronts("*"), [
+        Suite("root-view", f"{REAL}/root_view.py", programs=("sudo", "doas", "tmux", "zstd", "openssl", "ip", "ss", "ps", "curl"),
+              needs_root=True, is_slow=True, installs=("journalctl",)),
+        Suite("hung-mount", f"{REAL}/hung_mount.py", programs=("tmux",), needs_root=True),
+        Suite("cargo-install", None, f"{REAL}/cargo_install.py", ("git", "tmux", "clang")),
+    ]),
+    *covering(fronts("*"), [
+        Suite("guides", f"{REAL}/guides.py --no-vm", programs=("tmux", "make", "busybox", "htop", "pgrep"), needs_root=True, is_slow=True),
+    ], files=("assets/guide/*",), installs=("ssh", "journalctl")),
+    *covering(fronts("*"), [
+        Suite("json-fields", f"{REAL}/json_fields.py", programs=(*CLUSTER, *DAEMONS, "git"), needs_root=True,
+              installs=("node", "systemctl", "ssh")),
+    ], files=("tests/compat/json.txt", "tests/compat/interface.txt", "assets/guide/pods.md", "engines/kernel/tests/kernel/data/*",
+              "engines/probe/tests/objects/*")),
+    *covering(fronts("*"), [
+        Suite("release-archive", None, f'.ci/release "$SCRATCH" && {REAL}/archive.py "$SCRATCH"', ("tmux",), needs_root=True,
+              installs=("busybox",)),
+    ], files=(".ci/release", ".ci/licenses.py")),
 ]
