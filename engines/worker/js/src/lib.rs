@@ -5,8 +5,8 @@
 //!
 //! A request that exceeds a limit gets [`qd_worker_model::HandlerError::CpuLimit`] or `MemoryLimit`, and the isolate
 //! is replaced from the sources that were read at first. Requests that the old isolate had already started fail with
-//! `Unavailable`; those that were still queued run in the new one. The CPU limit is checked every 10 ms, at the next
-//! call or branch, so only a single slow call of a built-in function can run far past it.
+//! `Unavailable`; those that were still queued run in the new one. An isolate that slow built-in functions keep from
+//! stopping is abandoned with its thread, which can no longer respond, log or reach storage.
 //!
 //! Local time is UTC. `Intl` and the locale methods implement en-US, and throw for what they lack.
 //!

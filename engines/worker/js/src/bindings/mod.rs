@@ -21,7 +21,7 @@ use self::queue::QueryQueue;
 pub use self::service::Service;
 use crate::{
     WorkerConfig,
-    runtime::{Extension, require, uncharged},
+    runtime::{Extension, require, uncharged, within_limits},
 };
 
 /// A property of `env`.
@@ -146,11 +146,12 @@ impl<T: 'static> Store<T> {
 
     fn with<R>(&self, operation: impl FnOnce(&mut T) -> StorageResult<R>) -> StorageResult<R> {
         let slot = self.connection.upgrade().unwrap_or_default();
-        uncharged(|| {
+        let call = || {
             let mut connection = slot.take().map_or_else(|| (self.open)(&self.dir, &self.id), Ok)?;
             let result = operation(&mut connection);
             slot.set(Some(connection));
             result
-        })
+        };
+        within_limits(|| uncharged(call))
     }
 }

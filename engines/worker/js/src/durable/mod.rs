@@ -6,15 +6,16 @@
 //! One runtime at a time owns the data. It takes the lock when its host activates it or an object is first called, and
 //! releases it when it is retired.
 
-use std::{cell::RefCell, path::PathBuf};
+use std::{cell::RefCell, path::PathBuf, sync::Arc};
 
+use parking_lot::Mutex;
 use qd_worker_storage::{Access, Error, ObjectKey, ObjectStore, Value as SqlValue};
 use rquickjs::{
     Array, ArrayBuffer, Ctx, Exception, FromJs, Function, IntoJs, Object, Result, Value, convert::List, function::Func,
 };
 
 use crate::{
-    runtime::{Binary, Extension, Reservation, Text, is_over_limit, require, tasks},
+    runtime::{Binary, Extension, Reservation, Text, is_over_limit, require, tasks, within_limits},
     socket::is_enabled,
 };
 
@@ -84,8 +85,19 @@ pub(crate) const EXTENSIONS: &[Extension] = &[
 
 thread_local! {
     static DIRECTORY: RefCell<PathBuf> = RefCell::default();
-    /// Present while this thread owns the data. It outlives an isolate that is replaced at once.
-    static STORE: RefCell<Option<ObjectStore>> = const { RefCell::new(None) };
+    static STORE: RefCell<StoreSlot> = RefCell::default();
+}
+
+/// The store, while a thread owns the data. It outlives an isolate that is replaced at once, and the supervisor takes
+/// it from an abandoned thread.
+pub(crate) type StoreSlot = Arc<Mutex<Option<ObjectStore>>>;
+
+pub(crate) fn attach(slot: StoreSlot) {
+    STORE.set(slot);
+}
+
+fn with_slot<T>(work: impl FnOnce(&mut Option<ObjectStore>) -> T) -> T {
+    STORE.with_borrow(|slot| work(&mut slot.lock()))
 }
 
 fn register(native: &Object<'_>) -> Result<()> {
@@ -95,7 +107,7 @@ fn register(native: &Object<'_>) -> Result<()> {
     native.set("unlock", Func::from(unlock))?;
     native.set("query", Func::from(query))?;
     native.set("commit", Func::from(commit))?;
-    let close = |Key(key): Key| STORE.with_borrow_mut(|store| store.iter_mut().for_each(|store| store.close(&key)));
+    let close = |Key(key): Key| with_slot(|store| store.iter_mut().for_each(|store| store.close(&key)));
     native.set("close", Func::from(close))
 }
 
@@ -123,24 +135,25 @@ pub(crate) fn namespace<'js>(ctx: &Ctx<'js>, class: &str) -> Result<Value<'js>> 
 
 /// Rolls back the open transactions of an isolate that has ended.
 pub(crate) fn roll_back() {
-    STORE.with_borrow_mut(|store| store.iter_mut().for_each(ObjectStore::close_all));
+    with_slot(|store| store.iter_mut().for_each(ObjectStore::close_all));
 }
 
 /// Lets another runtime take over the data.
 pub(crate) fn unlock() {
-    drop(STORE.take());
+    drop(with_slot(Option::take));
 }
 
 /// Returns whether this thread owns the data.
 pub(crate) fn is_owner() -> bool {
-    STORE.with_borrow(Option::is_some)
+    with_slot(|store| store.is_some())
 }
 
 /// Takes over the data, or returns its directory if that has another owner.
 fn lock(ctx: Ctx<'_>) -> Result<Option<String>> {
     let dir = DIRECTORY.with_borrow(PathBuf::clone);
     if !is_owner() {
-        STORE.set(ObjectStore::try_lock(&dir).map_err(|error| Exception::throw_message(&ctx, &error.to_string()))?);
+        within_limits(|| ObjectStore::try_lock(&dir).map(|store| with_slot(|slot| *slot = store)))
+            .map_err(|error| Exception::throw_message(&ctx, &error.to_string()))?;
     }
     Ok((!is_owner()).then(|| dir.display().to_string()))
 }
@@ -224,11 +237,7 @@ fn query<'js>(ctx: Ctx<'js>, Key(key): Key, access: usize, sql: Text, values: Ar
 
 /// Returns the message of an error. A turn that has exceeded a limit is incomplete, and is never committed.
 fn commit(Key(key): Key) -> Option<String> {
-    let result = if is_over_limit() {
-        Err(Error::OverBudget)
-    } else {
-        with_store(|store| store.commit(&key))
-    };
+    let result = within_limits(|| with_store(|store| store.commit(&key)));
     result.err().map(|error| error.to_string())
 }
 
@@ -236,5 +245,5 @@ fn with_store<T>(
     work: impl FnOnce(&mut ObjectStore) -> std::result::Result<T, Error>,
 ) -> std::result::Result<T, Error> {
     let closed = || Error::TransactionLost("the Durable Object's storage is closed".to_owned());
-    STORE.with_borrow_mut(|store| work(store.as_mut().ok_or_else(closed)?))
+    with_slot(|store| work(store.as_mut().ok_or_else(closed)?))
 }

@@ -3,14 +3,14 @@
 use std::{future::poll_fn, mem, task::Poll};
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use qd_worker_model::{Body, NetworkError};
 use rquickjs::{Ctx, Exception, FromJs, Function, IntoJs, Object, Result, TypedArray, Value, function::Func};
 use tokio::sync::mpsc;
 
 use super::coding::{self, Coding};
 use crate::runtime::{
-    Binary, Reservation, Text,
+    Binary, Reservation, Text, abandoned,
     scope::{self, Resource},
 };
 
@@ -139,13 +139,22 @@ fn read(resource: Resource, callback: Function<'_>) -> Result<u64> {
 
 /// Returns a sink and the body that receives its chunks.
 fn channel(length: Option<u64>) -> Vec<Option<Resource>> {
-    let (sink, receiver): (Sink, _) = mpsc::channel(CHANNEL_CHUNKS);
-    let chunks = stream::try_unfold(receiver, |mut receiver| async move {
-        let message = receiver
-            .recv()
-            .await
-            .ok_or_else(|| NetworkError("the Worker's body stream failed".into()))?;
-        Ok(message.map(|chunk| (chunk, receiver)))
+    let (sink, mut receiver): (Sink, _) = mpsc::channel(CHANNEL_CHUNKS);
+    let mut abandoned = abandoned().boxed().fuse();
+    let messages = stream::poll_fn(move |cx| {
+        if abandoned.poll_unpin(cx).is_ready() {
+            receiver.close();
+        }
+        match receiver.poll_recv(cx) {
+            // A write of an abandoned thread can hold a permit, for which the channel would wait.
+            Poll::Pending if receiver.is_closed() && receiver.is_empty() => Poll::Ready(None),
+            poll => poll,
+        }
+    });
+    let chunks = stream::try_unfold(messages, |mut messages| async move {
+        let failure = || NetworkError("the Worker's body stream failed".into());
+        let message = messages.next().await.ok_or_else(failure)?;
+        Ok(message.map(|chunk| (chunk, messages)))
     });
     vec![
         Some(Resource::new(sink)),

@@ -33,6 +33,9 @@ pub(super) fn install(console: Console) {
 }
 
 pub(super) fn log(level: LogLevel, kind: LogKind, mut message: String) {
+    if super::watchdog::is_abandoned() {
+        return;
+    }
     if message.len() > MAX_MESSAGE_BYTES {
         let end = message.floor_char_boundary(MAX_MESSAGE_BYTES);
         message = format!("{}… ({} more bytes)", &message[..end], message.len() - end);

@@ -16,6 +16,7 @@ use super::{
     inbox::{Inbox, Job, Phase},
     limits,
     scope::{self, FIRST_OBJECT, STATE, Scope, Trigger},
+    watchdog::with_replies,
 };
 
 /// The time after a response for which `waitUntil` may continue.
@@ -83,7 +84,7 @@ fn run_job<'js>(ctx: &Ctx<'js>) -> Option<Result<(), Value<'js>>> {
 
 /// Runs promise jobs until there are none or a limit is exceeded.
 pub(super) fn run_jobs(ctx: &Ctx<'_>) {
-    while limits::overrun().is_none()
+    while !limits::is_over_limit()
         && let Some(result) = run_job(ctx)
     {
         result.unwrap_or_else(|thrown| report(ctx, "Uncaught", thrown));
@@ -91,16 +92,10 @@ pub(super) fn run_jobs(ctx: &Ctx<'_>) {
 }
 
 /// Empties the job queue, which keeps every object alive. Without a stack the jobs fail before they run any code.
-#[allow(unsafe_code)]
-pub(super) fn discard_jobs(ctx: &Ctx<'_>) {
-    // SAFETY: `ctx` proves that the runtime is alive and locked by this thread.
-    unsafe {
-        let runtime = qjs::JS_GetRuntime(ctx.as_raw().as_ptr());
-        qjs::JS_UpdateStackTop(runtime);
-        qjs::JS_SetMaxStackSize(runtime, 1);
-    }
+pub(super) fn discard_jobs(context: &rquickjs::Context) {
+    context.runtime().set_max_stack_size(1);
     let deadline = Instant::now() + DISCARD_TIMEOUT;
-    while run_job(ctx).is_some() && Instant::now() < deadline {}
+    context.with(|ctx| while run_job(&ctx).is_some() && Instant::now() < deadline {});
 }
 
 pub(super) fn report_rejections(ctx: &Ctx<'_>) {
@@ -124,7 +119,7 @@ pub(super) fn clear() {
         state.urgent.clear();
         (state.current, state.turn_end) = (0, None);
     });
-    scope::flush();
+    with_replies(std::mem::take).flush();
 }
 
 pub(super) struct EventLoop<'js> {
@@ -156,7 +151,11 @@ impl<'js> EventLoop<'js> {
         let mut requests = 0;
         loop {
             for id in self.inbox.take_woken() {
-                self.run_operation(id)?;
+                // The waker may be an abandoned thread's, and its ID that of a timer here.
+                let is_future = |operation: &scope::Operation| matches!(operation.trigger, Trigger::Future(..));
+                if STATE.with_borrow(|state| state.operations.get(&id).is_some_and(is_future)) {
+                    self.run_operation(id)?;
+                }
             }
             let now = Instant::now();
             while let Some((_, id)) = STATE.with_borrow(|state| state.timers.first().copied().filter(|t| t.0 <= now)) {
@@ -204,7 +203,7 @@ impl<'js> EventLoop<'js> {
         if phase == objects.phase {
             return Ok(());
         } else if phase == Phase::Retired {
-            let is_busy = STATE.with_borrow(|state| state.scopes.values().any(|scope| scope.reply.is_some()));
+            let is_busy = STATE.with_borrow(|state| state.scopes.values().any(|scope| scope.is_pending));
             if (is_busy || self.inbox.has_jobs()) && now < *objects.retirement.get_or_insert(now + RETIREMENT_TIMEOUT) {
                 return Ok(());
             }
@@ -260,6 +259,7 @@ impl<'js> EventLoop<'js> {
             state.current = id;
             state.scopes.get(&id).map_or(Duration::ZERO, Scope::charged_cpu)
         });
+        with_replies(|replies| replies.running = Some(id));
         limits::schedule_collection(&self.ctx);
         limits::start_turn(self.cpu_limit.saturating_sub(used + spent));
         if let Err(error) = call() {
@@ -275,7 +275,7 @@ impl<'js> EventLoop<'js> {
             run_jobs(&self.ctx);
         }
         report_rejections(&self.ctx);
-        let taken = limits::measure_turn();
+        let taken = limits::end_turn();
         if id < FIRST_OBJECT {
             STATE.with_borrow_mut(|state| state.scopes.get_mut(&id).map(|scope| scope.cpu = used + taken));
         }
@@ -295,9 +295,8 @@ impl<'js> EventLoop<'js> {
                 return None;
             }
             state.last_id += 1;
-            let mut scope = Scope::new(Some(reply), outbound);
-            scope.label = super::overrun::label(&request);
-            state.scopes.insert(state.last_id, scope);
+            with_replies(|replies| replies.insert(state.last_id, super::overrun::label(&request), reply));
+            state.scopes.insert(state.last_id, Scope::new(true, outbound));
             Some(state.last_id)
         });
         id.map_or(Ok(()), |id| {
@@ -329,15 +328,10 @@ impl<'js> EventLoop<'js> {
 
     /// Notifies the requests whose clients are gone.
     fn check_clients(&self, waker: &Waker) -> Outcome {
-        let mut cx = Context::from_waker(waker);
-        let mut is_gone = |scope: &mut Scope| scope.reply.take_if(|reply| reply.poll_canceled(&mut cx).is_ready());
-        let gone: Vec<u64> = STATE.with_borrow_mut(|state| {
-            state
-                .scopes
-                .range_mut(..FIRST_OBJECT)
-                .filter_map(|(&id, scope)| is_gone(scope).map(|_| id))
-                .collect()
-        });
+        let gone = with_replies(|replies| replies.take_cancelled(&mut Context::from_waker(waker)));
+        for &id in &gone {
+            STATE.with_borrow_mut(|state| state.settle(id, Err(HandlerError::Unavailable)));
+        }
         gone.into_iter()
             .try_for_each(|id| self.turn(id, || self.disconnect.call((id,))))
     }
@@ -345,13 +339,11 @@ impl<'js> EventLoop<'js> {
 
 /// Removes the requests that have finished, expired or can never continue. Returns the next expiry.
 fn sweep(state: &mut scope::State, now: Instant) -> Option<Instant> {
-    for (_, scope) in state.scopes.range_mut(..FIRST_OBJECT) {
-        if let Some(reply) = scope
-            .reply
-            .take_if(|_| scope.watch.as_ref().is_some_and(|w| w.strong_count() == 0))
-        {
+    for (&id, scope) in state.scopes.range_mut(..FIRST_OBJECT) {
+        if scope.is_pending && scope.watch.as_ref().is_some_and(|w| w.strong_count() == 0) {
             console::log(LogLevel::Error, LogKind::Exception, NO_RESPONSE.into());
-            state.outbox.push((reply, Err(HandlerError::Exception)));
+            scope.is_pending = false;
+            with_replies(|replies| replies.settle(id, Err(HandlerError::Exception)));
         }
     }
     // A request without operations may wait for a promise that another one settles, even a finished one.
@@ -368,7 +360,7 @@ fn sweep(state: &mut scope::State, now: Instant) -> Option<Instant> {
         let is_needed = scope.has_client() || scope.background > 0;
         let can_wait = is_needed && can_progress && !is_expired(scope);
         if !is_running(scope) && !can_wait {
-            let problem = if scope.reply.is_some() {
+            let problem = if scope.is_pending {
                 Some(NO_RESPONSE)
             } else if !scope.streams.is_empty() {
                 Some("the Worker will never finish a body: its stream waits for a promise that cannot settle")

@@ -33,6 +33,12 @@ const EXTENSIONS: &[Extension] = &[
         natives: register,
     },
     Extension {
+        name: "checks",
+        source: include_str!("checks.js"),
+        globals: &[],
+        natives: |native| native.set("isOverLimit", Func::from(super::is_over_limit)),
+    },
+    Extension {
         name: "timers",
         source: include_str!("timers.js"),
         globals: &[

@@ -1,11 +1,11 @@
-//! The queue between a Worker's callers and its thread.
+//! The queues between a Worker's callers and its thread.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     future::{poll_fn, ready},
     mem,
     sync::Arc,
-    task::{Poll, Wake, Waker},
+    task::{Context, Poll, Wake, Waker},
     time::Instant,
 };
 
@@ -22,6 +22,59 @@ pub(super) struct Job {
     pub(super) request: Request,
     pub(super) outbound: Arc<dyn Outbound>,
     pub(super) reply: Reply,
+}
+
+/// The requests that an isolate has started, by the IDs of their scopes.
+#[derive(Default)]
+pub(super) struct Replies {
+    /// The scope of the latest turn, or `None` while the script loads.
+    pub(super) running: Option<u64>,
+    requests: BTreeMap<u64, StartedRequest>,
+    /// Results that wait for the end of the batch, so that the callers' thread is woken once.
+    outbox: Vec<(Reply, Result<Response, HandlerError>)>,
+}
+
+struct StartedRequest {
+    /// The method and path, for the message about an exceeded limit.
+    label: String,
+    reply: Option<Reply>,
+}
+
+impl Replies {
+    pub(super) fn insert(&mut self, id: u64, label: String, reply: Reply) {
+        let reply = Some(reply);
+        self.requests.insert(id, StartedRequest { label, reply });
+    }
+
+    pub(super) fn remove(&mut self, id: u64) {
+        self.requests.remove(&id);
+    }
+
+    pub(super) fn label(&self, id: u64) -> Option<&str> {
+        Some(&self.requests.get(&id)?.label)
+    }
+
+    /// Queues the result of a request, unless it has one or its client is gone.
+    pub(super) fn settle(&mut self, id: u64, result: Result<Response, HandlerError>) {
+        if let Some(reply) = self.requests.get_mut(&id).and_then(|request| request.reply.take()) {
+            self.outbox.push((reply, result));
+        }
+    }
+
+    /// Returns the requests whose clients have left since the last call.
+    pub(super) fn take_cancelled(&mut self, cx: &mut Context<'_>) -> Vec<u64> {
+        let mut take = |request: &mut StartedRequest| request.reply.take_if(|reply| reply.poll_canceled(cx).is_ready());
+        let requests = self.requests.iter_mut();
+        requests
+            .filter_map(|(&id, request)| take(request).map(|_| id))
+            .collect()
+    }
+
+    pub(super) fn flush(&mut self) {
+        for (reply, result) in self.outbox.drain(..) {
+            let _ = reply.send(result);
+        }
+    }
 }
 
 #[derive(Default)]

@@ -1,121 +1,63 @@
 //! The Worker's thread, which creates its isolate and replaces it after an overrun.
 
 use std::{
-    cell::RefCell,
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
-    path::PathBuf,
-    rc::Rc,
-    sync::{Arc, mpsc},
-    thread,
+    sync::Arc,
 };
 
-use qd_worker_model::{HandlerError, Limits, LogKind, LogLevel};
-use rquickjs::{Context, Ctx, Exception, Function, Object, Runtime};
+use parking_lot::Mutex;
+use qd_worker_model::Limits;
+use rquickjs::{Context, Ctx, Exception, Function, Object, Runtime, qjs};
 
 use super::{
     console,
     event_loop::{self, EventLoop},
     extension::{self, describe, require},
-    inbox::{Inbox, JsHandler, Phase},
     limits::{self, Heap},
     modules::{ModuleLoader, Sources},
+    overrun,
     scope::{self, STATE},
-    watchdog::Watchdog,
+    supervisor::Worker,
+    watchdog,
 };
-use crate::{LoadError, LoadedWorker, WorkerConfig, durable};
+use crate::durable;
 
 /// The stack that JavaScript may use before it gets a `RangeError`.
-const JS_STACK_BYTES: usize = 4 << 20;
-/// The thread's stack, with room for native functions that are called at the limit.
-const THREAD_STACK_BYTES: usize = 2 * JS_STACK_BYTES;
+pub(super) const JS_STACK_BYTES: usize = 4 << 20;
+/// The interruptions after which a script loses its stack. Built-in functions such as `new Promise` turn one into a
+/// rejection, so a loop around them stops only when it can call nothing.
+const MAX_INTERRUPTIONS: u64 = 4;
 
-pub(crate) fn start(config: WorkerConfig) -> Result<LoadedWorker, LoadError> {
-    let inbox = Arc::new(Inbox::default());
-    let handler = Arc::new(JsHandler(inbox.clone()));
-    let (loaded, result) = mpsc::channel();
-    let failure = |message| LoadError {
-        message,
-        location: None,
-        files: Vec::new(),
-    };
-    let thread = thread::Builder::new()
-        .name("qd-worker-js".into())
-        .stack_size(THREAD_STACK_BYTES);
-    thread
-        .spawn(move || serve(config, &inbox, loaded))
-        .map_err(|error| failure(format!("cannot start the Worker's thread: {error}")))?;
-    let files = result
-        .recv()
-        .map_err(|_| failure("the Worker's thread stopped".into()))??;
-    Ok(LoadedWorker { handler, files })
-}
-
-fn serve(mut config: WorkerConfig, inbox: &Arc<Inbox>, loaded: mpsc::Sender<Result<Vec<PathBuf>, LoadError>>) {
-    crate::socket::configure(&config);
+/// Runs isolates until the Worker is dropped or this thread is abandoned. `was_stuck` is true if an earlier one was.
+pub(super) fn serve(worker: &Worker, was_stuck: bool) {
+    let config = &worker.config;
+    crate::socket::configure(config);
     console::install(config.console.clone());
-    STATE.with_borrow_mut(|state| state.inbox = inbox.clone());
-    let sources = Rc::new(RefCell::new(Sources::new(&mut config)));
-    let mut loaded = Some(loaded);
+    STATE.with_borrow_mut(|state| state.inbox = worker.inbox.clone());
     loop {
-        let result = with_context(config.limits, &sources, |ctx| {
-            let event_loop = evaluate(ctx, &config, inbox, &sources)?;
-            if let Some(loaded) = loaded.take() {
-                let _ = loaded.send(Ok(sources.borrow_mut().finish_loading()));
-            }
-            if let Err(overrun) = event_loop.run() {
-                let message = restart_message(overrun, config.limits);
-                console::log(LogLevel::Error, LogKind::Limit, message);
-                STATE.with_borrow_mut(|state| state.settle(state.current, Err(overrun)));
+        let result = with_context(config.limits, &worker.sources, |ctx| {
+            let event_loop = evaluate(ctx, worker, was_stuck)?;
+            worker.report_loaded();
+            if let Err(error) = event_loop.run() {
+                let replies = watchdog::with_replies(mem::take);
+                overrun::report(replies, error, config.limits, &overrun::take_frames());
             }
             Ok(())
         });
         durable::roll_back();
-        // Alarms cannot wait for the next request.
-        if result.is_ok() && inbox.phase() == Phase::Active && !config.durable.classes.is_empty() {
-            continue;
-        }
-        durable::unlock();
-        if let Err(text) = result {
-            let error = sources.borrow_mut().error(&text);
-            if let Some(loaded) = loaded.take() {
-                let _ = loaded.send(Err(error));
-                break;
-            }
-            console::log(
-                LogLevel::Error,
-                LogKind::Load,
-                format!("cannot restart the Worker: {error}"),
-            );
-            while inbox.pop().is_some() {}
-        }
-        if !inbox.wait_for_job() {
+        if watchdog::is_abandoned() || !worker.wait_for_restart(result, durable::unlock) {
             break;
         }
     }
     console::close();
 }
 
-fn overrun_message(overrun: HandlerError, limits: Limits) -> String {
-    match overrun {
-        HandlerError::CpuLimit => format!("{overrun} of {} ms", limits.cpu.as_millis()),
-        _ => format!("{overrun} of {} MiB", limits.memory as f64 / f64::from(1 << 20)),
-    }
-}
-
-fn restart_message(overrun: HandlerError, limits: Limits) -> String {
-    let label = STATE.with_borrow(|state| state.scopes.get(&state.current).map(|scope| scope.label.clone()));
-    let place = label.filter(|label| !label.is_empty());
-    let place = place.map(|label| format!(" in {label}")).unwrap_or_default();
-    let (limit, frames) = (overrun_message(overrun, limits), super::overrun::take_frames());
-    format!("{limit}{place}; the isolate restarts{frames}")
-}
-
 /// Runs `work` in a new isolate and destroys it. An error is a message, possibly followed by a stack.
 #[allow(unsafe_code)]
 fn with_context(
     limits: Limits,
-    sources: &Rc<RefCell<Sources>>,
+    sources: &Arc<Mutex<Sources>>,
     work: impl for<'js> FnOnce(Ctx<'js>) -> Result<(), String>,
 ) -> Result<(), String> {
     limits::reset();
@@ -125,23 +67,25 @@ fn with_context(
     runtime.set_max_stack_size(JS_STACK_BYTES);
     runtime.set_loader(ModuleLoader(sources.clone()), ModuleLoader(sources.clone()));
     runtime.set_host_promise_rejection_tracker(Some(Box::new(event_loop::track_rejection)));
-    runtime.set_interrupt_handler(Some(Box::new(|| {
+    let (raw_runtime, mut interruptions) = (context.get_runtime_ptr(), 0);
+    runtime.set_interrupt_handler(Some(Box::new(move || {
         // A long turn must not delay the responses that are ready.
         scope::flush();
-        limits::is_over_limit()
+        let is_over = limits::is_over_limit();
+        interruptions += u64::from(is_over);
+        if interruptions > MAX_INTERRUPTIONS {
+            // SAFETY: the runtime calls this handler, so it is alive and locked by this thread.
+            unsafe { qjs::JS_SetMaxStackSize(raw_runtime, 1) };
+        }
+        is_over
     })));
     limits::set_memory_limit(limits.memory);
-    let result = catch_unwind(AssertUnwindSafe(|| {
-        context.with(|ctx| {
-            let _watchdog = Watchdog::start(&ctx)?;
-            work(ctx)
-        })
-    }));
+    let result = catch_unwind(AssertUnwindSafe(|| context.with(work)));
 
     limits::reset();
     event_loop::clear();
     runtime.set_host_promise_rejection_tracker(None);
-    context.with(|ctx| event_loop::discard_jobs(&ctx));
+    event_loop::discard_jobs(&context);
     extension::clear();
     drop(context);
     runtime.run_gc();
@@ -156,14 +100,13 @@ fn with_context(
 }
 
 /// Runs the Worker's top-level code.
-fn evaluate<'js>(
-    ctx: Ctx<'js>,
-    config: &WorkerConfig,
-    inbox: &Arc<Inbox>,
-    sources: &RefCell<Sources>,
-) -> Result<EventLoop<'js>, String> {
+fn evaluate<'js>(ctx: Ctx<'js>, worker: &Worker, was_stuck: bool) -> Result<EventLoop<'js>, String> {
+    let (config, sources) = (&worker.config, &worker.sources);
     let run = || {
         extension::install(&ctx)?;
+        if was_stuck {
+            require(&ctx, "checks")?;
+        }
         crate::node::install(&ctx, config)?;
         let server = require(&ctx, "server")?;
         let objects = durable::configure(&ctx, &config.durable)?;
@@ -171,7 +114,7 @@ fn evaluate<'js>(
         limits::start_turn(config.limits.cpu);
         server.get::<_, Object<'js>>("worker")?.set("env", env.clone())?;
         let main = Sources::declare_main(sources, &ctx)?;
-        if sources.borrow().is_service_worker() {
+        if sources.lock().is_service_worker() {
             server
                 .get::<_, Function<'js>>("exposeBindings")?
                 .call::<_, ()>((env.clone(),))?;
@@ -190,23 +133,21 @@ fn evaluate<'js>(
         let (dispatch, disconnect) = (server.get("dispatch")?, server.get("disconnect")?);
         Ok(EventLoop {
             ctx: ctx.clone(),
-            inbox: inbox.clone(),
+            inbox: worker.inbox.clone(),
             cpu_limit: config.limits.cpu,
             dispatch,
             disconnect,
             objects,
         })
     };
-    let result = run().map_err(|error| event_loop::thrown(&ctx, error));
-    limits::measure_turn();
-    match limits::overrun() {
-        Some(overrun) => {
-            if let Err(thrown) = &result {
-                super::overrun::record(&ctx, thrown);
-            }
-            let (limit, frames) = (overrun_message(overrun, config.limits), super::overrun::take_frames());
-            Err(format!("{limit} while loading{frames}"))
+    let result = run().map_err(|error| {
+        let thrown = event_loop::thrown(&ctx, error);
+        if limits::is_over_limit() {
+            overrun::record(&ctx, &thrown);
+            return String::new();
         }
-        None => result.map_err(|thrown| describe(&ctx, thrown)),
-    }
+        describe(&ctx, thrown)
+    });
+    limits::end_turn();
+    limits::overrun().map_or(result, |error| Err(overrun::load_message(error, config.limits)))
 }

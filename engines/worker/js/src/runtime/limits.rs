@@ -11,12 +11,13 @@ use std::{
 };
 
 use qd_worker_model::HandlerError;
+use qd_worker_storage::Error as StorageError;
 use rquickjs::{
     Ctx,
     allocator::{Allocator, RustAllocator},
     qjs,
 };
-use rustc_hash::FxHashSet;
+use rustc_hash::FxHashMap;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::watchdog;
@@ -27,9 +28,8 @@ const CLOCK_INTERVAL: Duration = Duration::from_micros(250);
 /// strings and arrays, so they may exceed the limit by [`GRACE_BYTES`] while the script is being interrupted.
 pub(super) const SMALL_BLOCK: usize = 4096;
 const GRACE_BYTES: usize = 8 << 20;
-/// Allocations from this size also check the CPU limit, because they indicate a slow built-in function.
-const LARGE_BLOCK: usize = 64 << 10;
-/// They fail only this long after the limit. An interruption comes first where it can, and its error has a stack.
+/// Larger allocations fail this long after the CPU limit, which stops most slow built-in functions. An interruption
+/// comes first where it can, and its error has a stack.
 const GRACE_TIME: Duration = Duration::from_millis(100);
 /// The time in storage calls after which a turn is charged for them again, because other requests wait meanwhile.
 const MAX_UNCHARGED: Duration = Duration::from_secs(10);
@@ -50,7 +50,8 @@ thread_local! {
     static MEMORY_LIMIT: Cell<usize> = const { Cell::new(usize::MAX) };
     static HEAP_BYTES: Cell<usize> = const { Cell::new(0) };
     static NATIVE_BYTES: RefCell<Arc<AtomicUsize>> = RefCell::default();
-    static BLOCKS: RefCell<FxHashSet<*mut u8>> = RefCell::default();
+    /// The size of each live block.
+    static BLOCKS: RefCell<FxHashMap<*mut u8, usize>> = RefCell::default();
 }
 
 /// Clears the overrun and the reservations of the previous isolate.
@@ -83,7 +84,6 @@ fn cpu_time() -> Duration {
 /// Starts measuring one entry into JavaScript, which may take `budget`.
 pub(super) fn start_turn(budget: Duration) {
     let start = Instant::now();
-    watchdog::keep_awake();
     UNCHARGED.take();
     TURN.set(Some(match TURN.get() {
         Some(last) if start - last.sampled < CLOCK_INTERVAL => Turn { start, budget, ..last },
@@ -94,6 +94,37 @@ pub(super) fn start_turn(budget: Duration) {
             sampled: start,
         },
     }));
+    arm_watchdog();
+}
+
+fn arm_watchdog() {
+    watchdog::set_deadline(TURN.get().and_then(|turn| turn.cpu.checked_add(turn.budget)));
+}
+
+fn disarm_watchdog() {
+    watchdog::set_deadline(None);
+    if watchdog::is_abandoned() {
+        OVERRUN.set(Some(HandlerError::CpuLimit));
+    }
+}
+
+/// Returns the CPU time of the turn, and records an overrun. The thread cannot be abandoned until the next turn.
+pub(super) fn end_turn() -> Duration {
+    disarm_watchdog();
+    measure_turn()
+}
+
+/// Runs a short storage call, unless a limit is exceeded. The thread cannot be abandoned meanwhile, so no write
+/// follows the request's error.
+pub(crate) fn within_limits<T>(call: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
+    disarm_watchdog();
+    let result = if is_over_limit() {
+        Err(StorageError::OverBudget)
+    } else {
+        call()
+    };
+    arm_watchdog();
+    result
 }
 
 /// Runs a storage call, whose time counts as waiting.
@@ -111,7 +142,7 @@ pub(crate) fn uncharged<T>(call: impl FnOnce() -> T) -> T {
 }
 
 /// Returns the CPU time of the current turn so far, and records an overrun.
-pub(super) fn measure_turn() -> Duration {
+fn measure_turn() -> Duration {
     let Some(turn) = TURN.get() else { return Duration::ZERO };
     let mut used = turn.start.elapsed();
     if used > CLOCK_INTERVAL {
@@ -130,15 +161,16 @@ pub(super) fn overrun() -> Option<HandlerError> {
 
 /// Checks both limits. After it returns true, the isolate is discarded whatever the script does.
 pub(crate) fn is_over_limit() -> bool {
-    watchdog::keep_awake();
-    measure_turn();
+    if TURN.get().is_some_and(|turn| turn.start.elapsed() > turn.budget) {
+        measure_turn();
+    }
     overrun().is_some()
 }
 
 /// Returns whether a built-in function has run on for [`GRACE_TIME`] after the CPU limit, or memory is exhausted.
 fn must_stop() -> bool {
     let late = TURN.get().map(|turn| turn.budget.saturating_add(GRACE_TIME));
-    late.is_some_and(|late| measure_turn() > late) || overrun() == Some(HandlerError::MemoryLimit)
+    is_over_limit() && (late.is_some_and(|late| measure_turn() > late) || overrun() == Some(HandlerError::MemoryLimit))
 }
 
 /// Returns the bytes that the heap leaves for all reservations together.
@@ -195,23 +227,21 @@ pub(super) struct Heap;
 impl Heap {
     fn admits(size: usize, growth: usize) -> bool {
         let grace = if size <= SMALL_BLOCK { GRACE_BYTES } else { 0 };
-        excess(growth) <= grace && !(size >= LARGE_BLOCK && must_stop())
+        excess(growth) <= grace && !(size > SMALL_BLOCK && must_stop())
     }
 
     /// Records a block that [`RustAllocator`] has just returned.
-    fn track(block: *mut u8) -> *mut u8 {
+    fn track(block: *mut u8, size: usize) -> *mut u8 {
         if !block.is_null() {
-            // SAFETY: the block is a live allocation of `RustAllocator`.
-            HEAP_BYTES.set(HEAP_BYTES.get() + unsafe { RustAllocator::usable_size(block) });
-            BLOCKS.with_borrow_mut(|blocks| blocks.insert(block));
+            HEAP_BYTES.set(HEAP_BYTES.get() + size);
+            BLOCKS.with_borrow_mut(|blocks| blocks.insert(block, size));
         }
         block
     }
 
     fn untrack(block: *mut u8) {
-        if BLOCKS.with_borrow_mut(|blocks| blocks.remove(&block)) {
-            // SAFETY: every tracked block is a live allocation of `RustAllocator`.
-            HEAP_BYTES.set(HEAP_BYTES.get() - unsafe { RustAllocator::usable_size(block) });
+        if let Some(size) = BLOCKS.with_borrow_mut(|blocks| blocks.remove(&block)) {
+            HEAP_BYTES.set(HEAP_BYTES.get() - size);
         }
     }
 
@@ -221,7 +251,7 @@ impl Heap {
     /// Nothing may use the runtime or any of its values afterwards, not even to drop them.
     pub(super) unsafe fn free_all() {
         HEAP_BYTES.set(0);
-        for block in BLOCKS.take() {
+        for block in BLOCKS.take().into_keys() {
             // SAFETY: the block is live, and the caller guarantees that it is no longer used.
             unsafe { RustAllocator.dealloc(block) };
         }
@@ -233,7 +263,7 @@ impl Heap {
 unsafe impl Allocator for Heap {
     fn alloc(&mut self, size: usize) -> *mut u8 {
         if Heap::admits(size, size) {
-            Heap::track(RustAllocator.alloc(size))
+            Heap::track(RustAllocator.alloc(size), size)
         } else {
             null_mut()
         }
@@ -242,7 +272,7 @@ unsafe impl Allocator for Heap {
     fn calloc(&mut self, count: usize, size: usize) -> *mut u8 {
         let size = count.saturating_mul(size);
         if Heap::admits(size, size) {
-            Heap::track(RustAllocator.calloc(1, size))
+            Heap::track(RustAllocator.calloc(1, size), size)
         } else {
             null_mut()
         }
@@ -258,16 +288,16 @@ unsafe impl Allocator for Heap {
         if block.is_null() {
             return self.alloc(size);
         }
-        // SAFETY: the caller passes a live block of this allocator.
-        let growth = size.saturating_sub(unsafe { RustAllocator::usable_size(block) });
+        let growth = size.saturating_sub(BLOCKS.with_borrow(|blocks| blocks.get(&block).copied().unwrap_or(0)));
         if growth > 0 && !Heap::admits(size, growth) {
             return null_mut();
         }
-        Heap::untrack(block);
-        // SAFETY: as above. The old block stays valid if this fails.
+        // SAFETY: the caller passes a live block of this allocator. It stays valid if this fails.
         let moved = unsafe { RustAllocator.realloc(block, size) };
-        Heap::track(if moved.is_null() { block } else { moved });
-        moved
+        if !moved.is_null() {
+            Heap::untrack(block);
+        }
+        Heap::track(moved, size)
     }
 
     unsafe fn usable_size(block: *mut u8) -> usize {

@@ -47,10 +47,12 @@ mod modules;
 mod overrun;
 pub(crate) mod scope;
 mod spare;
+mod supervisor;
 pub(crate) mod tasks;
 mod watchdog;
 
 pub(crate) use convert::{Binary, Text};
 pub(crate) use extension::{Extension, extension_names, require};
-pub(crate) use isolate::start;
-pub(crate) use limits::{Reservation, free_memory, is_over_limit, uncharged};
+pub(crate) use limits::{Reservation, free_memory, is_over_limit, uncharged, within_limits};
+pub(crate) use supervisor::start;
+pub(crate) use watchdog::abandoned;

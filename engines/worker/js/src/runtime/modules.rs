@@ -1,15 +1,15 @@
 //! Finds and reads a Worker's modules. They are read once, so a restart runs the same code.
 
 use std::{
-    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::PathBuf,
-    rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use parking_lot::Mutex;
 use rquickjs::{
     Ctx, Exception, Module, Result,
     loader::{ImportAttributes, Loader, Resolver},
@@ -54,20 +54,20 @@ impl Sources {
     }
 
     /// Compiles the main module and its imports, and then starts the turn in which they run.
-    pub(super) fn declare_main<'js>(this: &RefCell<Self>, ctx: &Ctx<'js>) -> Result<Module<'js>> {
-        let name = this.borrow().main.clone();
-        let read = this.borrow_mut().read(&name);
+    pub(super) fn declare_main<'js>(this: &Mutex<Self>, ctx: &Ctx<'js>) -> Result<Module<'js>> {
+        let name = this.lock().main.clone();
+        let read = this.lock().read(&name);
         read.map_err(|error| Exception::throw_message(ctx, &format!("cannot read {name}: {error}")))?;
-        let cpu_limit = this.borrow().cpu_limit;
+        let cpu_limit = this.lock().cpu_limit;
         limits::start_turn(cpu_limit.max(COMPILE_TIMEOUT));
         let main = Self::declare(this, ctx, &name);
         limits::start_turn(cpu_limit);
         main
     }
 
-    fn declare<'js>(this: &RefCell<Self>, ctx: &Ctx<'js>, name: &str) -> Result<Module<'js>> {
-        // Compiling resolves the module's imports, which borrows `this` again.
-        let source = this.borrow().modules.get(name).cloned().unwrap_or_default();
+    fn declare<'js>(this: &Mutex<Self>, ctx: &Ctx<'js>, name: &str) -> Result<Module<'js>> {
+        // Compiling resolves the module's imports, which locks `this` again.
+        let source = this.lock().modules.get(name).cloned().unwrap_or_default();
         crate::web::prepare_regexp(ctx, &source)?;
         Module::declare(ctx.clone(), name, source)
     }
@@ -234,7 +234,7 @@ impl Sources {
     }
 }
 
-pub(super) struct ModuleLoader(pub(super) Rc<RefCell<Sources>>);
+pub(super) struct ModuleLoader(pub(super) Arc<Mutex<Sources>>);
 
 impl Resolver for ModuleLoader {
     fn resolve<'js>(
@@ -244,11 +244,11 @@ impl Resolver for ModuleLoader {
         name: &str,
         _: Option<ImportAttributes<'js>>,
     ) -> Result<String> {
-        let result = self.0.borrow_mut().resolve(base, name);
+        let result = self.0.lock().resolve(base, name);
         result.map_err(|error| {
             let message = format!("cannot import `{name}`: {error}");
-            let location = self.0.borrow().find_import(base, name);
-            self.0.borrow_mut().failed_import = location.map(|location| (location, message.clone()));
+            let location = self.0.lock().find_import(base, name);
+            self.0.lock().failed_import = location.map(|location| (location, message.clone()));
             Exception::throw_message(ctx, &message)
         })
     }
@@ -256,7 +256,7 @@ impl Resolver for ModuleLoader {
 
 impl Loader for ModuleLoader {
     fn load<'js>(&mut self, ctx: &Ctx<'js>, name: &str, _: Option<ImportAttributes<'js>>) -> Result<Module<'js>> {
-        if self.0.borrow().modules.contains_key(name) {
+        if self.0.lock().modules.contains_key(name) {
             Sources::declare(&self.0, ctx, name)
         } else {
             declare_builtin(ctx, name)

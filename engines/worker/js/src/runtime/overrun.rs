@@ -1,11 +1,11 @@
-//! Records where a limit was exceeded, for the message about it.
+//! Records where a limit was exceeded, and reports it.
 
 use std::cell::RefCell;
 
-use qd_worker_model::Request;
+use qd_worker_model::{HandlerError, Limits, LogKind, LogLevel, Request};
 use rquickjs::{Ctx, Value};
 
-use super::{Text, watchdog};
+use super::{Text, console, inbox::Replies};
 
 const MAX_PATH_BYTES: usize = 200;
 
@@ -26,8 +26,9 @@ pub(super) fn record<'js>(ctx: &Ctx<'js>, thrown: &Value<'js>) {
     let Some(error) = thrown.as_object().filter(|_| FRAMES.with_borrow(String::is_empty)) else {
         return;
     };
-    let Ok(Text(stack)) = watchdog::suspended(|| error.get("stack")) else {
-        ctx.catch();
+    // The getter is a short script. If it is interrupted, the next interruption is thousands of calls away.
+    let read = || error.get("stack").map_err(|_| ctx.catch());
+    let Ok(Text(stack)) = read().or_else(|_| read()) else {
         return;
     };
     let is_own = |line: &&str| line.starts_with("    at ") && !line.contains("(qd:") && !line.ends_with("(native)");
@@ -43,4 +44,28 @@ pub(super) fn record<'js>(ctx: &Ctx<'js>, thrown: &Value<'js>) {
 /// Removes the recorded frames. Each starts with a line feed.
 pub(super) fn take_frames() -> String {
     FRAMES.take()
+}
+
+fn describe(overrun: HandlerError, limits: Limits) -> String {
+    match overrun {
+        HandlerError::CpuLimit => format!("{overrun} of {} ms", limits.cpu.as_millis()),
+        _ => format!("{overrun} of {} MiB", limits.memory as f64 / f64::from(1 << 20)),
+    }
+}
+
+pub(super) fn load_message(overrun: HandlerError, limits: Limits) -> String {
+    format!("{} while loading{}", describe(overrun, limits), take_frames())
+}
+
+/// Logs an overrun and fails the running request with it. Finished requests get their results, the rest `Unavailable`.
+pub(super) fn report(mut replies: Replies, overrun: HandlerError, limits: Limits, detail: &str) {
+    let id = replies.running.unwrap_or_default();
+    let place = replies
+        .label(id)
+        .map(|label| format!(" in {label}"))
+        .unwrap_or_default();
+    let message = format!("{}{place}; the isolate restarts{detail}", describe(overrun, limits));
+    console::log(LogLevel::Error, LogKind::Limit, message);
+    replies.settle(id, Err(overrun));
+    replies.flush();
 }

@@ -23,8 +23,9 @@ use rquickjs::{
 
 use super::{
     Reservation,
-    inbox::{Inbox, Reply},
+    inbox::{Inbox, Replies},
     is_over_limit,
+    watchdog::with_replies,
 };
 
 /// The approximate native size of an operation or a resource.
@@ -37,14 +38,12 @@ pub(super) type Completion = Box<dyn for<'js> FnOnce(&Ctx<'js>) -> Result<Value<
 type Slot = RefCell<Option<Box<dyn Any>>>;
 
 pub(super) struct Scope {
-    /// Present until the request has a result or its client is gone.
-    pub(super) reply: Option<Reply>,
+    /// True until the request has a result or its client is gone.
+    pub(super) is_pending: bool,
     pub(super) outbound: Arc<dyn Outbound>,
     pub(super) cpu: Duration,
     /// Has a further reference for each open WebSocket. With one, the CPU limit applies to each turn.
     pub(super) connections: OnceCell<Rc<()>>,
-    /// The method and path, for the message about an exceeded limit.
-    pub(super) label: String,
     /// The number of pending `waitUntil` promises.
     pub(super) background: u32,
     /// Operations that will call JavaScript.
@@ -63,13 +62,12 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    pub(super) fn new(reply: Option<Reply>, outbound: Arc<dyn Outbound>) -> Self {
+    pub(super) fn new(is_pending: bool, outbound: Arc<dyn Outbound>) -> Self {
         Scope {
-            reply,
+            is_pending,
             outbound,
             cpu: Duration::ZERO,
             connections: OnceCell::new(),
-            label: String::new(),
             background: 0,
             operations: BTreeSet::new(),
             streams: BTreeSet::new(),
@@ -83,7 +81,7 @@ impl Scope {
 
     /// Returns whether a response or a body is still expected.
     pub(super) fn has_client(&self) -> bool {
-        self.reply.is_some() || !self.streams.is_empty()
+        self.is_pending || !self.streams.is_empty()
     }
 }
 
@@ -119,11 +117,9 @@ pub(super) struct State {
     pub(super) turn_end: Option<Callback>,
     /// The number of `scopes` that belong to Durable Objects.
     pub(super) object_count: usize,
-    /// Results that wait for the end of the batch, so that the callers' thread is woken once.
-    pub(super) outbox: Vec<(Reply, std::result::Result<Response, HandlerError>)>,
     /// The scope of the running turn; 0 while the script loads.
     pub(super) current: u64,
-    /// IDs are never reused, not even by the next isolate.
+    /// IDs are never reused, not even by the thread's next isolate.
     pub(super) last_id: u64,
 }
 
@@ -147,6 +143,7 @@ impl State {
     /// Cancels a scope's operations and closes its resources.
     pub(super) fn remove_scope(&mut self, id: u64) {
         let Some(scope) = self.scopes.remove(&id) else { return };
+        with_replies(|replies| replies.remove(id));
         self.object_count -= usize::from(id >= FIRST_OBJECT);
         for &operation in scope.operations.iter().chain(&scope.streams) {
             self.remove_operation(operation);
@@ -157,20 +154,16 @@ impl State {
     }
 
     pub(super) fn settle(&mut self, id: u64, result: std::result::Result<Response, HandlerError>) {
-        if let Some(reply) = self.scopes.get_mut(&id).and_then(|scope| scope.reply.take()) {
-            self.outbox.push((reply, result));
+        if let Some(scope) = self.scopes.get_mut(&id) {
+            scope.is_pending = false;
+            with_replies(|replies| replies.settle(id, result));
         }
     }
 }
 
 /// Sends the results of the batch.
 pub(super) fn flush() {
-    STATE.with_borrow_mut(|state| {
-        state
-            .outbox
-            .drain(..)
-            .for_each(|(reply, result)| drop(reply.send(result)))
-    });
+    with_replies(Replies::flush);
 }
 
 /// Sets the result of a request, unless it has one or a limit is exceeded.
@@ -182,7 +175,7 @@ pub(crate) fn respond(id: u64, result: std::result::Result<Response, HandlerErro
 
 /// Returns whether a request has no result yet.
 pub(crate) fn is_pending(id: u64) -> bool {
-    STATE.with_borrow(|state| state.scopes.get(&id).is_some_and(|scope| scope.reply.is_some()))
+    STATE.with_borrow(|state| state.scopes.get(&id).is_some_and(|scope| scope.is_pending))
 }
 
 /// Counts a `waitUntil` promise of request `id`, or of the running one if that has ended. Returns the ID that it used.
@@ -207,8 +200,11 @@ fn outside_request(ctx: &Ctx<'_>) -> rquickjs::Error {
     )
 }
 
-/// Returns the network of the running request.
+/// Returns the network of the running request, unless a limit is exceeded.
 pub(crate) fn outbound(ctx: &Ctx<'_>) -> Result<Arc<dyn Outbound>> {
+    if is_over_limit() {
+        return Err(Exception::throw_internal(ctx, "interrupted"));
+    }
     let outbound = STATE.with_borrow(|state| Some(state.scopes.get(&state.current)?.outbound.clone()));
     outbound.ok_or_else(|| outside_request(ctx))
 }

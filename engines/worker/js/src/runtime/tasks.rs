@@ -79,7 +79,7 @@ fn open_scope() -> u64 {
         state.last_id += 1;
         state.object_count += 1;
         let id = FIRST_OBJECT + state.last_id;
-        state.scopes.insert(id, Scope::new(None, Arc::new(outbound)));
+        state.scopes.insert(id, Scope::new(false, Arc::new(outbound)));
         id
     })
 }

@@ -1,138 +1,124 @@
-//! Makes QuickJS check the CPU limit at regular times.
+//! Detects an isolate that runs far past its CPU limit, and answers its requests from another thread.
 //!
-//! By itself it checks once in 10,000 calls or branches, which takes minutes if each runs a slow built-in function. It
-//! has no API for its countdown, so a thread resets that field of the context. The thread sleeps while the Worker does.
+//! QuickJS calls the interrupt handler once in 10,000 calls or branches, which takes minutes if each runs a slow
+//! built-in function. A thread cannot be stopped from outside, so it is abandoned: it runs on until that call, without
+//! its clients and its storage. The watchdog never touches QuickJS, only the [`Monitor`].
 
 use std::{
     cell::RefCell,
-    ptr::null_mut,
-    sync::{
-        Arc,
-        atomic::{AtomicI32, AtomicPtr, AtomicU8, Ordering::Relaxed},
-    },
-    thread::{self, Thread},
+    fs::File,
+    os::unix::fs::FileExt,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use parking_lot::Mutex;
-use rquickjs::{Ctx, Function, qjs};
+use parking_lot::{Condvar, Mutex};
+use rustix::{param::clock_ticks_per_second, process::Pid};
 
-const INTERVAL: Duration = Duration::from_millis(10);
-/// The number of resets after the last sign of activity. One can be lost, because QuickJS does not count atomically.
-const RESETS: u8 = 4;
-/// The value from which QuickJS counts down.
-const FULL_COUNTDOWN: i32 = 10_000;
-/// The number of calls whose trace identifies the countdown.
-const PROBE_CALLS: i32 = 7;
+use super::inbox::Replies;
 
-struct Shared {
-    /// The countdown, or null once the context may be freed. It is written only under this lock.
-    countdown: Mutex<AtomicPtr<i32>>,
-    resets_left: AtomicU8,
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The CPU time past the limit in which an isolate may still stop by itself, which gives the error a stack.
+const GRACE_TIME: Duration = Duration::from_millis(500);
+const LOWEST_PRIORITY: i32 = 19;
+
+/// The state that an isolate's thread shares with its watchdog. No lock is held while JavaScript runs.
+#[derive(Default)]
+pub(super) struct Monitor {
+    replies: Mutex<Replies>,
+    /// The thread's ID and its `stat` file.
+    thread: OnceLock<(Pid, File)>,
+    state: Mutex<ThreadState>,
+    changed: Condvar,
+    /// Changes only while `state` is locked and has a deadline.
+    abandoned: tokio::sync::watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct ThreadState {
+    /// The thread's CPU time at which the running turn exceeds its limit.
+    deadline: Option<Duration>,
+    is_watchdog_idle: bool,
+    has_exited: bool,
 }
 
 thread_local! {
-    static CURRENT: RefCell<Option<(Arc<Shared>, Thread)>> = const { RefCell::new(None) };
+    static MONITOR: RefCell<Arc<Monitor>> = RefCell::default();
 }
 
-/// Watches this thread's isolate until it is dropped. It keeps the context alive.
-pub(super) struct Watchdog<'js> {
-    _ctx: Ctx<'js>,
-}
+/// Reports the thread's exit when it is dropped.
+pub(super) struct ExitGuard(Arc<Monitor>);
 
-impl<'js> Watchdog<'js> {
-    /// Starts the thread. No script may have run in the context.
-    pub(super) fn start(ctx: &Ctx<'js>) -> Result<Self, String> {
-        let countdown = find_countdown(ctx).ok_or("cannot create an isolate: unsupported version of QuickJS")?;
-        let shared = Arc::new(Shared {
-            countdown: Mutex::new(AtomicPtr::new(countdown)),
-            resets_left: AtomicU8::new(0),
-        });
-        let watched = Arc::clone(&shared);
-        let thread = thread::Builder::new()
-            .name("qd-watchdog".into())
-            .spawn(move || watch(&watched))
-            .map_err(|error| format!("cannot start the Worker's watchdog: {error}"))?;
-        CURRENT.set(Some((shared, thread.thread().clone())));
-        Ok(Watchdog { _ctx: ctx.clone() })
-    }
-}
-
-impl Drop for Watchdog<'_> {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
-        if let Some((shared, thread)) = CURRENT.take() {
-            shared.countdown.lock().store(null_mut(), Relaxed);
-            shared.resets_left.store(1, Relaxed);
-            thread.unpark();
-        }
+        self.0.state.lock().has_exited = true;
+        self.0.changed.notify_one();
     }
 }
 
-/// Reports that JavaScript is running.
-pub(super) fn keep_awake() {
-    CURRENT.with_borrow(|current| {
-        if let Some((shared, thread)) = current
-            && shared.resets_left.swap(RESETS, Relaxed) == 0
-        {
-            thread.unpark();
+impl Monitor {
+    /// Makes the calling thread the monitored one. Without `/proc` it is never abandoned.
+    pub(super) fn attach(self: Arc<Self>) -> ExitGuard {
+        if let Ok(stat) = File::open("/proc/thread-self/stat") {
+            self.thread.get_or_init(|| (rustix::thread::gettid(), stat));
+        }
+        MONITOR.set(self.clone());
+        ExitGuard(self)
+    }
+
+    /// Blocks until the thread has to be abandoned, and takes its requests. Returns `None` if it exits first.
+    pub(super) fn wait_until_stuck(&self) -> Option<Replies> {
+        let mut state = self.state.lock();
+        while !state.has_exited {
+            if let Some((deadline, (id, stat))) = state.deadline.zip(self.thread.get())
+                && cpu_time(stat).is_some_and(|used| used.saturating_sub(deadline) > GRACE_TIME)
+            {
+                self.abandoned.send_replace(true);
+                // On Linux this applies to one thread, which cannot exit while the lock is held.
+                let _ = rustix::process::setpriority_process(Some(*id), LOWEST_PRIORITY);
+                return Some(std::mem::take(&mut self.replies.lock()));
+            }
+            state.is_watchdog_idle = state.deadline.is_none();
+            self.changed
+                .wait_while(&mut state, |state| state.is_watchdog_idle && !state.has_exited);
+            self.changed
+                .wait_while_for(&mut state, |state| !state.has_exited, POLL_INTERVAL);
+        }
+        None
+    }
+}
+
+/// Returns the sum of `utime` and `stime`, which are fields 14 and 15. The name in parentheses is field 2.
+fn cpu_time(stat: &File) -> Option<Duration> {
+    let mut buffer = [0; 1024];
+    let length = stat.read_at(&mut buffer, 0).ok()?;
+    let (_, fields) = str::from_utf8(&buffer[..length]).ok()?.rsplit_once(") ")?;
+    let times = fields.split(' ').skip(11).take(2);
+    let ticks: Option<u64> = times.map(|ticks| ticks.parse::<u64>().ok()).sum();
+    Some(Duration::from_millis(ticks? * 1000 / clock_ticks_per_second()))
+}
+
+/// Sets this thread's deadline. While it has none, the result of [`is_abandoned`] cannot change.
+pub(super) fn set_deadline(deadline: Option<Duration>) {
+    MONITOR.with_borrow(|monitor| {
+        let mut state = monitor.state.lock();
+        state.deadline = deadline;
+        if deadline.is_some() && std::mem::take(&mut state.is_watchdog_idle) {
+            monitor.changed.notify_one();
         }
     });
 }
 
-/// Runs `work` with a full countdown and without resets, so that it can call a short script after an overrun.
-pub(super) fn suspended<T>(work: impl FnOnce() -> T) -> T {
-    let shared = CURRENT.with_borrow(|current| current.as_ref().map(|(shared, _)| Arc::clone(shared)));
-    let countdown = shared.as_ref().map(|shared| shared.countdown.lock());
-    if let Some(countdown) = &countdown {
-        set(countdown, FULL_COUNTDOWN);
-    }
-    work()
+pub(super) fn with_replies<T>(work: impl FnOnce(&mut Replies) -> T) -> T {
+    MONITOR.with_borrow(|monitor| work(&mut monitor.replies.lock()))
 }
 
-fn watch(shared: &Shared) {
-    loop {
-        while shared.resets_left.load(Relaxed) == 0 {
-            thread::park();
-        }
-        thread::sleep(INTERVAL);
-        // The count drops first, so that the check which this reset causes renews it.
-        shared.resets_left.fetch_sub(1, Relaxed);
-        if !set(&shared.countdown.lock(), 0) {
-            return;
-        }
-    }
+pub(super) fn is_abandoned() -> bool {
+    MONITOR.with_borrow(|monitor| *monitor.abandoned.borrow())
 }
 
-/// Sets the locked countdown. Returns false if it is gone.
-#[allow(unsafe_code)]
-fn set(countdown: &AtomicPtr<i32>, value: i32) -> bool {
-    let countdown = countdown.load(Relaxed);
-    if !countdown.is_null() {
-        // SAFETY: the pointer is to an aligned `int` of the context, and `Watchdog` clears it, under the lock that the
-        // caller holds, before that is freed. QuickJS only decrements the field and compares it with zero, so either
-        // outcome of a concurrent access is valid.
-        unsafe { AtomicI32::from_ptr(countdown) }.store(value, Relaxed);
-    }
-    !countdown.is_null()
-}
-
-/// Returns the only `int` of the context that each call of a function decrements.
-#[allow(unsafe_code)]
-fn find_countdown(ctx: &Ctx<'_>) -> Option<*mut i32> {
-    let context = ctx.as_raw().as_ptr();
-    let fields = context.cast::<i32>();
-    // SAFETY: `ctx` proves that the context is alive and locked by this thread. QuickJS allocated and zeroed it.
-    let snapshot = || unsafe {
-        let size = qjs::js_malloc_usable_size(context, context.cast()) as usize;
-        std::slice::from_raw_parts(fields, size / size_of::<i32>()).to_vec()
-    };
-    let nothing: Function<'_> = Function::prototype(ctx.clone()).into_value().into_function()?;
-    // The countdown of a new context is zero, and the first call fills it.
-    nothing.call::<_, ()>(()).ok()?;
-    let before = snapshot();
-    (0..PROBE_CALLS).try_for_each(|_| nothing.call::<_, ()>(())).ok()?;
-    let after = snapshot();
-    let mut matches = (0..before.len()).filter(|&index| before[index].wrapping_sub(after[index]) == PROBE_CALLS);
-    let index = matches.next().filter(|_| matches.next().is_none())?;
-    Some(fields.wrapping_add(index))
+/// Returns a future that completes if the calling thread is abandoned, for the host's end of a stream.
+pub(crate) fn abandoned() -> impl Future<Output = ()> {
+    let sender = MONITOR.with_borrow(|monitor| monitor.abandoned.clone());
+    async move { drop(sender.subscribe().wait_for(|is_abandoned| *is_abandoned).await) }
 }

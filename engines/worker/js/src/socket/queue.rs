@@ -144,7 +144,8 @@ impl SendQueue {
             writer: None,
         }));
         let reader = Reader(state.clone());
-        let chunks = stream::poll_fn(move |cx| reader.0.lock().poll_next(cx)).map(Ok).boxed();
+        let chunks = stream::poll_fn(move |cx| reader.0.lock().poll_next(cx));
+        let chunks = chunks.take_until(crate::runtime::abandoned()).map(Ok).boxed();
         (SendQueue(state), Body::Stream { length: None, chunks })
     }
 

@@ -11,4 +11,5 @@ mod html;
 mod node;
 mod runtime;
 mod socket;
+mod watchdog;
 mod web;
