@@ -136,14 +136,15 @@ static void blkirq(void) {
         vq_push(&q, 0);
         for (;;) {
             cli();
-            if (q.used->idx != q.seen) break;
+            /* The device updates the ring before it raises the interrupt. */
+            if (q.used->idx != q.seen && blk_irqs) break;
             sti_hlt();
         }
         q.seen++;
         sti();
         if (status) puts("failed\n");
     }
-    puts(blk_irqs ? "8 read by interrupt\n" : "no interrupt\n");
+    puts("8 read by interrupt\n");
 }
 /* Corrupts a ring as selected by `how=`. Afterwards the device must either serve a valid request or report that it
  * needs a reset. */
