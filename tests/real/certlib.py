@@ -111,13 +111,19 @@ class Certificate:
 
 
 def issue(name: bytes, key: Key, issuer: Certificate | None, extensions: Sequence[bytes], dates: tuple[str, str] = VALID,
-          digest: str = "sha256") -> Certificate:
-    """Returns a certificate, which is self-signed without `issuer`, and of version 1 without extensions."""
+          digest: str = "sha256", replaced: dict[str, bytes] | None = None) -> Certificate:
+    """Returns a certificate, which is self-signed without `issuer`, and of version 1 without extensions.
+
+    `replaced` has encoded fields to use instead of the regular ones.
+    """
     signer = issuer.key if issuer else key
-    body = der(
-        0x30, der(0xA0, der(2, b"\2")) if extensions else b"", der(2, (0x1000 + next(SERIALS)).to_bytes(2, "big")),
-        signer.algorithm(digest), issuer.subject if issuer else name, der(0x30, *(der(23, date.encode()) for date in dates)), name,
-        key.public, der(0xA3, der(0x30, *extensions)) if extensions else b"",
-    )
-    signed = der(0x30, body, signer.algorithm(digest), der(3, b"\0", signer.sign(body, digest)))
+    fields = {
+        "version": der(0xA0, der(2, b"\2")) if extensions else b"", "serial": der(2, (0x1000 + next(SERIALS)).to_bytes(2, "big")),
+        "algorithm": signer.algorithm(digest), "issuer": issuer.subject if issuer else name,
+        "dates": der(0x30, *(der(23 if len(date) < 15 else 24, date.encode()) for date in dates)), "subject": name, "key": key.public,
+        "unique_id": b"", "extensions": der(0xA3, der(0x30, *extensions)) if extensions else b"",
+    }
+    fields |= replaced or {}
+    body = der(0x30, *fields.values())
+    signed = der(0x30, body, fields["algorithm"], der(3, b"\0", signer.sign(body, digest)))
     return Certificate(name, key, ssl.DER_cert_to_PEM_cert(signed))

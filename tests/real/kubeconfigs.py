@@ -26,7 +26,7 @@ from urllib.parse import parse_qs
 
 import certlib as x509
 import kubelib
-from certlib import Certificate, Key, is_ca, issue, names, subject
+from certlib import Certificate, Key, der, extension, is_ca, issue, names, oid, subject
 from containerlib import QD, Checks, run
 from kubelib import Object
 
@@ -246,6 +246,77 @@ class Matrix:
         yield Case("a CA both as a file and as data", {**self.direct, "certificate-authority": str(self.api.ca)}, refusal="has both")
         yield Case("a CA that is not PEM", {**self.direct, "certificate-authority-data": encoded("x")}, refusal="no certificate")
 
+    def irregular_certificates(self) -> Iterator[Case]:
+        behind, leaf, under_root = self.behind, self.leaf, self.under_root
+        policy, any_policy = der(0x30, oid("2a03")), oid("551d2000")
+        for name, added, refusal in (
+            ("critical policies", extension("551d20", der(0x30, policy), True), ""),
+            ("a repeated policy", extension("551d20", der(0x30, policy, policy)), "extension 2.5.29.32"),
+            ("malformed information access", extension("2b06010505070101", der(5)), "extension 1.3.6.1.5.5.7.1.1"),
+            ("a key usage with padding bits", extension("551d0f", der(3, b"\2\x85")), "extension 2.5.29.15"),
+            ("an empty distribution point", extension("551d1f", der(0x30, der(0x30, der(0xA0)))), "extension 2.5.29.31"),
+        ):
+            yield Case(f"an intermediate CA with {name}", self.under_intermediate(is_ca(), added), refusal=refusal)
+        mapping = extension("551d20", der(0x30, policy)), extension("551d21", der(0x30, der(0x30, any_policy, oid("2a03"))))
+        yield Case("a mapping of any policy", self.under_intermediate(is_ca(), *mapping), refusal="extension 2.5.29.33")
+        for tag, text, refusal in (
+            (0x86, b"spiffe://cluster.local/ns/a", ""), (0x86, b"urn:uuid:1", ""), (0x86, b"https://[::1]:1/%20", ""), (0x82, b"a..b", ""),
+            (0x86, b"https://a..b", "malformed"), (0x86, b"https://a:b", "malformed"), (0x86, b":a", "malformed"),
+            (0x82, "\xe9".encode(), "malformed"), (0x87, b"12345", "malformed"),
+        ):
+            both = extension("551d11", der(0x30, x509.general_name("127.0.0.1"), der(tag, text)))
+            yield Case(f"the further name {text!r}", behind([leaf(both)]), refusal=refusal)
+        unprintable = {"subject": der(0x30, der(0x31, der(0x30, oid("550403"), der(19, b"a_b"))))}
+        yield Case("an invalid PrintableString", behind([leaf(LOOPBACK, replaced=unprintable)]), refusal="invalid subject")
+        unused = behind([leaf(LOOPBACK), leaf(LOOPBACK, replaced=unprintable)])["server"]
+        yield Case("an unused, unverified, malformed certificate", {"server": unused, "insecure-skip-tls-verify": True},
+                   refusal="invalid subject")
+        off_curve = leaf(LOOPBACK, replaced={"key": self.ec.public[:-8] + bytes(8)})
+        yield Case("an unused key that is not on its curve", behind([leaf(LOOPBACK), off_curve]), refusal="invalid public key")
+        yield Case("a CA of X.509 version 4", under_root(replaced={"version": der(0xA0, der(2, b"\3"))}), refusal="malformed")
+        yield Case("a unique identifier", behind([leaf(LOOPBACK, replaced={"unique_id": der(0x82, b"\0a")})]))
+        yield Case("a start in the year 1", behind([leaf(LOOPBACK, dates=("00010101000000Z", x509.VALID[1]))]))
+        yield Case("ECDSA with a NULL", behind([leaf(LOOPBACK, replaced={"algorithm": der(0x30, oid("2a8648ce3d040302"), der(5))})]))
+        rsa = issue(subject("root"), self.keys["rsa2048"], None, [is_ca()])
+        for name, digits, refusal in (("without NULLs", "01", ""), ("that names another hash", "02", "signature algorithm")):
+            sha = der(0x30, oid(f"6086480165030402{digits}"))
+            parameters = der(0xA0, sha), der(0xA1, der(0x30, oid("2a864886f70d010108"), sha)), der(0xA2, der(2, b"\x20"))
+            pss = {"algorithm": der(0x30, oid("2a864886f70d01010a"), der(0x30, *parameters))}
+            yield Case(f"RSA-PSS {name}", behind([leaf(LOOPBACK, issuer=rsa, digest="pss", replaced=pss)], rsa), refusal=refusal)
+        for name, refusal in (("rsa1024", ""), ("rsa768", "unsupported key")):
+            weak = {"server": behind([leaf(LOOPBACK, key=Key.new(name))])["server"], "insecure-skip-tls-verify": True}
+            yield Case(f"insecure-skip-tls-verify and {name}", weak, refusal=refusal)
+        pinned, reissued = (issue(subject("api"), self.ec, None, [LOOPBACK, is_ca()]) for _ in range(2))
+        yield Case("a reissued pinned certificate", behind([reissued], pinned), refusal="was reissued")
+        renewed = issue(self.ca.subject, self.ca.key, None, [is_ca()])
+        yield Case("a renewed CA", behind([leaf(LOOPBACK), renewed]))
+
+    def name_constraints(self) -> Iterator[Case]:
+        def subtrees(tag: int, *bases: bytes) -> bytes:
+            return der(tag, *(der(0x30, base) for base in bases))
+
+        here, corp, hr = map(x509.general_name, ("127.0.0.0/8", "corp.test", "hr.corp.test"))
+        directory = der(0xA4, subject("api"))
+        for name, lists, host, refusal in (
+            ("a permitted wildcard", subtrees(0xA0, corp), "*.corp.test", ""),
+            ("a name that only ends like the permitted one", subtrees(0xA0, corp), "xcorp.test", "may not vouch"),
+            ("a wildcard over an excluded name", subtrees(0xA1, hr), "*.corp.test", "may not vouch"),
+            ("a wildcard beside an excluded name", subtrees(0xA1, hr), "*.it.corp.test", "may not vouch"),
+            ("a wildcard in another domain", subtrees(0xA1, hr), "*.other.test", ""),
+            ("a malformed name below a constraint", subtrees(0xA0, here), "a..test", "may not vouch"),
+            ("a permitted directory name", subtrees(0xA0, directory, corp), "corp.test", ""),
+            ("an exclusion after a directory name", subtrees(0xA1, directory, here), "corp.test", "may not vouch"),
+            ("an exclusion after an empty list", subtrees(0xA0) + subtrees(0xA1, here), "corp.test", "may not vouch"),
+            ("lists out of order", subtrees(0xA1, hr) + subtrees(0xA0, corp), "corp.test", "malformed"),
+            ("an exclusion with a final dot", subtrees(0xA1, der(0x82, b"corp.test.")), "corp.test", "malformed"),
+            ("an exclusion without a mask", subtrees(0xA1, x509.general_name("127.0.0.1")), "corp.test", "malformed"),
+            ("a mask with a gap", subtrees(0xA1, der(0x87, bytes([10, 0, 0, 0, 255, 0, 255, 0]))), "corp.test", "malformed"),
+        ):
+            ca = issue(subject("constrained"), self.ec, self.ca, [is_ca(), extension("551d1e", der(0x30, lists))])
+            leaf = self.leaf(names("127.0.0.1", host), issuer=ca)
+            yield Case(f"{name}, in a root", self.behind([leaf], ca), refusal=refusal)
+            yield Case(f"{name}, in an intermediate", self.behind([leaf, ca]), refusal=refusal)
+
     def credentials(self) -> Iterator[Case]:
         direct, client, ec, rsa = self.direct, self.client, self.ec, self.keys["rsa2048"]
         for name in ("P-256", "P-384", "ed25519", "rsa2048"):
@@ -386,7 +457,8 @@ def check(checks: Checks, cluster: kubelib.Cluster) -> None:
     cluster.create([{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": MARKER}}])
     Path("home").mkdir()
     matrix = Matrix(cluster)
-    cases = [*matrix.server_certificates(), *matrix.credentials(), *matrix.routes()]
+    cases = [*matrix.server_certificates(), *matrix.irregular_certificates(), *matrix.name_constraints(),
+             *matrix.credentials(), *matrix.routes()]
 
     def by_qd(index: int) -> tuple[bool, str]:
         return attempt([QD, "kube", "sa", "--kubeconfig", write(Path(f"{index}.conf").absolute(), cases[index])], cases[index].env)

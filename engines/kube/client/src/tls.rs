@@ -1,11 +1,18 @@
 //! The TLS configuration of a context.
 //!
-//! Clusters have private CAs, whose certificates are made to work with Go. rustls's own verifier follows the rules of
-//! the public web, which are stricter in some places and laxer in others, so [`chain`] applies Go's instead.
+//! Clusters have private CAs, whose certificates are made to work with Go. webpki validates their chains, by the
+//! rules of the public web. So that qd agrees with kubectl, [`syntax`], [`names`] and [`chain`] add what only Go
+//! refuses, and [`exceptions`] has what only Go accepts.
 
 mod chain;
-mod ecdsa;
+mod der;
+mod error;
+mod exceptions;
+mod names;
 mod signature;
+mod syntax;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
@@ -21,8 +28,9 @@ use tokio_rustls::rustls::{
 };
 
 use self::{
-    chain::ChainError,
-    signature::{PublicKey, SignatureError, members},
+    der::{BITS, INTEGER, OCTETS, SEQUENCE, encode, join, members},
+    error::ChainError,
+    signature::{PublicKey, SignatureError},
 };
 
 /// The certificates that a server's chain must end in.
@@ -88,18 +96,12 @@ pub(crate) fn identity(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, Identit
 /// Returns an ECDSA key with its certificate's public point. Java omits that, but ring requires it and checks it.
 fn with_public_point(key: &PrivateKeyDer<'_>, point: &[u8]) -> Option<PrivateKeyDer<'static>> {
     let sec1 = match key {
-        PrivateKeyDer::Pkcs8(_) => *members(key.secret_der()).get(2)?,
+        PrivateKeyDer::Pkcs8(_) => members(key.secret_der()).get(2)?.1,
         _ => key.secret_der(),
     };
-    let encode = |tag: u8, body: &[u8]| match u8::try_from(body.len()).ok()? {
-        length @ ..0x80 => Some([&[tag, length], body].concat()),
-        length => Some([&[tag, 0x81, length], body].concat()),
-    };
-    let (version, scalar) = (encode(2, &[1])?, encode(4, members(sec1).get(1)?)?);
-    let point = encode(0xa1, &encode(3, &[&[0], point].concat())?)?;
-    Some(PrivateKeyDer::Sec1(
-        encode(0x30, &[version, scalar, point].concat())?.into(),
-    ))
+    let (scalar, point) = (members(sec1).get(1)?.1, encode(BITS, &[&[0], point].concat()));
+    let fields = join(&[(INTEGER, &[1]), (OCTETS, scalar), (0xa1, &point)]);
+    Some(PrivateKeyDer::Sec1(encode(SEQUENCE, &fields).into()))
 }
 
 pub(crate) fn client_config(trust: Trust, identity: Option<CertifiedKey>) -> Result<ClientConfig, qd_tls::SetupError> {
@@ -128,10 +130,14 @@ impl Trust {
         is_tls13: bool,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let certificate = chain::parse(certificate)?;
-        let result = PublicKey::from_spki(certificate.public_key().raw)
-            .and_then(|key| key.verify_handshake(signed.scheme, is_tls13, message, signed.signature()));
-        match (result, self) {
-            (Ok(()), _) | (Err(SignatureError::UnsupportedKey), Trust::Anything) => {
+        let key = PublicKey::from_spki(certificate.public_key().raw).ok_or(ChainError::Malformed)?;
+        match (
+            key.verify_handshake(signed.scheme, is_tls13, message, signed.signature()),
+            self,
+        ) {
+            (Ok(()), _) => Ok(HandshakeSignatureValid::assertion()),
+            // Go accepts these sizes and ring does not. Where any key is trusted, holding one proves nothing.
+            (Err(SignatureError::UnsupportedKey), Trust::Anything) if matches!(key.rsa_bits(), Some(1024..2048)) => {
                 Ok(HandshakeSignatureValid::assertion())
             }
             (Err(error), _) => Err(ChainError::Handshake(error).into()),
@@ -148,8 +154,11 @@ impl ServerCertVerifier for Trust {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        // As in Go, a malformed certificate is refused even if it is unused or unverified.
+        let leaf = chain::parse(leaf)?;
+        let intermediates = Result::<Vec<_>, _>::from_iter(intermediates.iter().map(|der| chain::parse(der)))?;
         if let Trust::Roots(roots) = self {
-            chain::verify(leaf, intermediates, roots, &name.to_str(), now.as_secs().cast_signed())?;
+            chain::verify(&leaf, &intermediates, roots, &name.to_str(), now)?;
         }
         Ok(ServerCertVerified::assertion())
     }

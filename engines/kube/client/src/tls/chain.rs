@@ -1,124 +1,144 @@
-//! Validation of a server's certificate by the rules of Go's `crypto/x509`, which kubectl uses.
+//! Validation of a server's chain.
 //!
-//! Unlike on the public web, the server's certificate may be a CA, and may itself be among the roots. A root is checked
-//! like any issuer: for its validity period, its right to sign, and its constraints. Constraints that are not evaluated
-//! here (on policies, email addresses and URIs) fail wherever they could apply.
+//! webpki finds the path, and checks its signatures and constraints. This module adds what Go's `crypto/x509` refuses
+//! beyond that: above all, a root is checked like any other issuer. A server's certificate that is itself among the
+//! roots, byte for byte, needs no path, but passes all other checks.
 
-use std::net::IpAddr;
+use std::{cell::Cell, iter, ptr};
 
 use jiff::Timestamp;
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use x509_parser::{
-    certificate::X509Certificate,
-    extensions::{GeneralName, GeneralSubtree, NameConstraints, ParsedExtension},
-    x509::X509Version,
+use tokio_rustls::rustls::pki_types::{Der, TrustAnchor, UnixTime};
+use webpki::{EndEntityCert, Error, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
+use x509_parser::{certificate::X509Certificate, extensions::ParsedExtension, x509::X509Version};
+
+use super::{
+    der::{join, members, split},
+    error::{ChainError, Fault, invalid, quoted},
+    exceptions::{OriginalVerifier, RegularCopy, original, regular_constraints},
+    names,
+    signature::{self, PublicKey, SignatureError},
+    syntax,
 };
 
-use super::signature::{PublicKey, SignatureError};
+const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
-/// Bounds the work that a server can cause by sending many candidate issuers.
-const MAX_SIGNATURE_CHECKS: usize = 32;
-const MAX_LISTED_NAMES: usize = 12;
-
-/// A reason to refuse a server. Each message has the word "certificate", by which `Error` classifies it.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ChainError {
-    #[error("the server sent a malformed certificate")]
-    Malformed,
-    #[error("the server's certificate is valid for {names}, not {host}")]
-    WrongName { names: String, host: String },
-    #[error("the certificate's issuer {0} is not a trusted CA")]
-    UnknownIssuer(String),
-    #[error("certificate {subject} {fault}")]
-    Invalid { subject: String, fault: Fault },
-    #[error("cannot verify that the server holds its certificate's key: {0}")]
-    Handshake(SignatureError),
-}
-
-/// A defect of one certificate in a chain.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Fault {
-    #[error("expired at {0}")]
-    Expired(Timestamp),
-    #[error("is not valid before {0}")]
-    NotYetValid(Timestamp),
-    #[error("has the unsupported extension {0}")]
-    UnsupportedExtension(String),
-    #[error("is not for server authentication")]
-    WrongUsage,
-    #[error("is not a CA")]
-    NotCa,
-    #[error("permits fewer intermediate CAs")]
-    PathTooLong,
-    #[error("may not vouch for the name {0}")]
-    NameNotPermitted(String),
-    #[error("is not verified as the issuer: {0}")]
-    Signature(SignatureError),
-}
-
-fn invalid(certificate: &X509Certificate<'_>, fault: Fault) -> ChainError {
-    let subject = quoted(&certificate.subject().to_string());
-    ChainError::Invalid { subject, fault }
-}
-
-fn quoted(text: &str) -> String {
-    format!("`{}`", text.escape_debug())
+fn parse_leniently(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (rest, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    rest.is_empty().then_some(certificate)
 }
 
 /// Parses a certificate, and rejects the same irregularities as Go.
 pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, ChainError> {
-    let Ok(([], certificate)) = x509_parser::parse_x509_certificate(der) else {
-        return Err(ChainError::Malformed);
-    };
-    let extensions = certificate.extensions();
-    let is_repeated = |index: usize| extensions[..index].iter().any(|old| old.oid == extensions[index].oid);
-    let is_regular = certificate.signature == certificate.signature_algorithm
-        && certificate.raw_serial().first().is_some_and(|byte| *byte < 0x80)
-        && (extensions.is_empty() || certificate.version() == X509Version::V3)
-        && !(0..extensions.len()).any(is_repeated);
-    is_regular.then_some(certificate).ok_or(ChainError::Malformed)
+    let certificate = parse_leniently(der).ok_or(ChainError::Malformed)?;
+    syntax::check(&certificate).map_err(|fault| invalid(&certificate, fault))?;
+    Ok(certificate)
 }
 
-/// Checks that `leaf` is valid for `host` at the Unix time `now`, and chains to one of `roots`.
+/// Checks that `leaf` is valid for `host`, and chains to one of `roots`.
 pub(super) fn verify(
-    leaf: &[u8],
-    intermediates: &[CertificateDer<'_>],
+    leaf: &X509Certificate<'_>,
+    intermediates: &[X509Certificate<'_>],
     roots: &[Vec<u8>],
     host: &str,
-    now: i64,
+    now: UnixTime,
 ) -> Result<(), ChainError> {
-    let is_root = roots.iter().any(|root| root == leaf);
-    let leaf = parse(leaf)?;
-    let intermediates: Vec<_> = intermediates.iter().map(|der| parse(der)).collect::<Result<_, _>>()?;
-    check_alone(&leaf, now).map_err(|fault| invalid(&leaf, fault))?;
-    if !is_root {
-        let roots = Vec::from_iter(roots.iter().filter_map(|der| parse(der).ok()));
-        let mut search = PathSearch {
-            roots: &roots,
-            intermediates: &intermediates,
-            host,
-            now,
-            checks_left: MAX_SIGNATURE_CHECKS,
-        };
-        search.extend(&leaf, &[])?;
+    check_alone(leaf, now).map_err(|fault| invalid(leaf, fault))?;
+    let names = names::alternative(leaf);
+    // Without names it fails below, with a clearer error than webpki has for X.509 version 1.
+    if !names.is_empty() && !roots.iter().any(|root| root == leaf.as_raw()) {
+        let roots = Vec::from_iter(roots.iter().filter_map(|der| parse_leniently(der)));
+        find_path(leaf, intermediates, &roots, now)?;
     }
-    if names(&leaf).iter().any(|name| matches_host(name, host)) {
+    if names.iter().any(|name| names::matches_host(*name, host)) {
         return Ok(());
     }
-    let listed = Vec::from_iter(names(&leaf).iter().take(MAX_LISTED_NAMES).map(name_text));
-    Err(ChainError::WrongName {
-        names: if listed.is_empty() {
-            "no name (it lacks subject alternative names)".to_owned()
-        } else {
-            listed.join(", ")
-        },
-        host: host.to_owned(),
+    let (names, host) = (names::describe(&names), host.to_owned());
+    Err(ChainError::WrongName { names, host })
+}
+
+/// A validator that defers to [`check_alone`], which also covers roots and accepts `anyExtendedKeyUsage`.
+struct CheckedUsage;
+
+impl ExtendedKeyUsageValidator for CheckedUsage {
+    fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+fn find_path(
+    leaf: &X509Certificate<'_>,
+    intermediates: &[X509Certificate<'_>],
+    roots: &[X509Certificate<'_>],
+    now: UnixTime,
+) -> Result<(), ChainError> {
+    // The last refusal of our own. It explains why webpki found no issuer.
+    let refusal = Cell::new(None);
+    let passes = |result: Result<(), ChainError>| result.map_err(|error| refusal.set(Some(error))).is_ok();
+    let is_usable = |issuer: &X509Certificate<'_>, is_root| {
+        (names_issuer(leaf, issuer) || intermediates.iter().any(|child| names_issuer(child, issuer)))
+            && passes(check_issuer(issuer, leaf, is_root, now).map_err(|fault| invalid(issuer, fault)))
+    };
+    let mut copies = vec![RegularCopy::new(leaf, true)];
+    let usable = intermediates
+        .iter()
+        .filter(|issuer| issuer.as_raw() != leaf.as_raw() && is_usable(issuer, false));
+    copies.extend(usable.map(|issuer| RegularCopy::new(issuer, false)));
+    let copies = &copies[..];
+    let issuers = Vec::from_iter(copies[1..].iter().map(|copy| copy.der.clone()));
+    let roots = Vec::from_iter(roots.iter().filter(|root| is_usable(root, true)));
+    let anchors = Vec::from_iter(roots.iter().map(|root| TrustAnchor {
+        subject: join(&members(root.subject().as_raw())).into(),
+        subject_public_key_info: join(&members(root.public_key().raw)).into(),
+        name_constraints: Some(Der::from(regular_constraints(root))).filter(|lists| !lists.is_empty()),
+    }));
+    let verifiers = Vec::from_iter(signature::algorithms().map(|algorithm| OriginalVerifier { algorithm, copies }));
+    let verifiers = Vec::from_iter(verifiers.iter().map(|verifier| verifier as _));
+    let accept = |path: &VerifiedPath<'_>| {
+        let middle = (path.intermediate_certificates()).map(|copy| original(copies, members(&copy.der()).first()));
+        let root = anchors.iter().position(|anchor| ptr::eq(anchor, path.anchor()));
+        let path = iter::once(Some(leaf)).chain(middle).chain([root.map(|at| roots[at])]);
+        let is_valid = Option::<Vec<_>>::from_iter(path).is_some_and(|path| passes(check_path(&path)));
+        is_valid.then_some(()).ok_or(Error::UnknownIssuer)
+    };
+    let result = EndEntityCert::try_from(&copies[0].der).and_then(|start| {
+        let path = start.verify_for_usage(&verifiers, &anchors, &issuers, now, CheckedUsage, None, Some(&accept));
+        path.map(drop)
+    });
+    result.map_err(|error| match refusal.take() {
+        Some(refusal) if error == Error::UnknownIssuer => refusal,
+        _ => explain(error, leaf, intermediates),
     })
 }
 
+fn names_issuer(child: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
+    child.issuer().as_raw() == issuer.subject().as_raw()
+}
+
+fn explain(error: Error, leaf: &X509Certificate<'_>, intermediates: &[X509Certificate<'_>]) -> ChainError {
+    let fault = match error {
+        Error::UnknownIssuer => {
+            let chain = iter::successors(Some(leaf), |child| {
+                intermediates.iter().find(|it| names_issuer(child, it))
+            });
+            let top = chain.take(intermediates.len() + 1).last().unwrap_or(leaf);
+            return ChainError::UnknownIssuer(quoted(&top.issuer().to_string()));
+        }
+        Error::InvalidSignatureForPublicKey | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            Fault::Signature(SignatureError::Mismatch)
+        }
+        Error::UnsupportedSignatureAlgorithmContext(_) => Fault::Signature(SignatureError::UnsupportedAlgorithm),
+        Error::NameConstraintViolation => Fault::NamesNotPermitted(names::describe(&names::alternative(leaf))),
+        Error::PathLenConstraintViolated => Fault::PathTooLong,
+        Error::MalformedDnsIdentifier => Fault::Chain("a malformed DNS name below a name constraint".to_owned()),
+        Error::MaximumPathDepthExceeded => Fault::Chain("more than 6 intermediate CAs".to_owned()),
+        other => Fault::Chain(format!("a malformed or unsupported certificate ({other})")),
+    };
+    invalid(leaf, fault)
+}
+
 /// Applies the rules that hold at any position in a chain.
-fn check_alone(certificate: &X509Certificate<'_>, now: i64) -> Result<(), Fault> {
-    let validity = certificate.validity();
+fn check_alone(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Fault> {
+    let (validity, now) = (certificate.validity(), now.as_secs().cast_signed());
     let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
     let time = |seconds| Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
     if now < start {
@@ -135,15 +155,19 @@ fn check_alone(certificate: &X509Certificate<'_>, now: i64) -> Result<(), Fault>
             ParsedExtension::BasicConstraints(_)
             | ParsedExtension::KeyUsage(_)
             | ParsedExtension::ExtendedKeyUsage(_)
-            | ParsedExtension::SubjectAlternativeName(_)
             | ParsedExtension::CRLDistributionPoints(_)
             | ParsedExtension::CertificatePolicies(_)
             | ParsedExtension::InhibitAnyPolicy(_) => true,
-            ParsedExtension::NameConstraints(constraints) => {
-                use GeneralName::{DNSName, IPAddress, RFC822Name, URI};
-                let mut all = subtrees(&constraints.permitted_subtrees).chain(subtrees(&constraints.excluded_subtrees));
-                !extension.critical
-                    || all.all(|name| matches!(name, DNSName(_) | IPAddress(_) | RFC822Name(_) | URI(_)))
+            ParsedExtension::SubjectAlternativeName(_) => {
+                !extension.critical || names::alternative(certificate).into_iter().any(names::is_known)
+            }
+            ParsedExtension::NameConstraints(_) => {
+                let mut bases = names::constraints(certificate).into_iter().flat_map(names::bases);
+                !extension.critical || bases.all(names::is_known)
+            }
+            ParsedExtension::PolicyMappings(_) => {
+                let mut policies = members(extension.value).into_iter().flat_map(|(_, pair)| split(pair));
+                !extension.critical && policies.all(|(_, id)| id != ANY_POLICY)
             }
             ParsedExtension::PolicyConstraints(constraints) => constraints.require_explicit_policy.is_none(),
             // A malformed standard extension (2.5.29.*) may hide a constraint.
@@ -157,198 +181,44 @@ fn check_alone(certificate: &X509Certificate<'_>, now: i64) -> Result<(), Fault>
     Ok(())
 }
 
-/// A depth-first search for a path to a root.
-struct PathSearch<'a> {
-    roots: &'a [X509Certificate<'a>],
-    intermediates: &'a [X509Certificate<'a>],
-    host: &'a str,
-    now: i64,
-    checks_left: usize,
-}
-
-impl<'a> PathSearch<'a> {
-    /// Finds the issuers of `child`. `below` is the path from the server's certificate up to it, exclusive.
-    fn extend(&mut self, child: &'a X509Certificate<'a>, below: &[&'a X509Certificate<'a>]) -> Result<(), ChainError> {
-        let path = [below, &[child]].concat();
-        let mut first_error = None;
-        for (issuers, is_root) in [(self.roots, true), (self.intermediates, false)] {
-            for issuer in issuers {
-                let is_in_path = || path.iter().any(|used| used.as_raw() == issuer.as_raw());
-                if issuer.subject().as_raw() != child.issuer().as_raw() || is_in_path() || self.checks_left == 0 {
-                    continue;
-                }
-                self.checks_left -= 1;
-                let signed = PublicKey::from_spki(issuer.public_key().raw)
-                    .and_then(|key| key.verify_certificate(child.as_raw(), child.tbs_certificate.as_ref()));
-                let result = signed
-                    .map_err(Fault::Signature)
-                    .and_then(|()| self.check_issuer(issuer, is_root, &path))
-                    .map_err(|fault| invalid(issuer, fault))
-                    .and_then(|()| if is_root { Ok(()) } else { self.extend(issuer, &path) });
-                match result {
-                    Ok(()) => return Ok(()),
-                    Err(error) => first_error = first_error.or(Some(error)),
-                }
-            }
-        }
-        Err(first_error.unwrap_or_else(|| ChainError::UnknownIssuer(quoted(&child.issuer().to_string()))))
+fn check_issuer(
+    issuer: &X509Certificate<'_>,
+    leaf: &X509Certificate<'_>,
+    is_root: bool,
+    now: UnixTime,
+) -> Result<(), Fault> {
+    syntax::check(issuer)?;
+    // Go takes these for one certificate, which cannot be its own issuer.
+    if issuer.subject().as_raw() == leaf.subject().as_raw()
+        && issuer.public_key().raw == leaf.public_key().raw
+        && names::alternative(issuer) == names::alternative(leaf)
+    {
+        return Err(Fault::Reissued);
     }
-
-    /// Checks that `issuer` may extend `path`, which starts with the server's certificate.
-    fn check_issuer(
-        &self,
-        issuer: &X509Certificate<'_>,
-        is_root: bool,
-        path: &[&X509Certificate<'_>],
-    ) -> Result<(), Fault> {
-        check_alone(issuer, self.now)?;
-        // Versions 1 and 2 have no extensions with which to declare a CA.
-        if !issuer.is_ca() && (!is_root || issuer.version() == X509Version::V3) {
-            return Err(Fault::NotCa);
-        }
-        for extension in issuer.extensions() {
-            match extension.parsed_extension() {
-                ParsedExtension::KeyUsage(usage) if usage.flags != 0 && !usage.key_cert_sign() => {
-                    return Err(Fault::NotCa);
-                }
-                ParsedExtension::BasicConstraints(basic)
-                    if (basic.path_len_constraint).is_some_and(|max| path.len() - 1 > max as usize) =>
-                {
-                    return Err(Fault::PathTooLong);
-                }
-                ParsedExtension::NameConstraints(constraints) => {
-                    // The host is checked too, because a wildcard may cover an excluded name.
-                    let host = [GeneralName::DNSName(self.host)];
-                    let host = host.iter().filter(|_| self.host.parse::<IpAddr>().is_err());
-                    let mut all = path.iter().flat_map(|certificate| names(certificate)).chain(host);
-                    if let Some(name) = all.find(|name| !is_permitted(name, constraints)) {
-                        return Err(Fault::NameNotPermitted(name_text(name)));
-                    }
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+    check_alone(issuer, now)?;
+    // Versions 1 and 2 have no extensions with which to declare a CA.
+    let is_ca = issuer.is_ca() || is_root && issuer.version() != X509Version::V3;
+    let usage = issuer.key_usage().ok().flatten();
+    if !is_ca || usage.is_some_and(|usage| usage.value.flags != 0 && !usage.value.key_cert_sign()) {
+        return Err(Fault::NotCa);
     }
+    let key = PublicKey::from_spki(issuer.public_key().raw).filter(PublicKey::is_supported);
+    key.map(drop).ok_or(Fault::Signature(SignatureError::UnsupportedKey))
 }
 
-/// Returns the subject alternative names. As in Go, the common name never counts.
-fn names<'a>(certificate: &'a X509Certificate<'_>) -> &'a [GeneralName<'a>] {
-    match certificate.subject_alternative_name() {
-        Ok(Some(extension)) => &extension.value.general_names,
-        _ => &[],
-    }
-}
-
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
-}
-
-fn name_text(name: &GeneralName<'_>) -> String {
-    match name {
-        GeneralName::DNSName(text) | GeneralName::URI(text) | GeneralName::RFC822Name(text) => {
-            text.escape_debug().to_string()
+/// Checks a path that webpki accepts, which runs from the server's certificate to a root.
+fn check_path(path: &[&X509Certificate<'_>]) -> Result<(), ChainError> {
+    for (index, issuer) in path.iter().enumerate().skip(1) {
+        let basic = issuer.basic_constraints().ok().flatten();
+        let limit = basic.and_then(|basic| basic.value.path_len_constraint);
+        if limit.is_some_and(|limit| index - 1 > limit as usize) {
+            return Err(invalid(path[0], Fault::PathTooLong));
         }
-        GeneralName::IPAddress(bytes) if let Some(address) = address(bytes) => address.to_string(),
-        _ => "(another kind of name)".to_owned(),
-    }
-}
-
-fn matches_host(name: &GeneralName<'_>, host: &str) -> bool {
-    match (name, host.parse::<IpAddr>()) {
-        (GeneralName::IPAddress(bytes), Ok(host)) => {
-            address(bytes).is_some_and(|address| address.to_canonical() == host.to_canonical())
-        }
-        (GeneralName::DNSName(name), Err(_)) => {
-            let trimmed = host.strip_suffix('.').unwrap_or(host);
-            match name.strip_prefix("*.").zip(trimmed.split_once('.')) {
-                Some((domain, (_, parent))) => domain.eq_ignore_ascii_case(parent),
-                None => name.eq_ignore_ascii_case(trimmed) || name.eq_ignore_ascii_case(host),
-            }
-        }
-        _ => false,
-    }
-}
-
-fn subtrees<'a>(list: &'a Option<Vec<GeneralSubtree<'a>>>) -> impl Iterator<Item = &'a GeneralName<'a>> {
-    list.iter().flatten().map(|subtree| &subtree.base)
-}
-
-/// Applies the constraints of the same type as `name`.
-fn is_permitted(name: &GeneralName<'_>, constraints: &NameConstraints<'_>) -> bool {
-    // Returns `None` for another type, and `unknown` for a type that is not evaluated.
-    let is_within = |base: &GeneralName<'_>, unknown: bool| match (name, base) {
-        (GeneralName::DNSName(name), GeneralName::DNSName(base)) => {
-            let (name, base) = (name.trim_end_matches('.').to_lowercase(), base.to_lowercase());
-            let subdomain = name.strip_suffix(&base);
-            Some(
-                subdomain.is_some_and(|rest| {
-                    base.is_empty() || base.starts_with('.') || rest.is_empty() || rest.ends_with('.')
-                }),
-            )
-        }
-        (GeneralName::IPAddress(address), GeneralName::IPAddress(range)) => {
-            let (network, mask) = range.split_at(range.len() / 2);
-            let mut bytes = address.iter().zip(network).zip(mask);
-            Some(range.len() == 2 * address.len() && bytes.all(|((own, network), mask)| (own ^ network) & mask == 0))
-        }
-        (GeneralName::RFC822Name(_), GeneralName::RFC822Name(_)) | (GeneralName::URI(_), GeneralName::URI(_)) => {
-            Some(unknown)
-        }
-        _ => None,
-    };
-    let permitted = subtrees(&constraints.permitted_subtrees).filter_map(|base| is_within(base, false));
-    let mut excluded = subtrees(&constraints.excluded_subtrees).filter_map(|base| is_within(base, true));
-    permitted.reduce(|a, b| a || b).unwrap_or(true) && !excluded.any(|is_excluded| is_excluded)
-}
-
-#[cfg(test)]
-mod tests {
-    use GeneralName::{DNSName, IPAddress, URI};
-
-    use super::*;
-
-    #[test]
-    fn a_wildcard_covers_one_label_and_never_an_address() {
-        for (name, host, expected) in [
-            (DNSName("API.example.test"), "api.example.test.", true),
-            (DNSName("*.example.test"), "api.example.test", true),
-            (DNSName("*.example.test"), "a.b.example.test", false),
-            (DNSName("*.example.test"), "example.test", false),
-            (DNSName("a*.example.test"), "api.example.test", false),
-            (DNSName("*.0.0.1"), "127.0.0.1", false),
-            (DNSName("127.0.0.1"), "127.0.0.1", false),
-            (IPAddress(&[127, 0, 0, 1]), "127.0.0.1", true),
-            (IPAddress(&[127, 0, 0, 1]), "localhost", false),
-        ] {
-            assert_eq!(matches_host(&name, host), expected, "{name} {host}");
+        let lists = names::constraints(issuer);
+        let mut below = path[..index].iter().flat_map(|child| names::alternative(child));
+        if let Some(name) = below.find(|name| lists.iter().any(|list| names::is_refused(*name, *list))) {
+            return Err(invalid(issuer, Fault::NameNotPermitted(names::describe(&[name]))));
         }
     }
-
-    #[test]
-    fn name_constraints_apply_to_names_of_their_type() {
-        let list = |names: &[GeneralName<'static>]| {
-            Some(Vec::from_iter(
-                names.iter().cloned().map(|base| GeneralSubtree { base }),
-            ))
-        };
-        let constraints = NameConstraints {
-            permitted_subtrees: list(&[DNSName("corp.test"), DNSName(".lan"), URI("corp.test")]),
-            excluded_subtrees: list(&[DNSName("hr.corp.test"), IPAddress(&[10, 0, 0, 0, 255, 0, 0, 0])]),
-        };
-        for (name, expected) in [
-            (DNSName("corp.test"), true),
-            (DNSName("API.Corp.test"), true),
-            (DNSName("othercorp.test"), false),
-            (DNSName("a.hr.corp.test."), false),
-            (DNSName("k8s.lan"), true),
-            (DNSName("lan"), false),
-            (IPAddress(&[10, 1, 2, 3]), false),
-            (IPAddress(&[11, 1, 2, 3]), true),
-            (URI("spiffe://elsewhere.test/api"), false),
-        ] {
-            assert_eq!(is_permitted(&name, &constraints), expected, "{name}");
-        }
-    }
+    Ok(())
 }

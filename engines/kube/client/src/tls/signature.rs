@@ -1,17 +1,13 @@
-//! Verification of the signatures on certificates and handshakes.
+//! The signature algorithms: webpki's, which use ring, and RustCrypto's for P-521 and for ECDSA with SHA-512.
 
-use ring::{
-    digest,
-    signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm},
+use p256::ecdsa::signature::hazmat::PrehashVerifier;
+use ring::digest::{self, SHA256, SHA384, SHA512};
+use tokio_rustls::rustls::{
+    SignatureScheme,
+    pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id},
 };
-use tokio_rustls::rustls::{SignatureScheme, pki_types::alg_id};
-use x509_parser::asn1_rs::{Any, FromDer};
 
-use super::ecdsa::Curve;
-
-const MIN_RSA_BYTES: usize = 256;
-/// The length of the DER object identifier that starts each RSA algorithm identifier.
-const RSA_OID_BYTES: usize = 11;
+use super::der::{BITS, INTEGER, SEQUENCE, members, split};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SignatureError {
@@ -23,109 +19,102 @@ pub(super) enum SignatureError {
     Mismatch,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Hash {
-    Sha256,
-    Sha384,
-    Sha512,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Algorithm {
-    RsaPkcs1(Hash),
-    RsaPss(Hash),
-    Ecdsa(Hash),
-    Ed25519,
-}
-
 /// The schemes that are offered to a server, most preferred first.
-pub(super) const SCHEMES: [(SignatureScheme, Algorithm); 10] = [
-    (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256)),
-    (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384)),
-    (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::Ecdsa(Hash::Sha512)),
-    (SignatureScheme::ED25519, Algorithm::Ed25519),
-    (SignatureScheme::RSA_PSS_SHA256, Algorithm::RsaPss(Hash::Sha256)),
-    (SignatureScheme::RSA_PSS_SHA384, Algorithm::RsaPss(Hash::Sha384)),
-    (SignatureScheme::RSA_PSS_SHA512, Algorithm::RsaPss(Hash::Sha512)),
-    (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::RsaPkcs1(Hash::Sha256)),
-    (SignatureScheme::RSA_PKCS1_SHA384, Algorithm::RsaPkcs1(Hash::Sha384)),
-    (SignatureScheme::RSA_PKCS1_SHA512, Algorithm::RsaPkcs1(Hash::Sha512)),
+pub(super) const SCHEMES: [(SignatureScheme, AlgorithmIdentifier); 10] = [
+    (SignatureScheme::ECDSA_NISTP256_SHA256, alg_id::ECDSA_SHA256),
+    (SignatureScheme::ECDSA_NISTP384_SHA384, alg_id::ECDSA_SHA384),
+    (SignatureScheme::ECDSA_NISTP521_SHA512, alg_id::ECDSA_SHA512),
+    (SignatureScheme::ED25519, alg_id::ED25519),
+    (SignatureScheme::RSA_PSS_SHA256, alg_id::RSA_PSS_SHA256),
+    (SignatureScheme::RSA_PSS_SHA384, alg_id::RSA_PSS_SHA384),
+    (SignatureScheme::RSA_PSS_SHA512, alg_id::RSA_PSS_SHA512),
+    (SignatureScheme::RSA_PKCS1_SHA256, alg_id::RSA_PKCS1_SHA256),
+    (SignatureScheme::RSA_PKCS1_SHA384, alg_id::RSA_PKCS1_SHA384),
+    (SignatureScheme::RSA_PKCS1_SHA512, alg_id::RSA_PKCS1_SHA512),
 ];
 
-/// Returns the contents of each member of a DER sequence.
-pub(super) fn members(sequence: &[u8]) -> Vec<&[u8]> {
-    let mut rest = Any::from_der(sequence).map_or(&[][..], |(_, value)| value.data);
-    let mut all = Vec::new();
-    while let Ok((after, value)) = Any::from_der(rest) {
-        all.push(value.data);
-        rest = after;
+/// A curve, a signature algorithm and its hash.
+#[derive(Debug)]
+struct Ecdsa(AlgorithmIdentifier, AlgorithmIdentifier, &'static digest::Algorithm);
+
+static MISSING_IN_RING: [Ecdsa; 5] = [
+    Ecdsa(alg_id::ECDSA_P256, alg_id::ECDSA_SHA512, &SHA512),
+    Ecdsa(alg_id::ECDSA_P384, alg_id::ECDSA_SHA512, &SHA512),
+    Ecdsa(alg_id::ECDSA_P521, alg_id::ECDSA_SHA256, &SHA256),
+    Ecdsa(alg_id::ECDSA_P521, alg_id::ECDSA_SHA384, &SHA384),
+    Ecdsa(alg_id::ECDSA_P521, alg_id::ECDSA_SHA512, &SHA512),
+];
+
+impl SignatureVerificationAlgorithm for Ecdsa {
+    fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
+        let hash = digest::digest(self.2, message);
+        macro_rules! verify {
+            ($curve:ident) => {
+                $curve::ecdsa::VerifyingKey::from_sec1_bytes(key)
+                    .and_then(|key| key.verify_prehash(hash.as_ref(), &$curve::ecdsa::Signature::from_der(signature)?))
+            };
+        }
+        let result = match self.0 {
+            alg_id::ECDSA_P256 => verify!(p256),
+            alg_id::ECDSA_P384 => verify!(p384),
+            _ => verify!(p521),
+        };
+        result.map_err(|_| InvalidSignature)
     }
-    all
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        self.0
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.1
+    }
 }
 
-impl Algorithm {
-    /// Parses the contents of an `AlgorithmIdentifier`.
-    fn from_identifier(id: &[u8]) -> Option<Algorithm> {
-        let is_rsa = |known: &[u8]| id.get(..RSA_OID_BYTES) == known.get(..RSA_OID_BYTES);
-        Some(match id {
-            _ if id == &*alg_id::ECDSA_SHA256 => Algorithm::Ecdsa(Hash::Sha256),
-            _ if id == &*alg_id::ECDSA_SHA384 => Algorithm::Ecdsa(Hash::Sha384),
-            _ if id == &*alg_id::ECDSA_SHA512 => Algorithm::Ecdsa(Hash::Sha512),
-            _ if id == &*alg_id::ED25519 => Algorithm::Ed25519,
-            _ if is_rsa(&alg_id::RSA_PKCS1_SHA256) => Algorithm::RsaPkcs1(Hash::Sha256),
-            _ if is_rsa(&alg_id::RSA_PKCS1_SHA384) => Algorithm::RsaPkcs1(Hash::Sha384),
-            _ if is_rsa(&alg_id::RSA_PKCS1_SHA512) => Algorithm::RsaPkcs1(Hash::Sha512),
-            // The parameters end with the salt's length. Go and ring both require it to be that of the hash.
-            [.., 32] if is_rsa(&alg_id::RSA_PSS_SHA256) => Algorithm::RsaPss(Hash::Sha256),
-            [.., 48] if is_rsa(&alg_id::RSA_PSS_SHA384) => Algorithm::RsaPss(Hash::Sha384),
-            [.., 64] if is_rsa(&alg_id::RSA_PSS_SHA512) => Algorithm::RsaPss(Hash::Sha512),
-            _ => return None,
-        })
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KeyType {
-    Rsa,
-    Ecdsa(Curve),
-    Ed25519,
+pub(super) fn algorithms() -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
+    let added = MISSING_IN_RING.iter().map(|algorithm| algorithm as _);
+    webpki::ALL_VERIFICATION_ALGS.iter().copied().chain(added)
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PublicKey<'a> {
-    key_type: KeyType,
+    algorithm: &'a [u8],
     bytes: &'a [u8],
 }
 
 impl<'a> PublicKey<'a> {
-    /// Parses a `SubjectPublicKeyInfo`.
-    pub(super) fn from_spki(spki: &'a [u8]) -> Result<Self, SignatureError> {
-        let [id, [0, bytes @ ..]] = members(spki)[..] else {
-            return Err(SignatureError::UnsupportedKey);
+    /// Parses a `SubjectPublicKeyInfo`. As in Go, a key of a known type must be valid even if it is never used.
+    pub(super) fn from_spki(spki: &'a [u8]) -> Option<Self> {
+        let [(SEQUENCE, algorithm), (BITS, [0, bytes @ ..])] = members(spki)[..] else {
+            return None;
         };
-        let is_long = || {
-            members(bytes)
-                .first()
-                .is_some_and(|modulus| modulus.len() >= MIN_RSA_BYTES)
+        let (key, is) = (PublicKey { algorithm, bytes }, |id: &[u8]| id == algorithm);
+        let is_valid = match bytes {
+            [4, ..] if is(&alg_id::ECDSA_P256) => p256::PublicKey::from_sec1_bytes(bytes).is_ok(),
+            [4, ..] if is(&alg_id::ECDSA_P384) => p384::PublicKey::from_sec1_bytes(bytes).is_ok(),
+            [4, ..] if is(&alg_id::ECDSA_P521) => p521::PublicKey::from_sec1_bytes(bytes).is_ok(),
+            _ if is(&alg_id::ED25519) => bytes.len() == 32,
+            _ if is(&alg_id::RSA_ENCRYPTION) => matches!(key.rsa_bits(), Some(1..=8192)),
+            _ => algorithms().all(|known| split(&known.public_key_alg_id()).first() != split(algorithm).first()),
         };
-        let key_type = match id {
-            _ if id == &*alg_id::RSA_ENCRYPTION && is_long() => KeyType::Rsa,
-            _ if id == &*alg_id::ECDSA_P256 => KeyType::Ecdsa(Curve::P256),
-            _ if id == &*alg_id::ECDSA_P384 => KeyType::Ecdsa(Curve::P384),
-            _ if id == &*alg_id::ECDSA_P521 => KeyType::Ecdsa(Curve::P521),
-            _ if id == &*alg_id::ED25519 => KeyType::Ed25519,
-            _ => return Err(SignatureError::UnsupportedKey),
-        };
-        Ok(PublicKey { key_type, bytes })
+        is_valid.then_some(key)
     }
 
-    /// Checks that this key signed the certificate `der`, whose signed part is `body`.
-    pub(super) fn verify_certificate(&self, der: &[u8], body: &[u8]) -> Result<(), SignatureError> {
-        let [_, id, [0, signature @ ..]] = members(der)[..] else {
-            return Err(SignatureError::Mismatch);
+    pub(super) fn rsa_bits(&self) -> Option<usize> {
+        let [(INTEGER, modulus @ [..0x80, ..]), (INTEGER, exponent @ [..0x80, ..])] = members(self.bytes)[..] else {
+            return None;
         };
-        let algorithm = Algorithm::from_identifier(id).ok_or(SignatureError::UnsupportedAlgorithm)?;
-        self.verify(algorithm, body, signature)
+        let is_rsa = self.algorithm == &*alg_id::RSA_ENCRYPTION && exponent.len() <= 4 && exponent != [0];
+        is_rsa.then(|| modulus.len() * 8 - modulus[0].leading_zeros() as usize)
+    }
+
+    pub(super) fn is_supported(&self) -> bool {
+        // ring rounds the size up to whole bytes.
+        self.algorithms().next().is_some() && self.rsa_bits().is_none_or(|bits| bits.next_multiple_of(8) >= 2048)
+    }
+
+    fn algorithms(&self) -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
+        algorithms().filter(|known| *known.public_key_alg_id() == *self.algorithm)
     }
 
     pub(super) fn verify_handshake(
@@ -135,43 +124,15 @@ impl<'a> PublicKey<'a> {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), SignatureError> {
-        let offered = SCHEMES.iter().find(|(offered, _)| *offered == scheme);
-        match offered.map(|(_, algorithm)| *algorithm) {
-            None => Err(SignatureError::UnsupportedAlgorithm),
-            Some(Algorithm::RsaPkcs1(_)) if is_tls13 => Err(SignatureError::UnsupportedAlgorithm),
-            Some(algorithm) => self.verify(algorithm, message, signature),
+        use SignatureScheme::{RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512};
+        if !self.is_supported() {
+            return Err(SignatureError::UnsupportedKey);
         }
-    }
-
-    fn verify(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> Result<(), SignatureError> {
-        use Algorithm::{Ecdsa, Ed25519, RsaPkcs1, RsaPss};
-        use Hash::{Sha256, Sha384, Sha512};
-        let by_ring = |algorithm: &'static dyn VerificationAlgorithm| {
-            let key = UnparsedPublicKey::new(algorithm, self.bytes);
-            key.verify(message, signature).is_ok()
-        };
-        let is_valid = match (self.key_type, algorithm) {
-            (KeyType::Rsa, RsaPkcs1(Sha256)) => by_ring(&algorithms::RSA_PKCS1_2048_8192_SHA256),
-            (KeyType::Rsa, RsaPkcs1(Sha384)) => by_ring(&algorithms::RSA_PKCS1_2048_8192_SHA384),
-            (KeyType::Rsa, RsaPkcs1(Sha512)) => by_ring(&algorithms::RSA_PKCS1_2048_8192_SHA512),
-            (KeyType::Rsa, RsaPss(Sha256)) => by_ring(&algorithms::RSA_PSS_2048_8192_SHA256),
-            (KeyType::Rsa, RsaPss(Sha384)) => by_ring(&algorithms::RSA_PSS_2048_8192_SHA384),
-            (KeyType::Rsa, RsaPss(Sha512)) => by_ring(&algorithms::RSA_PSS_2048_8192_SHA512),
-            (KeyType::Ed25519, Ed25519) => by_ring(&algorithms::ED25519),
-            (KeyType::Ecdsa(Curve::P256), Ecdsa(Sha256)) => by_ring(&algorithms::ECDSA_P256_SHA256_ASN1),
-            (KeyType::Ecdsa(Curve::P256), Ecdsa(Sha384)) => by_ring(&algorithms::ECDSA_P256_SHA384_ASN1),
-            (KeyType::Ecdsa(Curve::P384), Ecdsa(Sha256)) => by_ring(&algorithms::ECDSA_P384_SHA256_ASN1),
-            (KeyType::Ecdsa(Curve::P384), Ecdsa(Sha384)) => by_ring(&algorithms::ECDSA_P384_SHA384_ASN1),
-            (KeyType::Ecdsa(curve), Ecdsa(hash)) => {
-                let hash = match hash {
-                    Sha256 => &digest::SHA256,
-                    Sha384 => &digest::SHA384,
-                    Sha512 => &digest::SHA512,
-                };
-                curve.is_valid_signature(self.bytes, digest::digest(hash, message).as_ref(), signature)
-            }
-            _ => false,
-        };
-        is_valid.then_some(()).ok_or(SignatureError::Mismatch)
+        self.algorithms()
+            .find(|known| SCHEMES.contains(&(scheme, known.signature_alg_id())))
+            .filter(|_| !is_tls13 || !matches!(scheme, RSA_PKCS1_SHA256 | RSA_PKCS1_SHA384 | RSA_PKCS1_SHA512))
+            .ok_or(SignatureError::UnsupportedAlgorithm)?
+            .verify_signature(self.bytes, message, signature)
+            .map_err(|_| SignatureError::Mismatch)
     }
 }
