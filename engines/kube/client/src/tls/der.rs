@@ -35,9 +35,9 @@ pub(super) fn split(mut bytes: &[u8]) -> Vec<Element<'_>> {
 pub(super) fn is_canonical((tag, contents): Element<'_>) -> bool {
     match (tag, contents) {
         (BOOLEAN, [0 | 0xff]) | (BITS, [0]) => true,
-        (BITS, [unused @ ..8, .., last]) => last.trailing_zeros() >= u32::from(*unused),
-        (OID, [.., ..0x80]) => contents.split_inclusive(|byte| *byte < 0x80).all(|arc| arc[0] != 0x80),
-        (BOOLEAN | BITS | OID, _) | (INTEGER, [] | [0, ..0x80, ..] | [0xff, 0x80..=0xff, ..]) => false,
+        (BITS, [unused @ 0..8, .., last]) => last.trailing_zeros() >= u32::from(*unused),
+        (OID, [.., 0..0x80]) => contents.split_inclusive(|byte| *byte < 0x80).all(|arc| arc[0] != 0x80),
+        (BOOLEAN | BITS | OID, _) | (INTEGER, [] | [0, 0..0x80, ..] | [0xff, 0x80..=0xff, ..]) => false,
         _ => tag & INVALID != INVALID,
     }
 }
@@ -53,7 +53,7 @@ pub(super) fn members(bytes: &[u8]) -> Vec<Element<'_>> {
 pub(super) fn encode(tag: u8, contents: &[u8]) -> Vec<u8> {
     let length = &contents.len().to_be_bytes()[contents.len().leading_zeros() as usize / 8..];
     match contents.len() {
-        short @ ..0x80 => [&[tag, short as u8], contents].concat(),
+        short @ 0..0x80 => [&[tag, short as u8], contents].concat(),
         _ => [&[tag, 0x80 | length.len() as u8], length, contents].concat(),
     }
 }

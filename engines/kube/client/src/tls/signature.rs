@@ -101,7 +101,7 @@ impl<'a> PublicKey<'a> {
     }
 
     pub(super) fn rsa_bits(&self) -> Option<usize> {
-        let [(INTEGER, modulus @ [..0x80, ..]), (INTEGER, exponent @ [..0x80, ..])] = members(self.bytes)[..] else {
+        let [(INTEGER, modulus @ [0..0x80, ..]), (INTEGER, exponent @ [0..0x80, ..])] = members(self.bytes)[..] else {
             return None;
         };
         let is_rsa = self.algorithm == &*alg_id::RSA_ENCRYPTION && exponent.len() <= 4 && exponent != [0];

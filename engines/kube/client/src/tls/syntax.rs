@@ -23,7 +23,7 @@ pub(super) fn check(certificate: &X509Certificate<'_>) -> Result<(), Fault> {
     else {
         return require(false, "encoding");
     };
-    require(matches!(serial, (INTEGER, [..0x80, ..])), "serial number or version")?;
+    require(matches!(serial, (INTEGER, [0..0x80, ..])), "serial number or version")?;
     let is_same = inner_algorithm == (SEQUENCE, algorithm);
     require(is_same && is_algorithm(&inner_algorithm), "signature algorithm")?;
     require(is_name(issuer), "issuer")?;
@@ -118,7 +118,7 @@ fn is_extension(extension: &X509Extension<'_>) -> bool {
         "2.5.29.15" => value.0 == BITS,
         "2.5.29.37" => is_list(value, SEQUENCE, is_oid),
         "2.5.29.19" => items.iter().all(|item| match item {
-            (INTEGER, length @ [..0x80, ..]) => is_int64(length),
+            (INTEGER, length @ [0..0x80, ..]) => is_int64(length),
             (tag, _) => *tag == BOOLEAN,
         }),
         // Subject alternative names and name constraints
