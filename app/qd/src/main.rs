@@ -1,8 +1,6 @@
 //! The `qd` binary: the list of fronts.
 
 mod backtrace;
-#[cfg(target_arch = "x86_64")]
-mod entry;
 #[cfg(all(target_arch = "x86_64", any(target_env = "musl", test)))]
 mod memory;
 #[cfg(test)]
