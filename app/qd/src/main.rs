@@ -11,10 +11,6 @@ mod tests;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[cfg(all(feature = "lint", not(target_env = "musl")))]
-#[global_allocator]
-static ALLOCATOR: qd_front_lint::Allocator = qd_front_lint::Allocator::new();
-
 /// Each line has a cargo feature, the other names that it provides, and its fronts. The help lists commands in this order.
 const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
     "host" ["kernel"] => qd_front_host::FRONT, qd_front_kernel::FRONT;

@@ -58,9 +58,6 @@ fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result
     let parsed = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
     if let Some(("check" | "format", options)) = matches.subcommand() {
         rewrite::enable(exceptions(options)).context("cannot protect the source files")?;
-        if !is_watching(options) {
-            allocator::enable();
-        }
     }
     if cfg!(target_env = "musl") {
         run_on_thread(parsed)
