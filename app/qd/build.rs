@@ -1,8 +1,6 @@
 //! Sets the executable's linker options.
 //!
 //! Relocations are packed where the C library can apply them, so that each start reads 5 MB less.
-//! `qd lint` intercepts ruff's writes through three wrapped functions of the C library
-//! (`engines/lint/cli/src/intercept.rs`).
 
 use std::{env, process::Command};
 
@@ -25,9 +23,4 @@ fn main() {
     }
     // The collector is copied to every host, and its symbols would add a third to its size.
     println!("cargo::rustc-link-arg-bin=qd-collector=-Wl,--strip-all");
-    if env::var_os("CARGO_FEATURE_LINT").is_some() {
-        let is_glibc = env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|name| name == "gnu");
-        let open = if is_glibc { "open64" } else { "open" };
-        println!("cargo::rustc-link-arg-bin=qd=-Wl,--wrap={open},--wrap=write,--wrap=close");
-    }
 }

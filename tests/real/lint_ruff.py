@@ -105,6 +105,7 @@ def compare_corpus(name: str, source: Path, select: str) -> None:
     compare(f"{name}: check, fix and format", create, [*reading, f"{check} --fix --output-format concise", "format --isolated"])
     if FULL:
         compare(f"{name}: unsafe fixes and noqa", create, [f"{check} --fix --unsafe-fixes --output-format concise", f"{check} --add-noqa"])
+        compare(f"{name}: ignore comments", create, [f"{check} --add-ignore=reason"])
 
 
 def compare_small_cases() -> None:
@@ -130,6 +131,50 @@ def compare_small_cases() -> None:
     checks.check("usage errors name qd lint", "Usage: qd lint" in run(QD, "lint", "--no-such-flag", check=False).stderr)
 
 
+def compare_writing_flags() -> None:
+    """Covers the commands that qd runs through ruff's libraries. Each runs twice, the second time with a cache."""
+    mixed = "import os, re  # noqa: E501\ndef f(l):\n    unused=f'é'  # ruff: ignore[E501]\n    return l==None,y\n"
+    cells = json.loads(notebook(UNFORMATTED))
+    cells["cells"] = [cells["cells"][0] | {"source": text} for text in ("", "x = 1", "%%bash\nls", mixed, "\n\n", "%ls\ny=1;", "")]
+    project = files({
+        "pyproject.toml": '[project]\nrequires-python = ">=3.12"\n[tool.ruff]\nexclude = ["skip"]\nselect = ["E", "F", "COM812"]\n'
+                          'lint.exclude = ["unlinted.py"]\nformat.exclude = ["unformatted.py"]\n',
+        "sub/ruff.toml": 'line-length = 9\nlint.select = ["D203", "F401", "RUF"]\n',
+        "fix.toml": "fix = true", "only.toml": "fix-only = true",
+        **dict.fromkeys(("a.py", "a.pyi", "a.txt", "-", "sub/a.py", "skip/a.py", "unlinted.py", "unformatted.py", "ignored.py"), mixed),
+        ".ignore": "ignored.py", "p/__init__.py": "import os", "crlf.py": "\ufeffimport os\r\nx=y", "clean.py": "", "bad.py": "def (\n",
+        "a.ipynb": json.dumps(cells), "none.ipynb": json.dumps(cells | {"cells": []}), "bad.ipynb": "{", "syntax.ipynb": notebook("def ("),
+        "a.md": "```python\nx=1\n```\n", "empty/a.txt": "",
+    })
+    shared = [
+        "", "-n", "-q", "-s", "--color always", "--isolated", "--preview", "--config sub/ruff.toml",
+        "--exclude a.py,p", "--extend-exclude sub", "--no-respect-gitignore", "--extension txt:python,pyi:ipynb a.txt a.pyi", "empty",
+        "skip/a.py unlinted.py unformatted.py", "--force-exclude skip/a.py unlinted.py unformatted.py", "missing.py a.py a.py", "-",
+        "--force-exclude skip/a.py", "--output-format json", "--target-version py38", "--config line-length=5 --line-length 20",
+    ]
+    fixing = [
+        "--unsafe-fixes", "--no-unsafe-fixes", "--no-fix", "--diff a.py", "--exit-zero", "--select F401 --exit-non-zero-on-fix a.py",
+        # ruff lists rules with equal counts in no fixed order, so these have different counts.
+        *(f"--show-fixes --select F401,F541 a.py crlf.py {flags}" for flags in ("--color always", "--preview", "--fix-only")),
+        "--fix-only", "--fix-only --unsafe-fixes", "--ignore-noqa",
+        "--statistics", "--statistics --color always", "--statistics --output-format json", "--statistics --output-format grouped",
+        "--ignore F401 --extend-ignore F541 --extend-select I", "--config lint.select=['I'] --select F", "--select ZZZ", "--select=",
+        "--fixable F541 --extend-fixable E", "--unfixable F401 --extend-unfixable E", "--dummy-variable-rgx ^un\\w+$", "-o out/report",
+        "--per-file-ignores a.py:F401,a.py:F541 --extend-per-file-ignores !sub/*:E", "--select F missing.py", "--preview --select RUF",
+        *(f"--output-format {name}" for name in ("grouped", "github", "junit", "pylint")),
+    ]
+    for command in [
+        *(f"{start} {flags}" for start in ("check --fix", "check --add-noqa", "format") for flags in shared),
+        *(f"check --fix {flags}" for flags in fixing),
+        *(f"format --range={span}" for span in ("3 a.py", "-3 a.py", "3:5-4:2 a.py", "99 a.py", "1 a.ipynb", "1 bad.py", "1")),
+        "format --exit-non-zero-on-format a.py", "check --config fix.toml", "check --config only.toml --no-fix",
+        "check --config only.toml --no-fix-only", "check --config fix.toml --add-noqa=why", "check --add-ignore=why",
+        "check --add-ignore --preview",
+    ]:
+        compare(f"`{command.strip()}`", project, [command, command])
+    compare("other settings bypass the cache", project, ["format", "format --line-length 9", "check --fix --select E9", "check --fix"])
+
+
 def check_failed_writes() -> None:
     disk = Path("disk").absolute()
     disk.mkdir()
@@ -144,7 +189,8 @@ def check_failed_writes() -> None:
     lint = [*NOBODY, "env", f"RUFF_CACHE_DIR={Path('cache').absolute()}", "ours/ruff"]
     # Each command makes every file longer.
     required = f"lint.isort.required-imports=['import\t{'a' * 9000}']"
-    commands = ("format", f"check --select I002 --config {required} --fix-only", "check --select F541 --add-noqa")
+    commands = ("format", f"check --select I002 --config {required} --fix-only", "check --select F541 --add-noqa",
+                "check --select F541 --add-ignore", f"check --select I002 --config {required} --config fix=true")
     for cause, prefix in (("File too large", ["prlimit", "--fsize=8192"]), ("No space left on device", [])):
         if not prefix:
             run("dd", "if=/dev/zero", f"of={disk}/filler", check=False)
@@ -204,6 +250,7 @@ def main() -> None:
         run("mount", "--bind", program, f"{name}/ruff")
     peers.require("ruff", "peer/ruff")
     compare_small_cases()
+    compare_writing_flags()
     check_failed_writes()
     check_signals()
     check_watch()

@@ -1,28 +1,36 @@
 //! ruff's command line, with writes that cannot truncate a source file.
 //!
-//! ruff truncates a file and then writes its new text. `rewrite` turns that into one call of `replace`, which leaves
-//! either text whole. The executable must be linked with `--wrap` for `write`, `close` and `open64` (`open` with musl).
+//! ruff truncates a file and then writes its new text, so only the commands that change no source are left to it. `fix`,
+//! `suppress` and `format` compute the new text with ruff's libraries and pass it to `replace`, which leaves either text
+//! whole. `tests/real/lint_ruff.py` compares their results and output with ruff's.
 
 mod allocator;
-mod intercept;
+mod cache;
+mod check;
+mod fix;
+mod format;
+mod options;
 mod replace;
-mod rewrite;
+mod report;
+mod setup;
+mod sources;
+mod suppress;
 
 use std::{
     ffi::OsString,
     io::{self, Write},
-    path::PathBuf,
     process::ExitCode,
 };
 
 use anyhow::Context;
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap::{CommandFactory, FromArgMatches};
 use colored::Colorize;
 use qd_os::text::escape_controls;
 use ruff::{ExitStatus, args::Args};
 use rustix::process::{Resource, getrlimit};
 
 pub use allocator::Allocator;
+use options::Options;
 
 /// The stack that ruff gets with musl if `ulimit -s` is higher. It is address space only.
 const MAX_STACK_BYTES: usize = 256 << 20;
@@ -33,7 +41,7 @@ const MAX_STACK_BYTES: usize = 256 << 20;
 /// on a usage error, and can overflow the stack on deeply nested code.
 pub fn run(name: &'static str, arguments: Vec<OsString>) -> ExitCode {
     match parse_and_run(name, arguments) {
-        _ if rewrite::has_failed() => ExitStatus::Error.into(),
+        _ if replace::has_failed() => ExitStatus::Error.into(),
         Ok(status) => status.into(),
         Err(error) => report(&error),
     }
@@ -56,44 +64,30 @@ fn parse_and_run(name: &'static str, arguments: Vec<OsString>) -> anyhow::Result
         Err(error) => error.exit(),
     };
     let parsed = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
-    if let Some(("check" | "format", options)) = matches.subcommand() {
-        rewrite::enable(exceptions(options)).context("cannot protect the source files")?;
-    }
+    let dispatch = move || match matches.subcommand().map(|(name, matches)| (name, Options(matches))) {
+        Some(("check", options)) if options.can_write() => check::run(options),
+        Some(("format", options)) if options.can_write() => format::run(options),
+        _ => ruff::run(parsed),
+    };
     if cfg!(target_env = "musl") {
-        run_on_thread(parsed)
+        run_on_thread(dispatch)
     } else {
-        ruff::run(parsed)
+        dispatch()
     }
 }
 
 /// Runs ruff on a thread with the main thread's stack size. With musl, Rust recognises a stack overflow only on the
 /// threads that it starts.
-fn run_on_thread(arguments: Args) -> anyhow::Result<ExitStatus> {
+fn run_on_thread(run: impl FnOnce() -> anyhow::Result<ExitStatus> + Send + 'static) -> anyhow::Result<ExitStatus> {
     let limit = getrlimit(Resource::Stack)
         .current
         .and_then(|bytes| usize::try_from(bytes).ok());
     let thread = std::thread::Builder::new()
         .name("main".to_owned())
         .stack_size(limit.unwrap_or(MAX_STACK_BYTES).min(MAX_STACK_BYTES))
-        .spawn(|| ruff::run(arguments))
+        .spawn(run)
         .context("cannot start a thread")?;
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-fn is_watching(options: &ArgMatches) -> bool {
-    matches!(options.try_get_one("watch"), Ok(Some(&true)))
-}
-
-fn exceptions(options: &ArgMatches) -> rewrite::Exceptions {
-    let named = options
-        .get_many::<PathBuf>("files")
-        .into_iter()
-        .flatten()
-        .filter(|_| is_watching(options));
-    rewrite::Exceptions {
-        report: options.try_get_one::<PathBuf>("output_file").ok().flatten().cloned(),
-        watched: named.filter_map(|path| path.canonicalize().ok()).collect(),
-    }
 }
 
 /// Prints an error as ruff's executable does. A closed pipe is not an error.

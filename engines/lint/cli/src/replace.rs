@@ -4,19 +4,92 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
     os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
-    path::Path,
-    sync::atomic::{AtomicUsize, Ordering},
+    path::{Path, PathBuf},
+    sync::{
+        Arc, RwLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
 };
 
+use anyhow::Context;
 use qd_search_live::replace::copy_metadata;
+use ruff_linter::source_kind::{SourceError, SourceKind};
+use signal_hook::{
+    consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGXFSZ},
+    iterator::Signals,
+};
 
 static NEXT_NAME: AtomicUsize = AtomicUsize::new(0);
+static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+/// Held for reading during each replacement, and for writing to end the process on a signal.
+static REPLACING: RwLock<()> = RwLock::new(());
+
+/// Returns whether a replacement failed, which is an error even with `--exit-zero` or `--fix-only`.
+pub(crate) fn has_failed() -> bool {
+    HAS_FAILED.load(Ordering::Relaxed)
+}
+
+/// The only writer of source files.
+pub(crate) struct SourceWriter {
+    /// The canonical paths that `--watch` follows by their inodes.
+    watched: Vec<PathBuf>,
+}
+
+impl SourceWriter {
+    /// Installs handlers so that a signal ends the process only between replacements. Ignored signals stay ignored.
+    pub(crate) fn new(watched: &[PathBuf]) -> anyhow::Result<Self> {
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+        let ignored = mask
+            .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+            .unwrap_or(0);
+        let stops = [SIGHUP, SIGINT, SIGQUIT, SIGTERM].into_iter();
+        let install = || {
+            // A write beyond the file size limit then fails with an error.
+            signal_hook::flag::register(SIGXFSZ, Arc::default())?;
+            let mut signals = Signals::new(stops.filter(|signal| ignored & (1 << (signal - 1)) == 0))?;
+            std::thread::Builder::new().spawn(move || {
+                for signal in signals.forever() {
+                    let _idle = REPLACING.write();
+                    let _ = signal_hook::low_level::emulate_default_handler(signal);
+                }
+            })
+        };
+        install().context("cannot install signal handlers")?;
+        let watched = watched.iter().filter_map(|path| path.canonicalize().ok()).collect();
+        Ok(Self { watched })
+    }
+
+    /// Writes Python or Markdown as it is, and a notebook as JSON.
+    pub(crate) fn write_source(&self, path: &Path, source: &SourceKind) -> Result<(), SourceError> {
+        let mut bytes = Vec::new();
+        source.write(&mut bytes)?;
+        Ok(self.write(path, &bytes)?)
+    }
+
+    /// Replaces the text of a writable file. A failure after opening it is also printed, since some modes hide errors.
+    pub(crate) fn write(&self, path: &Path, new: &[u8]) -> io::Result<()> {
+        let mut file = OpenOptions::new().write(true).open(path)?;
+        if !file.metadata()?.is_file() {
+            return file.write_all(new);
+        }
+        let result = path.canonicalize().and_then(|target| {
+            let _replacing = REPLACING.read();
+            replace(&target, &file, &fs::read(&target)?, new, self.watched.contains(&target))
+        });
+        result.inspect_err(|error| {
+            HAS_FAILED.store(true, Ordering::Relaxed);
+            let message = qd_os::text::escape_line(&format!("error: cannot write {}: {error}", path.display()));
+            let _ = writeln!(io::stderr(), "{message}");
+        })
+    }
+}
 
 /// Replaces `old` by `new` in `file`, which is open for writing at `path`.
 ///
 /// The text is staged beside the file and renamed. The file is overwritten instead if `keeps_inode` is set, if it has
 /// hard links or is a mount point, if its owner or attributes cannot be copied, or if its directory is not writable.
-pub(crate) fn replace(path: &Path, file: &File, old: &[u8], new: &[u8], keeps_inode: bool) -> io::Result<()> {
+fn replace(path: &Path, file: &File, old: &[u8], new: &[u8], keeps_inode: bool) -> io::Result<()> {
     if old == new {
         return Ok(());
     }
