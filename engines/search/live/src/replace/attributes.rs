@@ -13,6 +13,7 @@ use rustix::{
 
 /// Linux's size limit for an attribute list or value.
 const MAX_XATTR_BYTES: usize = 64 * 1024;
+const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 
 /// Copies the owner, extended attributes and mode of `old`, whose metadata is `meta`, to its replacement.
 pub fn copy_metadata(old: &File, meta: &Metadata, new: &File) -> io::Result<()> {
@@ -49,6 +50,10 @@ fn attributes(old: &File, new: &File) -> io::Result<()> {
         Err(e) => return Err(named("cannot read extended attributes", e.into())),
     };
     let mut buf = vec![0u8; MAX_XATTR_BYTES];
+    // A new file inherits its directory's default ACL, which may admit users that the old file did not.
+    if matches!(value(new, ACCESS_ACL, &mut buf), Ok(Some(_))) {
+        rustix::fs::fremovexattr(new, ACCESS_ACL).map_err(|e| named("cannot preserve the ACL", e.into()))?;
+    }
     for name in list
         .get(..n)
         .unwrap_or_default()

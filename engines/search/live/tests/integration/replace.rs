@@ -69,6 +69,25 @@ fn a_file_keeps_what_belongs_to_it() {
 }
 
 #[test]
+fn a_file_does_not_gain_the_default_acl_of_its_directory() {
+    let (dir, state) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("f");
+    fs::write(&path, "old").unwrap();
+    // The version, then read and write access for the owner, user 99, the group, the mask and others.
+    let entries = [1, 2, 4, 16, 32].map(|tag| [tag, 0, 6, 0, 99, 0, 0, 0]);
+    let acl = [&[2, 0, 0, 0], entries.as_flattened()].concat();
+    let flags = rustix::fs::XattrFlags::empty();
+    if let Err(error) = rustix::fs::setxattr(dir.path(), "system.posix_acl_default", &acl, flags) {
+        return qd_test_support::skip(format!("cannot set an ACL: {error}"));
+    }
+    let plan = plan(dir.path(), "old", false, "new");
+    Replacer::new(state.path()).apply(&plan, &BTreeSet::new()).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"new");
+    let found = rustix::fs::getxattr(&path, "system.posix_acl_access", &mut [0; 64][..]);
+    assert_eq!(found, Err(rustix::io::Errno::NODATA));
+}
+
+#[test]
 fn what_has_changed_since_the_preview_is_refused() {
     let (dir, state) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let put = |n: &str, t: &str| fs::write(dir.path().join(n), t).unwrap();
