@@ -13,6 +13,7 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
+use qd_os::process::Stat;
 use rustix::{param::clock_ticks_per_second, process::Pid};
 
 use super::inbox::Replies;
@@ -88,14 +89,12 @@ impl Monitor {
     }
 }
 
-/// Returns the sum of `utime` and `stime`, which are fields 14 and 15. The name in parentheses is field 2.
+/// Returns the CPU time in user and kernel mode from a thread's `stat` file.
 fn cpu_time(stat: &File) -> Option<Duration> {
     let mut buffer = [0; 1024];
     let length = stat.read_at(&mut buffer, 0).ok()?;
-    let (_, fields) = str::from_utf8(&buffer[..length]).ok()?.rsplit_once(") ")?;
-    let times = fields.split(' ').skip(11).take(2);
-    let ticks: Option<u64> = times.map(|ticks| ticks.parse::<u64>().ok()).sum();
-    Some(Duration::from_millis(ticks? * 1000 / clock_ticks_per_second()))
+    let ticks = Stat::parse(&buffer[..length])?.cpu_ticks()?;
+    Some(Duration::from_millis(ticks * 1000 / clock_ticks_per_second()))
 }
 
 /// Sets this thread's deadline. While it has none, the result of [`is_abandoned`] cannot change.
