@@ -397,23 +397,7 @@ fn below(path: &str, base: &str) -> bool {
 
 /// Parses a query string, decoding `%` escapes and `+`.
 fn pairs(query: &str) -> Vec<(String, String)> {
-    let plain = |text: &str| {
-        let mut out = Vec::with_capacity(text.len());
-        let mut rest = text.bytes();
-        while let Some(b) = rest.next() {
-            let mut digits = rest.clone();
-            let hex = |b: Option<u8>| b.and_then(|b| char::from(b).to_digit(16));
-            match (b, hex(digits.next()), hex(digits.next())) {
-                (b'%', Some(high), Some(low)) => {
-                    out.push((high * 16 + low) as u8);
-                    rest = digits;
-                }
-                (b'+', ..) => out.push(b' '),
-                _ => out.push(b),
-            }
-        }
-        String::from_utf8_lossy(&out).into_owned()
-    };
+    let plain = |text: &str| String::from_utf8_lossy(&qd_os::text::form_decode(text.as_bytes())).into_owned();
     query
         .split('&')
         .filter(|p| !p.is_empty())
