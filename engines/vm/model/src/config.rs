@@ -146,6 +146,18 @@ impl Default for Machine {
 }
 
 impl Machine {
+    /// Returns the update that applies this configuration.
+    pub(crate) fn to_update(&self) -> MachineUpdate {
+        MachineUpdate {
+            vcpu_count: Some(self.vcpu_count),
+            mem_size_mib: Some(self.mem_size_mib),
+            smt: Some(self.smt),
+            cpu_template: self.cpu_template,
+            track_dirty_pages: Some(self.track_dirty_pages),
+            huge_pages: Some(self.huge_pages),
+        }
+    }
+
     /// Validates the configuration.
     ///
     /// # Errors

@@ -192,16 +192,7 @@ impl Controller {
         let mut actions = Vec::new();
         actions.extend(file.logger.map(Action::Logger));
         actions.extend(file.metrics.map(Action::Metrics));
-        actions.extend(file.machine_config.map(|m| {
-            Action::Machine(MachineUpdate {
-                vcpu_count: Some(m.vcpu_count),
-                mem_size_mib: Some(m.mem_size_mib),
-                smt: Some(m.smt),
-                cpu_template: m.cpu_template,
-                track_dirty_pages: Some(m.track_dirty_pages),
-                huge_pages: Some(m.huge_pages),
-            })
-        }));
+        actions.extend(file.machine_config.map(|m| Action::Machine(m.to_update())));
         match file.cpu_config {
             Some(CpuSource::Inline(c)) => actions.push(Action::Cpu(c)),
             // This crate does no I/O, so the caller must have inlined the template.

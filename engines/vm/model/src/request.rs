@@ -278,16 +278,7 @@ fn put(first: &str, second: Option<&str>, third: Option<&str>, body: &[u8]) -> P
         ("serial", None) => json(body).map(Action::Serial),
         ("logger", None) => json(body).map(Action::Logger),
         ("metrics", None) => json(body).map(Action::Metrics),
-        ("machine-config", None) => json(body).map(|m: Machine| {
-            Action::Machine(MachineUpdate {
-                vcpu_count: Some(m.vcpu_count),
-                mem_size_mib: Some(m.mem_size_mib),
-                smt: Some(m.smt),
-                cpu_template: m.cpu_template,
-                track_dirty_pages: Some(m.track_dirty_pages),
-                huge_pages: Some(m.huge_pages),
-            })
-        }),
+        ("machine-config", None) => json(body).map(|m: Machine| Action::Machine(m.to_update())),
         ("mmds", None) => json(body).map(Action::PutMmds),
         ("mmds", Some("config")) => json(body).map(Action::MmdsConfig),
         ("snapshot", Some("create")) => json(body).map(Action::SnapshotCreate),
