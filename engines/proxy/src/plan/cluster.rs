@@ -7,7 +7,7 @@ use qd_proxy_wire::Authority;
 
 pub use qd_proxy_config::{CheckKind, HashOn, SendPreamble};
 
-use crate::tls::ClientTls;
+use crate::net::tls::ClientTls;
 
 /// The address of an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

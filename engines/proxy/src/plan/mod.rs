@@ -13,7 +13,7 @@ use std::{
 use qd_proxy_policy::{AccessPolicy, shed::MAX_IN_FLIGHT};
 use qd_proxy_wire::Limits;
 
-use crate::{intercept::Intercept, tls::ServerTls};
+use crate::net::{intercept::Intercept, tls::ServerTls};
 
 mod cluster;
 mod route;

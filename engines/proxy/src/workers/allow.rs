@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{cluster::Endpoint, fault::Fault};
+use crate::{protocol::fault::Fault, state::cluster::Endpoint};
 
 /// Returns whether an address is anything but a public unicast address.
 fn is_private(ip: IpAddr) -> bool {

@@ -8,7 +8,7 @@ use super::{
     WorkerSpec,
     spec::{OriginRoute, Role},
 };
-use crate::{Plan, plan::Route};
+use crate::plan::{Plan, Route};
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:8787";
 const NAME: &str = "dev";
@@ -73,7 +73,7 @@ pub fn dev_plan(options: &BTreeMap<String, String>, dir: &Path) -> Result<Plan, 
         ..ShortConfig::default()
     };
     let config = short.config().map_err(invalid("origin"))?;
-    let mut plan = crate::plan_of(&config).map_err(invalid("origin"))?;
+    let mut plan = crate::manage::from_config::plan(&config).map_err(invalid("origin"))?;
     plan.clusters.retain(|_| option("origin").is_some());
     let spec = WorkerSpec {
         origin: plan

@@ -29,21 +29,16 @@ use super::{
     websocket::{self, FrameReader, Offer},
 };
 use crate::{
-    Flow, answer,
-    conns::Conns,
-    exchange::Down,
-    fault::Fault,
-    forward::{self, ConnCx, ConnTimes, HopOptions, RequestScratch, RequestSummary},
-    inject::DeferredFaults,
-    io::{Conn, Io},
+    net::io::{Conn, Io},
+    net::{task::boxed, tls::Connector},
+    observe::{flow::Flow, stats::Outcome},
     plan::UpstreamProtocol,
-    retries::attempts,
-    route_state::RouteState,
-    shared::{Shared, Slot},
-    side::H1,
-    stats::Outcome,
-    task::boxed,
-    tls::Connector,
+    protocol::{fault::Fault, side::H1},
+    request::{answer, forward, inject::DeferredFaults, retries::attempts},
+    state::context::{ConnCx, ConnTimes, HopOptions, RequestScratch, RequestSummary},
+    state::shared::{Shared, Slot},
+    state::{conns::Conns, route_state::RouteState},
+    upstream::exchange::Down,
 };
 
 /// The flow of a Worker's `fetch` has this prefix and the Worker's name as its route.

@@ -17,8 +17,8 @@ use super::{
     spec::{OriginRoute, Role, backends},
 };
 use crate::{
-    Plan, PlanError, Proxy,
-    plan::{Backend, Retry, Route},
+    manage::{listener_state::PlanError, proxy::Proxy},
+    plan::{Backend, Plan, Retry, Route},
 };
 
 const MAX_HANDLERS: usize = 64;

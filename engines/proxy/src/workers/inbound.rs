@@ -24,8 +24,8 @@ use super::{
     websocket::{self, FrameReader, Handshake},
 };
 use crate::{
-    cluster::Endpoint,
-    forward::{ConnCx, RequestSummary},
+    state::cluster::Endpoint,
+    state::context::{ConnCx, RequestSummary},
 };
 
 /// An in-memory HTTP/1 connection to a Worker. Dropping it cancels the request in flight.

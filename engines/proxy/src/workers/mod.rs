@@ -56,7 +56,7 @@ pub(crate) use subrequests::{SubrequestEvent, Subrequests};
 /// An HTTP/1 stream whose other end is a Worker.
 pub(crate) trait MemoryIo: AsyncRead + AsyncWrite + Send + Unpin {
     /// Names the client of the next request that is written.
-    fn set_caller(&mut self, _: &crate::forward::ConnCx, _: &crate::forward::RequestSummary) {}
+    fn set_caller(&mut self, _: &crate::state::context::ConnCx, _: &crate::state::context::RequestSummary) {}
 
     /// Returns the subrequests that the Worker has made for the current request.
     fn subrequests(&self) -> Option<&Subrequests> {

@@ -24,13 +24,12 @@ use super::{
     spec::{Role, specs},
 };
 use crate::{
-    Changes, ClientTls, Plan, PlanError, Proxy,
-    cluster::Cluster,
-    fault::Fault,
-    plan::{Address, Route},
-    proxy::Inner,
-    route_state::RouteState,
-    shared::Shared,
+    manage::listener_state::PlanError,
+    manage::proxy::{Changes, Inner, Proxy},
+    net::tls::ClientTls,
+    plan::{Address, Plan, Route},
+    protocol::fault::Fault,
+    state::{cluster::Cluster, route_state::RouteState, shared::Shared},
 };
 
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -120,7 +119,7 @@ impl Proxy {
     }
 }
 
-impl crate::SessionOptions {
+impl crate::state::handover::SessionOptions {
     /// Returns the Workers of the engine that runs with these options. Their log and handlers outlive its restarts.
     pub fn workers(&self) -> Workers {
         self.workers.clone()

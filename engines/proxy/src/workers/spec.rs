@@ -12,10 +12,7 @@ use qd_proxy_content::escape;
 use qd_proxy_policy::BreakerConfig;
 
 use super::{WorkerEvent, script::Script};
-use crate::{
-    Plan,
-    plan::{Action, Address, Backend, Cluster, Retry, Route},
-};
+use crate::plan::{Action, Address, Backend, Cluster, Plan, Retry, Route};
 
 /// A Worker as an endpoint of a plan.
 #[derive(Debug, Clone, PartialEq)]

@@ -17,7 +17,7 @@ use super::{
     Backend,
     codec::{self, Parser},
 };
-use crate::switch::{self, ACCEPT, KEY};
+use crate::protocol::switch::{self, ACCEPT, KEY};
 
 pub(super) const PROTOCOL: &[u8] = b"websocket";
 /// The time for which a Worker's WebSocket to a host other than its origin may be silent.

@@ -1,0 +1,8 @@
+//! Connects to endpoints and exchanges messages with them.
+
+pub(crate) mod body_filter;
+pub(crate) mod checks;
+pub(crate) mod client;
+pub(crate) mod connect;
+pub(crate) mod exchange;
+pub(crate) mod names;
