@@ -1,5 +1,7 @@
 //! Tests of a session, frame by frame and without sockets.
 
+mod differential;
+
 use std::{
     sync::{
         Arc,
