@@ -87,7 +87,7 @@ impl<'a> RequestBuilder<'a> {
                 head.fields.push(b"host", value);
                 &mut self.seen.authority
             }
-            b"path" if !value.is_empty() => {
+            b"path" if matches!(value, [b'/', ..] | [b'*']) => {
                 head.set_target(PathAndQuery::try_from(value).ok()?.as_str().as_bytes());
                 &mut self.seen.path
             }

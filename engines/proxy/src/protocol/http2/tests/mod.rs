@@ -246,6 +246,8 @@ fn malformed_requests_are_reset_and_reach_no_task() {
         ("GET", ""),
         ("GET", "CONNECT"),
         ("=/", "="),
+        ("=/", "=?a"),
+        ("=/", "=#a"),
         ("=/", "=/a b"),
         ("=/", "=/\r\n"),
         ("=/", "=http://x/"),
