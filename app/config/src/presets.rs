@@ -1,48 +1,18 @@
-//! The preset keymaps, defined in `assets/keymaps` in the `keybinds` syntax. Parsing KDL would add milliseconds to
-//! every session start, so the submodules hold generated tables. A test checks that they match the files; run it with
-//! `QD_BLESS=1` after editing one.
+//! The preset keymaps, defined in `assets/keymaps` in the `keybinds` syntax. The `kdl` crate would add milliseconds to
+//! every session start, so the files keep to a subset of KDL that is quick to scan. A test checks that the full
+//! parser gives the same keymaps.
 
-mod copy_emacs;
-mod copy_vi;
-mod default;
-mod tmux;
-mod unlock_first;
-mod zellij;
+use qd_mux::{CopyKeys, Keymap, Mode};
 
-use qd_mux::{Action, Binding, CopyKeys, Keymap, Mode};
-use qd_tty::Chord;
+use crate::{
+    diagnostic::Report,
+    keybinds::{self, Dialect},
+    tree::{Entry, Node, Value},
+};
 
 /// The preset used when none is configured.
 pub(crate) const DEFAULT: &str = "default";
 pub(crate) const NAMES: &[&str] = &["default", "zellij", "tmux", "unlock-first"];
-
-/// One binding in a generated table.
-pub(crate) struct Row {
-    pub(crate) chords: &'static str,
-    pub(crate) label: &'static str,
-    pub(crate) actions: &'static [&'static [&'static str]],
-}
-
-pub(crate) struct Table {
-    pub(crate) leader: Option<&'static str>,
-    pub(crate) modes: &'static [(&'static str, &'static [Row])],
-}
-
-const fn row(chords: &'static str, label: &'static str, actions: &'static [&'static [&'static str]]) -> Row {
-    Row { chords, label, actions }
-}
-
-fn table(name: &str) -> Option<&'static Table> {
-    match name {
-        "default" => Some(&default::TABLE),
-        "zellij" => Some(&zellij::TABLE),
-        "tmux" => Some(&tmux::TABLE),
-        "unlock-first" => Some(&unlock_first::TABLE),
-        "copy-vi" => Some(&copy_vi::TABLE),
-        "copy-emacs" => Some(&copy_emacs::TABLE),
-        _ => None,
-    }
-}
 
 pub(crate) fn text(name: &str) -> Option<&'static str> {
     match name {
@@ -59,53 +29,96 @@ pub(crate) fn text(name: &str) -> Option<&'static str> {
 /// Builds a preset's keymap, which is empty for an unknown name. Copy mode gets vi's keys plus the preset's, or only
 /// emacs' keys.
 pub(crate) fn keymap(name: &str, copy: CopyKeys) -> Keymap {
-    let Some(preset) = table(name) else {
+    let Some(preset) = load(name) else {
         return Keymap::new(None);
     };
-    let mut keymap = Keymap::new(preset.leader.and_then(|l| l.parse().ok()));
-    if copy == CopyKeys::Vi {
-        lay(&copy_vi::TABLE, &mut keymap);
+    let leader = preset.props().find(|(key, _)| *key == "leader");
+    let mut keymap = Keymap::new(leader.and_then(|(_, entry)| entry.value.word().parse().ok()));
+    if copy == CopyKeys::Vi
+        && let Some(vi) = load("copy-vi")
+    {
+        apply(&vi, &mut keymap);
         // Let the leader open its menu in copy mode too. Its vi binding has other keys, unlike emacs' mark.
         if let Some(leader) = keymap.leader() {
             keymap.unbind(Mode::Copy, &leader);
         }
     }
-    lay(preset, &mut keymap);
-    if copy == CopyKeys::Emacs {
+    apply(&preset, &mut keymap);
+    if copy == CopyKeys::Emacs
+        && let Some(emacs) = load("copy-emacs")
+    {
         keymap.clear(Mode::Copy);
-        lay(&copy_emacs::TABLE, &mut keymap);
+        apply(&emacs, &mut keymap);
     }
     keymap
 }
 
-/// Adds a table's bindings to a keymap.
-fn lay(table: &Table, keymap: &mut Keymap) {
-    for (mode, rows) in table.modes {
-        let Ok(mode) = mode.parse::<Mode>() else { continue };
-        for row in *rows {
-            let Some(actions) = actions(row.actions) else { continue };
-            // Keys are separated by spaces, and the space key is `Space`.
-            for chord in row.chords.split(' ').filter_map(|c| c.parse::<Chord>().ok()) {
-                keymap.bind(
-                    mode,
-                    chord,
-                    Binding {
-                        actions: actions.clone(),
-                        label: row.label.to_owned(),
-                    },
-                );
+/// Adds a preset's bindings to a keymap. The tests ensure that there are no diagnostics.
+fn apply(preset: &Node, keymap: &mut Keymap) {
+    keybinds::read(preset, Dialect::Own, keymap, &mut Report::new("", ""));
+}
+
+/// Returns the `keybinds` node of a preset's file.
+fn load(name: &str) -> Option<Node> {
+    scan_block(text(name)?, &mut 0).pop()
+}
+
+/// Reads nodes from the offset `at` up to a closing brace or the end, without validating them. Every value is read as
+/// text, comments start with `//`, and the only escape is `\"`.
+fn scan_block(text: &str, at: &mut usize) -> Vec<Node> {
+    let bytes = text.as_bytes();
+    let mut nodes = Vec::new();
+    let (mut current, mut key) = (None::<Node>, None);
+    while *at < bytes.len() {
+        let span = *at..token_end(bytes, *at);
+        *at = span.end;
+        match (bytes[span.start], &mut current) {
+            (b' ' | b'\r' | b'/', _) => {}
+            (b'}', _) => break,
+            (b'\n' | b';', _) => nodes.extend(current.take()),
+            (b'{', Some(node)) => node.children = scan_block(text, at),
+            (b'=', Some(node)) => key = node.entries.pop().map(|entry| entry.value.word()),
+            (_, Some(node)) => node.entries.push(Entry {
+                key: key.take(),
+                value: Value::Text(unquote(&text[span.clone()])),
+                span,
+            }),
+            (_, None) => {
+                current = Some(Node {
+                    name: text[span.clone()].to_owned(),
+                    name_span: span.clone(),
+                    entries: Vec::new(),
+                    children: Vec::new(),
+                    span,
+                });
             }
         }
     }
+    nodes.extend(current);
+    nodes
 }
 
-fn actions(rows: &[&[&str]]) -> Option<Vec<Action>> {
-    let one = |words: &&[&str]| {
-        let (name, args) = words.split_first()?;
-        let args: Vec<String> = args.iter().map(|a| (*a).to_owned()).collect();
-        Action::parse(name, &args).ok()
-    };
-    rows.iter().map(one).collect()
+/// Returns the end of the string, comment, word or single byte at `start`.
+fn token_end(bytes: &[u8], start: usize) -> usize {
+    let mut end = start + 1;
+    while end < bytes.len() {
+        match (bytes[start], bytes[end]) {
+            (b'"', b'"') => return end + 1,
+            (b'"', b'\\') => end += 2,
+            (b'/', b'\n') => break,
+            (b'"' | b'/', _) | (b'a'..=b'z' | b'0'..=b'9', b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_') => end += 1,
+            _ => break,
+        }
+    }
+    end
+}
+
+fn unquote(word: &str) -> String {
+    match word.as_bytes() {
+        [b'"', inner @ .., b'"'] if inner.contains(&b'\\') => word[1..=inner.len()].replace("\\\"", "\""),
+        [b'"', inner @ .., b'"'] => word[1..=inner.len()].to_owned(),
+        _ => word.to_owned(),
+    }
 }
 
 #[cfg(test)]

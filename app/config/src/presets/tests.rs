@@ -1,7 +1,9 @@
-//! Checks the preset files against the key binding rules and their generated tables.
+//! Checks the preset files against the key binding rules and the full parser.
+
+use qd_tty::Chord;
 
 use super::*;
-use crate::{diagnostic::Report, tree};
+use crate::tree;
 
 /// Parses a preset's file into an empty keymap.
 fn from_file(name: &str) -> Keymap {
@@ -21,40 +23,6 @@ fn from_file(name: &str) -> Keymap {
     keymap
 }
 
-/// Generates the source of a preset's table.
-fn spell(name: &str, keymap: &Keymap) -> String {
-    let mut out = format!(
-        "//! The keys of the preset `{name}` as plain words. Written by the test `tables_hold_what_the_files_say` with\n\
-         //! `QD_BLESS=1`; edit `assets/keymaps/{name}.kdl` instead.\n\n\
-         use super::{{Table, row}};\n\n#[rustfmt::skip]\npub(super) const TABLE: Table = Table {{\n"
-    );
-    out.push_str(&format!(
-        "    leader: {:?},\n    modes: &[\n",
-        keymap.leader().map(|c| c.to_string())
-    ));
-    for mode in Mode::ALL {
-        let mut rows: Vec<(Vec<String>, &Binding)> = Vec::new();
-        for (chord, binding) in keymap.bindings(mode) {
-            match rows.last_mut() {
-                Some((chords, last)) if *last == binding => chords.push(chord.to_string()),
-                _ => rows.push((vec![chord.to_string()], binding)),
-            }
-        }
-        if rows.is_empty() {
-            continue;
-        }
-        out.push_str(&format!("        ({:?}, &[\n", mode.name()));
-        for (chords, binding) in rows {
-            let actions: Vec<String> = binding.actions.iter().map(|a| format!("&{:?}", a.words())).collect();
-            let row = format!("{:?}, {:?}, &[{}]", chords.join(" "), binding.label, actions.join(", "));
-            out.push_str(&format!("            row({row}),\n"));
-        }
-        out.push_str("        ]),\n");
-    }
-    out.push_str("    ],\n};\n");
-    out
-}
-
 /// The keymap of a preset, with vi's keys in the copy mode.
 fn keymap(name: &str) -> Keymap {
     super::keymap(name, CopyKeys::Vi)
@@ -72,24 +40,11 @@ fn emacs_keys_take_the_place_of_vi_s_in_the_copy_mode_only() {
 }
 
 #[test]
-fn tables_hold_what_the_files_say() {
-    let tables = NAMES.iter().chain(&["copy-vi", "copy-emacs"]);
-    if std::env::var_os("QD_BLESS").is_some() {
-        for name in tables {
-            let file = format!(
-                "{}/src/presets/{}.rs",
-                env!("CARGO_MANIFEST_DIR"),
-                name.replace('-', "_")
-            );
-            std::fs::write(file, spell(name, &from_file(name))).unwrap();
-        }
-        return;
-    }
-    for name in tables {
-        let table = table(name).unwrap();
-        let mut held = Keymap::new(table.leader.and_then(|l| l.parse().ok()));
-        lay(table, &mut held);
-        assert_eq!(held, from_file(name), "{name}: run this test with QD_BLESS=1");
+fn scanning_a_preset_matches_the_full_parser() {
+    for name in NAMES.iter().chain(&["copy-vi", "copy-emacs"]) {
+        let mut scanned = Keymap::new(None);
+        apply(&load(name).unwrap(), &mut scanned);
+        assert_eq!(scanned, from_file(name), "{name}: see `scan_block` for the syntax");
     }
 }
 
