@@ -210,15 +210,8 @@ impl<'a> Report<'a> {
 
     /// Clamps a span to the text and to character boundaries.
     fn clamp(&self, span: Range<usize>) -> Range<usize> {
-        let floor = |mut i: usize| {
-            i = i.min(self.text.len());
-            while !self.text.is_char_boundary(i) {
-                i -= 1;
-            }
-            i
-        };
-        let start = floor(span.start);
-        start..floor(span.end).max(start)
+        let start = self.text.floor_char_boundary(span.start);
+        start..self.text.floor_char_boundary(span.end).max(start)
     }
 
     fn position(&mut self, at: usize) -> (usize, usize) {
