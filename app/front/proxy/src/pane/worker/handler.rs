@@ -82,7 +82,7 @@ impl ProxyView {
     pub(super) fn selected_route(&self, cx: &Context) -> Result<RouteKey, &'static str> {
         const NO_SELECTION: &str = "select a finished flow or a route";
         if self.fronts.missing_engine_error("worker").is_some() {
-            return Err("Workers are unsupported in this build");
+            return Err("build qd with `--features worker` for Workers");
         }
         let of_handler = |worker: &str| {
             let handler = self.workers.handler_of(worker).ok_or(NO_SELECTION)?;
