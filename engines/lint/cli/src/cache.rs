@@ -2,15 +2,16 @@
 
 use std::{
     collections::HashMap,
-    fs::{self, File, Permissions},
+    fs::{self, File},
     hash::{Hash, Hasher},
     io::{self, Write},
-    os::unix::fs::{MetadataExt, PermissionsExt},
+    os::unix::fs::MetadataExt,
     path::Path,
     sync::{Mutex, PoisonError},
 };
 
 use anyhow::Context;
+use qd_os::atomic::{self, Fsync};
 use ruff_cache::{CacheKey, CacheKeyHasher};
 use ruff_linter::{VERSION, package::PackageRoot};
 
@@ -77,7 +78,7 @@ impl<'a> Cache<'a> {
         }
     }
 
-    pub(crate) fn persist(self) -> anyhow::Result<()> {
+    pub(crate) fn save(self) -> anyhow::Result<()> {
         for (directory, Entries { mut stored, added }) in self.directories {
             let added = added.into_inner().unwrap_or_default();
             if added.is_empty() {
@@ -86,12 +87,8 @@ impl<'a> Cache<'a> {
             stored.extend(added.into_iter().map(|[path, state]| (path, state)));
             let stamps: Vec<_> = stored.into_iter().map(Stamp::from).collect();
             let path = directory.join(VERSION).join(self.name);
-            let mut file = tempfile::Builder::new()
-                .permissions(Permissions::from_mode(0o666))
-                .tempfile_in(directory.join(VERSION))
-                .context("Failed to create temporary file")?;
-            file.write_all(stamps.as_flattened().as_flattened())
-                .and_then(|()| Ok(file.persist(&path)?))
+            let bytes = stamps.as_flattened().as_flattened();
+            atomic::write(&path, atomic::unique_path(&path), bytes, Fsync::Skip)
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(())

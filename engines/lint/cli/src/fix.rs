@@ -83,7 +83,7 @@ pub(crate) fn run(project: &Project<'_>, writer: &SourceWriter) -> anyhow::Resul
             .extend(io_finding(&sources, path.as_deref(), message.clone()));
     }
     report.findings.sort_by(Diagnostic::ruff_start_ordering);
-    cache.persist()?;
+    cache.save()?;
     Ok(report)
 }
 

@@ -62,7 +62,7 @@ pub(crate) fn run(options: Options<'_>) -> anyhow::Result<ExitStatus> {
             Err(error) => errors.push(error),
         }
     }
-    cache.persist()?;
+    cache.save()?;
     for (path, message) in &sources.errors {
         errors.push((path.clone(), failure("format", path.as_deref(), message)));
     }
