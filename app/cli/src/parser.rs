@@ -112,11 +112,35 @@ fn suggest_view(root: &Command, args: &[OsString], mut error: clap::Error) -> cl
 
 #[cfg(test)]
 mod tests {
+    use qd_pane::{Engine, Front};
+
     use super::*;
+
+    #[derive(clap::Subcommand)]
+    enum Viewer {
+        #[command(subcommand)]
+        Logs(LogsCommand),
+    }
+
+    #[derive(clap::Subcommand)]
+    enum LogsCommand {
+        View,
+    }
+
+    impl qd_command::Command for Viewer {
+        fn run(self, _: &Cli) -> Result<(), qd_command::Failure> {
+            let Self::Logs(LogsCommand::View) = self;
+            Ok(())
+        }
+    }
 
     #[test]
     fn a_missing_command_is_recognised_by_its_whole_name() {
-        const FRONTS: Fronts = Fronts::new(&[qd_pane::Engine::new("lint", &["action fix"], &[])]);
+        const VIEWER: Front = Front::new(&[], &[&Commands::new::<Viewer>()]);
+        const FRONTS: Fronts = Fronts::new(&[
+            Engine::new("lint", &["logs fix"], &[]),
+            Engine::new("logs", &[], &[VIEWER]),
+        ]);
         let is_missing = |line: &str| {
             let args = Vec::from_iter(line.split(' ').map(OsString::from));
             let error = parse(FRONTS, args.clone()).unwrap_err();
@@ -126,12 +150,12 @@ mod tests {
             "qd lint check",
             "qd -s one lint",
             "qd help lint",
-            "qd action fix",
-            "qd help action fix",
+            "qd logs fix",
+            "qd help logs fix",
         ] {
             assert!(is_missing(line), "{line}");
         }
-        assert!(!is_missing("qd action lint") && !is_missing("qd fix"));
+        assert!(!is_missing("qd logs lint") && !is_missing("qd fix"));
         assert!(
             command(FRONTS)
                 .render_help()
