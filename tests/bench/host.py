@@ -19,7 +19,7 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../real")
 from session import QD, enter_home, qd  # noqa: E402
 
 MAX_CPU_PERCENT = 1
-MAX_MEMORY_MB = 50
+MAX_PRIVATE_MB = 25
 MAX_WRITTEN_MB_PER_HOUR = 30
 MAX_CPU_PERCENT_BESIDE_LOG = 5
 # Writes 100,000 lines a second for the given time. One in ten is an error.
@@ -150,7 +150,7 @@ def idle_cost(stack: ExitStack, options: argparse.Namespace) -> bool:
     print("findings:", *findings or ["none"], sep="\n  ")
     # RSS also counts the program's code, which is in the page cache, once for each of the three processes.
     cpu, _, private, written = rows["total"]
-    return cpu < MAX_CPU_PERCENT and private < MAX_MEMORY_MB and written < MAX_WRITTEN_MB_PER_HOUR and not findings
+    return cpu < MAX_CPU_PERCENT and private < MAX_PRIVATE_MB and written < MAX_WRITTEN_MB_PER_HOUR and not findings
 
 
 def log_cost(stack: ExitStack, options: argparse.Namespace) -> bool:
