@@ -13,7 +13,7 @@ pub(super) enum Dialect {
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Statement(String);
 
-fn is_word(it: char) -> bool {
+pub(super) fn is_word(it: char) -> bool {
     it.is_ascii_alphanumeric() || matches!(it, '_' | '$') || !it.is_ascii()
 }
 

@@ -5,14 +5,18 @@ use qd_diagnosis::{list, text};
 use super::{
     row::{Row, quoted},
     server::Server,
-    statement::{Dialect, Statement},
+    statement::{Dialect, Statement, is_word},
 };
 use crate::suspect::{Strength, Suspect};
 
 /// A smaller table is read in a few milliseconds.
 pub(super) const MIN_ROWS: f64 = 20_000.0;
 /// The words before a parenthesis that are no function.
-const KEYWORDS: [&str; 8] = ["where", "and", "or", "not", "on", "by", "in", "select"];
+const KEYWORDS: [&str; 14] = [
+    "and", "or", "not", "by", "in", "any", "all", "like", "ilike", "between", "case", "when", "then", "else",
+];
+/// The words that start a clause.
+const CLAUSES: [&str; 8] = ["where", "on", "order", "group", "select", "join", "returning", "set"];
 
 /// A table of the slow statement's database.
 #[derive(Debug)]
@@ -32,30 +36,17 @@ impl Table {
             .any(|it| it[1] == name && ["from", "join", "update", "only", ".", ","].contains(&&*it[0]))
     }
 
-    /// Returns its columns in the clauses that start with `keyword`, each with the function that is applied to it.
+    /// Returns its columns in the clauses that start with `keyword`, each with the functions that are applied to it.
     fn keys(&self, tokens: &[String], keyword: &str) -> Vec<String> {
         let (mut keys, mut is_inside) = (Vec::new(), false);
         for (index, token) in tokens.iter().enumerate() {
-            if ["where", "on", "order", "group", "select", "join", "returning", "set"].contains(&token.as_str()) {
+            if CLAUSES.contains(&token.as_str()) {
                 is_inside = token == keyword;
             } else if is_inside
                 && tokens.get(index + 1).is_none_or(|it| it != "(" && it != ".")
                 && self.has_column(token)
             {
-                let before = match &tokens[..index] {
-                    [before @ .., _, dot] if dot == "." => before,
-                    before => before,
-                };
-                let key = match before {
-                    [.., name, open]
-                        if open == "("
-                            && name.starts_with(char::is_alphabetic)
-                            && !KEYWORDS.contains(&name.as_str()) =>
-                    {
-                        format!("{name}({token})")
-                    }
-                    _ => token.clone(),
-                };
+                let key = outermost_call(tokens, index).map_or_else(|| token.clone(), expression);
                 if !keys.contains(&key) {
                     keys.push(key);
                 }
@@ -74,7 +65,8 @@ impl Table {
             let tokens = Statement::new(index, Dialect::Postgres).tokens();
             index == "*"
                 || key
-                    .split_terminator(['(', ')'])
+                    .split(|it| !is_word(it))
+                    .filter(|word| word.starts_with(|it: char| it != '$' && !it.is_ascii_digit()))
                     .all(|word| tokens.iter().any(|it| it == word))
         })
     }
@@ -141,6 +133,38 @@ impl Table {
     }
 }
 
+/// Returns the outermost function call around a token, within its clause. A call that is cut off does not count.
+fn outermost_call(tokens: &[String], index: usize) -> Option<&[String]> {
+    let clause = tokens[..index].iter().rposition(|it| CLAUSES.contains(&it.as_str()))?;
+    let is_function = |name: &str| name.starts_with(char::is_alphabetic) && !KEYWORDS.contains(&name);
+    (clause + 1..index)
+        .filter(|&start| is_function(&tokens[start]) && tokens[start + 1] == "(")
+        .find_map(|start| {
+            let mut depth = 0;
+            let end = (start + 1..tokens.len()).find(|&it| {
+                depth += i32::from(tokens[it] == "(") - i32::from(tokens[it] == ")");
+                depth == 0
+            })?;
+            (end > index).then(|| &tokens[start..=end])
+        })
+}
+
+/// Joins tokens as an index's definition has them: without the names of tables.
+fn expression(tokens: &[String]) -> String {
+    let is_operand = |it| is_word(it) || it == '?';
+    let mut text = String::new();
+    for (index, token) in tokens.iter().enumerate() {
+        if token == "." || tokens.get(index + 1).is_some_and(|it| it == ".") {
+            continue;
+        }
+        if text.ends_with(',') || text.ends_with(|it| is_operand(it) || it == ')') && token.starts_with(is_operand) {
+            text.push(' ');
+        }
+        text += token;
+    }
+    text
+}
+
 /// Returns the suspect for the largest table that the statement scans.
 pub(super) fn scan(server: &Server<'_>, tables: &[Table], statement: &Statement, dialect: Dialect) -> Option<Suspect> {
     let large = tables
@@ -169,6 +193,26 @@ mod tests {
             ),
             (
                 "select id from users where upper(city) like '%a'",
+                1e6,
+                Some(" (90000 rows)"),
+            ),
+            (
+                "select id from users u where lower(trim(u.mail)) = 'a'",
+                1e6,
+                Some(", which has no index on lower(trim(mail))"),
+            ),
+            (
+                "select id from users where (concat('a', mail, city)) = 'b'",
+                1e6,
+                Some(", which has no index on concat(?, mail, city)"),
+            ),
+            (
+                "select id from users where cast(id as text) = '1'",
+                1e6,
+                Some(", which has no index on cast(id as text)"),
+            ),
+            (
+                "select id from users where lower('A') = mail",
                 1e6,
                 Some(" (90000 rows)"),
             ),
