@@ -225,6 +225,30 @@ fn a_passive_check_finds_a_wrong_bind_address_and_sends_nothing() {
 }
 
 #[test]
+fn a_socket_that_lost_its_temporary_suffix_is_not_called_deleted() {
+    for (name, expected) in [("a.Zk3vT0qLx8NwB2cd", "a accepts connections"), ("a.sock", "deleted")] {
+        let directory = tempfile::tempdir().unwrap();
+        let bound = directory.path().join(name).to_str().unwrap().to_owned();
+        let _listener = std::os::unix::net::UnixListener::bind(&bound).unwrap();
+        fs::rename(&bound, directory.path().join("a")).unwrap();
+        let socket = build!(Socket {
+            protocol: qd_host_model::Protocol::Unix,
+            state: SocketState::Listen,
+            path: Some(bound.clone())
+        });
+        let scene = Scene {
+            sample: Arc::new(build!(Sample {
+                sockets: Arc::new(vec![socket])
+            })),
+            ..Scene::default()
+        };
+        let investigation = Investigation::default();
+        reach(&investigation, &scene, None, &Endpoint::Unix(bound), None);
+        assert_has(investigation.results().checks.pop().map(|it| it.text), expected);
+    }
+}
+
+#[test]
 fn a_socket_file_is_missing_stale_or_denied() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.sock");

@@ -53,6 +53,10 @@ pub(super) fn reach(origin: &Origin<'_>, path: &str) -> Reach {
         // An abstract or relative name has no file that could be checked.
         _ if !path.starts_with('/') => None,
         (_, Err(error)) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            if let Some(current) = socket.and_then(|_| final_path(origin, path)) {
+                investigation.noted(format!("{path} appears to have been renamed to {current}"));
+                return self::reach(origin, current);
+            }
             Some(explain_missing(origin, path, socket))
         }
         (Some(problem), _) => Some(problem),
@@ -113,6 +117,18 @@ pub(super) fn reach(origin: &Origin<'_>, path: &str) -> Reach {
         investigation.passed(format!("{path} accepts connections"));
     }
     reach
+}
+
+/// Returns the path of ssh's control socket, which is bound with a random suffix and then renamed.
+/// The kernel keeps listing the first name.
+fn final_path<'a>(origin: &Origin<'_>, bound: &'a str) -> Option<&'a str> {
+    const SUFFIX_LENGTH: usize = 16;
+    let is_temporary =
+        |suffix: &str| suffix.len() == SUFFIX_LENGTH && suffix.bytes().all(|it| it.is_ascii_alphanumeric());
+    let (path, _) = bound.rsplit_once('.').filter(|(_, suffix)| is_temporary(suffix))?;
+    let metadata = origin.root.locate(Path::new(path)).ok()?.metadata().ok()?;
+    let has_own_listener = origin.scene.listener(&Endpoint::Unix(path.to_owned())).is_some();
+    (metadata.file_type().is_socket() && !has_own_listener).then_some(path)
 }
 
 /// Connects without waiting for room in the accept queue.
