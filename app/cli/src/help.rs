@@ -223,7 +223,21 @@ pub(crate) fn shortcut_list(root: &Command) -> String {
 
 /// Adds the common flags that are translated before parsing. The result describes commands, and must not parse them.
 pub(crate) fn with_common_flags(root: Command) -> Command {
-    root.mut_subcommands(|command| add_common_flags(command, "", &[]))
+    let globals = Vec::from_iter(root.get_arguments().filter(|arg| arg.is_global_set()).cloned());
+    root.mut_subcommands(|command| hide_shadowed_letters(add_common_flags(command, "", &[]), &globals))
+}
+
+/// Lists a global flag by its long name alone wherever a command's own flag has its letter.
+fn hide_shadowed_letters(command: Command, globals: &[Arg]) -> Command {
+    let is_shadowed = |global: &&Arg| {
+        global.get_short().is_some()
+            && command.get_arguments().any(|arg| arg.get_short() == global.get_short())
+            && command.get_arguments().all(|arg| arg.get_id() != global.get_id())
+    };
+    let long_forms = Vec::from_iter(globals.iter().filter(is_shadowed).map(|arg| arg.clone().short(None)));
+    command
+        .args(long_forms)
+        .mut_subcommands(|child| hide_shadowed_letters(child, globals))
 }
 
 fn add_common_flags(command: Command, parent: &str, inherited: &[Arg]) -> Command {

@@ -127,6 +127,13 @@ fn no_engine_command_takes_another_tools_flag_for_a_global_one() {
 }
 
 #[test]
+fn help_gives_a_shared_letter_only_to_the_commands_own_flag() {
+    let arguments = ["qd", "logs", "query", "--help"].map(OsString::from);
+    let help = qd_cli::parse(FRONTS, arguments.into()).unwrap_err().to_string();
+    assert!(help.contains("-l, --level") && help.contains("    --layout"), "{help}");
+}
+
+#[test]
 fn a_commands_own_flag_and_the_global_one_stay_apart() {
     let parse = |line: &str| {
         let matches = qd_cli::parse(FRONTS, line.split(' ').map(OsString::from).collect()).unwrap();
