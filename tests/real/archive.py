@@ -12,7 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from screen import check_default_layout, check_why, shell, start
+from screen import check_default_layout, check_installed, check_why, shell, start
 
 MAX_BYTES = 120_000_000
 MAX_SERVER_BYTES = 80_000_000
@@ -55,13 +55,10 @@ print("the default layout and qd why work")
 
 shell("mkdir -p debian/var/lib/dpkg debian/home && touch debian/var/lib/dpkg/status")
 shell(f"PATH=$PATH:/usr/sbin:/sbin dpkg --root={work}/debian --log={work}/dpkg.log --install '{dist}'/*.deb")
-home = work / "debian/home"
-installed = f"env -i PATH={work}/debian/usr/bin:/usr/bin:/bin LANG=C.UTF-8 TERM=xterm-256color HOME={home} XDG_RUNTIME_DIR={home} qd"
+installed = work / "debian/usr/bin/qd"
 version = shell(f"dpkg-deb --field '{dist}'/*.deb Version").strip()
 assert re.fullmatch(rf"qd {version} \([0-9a-f]{{8,}}\)\n", shell(f"{installed} --version")), "qd does not name its version and commit"
-check_why(installed)
-check_default_layout(start(work, installed))
-shell(f"{installed} kill --all")
+check_installed(work / "debian/home", installed)
 print("the installed package works")
 
 # Without HOME, the user's directories come from /etc/passwd.

@@ -11,7 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from screen import check_default_layout, check_why, shell, start
+from screen import check_installed, shell
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 FORMS = {"path": "CC=gcc cargo install --path checkout/app/qd", "git": "CC=clang cargo install --git file://$PWD/checkout"}
@@ -29,14 +29,8 @@ for form in sys.argv[1:] or FORMS:
         shell(f"CARGO_HOME=$PWD/cargo {FORMS[form]} --quiet --locked --root installed", cwd=work)
         shutil.rmtree(work / "checkout")
         shutil.rmtree(work / "cargo")
-        qd = f"env -i -C {work} PATH=/usr/bin:/bin LANG=C.UTF-8 TERM=xterm-256color HOME={work} XDG_RUNTIME_DIR={work} installed/bin/qd"
+        qd = work / "installed/bin/qd"
         version, commit = shell(f"{qd} --version"), shell("git rev-parse HEAD", cwd=REPOSITORY)
         assert f"({commit[:8]}" in version, version
-        check_why(qd)
-        terminal = start(work, qd)
-        try:
-            check_default_layout(terminal)
-        finally:
-            shell(f"{qd} kill --all")
-            terminal.tmux("kill-server")
+        check_installed(work, qd)
     print(f"ok: {form}")

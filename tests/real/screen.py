@@ -17,10 +17,13 @@ def start(directory: Path, command: str) -> Session:
     return terminal
 
 
-def start_sample(terminal: Session, tab: str) -> None:
+def start_sample(terminal: Session, tab: str, description: str = "built in") -> None:
     """Goes to a tab of the default layout and chooses its sample."""
     terminal.keys("C-Space", tab)
-    terminal.wait("sample +built in")
+    terminal.wait(f"sample +{description}")
+    # What runs on the machine is listed first.
+    terminal.keys("End")
+    terminal.wait(f"▌ *sample +{description}")
     terminal.keys("Enter")
 
 
@@ -30,7 +33,7 @@ def check_default_layout(terminal: Session) -> None:
     terminal.type("echo $((6 * 7)) typed")
     terminal.wait("42 typed")
     terminal.wait("1 Findings")
-    start_sample(terminal, "2")
+    start_sample(terminal, "2", "opens a proxy")
     terminal.wait(r"/metrics +200 ")
     start_sample(terminal, "3")
     terminal.wait("leader")
@@ -48,6 +51,18 @@ def check_why(qd: str) -> None:
         address = f"127.0.0.1:{reserved.getsockname()[1]}"
         answer = shell(f"{qd} why {address}; [ $? = 1 ]")
     assert f"Cause: nothing listens on {address}" in answer, answer
+
+
+def check_installed(home: Path, program: Path) -> None:
+    """Runs `qd why` and the default layout in `home`, with nothing of the caller's environment."""
+    qd = f"env -i -C {home} PATH=/usr/bin:/bin LANG=C.UTF-8 TERM=xterm-256color HOME={home} XDG_RUNTIME_DIR={home} {program}"
+    check_why(qd)
+    terminal = start(home, qd)
+    try:
+        check_default_layout(terminal)
+    finally:
+        shell(f"{qd} kill --all")
+        terminal.tmux("kill-server")
 
 
 def shell(command: str, **options) -> str:

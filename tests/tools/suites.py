@@ -205,6 +205,7 @@ SUITES = [
     *covering(DEFAULT_LAYOUT, [
         Suite("readme-incident", f"{REAL}/readme_incident.py", programs=("nginx", "tmux", "curl", "ip"), needs_root=True),
         Suite("root-incident", f"{REAL}/root_incident.py", programs=("sudo", "nginx", "tmux", "openssl", "ip", "curl"), needs_root=True),
+        Suite("first-start", f"{REAL}/first_start.py", programs=("tmux", "ip"), needs_root=True),
         Suite("incident", None, f"{REAL}/incident.py 100"),
         Suite("logout", None, f"{REAL}/logout.py", ("sshd", "nginx", "tmux"), needs_root=True),
         Suite("upgrade-release", None, f"{REAL}/upgrade_release.py", ("git", "tmux")),
