@@ -1,6 +1,7 @@
 //! Judges routes, links and traffic control.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -152,18 +153,19 @@ pub(super) fn check_qdiscs(scene: &Scene, link: &Link) -> Option<Problem> {
     qdiscs.iter().filter_map(judge).max_by_key(|it| it.strength)
 }
 
-/// Returns the service and peer of the connection that has most of the unacknowledged bytes for other machines.
-fn main_sender(scene: &Scene) -> Option<(Entity, SocketAddr)> {
-    let remote = scene
-        .sample
-        .sockets
-        .iter()
-        .filter(|it| it.peer.is_some_and(|it| !it.ip().is_loopback()));
-    let total: u64 = remote.clone().map(|it| u64::from(it.send_queue)).sum();
-    let largest = remote
-        .max_by_key(|it| it.send_queue)
-        .filter(|it| 2 * u64::from(it.send_queue) > total)?;
-    Some((scene.entity_of(scene.sample.process(largest.owner?)?), largest.peer?))
+/// Returns the service and peer whose connections have most of the unacknowledged bytes for other machines.
+pub(super) fn main_sender(scene: &Scene) -> Option<(Entity, SocketAddr)> {
+    let (mut total, mut queued) = (0, BTreeMap::<_, u64>::new());
+    for socket in scene.sample.sockets.iter().filter(|it| it.send_queue > 0) {
+        let Some(peer) = socket.peer.filter(|it| !it.ip().to_canonical().is_loopback()) else {
+            continue;
+        };
+        total += u64::from(socket.send_queue);
+        if let Some(process) = socket.owner.and_then(|it| scene.sample.process(it)) {
+            *queued.entry((scene.entity_of(process), peer)).or_default() += u64::from(socket.send_queue);
+        }
+    }
+    queued.into_iter().find(|(_, bytes)| 2 * bytes > total).map(|it| it.0)
 }
 
 pub(super) fn judge_qdisc(qdisc: &Qdisc, link: &str) -> Option<Problem> {

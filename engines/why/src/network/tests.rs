@@ -225,6 +225,30 @@ fn a_passive_check_finds_a_wrong_bind_address_and_sends_nothing() {
 }
 
 #[test]
+fn parallel_uploads_to_one_peer_count_as_one_sender() {
+    let process = Arc::new(qd_host_model::Process::default());
+    let main_port = |ports: [u16; 3]| {
+        let sockets = ports.map(|port| {
+            build!(Socket {
+                peer: Some(([192, 0, 2, 20], port).into()),
+                send_queue: 50_000,
+                owner: Some(process.id)
+            })
+        });
+        let scene = Scene {
+            sample: Arc::new(build!(Sample {
+                processes: vec![Arc::clone(&process)],
+                sockets: Arc::new(sockets.into())
+            })),
+            ..Scene::default()
+        };
+        route::main_sender(&scene).map(|(_, peer)| peer.port())
+    };
+    assert_eq!(main_port([443, 22, 443]), Some(443));
+    assert_eq!(main_port([443, 22, 873]), None);
+}
+
+#[test]
 fn a_socket_that_lost_its_temporary_suffix_is_not_called_deleted() {
     for (name, expected) in [("a.Zk3vT0qLx8NwB2cd", "a accepts connections"), ("a.sock", "deleted")] {
         let directory = tempfile::tempdir().unwrap();
