@@ -1,15 +1,12 @@
 //! The `qd` binary: the list of fronts.
 
+#[cfg(target_env = "musl")]
+mod allocator;
 mod backtrace;
 #[cfg(all(target_arch = "x86_64", any(target_env = "musl", test)))]
 mod memory;
 #[cfg(test)]
 mod tests;
-
-/// musl's allocator takes one global lock, which the engines' threads would contend for.
-#[cfg(target_env = "musl")]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Each line has a cargo feature, the other names that it provides, and its fronts. The man page lists commands in this order.
 const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
@@ -37,6 +34,10 @@ const FRONTS: qd_pane::Fronts = qd_pane::fronts! {
 #[allow(unsafe_code, reason = "no thread has started")]
 fn main() -> std::process::ExitCode {
     // SAFETY: this is the only thread.
-    unsafe { backtrace::disable_for_errors() };
+    unsafe {
+        backtrace::disable_for_errors();
+        #[cfg(target_env = "musl")]
+        allocator::configure();
+    }
     qd_cli::main_with_version(FRONTS, env!("QD_BUILD_VERSION"))
 }
