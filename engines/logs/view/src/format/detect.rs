@@ -176,7 +176,9 @@ fn timed_format(lines: &[&[u8]], words: usize, is_main: bool) -> Format {
         }
         let Some(pattern) = builtin.regex() else { continue };
         let before = open.len();
-        open.retain(|line| !pattern.is_match(line));
+        // A clone has its own search cache. The static pattern would keep one for each thread that has ever tried it.
+        let trial = pattern.clone();
+        open.retain(|line| !trial.is_match(line));
         let count = before - open.len();
         if count * 20 >= total {
             layout.patterns.push(pattern);
