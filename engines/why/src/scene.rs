@@ -72,6 +72,17 @@ impl Scene {
         qd_host_rules::service_entity(&self.sample, process, &|id| self.container_names.get(id).cloned())
     }
 
+    /// Returns whether a program is in a crash loop, and the addresses in its settings have not been read yet.
+    pub(crate) fn has_unexamined_crash_loop(&self) -> bool {
+        let configured = &self.evidence.inventory.configured;
+        let examined = || configured.iter().filter_map(|it| it.process.as_ref());
+        (self.report.diagnoses.iter().flat_map(|it| it.steps()))
+            .filter(|it| it.condition.rule == "crash-loop" && it.condition.is_down)
+            .filter(|it| it.entity.kind == EntityKind::Program)
+            .filter_map(|it| it.condition.culprit.as_ref())
+            .any(|culprit| examined().all(|it| it.info.display_name() != culprit.name))
+    }
+
     /// Returns an entity's processes and listeners.
     pub(crate) fn service(&self, entity: &Entity) -> Service {
         let is_member = |it: &&Arc<Process>| match entity.kind {
@@ -135,4 +146,40 @@ pub(crate) fn network_namespace(pid: u32) -> Option<u64> {
     use std::os::unix::fs::MetadataExt;
     let inode = |pid: u32| std::fs::metadata(format!("/proc/{pid}/ns/net")).ok().map(|it| it.ino());
     inode(pid).filter(|it| Some(*it) != inode(std::process::id()))
+}
+
+#[cfg(test)]
+mod tests {
+    use qd_core::{Severity, Timestamp};
+    use qd_diagnosis::{Condition, Fact, build, diagnose};
+    use qd_host_model::{ProcessInfo, evidence::ConfiguredAddresses};
+
+    use super::*;
+
+    #[test]
+    fn a_crash_loop_is_unexamined_until_its_own_settings_are_read() {
+        let condition = build!(Condition {
+            rule: "crash-loop".to_owned(),
+            severity: Severity::Error,
+            is_down: true,
+            culprit: Some(ProcessName::new("shop", Some(7))),
+        });
+        let entity = Entity::new(EntityKind::Program, "shop");
+        let fact = Fact::new(entity, Timestamp::default(), Detail::Condition(condition.into()));
+        let mut scene = Scene::default();
+        assert!(!scene.has_unexamined_crash_loop());
+        scene.report = Arc::new(diagnose(&[build!(Window {
+            facts: vec![fact.into()]
+        })]));
+        for name in ["nginx", "shop"] {
+            assert!(scene.has_unexamined_crash_loop());
+            let info = Arc::new(build!(ProcessInfo { name: name.to_owned() }));
+            let process = Some(Arc::new(build!(Process { info })));
+            let inventory = Arc::make_mut(&mut scene.evidence.inventory);
+            inventory
+                .configured
+                .push(Arc::new(build!(ConfiguredAddresses { process })));
+        }
+        assert!(!scene.has_unexamined_crash_loop());
+    }
 }

@@ -38,6 +38,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(12);
 /// The most services whose threads are sampled, for the sake of the CPU budget.
 const MAX_OBSERVED: usize = 8;
 const MAX_PORTS: usize = 3;
+/// The most samples to wait for the settings of a crashing program, which are read only after its second failure.
+const MAX_SETTINGS_DELAY: usize = 4;
 
 /// The state of an investigation of the present.
 pub(crate) struct Walk<'a> {
@@ -237,6 +239,11 @@ impl<'a> Walk<'a> {
         let mut scene = self.watch.settled();
         for _ in 0..qd_host_rules::DETECTION_TIME.as_secs() {
             if scene.sample.uptime.saturating_sub(scene.first.uptime) < qd_host_rules::DETECTION_TIME {
+                scene = self.watch.next();
+            }
+        }
+        for _ in 0..MAX_SETTINGS_DELAY {
+            if scene.has_unexamined_crash_loop() {
                 scene = self.watch.next();
             }
         }
