@@ -182,6 +182,19 @@ fn a_long_name_is_shown_whole_on_a_small_screen() {
 }
 
 #[test]
+fn an_unreachable_daemon_is_not_shown_as_having_no_containers() {
+    let (house, daemon) = setup(&["web"]);
+    daemon.state().set_down(true);
+    let t = house.term(&["--layout", "single"], 200, 24);
+    t.wait_prompt();
+    house.act("new-tab --kind container");
+    t.wait_text("RESTARTS");
+    t.wait_gone("0 containers");
+    daemon.state().set_down(false);
+    t.wait_text("1 container");
+}
+
+#[test]
 fn an_action_is_refused_while_the_filter_hides_marked_rows() {
     let (house, daemon) = setup(&["api", "db", "web"]);
     let t = house.term(&["--layout", "single"], 200, 50);

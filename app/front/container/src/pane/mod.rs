@@ -440,6 +440,10 @@ impl View for ContainerView {
         if let Some((verb, subject, _)) = self.pending.last() {
             return Some(line(format!("waiting to {verb} {subject}\u{2026}"), Role::TextInfo));
         }
+        let is_complete = self.snapshot.is_loaded && self.snapshot.errors.is_empty();
+        if self.snapshot.rows.is_empty() && !is_complete {
+            return Some(Line::new());
+        }
         let total = format::plural(self.snapshot.rows.len() as u64, "container");
         let mut summary = line(total, Role::TextDim);
         let in_state = |state: &str| self.count(|row| !row.is_stale && row.container.state == state);
