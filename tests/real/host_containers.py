@@ -100,8 +100,8 @@ def main() -> None:
         qd("-s", session.name, "action", "new-tab", "--kind", "host", "--arg", "filter=in-qd")
         session.wait("container in-qd is")
         session.keys("O")
-        session.wait("running")
-        checks.check("a finding leads to its container and its log", "in-qd" in session.screen())
+        screen = session.wait("1 container · 1 running").string
+        checks.check("a finding leads to its container and its log", re.search("in-qd +running", screen), screen)
 
         # The name must outlast the container.
         qd("-s", session.name, "action", "new-tab", "--kind", "host")
