@@ -209,6 +209,10 @@ fn no_action_of_the_registry_harms_the_server() {
         if matches!(name, "detach" | "quit" | "rename-session" | "switch-session") {
             continue;
         }
+        // Without root it runs the machine's sudo, which waits for a password. The `root-view` suite covers that.
+        if name == "root-view" && !rustix::process::geteuid().is_root() {
+            continue;
+        }
         // Whatever was closed or broken before: there are two tabs, and two panes in the second.
         house.ok(&["action", "new-tab"]);
         house.ok(&["action", "new-pane"]);
