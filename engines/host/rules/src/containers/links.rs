@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use qd_core::Severity;
-use qd_diagnosis::{Basis, Endpoint, Role, RunResult, RunState, text};
+use qd_diagnosis::{Basis, Detail, Endpoint, ErrorSource, Role, RunResult, RunState, text};
 use qd_host_model::{
     Container, container_id,
     evidence::{ErrorClass, ErrorMessage, Log},
@@ -17,7 +17,7 @@ use crate::{
     lifecycle::CONTAINER_UNHEALTHY,
     observation::{Context, Observation},
     outage::{
-        HALTED, link,
+        HALTED, link, quote_error,
         table::{CONNECT_FAILURE, DNS_FAILURE, NO_LISTENER, PORT_IN_USE, UNRESPONSIVE_SERVER},
     },
     table::{CRASH_LOOP, FROZEN, OOM_KILL},
@@ -118,6 +118,13 @@ fn has_failed_call(errors: &[&ErrorMessage]) -> bool {
     errors.iter().any(|it| !matches!(it.class, ErrorClass::Status(_)))
 }
 
+/// Returns whether an observation has this traced call as evidence.
+fn quotes_call(observation: &Observation, call: &ErrorMessage) -> bool {
+    observation.evidence.iter().any(|detail| {
+        matches!(detail, Detail::Logged(it) if it.source == ErrorSource::Calls && it.message == quote_error(call))
+    })
+}
+
 struct Linker<'a, 'b> {
     context: &'a Context<'a>,
     found: &'b mut Vec<Observation>,
@@ -166,7 +173,9 @@ impl<'a> Linker<'a, '_> {
             let has_new = all.clone().any(|it| it.usual_since.is_none());
             let all = all.filter(|it| it.usual_since.is_none() || !has_new);
             let most = all.clone().map(|it| it.seconds).max().unwrap_or(0);
-            return Some(all.filter(|it| 4 * it.seconds >= most).map(|it| &it.example).collect());
+            // A trace is shorter than a log, so its counts do not show that a call is rare.
+            let main = all.filter(|it| 4 * it.seconds >= most || quotes_call(observation, &it.example));
+            return Some(main.map(|it| &it.example).collect());
         }
         let lifecycle = observation
             .lifecycle()
@@ -201,7 +210,7 @@ impl<'a> Linker<'a, '_> {
             let guess = &self.found[index];
             let is_replaced = error.is_some_and(|error| {
                 let has_address = matches!(guess.endpoint, Some(Endpoint::Tcp(it, _)) if Some(it) == error.address || is_server(it.ip()) || was_server(it));
-                guess.is(&DNS_FAILURE) && error.class == ErrorClass::Lookup
+                guess.is(&DNS_FAILURE) && targets::is_lookup(error)
                     || has_address && (guess.is(&NO_LISTENER) || guess.is(&CONNECT_FAILURE))
             });
             if is_replaced {

@@ -21,9 +21,10 @@ const CALL_PHRASES: [&str; 7] = [
     "timeout",
 ];
 /// The words that resolvers put before a host name.
-const HOST_PREFIXES: [&str; 9] = [
+const HOST_PREFIXES: [&str; 10] = [
     "://",
     "lookup ",
+    "lookup of ",
     "enotfound ",
     "eai_again ",
     "address '",

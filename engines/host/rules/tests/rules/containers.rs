@@ -6,7 +6,7 @@ use qd_core::Severity;
 use qd_diagnosis::{RunResult, RunState};
 use qd_host_model::{
     Container,
-    evidence::{ErrorClass, ErrorMessage, ErrorPattern, Log, LogLine},
+    evidence::{ErrorClass, ErrorMessage, ErrorPattern, Log, LogLine, LogOrigin},
     with_fields,
 };
 
@@ -208,6 +208,34 @@ fn dns_is_not_blamed_while_the_daemon_is_being_read() {
     machine.wait(1);
     machine.expect("container-down", None);
     assert_eq!(machine.detector.findings().len(), 1);
+}
+
+#[test]
+fn a_traced_lookup_of_a_dead_container_is_no_dns_failure() {
+    for (logged, looked_up, rule) in [
+        ("db:5432: wget: bad address 'db:5432'", "db", "container-down"),
+        ("wget: bad address 'db:5432'", "db.corp.example", "container-down"),
+        ("the query failed", "db", "container-down"),
+        ("the query failed", "pay.example", "dns-failure"),
+    ] {
+        // A trace may have begun long after the errors in the log.
+        for seconds in [3, 30] {
+            let mut machine = project();
+            end(&mut machine, DB, RunState::Stopped, 0);
+            let traced = format!("lookup of {looked_up}: the name server answers SERVFAIL");
+            repeat(&mut machine, API, ErrorClass::Lookup, &traced);
+            let calls = Arc::make_mut(&mut machine.evidence.logs[0]);
+            calls.origin = LogOrigin::Calls;
+            (calls.patterns[0].seconds, calls.patterns[0].since) = (seconds, at(-f64::from(seconds)));
+            repeat(&mut machine, API, ErrorClass::Other, logged);
+            machine.wait(1);
+            let active = machine.active();
+            assert!(
+                matches!(&active[..], [it] if it.rule == rule),
+                "{logged}, {looked_up}, {seconds}: {active:?}"
+            );
+        }
+    }
 }
 
 #[test]
