@@ -86,13 +86,13 @@ def free_address():
                 return f"127.0.0.1:{port}"
 
 
-def until(what, condition, life=None):
+def until(what, condition, life=None, viewer=None):
     end = time.time() + 60
     while not (found := condition()):
         if life is not None and life != len(kills):
             raise Interrupted
         if time.time() > end:
-            raise SystemExit(f"never came: {what}\n{home.screen()}")
+            raise SystemExit(f"never came: {what}\n{(viewer or home).screen()}")
         time.sleep(0.05)
     return found
 
@@ -161,7 +161,7 @@ def investigate_and_fix(life):
     if "around" in home.screen():
         home.keys("q")
     home.keys("C-Space", "A")
-    wanted = [r"error proxy +GET /orders/\d+ 50", r"error app +no table orders_v2", rf'│.(\d) .* kv +put services/shop = "{bad}"']
+    wanted = [r"error +proxy +GET /orders/\d+ 50", r"error +app +no table orders_v2", rf'│.(\d) .* kv +put services/shop = "{bad}"']
     # After a kill the change may be in the second that was lost; then the key is reached by search.
     screen = until("the timeline", lambda: re.search(r"around[\s\S]*GET /orders[\s\S]*", home.screen()), life)[0]
     complete, patience = lambda: all(re.search(pattern, screen) for pattern in wanted), time.time() + 2
@@ -223,6 +223,7 @@ def check_losses():
 
 def check_replay():
     def insides(screen):
+        screen = re.sub(r"all at \d\d:\d\d:\d\d", lambda label: " " * len(label[0]), screen)  # A log pane labels the past.
         return [line for line in screen.splitlines() if line.startswith("│") and "timestamp " not in line]  # a running clock
 
     home.write("still", "")
@@ -244,7 +245,7 @@ def check_replay():
     for tab, moment, screen in seen:
         other.qd("action", "go-to-tab", tab)
         other.qd("action", "time", moment)
-        until(f"the same screen in tab {tab}", lambda: insides(other.screen()) == screen)
+        until("\n".join([f"this screen in tab {tab}", *screen]), lambda: insides(other.screen()) == screen, viewer=other)
     print(f"the bundle ({os.path.getsize(other.dir + '/incident.qdb')} bytes) shows the same {len(seen)} screens in another home")
 
 
