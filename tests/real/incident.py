@@ -224,6 +224,8 @@ def check_losses():
 def check_replay():
     def insides(screen):
         screen = re.sub(r"all at \d\d:\d\d:\d\d", lambda label: " " * len(label[0]), screen)  # A log pane labels the past.
+        if len(answered) > 4000:  # Before its last 4,096 lines, a bundle lacks those that came while the server was down.
+            screen = re.sub(r"app\.log  line [\d,]+", "app.log", screen)
         return [line for line in screen.splitlines() if line.startswith("│") and "timestamp " not in line]  # a running clock
 
     home.write("still", "")

@@ -1,8 +1,8 @@
-//! The log pane in a replay. Its lines are those that were recorded as they arrived, and the earlier ones that a
+//! The log pane in a replay. Its lines are those that were recorded as they arrived, and the others that a
 //! bundle carries. The recording is untrusted, so the names of its logs are never opened.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap},
     io::Cursor,
     time::Duration,
 };
@@ -18,6 +18,47 @@ const MAX_RECORDS: usize = 100_000;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most text that a pane gives to a bundle or to copy mode.
 const MAX_EXCERPT_BYTES: usize = 1 << 20;
+/// Lines are compared by this much of their start, because a record truncates a long one.
+const COMPARED_BYTES: usize = 8 << 10;
+
+struct RecordedLine<'a> {
+    text: &'a str,
+    number: Option<u64>,
+}
+
+/// Returns the recorded lines of a log, with those that only its excerpt has. The recording can have gaps, and the
+/// excerpt can be filtered.
+fn merge<'a>(recorded: &[RecordedLine<'a>], excerpt: &'a str) -> Vec<&'a str> {
+    let key = |text: &'a str| &text[..text.floor_char_boundary(COMPARED_BYTES)];
+    let mut unpaired = HashMap::<&str, Vec<usize>>::new();
+    for (index, line) in recorded.iter().enumerate() {
+        unpaired.entry(key(line.text)).or_default().push(index);
+    }
+    // Both end at the same time, so equal lines are paired from the end.
+    let pair = |text| (text, unpaired.get_mut(key(text)).and_then(Vec::pop));
+    let pairs = Vec::from_iter(excerpt.lines().rev().map(pair));
+    let follows_gap = |index: &usize| {
+        let numbers = recorded[index - 1].number.zip(recorded[*index].number);
+        numbers.is_some_and(|(before, own)| own.saturating_sub(before) > 1)
+    };
+    let (mut lines, mut missing, mut next) = (Vec::new(), Vec::new(), 0);
+    for (text, index) in pairs.into_iter().rev() {
+        match index {
+            None => missing.push(text),
+            Some(index) if index >= next => {
+                let gap = (next + 1..=index).rfind(follows_gap).unwrap_or(next);
+                lines.extend(recorded[next..gap].iter().map(|it| it.text));
+                lines.append(&mut missing);
+                lines.extend(recorded[gap..=index].iter().map(|it| it.text));
+                next = index + 1;
+            }
+            Some(_) => {}
+        }
+    }
+    lines.append(&mut missing);
+    lines.extend(recorded[next..].iter().map(|it| it.text));
+    lines
+}
 
 /// Adds the recorded lines of the pane `source` to a view. Returns whether older ones were left out. Fails if the
 /// pane's recorded screen, of `height` rows, may show more.
@@ -31,34 +72,29 @@ pub(super) fn load(recording: &Recording, source: &str, height: u16, view: &View
     let file = reader.file(LOG_EXCERPTS_FILE)?.unwrap_or_default();
     let mut all: BTreeMap<String, LogExcerpts> = serde_json::from_slice(&file).unwrap_or_default();
     let excerpts = all.remove(source).unwrap_or_default();
-    let mut logs = BTreeMap::<&str, Vec<&str>>::new();
+    let mut logs = BTreeMap::<&str, Vec<RecordedLine<'_>>>::new();
     for record in &page.records {
         let name = match record.get("log.file") {
             Some(Value::Str(name)) => name,
             // Such a record reports lines that were dropped.
             _ => "recorder",
         };
-        logs.entry(name).or_default().push(record.body());
+        let number = match record.get("log.line") {
+            Some(Value::Uint(number)) => Some(*number),
+            _ => None,
+        };
+        let text = record.body();
+        logs.entry(name).or_default().push(RecordedLine { text, number });
     }
-    let has_start = page
-        .records
-        .iter()
-        .any(|record| record.get("log.line") == Some(&Value::Uint(1)));
+    let has_start = logs.values().flatten().any(|line| line.number == Some(1));
     if excerpts.is_empty() && !has_start && page.records.len() <= usize::from(height) {
         return Err("the recording has too few lines of this log".into());
     }
-    for (name, text) in &excerpts {
-        let lines = logs.entry(name).or_default();
-        let recorded: HashSet<&str> = lines.iter().copied().collect();
-        // The excerpt ends with the recorded lines. An earlier line may equal one of them.
-        let excerpt = Vec::from_iter(text.lines());
-        let mut overlap = excerpt.len().saturating_sub(lines.len())..excerpt.len();
-        let end = overlap
-            .find(|index| recorded.contains(excerpt[*index]))
-            .unwrap_or(excerpt.len());
-        lines.splice(..0, excerpt[..end].iter().copied());
+    for name in excerpts.keys() {
+        logs.entry(name).or_default();
     }
-    for (name, lines) in logs.iter().take(MAX_SOURCES) {
+    for (name, recorded) in logs.iter().take(MAX_SOURCES) {
+        let lines = merge(recorded, excerpts.get(*name).map_or("", String::as_str));
         view.add_reader(name, Box::new(Cursor::new(lines.join("\n") + "\n")))?;
     }
     Ok(page.next.is_some() || logs.len() > MAX_SOURCES)
@@ -95,5 +131,45 @@ impl LogView {
                 .extend([&row.text(), "\n"]);
         }
         excerpts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excerpt_fills_the_gaps_of_a_recording_and_repeats_nothing() {
+        for (recorded, excerpt, expected) in [
+            ("", "a b", "a b"),
+            ("1a 2b", "", "a b"),
+            ("3c 4d", "a b c d", "a b c d"),
+            ("3x 4x", "x a x x", "x a x x"),
+            // The server was down, or the recorder dropped lines.
+            ("1a 2b 4d", "a b c d", "a b c d"),
+            ("1a 2b", "a b c", "a b c"),
+            ("1a 2b 5e", "d e", "a b d e"),
+            ("1a 2x 5b", "a x c x b", "a x c x b"),
+            // The pane has a filter.
+            ("3c 4d 5e", "a d", "a c d e"),
+            ("3c 4d", "a", "a c d"),
+            ("1a 2b 4d 5e", "a c e", "a b c d e"),
+            // Records are in the order of their times.
+            ("2b 1a 3c", "a b c", "b a c"),
+        ] {
+            let lines = Vec::from_iter(recorded.split_whitespace().map(|it| RecordedLine {
+                text: &it[1..],
+                number: it[..1].parse().ok(),
+            }));
+            let merged = merge(&lines, &excerpt.replace(' ', "\n")).join(" ");
+            assert_eq!(merged, expected, "{recorded} and {excerpt}");
+        }
+    }
+
+    #[test]
+    fn a_truncated_record_stands_for_its_line() {
+        let line = "é".repeat(4 * COMPARED_BYTES);
+        let text = &line[..2 * COMPARED_BYTES];
+        assert_eq!(merge(&[RecordedLine { text, number: None }], &line), [text]);
     }
 }
