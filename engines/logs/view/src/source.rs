@@ -77,6 +77,11 @@ pub(crate) struct Claim {
     profile: Arc<Profile>,
 }
 
+/// Returns the number of chunks that growth beyond `len` leaves unchanged. A chunk's last entry may end in the next block.
+fn final_chunks(len: u64) -> usize {
+    (len.saturating_sub(BLOCK) / CHUNK) as usize
+}
+
 /// Whether timestamps leave out the year or the date.
 fn is_incomplete(profile: &Profile) -> bool {
     profile.missing > Some(Missing::Nothing)
@@ -383,11 +388,11 @@ impl Source {
             self.resample(store, &mut work, status.len);
         }
         let count = Index::chunk_count(status.len);
-        // The last line may have been incomplete.
+        // The last entry may have been incomplete.
         if status.len > old
-            && let Some(last) = work.todo.last_mut()
+            && let Some(last) = work.todo.get_mut(final_chunks(old)..)
         {
-            *last = ChunkStatus::Open;
+            last.fill(ChunkStatus::Open);
         }
         work.todo.resize(count, ChunkStatus::Open);
         work.index.chunks.resize(count, None);
@@ -457,7 +462,8 @@ impl Source {
         let store = store.load_full();
         let result = self.scan(&store, claim, cancel);
         let mut work = self.work.lock();
-        if work.index.revision != revision {
+        // Growth reopens a claimed chunk, so the other worker may have indexed it since, and it may even be dropped.
+        if work.index.revision != revision || work.todo[chunk] == ChunkStatus::Done {
             return false;
         }
         let done = match result {
@@ -477,7 +483,7 @@ impl Source {
         };
         work.index.chunks[chunk] = Some(Arc::new(done));
         // The file grew while its last chunk was being indexed.
-        let short = len < work.index.len && len <= (chunk as u64 + 1) * CHUNK;
+        let short = len < work.index.len && chunk >= final_chunks(len);
         work.todo[chunk] = if short { ChunkStatus::Open } else { ChunkStatus::Done };
         let last = chunk + 1 == work.todo.len();
         self.publish(&mut work, last)

@@ -211,6 +211,13 @@ impl View {
         Ok(View(Arc::new(Handle { shared })))
     }
 
+    /// Creates a view whose work the caller does, in an order of its choice.
+    #[cfg(test)]
+    pub(crate) fn without_threads() -> View {
+        let shared = Arc::new(Shared::new(Options::default(), false));
+        View(Arc::new(Handle { shared }))
+    }
+
     /// Opens files and directories; `-` is standard input. It fails when one of them cannot be opened.
     pub fn open<P: AsRef<Path>>(paths: impl IntoIterator<Item = P>, options: Options) -> Result<View> {
         let view = View::new(options)?;

@@ -1,5 +1,8 @@
 //! The threads behind a view: two that index and evaluate filters, one that watches for growth and for new files.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -26,6 +29,15 @@ enum Job {
     Filter(Arc<Source>, usize, Arc<Chunk>, Arc<Index>),
 }
 
+/// Where to look for a chunk that needs filtering.
+#[derive(Clone, Copy)]
+enum Scope {
+    NearScreen,
+    /// The tail, and the chunks below the last one that was started. This is fast, but may miss some.
+    Remaining,
+    All,
+}
+
 /// Starts the threads; they end when the view does.
 pub(crate) fn start(view: &Arc<Shared>) -> std::io::Result<()> {
     for _ in 0..THREADS {
@@ -45,29 +57,35 @@ fn worker(view: &Shared) {
     while !view.stopped() {
         let seen = view.work_version();
         match next(view) {
-            Some(Job::Index(source, claim)) => {
-                if source.run(&claim, &|| view.stopped()) {
-                    view.progressed();
-                }
-                if source.open_chunks() == 0 {
-                    view.progressed();
-                    view.wake_workers();
-                }
-            }
-            Some(Job::Filter(source, chunk, of, index)) => {
-                let done = filter_chunk(view, &source, chunk, &of, &index);
-                view.release(source.id, chunk);
-                // The other worker may have passed over this chunk meanwhile.
-                if source.index().revision != index.revision {
-                    view.refilter(source.id);
-                }
-                if done {
-                    view.changed_soon();
-                }
-            }
+            Some(job) => run(view, job),
             None => {
                 view.publish();
                 view.wait_for_work(seen);
+            }
+        }
+    }
+}
+
+fn run(view: &Shared, job: Job) {
+    match job {
+        Job::Index(source, claim) => {
+            if source.run(&claim, &|| view.stopped()) {
+                view.progressed();
+            }
+            if source.open_chunks() == 0 {
+                view.progressed();
+                view.wake_workers();
+            }
+        }
+        Job::Filter(source, chunk, of, index) => {
+            let done = filter_chunk(view, &source, chunk, &of, &index);
+            view.release(source.id, chunk);
+            // The other worker may have passed over this chunk meanwhile.
+            if source.index().revision != index.revision {
+                view.refilter(source.id);
+            }
+            if done {
+                view.changed_soon();
             }
         }
     }
@@ -84,7 +102,7 @@ fn next(view: &Shared) -> Option<Job> {
             return Some(Job::Index(Arc::clone(source), claim));
         }
     }
-    if let Some(job) = next_filter(view, true) {
+    if let Some(job) = next_filter(view, Scope::NearScreen) {
         return Some(job);
     }
     for source in sources.iter() {
@@ -92,11 +110,12 @@ fn next(view: &Shared) -> Option<Job> {
             return Some(Job::Index(Arc::clone(source), claim));
         }
     }
-    next_filter(view, false)
+    // Growth, eviction and extractors replace chunks at any time, so a worker checks all of them before it rests.
+    next_filter(view, Scope::Remaining).or_else(|| next_filter(view, Scope::All))
 }
 
-/// Picks a chunk that needs filtering: near the screen if `near`, else anywhere.
-fn next_filter(view: &Shared, near: bool) -> Option<Job> {
+/// Picks a chunk that needs filtering.
+fn next_filter(view: &Shared, scope: Scope) -> Option<Job> {
     let set = view.set();
     let search = view.search_matcher();
     let preview = view.preview();
@@ -119,33 +138,21 @@ fn next_filter(view: &Shared, near: bool) -> Option<Job> {
                     .is_none_or(|p| known(&p.matcher) && p.set.masks.get(source.id, chunk, of).is_some());
             (!all && view.take(source.id, chunk)).then(|| Arc::clone(of))
         };
-        let job = |chunk, of| Some(Job::Filter(Arc::clone(source), chunk, of, Arc::clone(&index)));
-        if near {
-            let (id, block) = focus?;
-            if id != source.id {
-                continue;
+        let pick = |chunk| wanted(chunk).map(|of| (chunk, of));
+        let found = match scope {
+            Scope::NearScreen => focus.filter(|(id, _)| *id == source.id).and_then(|(_, block)| {
+                let at = (block / CHUNK_BLOCKS) as usize;
+                [at, at + 1, at.saturating_sub(1)].into_iter().find_map(pick)
+            }),
+            Scope::Remaining => {
+                let from = view.hint(source.id, versions, count);
+                let found = count.checked_sub(1).into_iter().chain((0..from).rev()).find_map(pick);
+                found.inspect(|(chunk, _)| view.set_hint(source.id, versions, count, (chunk + 1).min(from)))
             }
-            let at = (block / CHUNK_BLOCKS) as usize;
-            for chunk in [at, at + 1, at.saturating_sub(1)] {
-                if let Some(of) = wanted(chunk) {
-                    return job(chunk, of);
-                }
-            }
-        } else {
-            let from = view.hint(source.id, versions, count);
-            // The tail changes while it grows; the rest is done from the end on.
-            for chunk in count.checked_sub(1).into_iter().chain((0..from).rev()) {
-                if let Some(of) = wanted(chunk) {
-                    view.set_hint(source.id, versions, count, (chunk + 1).min(from));
-                    return job(chunk, of);
-                }
-            }
-            // Eviction replaces chunks that the hint has passed.
-            for chunk in from..index.first_block.div_ceil(CHUNK_BLOCKS) as usize {
-                if let Some(of) = wanted(chunk) {
-                    return job(chunk, of);
-                }
-            }
+            Scope::All => (0..count).rev().find_map(pick),
+        };
+        if let Some((chunk, of)) = found {
+            return Some(Job::Filter(Arc::clone(source), chunk, of, index));
         }
     }
     None
