@@ -364,6 +364,16 @@ impl ProxyEngine {
     pub async fn run_in_session(
         config: EngineConfig,
         session: SessionOptions,
+        cx: Context<Self>,
+    ) -> Result<(), PlanError> {
+        Self::run_prepared(config, session, |_| {}, cx).await
+    }
+
+    /// Like [`Self::run_in_session`], and calls `prepare` before the proxy listens. A tap that it opens misses no request.
+    pub async fn run_prepared(
+        config: EngineConfig,
+        session: SessionOptions,
+        prepare: impl FnOnce(&Proxy) + Send + 'static,
         mut cx: Context<Self>,
     ) -> Result<(), PlanError> {
         let scope = session.scope.clone();
@@ -384,6 +394,7 @@ impl ProxyEngine {
                 queue: QUEUE_CAPACITY,
                 body: 0,
             });
+            prepare(&proxy);
             proxy.apply(&plan).map(|_| (proxy, tap))
         })
         .await;

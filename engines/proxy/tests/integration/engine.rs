@@ -9,10 +9,45 @@ use std::{
 
 use qd_core::{Fields, Handle, Overflow, Policy, RealClock, SourceId, Supervisor, ValueRef};
 use qd_proxy::{
-    Options, Plan, ProxyEngine,
+    Options, Plan, Proxy, ProxyEngine, SessionOptions, TapRequest,
     engine::{Command, EngineConfig, Reply},
     plan::{Address, Bind},
 };
+
+use crate::harness::{TIMEOUT, eventually};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prepared_tap_opens_before_the_listener_and_sees_the_first_request() {
+    let origin = TcpListener::bind("127.0.0.1:0").unwrap();
+    let to = Address::Tcp("127.0.0.1".to_owned(), origin.local_addr().unwrap().port());
+    let config = EngineConfig {
+        plan: Plan::simple(vec![Bind::Tcp("127.0.0.1:0".parse().unwrap())], vec![to]),
+        options: Options { workers: 1 },
+        deadline: Duration::ZERO,
+    };
+    let (sender, taps) = std::sync::mpsc::channel();
+    let prepare = move |proxy: &Proxy| {
+        let tap = proxy.tap(TapRequest { queue: 8, body: 0 });
+        sender.send((proxy.snapshot().listeners.len(), tap)).unwrap();
+    };
+    let run = move |config, cx| ProxyEngine::run_prepared(config, SessionOptions::default(), prepare.clone(), cx);
+    let supervisor = Supervisor::new(tokio::runtime::Handle::current(), Arc::new(RealClock::new()));
+    let engine = supervisor
+        .start_with(SourceId::new("web"), config, Policy::default(), run)
+        .unwrap();
+    let (listeners, mut tap) = taps.recv_timeout(TIMEOUT).unwrap();
+    assert_eq!(listeners, 0);
+
+    eventually("a listener", || !engine.snapshot().listeners.is_empty());
+    let mut client = TcpStream::connect(&engine.snapshot().listeners[0].address).unwrap();
+    client.write_all(b"GET /first HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+    let (mut upstream, _) = origin.accept().unwrap();
+    upstream.read_exact(&mut [0]).unwrap();
+    upstream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+    let flow = tokio::time::timeout(TIMEOUT, tap.next()).await.unwrap().unwrap();
+    assert_eq!(flow.to_record().path, "/first");
+    supervisor.shutdown(TIMEOUT).await;
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_engine_serves_emits_records_and_runs_commands() {

@@ -20,10 +20,10 @@ use qd_core::{
     supervise::{Policy, Restart},
 };
 use qd_proxy::{
-    Options, ProxyEngine, SessionOptions, TapRequest,
+    Options, Proxy, ProxyEngine, SessionOptions, Tap, TapRequest,
     config::{Mode, ShortConfig},
     control::{Control, ControlError},
-    engine::{Command, EngineConfig, Reply},
+    engine::EngineConfig,
     source::{self, Source},
     workers::{self, LogReader},
 };
@@ -163,14 +163,23 @@ pub(super) fn run(cli: &Cli, a: &ProxyArgs) -> Result<(), Failure> {
         ..Policy::default()
     };
     let (log, engine_session) = (session.workers().log(), session.clone());
-    let run = move |config, cx| ProxyEngine::run_in_session(config, engine_session.clone(), cx);
+    let prints_requests = std::io::stdout().is_terminal() && !a.quiet;
+    let open_tap = move |proxy: &Proxy| {
+        if prints_requests {
+            tokio::spawn(print_requests(proxy.tap(TapRequest {
+                queue: TAP_QUEUE_LEN,
+                body: 0,
+            })));
+        }
+    };
+    let run = move |config, cx| ProxyEngine::run_prepared(config, engine_session.clone(), open_tap, cx);
     let handle = supervisor.start_with(SourceId::new(name.as_str()), config, policy, run)?;
     let signal = Arc::new(AtomicUsize::new(0));
     for s in [SIGHUP, SIGINT, SIGTERM] {
         let number = usize::try_from(s).unwrap_or(0);
         signal_hook::flag::register_usize(s, Arc::clone(&signal), number).context("cannot install signal handlers")?;
     }
-    let result = runtime.block_on(serve(a, &source, &handle, &name, &signal, &session, log));
+    let result = runtime.block_on(serve(&source, &handle, &name, &signal, &session, log));
     supervisor.shutdown_blocking(deadline + Duration::from_secs(3));
     runtime.shutdown_background();
     result
@@ -194,7 +203,6 @@ fn open_pane(cli: &Cli, a: &ProxyArgs, source: &Source) -> Result<(), Failure> {
 
 /// Serves until SIGINT or SIGTERM, or until the engine fails.
 async fn serve(
-    a: &ProxyArgs,
     source: &Source,
     handle: &EngineHandle<ProxyEngine>,
     name: &str,
@@ -225,28 +233,6 @@ async fn serve(
         print_stderr(&format!("listening on {}", l.address));
     }
     tokio::spawn(print_worker_log(log));
-    if std::io::stdout().is_terminal() && !a.quiet {
-        let request = TapRequest {
-            queue: TAP_QUEUE_LEN,
-            body: 0,
-        };
-        let Ok(Reply::Tap(mut tap)) = handle.ask(Command::Tap(request)).await else {
-            return Err(Failure::failed("unexpected response from the proxy"));
-        };
-        tokio::spawn(async move {
-            let mut lost = 0;
-            while let Some(flow) = tap.next().await {
-                let skipped = tap.dropped() - lost;
-                if skipped > 0 {
-                    print(&format!(
-                        "{skipped} requests were skipped: the output could not keep up\n"
-                    ));
-                    lost += skipped;
-                }
-                print(&line(&flow.to_record()));
-            }
-        });
-    }
     let mut tls_problems: Vec<String> = Vec::new();
     let mut stamp = source.stamp();
     let mut last_check = tokio::time::Instant::now();
@@ -283,6 +269,20 @@ async fn serve(
                 Err(e) => print_stderr(&format!("reload failed; the current configuration stays active:\n{e}")),
             }
         }
+    }
+}
+
+async fn print_requests(mut tap: Tap) {
+    let mut lost = 0;
+    while let Some(flow) = tap.next().await {
+        let skipped = tap.dropped() - lost;
+        if skipped > 0 {
+            print(&format!(
+                "{skipped} requests were skipped: the output could not keep up\n"
+            ));
+            lost += skipped;
+        }
+        print(&line(&flow.to_record()));
     }
 }
 

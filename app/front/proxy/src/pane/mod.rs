@@ -178,7 +178,8 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         ..Policy::default()
     };
     let engine_session = session.clone();
-    let run = move |config, cx| ProxyEngine::run_in_session(config, engine_session.clone(), cx);
+    let (open_tap, taps) = tap::channel();
+    let run = move |config, cx| ProxyEngine::run_prepared(config, engine_session.clone(), open_tap.clone(), cx);
     let handle = context.supervisor.start_with(SourceId::new(name), config, policy, run);
     let handle = handle.map_err(refused)?;
 
@@ -188,7 +189,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         sender,
         wake: Arc::clone(&context.wake),
     };
-    let mut tasks = vec![context.runtime.spawn(tap::collect(store.clone(), handle.clone()))];
+    let mut tasks = vec![context.runtime.spawn(tap::collect(store.clone(), taps))];
     let (workers, collect_log) = worker::WorkerState::new(session.workers(), Arc::clone(&context.wake));
     tasks.push(context.runtime.spawn(collect_log));
     if let Some(source) = source.as_ref().filter(|source| source.path().is_some()) {

@@ -2,58 +2,48 @@
 
 use std::{sync::Arc, time::Duration};
 
-use qd_core::{EngineHandle, EngineState, ValueRef};
+use qd_core::ValueRef;
 use qd_flows::{CapturedFlow, FlowRecord, FlowStore, StoredFlow, response_cause};
-use qd_proxy::{
-    Flow, FlowOutcome, ProxyEngine, Stage, TapRequest,
-    engine::{Command, Reply},
-    workers::FETCH_ROUTE_PREFIX,
-};
+use qd_proxy::{Flow, FlowOutcome, Proxy, Stage, Tap, TapRequest, workers::FETCH_ROUTE_PREFIX};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 /// The number of bytes that are captured of each body, unless the user sets a size.
 pub(super) const MAX_BODY: usize = 64 * 1024;
 const TAP_QUEUE: usize = 8192;
 /// The pause between two batches. Larger batches cost less per flow.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause before the tap is requested again from an engine that is not running.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Younger running flows are not listed, since most finish before they could be read.
 const MIN_RUNNING_AGE: Duration = Duration::from_millis(250);
 const MAX_RUNNING: usize = 200;
 
-fn running_since(handle: &EngineHandle<ProxyEngine>) -> Option<qd_core::Instant> {
-    match &*handle.states().load() {
-        EngineState::Running { since } => Some(*since),
-        _ => None,
-    }
-}
-
-/// Stores the engine's flows until it shuts down, across its restarts.
-pub(super) async fn collect(store: FlowStore, handle: EngineHandle<ProxyEngine>) {
-    let mut states = handle.states().watch();
-    loop {
-        let since = running_since(&handle);
-        let request = TapRequest {
+/// Returns a function that taps one run of the engine, and the receiver of those taps.
+pub(super) fn channel() -> (impl Fn(&Proxy) + Clone + Send + Sync, UnboundedReceiver<Tap>) {
+    let (sender, taps) = unbounded_channel();
+    let open = move |proxy: &Proxy| {
+        // This fails only if the pane has closed.
+        let _ = sender.send(proxy.tap(TapRequest {
             queue: TAP_QUEUE,
             body: MAX_BODY,
-        };
-        let Ok(Reply::Tap(mut tap)) = handle.ask(Command::Tap(request)).await else {
-            let changed = tokio::time::timeout(RETRY_INTERVAL, states.changed()).await;
-            if changed.is_ok_and(|result| result.is_err()) {
-                return;
-            }
-            continue;
-        };
+        }));
+    };
+    (open, taps)
+}
+
+/// Stores the engine's flows, across its restarts.
+pub(super) async fn collect(store: FlowStore, mut taps: UnboundedReceiver<Tap>) {
+    let mut next = taps.recv().await;
+    while let Some(mut tap) = next {
         let running = tap.going();
         store.set_running(move || {
             let flows = requests(running.list(MIN_RUNNING_AGE, MAX_RUNNING));
             flows.map(StoredFlow::from_running).collect()
         });
         let (mut batch, mut counted) = (Vec::new(), (0, 0));
-        loop {
+        next = loop {
             tokio::select! {
-                flow = tap.next() => {
-                    let Some(flow) = flow else { break };
+                // The flows of one run are stored before the next run's tap replaces it.
+                biased;
+                Some(flow) = tap.next() => {
                     batch.push(flow);
                     tap.drain(&mut batch, TAP_QUEUE);
                     let dropped = (tap.dropped(), tap.dropped_errors());
@@ -62,14 +52,9 @@ pub(super) async fn collect(store: FlowStore, handle: EngineHandle<ProxyEngine>)
                     store.insert(requests(batch.drain(..)).map(StoredFlow::new));
                     tokio::time::sleep(BATCH_INTERVAL).await;
                 }
-                // A restarted engine needs a new tap.
-                changed = states.changed() => match changed {
-                    Err(_) => return,
-                    Ok(()) if running_since(&handle) != since => break,
-                    Ok(()) => {}
-                },
+                next = taps.recv() => break next,
             }
-        }
+        };
     }
 }
 
