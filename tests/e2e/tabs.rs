@@ -128,11 +128,15 @@ fn write_kubeconfig(house: &House, path: &str, server: &str) {
     house.file(path, &config.to_string());
 }
 
-/// Selects the row that contains `text` and presses Enter.
-fn choose(terminal: &Term, text: &str) {
+/// Selects the row that contains `text`. A row that a slow scan adds is not selected by itself.
+fn select(terminal: &Term, text: &str) {
     terminal.wait_text(text);
     terminal.send(format!("/\"{text}\"\r"));
     terminal.wait_text("] 1/");
+}
+
+fn choose(terminal: &Term, text: &str) {
+    select(terminal, text);
     terminal.send("\r");
 }
 
@@ -213,6 +217,7 @@ fn a_chosen_listener_is_proxied_and_saved() {
     assert_eq!(pane(&house, "proxy")["lazy"], true);
     nginx.assert_not_contacted();
 
+    select(&terminal, "nginx");
     terminal.send("P");
     let title = until("the proxy's address", || {
         let title = pane(&house, "proxy")["title"].as_str()?.to_owned();
