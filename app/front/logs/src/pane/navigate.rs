@@ -25,7 +25,9 @@ pub(super) struct Navigation {
     /// Whether the first indexing of all sources has finished. No line is new before that.
     pub(super) is_indexed: bool,
     /// The line count when a replayed pane last moved to the time cursor by itself.
-    pub(super) replayed_lines: u64,
+    replayed_lines: u64,
+    /// Whether the user has moved the cursor since it last went to the time cursor.
+    has_moved: bool,
     pub(super) last_jump: Option<Jump>,
     back: Vec<Pos>,
     ahead: Vec<Pos>,
@@ -44,6 +46,16 @@ impl Navigation {
         if !self.is_indexed {
             (self.lines_at_pause, self.is_indexed) = (snapshot.lines, snapshot.indexed);
         }
+    }
+
+    /// Returns whether a replay should go to the time cursor again, because more of its lines are indexed. A line that
+    /// the user has chosen stays selected.
+    pub(super) fn track_replay(&mut self, lines: u64) -> bool {
+        std::mem::replace(&mut self.replayed_lines, lines) != lines && !self.has_moved
+    }
+
+    fn move_to(&mut self, pos: Pos) {
+        (self.cursor, self.has_moved) = (Some(pos), true);
     }
 
     fn remember(&mut self) {
@@ -120,7 +132,7 @@ impl LogView {
                 if lines < 0 {
                     self.pause();
                 }
-                self.nav.cursor = Some(to);
+                self.nav.move_to(to);
                 if let Scroll::Rows(_) = scroll {
                     let last = usize::from(self.nav.height.saturating_sub(1));
                     self.nav.cursor_row = scroll.apply(self.nav.cursor_row, last, self.nav.height);
@@ -140,7 +152,9 @@ impl LogView {
     pub(super) fn follow(&mut self) {
         self.nav.remember();
         self.nav.is_following = true;
-        self.nav.cursor = self.logs.end().ok().flatten().or(self.nav.cursor);
+        if let Ok(Some(end)) = self.logs.end() {
+            self.nav.move_to(end);
+        }
     }
 
     /// Jumps to a line, and adds the previous one to the history.
@@ -154,7 +168,17 @@ impl LogView {
         self.pause();
         self.focus_histogram(false);
         let visible = self.drawn_rows.iter().position(|(_, drawn)| *drawn == pos);
-        (self.nav.cursor, self.nav.cursor_row) = (Some(pos), visible.unwrap_or(usize::from(self.nav.height / 3)));
+        self.nav.move_to(pos);
+        self.nav.cursor_row = visible.unwrap_or(usize::from(self.nav.height / 3));
+    }
+
+    pub(super) fn go_to_time_cursor(&mut self, at: Option<Timestamp>) {
+        match at.map(|at| self.logs.at_time(at)) {
+            None => self.follow(),
+            Some(Ok(Some(pos))) => self.visit(pos),
+            Some(_) => {}
+        }
+        self.nav.has_moved = false;
     }
 
     pub(super) fn go_to_time(&mut self, at: Timestamp) -> Fallible {
@@ -178,6 +202,22 @@ impl LogView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_loading_replay_follows_the_time_cursor_until_the_user_moves() {
+        let mut nav = Navigation::new(10);
+        assert_eq!(
+            [0, 50, 50, 80].map(|lines| nav.track_replay(lines)),
+            [false, true, false, true]
+        );
+        nav.move_to(Pos {
+            source: 0,
+            generation: 0,
+            block: 0,
+            line: 0,
+        });
+        assert!(!nav.track_replay(100));
+    }
 
     #[test]
     fn the_screen_is_full_wherever_the_selection_is() {

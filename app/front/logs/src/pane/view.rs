@@ -90,9 +90,8 @@ impl View for LogView {
     fn update(&mut self, cx: &mut Context) {
         self.nav.track_indexing(&self.logs.snapshot());
         // A replay's lines are indexed after its cursor has been set.
-        let lines = self.snapshot().lines;
-        if self.is_replayed && std::mem::replace(&mut self.nav.replayed_lines, lines) != lines {
-            self.time_changed(cx.time(), cx);
+        if self.is_replayed && self.nav.track_replay(self.logs.snapshot().lines) {
+            self.go_to_time_cursor(cx.time());
         }
         // `t c` in this pane moves the time cursor without a call of `time_changed`.
         if std::mem::replace(&mut self.time_cursor, cx.time()) != self.time_cursor && self.time_cursor.is_some() {
@@ -114,11 +113,7 @@ impl View for LogView {
     }
 
     fn time_changed(&mut self, at: Option<Timestamp>, _: &mut Context) {
-        match at.map(|at| self.logs.at_time(at)) {
-            None => self.follow(),
-            Some(Ok(Some(pos))) => self.visit(pos),
-            Some(_) => {}
-        }
+        self.go_to_time_cursor(at);
     }
 
     fn selected_time(&self, cx: &Context) -> Option<Timestamp> {
