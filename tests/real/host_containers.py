@@ -37,12 +37,13 @@ def check_projects(checks: Checks, docker: Docker, image: str) -> None:
 
     serve = "exec httpd -f -p 5432"
     call = "while sleep 0.3; do out=$(wget -q -O- http://db:5432/etc/group 2>&1) || echo ERROR db:5432: $out; done"
+    # Without the last, a call that starts while its server's address is removed waits for two minutes, and logs nothing.
+    timeouts = ("--dns-option=timeout:1", "--dns-option=attempts:1", "--sysctl=net.ipv4.tcp_syn_retries=1")
     for project, script in {"dead": "echo FATAL: wrong ownership; exit 1", "stopped": serve, "fine": serve, "off": serve,
                             "loopback": "exec httpd -f -p 127.0.0.1:5432", "port": "exec httpd -f -p 5433"}.items():
         docker("network", "create", "--internal", project)
         service(project, "db", script, "--log-driver=local")
-        service(project, "api", call, "--dns=127.0.0.1", "--dns-option=timeout:1", "--dns-option=attempts:1",
-                f"--log-driver={'local' if project == 'dead' else 'json-file'}")
+        service(project, "api", call, "--dns=127.0.0.1", *timeouts, f"--log-driver={'local' if project == 'dead' else 'json-file'}")
     service("fine", "migrate", "true")
     service("fine", "shell", "false", "--label=com.docker.compose.oneoff=True")
     docker("stop", "-t", "0", "p-stopped-db", "p-off-api", "p-off-db")
