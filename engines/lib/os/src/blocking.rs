@@ -4,7 +4,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering},
         mpsc,
     },
@@ -22,7 +22,7 @@ const REMOTE_TYPES: [&str; 10] = [
 ];
 
 static CALLS: AtomicUsize = AtomicUsize::new(0);
-/// The mount points whose check has timed out, so that each blocks only one thread.
+/// The mount points whose call has timed out, so that each blocks only one thread.
 static HUNG_MOUNTS: Mutex<Vec<(PathBuf, BlockingCall<()>)>> = Mutex::new(Vec::new());
 
 struct CallGuard;
@@ -75,6 +75,13 @@ impl<T: Clone + Send + 'static> BlockingCall<T> {
     }
 }
 
+impl BlockingCall<()> {
+    /// Returns false once the call has returned or panicked.
+    fn is_running(&self) -> bool {
+        self.0.try_recv() == Err(mpsc::TryRecvError::Empty)
+    }
+}
+
 /// Returns the mount point of the network or FUSE file system that contains `path`. Symbolic links are not followed.
 #[must_use]
 pub fn remote_mount(path: &Path) -> Option<PathBuf> {
@@ -108,25 +115,49 @@ pub fn await_file_system(path: &Path) {
     let _found = path.ancestors().any(|path| rustix::fs::statfs(path).is_ok());
 }
 
-/// Checks that using `path` is unlikely to block. Fails with [`io::ErrorKind::TimedOut`] if its file system does not
-/// respond. A missing file is no error.
-pub fn check_responds(path: impl Into<PathBuf>) -> io::Result<()> {
+/// Runs `call`, which uses `path`, on another thread, and waits briefly for its result.
+///
+/// Fails with [`io::ErrorKind::TimedOut`] if it has not returned by then. The call may still finish later, and its
+/// result is then dropped on that thread. Until it does, further calls for the same mount fail at once and never run.
+pub fn run<T: Send + 'static>(
+    path: impl Into<PathBuf>,
+    call: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let path = path.into();
     let hung_mounts = || HUNG_MOUNTS.lock().unwrap_or_else(PoisonError::into_inner);
-    hung_mounts().retain(|(_, call)| call.try_take().is_none());
+    hung_mounts().retain(|(_, call)| call.is_running());
     if hung_mounts().iter().any(|(point, _)| path.starts_with(point)) {
         return Err(timed_out());
     }
-    let checked = path.clone();
-    // A lack of threads is no evidence against a local file system.
-    let call = match BlockingCall::start(move || await_file_system(&checked), drop) {
-        Ok(call) => call,
-        Err(error) => return remote_mount(&path).map_or(Ok(()), |_| Err(error)),
+    // The call stays here until a thread takes it, because a thread that is refused would drop it.
+    let pending = Arc::new(Mutex::new(Some(call)));
+    let run_pending = move || {
+        let call = pending.lock().unwrap_or_else(PoisonError::into_inner).take();
+        call.map(|call| call())
     };
-    call.wait(std::slice::from_ref(&path)).ok_or_else(|| {
-        let point = remote_mount(&path).unwrap_or(path);
-        hung_mounts().push((point, call));
-        timed_out()
+    let (sender, result) = mpsc::channel();
+    let run_on_thread = run_pending.clone();
+    let thread = match BlockingCall::start(move || drop(sender.send(run_on_thread())), drop) {
+        Ok(thread) => thread,
+        Err(error) if remote_mount(&path).is_some() => return Err(error),
+        // A lack of threads is no evidence against a local file system.
+        Err(error) => return run_pending().unwrap_or(Err(error)),
+    };
+    if thread.wait(std::slice::from_ref(&path)).is_none() && thread.is_running() {
+        hung_mounts().push((remote_mount(&path).unwrap_or(path), thread));
+        return Err(timed_out());
+    }
+    let result = result.try_recv().ok().flatten();
+    result.unwrap_or_else(|| Err(io::Error::other("the file operation panicked")))
+}
+
+/// Checks that the file system of `path` responds now, and fails with [`io::ErrorKind::TimedOut`] if not. A missing
+/// file is no error. It may hang before the next call, so a thread that must not block uses [`run`] instead.
+pub fn check_responds(path: impl Into<PathBuf>) -> io::Result<()> {
+    let path = path.into();
+    run(path.clone(), move || {
+        await_file_system(&path);
+        Ok(())
     })
 }
 
@@ -143,6 +174,23 @@ mod tests {
         release.send(7).unwrap();
         assert_eq!(notified.recv().unwrap(), 7);
         assert_eq!(call.try_take(), Some(7));
+    }
+
+    #[test]
+    fn a_blocked_call_times_out_and_later_ones_do_not_run() {
+        let (release, released) = mpsc::channel::<()>();
+        let blocked = run("/blocked/share", move || Ok(released.recv()));
+        assert_eq!(blocked.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        let refused = run("/blocked/share/file", || Ok(1));
+        assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(run("/elsewhere", || Ok(2)).unwrap(), 2);
+
+        drop(release);
+        let deadline = std::time::Instant::now() + Duration::from_secs(30);
+        while run("/blocked/share/file", || Ok(())).is_err() {
+            assert!(std::time::Instant::now() < deadline, "the path stays refused");
+            std::thread::yield_now();
+        }
     }
 
     #[test]
