@@ -3,6 +3,7 @@
 pub mod access;
 pub mod atomic;
 pub mod blocking;
+pub mod clock;
 pub mod descriptors;
 pub mod handover;
 pub mod input;
