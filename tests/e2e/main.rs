@@ -17,6 +17,7 @@ mod build;
 mod build_cost;
 mod caller;
 mod cli;
+mod clock;
 mod common_flags;
 mod compat;
 mod completions;

@@ -181,7 +181,7 @@ fn read(cli: &Cli, reader: &Reader, args: &RecordsArgs, rules: &Redaction) -> Re
         check_fields(reader, &filter, &now)?;
         suggest_values(reader, &filter)?;
     }
-    records.sort_by_key(Record::wall);
+    qd_recorder::sort_by_time(&mut records, qd_kit::now().at);
     for record in &mut records {
         *record = redactor.redact(rules, record);
     }

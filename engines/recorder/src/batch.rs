@@ -5,10 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use qd_core::{Clock as _, RealClock, Record, Severity, Timestamp, input_priority::yielding};
+use qd_core::{Record, Severity, Timestamp, input_priority::yielding};
+use qd_os::clock::ClockReading;
 
 use crate::{
     RecordRedactor, RecorderError, Settings, Track,
+    expiry::{self, Expiry},
     retention::{self, Eviction, Retention},
     store::{self, Changes, FINE_INTERVAL, RECORDS, Store, StoredPack},
     stream::StreamWriter,
@@ -43,6 +45,9 @@ pub(crate) struct Writer {
     tapes: BTreeMap<Track, (OpenPack, TapeRedactor)>,
     streams: StreamWriter,
     retention: Retention,
+    /// The time before the first data, and the clock of the open file.
+    opened: Option<ClockReading>,
+    expiry: Option<Expiry>,
     /// Data was lost since the last commit.
     is_interrupted: bool,
     /// The number of times that storing resumed after a loss.
@@ -87,10 +92,11 @@ fn probe_space(path: &Path) -> Result<(), RecorderError> {
 }
 
 impl Writer {
-    pub(crate) fn new(path: &Path, settings: Settings) -> Self {
+    pub(crate) fn new(path: &Path, settings: Settings, now: ClockReading) -> Self {
         Self {
             path: path.to_owned(),
             settings,
+            opened: Some(now),
             ..Self::default()
         }
     }
@@ -101,7 +107,7 @@ impl Writer {
     }
 
     /// Returns the number of records written. On failure the whole batch is lost.
-    pub(crate) fn write(&mut self, mut batch: Batch) -> Result<u64, RecorderError> {
+    pub(crate) fn write(&mut self, mut batch: Batch, clock: ClockReading) -> Result<u64, RecorderError> {
         let is_empty = batch.records.is_empty() && batch.tapes.is_empty() && batch.streams.is_empty();
         if self.store.is_none() && batch.closing && is_empty {
             return Ok(0);
@@ -114,7 +120,7 @@ impl Writer {
             .tapes
             .iter_mut()
             .for_each(|(track, tape)| self.redact(*track, tape));
-        let written = self.commit(&batch);
+        let written = self.commit(&batch, clock);
         for (track, _) in batch.tapes.iter().filter(|(_, tape)| tape.ended) {
             self.tapes.remove(track);
         }
@@ -144,6 +150,7 @@ impl Writer {
     fn interrupt(&mut self) {
         (self.store, self.records, self.is_interrupted) = (None, OpenPack::default(), true);
         (self.streams, self.retention) = (StreamWriter::default(), Retention::default());
+        self.expiry = None;
         for (open, redactor) in self.tapes.values_mut() {
             *open = OpenPack::default();
             redactor.stream.mark_gap();
@@ -169,7 +176,7 @@ impl Writer {
         batch.tape = Tape::from_entries(&all);
     }
 
-    fn commit(&mut self, batch: &Batch) -> Result<u64, RecorderError> {
+    fn commit(&mut self, batch: &Batch, clock: ClockReading) -> Result<u64, RecorderError> {
         if self.is_interrupted {
             probe_space(&self.path)?;
         }
@@ -181,14 +188,18 @@ impl Writer {
             .chain(batch.tapes.iter().map(|(_, s)| s.tape.last))
             .chain(batch.streams.iter().map(|(_, part)| part.last));
         // A record with a future timestamp must not expire all others.
-        let now = times.max().unwrap_or_default().min(RealClock::new().now().wall);
+        let now = times.max().unwrap_or_default().min(expiry::timestamp(clock.wall));
         let written = store.transaction(|changes| {
             if self.is_interrupted {
                 changes.touch()?;
             }
-            // Expire old packs before they are merged with new ones.
             let limits = self.settings.limits;
-            retention::expire(changes, limits, now)?;
+            let load = || Expiry::load(changes, self.opened.unwrap_or(clock));
+            let mut expiry = self.expiry.take().map_or_else(load, Ok)?;
+            expiry.advance(changes, clock, limits.age)?;
+            // Expire old packs before they are merged with new ones.
+            expiry.expire(changes, limits.age, now)?;
+            self.expiry = Some(expiry);
             while self
                 .retention
                 .make_room(changes, limits, now, self.records.small.first().copied())?

@@ -11,6 +11,7 @@
 mod batch;
 pub mod bundle;
 mod compat;
+mod expiry;
 pub mod export;
 mod integrity;
 mod matcher;
@@ -37,10 +38,12 @@ pub use crate::compat::{Moment, Piece, Tally, Wants, picture_header, picture_siz
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use qd_os::clock::{ClockFile, ClockReading};
+
 pub use printable::Lines;
 pub use read::{HistogramBucket, Page, Query, Reader, TrackInfo};
 pub use redact::{RecordRedactor, Redaction, RuleError};
-pub use search::{Search, SearchOrder, SearchProgress};
+pub use search::{Search, SearchOrder, SearchProgress, sort_by_time};
 pub use stream::{RedactEntry, StreamFormat, StreamSegment};
 pub use tape::{ScreenReplay, TapeEntry, keyframe_header, parse_keyframe};
 pub use write::{CaptureHint, Recorder, Settings, Stats};
@@ -80,11 +83,21 @@ pub fn rename(from: &Path, to: &Path) {
 }
 
 /// Deletes the recordings last written more than `age` ago, except those of the `running` sessions. A finished session
-/// has no writer to enforce its age limit.
+/// has no writer to enforce its age limit. Ages come from the state directory's [`ClockFile`], so a step of the clock
+/// does not change them.
 pub fn sweep(state: &Path, age: Duration, running: &[String]) {
-    for (name, written) in sessions(state) {
-        if !running.contains(&name) && written.elapsed().is_ok_and(|idle| idle > age) {
-            for file in store::files(&recording_path(state, &name)) {
+    let mut clock = ClockFile::in_directory(state);
+    let history = clock.record(ClockReading::now());
+    let is_expired = |file: &PathBuf| {
+        let metadata = file.metadata().ok().filter(|metadata| metadata.len() > 0);
+        metadata.is_none_or(|metadata| {
+            (metadata.modified()).is_ok_and(|written| history.file_age(written, &metadata) > age)
+        })
+    };
+    for (name, _) in sessions(state) {
+        let files = store::files(&recording_path(state, &name));
+        if !running.contains(&name) && files[..2].iter().all(is_expired) {
+            for file in files {
                 let _ = std::fs::remove_file(file);
             }
         }

@@ -1,4 +1,4 @@
-//! Keeps a recording within its limits of age and size.
+//! Keeps a recording within its size limit.
 //!
 //! Space is taken from the source or screen that uses the most, so that a flood replaces only its own past. The shares
 //! are estimated from a sample of the packs, which needs no state in the file.
@@ -54,28 +54,7 @@ pub(crate) struct Retention {
     plan: Option<(Owner, VecDeque<i64>)>,
 }
 
-/// Drops the packs and counts that are older than the age limit.
-pub(crate) fn expire(changes: &mut Changes<'_>, limits: Limits, now: Timestamp) -> rusqlite::Result<()> {
-    let too_old = now.before(limits.age).0;
-    while let Some((id, _)) = oldest_pack(changes)?.filter(|(_, last)| *last < too_old) {
-        changes.drop(id)?;
-    }
-    // Coarse counts outlive records that were dropped for space, so the histogram covers the whole retention period.
-    forget_counts(changes, FINE_INTERVAL, too_old)?;
-    forget_counts(changes, COARSE_INTERVAL, too_old)?;
-    let mut forget = changes.db.prepare_cached("DELETE FROM redaction WHERE at < ?")?;
-    forget.execute([too_old]).map(drop)
-}
-
-/// Returns the ID and the last timestamp of the first pack.
-fn oldest_pack(changes: &Changes<'_>) -> rusqlite::Result<Option<(i64, i64)>> {
-    let mut query = changes
-        .db
-        .prepare_cached("SELECT id, last FROM pack ORDER BY id LIMIT 1")?;
-    query.query_row([], |r| Ok((r.get(0)?, r.get(1)?))).optional()
-}
-
-fn forget_counts(changes: &Changes<'_>, interval: i64, before: i64) -> rusqlite::Result<()> {
+pub(crate) fn forget_counts(changes: &Changes<'_>, interval: i64, before: i64) -> rusqlite::Result<()> {
     let mut forget = changes
         .db
         .prepare_cached("DELETE FROM tally WHERE span = ?1 AND at < ?2 - ?1")?;

@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::Scope;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use qd_core::Record;
+use qd_core::{Record, Timestamp};
 
 use crate::matcher::Matcher;
 use crate::store::{self, RECORDS, StoredPack};
@@ -19,6 +19,20 @@ use crate::{Page, Query, Reader, RecorderError};
 const MAX_THREADS: usize = 8;
 /// Maximum packs per worker that are read ahead.
 const READ_AHEAD: usize = 3;
+
+/// How far ahead of the clock a record may be without counting as from before a step back.
+const MAX_SKEW: Duration = Duration::from_secs(2);
+
+/// Sorts records by time. They must be in the order in which they were stored.
+///
+/// After the clock was set back, the records from before are dated in the future. They stay before the later ones,
+/// which would otherwise not be listed as the newest.
+pub fn sort_by_time(records: &mut [Record], now: Timestamp) {
+    let last_future = records.iter().rposition(|record| record.wall() > now.after(MAX_SKEW));
+    let (before_step, after_step) = records.split_at_mut(last_future.map_or(0, |index| index + 1));
+    before_step.sort_by_key(Record::wall);
+    after_step.sort_by_key(Record::wall);
+}
 
 /// The direction of a [`Search`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use qd_core::{Record, SourceId, Timestamp};
+use qd_os::clock::ClockReading;
 
 use crate::batch::{Batch, TapeBatch, Writer};
 use crate::stream::PendingStreams;
@@ -139,7 +140,7 @@ impl Recorder {
     /// by [`Recorder::stats`] and [`Recorder::flush`]. Fails if the writer thread cannot be started.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, RecorderError> {
         let shared = Arc::<Shared>::default();
-        let writer = Writer::new(path, settings);
+        let writer = Writer::new(path, settings, ClockReading::now());
         let own = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("recorder".to_owned())
@@ -420,7 +421,7 @@ fn run(shared: &Shared, mut writer: Writer) {
 
         let (queued, closing) = (batch.records.len() as u64, batch.closing);
         // Callers of `flush` wait for this thread, so it must outlive a bug.
-        let write = std::panic::AssertUnwindSafe(|| writer.write(batch).map_err(|e| e.to_string()));
+        let write = std::panic::AssertUnwindSafe(|| writer.write(batch, ClockReading::now()).map_err(|e| e.to_string()));
         let written = std::panic::catch_unwind(write).unwrap_or_else(|_| {
             writer.restart();
             Err("internal error in the recorder".to_owned())

@@ -11,7 +11,10 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use qd_os::atomic::{self, Fsync};
+use qd_os::{
+    atomic::{self, Fsync},
+    clock::{ClockFile, ClockHistory, ClockReading},
+};
 use serde::{Deserialize, Serialize};
 
 const MAX_GENERATIONS: usize = 5;
@@ -55,6 +58,11 @@ impl Archive {
         }
     }
 
+    /// Returns the state directory's clock history, by which saved sessions expire.
+    fn clock(&self) -> ClockFile {
+        ClockFile::in_directory(self.dir.parent().unwrap_or(&self.dir))
+    }
+
     fn of(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
@@ -80,6 +88,7 @@ impl Archive {
     pub fn write(&self, name: &str, past: &SavedSession) -> io::Result<()> {
         let dir = self.of(name);
         qd_os::private::create_dir_all(&dir)?;
+        self.clock().record(ClockReading::now());
         let files = self.files(name);
         let number = files.first().map_or(0, |(n, _)| *n) + 1;
         let path = dir.join(format!("{number:012}{SUFFIX}"));
@@ -104,15 +113,30 @@ impl Archive {
     /// Returns all saved sessions, newest first. Deletes ended ones beyond the age or count limit.
     #[must_use]
     pub fn all(&self) -> Vec<(String, SavedSession)> {
+        self.unexpired(&self.clock().into_history(ClockReading::now()))
+    }
+
+    fn unexpired(&self, history: &ClockHistory) -> Vec<(String, SavedSession)> {
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let names = entries.filter_map(|e| e.file_name().into_string().ok());
         let mut all: Vec<(String, SavedSession)> = names.filter_map(|n| Some((n.clone(), self.newest(&n)?))).collect();
-        all.sort_by_key(|(_, p)| std::cmp::Reverse(p.saved));
-        let now = now();
+        let saved_at = |past: &SavedSession| {
+            let time = UNIX_EPOCH.checked_add(Duration::from_secs(past.saved));
+            time.unwrap_or_else(SystemTime::now)
+        };
+        // By age, since a session that was saved after the clock was set back has the earliest date.
+        all.sort_by_key(|(_, past)| {
+            let age = history.age(saved_at(past));
+            (age.unwrap_or(Duration::MAX), std::cmp::Reverse(past.saved))
+        });
+        let is_expired = |name: &str, past: &SavedSession| {
+            let directory = fs::metadata(self.of(name));
+            directory.is_ok_and(|directory| history.file_age(saved_at(past), &directory) > MAX_ENDED_AGE)
+        };
         let mut ended = 0;
         all.retain(|(name, past)| {
             ended += usize::from(past.ended);
-            let old = past.ended && (ended > MAX_ENDED || now.saturating_sub(past.saved) > MAX_ENDED_AGE.as_secs());
+            let old = past.ended && (ended > MAX_ENDED || is_expired(name, past));
             if old {
                 self.forget(name);
             }
@@ -194,6 +218,26 @@ mod tests {
         assert_eq!(names.len(), MAX_ENDED + 1);
         assert!(names.contains(&"s29".to_owned()) && names.contains(&"lives".to_owned()));
         assert!(archive.newest("old").is_none() && archive.newest("s0").is_none());
+    }
+
+    #[test]
+    fn a_step_of_the_clock_neither_expires_nor_displaces_a_session() {
+        const DAY: Duration = Duration::from_secs(86_400);
+        let dir = tempfile::tempdir().unwrap();
+        let (archive, start, mut history) = (Archive::new(dir.path()), SystemTime::now(), ClockHistory::default());
+        let mut names_at = |day: u32, wall: SystemTime, new: Option<&str>| {
+            history.observe(ClockReading::new(1, day * DAY, wall));
+            let saved = wall.duration_since(UNIX_EPOCH).unwrap().as_secs();
+            let ended = SavedSession { saved, ended: true, ..past(0) };
+            new.inspect(|name| archive.write(name, &ended).unwrap());
+            Vec::from_iter(archive.unexpired(&history).into_iter().map(|(name, _)| name))
+        };
+        for n in 0..MAX_ENDED {
+            names_at(0, start, Some(&format!("s{n}")));
+        }
+        assert_eq!(names_at(1, start + 400 * DAY, None).len(), MAX_ENDED);
+        assert_eq!(names_at(2, start - 400 * DAY, Some("newest"))[0], "newest");
+        assert_eq!(names_at(31, start - 371 * DAY, None), ["newest"]);
     }
 
     proptest! {

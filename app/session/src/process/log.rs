@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use qd_os::clock::{ClockFile, ClockReading};
+
 /// Bytes that wait for the disk; later lines are dropped and counted.
 const MAX_PENDING: usize = 256 << 10;
 /// The size at which `NAME.log` moves to `NAME.log.1`.
@@ -109,6 +111,7 @@ impl SessionLog {
 
     /// Returns the sessions whose logs were last written before the age limit.
     pub(crate) fn expired(state_dir: &Path) -> Vec<String> {
+        let history = ClockFile::in_directory(state_dir).into_history(ClockReading::now());
         let entries = std::fs::read_dir(state_dir.join("logs"))
             .into_iter()
             .flatten()
@@ -116,7 +119,7 @@ impl SessionLog {
         Vec::from_iter(entries.filter_map(|entry| {
             let name = entry.file_name().to_str()?.strip_suffix(".log")?.to_owned();
             let metadata = entry.metadata().ok().filter(std::fs::Metadata::is_file)?;
-            (metadata.modified().ok()?.elapsed().ok()? > MAX_LOG_AGE).then_some(name)
+            (history.file_age(metadata.modified().ok()?, &metadata) > MAX_LOG_AGE).then_some(name)
         }))
     }
 

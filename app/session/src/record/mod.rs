@@ -2,6 +2,7 @@
 //! [`export`]. All I/O on the recording is returned as work for other threads.
 
 mod board;
+mod clock;
 mod export;
 mod recorder;
 mod report;
@@ -46,6 +47,8 @@ pub(crate) struct Records {
     names: BTreeMap<u32, String>,
     tracks: BTreeMap<PaneId, PaneTrack>,
     recorder: recorder::RecorderState,
+    /// The clocks in the previous round.
+    clock: Option<qd_os::clock::ClockReading>,
     /// The recording that this session shows, if it is a replay.
     replay: Option<Recording>,
     rules: rules::RuleState,
@@ -63,6 +66,7 @@ impl Records {
             names: BTreeMap::new(),
             tracks: BTreeMap::new(),
             recorder: recorder::RecorderState::default(),
+            clock: None,
             replay: settings.replay().map(|replay| replay.recording().clone()),
             rules: rules::RuleState::default(),
             cursor: registry.time().clone(),

@@ -47,8 +47,9 @@ pub(super) struct RecorderState {
 /// Deletes, on another thread, the expired recordings and logs of sessions that are not running.
 fn sweep(age: Duration, settings: &Settings) {
     let (state, sockets) = (settings.options().state_dir.clone(), settings.sockets().clone());
+    // A time in the future is from before the clock was set back, and may be of any age.
     let is_expired = |(name, written): &(String, SystemTime)| {
-        name != settings.name() && written.elapsed().is_ok_and(|idle| idle > age)
+        name != settings.name() && written.elapsed().ok().is_none_or(|idle| idle > age)
     };
     // Listing the running sessions takes time, so skip it unless a file has expired.
     if qd_recorder::sessions(&state).iter().any(is_expired) || !SessionLog::expired(&state).is_empty() {
@@ -110,7 +111,7 @@ impl Records {
         self.request_keyframes();
     }
 
-    fn request_keyframes(&mut self) {
+    pub(super) fn request_keyframes(&mut self) {
         self.tracks
             .values_mut()
             .for_each(|track| track.wants = CaptureHint::Picture);
@@ -158,6 +159,7 @@ impl Records {
             // This round's frames are already drawn.
             timeout.limit(Duration::ZERO);
         }
+        self.check_clock(qd_os::clock::ClockReading::now(), settings);
         if std::mem::take(&mut self.recorder.wants_all) {
             panes.list_all_changed();
         }

@@ -178,7 +178,7 @@ fn load(
     let (mut earlier, mut later) = (Vec::new(), Vec::new());
     loop {
         earlier.splice(0..0, backward.next_page(reader)?);
-        earlier.sort_by_key(Record::wall);
+        qd_recorder::sort_by_time(&mut earlier, end.max(now().at));
         earlier.drain(..earlier.len().saturating_sub(MAX_ROWS));
         if let Some(forward) = &mut forward {
             later.extend(forward.next_page(reader)?);
