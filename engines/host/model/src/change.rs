@@ -49,6 +49,8 @@ pub enum ChangeKind {
     Boot,
     /// A user logged in.
     Login,
+    /// The wall clock was set forward or back.
+    Clock,
 }
 
 impl ChangeKind {
@@ -60,6 +62,7 @@ impl ChangeKind {
         Self::Restart,
         Self::Boot,
         Self::Login,
+        Self::Clock,
     ];
 
     /// Returns the name in filters, JSON and recordings.
@@ -72,6 +75,7 @@ impl ChangeKind {
             Self::Restart => "restart",
             Self::Boot => "boot",
             Self::Login => "login",
+            Self::Clock => "clock",
         }
     }
 }
@@ -127,12 +131,14 @@ enum Relation {
     Configuration,
     Package,
     Start,
+    Clock,
 }
 
 /// Returns up to three changes that are related to a finding, the closest relation first.
 ///
 /// These are the latest change of each of: a path in `texts` within a day before `since`; and within an hour, the files
-/// under /etc, the package and the start of `process` or `unit`. Files and packages are matched by name.
+/// under /etc, the package and the start of `process` or `unit`, and a step of the clock. Files and packages are
+/// matched by name.
 #[must_use]
 pub fn related_changes<'a>(
     changes: &'a [Change],
@@ -158,6 +164,7 @@ pub fn related_changes<'a>(
             ChangeKind::Start | ChangeKind::Restart => {
                 [program, unit].contains(&Some(subject)).then_some(Relation::Start)
             }
+            ChangeKind::Clock => Some(Relation::Clock),
             ChangeKind::Boot | ChangeKind::Login => None,
         }
     };

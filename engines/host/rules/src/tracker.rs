@@ -51,6 +51,8 @@ struct Published {
     culprit: Option<Arc<Process>>,
     subject: String,
     time: f64,
+    /// The wall-clock time of the boot, which moves with a step of the clock.
+    boot_time: Timestamp,
     evidence_count: usize,
     /// The number of changes, and the time of the latest.
     changes: (usize, Option<Timestamp>),
@@ -104,12 +106,19 @@ impl Entry {
             Arc::make_mut(&mut old.fact).until = until;
         }
         let (old, observation) = (self.published.as_ref(), &self.observation);
-        let is_fresh = |old: &Published| now - old.time < REFRESH_INTERVAL && old.changes == changes_key;
+        let boot_time = sample.machine.boot_time;
+        let is_fresh = |old: &Published| {
+            now - old.time < REFRESH_INTERVAL && old.changes == changes_key && old.boot_time == boot_time
+        };
         if old.is_some_and(|old| is_fresh(old) && old.condition.causes == causes && !self.has_news(old)) {
             return;
         }
         let age = Duration::try_from_secs_f64(now - self.started).unwrap_or_default();
-        let since = old.map_or(sample.time.before(age), |old| old.fact.since);
+        // The start moves with a step of the clock, so that the duration stays true.
+        let since = old.map_or(sample.time.before(age), |old| {
+            let step = boot_time.0.saturating_sub(old.boot_time.0);
+            Timestamp(old.fact.since.0.saturating_add(step))
+        });
         // The subject and the start identify a finding.
         let subject = old
             .filter(|_| self.is_cause)
@@ -129,6 +138,7 @@ impl Entry {
             culprit: observation.culprit.as_ref().and_then(|culprit| culprit.process.clone()),
             subject: subject.clone(),
             time: now,
+            boot_time,
             evidence_count: observation.evidence.len(),
             changes: changes_key,
         });

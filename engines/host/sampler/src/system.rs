@@ -46,7 +46,7 @@ impl System {
                 "Pressure stall information is unavailable; it needs CONFIG_PSI and may need the boot option psi=1.";
             sample.notices.push(notice.to_owned());
         }
-        if cx.is_turn(SETTINGS_PERIOD, 0) {
+        if cx.is_turn(SETTINGS_PERIOD, 0) || self.boot_time(sample) != self.machine.boot_time {
             self.read_settings(proc, sample);
         }
         sample.machine = Arc::clone(&self.machine);
@@ -69,16 +69,21 @@ impl System {
         }
     }
 
-    fn read_settings(&mut self, proc: &Dir, sample: &Sample) {
-        let text = |path: &str| proc.text(path).unwrap_or_default().trim().to_owned();
-        // The two clocks are not read at the same instant, so only a step of the wall clock moves the boot time.
+    /// Returns the wall-clock time of the boot. The two clocks are not read at the same instant, so only a step of the
+    /// wall clock moves it.
+    fn boot_time(&self, sample: &Sample) -> Timestamp {
         let (old, new) = (self.machine.boot_time, sample.time.before(sample.uptime));
         let has_stepped = old.since(new).max(new.since(old)) > Duration::from_secs(1);
+        if has_stepped { new } else { old }
+    }
+
+    fn read_settings(&mut self, proc: &Dir, sample: &Sample) {
+        let text = |path: &str| proc.text(path).unwrap_or_default().trim().to_owned();
         let machine = Machine {
             hostname: text("sys/kernel/hostname"),
             kernel: text("sys/kernel/osrelease"),
             boot_id: text("sys/kernel/random/boot_id"),
-            boot_time: if has_stepped { new } else { old },
+            boot_time: self.boot_time(sample),
             cpus: sample.cpu.as_ref().map_or(0, |cpu| cpu.cores.len() as u32),
             sampler_pid: proc.link("self").ok().and_then(|pid| pid.parse().ok()).unwrap_or(0),
         };

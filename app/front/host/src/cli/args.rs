@@ -111,8 +111,8 @@ pub(super) struct ReportArgs {
 pub(super) enum HostCommand {
     #[command(flatten)]
     Table(TableCommand),
-    /// Print what changed in the last 24 hours or --since a time: packages, files under /etc, starts, restarts, boots
-    /// and logins
+    /// Print what changed in the last 24 hours or --since a time: packages, files under /etc, starts, restarts, boots,
+    /// logins and steps of the clock
     Changes(ChangesArgs),
     /// Print a redacted Markdown page for a ticket: findings, changes, and what could not be seen; with --since or
     /// --until, the incidents in the logs and their timeline

@@ -1,5 +1,6 @@
-//! Collects the changes of the machine: packages, files under /etc, starts, boots and logins.
+//! Collects the changes of the machine: packages, files under /etc, starts, boots, logins and steps of the clock.
 
+mod clock;
 mod files;
 mod logins;
 mod packages;
@@ -8,12 +9,13 @@ mod starts;
 
 use std::{
     collections::{BTreeSet, HashMap},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, mpsc},
     time::Duration,
 };
 
 use qd_host_model::{Change, ChangeKind, Sample};
+use qd_os::clock::ClockReading;
 
 use scanner::{Scan, ScanRequest, Scanner};
 use starts::StartTracker;
@@ -67,6 +69,8 @@ pub struct ChangeCollector {
     was_early_scan: bool,
     scan: Option<Scan>,
     starts: StartTracker,
+    /// The clocks at the last update.
+    clock: Option<ClockReading>,
     /// The changes that were reported once, by a sample or as the difference between two scans.
     events: Vec<Change>,
     /// The newest change of each kind that exceeded the limit.
@@ -86,11 +90,17 @@ impl ChangeCollector {
 
     /// Notes the starts in a sample, takes the result of a finished scan, and requests the next one. Never blocks.
     pub fn update(&mut self, sample: &Sample) {
+        self.update_at(sample, ClockReading::now());
+    }
+
+    /// Takes a reading of its own, because a sample's two times may be on either side of a pause.
+    fn update_at(&mut self, sample: &Sample, now: ClockReading) {
+        let has_stepped = self.check_clock(now);
         let started = self.starts.update(sample);
         let has_starts = !started.is_empty();
         self.events.extend(started);
         self.wants_early_scan |= has_starts || !sample.exits.is_empty();
-        if self.receive_scan() || has_starts {
+        if self.receive_scan() || has_starts || has_stepped {
             self.merge(sample);
         }
         let elapsed = self.requested_at.map(|at| sample.uptime.saturating_sub(at));
@@ -137,6 +147,19 @@ impl ChangeCollector {
         notices.map(|text| format!("{CHANGE_NOTICE_PREFIX}{text}.")).collect()
     }
 
+    /// Adds a step since the last update, and moves the earlier events with it. Returns whether there was one.
+    fn check_clock(&mut self, now: ClockReading) -> bool {
+        let Some(step) = self.clock.replace(now).and_then(|before| now.step_since(&before)) else {
+            return false;
+        };
+        let times = self.events.iter_mut().map(|change| &mut change.time);
+        for time in times.chain(self.omitted.values_mut()) {
+            *time = clock::shift(*time, step);
+        }
+        self.events.push(clock::step_change(step, Duration::ZERO, now));
+        true
+    }
+
     fn request_scan(&mut self, sample: &Sample) {
         let (requests, _) = self.worker.get_or_insert_with(|| {
             let ((requests, inbox), (outbox, scans)) = (mpsc::channel(), mpsc::channel());
@@ -157,6 +180,8 @@ impl ChangeCollector {
             now: sample.time,
             oldest: sample.time.before(self.config.period),
             boot,
+            // The user's state directory describes only this machine.
+            steps_until: (self.clock).filter(|_| self.requested_at.is_none() && self.config.root == Path::new("/")),
             init_start: sample.process_by_pid(1).map_or(boot, |init| sample.start_time(init.id)),
         });
         (self.requested_at, self.is_scanning, self.wants_early_scan) = (Some(sample.uptime), true, false);
@@ -168,6 +193,7 @@ impl ChangeCollector {
             None | Some(Err(mpsc::TryRecvError::Empty)) => return false,
             Some(Ok(mut scan)) => {
                 self.events.append(&mut scan.files);
+                self.events.append(&mut scan.steps);
                 self.scan = Some(scan);
             }
             Some(Err(mpsc::TryRecvError::Disconnected)) => {

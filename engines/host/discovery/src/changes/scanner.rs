@@ -11,8 +11,10 @@ use std::{
 use jiff::tz::TimeZone;
 use qd_core::{Bytes, TimeContext, Timestamp};
 use qd_host_model::{Change, ChangeKind};
+use qd_os::clock::ClockReading;
 
 use super::{
+    clock,
     files::{FileTracker, changed_at, modified_at},
     logins,
     packages::{self, PackageLog},
@@ -37,12 +39,16 @@ pub(super) struct ScanRequest {
     pub(super) boot: Timestamp,
     /// The start of pid 1, which in a container is later than the boot.
     pub(super) init_start: Timestamp,
+    /// The time up to which stored steps of the clock are wanted. The collector notices later ones itself.
+    pub(super) steps_until: Option<ClockReading>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     /// The changes under /etc since the previous scan.
     pub(super) files: Vec<Change>,
+    /// The steps of the clock from before the collector started.
+    pub(super) steps: Vec<Change>,
     /// All changes that the logs have.
     pub(super) logged: Vec<Change>,
     pub(super) notices: Vec<String>,
@@ -109,6 +115,11 @@ impl Scanner {
         if let Err(error) = self.scan_logs(request, &mut scan) {
             scan.notices
                 .push(format!("cannot read packages and logins in /var/log: {}", error.kind()));
+        }
+        match request.steps_until.map(clock::stored_steps) {
+            Some(Ok(steps)) => scan.steps = steps,
+            Some(Err(error)) => scan.notices.push(format!("cannot read earlier steps of the clock: {error}")),
+            None => {}
         }
         scan.notices.sort();
         scan

@@ -69,6 +69,21 @@ fn a_gap_keeps_a_finding_and_a_reboot_ends_it() {
 }
 
 #[test]
+fn a_finding_keeps_its_duration_across_a_step_of_the_clock() {
+    let mut machine = Simulation::new();
+    machine.mount("ext4", 100);
+    machine.step(60.0, |_| {});
+    let step = secs(864_000.0);
+    machine.step(1.0, |machine| {
+        let boot_time = &mut Arc::make_mut(&mut machine.sample.machine).boot_time;
+        *boot_time = boot_time.after(step);
+        machine.sample.time = machine.sample.time.after(step);
+    });
+    assert_eq!(machine.expect("disk-full", None).since, at(0.0).after(step));
+    assert_eq!(machine.events.len(), 1);
+}
+
+#[test]
 fn a_reused_pid_does_not_inherit_a_history() {
     let mut machine = Simulation::new();
     machine.spawn(100, "app", 600.0);
