@@ -31,7 +31,16 @@ fn set_clocks(house: &House, wrong: i64, passed: i64) {
 /// Returns the texts of the matching records of the session `main`.
 fn records(house: &House, limit: &str, filter: &str) -> Vec<String> {
     let lines = house.ok(&["-s", "main", "records", "-n", limit, filter]);
-    let text = |line: &str| Some(line.split_once(" session ")?.1.split_once(" event=")?.0.trim().to_owned());
+    let text = |line: &str| {
+        Some(
+            line.split_once(" session ")?
+                .1
+                .split_once(" event=")?
+                .0
+                .trim()
+                .to_owned(),
+        )
+    };
     lines.lines().filter_map(text).collect()
 }
 

@@ -22,6 +22,7 @@ mod outbox;
 mod placement;
 mod reclaim;
 mod resolve;
+mod retention;
 mod scheduler;
 mod service;
 mod threads;

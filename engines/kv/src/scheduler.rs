@@ -65,6 +65,8 @@ impl Cluster {
         };
         let collect = async {
             let log_bytes = || self.members().iter().map(|member| member.stats().bytes).sum::<u64>();
+            // A step during the first interval needs a reading of the clock before it.
+            self.expiry_limit().await;
             loop {
                 let before = log_bytes();
                 sleep(GC_INTERVAL).await;
@@ -192,15 +194,18 @@ impl Cluster {
     }
 
     async fn collect(&self) -> Result<(), ServiceError> {
+        let expiry_limit = self.expiry_limit().await;
         for (region, service) in self.led() {
-            service.expire(region).await?;
+            service.expire_until(region, expiry_limit).await?;
         }
         let keep = self.settings().keep_versions;
         if keep.is_zero() {
             return Ok(());
         }
         let now = self.placement().now().await?;
-        let to = Ts::compose(now.physical_ms().saturating_sub(keep.as_millis() as u64), 0);
+        let Some(to) = self.version_limit(now, keep).await else {
+            return Ok(());
+        };
         let led = self.led();
         if let Some(safe_point) = self.advance_safe_point(&led, to).await? {
             for (region, service) in &led {

@@ -66,7 +66,12 @@ impl Expiry {
     }
 
     /// Notes the time of a commit. Call it before the commit stores a pack.
-    pub(crate) fn advance(&mut self, changes: &Changes<'_>, now: ClockReading, limit: Duration) -> rusqlite::Result<()> {
+    pub(crate) fn advance(
+        &mut self,
+        changes: &Changes<'_>,
+        now: ClockReading,
+        limit: Duration,
+    ) -> rusqlite::Result<()> {
         self.wall = timestamp(now.wall);
         let has_stepped = self.history.observe(now);
         if !has_stepped && self.history.elapsed() < self.marked_until {
@@ -218,7 +223,13 @@ mod tests {
     #[test]
     fn data_expires_at_its_true_age_after_any_step() {
         let start = Fixture::new().now.wall + HOUR;
-        for target in [start, start + 10 * DAY, start + 9000 * DAY, start - 10 * DAY, start - 9000 * DAY] {
+        for target in [
+            start,
+            start + 10 * DAY,
+            start + 9000 * DAY,
+            start - 10 * DAY,
+            start - 9000 * DAY,
+        ] {
             for is_restarted in [false, true] {
                 let mut fixture = Fixture::new();
                 fixture.write("a");

@@ -421,7 +421,8 @@ fn run(shared: &Shared, mut writer: Writer) {
 
         let (queued, closing) = (batch.records.len() as u64, batch.closing);
         // Callers of `flush` wait for this thread, so it must outlive a bug.
-        let write = std::panic::AssertUnwindSafe(|| writer.write(batch, ClockReading::now()).map_err(|e| e.to_string()));
+        let write =
+            std::panic::AssertUnwindSafe(|| writer.write(batch, ClockReading::now()).map_err(|e| e.to_string()));
         let written = std::panic::catch_unwind(write).unwrap_or_else(|_| {
             writer.restart();
             Err("internal error in the recorder".to_owned())

@@ -228,7 +228,11 @@ mod tests {
         let mut names_at = |day: u32, wall: SystemTime, new: Option<&str>| {
             history.observe(ClockReading::new(1, day * DAY, wall));
             let saved = wall.duration_since(UNIX_EPOCH).unwrap().as_secs();
-            let ended = SavedSession { saved, ended: true, ..past(0) };
+            let ended = SavedSession {
+                saved,
+                ended: true,
+                ..past(0)
+            };
             new.inspect(|name| archive.write(name, &ended).unwrap());
             Vec::from_iter(archive.unexpired(&history).into_iter().map(|(name, _)| name))
         };

@@ -70,12 +70,18 @@ impl Service {
         }
     }
 
-    /// Deletes a region's expired raw keys and returns their count. Fails like [`Service::raw_put`].
+    /// Deletes a region's raw keys that have expired by the wall clock, and returns their count.
+    /// Fails like [`Service::raw_put`].
     pub async fn expire(&self, region: RegionId) -> Result<usize, ServiceError> {
+        self.expire_until(region, now_ms() / 1000).await
+    }
+
+    /// Like [`Service::expire`], but only deletes the keys that expired up to `limit`, in Unix seconds.
+    pub(crate) async fn expire_until(&self, region: RegionId, limit: u64) -> Result<usize, ServiceError> {
         let at = RegionRef { region, epoch: None };
         let stamp = (self.prepare_scan(at)?, self.0.member.write_counts().expiring);
         let known = self.0.scans.lock().get(&region).and_then(|scans| scans.next_expiry);
-        if known.is_some_and(|(known, expiry)| known == stamp && now_ms() / 1000 < expiry) {
+        if known.is_some_and(|(known, expiry)| known == stamp && limit < expiry) {
             return Ok(0);
         }
         let (mut from, mut gone, mut next_expiry) = (Space::Raw.stored(b""), 0, u64::MAX);
@@ -98,7 +104,7 @@ impl Service {
             let (expiring, next) = self.with_view(at, Vec::new(), work).await?;
             for (key, expiry) in expiring {
                 // Check again under the latch, because the key may have been rewritten.
-                if expiry <= now_ms() / 1000 && self.expire_one(at, key).await? {
+                if expiry <= limit && self.expire_one(at, key, limit).await? {
                     gone += 1;
                 } else {
                     next_expiry = next_expiry.min(expiry);
@@ -113,14 +119,14 @@ impl Service {
         Ok(gone)
     }
 
-    async fn expire_one(&self, at: RegionRef, key: Vec<u8>) -> Result<bool, ServiceError> {
+    async fn expire_one(&self, at: RegionRef, key: Vec<u8>, limit: u64) -> Result<bool, ServiceError> {
         let this = self.clone();
         Self::finish(async move {
             let keys = vec![key.clone()];
             let _latches = this.0.latches.take(keys.clone()).await;
             let led = this.lead(at, &keys)?;
             let stored = key.clone();
-            let now = now_ms() / 1000;
+            let now = limit.min(now_ms() / 1000);
             let read = move |view: &View, _: &Region| {
                 let found = view.get(Cf::Raw, &stored).map_err(TxnError::from)?;
                 Ok(found.is_some_and(|v| RawValue::decode(&v).is_ok_and(|v| !v.is_live(now))))

@@ -103,7 +103,8 @@ impl ClockStep {
 fn uptime() -> Duration {
     let mut time = MaybeUninit::<libc::timespec>::uninit();
     // SAFETY: the pointer is valid for writing, and the call initialises the value when it returns zero.
-    let time = unsafe { (libc::clock_gettime(libc::CLOCK_BOOTTIME, time.as_mut_ptr()) == 0).then(|| time.assume_init()) };
+    let time =
+        unsafe { (libc::clock_gettime(libc::CLOCK_BOOTTIME, time.as_mut_ptr()) == 0).then(|| time.assume_init()) };
     time.map_or(Duration::ZERO, |time| {
         duration(seconds_to_nanos(time.tv_sec) + i128::from(time.tv_nsec))
     })

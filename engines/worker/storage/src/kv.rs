@@ -1,8 +1,12 @@
 //! KV namespaces, with Cloudflare's limits and messages.
 
-use std::{path::Path, time::SystemTime};
+use std::{
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use qd_os::clock::{ClockFile, ClockReading};
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
 use crate::{
@@ -28,6 +32,8 @@ const FORMAT: Format = Format {
 #[derive(Debug)]
 pub struct KvNamespace {
     connection: Connection,
+    /// The directory of all namespaces, which has their clock history.
+    directory: PathBuf,
 }
 
 /// A stored value.
@@ -73,7 +79,18 @@ pub struct PutOptions {
 impl KvNamespace {
     /// Opens the namespace `id` below `dir`, and creates it if necessary.
     pub fn open(dir: &Path, id: &str) -> Result<Self, Error> {
-        file::open(dir, id, &FORMAT).map(|connection| Self { connection })
+        Ok(Self {
+            connection: file::open(dir, id, &FORMAT)?,
+            directory: dir.join(FORMAT.directory),
+        })
+    }
+
+    /// Returns the time up to which expired entries are deleted, in Unix seconds. A step of the clock only hides them.
+    fn purge_limit(&self) -> i64 {
+        // Loaded each time, because other processes add to it.
+        let mut clock = ClockFile::in_directory(&self.directory);
+        let settled = clock.record(ClockReading::now()).settled_time();
+        (settled.duration_since(SystemTime::UNIX_EPOCH)).map_or(0, |time| time.as_secs() as i64)
     }
 
     /// Returns the entry unless it is missing or has expired. `cache_ttl` is only validated, since reads are current.
@@ -112,20 +129,22 @@ impl KvNamespace {
 
     /// Replaces an entry, including its expiration and metadata. A key has at most 512 bytes and a value 25 MiB.
     pub fn put(&mut self, key: &str, value: &[u8], options: &PutOptions) -> Result<(), Error> {
+        let purge_limit = self.purge_limit();
         let transaction = self
             .connection
             .transaction_with_behavior(TransactionBehavior::Immediate)?;
-        insert(&transaction, key, value, options)?;
+        insert(&transaction, key, value, options, purge_limit)?;
         Ok(transaction.commit()?)
     }
 
     /// Replaces all of these entries, or none.
     pub fn put_many(&mut self, entries: &[(String, Vec<u8>, PutOptions)]) -> Result<(), Error> {
+        let purge_limit = self.purge_limit();
         let transaction = self
             .connection
             .transaction_with_behavior(TransactionBehavior::Immediate)?;
         for (key, value, options) in entries {
-            insert(&transaction, key, value, options).map_err(|cause| bulk_error(key, cause))?;
+            insert(&transaction, key, value, options, purge_limit).map_err(|cause| bulk_error(key, cause))?;
         }
         Ok(transaction.commit()?)
     }
@@ -195,10 +214,15 @@ impl KvNamespace {
     }
 }
 
-fn insert(transaction: &Transaction<'_>, key: &str, value: &[u8], options: &PutOptions) -> Result<(), Error> {
+fn insert(
+    transaction: &Transaction<'_>,
+    key: &str,
+    value: &[u8],
+    options: &PutOptions,
+    purge_limit: i64,
+) -> Result<(), Error> {
     check_key(key)?;
-    let now = now();
-    let expiration = expiration(options, now)?;
+    let expiration = expiration(options, now())?;
     check_size(
         "Metadata",
         options.metadata.as_ref().map_or(0, String::len),
@@ -207,7 +231,7 @@ fn insert(transaction: &Transaction<'_>, key: &str, value: &[u8], options: &PutO
     check_size("Value", value.len(), MAX_VALUE_BYTES)?;
     // Each write removes more expired entries than it adds, so they cannot accumulate.
     let purge = "DELETE FROM entries WHERE rowid IN (SELECT rowid FROM entries WHERE expiration <= ?1 LIMIT 16)";
-    transaction.execute(purge, [now])?;
+    transaction.execute(purge, [purge_limit])?;
     let row = params![key.as_bytes(), expiration, options.metadata, value];
     transaction.execute("REPLACE INTO entries VALUES (?1, ?2, ?3, ?4)", row)?;
     Ok(())

@@ -14,7 +14,12 @@ const MAX_SMALL_STEP_WINDOW: Duration = Duration::from_secs(3600);
 /// Returns the change for a step that was noticed `age` before `now`.
 pub(super) fn step_change(step: ClockStep, age: Duration, now: ClockReading) -> Change {
     let now = Timestamp(0).after(now.wall.duration_since(UNIX_EPOCH).unwrap_or_default());
-    Change::new(now.before(age), ChangeKind::Clock, "clock", step.describe(HumanDuration))
+    Change::new(
+        now.before(age),
+        ChangeKind::Clock,
+        "clock",
+        step.describe(HumanDuration),
+    )
 }
 
 /// Converts a time from before a step to the clock after it.
@@ -74,7 +79,12 @@ mod tests {
         let machine = std::sync::Arc::make_mut(&mut sample.machine);
         (machine.boot_time, machine.kernel) = (at(DAY), "6.1".to_owned());
         // The second reading follows a pause, which is no step.
-        for (uptime, wall) in [(10, DAY + 10), (900, DAY + 900), (901, 11 * DAY + 901), (902, 9 * DAY + 902)] {
+        for (uptime, wall) in [
+            (10, DAY + 10),
+            (900, DAY + 900),
+            (901, 11 * DAY + 901),
+            (902, 9 * DAY + 902),
+        ] {
             (sample.uptime, sample.time) = (Duration::from_secs(uptime), at(wall));
             collector.update_at(&sample, reading(uptime, wall));
         }

@@ -118,7 +118,9 @@ impl Scanner {
         }
         match request.steps_until.map(clock::stored_steps) {
             Some(Ok(steps)) => scan.steps = steps,
-            Some(Err(error)) => scan.notices.push(format!("cannot read earlier steps of the clock: {error}")),
+            Some(Err(error)) => scan
+                .notices
+                .push(format!("cannot read earlier steps of the clock: {error}")),
             None => {}
         }
         scan.notices.sort();

@@ -21,7 +21,10 @@ impl Machine {
 
     fn read(&mut self) -> SystemTime {
         self.history.observe(self.now);
-        assert_eq!(ClockHistory::decode(&self.history.encode()).as_ref(), Some(&self.history));
+        assert_eq!(
+            ClockHistory::decode(&self.history.encode()).as_ref(),
+            Some(&self.history)
+        );
         self.now.wall
     }
 
@@ -147,7 +150,10 @@ fn a_clock_that_is_set_all_the_time_overstates_no_age_and_still_expires() {
     }
     for (time, hours) in written.iter().rev().zip(1..) {
         let age = machine.history.age(*time).unwrap();
-        assert!(age <= hours * HOUR && age >= hours * HOUR / 2, "{age:?} after {hours} hours");
+        assert!(
+            age <= hours * HOUR && age >= hours * HOUR / 2,
+            "{age:?} after {hours} hours"
+        );
         assert!(machine.history.cutoff(hours * HOUR).unwrap() <= *time);
     }
     assert!(machine.history.encode().lines().count() < 90);

@@ -84,7 +84,10 @@ impl Journal {
     pub(super) fn begin(state: &Path, origin: Option<&Path>) -> Result<Self, ReplaceError> {
         let all = state.join("replaced");
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let dir = all.join(format!("{:020}-{}", since.as_nanos(), std::process::id()));
+        // The names give the order, so a new one must be the highest even if the clock was set back.
+        let after_newest = list(&all).iter().filter_map(|dir| sequence(dir)?.checked_add(1)).max();
+        let number = since.as_nanos().max(after_newest.unwrap_or(0));
+        let dir = all.join(format!("{number:020}-{}", std::process::id()));
         let made = qd_os::private::create_dir_all(&dir);
         made.map_err(|error| ReplaceError::Journal {
             path: dir.clone(),
@@ -184,6 +187,11 @@ impl Journal {
     }
 }
 
+/// Returns the number with which a journal's name starts.
+fn sequence(dir: &Path) -> Option<u128> {
+    dir.file_name()?.to_str()?.split_once('-')?.0.parse().ok()
+}
+
 fn read_origin(dir: &Path) -> Option<PathBuf> {
     Some(OsString::from_vec(fs::read(dir.join(ORIGIN)).ok()?).into())
 }
@@ -198,4 +206,20 @@ fn list(all: &Path) -> Vec<PathBuf> {
         .collect();
     dirs.sort();
     dirs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_journal_is_the_newest_even_after_the_clock_was_set_back() {
+        let state = tempfile::tempdir().unwrap();
+        let all = state.path().join("replaced");
+        for pid in 0..MAX_JOURNALS_PER_ORIGIN {
+            fs::create_dir_all(all.join(format!("09000000000000000000-{pid}"))).unwrap();
+        }
+        let journal = Journal::begin(state.path(), None).unwrap();
+        assert_eq!(list(&all).last(), Some(&journal.dir));
+    }
 }

@@ -1,5 +1,6 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
+use qd_os::clock::{ClockFile, ClockReading};
 use qd_worker_storage::{KvNamespace, PutOptions};
 
 #[test]
@@ -21,6 +22,27 @@ fn expired_entries_are_hidden_and_later_removed() {
     assert_eq!(
         file.query_row("SELECT count(*) FROM entries", [], |row| row.get(0)),
         Ok(1)
+    );
+}
+
+#[test]
+fn a_step_forward_hides_an_entry_but_does_not_remove_it() {
+    let dir = tempfile::tempdir().unwrap();
+    KvNamespace::open(dir.path(), "a").unwrap();
+    // The entry was written a moment ago with a TTL of an hour, while the clock was a day behind.
+    let mut behind = ClockReading::now();
+    behind.wall -= std::time::Duration::from_secs(86_400);
+    ClockFile::in_directory(&dir.path().join("kv")).record(behind);
+    let file = rusqlite::Connection::open(dir.path().join("kv/a.sqlite")).unwrap();
+    let insert = "INSERT INTO entries VALUES (CAST('old' AS BLOB), unixepoch() - 86400 + 3600, NULL, x'31')";
+    file.execute(insert, []).unwrap();
+
+    let mut kv = KvNamespace::open(dir.path(), "a").unwrap();
+    kv.put("new", b"2", &PutOptions::default()).unwrap();
+    assert_eq!(kv.get("old", None).unwrap(), None);
+    assert_eq!(
+        file.query_row("SELECT count(*) FROM entries", [], |row| row.get(0)),
+        Ok(2)
     );
 }
 

@@ -14,7 +14,11 @@ use std::{
 };
 
 use qd_fleet::RunInput;
-use qd_os::{lock::LockGuard, private};
+use qd_os::{
+    clock::{ClockFile, ClockHistory, ClockReading},
+    lock::LockGuard,
+    private,
+};
 use sha2::{Digest, Sha256};
 
 use super::outcome::Outcome;
@@ -50,10 +54,12 @@ fn file_name(command: &str, input: Option<&RunInput>, inventories: &[PathBuf]) -
     Ok(digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-fn remove_expired(directory: &Path) -> io::Result<()> {
+fn remove_expired(directory: &Path, history: &ClockHistory) -> io::Result<()> {
     for entry in directory.read_dir()?.flatten() {
-        let modified = entry.metadata().and_then(|info| info.modified());
-        if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MAX_AGE)) {
+        let age = entry
+            .metadata()
+            .and_then(|info| Ok(history.file_age(info.modified()?, &info)));
+        if age.is_ok_and(|age| age > MAX_AGE) {
             let _removed_by_another_run = std::fs::remove_file(entry.path());
         }
     }
@@ -93,7 +99,8 @@ impl Journal {
             .ok_or_else(|| io::Error::other("HOME is not set"))?;
         let directory = state.join("quarterdeck/fleet-runs");
         private::create_dir_all(&directory)?;
-        remove_expired(&directory)?;
+        let mut clock = ClockFile::in_directory(&state.join("quarterdeck"));
+        remove_expired(&directory, clock.record(ClockReading::now()))?;
         let path = directory.join(file_name(command, input, inventories)?);
         let file = private::options().read(true).append(true).create(true).open(&path)?;
         let earlier = match file.try_lock() {

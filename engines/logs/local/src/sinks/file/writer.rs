@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     io,
     path::{Path, PathBuf},
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use futures::FutureExt;
@@ -14,6 +14,7 @@ use qd_core::{
 };
 use qd_logs_codecs::{Encoder, EventRef, PathConfinement, StreamCompression, Template};
 use qd_logs_model::{Batch, Delivery, Gauge, SinkInput};
+use qd_os::clock::{ClockHistory, ClockReading};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -46,6 +47,8 @@ pub(super) struct Writer {
     stop: CancellationToken,
     files: HashMap<String, OutFile>,
     open_files: Gauge,
+    /// Measures how long a file has been closed, so that a step of the clock does not truncate it.
+    clock: ClockHistory,
     /// Event indices by path. Kept to reuse the allocations.
     groups: Vec<(String, Vec<usize>)>,
 }
@@ -65,7 +68,10 @@ impl Writer {
         stop: CancellationToken,
     ) -> Writer {
         let open_files = report.telemetry.gauge("open_files");
+        let mut clock = ClockHistory::default();
+        clock.observe(ClockReading::now());
         Writer {
+            clock,
             settings,
             encoder,
             report,
@@ -264,16 +270,16 @@ impl Writer {
         }
     }
 
-    fn must_truncate(&self, rendered: &str) -> bool {
+    fn must_truncate(&mut self, rendered: &str) -> bool {
         let t = &self.settings.truncate;
         let longer = |d: Duration, limit: Option<std::num::NonZeroU64>| limit.is_some_and(|l| d.as_secs() > l.get());
         match self.files.get(rendered) {
             Some(f) => longer(f.opened.elapsed(), t.after_secs) || longer(f.used.elapsed(), t.after_modified_time_secs),
             None if t.after_close_time_secs.is_none() => false,
             None => std::fs::metadata(rendered).and_then(|m| m.modified()).is_ok_and(|m| {
-                SystemTime::now()
-                    .duration_since(m)
-                    .is_ok_and(|d| longer(d, t.after_close_time_secs))
+                self.clock.observe(ClockReading::now());
+                let age = self.clock.age(m).or_else(|| m.elapsed().ok());
+                age.is_some_and(|age| longer(age, t.after_close_time_secs))
             }),
         }
     }
