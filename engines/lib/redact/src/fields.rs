@@ -4,6 +4,7 @@ use crate::{
     MARKER, Span,
     names::{NameKind, classify},
     prose::{is_common_word, is_message, is_parser_token, is_prose},
+    queries,
     scan::{
         Text, Word, is_base64, is_blank, is_newline, is_one_of, is_quote, is_word, looks_generated,
         looks_like_password, looks_random,
@@ -13,6 +14,8 @@ use crate::{
 
 /// Maximum distance in bytes from `name: PASSWORD` to its `value:`, and from an XML name to the end of its tag.
 const MAX_DISTANCE: usize = 200;
+/// Minimum length of a session's ID, in bytes.
+const MIN_SESSION_ID: usize = 16;
 
 /// The state between two words.
 #[derive(Default)]
@@ -38,6 +41,9 @@ fn after_separator(text: Text<'_>, at: usize) -> Option<usize> {
 impl Fields {
     /// Returns the value that `word` names. Values with several parts are added to `found` instead.
     pub(crate) fn find(&mut self, text: Text<'_>, word: &Word<'_>, found: &mut Vec<Span>) -> Option<Span> {
+        if let Some(value) = queries::credential(text, word).or_else(|| session_id(text, word)) {
+            return Some(value);
+        }
         let kind = if word.start < self.pair_until
             && is_one_of(
                 word.bytes,
@@ -192,6 +198,19 @@ fn scalar(text: Text<'_>, line: &Span) -> Option<Span> {
     (is_whole && !values::is_harmless(b"", text, value.start)).then_some(value)
 }
 
+/// Returns the ID in the key of a stored session, such as `session:ID`. It is the cookie that logs its holder in.
+fn session_id(text: Text<'_>, word: &Word<'_>) -> Option<Span> {
+    if text.at(word.end) != b':' {
+        return None;
+    }
+    let name = word.bytes.rsplit(|b| !b.is_ascii_alphabetic()).next()?;
+    if !is_one_of(name, "sess session sessions") {
+        return None;
+    }
+    let id = word.end + 1..text.skip(word.end + 1, is_word);
+    (id.len() >= MIN_SESSION_ID && text.get(&id).iter().any(u8::is_ascii_digit)).then_some(id)
+}
+
 /// Recognises `Unseal Key 1:`.
 fn spaced_name(word: &Word<'_>) -> Option<NameKind> {
     (word.previous == b"Key" && word.bytes.iter().all(u8::is_ascii_digit)).then_some(NameKind::Ambiguous)
@@ -214,9 +233,7 @@ fn ambiguous_value(text: Text<'_>, word: &Word<'_>, start: usize) -> Option<Span
     }
     let end = text.skip(start, |b| is_word(b) || b"+/%".contains(&b));
     let value = text.get(&(start..end));
-    let in_query = matches!(text.before(word.start), b'?' | b'&');
-    let is_secret = looks_generated(value) && !word.previous.eq_ignore_ascii_case(b"public")
-        || in_query && (word.bytes == b"sig" || value.len() >= 20 && is_one_of(word.bytes, "key code signature"));
+    let is_secret = looks_generated(value) && !word.previous.eq_ignore_ascii_case(b"public");
     is_secret.then(|| start..text.skip(end, is_base64))
 }
 

@@ -11,6 +11,7 @@ mod encodings;
 mod entries;
 pub mod escapes;
 mod fields;
+mod frames;
 mod json;
 mod line_editor;
 mod names;
@@ -18,6 +19,7 @@ mod nearby;
 mod patterns;
 mod prefixes;
 mod prose;
+mod queries;
 mod scan;
 mod screen;
 mod statements;
@@ -26,6 +28,7 @@ mod terminal;
 mod tests;
 mod tokens;
 mod values;
+mod wrapped;
 mod writer;
 
 use std::{
@@ -37,8 +40,11 @@ use std::{
 use regex::{Regex, RegexBuilder};
 
 pub use blocks::KeyLines;
+use frames::FrameScope;
+pub use line_editor::{EchoedLine, echoed_line};
 pub use names::{is_secret_field, is_secret_name, is_secret_path};
 pub use terminal::{Masked, TerminalStream};
+pub use wrapped::WrappedSecrets;
 pub use writer::RedactingWriter;
 
 /// The replacement for a secret in text. Terminal output and binary data get one `*` per character instead.
@@ -53,16 +59,20 @@ type Span = Range<usize>;
 #[derive(Debug, Clone, Default)]
 pub struct Redactor {
     rules: Vec<Regex>,
+    frame_scope: FrameScope,
 }
 
 impl PartialEq for Redactor {
     fn eq(&self, other: &Self) -> bool {
         let patterns = self.rules.iter().map(Regex::as_str);
-        patterns.eq(other.rules.iter().map(Regex::as_str))
+        self.frame_scope == other.frame_scope && patterns.eq(other.rules.iter().map(Regex::as_str))
     }
 }
 
-static CONFIGURED: RwLock<Redactor> = RwLock::new(Redactor { rules: Vec::new() });
+static CONFIGURED: RwLock<Redactor> = RwLock::new(Redactor {
+    rules: Vec::new(),
+    frame_scope: FrameScope::Strings,
+});
 
 impl Redactor {
     /// Returns the rules for this process's exports: the built-in ones until [`Redactor::install`] is called.
@@ -77,6 +87,14 @@ impl Redactor {
             .write()
             .unwrap_or_else(PoisonError::into_inner)
             .clone_from(self);
+    }
+
+    /// Returns these rules for text that an answer quotes. They redact all arguments of stack frames, whereas the
+    /// usual ones keep those without a string, and leave alone what may be source code.
+    #[must_use]
+    pub fn for_quotations(mut self) -> Self {
+        self.frame_scope = FrameScope::All;
+        self
     }
 
     /// Returns whether any rule was added.
@@ -102,6 +120,7 @@ impl Redactor {
     fn find_nested(&self, text: &[u8], depth: usize) -> Vec<Span> {
         let mut found = scan::find(text);
         prefixes::find(scan::Text(text), &mut found);
+        frames::find(scan::Text(text), self.frame_scope, &mut found);
         if depth < encodings::MAX_DEPTH {
             encodings::find(text, &mut found, &|decoded| self.find_nested(decoded, depth + 1));
         }

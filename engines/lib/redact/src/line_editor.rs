@@ -4,12 +4,17 @@
 //! contiguous in the output. This follows the cursor within one logical line and emits every version of that line
 //! before it is overwritten.
 
+mod shell;
+
 use unicode_width::UnicodeWidthChar as _;
 
 use crate::{
     escapes::{Class, Scanner},
+    scan::Text,
     terminal::View,
 };
+pub use shell::{EchoedLine, echoed_line};
+pub(crate) use shell::{Source, wrapped_lines};
 
 /// Maximum number of cells in a logical line.
 const MAX_CELLS: usize = 16 << 10;
@@ -47,6 +52,10 @@ struct LineEditor {
     /// The characters since the last control already caused a snapshot.
     is_overwriting: bool,
     work: usize,
+    /// Set if lines wrap at a shell's width instead of the terminal's.
+    shell: Option<shell::Shell>,
+    /// Whether the view gets every line once, when it is finished.
+    keeps_only_final_text: bool,
     view: View,
 }
 
@@ -57,33 +66,8 @@ pub(crate) fn replay(output: &[u8], cols: u16) -> View {
         cols,
         ..LineEditor::default()
     };
-    let (mut scanner, mut sequence) = (Scanner::default(), 0);
-    for (at, &byte) in output.iter().enumerate() {
-        let before = scanner;
-        let class = scanner.step(byte);
-        match byte {
-            0x1b => sequence = at + 2,
-            b'\r' | b'\n' | b'\t' | 0x08 if before == Scanner::Ground => editor.control(byte, b""),
-            _ if class == Class::Text => {
-                if let Some(character) = char_at(output, at) {
-                    editor.print(character, at);
-                }
-            }
-            b'm' => {}
-            _ if before == Scanner::Csi && scanner == Scanner::Ground => {
-                editor.control(byte, output.get(sequence..at).unwrap_or_default());
-            }
-            _ => {}
-        }
-        if editor.work > (at + MAX_CELLS) * WORK_PER_BYTE || editor.cursor() >= MAX_CELLS {
-            editor.finish_line(None);
-            editor.col = 0;
-        }
-    }
-    editor.snapshot();
-    // The last line may continue.
-    editor.view.text.pop();
-    editor.view
+    editor.feed(output);
+    editor.into_view()
 }
 
 /// Returns the character that starts at an offset.
@@ -104,20 +88,75 @@ impl LineEditor {
         self.row * self.cols + self.col
     }
 
-    fn snapshot(&mut self) {
-        if std::mem::take(&mut self.is_changed) {
+    fn feed(&mut self, output: &[u8]) {
+        let (mut scanner, mut sequence) = (Scanner::default(), 0);
+        for (at, &byte) in output.iter().enumerate() {
+            let before = scanner;
+            let class = scanner.step(byte);
+            let mut parameters = None;
+            match byte {
+                0x1b => sequence = at + 2,
+                b'\r' | b'\n' | b'\t' | 0x08 if before == Scanner::Ground => parameters = Some(&b""[..]),
+                _ if class == Class::Text => {
+                    if let Some(character) = char_at(output, at) {
+                        self.print(character, at);
+                    }
+                }
+                b'm' => {}
+                _ if before == Scanner::Csi && scanner == Scanner::Ground => {
+                    parameters = Some(output.get(sequence..at).unwrap_or_default());
+                }
+                _ => {}
+            }
+            if let Some(parameters) = parameters
+                && !self.follow_shell(byte, parameters, Text(output), at)
+            {
+                self.control(byte, parameters);
+            }
+            if self.work > (at + MAX_CELLS) * WORK_PER_BYTE || self.cursor() >= MAX_CELLS {
+                self.finish_line(None);
+                self.col = 0;
+            }
+        }
+    }
+
+    fn into_view(mut self) -> View {
+        self.emit();
+        // The last line may continue.
+        self.view.text.pop();
+        self.view
+    }
+
+    /// Adds the line to the view, if it has changed.
+    fn emit(&mut self) {
+        let is_wanted = self.keeps_only_final_text || self.shell.is_none_or(|shell| shell.is_wrapped);
+        if std::mem::take(&mut self.is_changed) && is_wanted {
             self.work += self.cells.len();
-            for cell in self.cells.iter().filter(|cell| cell.character != WIDE_TAIL.character) {
-                self.view.push_char(cell.character, cell.source);
+            for row in self.cells.chunks(self.cols) {
+                self.view.row_starts.extend(self.shell.map(|_| self.view.text.len()));
+                for cell in row.iter().filter(|cell| cell.character != WIDE_TAIL.character) {
+                    self.view.push_char(cell.character, cell.source);
+                }
             }
             self.view.push(b'\n', None);
         }
     }
 
+    /// Keeps the current version of the line before it is overwritten.
+    fn snapshot(&mut self) {
+        if !self.keeps_only_final_text {
+            self.emit();
+        }
+    }
+
     fn finish_line(&mut self, top: Option<usize>) {
-        self.snapshot();
+        self.emit();
         self.cells.clear();
         (self.row, self.top) = (0, top);
+        if let Some(shell) = &mut self.shell {
+            shell.start_line();
+            self.cols = MAX_CELLS;
+        }
     }
 
     fn print(&mut self, character: char, at: usize) {

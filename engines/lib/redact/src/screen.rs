@@ -8,7 +8,7 @@ use crate::{
     Redactor, Span,
     escapes::{Class, Scanner},
     line_editor::char_at,
-    scan::Text,
+    scan::{Text, is_blank},
     terminal::View,
 };
 
@@ -72,33 +72,47 @@ impl Redactor {
                 _ => {}
             }
         }
-        let fragments: HashSet<_> = known
-            .iter()
-            .flat_map(|secret| secret.trim().as_bytes().windows(MIN_DISTINCT_SECRET))
-            .filter(|bytes| bytes.is_ascii())
-            .take(MAX_FRAGMENTS)
-            .collect();
+        let known = KnownSecrets::new(known);
         let mut count = self.mask_lines(screen);
         for Column { view, .. } in columns.values() {
-            let mut spans = self.find(&view.text);
-            spans.extend(
-                known
-                    .iter()
-                    .flat_map(|secret| occurrences(Text(&view.text), secret.trim())),
-            );
-            let windows = view.text.windows(MIN_DISTINCT_SECRET).enumerate();
-            spans.extend(
-                windows
-                    .filter(|(_, bytes)| fragments.contains(bytes))
-                    .map(|(at, bytes)| at..at + bytes.len()),
-            );
+            let spans = [self.find(&view.text), known.find(&view.text)].concat();
             count += view.mask_spans(crate::merge(spans), screen);
         }
         count
     }
 }
 
-/// Returns where a text appears as a whole word, or cut by an ellipsis or the end of its row.
+/// Texts that are known to be secret, prepared for a search.
+pub(crate) struct KnownSecrets<'a> {
+    texts: &'a [String],
+    fragments: HashSet<&'a [u8]>,
+}
+
+impl<'a> KnownSecrets<'a> {
+    pub(crate) fn new(texts: &'a [String]) -> Self {
+        let fragments = texts
+            .iter()
+            .flat_map(|secret| secret.trim().as_bytes().windows(MIN_DISTINCT_SECRET))
+            .filter(|bytes| bytes.is_ascii())
+            .take(MAX_FRAGMENTS)
+            .collect();
+        Self { texts, fragments }
+    }
+
+    /// Returns the sorted, disjoint spans that show one of the texts, or a part of it.
+    pub(crate) fn find(&self, text: &[u8]) -> Vec<Span> {
+        let mut spans = Vec::from_iter(self.texts.iter().flat_map(|secret| occurrences(Text(text), secret.trim())));
+        let windows = text.windows(MIN_DISTINCT_SECRET).enumerate();
+        spans.extend(
+            windows
+                .filter(|(_, bytes)| self.fragments.contains(bytes))
+                .map(|(at, bytes)| at..at + bytes.len()),
+        );
+        crate::merge(spans)
+    }
+}
+
+/// Returns where a text appears as a whole word, at the start of a row, or cut by an ellipsis or the end of its row.
 fn occurrences(text: Text<'_>, secret: &str) -> impl Iterator<Item = Span> {
     let head = &secret.as_bytes()[..secret.len().min(MIN_CUT_SECRET)];
     memchr::memmem::find_iter(text.0, head).filter_map(move |start| {
@@ -113,6 +127,8 @@ fn occurrences(text: Text<'_>, secret: &str) -> impl Iterator<Item = Span> {
             && !text.before(start).is_ascii_alphanumeric()
             && !text.at(end).is_ascii_alphanumeric();
         let is_cut = text.has(end, "…") || text.at(end) == b'\n' || text.has(end, "›") || common >= MIN_DISTINCT_SECRET;
-        (is_word || is_cut).then_some(start..end)
+        // A shell may have drawn it over other text.
+        let starts_row = common == secret.len() && common > 1 && text.before(text.skip_back(start, is_blank)) == b'\n';
+        (is_word || is_cut || starts_row).then_some(start..end)
     })
 }

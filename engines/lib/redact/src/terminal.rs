@@ -3,16 +3,19 @@
 use memchr::memmem;
 
 use crate::{
-    Redactor,
+    Redactor, WrappedSecrets,
     escapes::{Class, Scanner},
-    line_editor,
+    line_editor::{self, Source, wrapped_lines},
     scan::{Text, is_newline},
+    screen::KnownSecrets,
 };
 
 /// Bytes of earlier output that are scanned again with new output.
 const HISTORY: usize = 32 << 10;
 /// Bytes at the top of a screen by which it is located in the history.
 const ANCHOR: usize = 160;
+/// Bytes at the end of a row by which it is located in the history.
+const ROW_ANCHOR: usize = 16;
 
 /// Plain text taken from terminal output.
 #[derive(Default)]
@@ -22,6 +25,8 @@ pub(crate) struct View {
     sources: Vec<u32>,
     /// Offsets of a character and of the same character that it overwrote, in the order of the output.
     pub(crate) repeats: Vec<(usize, usize)>,
+    /// The offsets in the text at which a shell has started a row, in ascending order.
+    pub(crate) row_starts: Vec<usize>,
 }
 
 impl View {
@@ -96,10 +101,8 @@ fn masked(byte: u8) -> u8 {
 impl Redactor {
     /// Masks styled lines without cursor movements, such as scrollback. Returns the number of secrets.
     pub fn mask_lines(&self, output: &mut [u8]) -> u64 {
-        View::in_print_order(output)
-            .iter()
-            .map(|view| view.mask(self, output))
-            .sum()
+        let (wrapped, [text, payloads]) = (wrapped_lines(output, Source::Rows, 0), View::in_print_order(output));
+        [wrapped, text, payloads].iter().map(|view| view.mask(self, output)).sum()
     }
 
     /// Masks in `output`, a partly masked copy of `original`, the secrets of the latter.
@@ -129,6 +132,7 @@ pub struct TerminalStream {
     /// Bytes returned to the caller since output was last skipped.
     revisable: usize,
     cols: u16,
+    wrapped: WrappedSecrets,
 }
 
 impl TerminalStream {
@@ -142,7 +146,11 @@ impl TerminalStream {
         let known = self.original.len();
         self.original.extend_from_slice(chunk);
         let mut masked = [&self.masked, &*chunk].concat();
-        let count = redactor.mask_output(&self.original, &mut masked, self.cols);
+        let wrapped = wrapped_lines(&self.original, Source::Echo, self.cols);
+        let secrets = redactor.find(&wrapped.text);
+        self.wrapped.remember(&wrapped, &secrets);
+        let count =
+            wrapped.mask_spans(secrets, &mut masked) + redactor.mask_output(&self.original, &mut masked, self.cols);
         chunk.copy_from_slice(&masked[known..]);
         // The oldest part of the history has lost its own context, so what is found there is not reliable.
         let oldest = known.saturating_sub(self.revisable.min(HISTORY / 2));
@@ -176,8 +184,18 @@ impl TerminalStream {
     /// The name of a secret may have scrolled away, so the output that preceded the top row is scanned with it.
     pub fn screen(&self, redactor: &Redactor, screen: &mut [u8]) -> u64 {
         let original = screen.to_vec();
-        let count = redactor.mask_output(&original, screen, self.cols);
+        let mut count = redactor.mask_output(&original, screen, self.cols);
         let ([visible, _], [history, _]) = (View::in_print_order(&original), View::in_print_order(&self.original));
+        count += visible.mask_spans(KnownSecrets::new(self.wrapped.parts()).find(&visible.text), screen);
+        // A line break from before the history can only be guessed.
+        let guessed = wrapped_lines(&original, Source::Rows, self.cols);
+        let is_unknown_break = |start: &usize| {
+            let row_end = &guessed.text[start.saturating_sub(ROW_ANCHOR)..*start];
+            Text(row_end).before(row_end.len()) != b'\n' && memmem::find(&history.text, row_end).is_none()
+        };
+        if guessed.row_starts.iter().any(is_unknown_break) {
+            count += guessed.mask(redactor, screen);
+        }
         let top = &visible.text[..visible.text.len().min(ANCHOR)];
         let first_line = &top[..Text(top).skip(0, |b| b != b'\n')];
         let anchors = [top, first_line].map(<[u8]>::trim_ascii_end);
@@ -189,7 +207,7 @@ impl TerminalStream {
         let extended = View {
             text: [context, &visible.text].concat(),
             sources: [vec![u32::MAX; context.len()], visible.sources].concat(),
-            repeats: Vec::new(),
+            ..View::default()
         };
         count + extended.mask(redactor, screen)
     }

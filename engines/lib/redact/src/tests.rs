@@ -1,3 +1,5 @@
+mod wrapping;
+
 use std::{io::Write as _, sync::atomic::Ordering};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -5,20 +7,22 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Returns each sample with the spans of its secrets.
+/// Returns a sample with the spans of its secrets.
+fn parse(sample: &str) -> (String, Vec<Span>) {
+    let (mut text, mut spans) = (String::new(), Vec::new());
+    for (n, part) in sample.replace('¦', "").split(['«', '»']).enumerate() {
+        spans.extend((n % 2 == 1).then_some(text.len()..text.len() + part.len()));
+        text.push_str(part);
+    }
+    (text + "\n", spans)
+}
+
 fn samples() -> Vec<(String, Vec<Span>)> {
-    let parse = |sample: &str| {
-        let (mut text, mut spans) = (String::new(), Vec::new());
-        for (n, part) in sample.replace('¦', "").split(['«', '»']).enumerate() {
-            spans.extend((n % 2 == 1).then_some(text.len()..text.len() + part.len()));
-            text.push_str(part);
-        }
-        (text + "\n", spans)
-    };
     let paragraphs = include_str!("samples.txt").split("\n\n").skip(1).map(parse);
     let lines = [
         include_str!("samples/config.txt"),
         include_str!("samples/commands.txt"),
+        include_str!("samples/frames.txt"),
         include_str!("samples/harmless.txt"),
     ];
     let lines = lines.iter().flat_map(|file| file.lines().skip(1));
@@ -48,6 +52,20 @@ fn exactly_the_secrets_are_redacted() {
         let expected = replace_text(&text, &spans);
         assert_eq!(Redactor::default().text(&text), expected);
         assert_eq!(Redactor::default().text(&expected), expected, "second pass");
+    }
+}
+
+#[test]
+fn quotations_have_no_arguments_of_frames() {
+    let redactor = Redactor::default().for_quotations();
+    let lines = |file: &'static str| file.lines().skip(1).map(|line| parse(&line.replace('⏎', "\n")));
+    for (text, spans) in lines(include_str!("samples/quotations.txt")) {
+        let expected = replace_text(&text, &spans);
+        assert_eq!(redactor.text(&text), expected);
+        assert_eq!(redactor.text(&expected), expected, "second pass");
+    }
+    for (text, _) in lines(include_str!("samples/frames.txt")) {
+        assert!(!has_secret(&redactor.text(&text)), "{text}");
     }
 }
 
@@ -217,6 +235,8 @@ proptest! {
     fn redaction_keeps_text_and_json_well_formed(text in fragments(), cols in 0..30_u16) {
         let redactor = Redactor::default();
         prop_assert!(redactor.find(text.as_bytes()).into_iter().all(|span| text.get(span).is_some()));
+        let quoted = redactor.clone().for_quotations().find(text.as_bytes());
+        prop_assert!(quoted.into_iter().all(|span| text.get(span).is_some()));
         let json = redactor.json(serde_json::json!([text, 1]).to_string().as_bytes(), &|_| false).unwrap();
         prop_assert!(serde_json::from_slice::<serde_json::Value>(&json).is_ok());
         let mut stream = TerminalStream::default();
