@@ -171,7 +171,7 @@ impl<T> Task<T> {
 }
 
 pub(crate) fn redacted(text: &str) -> String {
-    Redactor::configured().text(text).into_owned()
+    Redactor::configured().for_quotations().text(text).into_owned()
 }
 
 pub(crate) fn now() -> Timestamp {

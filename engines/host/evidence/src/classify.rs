@@ -9,11 +9,16 @@ use qd_host_model::{
     evidence::{ErrorClass, ErrorMessage, UpstreamReport},
     with_fields,
 };
+use qd_redact::Redactor;
 
 use crate::{proxies, targets};
 
-/// The longest line that is kept. Findings quote much less, so a secret is whole when it is redacted.
+/// The longest line that is kept.
 const MAX_LINE_BYTES: usize = 1500;
+/// The bytes after that limit that are read to recognise a secret that starts before it.
+const SECRET_LOOKAHEAD_BYTES: usize = 2500;
+/// The bytes after a secret by which it may be recognised, as a URL's password is by the `@` and the host.
+const MAX_SECRET_SUFFIX_BYTES: usize = 16;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Meaning {
@@ -127,8 +132,17 @@ pub(crate) fn is_failure(level: Option<Severity>, text: &[u8]) -> bool {
     }
 }
 
+/// Cuts a line, but not within a secret, whose start might then not be recognised when the line is quoted.
 fn shortened(line: &str) -> &str {
-    line[..line.floor_char_boundary(MAX_LINE_BYTES)].trim()
+    if line.len() <= MAX_LINE_BYTES {
+        return line.trim();
+    }
+    let limit = line.floor_char_boundary(MAX_LINE_BYTES);
+    let context = &line.as_bytes()[..line.len().min(limit + SECRET_LOOKAHEAD_BYTES)];
+    let secrets = Redactor::configured().for_quotations().find(context);
+    // Some secrets are recognised only by the text that follows them, so one that ends near the limit goes too.
+    let cut = secrets.iter().find(|secret| secret.end + MAX_SECRET_SUFFIX_BYTES > limit);
+    line[..cut.map_or(limit, |secret| secret.start.min(limit))].trim()
 }
 
 /// Returns an entry as one line: its first, and the one that states the cause in its stack trace.
@@ -259,6 +273,15 @@ mod tests {
                 expected,
                 "{path}"
             );
+        }
+    }
+
+    #[test]
+    fn a_long_line_is_not_cut_within_a_secret() {
+        for padding in MAX_LINE_BYTES - 60..MAX_LINE_BYTES {
+            let line = format!("{} postgres://app:plumpear4711@db/shop is down", "x".repeat(padding));
+            let quoted = Redactor::default().text(&classify(&line).text).into_owned();
+            assert!(!quoted.contains(":p"), "{}", &quoted[padding..]);
         }
     }
 

@@ -6,16 +6,13 @@ use futures::StreamExt;
 use qd_core::Severity;
 use qd_diagnosis::{Detail, Quote, build};
 use qd_kube_client::{Client, Error as ClientError, percent_encode};
-use qd_redact::{
-    Redactor,
-    escapes::{Class, Scanner},
-};
+use qd_redact::escapes::{Class, Scanner};
 
 use super::{
     ObjectName,
     causes::Cause,
     lookups::ReadError,
-    text::{brief, contains_any, quote},
+    text::{brief, contains_any, quote, redacted},
 };
 
 const MAX_LOGS: usize = 40;
@@ -140,8 +137,7 @@ fn sanitize(log: &str) -> String {
         Class::Break => Some(b' '),
         Class::Payload | Class::Skip => None,
     });
-    let plain = String::from_utf8_lossy(&Vec::from_iter(plain)).into_owned();
-    Redactor::configured().text(&plain).into_owned()
+    redacted(&String::from_utf8_lossy(&Vec::from_iter(plain)))
 }
 
 /// Returns the last lines. If none reports an error, the last earlier one that does comes first.
@@ -164,6 +160,19 @@ mod tests {
     fn the_error_above_a_stack_trace_is_quoted() {
         let log = format!("starting\npanic: nil map\n\n{}", "\tmain.go:7\n".repeat(9));
         assert_eq!(excerpt(&log), [&["panic: nil map"][..], &["main.go:7"; 5]].concat());
+    }
+
+    #[test]
+    fn frames_are_quoted_without_their_values() {
+        let log = "  File \"a.py\", line 4, in main\n    connect(\"plum\")\n#0 db.php(4): connect(4711)\n";
+        assert_eq!(
+            excerpt(&sanitize(log)),
+            [
+                "File \"a.py\", line 4, in main",
+                "connect(\"[redacted]\")",
+                "#0 db.php(4): connect([redacted])"
+            ]
+        );
     }
 
     #[test]

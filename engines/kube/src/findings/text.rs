@@ -45,23 +45,25 @@ fn shorten(text: &str, limit: usize) -> String {
     start.chain(['\u{2026}']).chain(end).collect()
 }
 
+/// Removes secrets, and the arguments of stack frames.
+pub(super) fn redacted(text: &str) -> String {
+    Redactor::configured().for_quotations().text(text).into_owned()
+}
+
 /// Redacts a text and then makes it one line of bounded length. A secret that is cut might not be recognised.
 pub(super) fn quote(text: &str) -> String {
-    shorten(&Redactor::configured().text(text), MAX_QUOTE_CHARS)
+    shorten(&redacted(text), MAX_QUOTE_CHARS)
 }
 
 /// Returns a whole message, redacted and shortened for a summary.
 pub(super) fn brief(message: &str) -> String {
-    shorten(
-        Redactor::configured().text(message).trim_end_matches('.'),
-        2 * MAX_CLAUSE_CHARS,
-    )
+    shorten(redacted(message).trim_end_matches('.'), 2 * MAX_CLAUSE_CHARS)
 }
 
 /// Returns the end of a chain of errors such as `a: b: c`, redacted, for a summary.
 pub(super) fn last_clause(message: &str) -> String {
     const MIN_LENGTH: usize = 30;
-    let message = Redactor::configured().text(message);
+    let message = redacted(message);
     let message = message.trim().trim_end_matches(": unknown").trim_end_matches('.');
     let mut starts = message.rmatch_indices(": ").map(|(index, _)| index + 2);
     // A list, or the dates of an x509 error, means nothing without the clause before it.

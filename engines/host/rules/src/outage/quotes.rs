@@ -23,7 +23,7 @@ const SUFFIXES: [&str; 5] = [
 ];
 
 fn redacted(text: &str) -> String {
-    qd_os::text::escape_line(&super::sql_values::mask(&Redactor::configured().text(text)))
+    qd_os::text::escape_line(&super::sql_values::mask(&Redactor::configured().for_quotations().text(text)))
 }
 
 /// Returns another program's text as one redacted line.
@@ -230,4 +230,24 @@ fn shorten(line: &str, error: &ErrorMessage, max_chars: usize) -> String {
     excerpt.keep((0..cause.start).rev());
     excerpt.keep(cause.end..all.len());
     excerpt.render()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_lose_their_arguments_at_any_length() {
+        let error = qd_host_model::with_fields!(ErrorMessage {
+            text: "PHP Fatal error: Uncaught PDOException: Connection refused in db.php:4 \
+                   #0 db.php(4): PDO->__construct('mysql:host=127....', 'shop', 'plum') #1 a.php(9): pay(4711)"
+                .to_owned(),
+        });
+        let whole = quote(&error.text, usize::MAX);
+        assert!(whole.ends_with("#0 db.php(4): PDO->__construct([redacted]) #1 a.php(9): pay([redacted])"));
+        let shortened = (20..200).map(|length| quote(&error.text, length));
+        for text in shortened.chain([gist(&error), quote_error(&error)]) {
+            assert!(!text.contains("plum") && !text.contains("4711"), "{text}");
+        }
+    }
 }

@@ -90,6 +90,8 @@ fn add_entry(entry: &ScannedEntry<'_>, time: Timestamp, lines: &mut Vec<LogLine>
     } else if !text.contains('\n') {
         add(&parsed.message.text, parsed.is_error);
     } else {
+        // A frame's arguments may continue in lines that mean nothing by themselves.
+        let text = qd_redact::Redactor::configured().for_quotations().text(&text);
         for (index, line) in text.lines().enumerate().take(MAX_LINES) {
             let has_level = index == 0 && parsed.level.is_some();
             add(
