@@ -1,8 +1,15 @@
 //! Splits console output into lines for records. Escape sequences and control characters are stripped, so that a guest
 //! cannot control the user's terminal through a record.
+//!
+//! A line that the guest's shell has broken or corrected is restored as it was typed. Otherwise a part of a secret would
+//! be recorded apart from its name.
+
+use qd_redact::{EchoedLine, echoed_line};
 
 /// Maximum line length in bytes. Longer lines are split.
 const MAX_LINE_BYTES: usize = 8 << 10;
+/// Maximum length in bytes of a line's output, with its escape sequences, from which typed text is restored.
+const MAX_ECHO_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum ParserState {
@@ -18,7 +25,10 @@ enum ParserState {
 
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
+    /// The text so far. It has a line feed wherever a shell may have broken it.
     line: Vec<u8>,
+    /// The output that `line` was taken from.
+    echo: Vec<u8>,
     place: ParserState,
 }
 
@@ -26,10 +36,13 @@ impl Lines {
     /// Calls `each` for every non-empty line that `bytes` completes, without its terminator.
     pub(crate) fn feed(&mut self, bytes: &[u8], mut each: impl FnMut(&str)) {
         for byte in bytes {
+            if self.echo.len() < MAX_ECHO_BYTES {
+                self.echo.push(*byte);
+            }
             self.place = match (self.place, byte) {
                 (ParserState::Text, 0x1b) => ParserState::Escape,
                 (ParserState::Text, b'\n') => {
-                    self.end(&mut each);
+                    self.line_feed(&mut each);
                     ParserState::Text
                 }
                 (ParserState::Text, b'\r' | 0x00..=0x08 | 0x0b..=0x1f | 0x7f) => ParserState::Text,
@@ -59,23 +72,46 @@ impl Lines {
         }
     }
 
+    fn line_feed(&mut self, each: &mut impl FnMut(&str)) {
+        if self.echo.len() < MAX_ECHO_BYTES {
+            match echoed_line(&self.echo) {
+                EchoedLine::Unfinished => return self.line.push(b'\n'),
+                EchoedLine::Edited(typed) if typed.len() <= MAX_LINE_BYTES => self.line = typed.into_bytes(),
+                _ => {}
+            }
+        }
+        self.end(each);
+    }
+
     fn end(&mut self, each: &mut impl FnMut(&str)) {
-        let text = String::from_utf8_lossy(&self.line);
-        let text = text.trim_end();
-        if !text.is_empty() {
+        for text in String::from_utf8_lossy(&self.line).lines().map(str::trim_end) {
             // C1 controls are two bytes in UTF-8.
-            match text.contains(char::is_control) {
-                true => each(&text.replace(|c: char| c.is_control() && c != '\t', "")),
-                false => each(text),
+            if text.contains(char::is_control) {
+                each(&text.replace(|c: char| c.is_control() && c != '\t', ""));
+            } else if !text.is_empty() {
+                each(text);
             }
         }
         self.line.clear();
+        self.echo.clear();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_that_the_shell_breaks_is_one_record() {
+        let start = format!("/ # : {}; DB_PASS=plum", "a".repeat(60));
+        for line_break in ["\r\r\n", " \r", " \r\x1b[Kp\r", "\r\r\nx\x08\x1b[J"] {
+            let (mut lines, mut records) = (Lines::default(), Vec::new());
+            for byte in format!("{start}{line_break}pear\r\n{start}\r\nnext\r\n").bytes() {
+                lines.feed(&[byte], |line| records.push(line.to_owned()));
+            }
+            assert_eq!(records, [format!("{start}pear").as_str(), &start, "next"]);
+        }
+    }
 
     #[test]
     fn lines_are_text_however_they_are_cut() {

@@ -9,6 +9,7 @@ use qd_pane::{
     Cursor, Focus, PaneEvent, Refused,
     screen::{self, ProgramState, ScreenView},
 };
+use qd_redact::{Redactor, WrappedSecrets};
 use qd_terminal::{ScrollbackLimits, Vt, VtEvent};
 use qd_tty::{InputEvent, KeyEvent, KeyKind, Mods, MouseEvent, Rect, Size};
 use qd_vm_host::{Instance, Output, WindowSize};
@@ -26,6 +27,7 @@ pub(super) struct VmConsole {
     pub(super) vt: Vt,
     pub(super) view: ScreenView,
     pub(super) rates: Rates,
+    pub(super) wrapped_secrets: WrappedSecrets,
     /// The output of the current run, and the offset of its next unread byte.
     output: Option<Arc<Output>>,
     offset: u64,
@@ -43,6 +45,7 @@ impl VmConsole {
             vt: Vt::new(size, ScrollbackLimits::default()),
             view: ScreenView::default(),
             rates: Rates::default(),
+            wrapped_secrets: WrappedSecrets::default(),
             output: None,
             offset: 0,
             visible: Rect::default(),
@@ -82,6 +85,7 @@ impl VmConsole {
             }
             budget = budget.saturating_sub(chunk.bytes.len());
             self.vt.feed(&chunk.bytes);
+            self.wrapped_secrets.feed(&Redactor::configured(), &chunk.bytes);
             self.send_replies();
         }
         for event in self.vt.take_events() {

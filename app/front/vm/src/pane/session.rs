@@ -54,6 +54,11 @@ impl SessionHooks for VmView {
         Some(screen::search_source(&mut self.console_mut()?.vt, id, title))
     }
 
+    fn secret_texts(&self, _: &Context) -> Vec<String> {
+        let parts = self.consoles.values().flat_map(|console| console.wrapped_secrets.parts());
+        parts.cloned().collect()
+    }
+
     fn running_work(&self) -> Option<String> {
         let alive = self.consoles.keys().filter(|id| self.state(id).is_alive());
         let names = Vec::from_iter(alive.map(|id| format!("VM {id}")));
