@@ -41,6 +41,17 @@ class Pane:
         finally:
             print(f"-- {pattern}\n" + re.sub(r"(?m)^[│┃ ]*\n", "", self.tmux("capture-pane", "-p")))
 
+    def recording(self, text: str) -> str:
+        """Returns the pane's exported screens, once they have a text."""
+        cast = self.home / "pane.cast"
+
+        def export() -> str:
+            cast.unlink(missing_ok=True)
+            subprocess.run([QD, "-s", "main", "action", "export", cast], env=self.env, check=True, capture_output=True)
+            return cast.read_text() if text in cast.read_text() else ""
+
+        return until(f"{text} in the recording", export)
+
     def choose(self, words):
         self.keys("a")
         lines = self.wait(words).string.splitlines()
@@ -103,6 +114,13 @@ def attached(count):
     pane.wait("0 changes since")
     ok(etcd.urls[0], "put", "ship", "Grace", "--etcd", etcd.urls[0], *flags)
     pane.wait("1 change since.*Grace")
+    recording = pane.recording("[live]")
+    assert "ship" in recording and "values are not recorded" in recording and not re.search("Ada|Grace", recording), recording
+    recorded = Pane(f"recorded{count}", f"{settings}; record-values #true")
+    recorded.wait(rf"{count}/{count} up")
+    recorded.keys("2")
+    assert "not recorded" not in recorded.recording("Grace")
+    recorded.close()
     pane.keys("f", "1")
     begun = time.monotonic()
     kill(etcd.members[-1])

@@ -19,7 +19,7 @@ import certlib
 import redislib
 import root_view
 from redislib import Server
-from session import until
+from session import Session, until
 
 PASSWORD = "rhubarb"
 
@@ -220,6 +220,41 @@ def check_cluster():
     assert f"cannot scan {third.address}" in redis(first, "scan", status=1).stderr
 
 
+def recording(text: str) -> str:
+    """Returns the focused pane's exported screens, once they have a text."""
+    cast = root_view.HOME / "pane.cast"
+
+    def export() -> str:
+        cast.unlink(missing_ok=True)
+        root_view.qd("action", "export", str(cast))
+        return cast.read_text() if text in cast.read_text() else ""
+
+    screens = until(export, 60)
+    assert screens, text
+    return screens
+
+
+def assert_values_are_recorded_on_request(terminal: Session) -> None:
+    server, session_id = Server("slowlog-log-slower-than 0"), "9f86d081884c7d659a2feaa0"
+    server.cli("set", f"session:{session_id}", "marmalade")
+    server.cli("config", "set", "slowlog-log-slower-than", "-1")
+    root_view.open_pane("kv", f"redis={server.address}", "record-values=true")
+    terminal.wait(r"\b1 key\b")
+    terminal.keys("5")
+    terminal.wait("marmalade")
+    recording("marmalade")
+
+    root_view.open_pane("kv", f"redis={server.address}")
+    terminal.wait(r"\b1 key\b")
+    for key, shown, recorded in [("2", session_id, "session:*"), ("Enter", "marmalade", "(values are not recorded)"),
+                                 ("5", "set session.* marmalade", "DURATION")]:
+        terminal.keys(key)
+        terminal.wait(shown)
+        recording(recorded)
+    screens = recording("set ")
+    assert "marmalade" not in screens and session_id[:8] not in screens, screens
+
+
 def check_pane():
     server = Server("unixsocket /srv/private/redis.sock")
     replica = server.replica()
@@ -250,6 +285,7 @@ def check_pane():
         root_view.qd("action", "end-root-view")
         terminal.wait("permission denied")
         assert until(lambda: not root_view.processes("redis-worker"))
+        assert_values_are_recorded_on_request(terminal)
     assert not [path for path in root_view.HOME.rglob("*") if path.is_file() and PASSWORD.encode() in path.read_bytes()]
 
 

@@ -166,6 +166,14 @@ impl Table {
         Some(self.header_targets.iter().rfind(|(area, _)| area.contains(x, y))?.1)
     }
 
+    /// Returns the index of each visible row, and where its cell of a column was last drawn.
+    pub(crate) fn cell_areas(&self, column: usize) -> impl Iterator<Item = (usize, Rect)> {
+        let is_heading = |target: &HeaderTarget| matches!(target, HeaderTarget::Column(index) if *index == column);
+        let heading = self.header_targets.iter().find(|(_, target)| is_heading(target));
+        let rows = (0..usize::from(self.body.h)).map(|offset| (self.top + offset, row_at(self.body, offset)));
+        rows.filter_map(move |(index, row)| heading.map(|(cell, _)| (index, Rect::new(cell.x, row.y, cell.w, row.h))))
+    }
+
     /// Ignores clicks until the next draw, since something else may cover the table.
     pub(crate) fn hide(&mut self) {
         self.header_targets.clear();

@@ -89,6 +89,11 @@ pub trait Pane {
         Vec::new()
     }
 
+    /// Returns the areas of its last drawing that the recorder must leave out, such as the values of a store.
+    fn unrecorded_areas(&self) -> Vec<Rect> {
+        Vec::new()
+    }
+
     /// Exports the flows in a time range as a HAR file, if the pane has flows.
     fn har(&self, _from: Timestamp, _to: Timestamp) -> Option<Export> {
         None

@@ -55,6 +55,10 @@ pub trait SessionHooks: View {
         Vec::new()
     }
 
+    fn unrecorded_areas(pane: &ResourcePane<Self>) -> Vec<Rect> {
+        Vec::new()
+    }
+
     fn log_excerpts(&self, from: Option<Timestamp>, to: Timestamp) -> LogExcerpts {
         LogExcerpts::new()
     }
@@ -203,6 +207,10 @@ impl<V: SessionHooks> Pane for ResourcePane<V> {
 
     fn secret_texts(&self) -> Vec<String> {
         self.view.secret_texts(&self.cx)
+    }
+
+    fn unrecorded_areas(&self) -> Vec<Rect> {
+        V::unrecorded_areas(self)
     }
 
     fn har(&self, from: Timestamp, to: Timestamp) -> Option<Export> {

@@ -5,6 +5,7 @@ mod engine;
 mod kubernetes;
 mod local_etcd;
 mod pane;
+mod recording;
 mod redis;
 mod verdict;
 

@@ -35,6 +35,7 @@ impl<V: View> ResourcePane<V> {
     /// Draws the pane and returns the text cursor.
     pub fn draw(&mut self, frame: &mut Frame, area: Rect, theme: &ResolvedTheme, focus: Focus) -> Cursor {
         (self.area, self.cx.due) = (area, None);
+        (self.detail_area, self.prompt_area) = (None, None);
         self.update();
         self.fills_screen = super::zoom::fills_screen(area, frame.size());
         self.cx.tabs.iter_mut().for_each(|state| state.table.hide());
@@ -93,6 +94,7 @@ impl<V: View> ResourcePane<V> {
         for (index, banner) in banners.iter().enumerate() {
             canvas.line(indent(row_at(banner_area, index), 1), banner);
         }
+        self.prompt_area = matches!(self.cx.modal, Some(Modal::Filter(_) | Modal::Prompt(..))).then_some(footer);
         let caret = match &self.cx.modal {
             Some(Modal::Filter(filter)) => filter.prompt.draw(canvas, footer),
             Some(Modal::Prompt(prompt, _) | Modal::TimePrompt(prompt)) => prompt.draw(canvas, footer),
@@ -304,6 +306,7 @@ impl<V: View> ResourcePane<V> {
         }
         let focus = self.cx.is_detail_focused().into();
         self.cx.detail.draw(canvas, area, focus);
+        self.detail_area = Some(Rect::new(area.x + 1, area.y + 1, width, area.h.saturating_sub(1)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! The generic pane: keeps a view's rows, selection, filter and title up to date.
 
+mod areas;
 mod commands;
 mod draw;
 mod input;
@@ -49,6 +50,9 @@ pub struct ResourcePane<V: View> {
     /// Where the pane, and each name in its tab bar, was last drawn.
     area: Rect,
     tab_areas: Vec<(usize, Rect)>,
+    /// Where the text of the details, and the prompt, were last drawn.
+    detail_area: Option<Rect>,
+    prompt_area: Option<Rect>,
     /// A copy of the cells that were last drawn.
     screen: Frame,
     fills_screen: bool,
@@ -82,6 +86,8 @@ impl<V: View> ResourcePane<V> {
             announced: (String::new(), Mode::Nav, Vec::new()),
             area: Rect::default(),
             tab_areas: Vec::new(),
+            detail_area: None,
+            prompt_area: None,
             fills_screen: false,
             zoom: None,
             screen: Frame::new(Size::new(0, 0)),

@@ -9,12 +9,13 @@ use std::{
 use qd_bus::Outlet;
 use qd_core::{Severity, Timestamp};
 use qd_frame::Frame;
+use qd_kit::Canvas;
 use qd_pane::{Focus, TerminalPane};
 use qd_recorder::{CaptureHint, Lines, Recorder, Track};
 use qd_redact::Redactor;
 use qd_terminal::Vt;
-use qd_tty::Size;
-use qd_ui::ResolvedTheme;
+use qd_tty::{Rect, Size};
+use qd_ui::{ResolvedTheme, Role};
 
 use crate::panes::Slot;
 
@@ -23,6 +24,8 @@ const KEYFRAME_INTERVAL: Duration = Duration::from_millis(250);
 const DRAWING_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a hidden pane is still drawn after its last record, since its rates take a while to fall.
 const HIDDEN_DRAW_PERIOD: Duration = Duration::from_secs(3);
+/// The notices for an area that is left out of the recording, longest first.
+const OMISSION_NOTICES: [&str; 3] = ["(values are not recorded)", "(not recorded)", "*"];
 
 pub(super) struct PaneTrack {
     pub(super) outlet: Arc<Outlet>,
@@ -72,6 +75,13 @@ impl Drawing {
             secrets,
         }
     }
+}
+
+/// Replaces an area's contents with a notice.
+fn leave_out(canvas: &mut Canvas<'_>, area: Rect) {
+    canvas.clear(area);
+    let fits = |notice: &&str| notice.len() <= usize::from(area.w);
+    canvas.text(area, OMISSION_NOTICES.into_iter().find(fits).unwrap_or_default(), Role::TextDim);
 }
 
 impl PaneTrack {
@@ -187,6 +197,17 @@ impl PaneTrack {
         let mut frame = Frame::new(size);
         let area = frame.area();
         slot.guarded(|pane| pane.draw(&mut frame, area, theme, Focus::Unfocused));
+        // A pane that has crashed cannot name its areas.
+        let unrecorded = slot.guarded(|pane| pane.unrecorded_areas()).unwrap_or_else(|| vec![area]);
+        let mut canvas = Canvas {
+            frame: &mut frame,
+            theme,
+        };
+        unrecorded.iter().for_each(|area| leave_out(&mut canvas, *area));
+        // A narrow column has no space for the notice.
+        let suffix = if unrecorded.is_empty() { "" } else { OMISSION_NOTICES[0] };
+        let title = format!("{title} {suffix}");
+        let title = title.trim_end();
         let whole = self.wants != CaptureHint::Output || self.drawn.size != size;
         let known = slot.guarded(|pane| pane.secret_texts()).unwrap_or_default();
         let drawing = Drawing::new(&frame, title, &known);

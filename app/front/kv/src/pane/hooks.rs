@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use qd_core::{Record, Value};
-use qd_kit::Context;
-use qd_kv_view::{Answer, Cluster, Command, Keyspace, List, Row};
+use qd_kit::{Context, ResourcePane};
+use qd_kv_view::{Answer, Cluster, Command, Keyspace, List, Row, Verb};
 use qd_pane::{Refused, SessionHooks};
+use qd_tty::Rect;
 use qd_ui::Role;
 
 use super::{
-    KEYS, KvView,
+    KEYS, KvView, REGIONS,
     detail::LIVE,
     requests::get_latest,
     rows::{self, Item},
     value::{key_text, preview},
 };
+use crate::recording::{near_selection, session_ids};
 
 const MAX_SEARCHED_BYTES: usize = 32 << 20;
 
@@ -130,8 +132,25 @@ impl SessionHooks for KvView {
             texts.extend(drawn);
         }
         let secret_rows = cx.rows().iter().filter(|row| is_secret_key(&row.item));
-        texts.extend(secret_rows.map(|row| row.cell_text(1).to_owned()));
+        texts.extend(secret_rows.map(|row| row.cell_text(rows::VALUE_COLUMN).to_owned()));
+        let visible = near_selection(cx.rows(), cx.selected_index());
+        texts.extend(visible.iter().flat_map(|row| session_ids(row.item.path())));
         texts
+    }
+
+    fn unrecorded_areas(pane: &ResourcePane<Self>) -> Vec<Rect> {
+        match pane.cx.tab() {
+            _ if pane.view.records_values => Vec::new(),
+            KEYS => {
+                let cells = pane.cell_areas(rows::VALUE_COLUMN).into_iter();
+                let values = cells.filter_map(|(row, area)| matches!(row.item, Item::Key(_)).then_some(area));
+                // A new key is typed with its value, and the filter completes values.
+                values.chain(pane.detail_area()).chain(pane.prompt_area()).collect()
+            }
+            // The entries of a Raft log contain the writes.
+            REGIONS if pane.view.cluster.picture().refuses(Verb::Log).is_none() => Vec::from_iter(pane.detail_area()),
+            _ => Vec::new(),
+        }
     }
 
     fn is_restricted(&self) -> bool {

@@ -35,11 +35,12 @@ use actions::Action;
 pub(crate) use actions::label as action_label;
 use health::Assessment;
 pub(crate) use health::reclaim_question;
+pub(crate) use options::flag;
 use rows::Item;
 pub(crate) use rows::role_text;
 pub(crate) use value::key_text;
 
-use crate::{engine::StoreEngine, verdict};
+use crate::{engine::StoreEngine, recording, verdict};
 
 pub(crate) const KIND: PaneKind = {
     let mut kind = PaneKind::new("kv", "a replicated key-value store: nodes, regions and keys", open);
@@ -60,6 +61,7 @@ pub(crate) const KIND: PaneKind = {
         "password-file",
         "pd",
         "prefix",
+        recording::OPTION,
         "redis",
         "server-name",
         "user",
@@ -111,6 +113,8 @@ struct KvView {
     usage: Option<usage::UsageScan>,
     runtime: tokio::runtime::Handle,
     is_embedded: bool,
+    /// Whether values may reach the recording: those of the session's own store, and others on request.
+    records_values: bool,
     handover_scope: Option<String>,
     wake: Wake,
     _guard: WakeGuard,
@@ -140,6 +144,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         return crate::redis::pane::open(context, spec);
     }
     let delimiter = options::delimiter(spec)?;
+    let records_values = recording::records_values(spec)? || options::is_embedded(spec);
     let StoreEngine {
         cluster,
         observations,
@@ -173,6 +178,7 @@ fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Ref
         usage: None,
         runtime: context.runtime.clone(),
         is_embedded: options::is_embedded(spec),
+        records_values,
         handover_scope: qd_os::handover::scope(),
         wake: Arc::clone(&context.wake),
         _guard: guard,

@@ -144,7 +144,7 @@ fn user(spec: &PaneSpec, name: &str) -> Result<User, Refused> {
     })
 }
 
-fn flag(spec: &PaneSpec, name: &str) -> Result<bool, Refused> {
+pub(crate) fn flag(spec: &PaneSpec, name: &str) -> Result<bool, Refused> {
     match option(spec, name) {
         None | Some("false" | "no" | "off") => Ok(false),
         Some("true" | "yes" | "on") => Ok(true),

@@ -109,13 +109,13 @@ fn into_page(reply: Reply) -> Result<Page, Refused> {
     }
 }
 
-fn open_editor(space: Keyspace, entry: Entry, cx: &mut Context<KvView>) -> Result<(), Refused> {
+fn open_editor(space: Keyspace, entry: Entry, view: &KvView, cx: &mut Context<KvView>) -> Result<(), Refused> {
     std::str::from_utf8(&entry.value).map_err(|_| "cannot edit the value: it is not UTF-8 text")?;
     // Editors highlight syntax by the file's extension.
     let is_json = value::type_name(&entry.value) == "json";
     let name = if is_json { "value.json" } else { "value.txt" };
     let text = entry.value.clone();
-    let has_secret = is_secret(&entry.key);
+    let has_secret = view.is_unrecorded(&entry.key);
     // The edited text becomes its value.
     let action = Action::Write(Write::deleting(space, Box::new(entry)));
     let edit = if has_secret {
@@ -127,6 +127,11 @@ fn open_editor(space: Keyspace, entry: Entry, cx: &mut Context<KvView>) -> Resul
 }
 
 impl KvView {
+    /// Returns whether a key's value must stay out of the recording.
+    fn is_unrecorded(&self, key: &[u8]) -> bool {
+        !self.records_values || is_secret(key)
+    }
+
     pub(super) fn send(&mut self, command: Command, purpose: Purpose) {
         self.requests.push(Request {
             reply: self.cluster.ask(command),
@@ -186,7 +191,7 @@ impl KvView {
             }
             (Purpose::Scan, reply) => self.continue_scan(into_page(reply))?,
             (Purpose::Detail, reply) => self.detail.reply = Some(reply),
-            (Purpose::Edit(space), Ok(Answer::Entry(entry))) => open_editor(space, entry.ok_or("key not found")?, cx)?,
+            (Purpose::Edit(space), Ok(Answer::Entry(entry))) => open_editor(space, entry.ok_or("key not found")?, self, cx)?,
             (Purpose::Write { message, mut undo }, Ok(Answer::Written(revision))) => {
                 if let Some(written) = undo.as_mut().and_then(|undo| undo.before.as_mut()) {
                     written.modified = revision;
@@ -198,7 +203,7 @@ impl KvView {
             (Purpose::Watch(prefix), Ok(Answer::Watching(stream))) => self.start_watch(prefix, stream, cx),
             (_, Err(CommandError::Changed(current))) => {
                 let change = match current {
-                    Some(entry) if is_secret(&entry.key) => "changed".to_owned(),
+                    Some(entry) if self.is_unrecorded(&entry.key) => "changed".to_owned(),
                     Some(entry) => format!("changed to {}", value::preview(&entry.value)),
                     None => "deleted".to_owned(),
                 };

@@ -37,6 +37,7 @@ pub(super) const NODE_COLUMNS: &[Column] = &[
     Column::new("memory", 9, Bytes, "memory use"),
     Column::new("sync", 7, Duration, "p99 latency of disk syncs"),
 ];
+pub(super) const VALUE_COLUMN: usize = 1;
 pub(super) const KEY_COLUMNS: &[Column] = &[
     Column::new("key", 26, Text, "the key").ascending(),
     Column::new("value", 22, Text, "the value"),

@@ -127,6 +127,11 @@ pub(super) fn report_fields(report: Report, node_count: usize) -> Vec<Field> {
     all
 }
 
+/// Returns the index of the column that shows a field of the rows.
+pub(super) fn column_of(fields: &[Field], name: &str) -> Option<usize> {
+    fields.iter().position(|field| field.1 == name)
+}
+
 pub(super) fn empty_text(report: Report) -> &'static str {
     match report {
         Report::SlowLog => "the slow log is empty; the setting slowlog-log-slower-than is its threshold",

@@ -45,6 +45,9 @@ impl RedisView {
         self.rows[tab] = items.into_iter().map(|item| tables::row(fields, item)).collect();
         self.tabs[tab].set_columns(tables::columns(fields, &self.rows[tab]));
         self.versions[tab] += 1;
+        if report_of(tab) == Some(Report::SlowLog) {
+            self.command_column = tables::column_of(fields, "command").unwrap_or_default();
+        }
     }
 
     /// Forgets all that was read, and stops the scans.

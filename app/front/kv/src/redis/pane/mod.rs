@@ -3,6 +3,7 @@
 mod actions;
 mod background;
 mod data;
+mod hooks;
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -13,7 +14,7 @@ use qd_kit::{
 use qd_kv_redis::{Address, Config, Content, Entry, Error, Report, Status, prefix_pattern};
 use qd_kv_view::{Verdict, Writes};
 use qd_mux::PaneSpec;
-use qd_pane::{OpenContext, Pane, PaneTemplate, Refused, SessionHooks, base_dir, option, view::refused};
+use qd_pane::{OpenContext, Pane, PaneTemplate, Refused, base_dir, option, view::refused};
 use qd_tty::{Rect, Size};
 use qd_ui::Role;
 use serde_json::Value;
@@ -21,7 +22,7 @@ use serde_json::Value;
 use super::{PROGRAM, describe, tables};
 use crate::{
     pane::value::{key_text, parse_key, render},
-    verdict,
+    recording, verdict,
 };
 use actions::Action;
 use background::{Attachment, Request};
@@ -123,6 +124,10 @@ struct RedisView {
     delimiter: u8,
     base_dir: PathBuf,
     has_asked_login: bool,
+    /// Whether the user has asked for values to be recorded.
+    records_values: bool,
+    /// The column of the slow log that has the commands.
+    command_column: usize,
 }
 
 pub(crate) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn Pane>, Refused> {
@@ -147,6 +152,7 @@ pub(crate) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
             )));
         }
     };
+    let records_values = recording::records_values(spec)?;
     let (db, parent) = (config.db, parse_key(option(spec, "prefix").unwrap_or_default()));
     let attachment = Attachment::start(config, Arc::clone(&context.wake)).map_err(refused)?;
     attachment.client.set_writes(writes);
@@ -170,6 +176,8 @@ pub(crate) fn open(context: &OpenContext<'_>, spec: &PaneSpec) -> Result<Box<dyn
         delimiter,
         base_dir: base_dir(spec),
         has_asked_login: false,
+        records_values,
+        command_column: 0,
     };
     view.clear();
     Ok(Box::new(context.pane(view, spec)?))
@@ -423,39 +431,5 @@ impl View for RedisView {
                 &self.history_charts(),
             )
         })
-    }
-}
-
-impl SessionHooks for RedisView {
-    /// Returns the drawn parts of a value whose key, or any of whose fields, is named like a secret.
-    fn secret_texts(&self, cx: &Context<Self>) -> Vec<String> {
-        let Some(Ok(Some(entry))) = self.selected_value(cx) else {
-            return Vec::new();
-        };
-        let has_secret_field = |words: &Vec<Vec<u8>>| words.iter().rev().skip(1).step_by(2).any(|name| is_secret(name));
-        if !is_secret(&entry.info.key)
-            && !matches!(&entry.content, Content::Items(items) if items.iter().any(has_secret_field))
-        {
-            return Vec::new();
-        }
-        let spans = cx
-            .detail
-            .rows()
-            .iter()
-            .flatten()
-            .filter(|(_, role)| matches!(role, Role::Text | Role::TextInfo));
-        spans.map(|(text, _)| text.trim().to_owned()).collect()
-    }
-
-    fn is_restricted(&self) -> bool {
-        self.status.seed_error() == Some(&Error::SocketDenied)
-    }
-
-    fn root_view_changed(&mut self, _: &mut Context<Self>) -> Result<(), Refused> {
-        let client = &self.attachment.client;
-        if self.is_restricted() || client.has_used_root() {
-            self.reconnect(client.config().clone()).map_err(refused)?;
-        }
-        Ok(())
     }
 }
