@@ -43,10 +43,20 @@ mod tests {
     #[test]
     fn only_the_ids_of_sessions_and_tokens_are_secret() {
         let id = "9f86d081884c7d659a2feaa0";
-        for prefix in ["session:", "PHPREDIS_SESSION:", "spring:session:sessions:", "/app/tokens/", "sess:"] {
+        for prefix in [
+            "session:",
+            "PHPREDIS_SESSION:",
+            "spring:session:sessions:",
+            "/app/tokens/",
+            "sess:",
+        ] {
             assert_eq!(session_ids(format!("{prefix}{id}").as_bytes()), [id], "{prefix}");
         }
-        for key in ["session:42", "session:active_user_counter", "order:9f86d081884c7d659a2feaa0"] {
+        for key in [
+            "session:42",
+            "session:active_user_counter",
+            "order:9f86d081884c7d659a2feaa0",
+        ] {
             assert_eq!(session_ids(key.as_bytes()), [""; 0], "{key}");
         }
     }

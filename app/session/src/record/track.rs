@@ -81,7 +81,11 @@ impl Drawing {
 fn leave_out(canvas: &mut Canvas<'_>, area: Rect) {
     canvas.clear(area);
     let fits = |notice: &&str| notice.len() <= usize::from(area.w);
-    canvas.text(area, OMISSION_NOTICES.into_iter().find(fits).unwrap_or_default(), Role::TextDim);
+    canvas.text(
+        area,
+        OMISSION_NOTICES.into_iter().find(fits).unwrap_or_default(),
+        Role::TextDim,
+    );
 }
 
 impl PaneTrack {
@@ -198,7 +202,9 @@ impl PaneTrack {
         let area = frame.area();
         slot.guarded(|pane| pane.draw(&mut frame, area, theme, Focus::Unfocused));
         // A pane that has crashed cannot name its areas.
-        let unrecorded = slot.guarded(|pane| pane.unrecorded_areas()).unwrap_or_else(|| vec![area]);
+        let unrecorded = slot
+            .guarded(|pane| pane.unrecorded_areas())
+            .unwrap_or_else(|| vec![area]);
         let mut canvas = Canvas {
             frame: &mut frame,
             theme,

@@ -141,7 +141,9 @@ fn shortened(line: &str) -> &str {
     let context = &line.as_bytes()[..line.len().min(limit + SECRET_LOOKAHEAD_BYTES)];
     let secrets = Redactor::configured().for_quotations().find(context);
     // Some secrets are recognised only by the text that follows them, so one that ends near the limit goes too.
-    let cut = secrets.iter().find(|secret| secret.end + MAX_SECRET_SUFFIX_BYTES > limit);
+    let cut = secrets
+        .iter()
+        .find(|secret| secret.end + MAX_SECRET_SUFFIX_BYTES > limit);
     line[..cut.map_or(limit, |secret| secret.start.min(limit))].trim()
 }
 

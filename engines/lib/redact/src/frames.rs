@@ -204,8 +204,11 @@ impl Frames<'_> {
             return None;
         }
         let arguments = self.examine(list);
-        let has_place = after_comma(arguments.end + 1)
-            .is_some_and(|place| ["[{file,", "[{error_info,", "[]}"].iter().any(|start| text.has(place, start)));
+        let has_place = after_comma(arguments.end + 1).is_some_and(|place| {
+            ["[{file,", "[{error_info,", "[]}"]
+                .iter()
+                .any(|start| text.has(place, start))
+        });
         let is_fragment = self.scope == FrameScope::All && has_string(text.get(&arguments));
         (has_place || is_fragment).then(|| Frame::new(arguments))
     }
@@ -231,10 +234,12 @@ fn is_php_frame(call: &Call<'_>) -> bool {
     // PHP 8.4 names a closure `{closure:Shop::run():12}`.
     let is_closure = call.name.starts_with(b"):") && call.name.ends_with(b"}");
     let before_line = call.head.strip_suffix(b"): ").and_then(before_number);
-    let has_file = before_line.and_then(|head| head.strip_suffix(b"(")).is_some_and(|head| {
-        let file = head.rsplit(|byte| is_blank(*byte)).next().unwrap_or_default();
-        file.contains(&b'.') || file.contains(&b'/') || file == b"code"
-    });
+    let has_file = before_line
+        .and_then(|head| head.strip_suffix(b"("))
+        .is_some_and(|head| {
+            let file = head.rsplit(|byte| is_blank(*byte)).next().unwrap_or_default();
+            file.contains(&b'.') || file.contains(&b'/') || file == b"code"
+        });
     let is_internal = call.head.ends_with(b"[internal function]: ");
     is_closure || !call.name.is_empty() && (has_file || is_internal)
 }
@@ -243,7 +248,9 @@ fn is_php_frame(call: &Call<'_>) -> bool {
 fn is_beam_frame(call: &Call<'_>) -> bool {
     let head = call.head.strip_suffix(b"anonymous ").unwrap_or(call.head);
     let file = head.strip_suffix(b": ").and_then(before_number).unwrap_or_default();
-    let is_introduced = [".ex:", ".exs:", ".erl:"].iter().any(|end| file.ends_with(end.as_bytes()))
+    let is_introduced = [".ex:", ".exs:", ".erl:"]
+        .iter()
+        .any(|end| file.ends_with(end.as_bytes()))
         || head.ends_with(b"exited in: ")
         || head.ends_with(b"called as ");
     is_introduced && (call.name == b"fn" || call.name.iter().any(|byte| b".:".contains(byte)))
@@ -332,7 +339,11 @@ fn bracketed(text: Text<'_>, open: usize) -> Span {
     // The limit may lie within a character.
     let at = at.min(end);
     let is_cut = at == open + MAX_ARGUMENTS;
-    open + 1..if is_cut { text.skip_back(at, |byte| !byte.is_ascii()) } else { at }
+    open + 1..if is_cut {
+        text.skip_back(at, |byte| !byte.is_ascii())
+    } else {
+        at
+    }
 }
 
 /// Returns the insides of the strings within a span.

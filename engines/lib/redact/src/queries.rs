@@ -27,7 +27,9 @@ pub(crate) fn credential(text: Text<'_>, word: &Word<'_>) -> Option<Span> {
         return None;
     }
     let start = word.end + 1;
-    let end = text.skip(start, |byte| byte.is_ascii_graphic() && !b"?&#\"'`<>()[]{},;\\".contains(&byte));
+    let end = text.skip(start, |byte| {
+        byte.is_ascii_graphic() && !b"?&#\"'`<>()[]{},;\\".contains(&byte)
+    });
     let value = start..text.skip_back(end, |byte| b".:".contains(&byte)).max(start);
     let is_parameter = follows_separator || text.at(end) == b'&';
     let is_secret = word.bytes == b"sig" || is_opaque(text.get(&value));

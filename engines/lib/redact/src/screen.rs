@@ -101,7 +101,11 @@ impl<'a> KnownSecrets<'a> {
 
     /// Returns the sorted, disjoint spans that show one of the texts, or a part of it.
     pub(crate) fn find(&self, text: &[u8]) -> Vec<Span> {
-        let mut spans = Vec::from_iter(self.texts.iter().flat_map(|secret| occurrences(Text(text), secret.trim())));
+        let mut spans = Vec::from_iter(
+            self.texts
+                .iter()
+                .flat_map(|secret| occurrences(Text(text), secret.trim())),
+        );
         let windows = text.windows(MIN_DISTINCT_SECRET).enumerate();
         spans.extend(
             windows

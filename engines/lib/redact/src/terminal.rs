@@ -102,7 +102,10 @@ impl Redactor {
     /// Masks styled lines without cursor movements, such as scrollback. Returns the number of secrets.
     pub fn mask_lines(&self, output: &mut [u8]) -> u64 {
         let (wrapped, [text, payloads]) = (wrapped_lines(output, Source::Rows, 0), View::in_print_order(output));
-        [wrapped, text, payloads].iter().map(|view| view.mask(self, output)).sum()
+        [wrapped, text, payloads]
+            .iter()
+            .map(|view| view.mask(self, output))
+            .sum()
     }
 
     /// Masks in `output`, a partly masked copy of `original`, the secrets of the latter.

@@ -191,7 +191,9 @@ impl KvView {
             }
             (Purpose::Scan, reply) => self.continue_scan(into_page(reply))?,
             (Purpose::Detail, reply) => self.detail.reply = Some(reply),
-            (Purpose::Edit(space), Ok(Answer::Entry(entry))) => open_editor(space, entry.ok_or("key not found")?, self, cx)?,
+            (Purpose::Edit(space), Ok(Answer::Entry(entry))) => {
+                open_editor(space, entry.ok_or("key not found")?, self, cx)?
+            }
             (Purpose::Write { message, mut undo }, Ok(Answer::Written(revision))) => {
                 if let Some(written) = undo.as_mut().and_then(|undo| undo.before.as_mut()) {
                     written.modified = revision;

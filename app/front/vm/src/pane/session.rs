@@ -55,7 +55,10 @@ impl SessionHooks for VmView {
     }
 
     fn secret_texts(&self, _: &Context) -> Vec<String> {
-        let parts = self.consoles.values().flat_map(|console| console.wrapped_secrets.parts());
+        let parts = self
+            .consoles
+            .values()
+            .flat_map(|console| console.wrapped_secrets.parts());
         parts.cloned().collect()
     }
 

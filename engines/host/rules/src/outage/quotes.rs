@@ -23,7 +23,9 @@ const SUFFIXES: [&str; 5] = [
 ];
 
 fn redacted(text: &str) -> String {
-    qd_os::text::escape_line(&super::sql_values::mask(&Redactor::configured().for_quotations().text(text)))
+    qd_os::text::escape_line(&super::sql_values::mask(
+        &Redactor::configured().for_quotations().text(text),
+    ))
 }
 
 /// Returns another program's text as one redacted line.

@@ -53,7 +53,9 @@ fn wide_terminal() -> TerminalStream {
 fn commands(width: usize) -> impl Iterator<Item = String> {
     let endings = ["DB_PASS=", "db --password "].map(|name| format!("{name}{SECRET} ok"));
     (width - 40..width - 8).flat_map(move |padding| {
-        endings.clone().map(|ending| format!(": {}; {ending}", "a".repeat(padding)))
+        endings
+            .clone()
+            .map(|ending| format!(": {}; {ending}", "a".repeat(padding)))
     })
 }
 
@@ -64,7 +66,10 @@ fn a_secret_is_masked_wherever_the_shell_breaks_it() {
             let output = echo(shell, width, &command) + "ok\r\n";
             for chunk in [7, usize::MAX] {
                 let stored = record(&mut wide_terminal(), &output, chunk);
-                assert!(stored == masked(&stored) && stored.ends_with("ok\r\n"), "{shell:?}: {stored:?}");
+                assert!(
+                    stored == masked(&stored) && stored.ends_with("ok\r\n"),
+                    "{shell:?}: {stored:?}"
+                );
             }
         }
     }
@@ -81,7 +86,11 @@ fn a_typed_line_is_restored_from_its_echo() {
             if lines.last() == Some(&EchoedLine::Unfinished) {
                 lines.push(echoed_line(format!("{output}\n").as_bytes()));
             }
-            assert_eq!(lines.pop(), Some(EchoedLine::Edited(format!("/ # {command}"))), "{shell:?}");
+            assert_eq!(
+                lines.pop(),
+                Some(EchoedLine::Edited(format!("/ # {command}"))),
+                "{shell:?}"
+            );
             assert!(lines.iter().all(|line| *line == EchoedLine::Unfinished));
         }
     }
@@ -96,7 +105,8 @@ fn a_secret_is_masked_when_it_is_corrected_across_the_break() {
         format!(" \rY\r\x1b[K\x1b[A{right}\x1b[K\r\n\r\x1b[K\x1b[A{right}Q \rQQ\r\n"),
         // A line from the history is printed without a break.
         format!("YY\x08\x1b[K\r\x1b[K\x1b[A{right}\x1b[K\r\n\r\x1b[K\x1b[A{right}Q \rQQ\r\n"),
-        "YY\rY \x08\r\x1b[K\x1b[A\x1b[79C\x1b[K\x1b[1B\r\x1b[K\x1b[A\x1b[79CZ \r\x1b[KY\rYQ\x1b[?2004l\r\r\n".to_owned(),
+        "YY\rY \x08\r\x1b[K\x1b[A\x1b[79C\x1b[K\x1b[1B\r\x1b[K\x1b[A\x1b[79CZ \r\x1b[KY\rYQ\x1b[?2004l\r\r\n"
+            .to_owned(),
     ] {
         let output = format!("\x1b[?2004h{start}{edit}ok\r\n");
         assert_eq!(record(&mut wide_terminal(), &output, 1), masked(&output));
