@@ -14,5 +14,6 @@ mod peer;
 pub mod private;
 pub mod process;
 pub mod socket;
+pub mod sparse;
 pub mod text;
 pub mod xdg;
