@@ -56,7 +56,7 @@ impl Segment {
         Ok(if self.is_compressed {
             Box::new(BufReader::new(MultiGzDecoder::new(file)))
         } else {
-            Box::new(BufReader::new(file))
+            Box::new(qd_os::sparse::TextReader::new(file, 0..u64::MAX))
         })
     }
 

@@ -1,7 +1,7 @@
 //! Reads a source step by step and folds its lines.
 
 use std::fmt;
-use std::io::{self, Read, Seek};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
@@ -174,6 +174,18 @@ impl LogReader {
 
     /// Passes one chunk to the decoder.
     fn fill(&mut self) -> io::Result<ReadState> {
+        if let Input::File(file, _) = &mut self.input {
+            let position = file.stream_position()?;
+            match qd_os::sparse::next_data(file, position)? {
+                Some(data) if data > position => {
+                    file.seek(SeekFrom::Start(data))?;
+                    self.decoder.end_line();
+                }
+                // Files in /proc have contents, but no length.
+                None if position < file.metadata()?.len() => return self.at_end(),
+                _ => {}
+            }
+        }
         let is_history_over = self.opened_at.elapsed() >= HISTORY_TIMEOUT;
         let is_console_dump = matches!(self.input, Input::Console(_)) && !self.follow;
         let (Input::File(file, _) | Input::Stream(file) | Input::Journal(file, _) | Input::Console(file)) =

@@ -179,3 +179,18 @@ fn records_are_joined_and_split() {
     assert_eq!(entries[0].to_json()["properties"]["SUBSYSTEM"], "pci");
     assert_eq!(entries[4].severity(), None);
 }
+
+#[test]
+fn holes_are_skipped_and_end_a_line() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (offset, text) in [
+        ((1 << 40) + 3, "[    1.000000] cut"),
+        (2 << 40, "[    2.000000] whole\n"),
+    ] {
+        std::os::unix::fs::FileExt::write_all_at(file.as_file(), text.as_bytes(), offset).unwrap();
+    }
+    file.as_file().set_len(3 << 40).unwrap();
+    let (entries, error) = crate::read_file(file.path());
+    assert!(error.is_none(), "{error:?}");
+    assert_eq!(messages(&entries), ["cut", "whole"]);
+}

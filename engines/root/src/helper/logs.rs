@@ -9,11 +9,12 @@ use std::{
     io,
     os::{
         fd::{AsRawFd, OwnedFd},
-        unix::fs::{FileExt, MetadataExt},
+        unix::fs::MetadataExt,
     },
     path::{Path, PathBuf},
 };
 
+use qd_os::sparse::read_head;
 use rustix::{
     fs::{CWD, Mode, OFlags},
     process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open},
@@ -82,7 +83,7 @@ impl Log {
         is_log_path(&self.real_path)
             || is_log_location(&self.real_path)
                 && File::open(link_to(&self.handle))
-                    .and_then(|file| file.read_at(&mut head, 0))
+                    .and_then(|file| read_head(&file, &mut head))
                     .is_ok_and(|length| has_log_lines(&head[..length]))
     }
 
@@ -154,7 +155,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
     }
     let file = File::open(link_to(&log.handle))?;
     let mut head = [0; 512];
-    let length = file.read_at(&mut head, 0)?;
+    let length = read_head(&file, &mut head)?;
     // A log that was truncated while open starts with NULs.
     let is_binary = head[..length]
         .iter()

@@ -3,12 +3,14 @@
 use std::{
     fs::{self, File, Metadata},
     io,
-    os::unix::fs::{FileExt, MetadataExt},
+    ops::Range,
+    os::unix::fs::MetadataExt,
 };
 
 use qd_core::Timestamp;
 use qd_host_evidence::files::{modified, open_regular};
 use qd_logs_view::Scanner;
+use qd_os::sparse;
 use rand::seq::index;
 use rustix::{fs::Access, io::Errno};
 
@@ -68,21 +70,12 @@ pub(super) struct Tail {
     pub(super) has_grown: bool,
 }
 
-/// Returns the whole lines in a range, and the offset after them.
-fn read_lines(file: &File, start: u64, end: u64, is_line_start: bool) -> io::Result<(Vec<u8>, u64)> {
-    let mut text = vec![0; (end - start) as usize];
-    let length = file.read_at(&mut text, start)?;
-    text.truncate(
-        text[..length]
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .map_or(0, |at| at + 1),
-    );
-    let next = start + text.len() as u64;
-    if !is_line_start {
-        text.drain(..text.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1));
-    }
-    Ok((text, next))
+/// Returns the whole lines in a range, and the offset after them. A line is known to start at `line_start`.
+fn read_lines(file: &File, range: Range<u64>, line_start: u64) -> io::Result<(Vec<u8>, u64)> {
+    let sparse::Excerpt { mut text, end, .. } = sparse::read_lines(file, range, line_start)?;
+    let unfinished = text.iter().rev().take_while(|byte| **byte != b'\n').count();
+    text.truncate(text.len() - unfinished);
+    Ok((text, end - unfinished as u64))
 }
 
 impl Tail {
@@ -122,8 +115,8 @@ impl Tail {
             return Ok(());
         }
         (self.length, self.checked) = (info.len(), now);
-        let start = self.length.saturating_sub(DETECTION_BYTES);
-        let (text, _) = read_lines(&file, start, self.length, start == 0)?;
+        let end = sparse::data_end(&file, self.length)?;
+        let (text, _) = read_lines(&file, end.saturating_sub(DETECTION_BYTES)..end, 0)?;
         let (mut scanner, mut last, mut has_requests) = (Scanner::new(&text, changed), None, false);
         scanner.scan(&text, &mut |entry| {
             has_requests = has_requests || parse::request(entry, changed).is_some();
@@ -151,20 +144,20 @@ impl Tail {
             return Ok(batch);
         };
         let info = file.metadata()?;
-        let (length, changed) = (info.len(), modified(&info).min(now));
+        let (length, changed) = (sparse::data_end(file, info.len())?, modified(&info).min(now));
         let previous_read = std::mem::replace(&mut self.checked, second_of(now));
-        (self.length, self.modified) = (length, second_of(changed));
+        (self.length, self.modified) = (info.len(), second_of(changed));
         let is_backfill = self.offset.is_none();
         let offset = self.offset.filter(|offset| *offset <= length).unwrap_or(0);
         let start = offset.max(length.saturating_sub(if is_backfill { BACKFILL_BYTES } else { MAX_READ_BYTES }));
-        let (mut text, next) = read_lines(file, start, length, start == offset)?;
+        let (mut text, next) = read_lines(file, start..length, offset)?;
         self.offset = Some(next);
         if text.is_empty() {
             return Ok(batch);
         }
         if !is_backfill {
             self.has_grown = true;
-            batch.weight = (length - offset) as f64 / (length - start) as f64;
+            batch.weight = sparse::sample_weight(file, offset, start..length)?;
         }
         let lines = Vec::from_iter(text.split_inclusive(|byte| *byte == b'\n'));
         if lines.len() > MAX_PARSED_LINES {

@@ -155,3 +155,16 @@ fn an_unknown_format_is_no_source() {
         (None, "log format")
     );
 }
+
+#[test]
+fn a_request_after_a_hole_counts_once() {
+    let mut fixture = Fixture::new(&["access.log"]);
+    let path = fixture.dir.path().join("access.log");
+    let file = fs::File::options().write(true).open(path).unwrap();
+    for second in [1, 2] {
+        file.set_len(((second as u64) << 40) + 5).unwrap();
+        fixture.append("access.log", second, &line(second, "/a", ""));
+        let weights = Vec::from_iter(fixture.read(second).into_iter().map(|(_, weight)| weight));
+        assert_eq!(weights, [1.0]);
+    }
+}

@@ -2,13 +2,14 @@
 
 use std::{
     fs::{self, File},
-    io::{self, BufRead, BufReader, Read, Seek, SeekFrom},
-    os::unix::fs::{FileExt, MetadataExt},
+    io::{self, BufRead, BufReader, Read},
+    os::unix::fs::MetadataExt,
     time::Instant,
 };
 
 use qd_host_evidence::files::open_regular;
 use qd_logs_view::{ScannedEntry, Scanner};
+use qd_os::sparse::{self, TextReader};
 
 use super::history::{Period, seconds, timestamp};
 
@@ -95,13 +96,11 @@ pub(super) fn next_chunk(input: &mut dyn BufRead) -> io::Result<Vec<u8>> {
     Ok(chunk)
 }
 
-/// Returns the lines that start after an offset, or at the start of the file.
+/// Returns the lines that start after an offset and any hole there, or at the start of the file.
 fn probe(file: &File, offset: u64) -> Vec<u8> {
-    let mut bytes = vec![0; PROBE_BYTES as usize];
-    let length = file.read_at(&mut bytes, offset).unwrap_or(0);
-    bytes.truncate(length);
-    let partial = bytes.iter().position(|byte| *byte == b'\n').filter(|_| offset > 0);
-    bytes.split_off(partial.map_or(0, |end| end + 1))
+    let data = sparse::next_data(file, offset).ok().flatten().unwrap_or(offset);
+    let excerpt = sparse::read_lines(file, offset..data + PROBE_BYTES, 0);
+    excerpt.unwrap_or_default().text
 }
 
 /// Returns the seconds to add to a log's times, if its last entry differs from its modification as time zones do.
@@ -147,8 +146,9 @@ impl<'a> Reader<'a> {
     pub(super) fn read(&mut self, files: &[(String, fs::Metadata)], deadline: Instant) -> io::Result<()> {
         if let Some((path, info)) = files.last()
             && let Ok(file) = open_regular(path)
+            && let Ok(length) = sparse::data_end(&file, info.len())
         {
-            let tail = probe(&file, info.len().saturating_sub(PROBE_BYTES));
+            let tail = probe(&file, length.saturating_sub(PROBE_BYTES));
             Scanner::new(&tail, timestamp(info.mtime())).scan(&tail, &mut |entry| {
                 self.zone_offset = zone_offset(entry, info.mtime()).unwrap_or(self.zone_offset);
             });
@@ -167,7 +167,9 @@ impl<'a> Reader<'a> {
 
     fn read_file(&mut self, path: &str, info: &fs::Metadata, deadline: Instant) -> io::Result<()> {
         let file = open_regular(path)?;
-        if Scanner::needs_decoding(&probe(&file, 0))? {
+        let mut head = vec![0; PROBE_BYTES as usize];
+        let count = sparse::read_head(&file, &mut head)?;
+        if Scanner::needs_decoding(&head[..count])? {
             self.read_encoded(file, info, deadline)
         } else if without_compression(path) == path {
             self.read_plain(&file, info, deadline)
@@ -214,7 +216,7 @@ impl<'a> Reader<'a> {
     }
 
     fn read_plain(&mut self, file: &File, info: &fs::Metadata, deadline: Instant) -> io::Result<()> {
-        let length = info.len();
+        let length = sparse::data_end(file, info.len())?;
         let (head, tail) = (probe(file, 0), probe(file, length.saturating_sub(PROBE_BYTES)));
         let sample = [&head[..head.len().min(PROBE_BYTES as usize / 2)], b"\n", &tail].concat();
         let scanner = &mut Scanner::new(&sample, timestamp(info.mtime() - self.zone_offset));
@@ -227,29 +229,36 @@ impl<'a> Reader<'a> {
         }
         let mut offset = self.bisect(scanner, file, length, self.period.start).0;
         let end = length.min(self.bisect(scanner, file, length, self.period.end + 1).1 + PROBE_BYTES);
-        let (mut input, began, mut bytes_read, mut has_skipped) = (BufReader::new(file), Instant::now(), 0, true);
-        while offset < end {
+        // Entries may be a little out of order.
+        let limit = end + CHUNK_BYTES;
+        let holes = sparse::holes(file, offset..end)?;
+        let (mut input, began, mut bytes_read) = (TextReader::new(file, offset..limit), Instant::now(), 0);
+        let mut has_skipped = true;
+        loop {
             if has_skipped {
-                input.seek(SeekFrom::Start(offset))?;
-                offset += (&mut input).take(offset.min(CHUNK_BYTES)).skip_until(b'\n')? as u64;
+                input = TextReader::new(file, offset..limit);
+                if offset > 0 {
+                    input.skip_fragment()?;
+                }
                 self.time = None;
             }
             let chunk = next_chunk(&mut input)?;
             if chunk.is_empty() {
-                break;
+                return Ok(());
             }
             self.scan(scanner, &chunk);
-            (offset, bytes_read) = (offset + chunk.len() as u64, bytes_read + chunk.len() as u64);
+            (offset, bytes_read) = (input.position(), bytes_read + chunk.len() as u64);
             // The chunks for which there is time are spread evenly over the rest.
             let time_left = deadline.saturating_duration_since(Instant::now());
             let chunks = (time_left.div_duration_f64(began.elapsed()) * (bytes_read / CHUNK_BYTES) as f64) as u64;
-            let skipped = (end.saturating_sub(offset) / chunks.max(1)).saturating_sub(CHUNK_BYTES);
+            let hole_bytes = holes.iter().map(|hole| hole.end.saturating_sub(hole.start.max(offset)));
+            let rest = end.saturating_sub(offset + hole_bytes.sum::<u64>());
+            let skipped = (rest / chunks.max(1)).saturating_sub(CHUNK_BYTES);
             has_skipped = skipped > 0 && (bytes_read >= 4 * CHUNK_BYTES || time_left.is_zero());
             if has_skipped {
                 (offset, self.extent.is_sampled) = (offset + skipped, true);
             }
         }
-        Ok(())
     }
 
     fn read_encoded(&mut self, file: File, info: &fs::Metadata, deadline: Instant) -> io::Result<()> {
@@ -279,6 +288,24 @@ mod tests {
     use base64::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn entries_around_holes_are_read() {
+        let (directory, mut times) = (tempfile::tempdir().unwrap(), Vec::new());
+        let path = directory.path().join("a.log");
+        let file = File::create(&path).unwrap();
+        for second in 1..=3 {
+            let line = format!("2020-01-01T00:00:0{second}Z ERROR lost\n");
+            std::os::unix::fs::FileExt::write_all_at(&file, line.as_bytes(), (second << 40) + 9).unwrap();
+        }
+        file.set_len(4 << 40).unwrap();
+        let mut each = |_: &ScannedEntry<'_>, time: i64| times.push(time % 60);
+        let mut reader = Reader::new(Period::new(0, 1 << 32), &mut each);
+        let deadline = Instant::now() + Duration::from_secs(86_400);
+        reader.read(&rotations(path.to_str().unwrap()), deadline).unwrap();
+        assert!(!reader.extent.is_sampled);
+        assert_eq!(times, [1, 2, 3]);
+    }
 
     #[test]
     fn each_compression_and_line_end_gives_the_same_entries() {

@@ -1,15 +1,10 @@
 //! Measures a log file from its end. No descriptor stays open between two reads.
 
-use std::{
-    fs::File,
-    io::{self, Read, Seek, SeekFrom},
-    os::unix::fs::MetadataExt,
-    path::Path,
-    time::Duration,
-};
+use std::{fs::File, io, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 use qd_core::Timestamp;
 use qd_logs_view::Scanner;
+use qd_os::sparse;
 use rustix::fs::{Mode, OFlags};
 
 use super::tally::{HISTORY_MINUTES, MINUTE, Tally};
@@ -50,29 +45,25 @@ impl FileMeter {
         if now.since(self.tally.covered_to) > MINUTE {
             *self = Self::default();
         }
-        let mut file = open(path)?;
+        let file = open(path)?;
         let info = file.metadata()?;
         let modified = Timestamp(info.mtime().saturating_mul(1_000_000_000)).min(now);
-        if std::mem::replace(&mut self.inode, info.ino()) != info.ino() || info.len() < self.offset {
+        let length = sparse::data_end(&file, info.len())?;
+        if std::mem::replace(&mut self.inode, info.ino()) != info.ino() || length < self.offset {
             self.offset = 0;
         }
         let is_idle = now.since(modified) > MINUTE * HISTORY_MINUTES;
-        let unread = info.len() - self.offset;
-        let length = unread.min(if is_idle { MAX_IDLE_READ_BYTES } else { MAX_READ_BYTES });
-        let (mut bytes, is_cut) = (Vec::new(), length < unread);
-        let start = file.seek(SeekFrom::Start(info.len() - length))?;
-        file.take(length).read_to_end(&mut bytes)?;
+        let limit = if is_idle { MAX_IDLE_READ_BYTES } else { MAX_READ_BYTES };
+        let (offset, start) = (self.offset, self.offset.max(length.saturating_sub(limit)));
+        let is_cut = start > offset && sparse::next_data(&file, offset)?.is_some_and(|data| data < start);
+        let excerpt = sparse::read_lines(&file, start..length, offset)?;
         let is_line_end = |byte: &u8| *byte == b'\n';
-        let first = bytes
-            .iter()
-            .position(is_line_end)
-            .filter(|_| is_cut)
-            .map_or(0, |at| at + 1);
-        let end = bytes.iter().rposition(is_line_end).map_or(0, |at| at + 1);
-        self.offset = start + end as u64;
-        let (text, tally) = (&bytes[first..end], &mut self.tally);
+        let end = excerpt.text.iter().rposition(is_line_end).map_or(0, |at| at + 1);
+        self.offset = excerpt.end - (excerpt.text.len() - end) as u64;
+        let (text, tally) = (&excerpt.text[..end], &mut self.tally);
         if let Some(scanner) = &mut self.scanner {
-            let (weight, plausible) = (unread as f64 / length.max(1) as f64, tally.covered_to..now);
+            let weight = sparse::sample_weight(&file, offset, start..length)?;
+            let plausible = tally.covered_to..now;
             scanner.set_modified(modified);
             scanner.scan(text, &mut |entry| {
                 let time = entry.time().filter(|time| plausible.contains(time));
@@ -87,7 +78,7 @@ impl FileMeter {
                     tally.add(entry, last, 1.0);
                 });
             let has_times = last.is_some_and(|last| last.since(modified).max(modified.since(last)) < MAX_CLOCK_SKEW);
-            if !has_times && unread > 0 {
+            if !has_times && length > offset {
                 // It is only known that nothing was written since.
                 tally.covered_from = modified;
             } else if is_cut {
@@ -133,6 +124,20 @@ mod tests {
             .unwrap();
         let (lines, _, is_estimate) = measure(&mut meter, file.path()).unwrap();
         assert!(is_estimate && (lines - 50_000.0).abs() < 50.0, "{lines}");
+    }
+
+    #[test]
+    fn a_hole_counts_as_no_entries() {
+        let (file, mut meter) = (tempfile::NamedTempFile::new().unwrap(), FileMeter::default());
+        let log_at = |offset: u64| {
+            let line = format!("{} ERROR down\n", qd_kit::now().at);
+            std::os::unix::fs::FileExt::write_all_at(file.as_file(), line.as_bytes(), offset).unwrap();
+        };
+        log_at((1 << 40) + 5);
+        assert_eq!(measure(&mut meter, file.path()), Some((1.0, 1.0, false)));
+        log_at(2 << 40);
+        file.as_file().set_len(3 << 40).unwrap();
+        assert_eq!(measure(&mut meter, file.path()), Some((2.0, 2.0, false)));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::{
     fs::{self, File},
     io,
     ops::Range,
-    os::unix::fs::{FileExt, MetadataExt},
+    os::unix::fs::MetadataExt,
     sync::Arc,
     time::Duration,
 };
@@ -17,6 +17,7 @@ use qd_host_model::{
     with_fields,
 };
 use qd_logs_view::{ScannedEntry, Scanner};
+use qd_os::sparse;
 
 use super::{
     FileId,
@@ -91,15 +92,14 @@ pub(super) struct ReadState {
     streams: BTreeMap<String, Stream>,
 }
 
+/// Returns the end of the data in a file of `length` bytes, which may end with a hole.
+pub(crate) fn data_end(file: &File, length: u64) -> u64 {
+    sparse::data_end(file, length).unwrap_or(length)
+}
+
 /// Reads a range without the partial line at its start, unless `start` is known to begin one. Binary data is dropped.
 pub(crate) fn read_lines(file: &File, range: Range<u64>, line_start: u64) -> Vec<u8> {
-    let mut bytes = vec![0; range.end.saturating_sub(range.start) as usize];
-    let length = file.read_at(&mut bytes, range.start).unwrap_or(0);
-    bytes.truncate(length);
-    if range.start != line_start {
-        let end = bytes.iter().position(|byte| *byte == b'\n');
-        bytes.drain(..end.map_or(length, |end| end + 1));
-    }
+    let mut bytes = sparse::read_lines(file, range, line_start).unwrap_or_default().text;
     if bytes
         .iter()
         .take(512)
@@ -253,7 +253,8 @@ impl LogFile {
 
 impl ReadState {
     fn read_end(&mut self, file: &File, length: u64, modified: Timestamp, now: Timestamp) -> u64 {
-        let (is_first, offset) = (self.offset.is_none(), self.offset.unwrap_or(0));
+        let length = data_end(file, length);
+        let (is_first, offset) = (self.offset.is_none(), self.offset.unwrap_or(0).min(length));
         let start = offset.max(length.saturating_sub(MAX_READ));
         let mut text = read_lines(file, start..length, offset);
         // An unfinished line waits for one tick.
@@ -267,7 +268,10 @@ impl ReadState {
         self.offset = Some(length - unfinished as u64);
         let mut weight = 1.0;
         if start > offset && !is_first {
-            (weight, self.sampled_at) = ((length - offset) as f64 / MAX_READ as f64, now);
+            weight = sparse::sample_weight(file, offset, start..length).unwrap_or(1.0);
+        }
+        if weight > 1.0 {
+            self.sampled_at = now;
         }
         if text.is_empty() {
             return length - start;
@@ -316,8 +320,9 @@ impl ReadState {
         self.compared_at = now;
         let mut parts = Vec::new();
         if let Some((rotated, info)) = rotated.and_then(|file| Some((file, file.metadata().ok()?))) {
+            let end = data_end(rotated, info.len());
             parts.push((rotated, 0..PAST_READ));
-            parts.push((rotated, info.len().saturating_sub(PAST_READ).max(PAST_READ)..info.len()));
+            parts.push((rotated, end.saturating_sub(PAST_READ).max(PAST_READ)..end));
         }
         let mut distance = self.length;
         while distance > 2 * PAST_READ {
@@ -400,6 +405,17 @@ mod tests {
         assert_eq!(log.append("ot save\n")[0].count, 2);
         log.0.as_file().set_len(0).unwrap();
         assert_eq!(log.append("cannot save\n")[0].count, 3);
+    }
+
+    #[test]
+    fn lines_after_a_hole_are_counted_once() {
+        let mut log = Fixture::new();
+        log.append("");
+        log.0.as_file().set_len((1 << 40) + 5).unwrap();
+        assert_eq!(log.append(&"cannot save\n".repeat(3))[0].count, 3);
+        assert!(!log.1.is_sampled());
+        log.0.as_file().set_len(2 << 40).unwrap();
+        assert_eq!(log.append("")[0].count, 3);
     }
 
     #[test]

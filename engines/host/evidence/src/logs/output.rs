@@ -12,7 +12,7 @@ use qd_logs_view::Scanner;
 
 use super::{
     entries::{Stream, event},
-    file::read_lines,
+    file::{data_end, read_lines},
 };
 
 /// A server may log the steps of its shutdown after the error that caused it.
@@ -21,7 +21,8 @@ const TAIL_BYTES: u64 = 16 << 10;
 
 /// Returns the last entries of a file. Their zone is unknown, so the last one is dated by the file's modification.
 pub(crate) fn last_lines(file: &File, length: u64, modified: Timestamp) -> Vec<LogLine> {
-    let text = read_lines(file, length.saturating_sub(TAIL_BYTES)..length, 0);
+    let end = data_end(file, length);
+    let text = read_lines(file, end.saturating_sub(TAIL_BYTES)..end, 0);
     let (mut stream, mut time) = (Stream::default(), modified);
     Scanner::new(&text, modified).scan(&text, &mut |entry| {
         time = entry.time().unwrap_or(time);

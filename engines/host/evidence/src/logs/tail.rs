@@ -6,7 +6,7 @@ use qd_core::Timestamp;
 use qd_logs_view::Scanner;
 
 use super::{
-    file::{read_lines, zone_offset},
+    file::{data_end, read_lines, zone_offset},
     journal,
     lookup::{FoundLog, LogEntry},
 };
@@ -25,8 +25,9 @@ impl FoundLog {
     pub fn tail(&self) -> io::Result<Vec<LogEntry>> {
         let file = open_regular(&self.path)?;
         let info = file.metadata()?;
-        let (start, changed) = (info.len().saturating_sub(TAIL_BYTES), modified(&info));
-        let tail = read_lines(&file, start..info.len(), 0);
+        let end = data_end(&file, info.len());
+        let (start, changed) = (end.saturating_sub(TAIL_BYTES), modified(&info));
+        let tail = read_lines(&file, start..end, 0);
         let (mut scanner, mut entries) = (Scanner::new(&tail, changed), Vec::new());
         let earlier = [0, start / 2].into_iter().filter(|_| start > 2 * SAMPLE_BYTES);
         let samples = earlier.map(|offset| read_lines(&file, offset..offset + SAMPLE_BYTES, 0));

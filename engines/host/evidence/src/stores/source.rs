@@ -5,6 +5,7 @@ use std::{os::unix::fs::MetadataExt, time::Duration};
 use qd_core::Timestamp;
 use qd_host_model::{Process, Sample, evidence::LogOrigin};
 use qd_logs_view::Scanner;
+use qd_os::sparse;
 
 use super::states::StoreStates;
 use crate::{
@@ -41,7 +42,8 @@ impl FileSource {
         let end = |log: &FoundLog| {
             let file = open_regular(&log.path).ok()?;
             let info = file.metadata().ok()?;
-            let text = read_lines(&file, info.len().saturating_sub(OWNER_READ)..info.len(), 0);
+            let length = sparse::data_end(&file, info.len()).ok()?;
+            let text = read_lines(&file, length.saturating_sub(OWNER_READ)..length, 0);
             (modified(&info) >= started.before(START_MARGIN)).then_some((text, info.uid()))
         };
         let prefix = format!("{}:", process.id.pid);
@@ -75,21 +77,22 @@ impl FileSource {
     pub(super) fn read(&mut self, states: &mut StoreStates, started: Timestamp, now: Timestamp) -> Option<()> {
         let file = open_regular(&self.log.path).ok()?;
         let info = file.metadata().ok()?;
+        let length = sparse::data_end(&file, info.len()).ok()?;
         let known = self
             .position
-            .filter(|(inode, offset)| *inode == info.ino() && *offset <= info.len());
+            .filter(|(inode, offset)| *inode == info.ino() && *offset <= length);
         let offset = known.map_or(0, |(_, offset)| offset);
-        let start = offset.max(info.len().saturating_sub(MAX_READ));
+        let start = offset.max(length.saturating_sub(MAX_READ));
         if start > offset {
             // The line that ended a state may be among those that are skipped.
             *states = StoreStates::default();
         }
-        let mut text = read_lines(&file, start..info.len(), offset);
+        let mut text = read_lines(&file, start..length, offset);
         let unfinished = text.iter().rev().take_while(|byte| **byte != b'\n').count();
         text.truncate(text.len() - unfinished);
         let is_first = self
             .position
-            .replace((info.ino(), info.len() - unfinished as u64))
+            .replace((info.ino(), length - unfinished as u64))
             .is_none();
         let entries = if is_first {
             dated(&text, modified(&info))

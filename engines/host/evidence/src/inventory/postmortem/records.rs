@@ -1,6 +1,6 @@
 //! Reads the ends of log files and of the journal.
 
-use std::{os::unix::fs::FileExt, process::Command, sync::Arc, time::Duration};
+use std::{process::Command, sync::Arc, time::Duration};
 
 use qd_core::{Severity, Timestamp};
 use qd_host_model::{
@@ -34,14 +34,10 @@ pub(super) const SLACK: Duration = Duration::from_secs(2);
 /// Returns the end of a file and the time of its last change.
 pub(super) fn tail(sample: &Sample, setting: &LogSetting) -> Option<(String, Timestamp)> {
     let file = reopen(&(!is_remote(sample, &setting.path)).then(|| setting.locate())??).ok()?;
-    let (info, mut bytes) = (file.metadata().ok()?, vec![0; TAIL_BYTES as usize]);
-    let start = info.len().saturating_sub(TAIL_BYTES);
-    let length = file.read_at(&mut bytes, start).ok()?;
-    let text = String::from_utf8_lossy(&bytes[..length]);
-    Some((
-        if start > 0 { text.split_once('\n')?.1 } else { &text }.to_owned(),
-        modified(&info),
-    ))
+    let info = file.metadata().ok()?;
+    let end = qd_os::sparse::data_end(&file, info.len()).ok()?;
+    let excerpt = qd_os::sparse::read_lines(&file, end.saturating_sub(TAIL_BYTES)..end, 0).ok()?;
+    Some((String::from_utf8_lossy(&excerpt.text).into_owned(), modified(&info)))
 }
 
 /// Returns the file and line of a syntax error in the trace of Python or Node.js.

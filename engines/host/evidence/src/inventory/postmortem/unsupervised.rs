@@ -140,8 +140,7 @@ pub fn logged_server(sample: &Sample, endpoint: &Endpoint) -> Option<Entity> {
     };
     let announces = |path: &str| {
         let (setting, mut head) = (LogSetting::nearby(path), Vec::new());
-        reopen(&setting.locate()?)
-            .ok()?
+        qd_os::sparse::TextReader::new(reopen(&setting.locate()?).ok()?, 0..u64::MAX)
             .take(HEAD_BYTES)
             .read_to_end(&mut head)
             .ok()?;
